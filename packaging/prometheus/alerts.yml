@@ -17,13 +17,20 @@ groups:
         annotations:
           summary: No node of the cluster answers
           description: Start the nodes (`systemctl start stegcluster@n1`). Their logs say why they ended (`journalctl -u stegcluster@n1`).
-      - alert: StegclusterNoLeader
-        expr: sum by (job) (stegcluster_raft_is_leader) < 1
+      - alert: StegclusterNoQuorum
+        expr: max by (job) (stegcluster_cluster_quorum) == 0
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: Nobody leads the cluster
-          description: An election takes milliseconds; so long without a leader means that too few nodes see each other. `stegcluster doctor` says which.
+          summary: Writes do not commit
+          description: Too few nodes reach each other or acknowledge entries. `stegcluster doctor` says which.
+      - alert: StegclusterDegraded
+        expr: min by (job) (stegcluster_cluster_healthy) == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster can lose fewer nodes than it should
+          description: A node is down or does not replicate, or two nodes do not reach each other. `stegcluster status` says which.
       - alert: StegclusterSolo
         expr: stegcluster_solo == 1
         for: 30s

@@ -6,14 +6,15 @@ tests:
     interval: 5s
     input_series:
       - {series: 'up{job="stegcluster",instance="n1"}', values: "1x60"}
-      - {series: 'stegcluster_raft_is_leader{job="stegcluster",instance="n1"}', values: "1x60"}
-      - {series: 'stegcluster_raft_is_leader{job="stegcluster",instance="n2"}', values: "0x60"}
+      - {series: 'stegcluster_cluster_quorum{job="stegcluster",instance="n1"}', values: "1x60"}
+      - {series: 'stegcluster_cluster_healthy{job="stegcluster",instance="n1"}', values: "1x60"}
       - {series: 'stegcluster_solo{job="stegcluster",instance="n1"}', values: "0x60"}
       - {series: 'stegcluster_raft_leader_changes_total{job="stegcluster",instance="n1"}', values: "1x60"}
       - {series: 'stegcluster_http_requests_total{job="stegcluster",instance="n1",call="api_embed",status="200"}', values: "0+50x60"}
     alert_rule_test:
       - {eval_time: 5m, alertname: StegclusterNodeDown, exp_alerts: []}
-      - {eval_time: 5m, alertname: StegclusterNoLeader, exp_alerts: []}
+      - {eval_time: 5m, alertname: StegclusterNoQuorum, exp_alerts: []}
+      - {eval_time: 5m, alertname: StegclusterDegraded, exp_alerts: []}
       - {eval_time: 5m, alertname: StegclusterSolo, exp_alerts: []}
       - {eval_time: 5m, alertname: StegclusterElections, exp_alerts: []}
       - {eval_time: 5m, alertname: StegclusterErrors, exp_alerts: []}
@@ -21,11 +22,11 @@ tests:
     interval: 5s
     input_series:
       - {series: 'up{job="stegcluster",instance="n1"}', values: "1 1 0x60"}
-      - {series: 'stegcluster_raft_is_leader{job="stegcluster",instance="n1"}', values: "1 1 _x60"}
-      - {series: 'stegcluster_raft_is_leader{job="stegcluster",instance="n2"}', values: "0 0 1x60"}
+      - {series: 'stegcluster_cluster_quorum{job="stegcluster",instance="n1"}', values: "1 1 _x60"}
+      - {series: 'stegcluster_cluster_quorum{job="stegcluster",instance="n2"}', values: "0 0 1x60"}
       - {series: 'stegcluster_raft_leader_changes_total{job="stegcluster",instance="n2"}', values: "1 1 2x60"}
     alert_rule_test:
-      - {eval_time: 2m, alertname: StegclusterNoLeader, exp_alerts: []}
+      - {eval_time: 2m, alertname: StegclusterNoQuorum, exp_alerts: []}
       - {eval_time: 2m, alertname: StegclusterElections, exp_alerts: []}
       - eval_time: 2m
         alertname: StegclusterNodeDown
@@ -34,6 +35,20 @@ tests:
             exp_annotations:
               summary: n1 does not answer
               description: The cluster goes on while a majority is up. Start the node again; `stegcluster doctor` says what else is wrong.
+  - name: a node is up, but does not replicate
+    interval: 5s
+    input_series:
+      - {series: 'stegcluster_cluster_quorum{job="stegcluster",instance="n1"}', values: "1x60"}
+      - {series: 'stegcluster_cluster_healthy{job="stegcluster",instance="n1"}', values: "1 1 0x60"}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: StegclusterNoQuorum, exp_alerts: []}
+      - eval_time: 2m
+        alertname: StegclusterDegraded
+        exp_alerts:
+          - exp_labels: {severity: warning, job: stegcluster}
+            exp_annotations:
+              summary: The cluster can lose fewer nodes than it should
+              description: A node is down or does not replicate, or two nodes do not reach each other. `stegcluster status` says which.
   - name: all nodes are down
     interval: 5s
     input_series:
@@ -50,19 +65,19 @@ tests:
   - name: a quorum is lost
     interval: 5s
     input_series:
-      - {series: 'stegcluster_raft_is_leader{job="stegcluster",instance="n1"}', values: "0x60"}
+      - {series: 'stegcluster_cluster_quorum{job="stegcluster",instance="n1"}', values: "0x60"}
       - {series: 'stegcluster_solo{job="stegcluster",instance="n1"}', values: "1x60"}
       - {series: 'stegcluster_journal_records{job="stegcluster",instance="n1"}', values: "90000x60"}
       - {series: 'stegcluster_http_requests_total{job="stegcluster",instance="n1",call="api_embed",status="503"}', values: "0+50x200"}
       - {series: 'stegcluster_http_requests_total{job="stegcluster",instance="n1",call="api_embed",status="200"}', values: "0+50x200"}
     alert_rule_test:
       - eval_time: 1m
-        alertname: StegclusterNoLeader
+        alertname: StegclusterNoQuorum
         exp_alerts:
           - exp_labels: {severity: critical, job: stegcluster}
             exp_annotations:
-              summary: Nobody leads the cluster
-              description: An election takes milliseconds; so long without a leader means that too few nodes see each other. `stegcluster doctor` says which.
+              summary: Writes do not commit
+              description: Too few nodes reach each other or acknowledge entries. `stegcluster doctor` says which.
       - eval_time: 1m
         alertname: StegclusterSolo
         exp_alerts:

@@ -65,9 +65,12 @@ pub struct ClusterStatus {
     /// When this node learned about the current leader, in milliseconds since the Unix epoch.
     #[serde(default)]
     pub leader_since_ms: Option<u64>,
-    /// True while this node can reach a leader that a majority follows.
+    /// True if writes commit, every node is a healthy voter, and `can_lose` is at its maximum.
+    pub healthy: bool,
+    /// True while this node reaches a leader that commits writes.
     pub quorum: bool,
-    /// How many more voters may fail while the cluster keeps its quorum. 0 if there is no quorum.
+    /// Writes survive the loss of any this many nodes. Only voters that acknowledge entries and
+    /// reach each other count. 0 if there is no quorum.
     pub can_lose: u32,
     /// Problems of this node that an operator should fix, in sentences.
     #[serde(default)]
@@ -111,6 +114,9 @@ pub struct NodeStatus {
     pub http_port: u16,
     pub raft_port: u16,
     pub role: Role,
+    /// The node responds to the reporting node.
+    pub responds: bool,
+    /// The node responds, its disk works, and it has not stopped replicating.
     pub healthy: bool,
     pub mode: Mode,
     pub voter: bool,
@@ -195,6 +201,9 @@ pub enum Condition {
     /// The node leads, but no quorum has acknowledged it for `timings.election_timeout_max_ms`.
     #[serde(rename = "no quorum")]
     NoQuorum,
+    /// The voter responds, but the leader's entries do not reach it or are not acknowledged.
+    #[serde(rename = "not replicating")]
+    NotReplicating,
     /// A write to the disk failed: the node stops.
     #[serde(rename = "failed disk")]
     FailedDisk,
@@ -290,6 +299,7 @@ impl NodeStatus {
             http_port,
             raft_port,
             role: Role::Unknown,
+            responds: false,
             healthy: false,
             mode: Mode::Forming,
             voter: false,

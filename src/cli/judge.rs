@@ -71,8 +71,7 @@ pub fn judge_seen<'a>(said: &[&'a ClusterStatus]) -> Option<(Health, &'a Cluster
         (status.quorum, status.term, status.leader_id.is_some() && status.leader_id == status.node)
     };
     let best = said.iter().copied().max_by_key(informed)?;
-    let settled =
-        || best.nodes.iter().all(|node| node.healthy) && said.iter().all(|status| status.quorum);
+    let settled = || best.healthy && said.iter().all(|status| status.quorum);
     let health = if in_conflict(said) {
         Health::Conflict
     } else if !best.quorum || best.leader_id.is_none() {
@@ -111,6 +110,8 @@ fn merged(best: &ClusterStatus, said: &[&ClusterStatus]) -> ClusterStatus {
             rtt_ms: node.rtt_ms,
             trouble: node.trouble.clone(),
             healthy: node.healthy && own.healthy,
+            responds: node.responds,
+            condition: if own.healthy && node.responds { node.condition } else { own.condition },
             voter: node.voter,
             raft_id: node.raft_id,
             ..own.clone()

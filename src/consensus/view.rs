@@ -1,6 +1,10 @@
 //! Describes the leader and the members as one node sees them. `raft` publishes a [`LeaderView`] on
 //! a watch channel, and every part of the node that needs the leader reads it there.
 
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
 use crate::ident::{LogPosition, NodeName, RaftId, Term};
 
 /// A member of the cluster, with the addresses for clients and for peers.
@@ -13,6 +17,18 @@ pub struct Member {
     /// `HOST:PORT` for peers.
     pub raft_addr: String,
     pub voter: bool,
+}
+
+/// The state of replication, as the leader of `term` sees it. `raft::progress` defines it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replication {
+    pub term: Term,
+    /// The leader has committed an entry of its term, and no entry is stuck.
+    pub commits: bool,
+    /// Writes survive the loss of any this many nodes.
+    pub can_lose: u32,
+    /// The voters that have stopped replicating.
+    pub stalled: BTreeSet<RaftId>,
 }
 
 /// One node's view of consensus at one moment.
@@ -30,10 +46,29 @@ pub struct LeaderView {
     pub committed: u64,
     /// The log index up to which this node has applied entries.
     pub applied: u64,
+    /// Other members have the addresses that they last announced.
     pub members: Vec<Member>,
+    /// `None` without a recent report from the current leader.
+    pub replication: Option<Replication>,
 }
 
 impl LeaderView {
+    /// Returns true if the leader reports that writes commit.
+    pub fn commits(&self) -> bool {
+        self.replication.as_ref().is_some_and(|state| state.commits)
+    }
+
+    /// Returns how many more nodes may fail, according to the leader.
+    pub fn can_lose(&self) -> u32 {
+        self.replication.as_ref().map_or(0, |state| state.can_lose)
+    }
+
+    /// Returns true if the leader reports that the voter `name` has stopped replicating.
+    pub fn is_stalled(&self, name: &NodeName) -> bool {
+        let mut stalled = self.replication.iter().flat_map(|state| &state.stalled);
+        stalled.any(|id| self.member(*id).is_some_and(|member| member.name == *name))
+    }
+
     pub fn member(&self, id: RaftId) -> Option<&Member> {
         self.members.iter().find(|member| member.raft_id == id)
     }
@@ -47,7 +82,9 @@ impl LeaderView {
     /// Returns true if the two views differ only in log positions, or not at all.
     pub fn differs_in_positions_only(&self, other: &Self) -> bool {
         let who = |view: &Self| (view.me, view.leader, view.term, view.quorum);
-        who(self) == who(other) && self.members == other.members
+        who(self) == who(other)
+            && self.members == other.members
+            && self.replication == other.replication
     }
 
     pub fn leader_member(&self) -> Option<&Member> {

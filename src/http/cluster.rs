@@ -22,7 +22,9 @@ pub async fn healthz(call: Call) -> Answer {
 
 pub async fn readyz(call: Call) -> Answer {
     let status = call.service.status();
-    if status.quorum || call.service.serves_alone() {
+    let node = &call.service.parts().node;
+    let unhealthy = status.nodes.iter().any(|own| own.id == *node && !own.healthy);
+    if (status.quorum && !unhealthy) || call.service.serves_alone() {
         let alone = !status.quorum;
         let leader = &status.leader_id;
         Ok(reply::ok(&json!({ "status": "ready", "leader": leader, "solo": alone })))

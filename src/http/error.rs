@@ -84,7 +84,7 @@ pub enum HttpError {
     NotMultipart,
     #[error("this node is not the leader")]
     NotLeader { leader: Option<NodeName>, address: Option<String>, redirect: Option<String> },
-    #[error("this node cannot serve yet: no leader is known, or no quorum reached")]
+    #[error("this node cannot serve: it has no quorum, or is unhealthy; see `stegcluster status`")]
     NotReady,
 }
 

@@ -155,7 +155,8 @@ fn is_news(before: &ClusterStatus, now: &ClusterStatus) -> bool {
         let doing = (&node.role, &node.mode, node.healthy, node.voter, node.raft_id);
         (&node.id, doing, &node.leader, &node.condition, &node.detector, node.handing_over)
     }
-    let whole = |status: &ClusterStatus| (status.term, status.quorum, status.can_lose);
+    let whole =
+        |status: &ClusterStatus| (status.term, status.quorum, status.can_lose, status.healthy);
     whole(before) != whole(now)
         || before.leader_id != now.leader_id
         || before.leader_since_ms != now.leader_since_ms

@@ -1,5 +1,5 @@
-//! Heals a node whose disk lost data: the node rejoins its cluster as a new member. Begin with
-//! [`heal`].
+//! Heals a node whose disk lost data or was rolled back: the node rejoins its cluster as a new
+//! member. Begin with [`heal`].
 //!
 //! The node must not vote under its old Raft id. It may already have voted in the current term, and
 //! may have acknowledged entries that it has since lost. So it first asks the cluster for a new
@@ -125,7 +125,8 @@ fn number(
                 tracing::error!(
                     folder = %config.data_dir.display(), cause = %ward.cause(), %refusal,
                     "this node's data are damaged: it serves nobody, and waits for a quorum of the \
-                     other nodes, which can take it in as a new member"
+                     other nodes, which can take it in as a new member. If they cannot form one, \
+                     see `stegcluster recover --help`"
                 );
             }
             tokio::time::sleep(ASK_EVERY).await;

@@ -364,7 +364,7 @@ impl Node {
         client_rt.spawn("client port", async move {
             // A restarted node does not know the leader yet, so its clients would have to wait,
             // while other nodes could serve them at once.
-            let led = views.wait_for(|view| view.leader.is_some());
+            let led = views.wait_for(|view| view.commits());
             let _ = tokio::time::timeout(LED_MAX, led).await;
             match port.listen() {
                 Ok(listener) => {

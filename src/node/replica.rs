@@ -255,11 +255,8 @@ impl Replica {
         };
         let started = self.start_consensus(membership).await;
         let (consensus, stuck, removed) = started.map_err(|error| match error {
-            // If Raft finds damaged data while it starts, report this like damage that the database
-            // finds.
-            NodeError::Raft(raft::StartError::Store(cause)) if cause.is_damage() => {
-                self.in_trouble(&cause)
-            }
+            // Handle a corrupt, full or failed disk at the start as at any later time.
+            NodeError::Raft(raft::StartError::Store(cause)) => self.in_trouble(&cause),
             error => error,
         })?;
         // Watch in a task on the Raft runtime: otherwise every Raft update would wake this thread.
@@ -273,6 +270,9 @@ impl Replica {
             () = stop.cancelled() => Ok(()),
             trouble = self.disk.failed() => Err(self.in_trouble(&trouble)),
             Ok(cause) = failed => Err(NodeError::Failed(cause)),
+            cause = consensus.rolled_back() => {
+                Err(NodeError::Damaged { folder: self.config.data_dir.clone(), cause })
+            }
             Ok(stalled) = stuck => Err(self.disk_stuck(stalled)),
             Ok(()) = removed => {
                 let records = self.journal.size().records;
@@ -316,6 +316,9 @@ impl Replica {
                 me: membership.raft_id,
                 cluster: membership.cluster,
                 cluster_name: self.config.cluster_name.clone(),
+                http_addr: self.config.advertise.clone(),
+                raft_addr: self.config.raft_advertise.clone(),
+                peers: self.config.peers.clone(),
                 timings: self.config.timings,
                 snapshots: self.config.snapshots,
                 store: Arc::clone(&self.store),

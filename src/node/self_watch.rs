@@ -120,8 +120,8 @@ impl Watch {
                 "this node: full disk: free some space; if none is left, the node stops until \
                  there is space again"
             ),
-            // `Replica` sets these when the node ends. This watch never reports them.
-            Condition::FailedDisk | Condition::DamagedDisk => {}
+            // Other parts of the node find these conditions.
+            Condition::FailedDisk | Condition::DamagedDisk | Condition::NotReplicating => {}
             Condition::NoQuorum => tracing::warn!(
                 limit_ms = clock::millis(self.limits.quorum),
                 "this leader has no quorum: it answers writes and reads with 503"

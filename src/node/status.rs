@@ -249,6 +249,7 @@ impl StatusParts {
                 return;
             }
             self.note_dead();
+            self.warn_of_black_holes();
             let known = self.heard().clone();
             let status = self.cluster(self.own(), &known);
             healthy.retain(|name, _| {
@@ -259,25 +260,47 @@ impl StatusParts {
                 }
                 known
             });
+            let metrics = &self.core.metrics;
+            metrics.cluster_healthy.set(i64::from(status.healthy));
+            metrics.cluster_quorum.set(i64::from(status.quorum));
+            metrics.cluster_can_lose.set(i64::from(status.can_lose));
             for node in &status.nodes {
-                let before = healthy.insert(node.id.clone(), node.healthy);
-                self.core
-                    .metrics
-                    .peer_healthy
-                    .with_label_values(&[node.id.as_str()])
-                    .set(i64::from(node.healthy));
-                if before.is_some_and(|before| before != node.healthy) {
-                    let (node, healthy) = (node.id.clone(), node.healthy);
-                    if healthy {
-                        tracing::info!(peer = %node, "the node answers again");
-                    } else {
-                        tracing::warn!(peer = %node, "the node does not answer");
-                    }
-                    self.core.tell(Change::HealthChanged { node, healthy });
+                let gauge = metrics.peer_healthy.with_label_values(&[node.id.as_str()]);
+                gauge.set(i64::from(node.healthy));
+                if healthy.insert(node.id.clone(), node.healthy) == Some(!node.healthy) {
+                    self.report_health(node);
                 }
             }
             self.published.send_replace(Arc::new(status));
         }
+    }
+
+    fn warn_of_black_holes(&self) {
+        let peers = self.core.late.get().map(Consensus::mtu_black_holes).unwrap_or_default();
+        if peers.is_empty() {
+            return self.core.warnings.clear("mtu");
+        }
+        let peers = peers.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ");
+        let warning =
+            format!("large messages to {peers} are lost, small ones arrive: check the MTU");
+        self.core.warnings.set("mtu", warning);
+    }
+
+    /// Reports a change of a node's health to the log and the events.
+    fn report_health(&self, node: &NodeStatus) {
+        let peer = &node.id;
+        match node.condition.filter(|condition| *condition != Condition::Well) {
+            Some(Condition::NotReplicating) if *peer == self.core.config.id => {
+                tracing::warn!("the leader reports that this node does not replicate");
+            }
+            // The disk watch and the admin requests log this node's other problems.
+            _ if *peer == self.core.config.id => {}
+            _ if node.healthy => tracing::info!(%peer, "the node is healthy"),
+            _ if !node.responds => tracing::warn!(%peer, "the node does not answer"),
+            Some(cause) => tracing::warn!(%peer, %cause, "the node is unhealthy"),
+            None => tracing::warn!(%peer, cause = %node.mode, "the node is unhealthy"),
+        }
+        self.core.tell(Change::HealthChanged { node: peer.clone(), healthy: node.healthy });
     }
 
     /// Marks the leader as dead if the detector says so: this is newer than the leader's last
@@ -323,6 +346,10 @@ impl StatusParts {
         let entry = heard.entry(name.clone()).or_default();
         entry.refused = matches!(answer, Err(PeerError::Refused { .. }));
         match answer {
+            Ok(status) if status.id != name => {
+                entry.refused = true;
+                entry.trouble = Some(format!("{} now belongs to {}", link.addr(), status.id));
+            }
             Ok(status) => {
                 let at = Some(clock::now());
                 let status = Some(status);
@@ -373,15 +400,9 @@ impl StatusParts {
             NodeStatus::unknown(config.id.clone(), &config.advertise, &config.raft_advertise);
         own.mode = self.mode(consensus, &view);
         let condition = self.core.health.condition();
-        let disk_well = match condition {
-            Condition::Well | Condition::NoQuorum => true,
-            Condition::SlowDisk
-            | Condition::StuckDisk
-            | Condition::FullDisk
-            | Condition::FailedDisk
-            | Condition::DamagedDisk => false,
-        };
+        let disk_well = matches!(condition, Condition::Well | Condition::NoQuorum);
         own.healthy = own.mode != Mode::Faulted && disk_well;
+        own.responds = true;
         own.condition = Some(condition);
         if let Some(consensus) = consensus {
             (own.role, own.quorum_ack_ms) = consensus.role();
@@ -434,20 +455,31 @@ impl StatusParts {
         let commit = nodes.iter().map(|node| node.commit).max().unwrap_or(0);
         for node in &mut nodes {
             node.lag = commit.saturating_sub(node.applied);
+            if node.healthy && node.mode != Mode::Solo && view.is_stalled(&node.id) {
+                (node.healthy, node.condition) = (false, Some(Condition::NotReplicating));
+            }
         }
         let voters_up = nodes.iter().filter(|node| node.voter && node.healthy).count();
         let quorum = self.has_quorum(&view);
-        let spare = voters_up.saturating_sub(view.quorum_size());
+        let spare = |voters: usize| voters.saturating_sub(view.quorum_size()) as u32;
+        // This node may notice a failure before the leader reports it.
+        let can_lose = if quorum { view.can_lose().min(spare(voters_up)) } else { 0 };
+        let is_healthy =
+            |node: &NodeStatus| node.healthy && node.voter && node.mode == Mode::Normal;
+        let healthy =
+            quorum && can_lose == spare(view.voters().count()) && nodes.iter().all(is_healthy);
+        let advertised = view.i_lead().then_some(&self.core.config.advertise);
         ClusterStatus {
             cluster_name: self.core.config.cluster_name.clone(),
             cluster_uuid: self.core.links.sender().cluster(),
             node: Some(self.core.config.id.clone()),
             term: view.term.0,
             leader_id: leader.map(|leader| leader.name.clone()),
-            leader_address: leader.map(|leader| leader.http_addr.clone()),
+            leader_address: leader.map(|leader| advertised.unwrap_or(&leader.http_addr).clone()),
             leader_since_ms: self.led_since(leader.map(|leader| leader.raft_id), view.term),
             quorum,
-            can_lose: if quorum { u32::try_from(spare).unwrap_or(u32::MAX) } else { 0 },
+            can_lose,
+            healthy,
             warnings: [self.trusted.warnings(), self.core.warnings.list()].concat(),
             access: if self.core.config.tokens.is_some() { Access::Tokens } else { Access::Open },
             nodes,
@@ -464,7 +496,7 @@ impl StatusParts {
     }
 
     fn has_quorum(&self, view: &LeaderView) -> bool {
-        if self.core.links.gate().is_shut() || self.core.solo.is_on() {
+        if self.core.links.gate().is_shut() || self.core.solo.is_on() || !view.commits() {
             return false;
         }
         let lease_ms = self.core.config.timings.election_timeout_max_ms as f64;
@@ -507,7 +539,8 @@ fn other(
     node.last_contact_ms = age.map(clock::millis);
     node.rtt_ms = heard.rtt.map(clock::millis);
     node.trouble = heard.trouble;
-    node.healthy = node.healthy && !heard.refused && !heard.dead && answers && age.is_some();
+    node.responds = !heard.refused && !heard.dead && answers && age.is_some();
+    node.healthy &= node.responds;
     let member = view.members.iter().find(|member| member.name == name);
     node.voter = member.is_some_and(|member| member.voter);
     // Before this node knows any members, use the id that the other node reported. Later, a node

@@ -78,6 +78,9 @@ metrics! {
     covers_evicted_total: IntCounter::with_opts(), "Covers evicted from the cache.";
     covers: IntGauge::with_opts(), "Covers in the cache.";
     covers_bytes: IntGauge::with_opts(), "Memory that the cover cache uses.";
+    cluster_healthy: IntGauge::with_opts(), "1 if writes commit and every node replicates.";
+    cluster_quorum: IntGauge::with_opts(), "1 if this node reaches a leader that commits writes.";
+    cluster_can_lose: IntGauge::with_opts(), "Number of nodes whose loss writes would survive.";
     raft_term: IntGauge::with_opts(), "Current Raft term.";
     raft_is_leader: IntGauge::with_opts(), "1 on the leader.";
     raft_committed_index: IntGauge::with_opts(), "Last committed log index.";
@@ -97,7 +100,7 @@ metrics! {
     peer_requests_total: IntCounterVec::new(["peer", "message", "outcome"]), "Messages to peers: ok, refused or lost.";
     detector_missed_probes_total: IntCounter::with_opts(), "Probes that the leader did not answer in time.";
     detector_patience_seconds: Gauge::with_opts(), "Time added to the probe timeout because this machine itself is running late.";
-    peer_healthy: IntGaugeVec::new(["peer"]), "1 if the peer answered recently.";
+    peer_healthy: IntGaugeVec::new(["peer"]), "1 if the peer responds and replicates.";
     process_percent: GaugeVec::new(["resource"]), "Use of CPU and memory by this process.";
 }
 

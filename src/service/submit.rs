@@ -280,7 +280,7 @@ async fn hopeless(health: &Health, leads: bool, needs_disk: bool) -> Condition {
         Condition::StuckDisk | Condition::FailedDisk | Condition::DamagedDisk => {
             leads || needs_disk
         }
-        Condition::NoQuorum => leads,
+        Condition::NoQuorum | Condition::NotReplicating => leads,
     };
     let found = conditions.wait_for(hopeless).await.map(|condition| *condition);
     match found {

@@ -30,6 +30,7 @@ mod orders;
 mod pages;
 mod partition;
 mod pictures;
+mod replication;
 mod secrets;
 mod signals;
 mod silent;

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use stegcluster::api::cluster::Role;
+use stegcluster::api::cluster::{Condition, Role};
 
 use crate::support::{Client, Cluster, Host, commit_all};
 
@@ -74,6 +74,15 @@ impl Lan {
         let neighbour = ["neigh", "replace", &to, "lladdr", NOWHERE, "nud", "permanent"];
         let args = [&["-n", &self.spokes[from]], &neighbour[..], &["dev", "eth0"]].concat();
         ip(&args).expect("the link is there");
+    }
+
+    /// Makes the cable of one node drop large packets. Its host still assumes an MTU of 1,500.
+    fn limit_mtu(&self, index: usize, bytes: &str) {
+        for spoke in &self.spokes {
+            // The MTU does not apply to packets that the kernel has not segmented yet.
+            ip(&["-n", spoke, "link", "set", "eth0", "gso_max_segs", "1"]).expect("a link");
+        }
+        ip(&["-n", &self.hub, "link", "set", &port(index), "mtu", bytes]).expect("a link");
     }
 
     fn unmute(&self, from: usize, to: usize) {
@@ -231,6 +240,31 @@ fn leader_cut_off_in_one_direction_is_replaced_and_acknowledges_nothing() {
             }
             steps_down(cluster, old, new_term);
         }
+        cluster.assert_kept(&acknowledged);
+    });
+}
+
+#[test]
+fn leader_behind_an_mtu_black_hole_steps_down_and_is_reported() {
+    on_a_lan("mtu", NEVER_ALONE, |lan, cluster| {
+        let old = cluster.whole();
+        let term = cluster.term(old);
+        lan.limit_mtu(old, "1400");
+        let (new_term, acknowledged) = succeeded(cluster, old, term, "during");
+        let other = &cluster.nodes[(old + 1) % 3].client;
+        let status = cluster.wait("the status names the node and the cause", |_| {
+            let status = other.status()?;
+            let stalled = status.nodes[old].condition == Some(Condition::NotReplicating);
+            (stalled && status.warnings.concat().contains("MTU")).then_some(status)
+        });
+        assert_eq!((status.quorum, status.healthy, status.can_lose), (true, false, 0));
+        assert!(other.get("/metrics").unwrap().text().contains("stegcluster_cluster_healthy 0"));
+        assert_eq!(other.get("/readyz").unwrap().status, 200);
+        cluster.wait("the old leader is not ready", |cluster| {
+            cluster.nodes[old].client.get("/readyz").ok().filter(|reply| reply.status == 503)
+        });
+        lan.limit_mtu(old, "1500");
+        steps_down(cluster, old, new_term);
         cluster.assert_kept(&acknowledged);
     });
 }

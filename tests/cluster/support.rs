@@ -523,6 +523,7 @@ impl Cluster {
                 let status = node.client.status().filter(|status| status.quorum)?;
                 let good =
                     cluster.running().all(|other| named(&status, &other.name).is_some_and(settled));
+                let good = good && (status.healthy || !status.nodes.iter().all(settled));
                 leaders.insert(status.leader_id.filter(|_| good)?.to_string());
             }
             let leader = leaders.pop_first().filter(|_| leaders.is_empty())?;

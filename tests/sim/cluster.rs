@@ -9,7 +9,7 @@ use stegcluster::ident::NodeName;
 use stegcluster::sim::{net, process, witness};
 use tokio::task::JoinHandle;
 
-use crate::host::{Host, Settings};
+use crate::host::{Host, Ports, Settings};
 use crate::properties::Checks;
 
 /// All hosts of a run, with the checks that watch them.
@@ -20,6 +20,8 @@ pub struct Cluster {
     pub checks: Arc<Checks>,
     /// How often each kind of fault happened.
     pub faults: Mutex<BTreeMap<String, u32>>,
+    /// Each removal of a member holds a clone, also after the operator has stopped waiting.
+    pub removals: Arc<()>,
     /// Writes that the run itself started.
     pub writing: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -37,10 +39,11 @@ impl Cluster {
         snapshots: Snapshots,
     ) -> Self {
         let checks: Arc<Checks> = Arc::default();
+        let ports = Ports::default();
         let count = (solo_after.len() - spares, solo_after.len());
         let host = |(index, solo_after): (usize, &Option<Duration>)| {
             let settings = Settings { snapshots, solo_after: *solo_after, spare: index >= count.0 };
-            Arc::new(Host::new(index, count, settings, Arc::clone(&checks)))
+            Arc::new(Host::new(index, count, settings, Arc::clone(&ports), Arc::clone(&checks)))
         };
         let hosts: Vec<_> = solo_after.iter().enumerate().map(host).collect();
         watch_acknowledgements(&hosts, Arc::clone(&checks));
@@ -49,6 +52,7 @@ impl Cluster {
             founders: count.0,
             checks,
             faults: Mutex::default(),
+            removals: Arc::default(),
             writing: Mutex::default(),
         }
     }

@@ -17,6 +17,11 @@ impl SimStore {
         &self.0
     }
 
+    /// Returns a copy of the synced data, like a snapshot of a running machine's disk.
+    pub fn copy(&self) -> Self {
+        Self(Arc::new(self.0.stable()))
+    }
+
     /// Drops everything that was not synced, as a power failure does.
     pub fn power_off(&self) {
         self.0.crash();

@@ -1,12 +1,14 @@
 //! The faults that can happen to a cluster. Each fault begins, lasts for a while, and ends.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use stegcluster::record::Durability;
 use stegcluster::sim::net::Quality;
 use stegcluster::sim::{self, disk, net, process};
 
 use crate::cluster::Cluster;
-use crate::trace;
+use crate::{clients, trace};
 
 /// A fault. Hosts are given by their index.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +47,12 @@ pub enum Fault {
     FailingDisk(usize),
     /// The disk is lost with everything on it.
     Wipe(usize),
+    /// The disk is replaced with a copy that is a few seconds old.
+    Rollback(usize),
+    /// These hosts restart at new addresses. The others keep their old configuration.
+    Move(Vec<usize>),
+    /// Large segments are lost between a host and one other host, or all others.
+    DropLarge(usize, Option<usize>),
     /// The host's wall clock jumps by this many milliseconds.
     Clock(usize, i64),
     /// This many of 1,000 segments break their connection in the middle.
@@ -74,6 +82,7 @@ impl Fault {
             | Self::FailingDisk(host) => host != leader,
             // At most one follower considers the leader dead, which is no quorum.
             Self::Cut(_, _) | Self::CutBoth(_, _) => hosts >= 3,
+            Self::DropLarge(host, other) => host != leader || other.is_some(),
             Self::Clock(_, _) => true,
             Self::Delay(ms) => ms <= 10,
             Self::KillAll
@@ -83,6 +92,8 @@ impl Fault {
             | Self::Loss(_)
             | Self::SlowDisks(_)
             | Self::Wipe(_)
+            | Self::Rollback(_)
+            | Self::Move(_)
             | Self::Breaks(_)
             | Self::Add(_)
             | Self::Remove(_)
@@ -104,7 +115,7 @@ impl Fault {
 
     /// Returns true if the cluster must recover fully before a second fault of this kind.
     pub fn takes_a_disk(&self) -> bool {
-        matches!(self, Self::Wipe(_) | Self::Remove(_) | Self::Recover(_))
+        matches!(self, Self::Wipe(_) | Self::Rollback(_) | Self::Remove(_) | Self::Recover(_))
     }
 
     /// Returns the name of the fault without its parameters.
@@ -143,6 +154,13 @@ impl Fault {
                 sim::pass(Duration::from_millis(20)).await;
                 hosts[host].wipe();
             }
+            Self::Rollback(host) => roll_back(cluster, host).await,
+            Self::Move(ref moved) => {
+                moved.iter().for_each(|host| hosts[*host].kill());
+                moved.iter().for_each(|host| hosts[*host].change_address());
+                moved.iter().for_each(|host| hosts[*host].correct_addresses());
+            }
+            Self::DropLarge(host, other) => drop_large(cluster, host, other, true),
             Self::Clock(host, ms) => process::set_clock(hosts[host].ip, ms),
             Self::Breaks(per_thousand) => net::break_connections(per_thousand),
             Self::Add(host) => {
@@ -199,7 +217,11 @@ impl Fault {
         trace::line(format_args!("END {self:?}"));
         let hosts = &cluster.hosts;
         match *self {
-            Self::Stop(host) | Self::Kill(host) | Self::Wipe(host) => hosts[host].start(),
+            Self::Stop(host) | Self::Kill(host) | Self::Wipe(host) | Self::Rollback(host) => {
+                hosts[host].start()
+            }
+            Self::Move(ref moved) => moved.iter().for_each(|host| hosts[*host].start()),
+            Self::DropLarge(host, other) => drop_large(cluster, host, other, false),
             Self::PowerOff(host) => {
                 hosts[host].power_on();
                 hosts[host].start();
@@ -257,7 +279,11 @@ async fn remove(cluster: &Cluster, host: usize) {
             continue;
         }
         let Some(consensus) = core.late.get().cloned() else { return };
-        let removing = process::spawn_on(ip, async move { consensus.remove(&name).await });
+        let pending = Arc::clone(&cluster.removals);
+        let removing = process::spawn_on(ip, async move {
+            let _pending = pending;
+            consensus.remove(&name).await
+        });
         // Without an answer, the host may or may not be removed. It finds out by itself.
         let told = tokio::time::timeout(OPERATOR_WAITS, removing).await;
         trace::line(format_args!("{} is removed: {told:?}", leaving.name));
@@ -265,6 +291,26 @@ async fn remove(cluster: &Cluster, host: usize) {
             leaving.want(false);
         }
         return;
+    }
+}
+
+/// Copies a disk, and restores the copy once the other nodes have stored a newer checkpoint. No
+/// node can detect a rollback before that.
+async fn roll_back(cluster: &Cluster, host: usize) {
+    let host = &cluster.hosts[host];
+    let copy = host.copy_disk();
+    if clients::put_new(cluster, host, Durability::Quorum).await.is_some() {
+        sim::pass(Duration::from_secs(4)).await;
+        host.kill();
+        sim::pass(Duration::from_millis(20)).await;
+        host.roll_back(copy);
+    }
+}
+
+fn drop_large(cluster: &Cluster, host: usize, other: Option<usize>, drops: bool) {
+    for (a, b) in cluster.directions().filter(|&(a, b)| a == host && other.unwrap_or(b) == b) {
+        net::drop_large(cluster.hosts[a].ip, cluster.hosts[b].ip, drops);
+        net::drop_large(cluster.hosts[b].ip, cluster.hosts[a].ip, drops);
     }
 }
 

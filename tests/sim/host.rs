@@ -1,8 +1,9 @@
 //! A simulated host: its process, and the parts that survive a crash (disk, database, address).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::ControlFlow;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -56,6 +57,10 @@ struct Process {
     /// The host belongs to no cluster: it is a spare that was not added yet, or its cluster removed
     /// it and has all its records.
     out: bool,
+    /// The disk is an older copy, and the node has not noticed yet.
+    rolled_back: bool,
+    /// The node has noticed a rollback, and starts again as a new member.
+    repairs: bool,
 }
 
 /// Settings that can differ between hosts.
@@ -67,11 +72,19 @@ pub struct Settings {
     pub spare: bool,
 }
 
+/// The Raft ports of the hosts that have moved. A host keeps its IP address, by which the simulation
+/// knows its disk and process.
+pub type Ports = Arc<Mutex<BTreeMap<NodeName, u16>>>;
+
+/// A copy of a host's database and small files.
+pub struct DiskCopy(SimStore, BTreeMap<PathBuf, Vec<u8>>);
+
 /// A simulated host.
 pub struct Host {
     pub name: NodeName,
     pub ip: IpAddr,
-    config: ServeConfig,
+    config: Mutex<ServeConfig>,
+    ports: Ports,
     others: Vec<IpAddr>,
     store: Mutex<Arc<SimStore>>,
     process: Arc<Mutex<Process>>,
@@ -103,6 +116,7 @@ impl Host {
         index: usize,
         (founders, hosts): (usize, usize),
         settings: Settings,
+        ports: Ports,
         checks: Arc<Checks>,
     ) -> Self {
         let me = peer(index);
@@ -136,7 +150,8 @@ impl Host {
         Self {
             name: me.name,
             ip,
-            config,
+            config: Mutex::new(config),
+            ports,
             others: (0..hosts).filter(|other| *other != index).map(ip_of).collect(),
             store: Mutex::default(),
             process: Arc::new(Mutex::new(Process { out: settings.spare, ..Process::default() })),
@@ -205,6 +220,9 @@ impl Host {
             }
             self.empty(&[]);
         }
+        if self.process.lock().unwrap().repairs {
+            self.wipe();
+        }
         let number = {
             let mut process = self.process.lock().unwrap();
             if process.started || process.off {
@@ -218,7 +236,7 @@ impl Host {
         let store = Arc::clone(&self.store.lock().unwrap());
         let main = Main {
             others: self.others.clone(),
-            config: self.config.clone(),
+            config: self.config.lock().unwrap().clone(),
             store: Arc::clone(&store),
             process: Arc::clone(&self.process),
             number,
@@ -226,6 +244,7 @@ impl Host {
         };
         let main = process::spawn_on(self.ip, main.run());
         let (name, ip, shared) = (self.name.clone(), self.ip, Arc::clone(&self.process));
+        let checks = Arc::clone(&self.checks);
         // This task does not belong to the host's process, because it must see the process end.
         #[allow(clippy::disallowed_methods, reason = "a task of the simulation's own")]
         tokio::spawn(async move {
@@ -236,6 +255,12 @@ impl Host {
                 // If records are left in the journal, the process must start again with the same
                 // folder.
                 process.out = removed && journalled(store.contents()).is_empty();
+                if let Ok(Err(NodeError::Damaged { cause, .. })) = &ended {
+                    process.repairs = true;
+                    if !process.rolled_back {
+                        checks.violation(format!("{name} wrongly gave up its data: {cause}"));
+                    }
+                }
                 match ended {
                     Ok(Ok(())) => trace::line(format_args!("{name} stopped")),
                     Ok(Err(error)) => trace::line(format_args!("{name} failed: {error}")),
@@ -287,11 +312,49 @@ impl Host {
         self.empty(&lost);
     }
 
+    pub fn copy_disk(&self) -> DiskCopy {
+        DiskCopy(self.store.lock().unwrap().copy(), disk::files(self.ip))
+    }
+
+    /// Replaces the disk with an older copy. The process must not run.
+    pub fn roll_back(&self, DiskCopy(store, files): DiskCopy) {
+        self.wipe();
+        *self.store.lock().unwrap() = Arc::new(store);
+        disk::restore_files(self.ip, files);
+        self.process.lock().unwrap().rolled_back = true;
+    }
+
+    /// Returns true from a rollback until the node has given up that copy.
+    pub fn is_rolled_back(&self) -> bool {
+        self.process.lock().unwrap().rolled_back
+    }
+
+    /// Gives the host a new address, which no configuration has yet.
+    pub fn change_address(&self) {
+        *self.ports.lock().unwrap().entry(self.name.clone()).or_insert(RAFT_PORT) += 1;
+    }
+
+    /// Puts the current addresses of all hosts into this host's configuration.
+    pub fn correct_addresses(&self) {
+        let (mut config, ports) = (self.config.lock().unwrap(), self.ports.lock().unwrap());
+        let port = |name: &NodeName| ports.get(name).copied().unwrap_or(RAFT_PORT);
+        config.raft_listen.set_port(port(&self.name));
+        config.raft_advertise = config.raft_listen.to_string();
+        for peer in &mut config.peers {
+            let (ip, _) = peer.raft_addr.split_once(':').unwrap();
+            peer.raft_addr = format!("{ip}:{}", port(&peer.name));
+        }
+    }
+
     /// Empties the disk. Acknowledged records may be lost only if they are in `excused`.
     fn empty(&self, excused: &[Record]) {
         disk::replace(self.ip);
         *self.store.lock().unwrap() = Arc::default();
-        self.process.lock().unwrap().out = !self.is_wanted();
+        {
+            let mut process = self.process.lock().unwrap();
+            (process.out, process.rolled_back, process.repairs) = (!self.is_wanted(), false, false);
+        }
+        self.correct_addresses();
         let mut checks = self.checks.lock();
         checks.records.wiped(self.name.as_str(), excused);
         checks.reads.forget(self.name.as_str());
@@ -303,7 +366,8 @@ impl Host {
         let store = Arc::clone(&self.store.lock().unwrap());
         let before = all_records(store.contents());
         let cluster = process::enter(self.ip, || {
-            let datadir = DataDir::open(&self.config.data_dir, &self.name).unwrap();
+            let directory = self.config.lock().unwrap().data_dir.clone();
+            let datadir = DataDir::open(&directory, &self.name).unwrap();
             let survey = recover::survey(&**store.contents()).unwrap();
             let me = datadir.identity().raft_id;
             let me = survey.members.iter().find(|member| Some(member.raft_id) == me).unwrap();

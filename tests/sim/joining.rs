@@ -34,7 +34,13 @@ pub async fn three_and_a_newcomer(snapshots: Snapshots) -> Arc<Cluster> {
     }
     let settings = Settings { snapshots, solo_after: None, spare: false };
     let checks = Arc::clone(&cluster.checks);
-    cluster.hosts.push(Arc::new(Host::new(NEWCOMER, (NEWCOMER, NEWCOMER + 1), settings, checks)));
+    cluster.hosts.push(Arc::new(Host::new(
+        NEWCOMER,
+        (NEWCOMER, NEWCOMER + 1),
+        settings,
+        Arc::default(),
+        checks,
+    )));
     Arc::new(cluster)
 }
 

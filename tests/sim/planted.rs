@@ -73,3 +73,8 @@ fn a_removed_node_that_keeps_its_journal_is_caught() {
 fn a_second_cluster_is_caught() {
     is_caught(Bug::FormByMajority, Mix::Members, &["two clusters", "not whole"]);
 }
+
+#[test]
+fn health_that_comes_from_heartbeats_is_caught() {
+    is_caught(Bug::HealthFromHeartbeats, Mix::Silence, &["can lose"]);
+}

@@ -14,7 +14,7 @@ use tokio::runtime::{Builder, RngSeed};
 use crate::clients::{self, Stop};
 use crate::cluster::Cluster;
 use crate::faults::Fault;
-use crate::properties::liveness;
+use crate::properties::{liveness, tolerance};
 use crate::schedule::{Episode, Mix, SPARES, Schedule, Situation};
 use crate::trace;
 
@@ -63,6 +63,8 @@ pub struct Stats {
     pub elections: usize,
     pub votes: u32,
     pub calm_times: u32,
+    /// How often as many nodes were killed as the cluster said it could lose.
+    pub losses: u32,
     /// Acknowledged entries that were looked for on the disks.
     pub looked_for: u32,
     /// How many times a node received its ledger as a snapshot.
@@ -165,6 +167,7 @@ fn judge(cluster: &Cluster, simulated: Duration, healed_within: Duration) -> Out
         elections: checks.leaders.elections(),
         votes: checks.evidence.granted,
         calm_times: checks.terms.calm_times,
+        losses: checks.losses,
         looked_for: checks.stable.looked_for,
         snapshots: cluster.hosts.iter().map(|host| host.snapshots()).sum(),
         simulated,
@@ -297,6 +300,11 @@ async fn go_through(cluster: &Arc<Cluster>, episode: &Episode) {
         sim::pass(Duration::from_millis(apart)).await;
     }
     sim::pass(episode.lasts).await;
+    let is_calm = cluster.checks.lock().terms.is_calm();
+    if !is_calm && episode.faults.iter().all(tolerance::is_steady) && random::draw(|r| r.chance(15))
+    {
+        tolerance::check(cluster).await;
+    }
     if let Some(then) = &episode.then {
         then.begin(cluster).await;
     }

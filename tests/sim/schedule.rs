@@ -67,7 +67,7 @@ impl Mix {
 /// Number of hosts that are not members at first.
 pub const SPARES: usize = 1;
 /// Percentage of episodes in which a disk is lost or the members change, if the mix allows it.
-const MEMBERS: u64 = 20;
+const MEMBERS: u64 = 28;
 /// Percentage of episodes that last until nodes begin to serve alone.
 const LONG: u64 = 25;
 /// Just over the longest election timeout, as the configuration requires.
@@ -188,7 +188,7 @@ impl Schedule {
         };
         if members > 0 && self.random.chance(members) {
             let host = self.victim(leader);
-            match (self.random.within(0..=9), now.out) {
+            match (self.random.within(0..=14), now.out) {
                 // Only founders can be recovered, because the others must find the host in their
                 // configuration.
                 (0, _) if now.whole && host < self.hosts => faults = vec![Fault::Recover(host)],
@@ -198,6 +198,12 @@ impl Schedule {
                     let dead = faults.iter().find_map(Fault::dead);
                     let dead = dead.filter(|_| self.random.chance(80));
                     then = Some(Fault::Remove(dead.unwrap_or(host)));
+                }
+                (10..=12, _) if now.whole => faults.insert(0, Fault::Rollback(host)),
+                (13..=14, _) if now.whole => {
+                    let mut moved = self.members.clone();
+                    moved.retain(|other| *other == host || self.random.chance(60));
+                    faults.insert(0, Fault::Move(moved));
                 }
                 _ if !now.disk_lost => faults.insert(0, Fault::Wipe(host)),
                 _ => {}
@@ -233,12 +239,12 @@ impl Schedule {
     fn fault(&mut self, leader: usize) -> Fault {
         let host = self.victim(leader);
         let other = self.other(host);
-        let all = 0..=21;
+        let all = 0..=23;
         let kind = match self.mix {
             Mix::All | Mix::Moments => self.random.within(all),
             Mix::Power => *self.random.pick(&[2, 3, 3, 15, 15]),
             Mix::Alone => *self.random.pick(&[6, 7, 8, 9, 9, 10, 10, 11]),
-            Mix::Silence => *self.random.pick(&[4, 4, 5, 6, 7, 8, 9, 10, 11]),
+            Mix::Silence => *self.random.pick(&[4, 4, 5, 6, 7, 8, 9, 10, 11, 22, 23]),
             Mix::Members => *self.random.pick(&[0, 1, 1, 2, 4, 9, 9, 14]),
             Mix::Snapshots => *self.random.pick(&[1, 2, 9]),
         };
@@ -262,6 +268,8 @@ impl Schedule {
             16 => Fault::StuckDisk(host),
             17 => Fault::FailingDisk(host),
             21 => Fault::Breaks(self.random.within(1..=30)),
+            22 => Fault::DropLarge(host, None),
+            23 => Fault::DropLarge(host, Some(other)),
             19 => Fault::Clock(host, self.random.within(0..=7_200_000) as i64 - 3_600_000),
             _ => Fault::KillAll,
         }

@@ -22,7 +22,7 @@ const PRINTED: u64 = 250;
 /// With this many runs, every kind of fault must occur.
 const ENOUGH: u64 = 150;
 /// Number of kinds of faults that `schedule` draws.
-const KINDS: usize = 25;
+const KINDS: usize = 28;
 /// Number of trace lines to show for a failed run.
 const SHOWN: usize = 60;
 
@@ -70,6 +70,7 @@ impl Totals {
         total.hermits += stats.hermits;
         total.reads += stats.reads;
         total.elections += stats.elections;
+        total.losses += stats.losses;
         total.votes += stats.votes;
         total.calm_times += stats.calm_times;
         total.looked_for += stats.looked_for;
@@ -86,7 +87,7 @@ impl Totals {
         println!(
             "{runs} runs in {:.1} s ({:.0} a minute), {:.0} s simulated: {} records acknowledged by a \
              quorum, {} unknown, {} entries looked for on disks, {} snapshots, {} linearizable \
-             reads, {} elections, {} votes, {} calm periods, \
+             reads, {} elections, {} votes, {} calm periods, {} tests of \"can lose\", \
              healed within {:.1} s, faults {:?}; nodes served alone {} times and acknowledged {} \
              records, {} drained, {} of them under another id; they refused {} linearizable reads, \
              and their Raft state was checked {} times",
@@ -101,6 +102,7 @@ impl Totals {
             stats.elections,
             stats.votes,
             stats.calm_times,
+            stats.losses,
             stats.healed_within.as_secs_f64(),
             stats.faults,
             stats.solos,
@@ -170,6 +172,7 @@ fn every_property_holds_whatever_the_seed() {
             "nobody served alone"
         );
         assert!(stats.conflicts > 0 && stats.refused_reads > 0 && stats.hermits > 0);
+        assert!(stats.losses > 0, "\"can lose\" was never tested");
         assert_eq!(stats.faults.len(), KINDS, "not every kind of fault: {:?}", stats.faults);
     }
 }

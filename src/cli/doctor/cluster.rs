@@ -277,7 +277,10 @@ fn machines(seen: &Seen, findings: &mut Findings) {
         }
     }
     if let Some(condition) = own.condition.filter(|condition| *condition != Condition::Well) {
-        let advice = "see its log and the kernel log; until it is well, other nodes lead";
+        let advice = match condition {
+            Condition::NotReplicating => "check its link to the leader (MTU, firewall) and its log",
+            _ => "see its log and the kernel log; until it is well, other nodes lead",
+        };
         findings.problem(format!("health of {name}"), condition.to_string(), advice);
     }
     if own.mode == Mode::Faulted {

@@ -37,8 +37,8 @@ fn led(best: &ClusterStatus, findings: &mut Findings) {
             best.term, best.can_lose
         ),
     };
-    if voters > 1 && best.can_lose == 0 {
-        let advice = "bring back the nodes that are down before another is lost";
+    if !best.healthy || (voters > 1 && best.can_lose == 0) {
+        let advice = "repair the nodes and links that `stegcluster status` names";
         findings.warn("leader", text, advice);
     } else {
         findings.ok("leader", text);

@@ -2,6 +2,7 @@
 //! learner, and then makes it a voter. Begin with [`ask_for_number`]; after that, [`keep_joined`]
 //! keeps the node a voter and its addresses up to date.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -235,8 +236,14 @@ pub async fn keep_joined(
         let asked = {
             let view = views.borrow();
             let leader = view.leader_member().map(|leader| leader.raft_addr.clone());
+            // A leader that has moved still has its old address in the view.
+            let leader = if view.i_lead() { Some(join.raft_addr.clone()) } else { leader };
+            let others = view.members.iter().filter(|member| member.raft_id != me);
+            let others = others.map(|member| member.raft_addr.clone());
             let configured = mounts.config.peers.iter().map(|peer| peer.raft_addr.clone());
-            leader.into_iter().chain(configured).collect::<Vec<_>>()
+            let mut seen = BTreeSet::new();
+            let all = leader.into_iter().chain(configured).chain(others);
+            all.filter(|addr| seen.insert(addr.clone())).collect::<Vec<_>>()
         };
         for addr in &asked {
             match ask(&links, addr, &join).await {

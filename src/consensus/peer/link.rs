@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use super::PeerError;
+use super::addresses::Addresses;
 use super::envelope::{self, Sender};
 use crate::clock::{self, Instant};
 use crate::host::net::dial::{self, Body, DialError};
@@ -40,6 +41,8 @@ pub enum Lane {
     Service,
     Probe,
     Watch,
+    /// The periodic check between any two members.
+    Check,
     /// An operator's command to another node. Injected network faults do not stop it, because it
     /// may be the command that ends them.
     Order,
@@ -57,6 +60,7 @@ pub struct Links {
     trust: PeerTrust,
     /// The node expected at each address, as far as it is known.
     names: Arc<RwLock<BTreeMap<String, NodeName>>>,
+    addresses: Addresses,
     idle: Arc<Mutex<Idle>>,
     traffic: Traffic,
     heard: Arc<Mutex<BTreeMap<String, Heard>>>,
@@ -80,6 +84,7 @@ impl Links {
             gate,
             trust,
             names,
+            addresses: Addresses::default(),
             idle,
             heard: Arc::default(),
             traffic: Traffic::default(),
@@ -117,7 +122,12 @@ impl Links {
     }
 
     fn expected(&self, addr: &str) -> Option<NodeName> {
-        self.names.read().unwrap_or_else(PoisonError::into_inner).get(addr).cloned()
+        let names = self.names.read().unwrap_or_else(PoisonError::into_inner);
+        self.addresses.owner(addr).or_else(|| names.get(addr).cloned())
+    }
+
+    pub fn addresses(&self) -> &Addresses {
+        &self.addresses
     }
 
     /// Returns what the last answer of the peer at `addr` showed, or `None` if there was none.
@@ -155,12 +165,13 @@ impl Links {
     pub fn to(&self, addr: impl Into<String>, lane: Lane) -> Link {
         let addr = addr.into();
         let counts = self.traffic.peer(&addr);
-        Link { links: self.clone(), addr, lane, to: None, counts }
+        Link { links: self.clone(), addr, lane, to: None, expected: None, counts }
     }
 
-    /// Returns a link to one member. If another member now has that address, it refuses the
-    /// messages.
+    /// Returns a link to one member: at the address that it announced, else at `addr`. If another
+    /// member now has that address, it refuses the messages.
     pub fn to_member(&self, member: RaftId, addr: impl Into<String>, lane: Lane) -> Link {
+        let addr = self.addresses.of(member).map_or_else(|| addr.into(), |now| now.raft_addr);
         Link { to: Some(member), ..self.to(addr, lane) }
     }
 
@@ -192,10 +203,25 @@ pub struct Link {
     addr: String,
     lane: Lane,
     to: Option<RaftId>,
+    /// Overrides the node that [`Links`] expects at `addr`.
+    expected: Option<NodeName>,
     counts: PeerCounts,
 }
 
 impl Link {
+    /// Returns a link that looks for the same member, called `name`, at `addr`.
+    pub fn redirected(&self, addr: &str, name: &NodeName) -> Self {
+        Self { to: self.to, expected: Some(name.clone()), ..self.links.to(addr, self.lane) }
+    }
+
+    /// Returns this link with the member's latest address.
+    pub fn current(&self) -> Self {
+        match self.to {
+            Some(member) => self.links.to_member(member, &self.addr, self.lane),
+            None => self.clone(),
+        }
+    }
+
     pub fn rt(&self) -> &RaftRt {
         &self.links.rt
     }
@@ -400,7 +426,7 @@ impl Link {
         // Connecting needs an answer from the peer, so incoming messages must pass too.
         self.pass_gate(Way::In).await;
         let Links { rt, trust, .. } = &self.links;
-        let expected = self.links.expected(&self.addr);
+        let expected = self.expected.clone().or_else(|| self.links.expected(&self.addr));
         let dialled = dial::http(rt, &self.addr, PEER_DIAL_MAX, trust, expected.as_ref()).await;
         dialled.map_err(|error| match error {
             DialError::Refused => PeerError::Refused { peer: self.addr.clone() },
@@ -476,7 +502,7 @@ fn kind_of(lane: Lane, path: &str) -> Kind {
         (_, "/raft/pre-vote") => Kind::Prevote,
         (_, "/raft/transfer") => Kind::Transfer,
         (_, "/detector/suspect") => Kind::Preround,
-        (Lane::Entries | Lane::Vote | Lane::Service | Lane::Watch | Lane::Order, _) => Kind::Other,
+        _ => Kind::Other,
     }
 }
 

@@ -5,6 +5,7 @@
 //! Messages from another cluster are refused before a handler sees the body. The modules that
 //! provide the handlers define what the messages mean.
 
+pub mod addresses;
 pub mod envelope;
 pub mod exchange;
 pub mod frames;

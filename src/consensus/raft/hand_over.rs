@@ -15,6 +15,7 @@ use super::Consensus;
 use super::types::position;
 use crate::api::cluster::Transferred;
 use crate::clock;
+use crate::config::Timings;
 use crate::consensus::peer::PeerError;
 use crate::consensus::peer::link::Lane;
 use crate::consensus::view::{LeaderView, Member};
@@ -56,6 +57,13 @@ pub struct Fitness {
     /// Its disk has little or no free space.
     #[serde(default)]
     pub disk_full: bool,
+}
+
+impl Fitness {
+    /// Returns true if the voter's disk is neither slow nor full.
+    pub fn disk_works(&self, timings: &Timings) -> bool {
+        !self.disk_full && self.stalled_ms < timings.fsync_handover_ms as f64
+    }
 }
 
 /// Why the requested hand-over failed. Another node may lead now.

@@ -70,6 +70,12 @@ impl LogStore {
         Ok(Self { rt, store, writer, memory: Arc::new(Mutex::new(memory)) })
     }
 
+    /// Returns the term and the last log index that are on stable storage.
+    pub fn durable(&self) -> (u64, u64) {
+        let memory = self.memory();
+        (memory.vote.map_or(0, |vote| vote.leader_id.term), memory.flushed)
+    }
+
     fn memory(&self) -> MutexGuard<'_, Memory> {
         locked(&self.memory)
     }

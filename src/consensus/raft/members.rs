@@ -99,8 +99,11 @@ impl Consensus {
         let (id, name) = (member.raft_id, &member.name);
         let former = |other: &&Member| other.name == *name && other.raft_id != id;
         let known = view.member(id);
-        match known {
-            Some(known) if node_of(known) != node_of(member) => {
+        // The view already shows announced addresses, so compare with the log.
+        let logged =
+            self.raft.metrics().borrow_watched().membership_config.get_node(&id.0).cloned();
+        match logged {
+            Some(logged) if logged != node_of(member) => {
                 let nodes = BTreeMap::from([(id.0, node_of(member))]);
                 self.raft.change_membership(ChangeMembers::SetNodes(nodes), true).await?;
             }

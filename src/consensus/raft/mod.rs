@@ -3,18 +3,22 @@
 //! Begin with [`Consensus`], which the rest of the node uses to propose commands, read
 //! consistently, watch who leads, and change members. Then read `options`, the log (`log_store`,
 //! and [`LogWriter`], which writes it), `state_machine`, and the messages between nodes (`network`
-//! sends them, `rpc` receives them).
+//! sends them, `rpc` receives them). `progress` defines the health of the cluster.
 
 mod campaign;
 mod denials;
 mod hand_over;
 mod log_store;
 mod members;
+mod monitor;
 mod network;
 mod options;
+mod peer_check;
 mod pipeline;
+mod progress;
 mod reads;
 pub mod recover;
+mod rollback;
 mod rpc;
 #[cfg(sim)]
 mod sim_runtime;
@@ -49,12 +53,12 @@ use types::{MemberNode, TypeConfig};
 
 use crate::api::cluster::{Denial, Role};
 use crate::clock;
-use crate::config::{Snapshots, Timings};
+use crate::config::{PeerConfig, Snapshots, Timings};
 use crate::consensus::ledger::chain::Head;
 use crate::consensus::ledger::query::Ledger;
 use crate::consensus::ledger::transfer::discard_unfinished;
 use crate::consensus::ledger::{Command, Outcome};
-use crate::consensus::peer::link::{Lane, Links};
+use crate::consensus::peer::link::Links;
 use crate::consensus::view::{LeaderView, Member};
 use crate::host::rt::RaftRt;
 use crate::host::store::{Disk, LogWriter, Store, StoreError};
@@ -96,6 +100,11 @@ pub struct Parts {
     pub me: RaftId,
     pub cluster: ClusterUuid,
     pub cluster_name: String,
+    /// This node's addresses for clients and for peers, as `HOST:PORT`.
+    pub http_addr: String,
+    pub raft_addr: String,
+    /// The other nodes in this node's configuration.
+    pub peers: Vec<PeerConfig>,
     pub timings: Timings,
     pub snapshots: Snapshots,
     pub store: Arc<dyn Store>,
@@ -124,6 +133,9 @@ pub struct Consensus {
     reads: mpsc::Sender<reads::Read>,
     denials: denials::Denials,
     head: LedgerHead,
+    log: log_store::LogStore,
+    rollback: Arc<rollback::RollbackGuard>,
+    checks: Arc<peer_check::PeerChecks>,
 }
 
 fn not_written(error: ClientWriteError<TypeConfig>) -> ProposeError {
@@ -148,25 +160,31 @@ impl Consensus {
         let Parts { timings, store, links, metrics, .. } = &*parts;
         let rt = links.rt();
         let options = options::options(&parts.cluster_name, timings, &parts.snapshots)?;
-        let (log, head) = {
+        let me = parts.me;
+        let (log, head, (rollback, this_start)) = {
             let (own_rt, store, writer) = (rt.clone(), Arc::clone(store), parts.writer.clone());
             rt.blocking(move || {
                 discard_unfinished(&*store)?;
                 let head = Ledger::new(Arc::clone(&store)).head()?;
-                Ok::<_, StoreError>((log_store::LogStore::open(own_rt, store, writer)?, head))
+                let rollback = rollback::RollbackGuard::open(me, &*store)?;
+                let log = log_store::LogStore::open(own_rt, store, writer)?;
+                Ok::<_, StoreError>((log, head, rollback))
             })
             .await?
         };
+        parts.writer.write_and_wait(this_start).await?;
+        let rollback = Arc::new(rollback);
         let head = LedgerHead::new(head.into());
         let (own_store, own_metrics) = (Arc::clone(store), Arc::clone(metrics));
         let machine = StateMachine::new(rt.clone(), own_store, own_metrics, Arc::clone(&head));
         let denials = denials::Denials::default();
-        let network = network::Network::new(links.clone(), denials.clone());
-        let raft = Raft::new(parts.me.0, Arc::new(options), network, log, machine)
+        let network = network::Network::new(links.clone(), denials.clone(), Arc::clone(&rollback));
+        let raft = Raft::new(parts.me.0, Arc::new(options), network, log.clone(), machine)
             .await
             .map_err(|error| StartError::State(error.to_string()))?;
         let view = views.subscribe();
-        let publishing = view::publish(Arc::clone(&parts), raft.clone(), views);
+        let (replication, reported) = watch::channel(None);
+        let publishing = view::publish(Arc::clone(&parts), raft.clone(), views, reported);
         rt.spawn_until_stop("leader view", publishing);
         let (reads, waiting) = mpsc::channel(READS_PER_ROUND_MAX);
         let rounds = reads::Rounds { parts: Arc::clone(&parts), raft: raft.clone() };
@@ -183,10 +201,26 @@ impl Consensus {
             reads,
             denials,
             head,
+            log,
+            rollback,
+            checks: Arc::default(),
         };
-        let changes = consensus.clone().keep_changes_finished();
-        consensus.rt().spawn_until_stop("membership changes", changes);
+        let (rt, this) = (consensus.rt(), || consensus.clone());
+        rt.spawn_until_stop("membership changes", this().keep_changes_finished());
+        rt.spawn_until_stop("peer checks", this().check_peers());
+        rt.spawn_until_stop("replication monitor", this().monitor(replication));
+        rt.spawn_until_stop("step down", this().step_down_when_stalled());
+        let Self { rollback, parts, .. } = this();
+        // A failed write ends the node, which reports it.
+        let persisting = async move { drop(rollback.persist(&parts.writer).await) };
+        rt.spawn_until_stop("checkpoints", persisting);
         Ok(consensus)
+    }
+
+    /// Waits until a peer proves that this node's disk was rolled back, and returns the evidence.
+    /// The node must then stop, and rejoin as a new member. Cancel-safe.
+    pub async fn rolled_back(&self) -> String {
+        self.rollback.detected().await
     }
 
     pub fn me(&self) -> RaftId {
@@ -241,8 +275,7 @@ impl Consensus {
     /// Safe: it only asks.
     pub async fn await_founders(&self, founders: &[Member], within: Duration) {
         let ready = async |founder: &Member| {
-            let link = self.parts.links.to_member(founder.raft_id, &founder.raft_addr, Lane::Vote);
-            while link.call::<_, ()>(types::READY, &(), within).await.is_err() {
+            while self.locate(founder).await.is_err() {
                 tokio::time::sleep(READY_INTERVAL).await;
             }
         };

@@ -2,6 +2,7 @@
 //! there is a message to send.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
@@ -16,11 +17,13 @@ use openraft::{AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
 use super::denials::Denials;
 use super::pipeline::{self, APPEND, rpc_error};
+use super::rollback::RollbackGuard;
 use super::snapshot;
 use super::state_machine::SnapshotData;
 use super::types::{
     MemberNode, PRE_VOTE, Snapshot, SnapshotHead, TRANSFER, TypeConfig, VOTE, Vote,
 };
+use crate::consensus::peer::PeerError;
 use crate::consensus::peer::link::{Lane, Link, Links};
 use crate::ident::{NodeName, RaftId};
 use crate::observe::traffic::Kind;
@@ -37,11 +40,12 @@ const COMMIT_ALONE_AFTER: Duration = Duration::from_millis(2);
 pub struct Network {
     links: Links,
     denials: Denials,
+    rollback: Arc<RollbackGuard>,
 }
 
 impl Network {
-    pub fn new(links: Links, denials: Denials) -> Self {
-        Self { links, denials }
+    pub fn new(links: Links, denials: Denials, rollback: Arc<RollbackGuard>) -> Self {
+        Self { links, denials, rollback }
     }
 
     fn connection(&self, target: u64, node: &MemberNode, entries: Lane) -> Connection {
@@ -52,6 +56,7 @@ impl Network {
             vote: to(Lane::Vote),
             snapshot: to(Lane::Snapshot),
             denials: self.denials.clone(),
+            rollback: Arc::clone(&self.rollback),
         }
     }
 }
@@ -75,6 +80,27 @@ pub struct Connection {
     vote: Link,
     snapshot: Link,
     denials: Denials,
+    rollback: Arc<RollbackGuard>,
+}
+
+impl Connection {
+    /// Asks for a vote or a pre-vote, and notes a denial.
+    async fn request_vote(
+        &self,
+        path: &str,
+        request: &VoteRequest<TypeConfig>,
+        option: &RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, PeerError> {
+        let link = self.vote.current();
+        let response = if self.rollback.admits(&self.name) {
+            link.call(path, request, option.soft_ttl()).await
+        } else {
+            let cause = "it has not responded since this node started".to_owned();
+            Err(PeerError::Unreachable { peer: link.addr().to_owned(), cause })
+        };
+        self.denials.note(&self.name, request, &response);
+        response
+    }
 }
 
 type RpcError = RPCError<TypeConfig>;
@@ -87,7 +113,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.entries.call(APPEND, &rpc, option.soft_ttl()).await.map_err(rpc_error)
+        self.entries.current().call(APPEND, &rpc, option.soft_ttl()).await.map_err(rpc_error)
     }
 
     fn stream_append<'s, S>(
@@ -102,7 +128,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let sending =
-            pipeline::send(self.entries.clone(), Box::pin(joined(input)), option.soft_ttl());
+            pipeline::send(self.entries.current(), Box::pin(joined(input)), option.soft_ttl());
         Box::pin(async move { Ok(sending) })
     }
 
@@ -112,9 +138,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let term = rpc.vote.leader_id.term;
-        let answer: Result<VoteResponse<TypeConfig>, _> =
-            self.vote.call(VOTE, &rpc, option.soft_ttl()).await;
-        self.denials.note(&self.name, &rpc, &answer);
+        let answer = self.request_vote(VOTE, &rpc, &option).await;
         match &answer {
             Ok(answer) if answer.vote_granted => {
                 self.vote.granted(Kind::Vote);
@@ -131,9 +155,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let answer: Result<VoteResponse<TypeConfig>, _> =
-            self.vote.call(PRE_VOTE, &rpc, option.soft_ttl()).await;
-        self.denials.note(&self.name, &rpc, &answer);
+        let answer = self.request_vote(PRE_VOTE, &rpc, &option).await;
         if answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
             self.vote.granted(Kind::Prevote);
         }
@@ -165,7 +187,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.vote.call(TRANSFER, &request, option.soft_ttl()).await.map_err(rpc_error)
+        self.vote.current().call(TRANSFER, &request, option.soft_ttl()).await.map_err(rpc_error)
     }
 
     fn backoff(&self) -> Option<Backoff> {

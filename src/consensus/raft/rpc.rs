@@ -16,9 +16,10 @@ use tokio::sync::Semaphore;
 
 use super::Consensus;
 use super::hand_over::FITNESS;
+use super::peer_check::CHECK;
 use super::pipeline::{APPEND, APPEND_ALL, UNANSWERED_MAX};
 use super::reads::FOLLOWS;
-use super::types::{PRE_VOTE, READY, TRANSFER, TypeConfig, VOTE, Vote};
+use super::types::{PRE_VOTE, TRANSFER, TypeConfig, VOTE, Vote};
 use crate::consensus::detector::{Contact, Verdict};
 use crate::consensus::peer::envelope::Envelope;
 use crate::consensus::peer::frames::{Frames, frame};
@@ -80,8 +81,11 @@ pub fn mount(
         });
     }
     mount_votes(routes, late, contact, verdict, events);
-    answer(routes, READY, late, |_, _, (): ()| async { Ok(()) });
-    answer(routes, FOLLOWS, late, |consensus, _, leader: Vote| async move {
+    answer(routes, CHECK, late, |consensus, envelope, request| async move {
+        consensus.respond_to_check(&envelope.from, request).await
+    });
+    answer(routes, FOLLOWS, late, |consensus, envelope, leader: Vote| async move {
+        for_itself(&consensus, &envelope, &leader)?;
         // Ask Raft's own task: the metrics may not show this node's newest vote yet.
         let vote = consensus.raft.with_raft_state(|state| *state.vote_ref()).await;
         vote.map(|vote| vote.leader_id == leader.leader_id).map_err(failed)
@@ -162,7 +166,7 @@ fn mount_votes(
 
 /// Refuses a message if its sender is not the candidate or leader that `vote` names. So no node can
 /// act as candidate or leader in another's name. A candidate or leader that is not in this node's
-/// list of members yet is accepted.
+/// list of members yet is accepted. Also refuses it until `rollback` admits the sender.
 pub(super) fn for_itself(
     consensus: &Consensus,
     envelope: &Envelope,
@@ -173,6 +177,9 @@ pub(super) fn for_itself(
     if let Some(other) = member.filter(|member| member.name != envelope.from) {
         let reason = format!("{} sent this message in the name of {}", envelope.from, other.name);
         return Err(Refusal::forbidden(reason));
+    }
+    if !consensus.rollback.admits(&envelope.from) {
+        return Err(Refusal::unavailable("this node is checking that its data are current"));
     }
     Ok(())
 }

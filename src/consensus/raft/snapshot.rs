@@ -72,6 +72,7 @@ pub async fn send(
     };
     loop {
         let sending = sending.clone();
+        let link = link.current();
         match link.call_streaming(SNAPSHOT, body, IDLE_MAX, move || sending.moved()).await {
             Ok(Taken::Ok(answer)) => return Ok(answer),
             Ok(Taken::Err(reason)) => {

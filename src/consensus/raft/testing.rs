@@ -27,6 +27,9 @@ pub async fn lead(store: Arc<dyn Store>, founders: &[Member]) -> Consensus {
         me: me.raft_id,
         cluster,
         cluster_name: "test".into(),
+        http_addr: me.http_addr.clone(),
+        raft_addr: me.raft_addr.clone(),
+        peers: Vec::new(),
         timings: Timings::default(),
         snapshots: Snapshots::default(),
         writer: LogWriter::start(Arc::clone(&store), Arc::clone(&metrics)).unwrap(),
@@ -37,6 +40,10 @@ pub async fn lead(store: Arc<dyn Store>, founders: &[Member]) -> Consensus {
     };
     let (views, mut seen) = watch::channel(Arc::default());
     let consensus = Consensus::start(parts, views).await.unwrap();
+    // The other founders are test doubles, which know no checkpoints.
+    for founder in founders {
+        consensus.rollback.verify(&founder.name, None, consensus.rollback.checkpoint(0, 0));
+    }
     consensus.initialize(founders).await.unwrap();
     seen.wait_for(|view| view.i_lead() && view.quorum).await.unwrap();
     consensus

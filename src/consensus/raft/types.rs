@@ -10,8 +10,6 @@ use crate::ident::{LogPosition, NodeName};
 
 pub const VOTE: &str = "/raft/vote";
 pub const PRE_VOTE: &str = "/raft/pre-vote";
-/// Succeeds once the node can vote.
-pub const READY: &str = "/raft/ready";
 pub const TRANSFER: &str = "/raft/transfer";
 
 /// A member, as Raft's membership entries store it.

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::types::{MemberNode, Membership, TypeConfig, position};
 use super::{Parts, Raft};
 use crate::clock;
-use crate::consensus::view::{LeaderView, Member};
+use crate::consensus::view::{LeaderView, Member, Replication};
 use crate::ident::{LogPosition, RaftId, Term};
 
 /// The shortest time between two wake-ups of watchers when only log positions changed. Each record
@@ -20,14 +20,27 @@ const POSITIONS_INTERVAL: Duration = Duration::from_millis(100);
 /// Publishes this node's view until Raft stops. The channel always has the newest view. Tasks that
 /// wait for a change are woken at once, or within [`POSITIONS_INTERVAL`] if only log positions
 /// changed.
-pub async fn publish(parts: Arc<Parts>, raft: Raft, views: watch::Sender<Arc<LeaderView>>) {
+pub async fn publish(
+    parts: Arc<Parts>,
+    raft: Raft,
+    views: watch::Sender<Arc<LeaderView>>,
+    mut replication: watch::Receiver<Option<Replication>>,
+) {
+    let mut addresses = parts.links.addresses().subscribe();
     let (metrics, lease_ms) = (&parts.metrics, parts.timings.election_timeout_max_ms);
     let mut raft_metrics = raft.metrics();
     let mut told_at = clock::now();
     let mut untold = false;
     loop {
         let last_log = position(raft.data_metrics().borrow_watched().last_log.as_ref());
-        let view = view_of(parts.me, &raft_metrics.borrow_watched(), last_log, lease_ms);
+        let mut view = view_of(parts.me, &raft_metrics.borrow_watched(), last_log, lease_ms);
+        let is_current = |state: &Replication| view.leader.is_some() && state.term == view.term;
+        view.replication = replication.borrow_and_update().clone().filter(is_current);
+        for member in &mut view.members {
+            if let Some(now) = parts.links.addresses().of(member.raft_id) {
+                (member.http_addr, member.raft_addr) = (now.http_addr, now.raft_addr);
+            }
+        }
         metrics.raft_term.set(view.term.0 as i64);
         metrics.raft_is_leader.set(i64::from(view.i_lead()));
         metrics.raft_committed_index.set(view.committed as i64);
@@ -45,6 +58,8 @@ pub async fn publish(parts: Arc<Parts>, raft: Raft, views: watch::Sender<Arc<Lea
         }
         tokio::select! {
             changed = raft_metrics.changed() => if changed.is_err() { return },
+            Ok(()) = replication.changed() => {}
+            Ok(()) = addresses.changed() => {}
             () = tokio::time::sleep_until(told_at + POSITIONS_INTERVAL), if untold => {}
         }
     }
@@ -91,5 +106,6 @@ fn view_of(
         committed: metrics.local_committed.map_or(0, |log_id| log_id.index()),
         applied: metrics.last_applied.map_or(0, |log_id| log_id.index()),
         members: members_of(membership),
+        replication: None,
     }
 }

@@ -487,6 +487,7 @@ pub fn whole(statuses: &[Option<ClusterStatus>]) -> bool {
             && status.term == first.term
             && status.cluster_uuid == first.cluster_uuid
             && status.quorum
+            && (status.healthy || status.nodes.len() > statuses.len())
     };
     let voters = first.nodes.iter().filter(|node| node.voter && node.healthy).count();
     statuses.iter().all(|status| status.as_ref().is_some_and(same)) && voters >= statuses.len()

@@ -100,6 +100,16 @@ pub fn replace(host: IpAddr) {
     with(host, |disk| disk.files.clear());
 }
 
+/// Returns a copy of the disk's small files.
+pub fn files(host: IpAddr) -> BTreeMap<PathBuf, Vec<u8>> {
+    with(host, |disk| disk.files.clone())
+}
+
+/// Replaces the disk's small files with a copy from [`files`].
+pub fn restore_files(host: IpAddr, files: BTreeMap<PathBuf, Vec<u8>>) {
+    with(host, |disk| disk.files = files);
+}
+
 /// Waits as long as one fsync takes on the running process's disk. Every simulated blocking job
 /// begins with this.
 pub async fn delay() {

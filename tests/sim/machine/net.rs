@@ -28,7 +28,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 pub use self::faults::{
-    break_connections, cut, mend, passes, power_off, power_on, set_default_quality, set_quality,
+    break_connections, cut, drop_large, mend, passes, power_off, power_on, set_default_quality,
+    set_quality,
 };
 use super::{process, random};
 use crate::clock::{self, Instant};
@@ -40,6 +41,8 @@ const WINDOW_BYTES: usize = 256 * 1024;
 const BACKLOG_MAX: usize = 1024;
 /// How long a kernel waits before it sends a lost segment again.
 const RESEND_MS: u64 = 200;
+/// The largest segment that passes a link that drops large ones.
+const SMALL_BYTES_MAX: usize = 1400;
 const FIRST_EPHEMERAL_PORT: u16 = 40_000;
 
 /// The quality of one direction between two hosts.
@@ -62,6 +65,7 @@ struct Link {
     quality: Quality,
     /// Since when the link is cut, if it is.
     cut: Option<Instant>,
+    drops_large: bool,
 }
 
 #[derive(Default)]
@@ -144,7 +148,7 @@ impl Net {
 
     fn link(&mut self, from: IpAddr, to: IpAddr) -> &mut Link {
         let quality = self.quality;
-        self.links.entry((from, to)).or_insert(Link { quality, cut: None })
+        self.links.entry((from, to)).or_insert(Link { quality, ..Link::default() })
     }
 
     /// Returns when a segment that is sent now arrives, or `None` if it cannot pass.
@@ -188,7 +192,9 @@ fn send(pipe: &Arc<Mutex<Pipe>>, mut segment: Segment) {
     let (gone, forgotten, arrival) = with(|net| {
         let gone = net.kernel(from.0).off || net.kernel(from.0).boot != from.1;
         let forgotten = !net.kernel(to.0).off && net.kernel(to.0).boot != to.1;
-        (gone, forgotten, net.arrival(from.0, to.0))
+        let is_large = matches!(&segment, Segment::Data(bytes) if bytes.len() > SMALL_BYTES_MAX);
+        let dropped = is_large && net.link(from.0, to.0).drops_large;
+        (gone, forgotten, net.arrival(from.0, to.0).filter(|_| !dropped))
     });
     if gone {
         return;

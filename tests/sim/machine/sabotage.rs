@@ -26,6 +26,8 @@ pub enum Bug {
     TrustOldAnswers,
     /// A majority of the configured nodes is enough to form the first cluster.
     FormByMajority,
+    /// Every voter that acknowledges heartbeats counts towards "can lose".
+    HealthFromHeartbeats,
 }
 
 thread_local! {

@@ -1,6 +1,7 @@
 //! Checks that the cluster recovers within a limit of simulated time after the last fault: it has
 //! one leader, every member is a voter, and every member can write.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use stegcluster::clock;
@@ -21,8 +22,14 @@ pub fn whole(cluster: &Cluster) -> Option<(RaftId, Term)> {
     let alone =
         |running: Running| running.core.solo.is_on() || running.core.journal.size().records > 0;
     let mut running = cluster.members().filter_map(|host| host.running());
-    let leaving = cluster.hosts.iter().any(|host| !host.is_wanted() && !host.is_out());
-    led(cluster).filter(|_| !leaving && !running.any(alone))
+    let leaving = Arc::strong_count(&cluster.removals) > 1
+        || cluster.hosts.iter().any(|host| !host.is_wanted() && !host.is_out());
+    let spare = (cluster.members().count() as u32 - 1) / 2;
+    let healthy = cluster.members().filter_map(|host| host.running()).all(|running| {
+        let view = running.core.views.borrow();
+        view.commits() && view.can_lose() == spare
+    });
+    led(cluster).filter(|_| healthy && !leaving && !running.any(alone))
 }
 
 /// Returns the leader and term that all nodes agree on, if exactly the members are voters and all
@@ -31,7 +38,7 @@ pub fn led(cluster: &Cluster) -> Option<(RaftId, Term)> {
     let mut agreed = None;
     for host in cluster.members() {
         let running = host.running()?;
-        if running.stop.is_cancelled() {
+        if running.stop.is_cancelled() || host.is_rolled_back() {
             return None;
         }
         let view = running.core.views.borrow().clone();
@@ -69,7 +76,7 @@ pub async fn await_whole(cluster: &Cluster) -> Option<(RaftId, Term)> {
     }
 }
 
-fn describe(host: &std::sync::Arc<crate::host::Host>) -> String {
+fn describe(host: &Arc<crate::host::Host>) -> String {
     let Some(running) = host.running() else {
         return format!("{} does not run, with {} in its journal", host.name, host.journal());
     };

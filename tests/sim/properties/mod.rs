@@ -10,6 +10,7 @@ mod reads;
 mod records;
 mod stable;
 mod terms;
+pub mod tolerance;
 mod voters;
 
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -46,6 +47,8 @@ pub struct Inner {
     pub reads: Reads,
     pub stable: Stable,
     pub voters: Voters,
+    /// How often `tolerance` killed nodes.
+    pub losses: u32,
     violations: Vec<String>,
 }
 

@@ -19,6 +19,10 @@ impl Terms {
         self.calm_times += 1;
     }
 
+    pub fn is_calm(&self) -> bool {
+        self.calm.is_some()
+    }
+
     pub fn end_calm(&mut self) {
         self.calm = None;
     }

@@ -129,11 +129,11 @@ function fillRow(row, node) {
   row.mode.hidden = node.mode === "normal" || node.role === "Unknown";
   setText(row.mode, node.mode);
   setClass(row.mode, `pill ${node.mode === "faulted" ? "bad" : "warn"}`);
-  setText(row.health, node.healthy ? (node.condition && node.condition !== "well" ? node.condition : "healthy") : "down");
+  setText(row.health, node.responds && node.condition && node.condition !== "well" ? node.condition : node.healthy ? "healthy" : "down");
   setClass(row.health, `pill ${!node.healthy ? "bad" : node.condition && node.condition !== "well" ? "warn" : "good"}`);
   setText(row.detail, detailOf(node));
   setAttr(row.detail, "title", row.detail.textContent);
-  const known = node.healthy || node.byItself;
+  const known = node.responds || node.byItself;
   for (const [name, show, , always] of COLUMNS) {
     if (show && name !== "Role") setText(row.cells.get(name), known || (always && node.last_contact_ms !== null) ? show(node) : NONE);
   }
@@ -185,6 +185,7 @@ function summary(all) {
   const spare = status.can_lose > 0 ? `${status.can_lose} more may fail` : "the next loss costs the quorum";
   if (faulted.length) return ["warn", `Failing on purpose: ${list(faulted)}. Restore it under Load and drill.${also}`];
   if (down.length) return ["warn", `${also.trim()} ${sentence(spare)}`];
+  if (!status.healthy) return ["warn", `Degraded: not all nodes vote and reach each other. ${sentence(spare)}`];
   if (status.warnings?.length) return ["quiet", status.warnings.map(sentence).join(" ")];
   const voters = all.filter((node) => node.voter).length;
   return ["well", voters > 1 ? `All ${plural(all.length, "node")} healthy, ${spare}.` : "One node, healthy. Start more with --peers to survive its loss."];

@@ -95,7 +95,7 @@ export function nodes() {
     const self = fresh && own.status.nodes.find((other) => other.id === node.id);
     const isSelf = node.id === state.status.node;
     const strange = self && !isSelf && (!node.healthy || self.mode !== node.mode);
-    return strange ? { ...self, healthy: node.healthy, last_contact_ms: node.last_contact_ms, trouble: node.trouble, byItself: true } : node;
+    return strange ? { ...self, healthy: node.healthy, responds: node.responds, last_contact_ms: node.last_contact_ms, trouble: node.trouble, byItself: true } : node;
   });
 }
 

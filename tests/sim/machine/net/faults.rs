@@ -83,6 +83,16 @@ pub fn mend(from: IpAddr, to: IpAddr) {
     dialling.into_iter().for_each(Waker::wake);
 }
 
+/// Sets whether one direction drops large segments. Each one blocks the rest of its connection.
+pub fn drop_large(from: IpAddr, to: IpAddr, drops: bool) {
+    with(|net| net.link(from, to).drops_large = drops);
+    if !drops && passes(from, to) {
+        for pipe in with(|net| net.live_pipes()).iter().filter(|pipe| runs(pipe, from, to)) {
+            resend(pipe, Duration::from_millis(RESEND_MS_MAX));
+        }
+    }
+}
+
 /// Returns true if a segment that is sent now would arrive.
 pub fn passes(from: IpAddr, to: IpAddr) -> bool {
     with(|net| net.passes(from, to))

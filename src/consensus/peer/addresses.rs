@@ -1,0 +1,52 @@
+//! The addresses that members have announced since this node started.
+//!
+//! The addresses in Raft's membership can change only with a quorum, and a majority that has moved
+//! has none. So a member's own announcement overrides them.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::ident::{NodeName, RaftId};
+
+/// A member's current addresses, each as `HOST:PORT`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Announcement {
+    pub raft_id: RaftId,
+    pub http_addr: String,
+    pub raft_addr: String,
+}
+
+/// The latest announcement of each node. Clones share their state.
+#[derive(Debug, Clone, Default)]
+pub struct Addresses(watch::Sender<BTreeMap<NodeName, Announcement>>);
+
+impl Addresses {
+    /// Stores an announcement. Forgets any other node that had the same address.
+    pub fn insert(&self, name: &NodeName, announcement: &Announcement) {
+        self.0.send_if_modified(|all| {
+            let is_new = all.get(name) != Some(announcement);
+            if is_new {
+                all.retain(|_, other| other.raft_addr != announcement.raft_addr);
+                all.insert(name.clone(), announcement.clone());
+            }
+            is_new
+        });
+    }
+
+    pub fn of(&self, member: RaftId) -> Option<Announcement> {
+        self.0.borrow().values().find(|announced| announced.raft_id == member).cloned()
+    }
+
+    /// Returns the node that announced this Raft address.
+    pub fn owner(&self, raft_addr: &str) -> Option<NodeName> {
+        let all = self.0.borrow();
+        let owner = all.iter().find(|(_, announced)| announced.raft_addr == raft_addr);
+        owner.map(|(name, _)| name.clone())
+    }
+
+    pub fn subscribe(&self) -> watch::Receiver<BTreeMap<NodeName, Announcement>> {
+        self.0.subscribe()
+    }
+}

@@ -1,0 +1,175 @@
+//! The I/O around `progress`. Publishes the state of replication, and makes a leader that cannot
+//! commit step down. Begin with [`Consensus::monitor`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
+use openraft::{Instant as _, ServerState};
+use tokio::sync::watch;
+
+use super::Consensus;
+use super::peer_check::Report;
+use super::progress::{Progress, Sample, Voter, clique};
+use super::types::{TRANSFER, TypeConfig};
+use crate::clock::{self, Instant};
+use crate::consensus::peer::link::Lane;
+use crate::consensus::view::{LeaderView, Member, Replication};
+use crate::ident::{RaftId, Term};
+#[cfg(sim)]
+use crate::sim::sabotage::{self, Bug};
+
+/// How often a new leader looks for its first commit and acknowledgements.
+const NEW_LEADER_TICK: Duration = Duration::from_millis(10);
+
+fn publish<T: PartialEq>(channel: &watch::Sender<T>, value: T) {
+    channel.send_if_modified(|current| std::mem::replace(current, value) != *current);
+}
+
+impl Consensus {
+    /// Keeps this node's report and `replication` current. A leader evaluates its own progress, and
+    /// a follower repeats its leader's result. Cancel-safe.
+    pub(super) async fn monitor(self, replication: watch::Sender<Option<Replication>>) {
+        let timings = self.parts.timings;
+        let tick = Duration::from_millis(timings.heartbeat_interval_ms);
+        let (mut views, mut peers) = (self.views(), self.checks.peers.subscribe());
+        let mut progress: Option<Progress> = None;
+        loop {
+            let (view, now) = (self.view(), clock::now());
+            let (reaches, mut reports) = self.recent_checks();
+            let disk_ok = self.fitness().disk_works(&timings);
+            let mut own = Report { reaches, disk_ok, replication: None };
+            let mut is_new = false;
+            reports.insert(self.me(), own.clone());
+            if let Some((term, sample)) = self.sample(&reports) {
+                progress.take_if(|progress| progress.term != term);
+                let progress = progress
+                    .get_or_insert_with(|| Progress::new(self.me(), term, self.lease(), now));
+                is_new = now - progress.elected < tick;
+                // A report before the first commit would only delay that commit.
+                let state = progress.evaluate(now, &sample);
+                own.replication = (state.commits || !is_new).then_some(state);
+            }
+            let of_leader = view.leader.and_then(|leader| reports.remove(&leader)?.replication);
+            publish(&replication, own.replication.clone().or(of_leader));
+            publish(&self.checks.own, own);
+            tokio::select! {
+                changed = views.changed() => if changed.is_err() { return },
+                _ = peers.changed() => {}
+                () = tokio::time::sleep(if is_new { NEW_LEADER_TICK } else { tick }) => {}
+            }
+        }
+    }
+
+    fn lease(&self) -> Duration {
+        Duration::from_millis(self.parts.timings.election_timeout_max_ms)
+    }
+
+    /// Returns the members that this node reaches, and the reports that it has received recently.
+    fn recent_checks(&self) -> (BTreeSet<RaftId>, BTreeMap<RaftId, Report>) {
+        // Long enough for two checks that time out.
+        let is_recent = |at: Instant| at.elapsed() < self.lease() * 3 / 2;
+        let peers = self.checks.peers.borrow();
+        let reached = peers.iter().filter(|(_, peer)| peer.reached.is_some_and(is_recent));
+        let reports = peers.iter().filter_map(|(id, peer)| {
+            let (at, report) = peer.report.as_ref()?;
+            is_recent(*at).then(|| (*id, report.clone()))
+        });
+        (reached.map(|(id, _)| *id).collect(), reports.collect())
+    }
+
+    /// Returns `None` if this node does not lead.
+    fn sample(&self, reports: &BTreeMap<RaftId, Report>) -> Option<(Term, Sample)> {
+        let has_lease = self.view().quorum;
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        if metrics.state != ServerState::Leader {
+            return None;
+        }
+        let (matched, heartbeats) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
+        let voter = |id: u64| {
+            let Report { reaches, disk_ok, .. } =
+                reports.get(&RaftId(id)).cloned().unwrap_or_default();
+            let acked = heartbeats.get(&id).copied().flatten();
+            let acked = acked.is_some_and(|at| at.into_inner().elapsed() < self.lease());
+            let responsive = disk_ok && (acked || id == metrics.id);
+            let matched = matched.get(&id).copied().flatten().map(|entry| entry.index());
+            #[cfg(sim)]
+            if sabotage::is(Bug::HealthFromHeartbeats) {
+                let reaches = heartbeats.keys().copied().map(RaftId).collect();
+                return (
+                    RaftId(id),
+                    Voter { matched: metrics.last_log_index, responsive, reaches },
+                );
+            }
+            (RaftId(id), Voter { matched, responsive, reaches })
+        };
+        let term = metrics.current_term;
+        let committed = metrics.local_committed.filter(|id| id.committed_leader_id().term == term);
+        let sample = Sample {
+            last_index: metrics.last_log_index?,
+            committed: committed.map(|entry| entry.index()),
+            has_lease,
+            is_joint: metrics.membership_config.get_joint_config().len() > 1,
+            voters: metrics.membership_config.voter_ids().map(voter).collect(),
+        };
+        Some((Term(term), sample))
+    }
+
+    /// Steps down whenever this node leads but cannot commit, and the other voters could. They
+    /// would not replace it themselves while its heartbeats arrive. Cancel-safe.
+    pub(super) async fn step_down_when_stalled(self) {
+        let timeout = Duration::from_millis(self.parts.timings.election_timeout_min_ms);
+        let mut views = self.views();
+        while views.wait_for(|view| is_stalled(view)).await.is_ok() {
+            let vote = self.raft.metrics().borrow_watched().vote;
+            // Ask twice: voters that have just returned need a moment to catch up.
+            let had_successor = self.successor(timeout).await.is_some();
+            let recovered = async { views.wait_for(|view| !is_stalled(view)).await.is_ok() };
+            if tokio::time::timeout(timeout, recovered).await.is_ok() || !had_successor {
+                continue;
+            }
+            let Some(successor) = self.successor(timeout).await else { continue };
+            if !is_stalled(&self.view()) || self.is_handing_over() {
+                continue;
+            }
+            let Member { raft_id, name, raft_addr, .. } = successor;
+            tracing::warn!(peer = %name, "this leader cannot replicate to a majority: stepping down");
+            // An ordinary transfer waits until the successor has the whole log, which it cannot
+            // get. The election still ensures that the winner has all committed entries.
+            let request = TransferLeaderRequest::<TypeConfig>::new(vote, raft_id.0, None);
+            let link = self.parts.links.to_member(raft_id, raft_addr, Lane::Vote);
+            let response: Result<TransferLeaderResponse<TypeConfig>, _> =
+                link.call(TRANSFER, &request, timeout).await;
+            if let Err(cause) = response {
+                tracing::warn!(peer = %name, %cause, "the voter did not take over");
+            }
+        }
+    }
+
+    /// Returns the voter with the newest log, if the other voters form a majority by themselves.
+    async fn successor(&self, timeout: Duration) -> Option<Member> {
+        let view = self.view();
+        let responses = self.ask(view.voters(), timeout).await.into_iter();
+        let logs: BTreeMap<RaftId, _> = responses
+            .filter_map(|(voter, fitness)| Some((voter.raft_id, fitness.ok()?)))
+            .filter(|(_, fitness)| fitness.disk_works(&self.parts.timings))
+            .map(|(id, fitness)| (id, fitness.last_log))
+            .collect();
+        let (_, reports) = self.recent_checks();
+        // This leader's own links may drop the reports, so a missing one excludes nobody.
+        let reaches = |a, b| reports.get(&a).is_none_or(|report| report.reaches.contains(&b));
+        let able = clique(logs.keys().copied().collect(), |a, b| reaches(a, b) && reaches(b, a));
+        let best = able.iter().max_by_key(|id| logs.get(id))?;
+        view.member(*best).filter(|_| able.len() >= view.quorum_size()).cloned()
+    }
+}
+
+/// Returns true if this node leads, but does not commit or replicates to no majority.
+fn is_stalled(view: &LeaderView) -> bool {
+    let stalled = |state: &Replication| {
+        !state.commits || view.voters().count() < view.quorum_size() + state.stalled.len()
+    };
+    view.i_lead() && view.replication.as_ref().is_some_and(stalled)
+}

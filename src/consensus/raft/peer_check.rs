@@ -1,0 +1,230 @@
+//! The *peer check*: a request that each member sends to every other member, with or without a
+//! leader. Begin with [`Consensus::check_peers`].
+//!
+//! Both sides announce their addresses (`peer::addresses`) and compare checkpoints (`rollback`).
+//! The request also carries a [`Report`] for `monitor`. It is padded to several packets, so that a
+//! link that drops only large packets (an MTU black hole, RFC 2923) shows while the cluster is idle.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::Consensus;
+use super::rollback::Checkpoint;
+use super::types::position;
+use crate::clock::{self, Instant};
+use crate::consensus::peer::PeerError;
+use crate::consensus::peer::addresses::Announcement;
+use crate::consensus::peer::link::{Lane, Link};
+use crate::consensus::peer::routes::Refusal;
+use crate::consensus::view::{LeaderView, Member, Replication};
+use crate::ident::{NodeName, RaftId};
+
+pub const CHECK: &str = "/raft/check";
+
+/// More than two Ethernet frames.
+const PADDING_BYTES: usize = 4096;
+/// The pause after a failed check.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The part of a check that both sides send.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Handshake {
+    from: Announcement,
+    /// The sender's checkpoint. `None` until the sender has verified the receiver's, so that a
+    /// rolled-back node cannot overwrite the evidence.
+    mine: Option<Checkpoint>,
+    /// The checkpoint that the sender has of the receiver.
+    yours: Option<Checkpoint>,
+}
+
+/// A member's report on its own health.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// The members that receive its padded checks.
+    pub reaches: BTreeSet<RaftId>,
+    pub disk_ok: bool,
+    /// Only from a leader.
+    pub replication: Option<Replication>,
+}
+
+/// The request of a check: handshake, report and padding.
+pub type Request = (Handshake, Report, String);
+
+/// The results of the checks with one member.
+#[derive(Debug, Default)]
+pub struct PeerState {
+    /// When the member last responded to a padded check. `None` if its process is gone.
+    pub reached: Option<Instant>,
+    /// How many padded checks in a row timed out although the plain check before them passed.
+    pub large_lost: u32,
+    /// The member's latest report, and when it arrived.
+    pub report: Option<(Instant, Report)>,
+}
+
+/// The state of all checks.
+#[derive(Debug, Default)]
+pub struct PeerChecks {
+    /// This node's report. A change is sent at once.
+    pub own: watch::Sender<Report>,
+    pub peers: watch::Sender<BTreeMap<RaftId, PeerState>>,
+}
+
+impl PeerChecks {
+    fn update(&self, member: RaftId, change: impl FnOnce(&mut PeerState)) {
+        self.peers.send_modify(|peers| change(peers.entry(member).or_default()));
+    }
+}
+
+impl Consensus {
+    /// Checks all other members until Raft stops. Cancel-safe.
+    pub(super) async fn check_peers(self) {
+        let others = |view: &LeaderView| -> Vec<Member> {
+            view.members.iter().filter(|member| member.raft_id != self.me()).cloned().collect()
+        };
+        let mut views = self.views();
+        loop {
+            let members = others(&views.borrow_and_update());
+            self.checks.peers.send_modify(|peers| {
+                peers.retain(|id, _| members.iter().any(|member| member.raft_id == *id));
+            });
+            let checking = join_all(members.iter().map(|member| self.keep_checking(member)));
+            let changed = async { views.wait_for(|view| others(view) != members).await.is_ok() };
+            tokio::select! {
+                _ = checking, if !members.is_empty() => {}
+                running = changed => if !running { return },
+            }
+        }
+    }
+
+    async fn keep_checking(&self, member: &Member) {
+        let id = member.raft_id;
+        let interval = Duration::from_millis(self.parts.timings.heartbeat_interval_ms * 2);
+        let mut own = self.checks.own.subscribe();
+        loop {
+            let mut result = self.locate(member).await;
+            let mut only_plain_passed = result.is_ok();
+            while result.is_ok() {
+                own.mark_unchanged();
+                let link = self.parts.links.to_member(id, &member.raft_addr, Lane::Check);
+                result = self.check(&link, &member.name, PADDING_BYTES).await;
+                if result.is_ok() {
+                    only_plain_passed = false;
+                    let now = Some(clock::now());
+                    self.checks.update(id, |peer| (peer.reached, peer.large_lost) = (now, 0));
+                    // A timeout is the normal case.
+                    let _ = tokio::time::timeout(interval, own.changed()).await;
+                }
+            }
+            self.checks.update(id, |peer| match result {
+                Err(PeerError::Timeout { .. }) if only_plain_passed => peer.large_lost += 1,
+                Err(PeerError::Timeout { .. } | PeerError::Unreachable { .. }) => {
+                    peer.large_lost = 0;
+                }
+                _ => (peer.reached, peer.large_lost) = (None, 0),
+            });
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Sends a plain check to the member's known address, and to its configured one if they differ.
+    ///
+    /// # Errors
+    /// The member responded at neither address.
+    pub(super) async fn locate(&self, member: &Member) -> Result<(), PeerError> {
+        let known = self.parts.links.to_member(member.raft_id, &member.raft_addr, Lane::Check);
+        let configured = self.parts.peers.iter().find(|peer| peer.name == member.name);
+        let configured = configured.map(|peer| peer.raft_addr.as_str());
+        let addrs: BTreeSet<&str> = configured.into_iter().chain([known.addr()]).collect();
+        let checks = addrs.into_iter().map(|addr| {
+            let link = known.redirected(addr, &member.name);
+            Box::pin(async move { self.check(&link, &member.name, 0).await })
+        });
+        futures_util::future::select_ok(checks).await.map(drop)
+    }
+
+    async fn check(&self, link: &Link, peer: &NodeName, padding: usize) -> Result<(), PeerError> {
+        let report = self.checks.own.borrow().clone();
+        let request: Request = (self.handshake(peer), report, " ".repeat(padding));
+        let timeout = Duration::from_millis(self.parts.timings.election_timeout_min_ms);
+        let response: Handshake = link.call(CHECK, &request, timeout).await?;
+        self.accept_handshake(peer, &response).await;
+        Ok(())
+    }
+
+    /// Responds to a check from `peer`.
+    ///
+    /// # Errors
+    /// The peer uses another member's Raft id, or a running node has replaced it.
+    pub(super) async fn respond_to_check(
+        &self,
+        peer: &NodeName,
+        (handshake, report, _): Request,
+    ) -> Result<Handshake, Refusal> {
+        let (view, from) = (self.view(), &handshake.from);
+        if view.member(from.raft_id).is_some_and(|member| member.name != *peer) {
+            return Err(Refusal::forbidden(format!("{peer} is not member {}", from.raft_id)));
+        }
+        let replaces = |member: &&Member| member.name == *peer && member.raft_id > from.raft_id;
+        if let Some(successor) = view.members.iter().rfind(replaces) {
+            // Two machines with one name must not replace each other in turns.
+            let runs = self.checks.own.borrow().reaches.contains(&successor.raft_id);
+            if runs && successor.raft_addr != from.raft_addr {
+                return Err(Refusal::forbidden(format!("{peer} runs at {}", successor.raft_addr)));
+            }
+        } else {
+            self.accept_handshake(peer, &handshake).await;
+            self.checks.update(from.raft_id, |peer| peer.report = Some((clock::now(), report)));
+        }
+        Ok(self.handshake(peer))
+    }
+
+    fn handshake(&self, peer: &NodeName) -> Handshake {
+        let (view, guard) = (self.view(), &self.rollback);
+        if let Some(seen) = guard.seen(peer) {
+            // A leader knows of acknowledgements that are newer than the peer's last check.
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            let matched = metrics.replication.as_ref().and_then(|all| *all.get(&seen.raft_id.0)?);
+            let index = position(matched.min(metrics.local_committed).as_ref()).index;
+            guard.record(peer, Checkpoint { index, ..seen });
+        }
+        let (term, flushed) = self.log.durable();
+        // A removed node must leave, and not rejoin as a repaired one.
+        let is_member = view.members.iter().any(|member| member.name == *peer);
+        Handshake {
+            from: Announcement {
+                raft_id: self.me(),
+                http_addr: self.parts.http_addr.clone(),
+                raft_addr: self.parts.raft_addr.clone(),
+            },
+            mine: guard.admits(peer).then(|| guard.checkpoint(term, flushed.min(view.applied))),
+            yours: guard.seen(peer).filter(|_| is_member),
+        }
+    }
+
+    async fn accept_handshake(&self, peer: &NodeName, handshake: &Handshake) {
+        let state = self.raft.with_raft_state(|state| {
+            (state.vote_ref().leader_id.term, position(state.log_ids.last()).index)
+        });
+        // An error means that Raft has stopped.
+        let Ok((term, index)) = state.await else { return };
+        self.rollback.verify(peer, handshake.yours, self.rollback.checkpoint(term, index));
+        if let Some(checkpoint) = handshake.mine {
+            self.rollback.record(peer, checkpoint);
+        }
+        self.parts.links.addresses().insert(peer, &handshake.from);
+    }
+
+    /// Returns the members that receive this node's small messages, but not its large ones.
+    pub fn mtu_black_holes(&self) -> Vec<NodeName> {
+        let view = self.view();
+        let peers = self.checks.peers.borrow();
+        let lossy = peers.iter().filter(|(_, peer)| peer.large_lost >= 2);
+        lossy.filter_map(|(id, _)| Some(view.member(*id)?.name.clone())).collect()
+    }
+}

@@ -1,0 +1,79 @@
+//! Tests faults that heartbeats do not reveal: lost large messages, old disks and new addresses.
+
+use std::time::Duration;
+
+use stegcluster::sim;
+
+use crate::cluster::Cluster;
+use crate::faults::Fault;
+use crate::properties::tolerance::{claim, writes_commit};
+use crate::run::settle;
+use crate::scenarios::{must, with_cluster};
+
+async fn settles_at(cluster: &Cluster, expected: Option<u32>) {
+    sim::pass(Duration::from_secs(8)).await;
+    let claimed = claim(cluster).await;
+    must(cluster, claimed == expected, || format!("can lose {claimed:?}, not {expected:?}"));
+}
+
+#[test]
+fn leader_whose_large_messages_are_lost_steps_down() {
+    for (hosts, can_lose) in [(3, 0), (5, 1)] {
+        with_cluster(hosts, move |cluster, leader| async move {
+            Fault::DropLarge(leader, None).begin(&cluster).await;
+            must(&cluster, writes_commit(&cluster).await, || "writes did not resume".into());
+            settles_at(&cluster, Some(can_lose)).await;
+            must(&cluster, cluster.leader() != Some(leader), || "the leader stayed".into());
+            Fault::DropLarge(leader, None).end(&cluster).await;
+            settle(&cluster).await;
+        });
+    }
+}
+
+#[test]
+fn idle_cluster_with_one_bad_link_can_lose_nothing_and_keeps_its_leader() {
+    with_cluster(3, |cluster, leader| async move {
+        let (a, b) = ((leader + 1) % 3, (leader + 2) % 3);
+        let large = |other| Fault::DropLarge(a, Some(other));
+        for fault in [Fault::Cut(a, b), large(b), large(leader)] {
+            fault.begin(&cluster).await;
+            settles_at(&cluster, Some(0)).await;
+            fault.end(&cluster).await;
+            settles_at(&cluster, Some(1)).await;
+            must(&cluster, cluster.leader() == Some(leader), || "the leader changed".into());
+        }
+    });
+}
+
+#[test]
+fn rolled_back_node_forms_no_quorum_with_a_node_that_missed_writes() {
+    with_cluster(3, |cluster, leader| async move {
+        let [leader, restored, behind] = [0, 1, 2].map(|step| &cluster.hosts[(leader + step) % 3]);
+        let copy = restored.copy_disk();
+        assert!(writes_commit(&cluster).await);
+        settles_at(&cluster, Some(1)).await;
+        behind.kill();
+        assert!(writes_commit(&cluster).await);
+        Fault::KillAll.begin(&cluster).await;
+        sim::pass(Duration::from_millis(20)).await;
+        restored.roll_back(copy);
+        restored.start();
+        behind.start();
+        settles_at(&cluster, None).await;
+        leader.start();
+        settle(&cluster).await;
+    });
+}
+
+#[test]
+fn any_number_of_nodes_may_change_their_addresses() {
+    with_cluster(3, |cluster, leader| async move {
+        for count in 1..=3 {
+            let fault = Fault::Move((0..count).map(|step| (leader + step) % 3).collect());
+            fault.begin(&cluster).await;
+            sim::pass(Duration::from_millis(20)).await;
+            fault.end(&cluster).await;
+            settle(&cluster).await;
+        }
+    });
+}

@@ -9,11 +9,12 @@ use bytes::Bytes;
 
 use super::submit::SubmitError;
 use super::{Permit, Service, ServiceError, Submitted, cost};
-use crate::api::cluster::MarkKeysRequest;
+use crate::api::cluster::{Condition, MarkKeysRequest};
 use crate::api::codec::Consistency;
 use crate::clock;
 use crate::consensus::ledger::apply::MARK_KEYS_MAX;
 use crate::ident::{RecordId, TokenName};
+use crate::limits::SUBMIT_MAX;
 use crate::mark::{Key, Marker, Reader};
 use crate::pool::Memory;
 use crate::record::{Digest, Durability, Mark, MarkId, Method, Recipient, Record};
@@ -60,7 +61,7 @@ pub(super) struct Marks {
 /// The tools for one key. Marker and reader are made when first needed, which takes some
 /// milliseconds.
 pub(super) struct Tools {
-    /// Recently marked covers. Only the first key has any, because it makes all new marks.
+    /// Recently marked covers. Only the key that made the latest mark has any.
     covers: MarkCovers,
     marker: OnceLock<Marker>,
     reader: OnceLock<Reader>,
@@ -69,6 +70,14 @@ pub(super) struct Tools {
 impl Marks {
     pub fn new(covers_bytes: u64) -> Self {
         Self { covers_bytes, tools: Mutex::default() }
+    }
+
+    /// Returns the tools for a new mark. Drops the covers of other keys, which share one budget.
+    fn tools_to_mark(&self, key: &MarkKey) -> Arc<Tools> {
+        let mut all = self.tools.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|(known, tools)| known == key || tools.marker.get().is_none());
+        drop(all);
+        self.tools(key)
     }
 
     pub fn tools(&self, key: &MarkKey) -> Arc<Tools> {
@@ -96,6 +105,16 @@ impl Tools {
     }
 }
 
+/// The input for one copy, apart from the key.
+#[derive(Clone)]
+struct CopyInput {
+    picture: Bytes,
+    sha256: Digest,
+    mark_id: MarkId,
+    recipient: Recipient,
+    as_json: bool,
+}
+
 /// The result of the work on the codec thread.
 struct Made {
     file: Bytes,
@@ -121,7 +140,9 @@ impl Service {
         let known = self
             .read(Consistency::Stale, move |books| books.by_stego_digest(&cover_sha256))
             .await?;
-        let made = self.make_copy(picture, cover_sha256, &id, recipient, as_json, &permit).await?;
+        let mark_id = MarkId::of(&id, &cover_sha256, &recipient);
+        let input = CopyInput { picture, sha256: cover_sha256, mark_id, recipient, as_json };
+        let made = self.make_or_repeat_copy(&id, input, least, &permit).await?;
         // The body is not needed any more.
         drop(permit);
         let mut warnings = Vec::new();
@@ -156,12 +177,47 @@ impl Service {
         Ok(Marked { record, file: made.file, warnings, replayed, durability, memory: made.memory })
     }
 
-    /// Returns the key for new marks. The first call in a cluster makes the key.
-    async fn mark_key(&self) -> Result<MarkKey, ServiceError> {
-        if let Some(key) = self.mark_keys().await?.into_iter().next() {
-            return Ok(key);
+    /// Makes the copy with the first key. A repeated request must give the same file, so it uses
+    /// the key of the earlier copy, which may come from solo mode.
+    async fn make_or_repeat_copy(
+        &self,
+        id: &RecordId,
+        input: CopyInput,
+        least: Durability,
+        permit: &Permit,
+    ) -> Result<Made, ServiceError> {
+        let mut keys = self.mark_keys().await?.into_iter();
+        let first = match keys.next() {
+            Some(key) => key,
+            None => self.create_mark_key(least).await?,
+        };
+        let id = id.clone();
+        if keys.len() > 0
+            && let Some(earlier) =
+                self.read(Consistency::Stale, move |books| books.get(&id)).await?
+            && earlier.mark.is_some_and(|mark| mark.id == input.mark_id)
+        {
+            for key in keys {
+                let made = self.make_copy(input.clone(), key, permit).await?;
+                if made.sha256 == earlier.stego_sha256 {
+                    return Ok(made);
+                }
+            }
         }
-        self.keep_mark_key(MarkKey::fresh(), true).await?;
+        self.make_copy(input, first, permit).await
+    }
+
+    /// Creates the cluster's first key. In solo mode, creates a key in this node's journal instead.
+    async fn create_mark_key(&self, least: Durability) -> Result<MarkKey, ServiceError> {
+        let kept = self.keep_mark_key(MarkKey::fresh(), true).await;
+        if let (Err(ServiceError::Submit(SubmitError::Solo)), Durability::Local) = (&kept, least)
+            && let Some(journal) = self.parts().ledger.journal()
+        {
+            let created = tokio::time::timeout(SUBMIT_MAX, journal.create_mark_key()).await;
+            let stuck = SubmitError::Unwell { condition: Condition::StuckDisk };
+            return Ok(created.map_err(|_| stuck)?.map_err(SubmitError::from)?);
+        }
+        kept?;
         // If another node was faster, use its key.
         Ok(self.mark_keys().await?.into_iter().next().ok_or(SubmitError::NotReady)?)
     }
@@ -185,15 +241,16 @@ impl Service {
             keys.push(MarkKey::try_from(key.clone())?);
         }
         for key in &keys {
-            self.keep_mark_key(key.clone(), false).await?;
-            if !self.mark_keys().await?.contains(key) {
+            let known = self.mark_keys().await?;
+            if known.len() >= MARK_KEYS_MAX && !known.contains(key) {
                 return Err(ServiceError::TooManyMarkKeys { max: MARK_KEYS_MAX });
             }
+            self.keep_mark_key(key.clone(), false).await?;
         }
         Ok(keys.len())
     }
 
-    /// Returns the keys that this node's copy of the ledger has. New marks use the first one.
+    /// Returns the keys of this node's ledger and journal. New marks use the first one.
     pub(super) async fn mark_keys(&self) -> Result<Vec<MarkKey>, ServiceError> {
         self.read(Consistency::Stale, |books| books.mark_keys()).await
     }
@@ -212,19 +269,15 @@ impl Service {
     /// Makes the copy, on a codec thread.
     async fn make_copy(
         &self,
-        picture: Bytes,
-        sha256: Digest,
-        id: &RecordId,
-        recipient: Recipient,
-        as_json: bool,
+        input: CopyInput,
+        key: MarkKey,
         permit: &Permit,
     ) -> Result<Made, ServiceError> {
-        let key = self.mark_key().await?;
-        let tools = self.inner.marks.tools(&key);
+        let CopyInput { picture, sha256, mark_id, recipient, as_json } = input;
+        let tools = self.inner.marks.tools_to_mark(&key);
         let appraisal = self.appraise(&picture).await?;
         let need = cost::of_mark(&appraisal, tools.covers.holds(&sha256));
         let need = cost::with_answer(need, &appraisal, as_json);
-        let mark_id = MarkId::of(id, &sha256, &recipient);
         let job = move |mut memory: Memory| {
             let marker = tools.marker(&key);
             let cover = tools.covers.open(&CoverFile { bytes: &picture, sha256 }, marker)?;

@@ -72,8 +72,17 @@ impl LedgerOrJournal {
         let waiting = self.journal.get(&record.id);
         let waited = waiting.is_some();
         let record = waiting.unwrap_or(record);
+        let submit = async {
+            // Solo mode may have ended while the copy was being marked with this node's own key.
+            if record.mark.is_some() {
+                self.journal
+                    .commit_mark_key(|key| self.submitter.keep_mark_key(key, false))
+                    .await?;
+            }
+            self.submitter.put(record.clone()).await
+        };
         let submitted = tokio::select! {
-            submitted = self.submitter.put(record.clone()) => submitted,
+            submitted = submit => submitted,
             () = self.solo.is(true) => return self.alone(record, least).await,
         };
         match submitted {
@@ -147,6 +156,12 @@ impl LedgerAccess for LedgerOrJournal {
 }
 
 impl Sink for Submitter {
+    fn add_mark_key(&self, key: MarkKey) -> SinkFuture<'_, ()> {
+        Box::pin(async move {
+            self.keep_mark_key(key, false).await.map_err(|error| SinkError(error.to_string()))
+        })
+    }
+
     fn put(&self, record: Record) -> SinkFuture<'_, Record> {
         Box::pin(async move {
             let submitted = Self::put(self, record).await;
@@ -176,6 +191,10 @@ pub struct FormerCluster {
 }
 
 impl Sink for FormerCluster {
+    fn add_mark_key(&self, key: MarkKey) -> SinkFuture<'_, ()> {
+        Box::pin(self.submitter.add_mark_key_at(&self.leader, key))
+    }
+
     fn put(&self, record: Record) -> SinkFuture<'_, Record> {
         Box::pin(async move { Ok(self.submitter.put_at(&self.leader, record).await?.record) })
     }

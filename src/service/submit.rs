@@ -14,8 +14,8 @@ use super::leader::{Attempt, NO_QUORUM, Submitted};
 use crate::api::cluster::Condition;
 use crate::clock;
 use crate::consensus::detector::health::Health;
-use crate::consensus::ledger::Command;
 use crate::consensus::ledger::query::Ledger;
+use crate::consensus::ledger::{Command, Outcome};
 use crate::consensus::peer::link::{Lane, Link, Links};
 use crate::consensus::peer::routes::{Admit, Refusal, Routes};
 use crate::consensus::raft::{Consensus, LateConsensus};
@@ -114,6 +114,16 @@ impl Submitter {
         let leader = Leader::There(self.links.to(addr, Lane::Service));
         let put = self.groups.put(&leader, record).await;
         put.map_err(|_| SinkError(format!("{addr} did not accept a record")))
+    }
+
+    /// Asks the leader at `addr` once to commit a watermark key.
+    ///
+    /// # Errors
+    /// The leader refused the key or did not respond.
+    pub async fn add_mark_key_at(&self, addr: &str, key: MarkKey) -> Result<(), SinkError> {
+        let link = self.links.to(addr, Lane::Service);
+        let added = link.call::<_, Outcome>(KEEP_MARK_KEY, &(key, false), SUBMIT_MAX).await;
+        added.map(drop).map_err(|error| SinkError(error.to_string()))
     }
 
     /// Adds a key for invisible marks to the ledger. If `first` is true, does so only if the ledger

@@ -116,3 +116,35 @@ fn marks_are_traced_after_a_restore_if_the_secret_is_there() {
     assert_eq!(code, Some(0), "{text}");
     assert!(text.contains("the copy made for press") && text.contains("cropped to 5"), "{text}");
 }
+
+#[test]
+fn copies_marked_before_the_first_bootstrap_are_traced_on_every_node() {
+    let mut cluster = Cluster::configured(5, &["solo_after=2s"]);
+    let request = |client: &Client, name: &str, durability| {
+        let fields = [("file", stegcluster::stego::default_cover()), ("for", name.as_bytes())];
+        let headers = [("accept", "*/*"), ("idempotency-key", name), ("x-durability", durability)];
+        client.form("/api/mark", &headers, &fields).ok().filter(|reply| reply.status == 200)
+    };
+    // Each node creates its own key, and crashes before any other node has that key.
+    let mut copies = Vec::new();
+    for group in [0..3, 3..5] {
+        group.clone().for_each(|index| cluster.start(index));
+        for index in group {
+            let (client, name) = (&cluster.nodes[index].client, cluster.nodes[index].name.clone());
+            let copy = cluster.wait("a lone node marks", |_| request(client, &name, "local")).body;
+            assert!(request(client, "strict", "quorum").is_none());
+            is_for(&traced(client, &middle(&copy), "?consistency=stale"), Match::Mark, &name);
+            copies.push((name, copy));
+            cluster.kill(index);
+        }
+    }
+    (0..5).for_each(|index| cluster.start(index));
+    cluster.whole();
+    cluster.wait("the journals are drained", |it| (it.caught_up(0).len() == 5).then_some(()));
+    for (index, (name, copy)) in copies.iter().enumerate() {
+        let other = &cluster.nodes[(index + 1) % 5].client;
+        is_for(&traced(other, &middle(copy), ""), Match::Mark, name);
+        let repeated = request(other, name, "quorum").expect("a repeated request succeeds");
+        assert!(repeated.body == *copy, "{name} got another copy");
+    }
+}

@@ -35,14 +35,15 @@ pub struct LedgerState {
     /// which did not store this field.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub version: u32,
-    /// The keys of invisible marks. New marks use the first one; the others came with backups.
+    /// The keys of invisible marks. New marks use the first one; the others came with backups, or
+    /// from nodes that marked in solo mode before they knew a key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mark_keys: Vec<MarkKey>,
 }
 
-/// The maximum number of mark keys; further keys are ignored. Each key makes tracing a picture
-/// slower.
-pub const MARK_KEYS_MAX: usize = 4;
+/// A restore adds no key to a ledger with this many, because each key makes tracing slower. The
+/// ledger itself refuses no key: acknowledged copies may depend on it.
+pub const MARK_KEYS_MAX: usize = 16;
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]
 fn is_zero(version: &u32) -> bool {
@@ -109,8 +110,7 @@ impl<'a> Applier<'a> {
             }
             Command::KeepMarkKey { key, first } => {
                 let keys = &mut self.state.mark_keys;
-                let fits = if first { keys.is_empty() } else { keys.len() < MARK_KEYS_MAX };
-                if fits && !keys.contains(&key) {
+                if (!first || keys.is_empty()) && !keys.contains(&key) {
                     keys.push(key);
                 }
                 Ok(Outcome::Nothing)

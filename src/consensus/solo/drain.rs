@@ -26,6 +26,7 @@ use crate::ident::{RecordId, Term};
 use crate::observe::events::{Change, Events};
 use crate::observe::metrics::Metrics;
 use crate::record::{Digest, Record};
+use crate::trust::MarkKey;
 
 /// How many entries are moved before they are deleted from the journal together.
 const BATCH: usize = 256;
@@ -51,6 +52,9 @@ pub trait Sink: Send + Sync + 'static {
     /// Commits `record` unless its id exists already. Returns the record that the ledger holds
     /// under this id.
     fn put(&self, record: Record) -> SinkFuture<'_, Record>;
+
+    /// Commits a watermark key, unless the ledger has it already.
+    fn add_mark_key(&self, key: MarkKey) -> SinkFuture<'_, ()>;
 
     /// Waits until this node's copy of the ledger has everything that was committed before the
     /// call.
@@ -152,7 +156,9 @@ impl Drain {
     async fn batch(&self) -> Result<u64, DrainError> {
         // Check for a quorum first. Without one, every entry would wait for its own timeout.
         self.sink.settle().await?;
-        let moved: Vec<Moved> = stream::iter(self.journal.page(None, BATCH))
+        let records = self.journal.page(None, BATCH);
+        self.journal.commit_mark_key(|key| self.sink.add_mark_key(key)).await?;
+        let moved: Vec<Moved> = stream::iter(records)
             .map(|record| self.enter(record))
             .buffer_unordered(AT_ONCE)
             .try_collect()

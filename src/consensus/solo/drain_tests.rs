@@ -70,6 +70,10 @@ impl Sink for Cluster {
         })
     }
 
+    fn add_mark_key(&self, _key: crate::trust::MarkKey) -> SinkFuture<'_, ()> {
+        Box::pin(async { Err(SinkError("this ledger refuses keys".into())) })
+    }
+
     fn settle(&self) -> SinkFuture<'_, ()> {
         Box::pin(async { Ok(()) })
     }
@@ -376,4 +380,21 @@ proptest! {
             prop_assert_eq!(found[0].stego_sha256, acknowledged.stego_sha256);
         }
     }
+}
+
+#[tokio::test]
+async fn watermark_key_survives_a_crash_and_a_salvage_and_goes_before_the_records() {
+    let cluster = Arc::new(Cluster::default());
+    let mut node = Node::new("n1", &cluster);
+    let key = node.journal.create_mark_key().await.unwrap();
+    node.crash();
+    assert_eq!(node.journal.create_mark_key().await.unwrap(), key);
+    let repaired = Arc::new(MemoryStore::default());
+    crate::consensus::solo::salvage(&*node.store, &*repaired).unwrap().1.unwrap();
+    assert_eq!(open(&repaired, None).mark_key(), Some(&key));
+
+    // This ledger refuses keys, so the record must stay in the journal.
+    node.enter("a", "a").await;
+    node.drain().empty(&mut 0).await.unwrap_err();
+    assert_eq!(node.journal.size().records, 1);
 }

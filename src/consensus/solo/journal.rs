@@ -3,12 +3,16 @@
 //!
 //! All entries are also in memory, so that reading them needs no disk. The journal's size is
 //! limited; a full journal refuses records.
+//!
+//! If the ledger has no watermark key yet, the journal also stores a key of this node. That key must
+//! reach the ledger before any record that was marked with it.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{OnceCell, oneshot, watch};
 
 use crate::consensus::ledger::query::Ledger;
 use crate::host::rt::RaftRt;
@@ -20,6 +24,7 @@ use crate::ident::RecordId;
 use crate::limits::{JOURNAL_BYTES_MAX, JOURNAL_RECORDS_MAX};
 use crate::observe::metrics::Metrics;
 use crate::record::{Digest, Durability, Method, Record};
+use crate::trust::MarkKey;
 
 /// Why the journal did not accept a record or could not be read.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -72,6 +77,10 @@ struct Shared {
     metrics: Arc<Metrics>,
     /// The largest size that the journal may reach.
     room: Size,
+    /// Set once the key is on stable storage. It is never deleted: a request may still be using it.
+    mark_key: OnceCell<MarkKey>,
+    /// True if this process has committed `mark_key`.
+    is_key_committed: AtomicBool,
 }
 
 #[derive(Default)]
@@ -92,6 +101,13 @@ struct Entry {
 /// Keys in [`Column::Journal`] begin with this byte. The record's id follows.
 const RECORDS: &[u8] = b"r";
 const RECORDS_END: &[u8] = b"s";
+/// The entry of [`Column::Journal`] with this node's watermark key.
+const MARK_KEY: &[u8] = b"k";
+const MARK_KEY_NAME: &str = "the journal's watermark key";
+
+fn read_mark_key(store: &dyn Reader) -> Result<Option<MarkKey>, StoreError> {
+    store.get(Column::Journal, MARK_KEY)?.map(|json| decode(MARK_KEY_NAME, &json)).transpose()
+}
 
 fn key(id: &RecordId) -> Vec<u8> {
     [RECORDS, id.as_str().as_bytes()].concat()
@@ -125,8 +141,17 @@ impl Journal {
             entries.insert(record, (key.len() + json.len()) as u64, true);
             Ok(ControlFlow::Continue(()))
         })?;
+        let mark_key = OnceCell::new_with(read_mark_key(&*store)?);
         let (ledger, size) = (Ledger::new(store), watch::Sender::default());
-        let shared = Shared { ledger, entries: Mutex::default(), size, metrics, room };
+        let shared = Shared {
+            ledger,
+            entries: Mutex::default(),
+            size,
+            metrics,
+            room,
+            mark_key,
+            is_key_committed: false.into(),
+        };
         shared.change(|all| *all = entries);
         Ok(Self { shared: Arc::new(shared), entering: Arc::default(), writer, rt })
     }
@@ -153,6 +178,45 @@ impl Journal {
             written.await.unwrap_or_else(stopped)?;
         }
         Ok(entered)
+    }
+
+    /// Returns this node's watermark key. The first call creates it on stable storage.
+    ///
+    /// # Errors
+    /// The store failed.
+    ///
+    /// # Cancel safety
+    /// Safe: the next call overwrites a key that nobody has used.
+    pub async fn create_mark_key(&self) -> Result<MarkKey, JournalError> {
+        let create = || async {
+            let (key, mut batch) = (MarkKey::fresh(), Batch::default());
+            batch.put(Column::Journal, MARK_KEY, encode(MARK_KEY_NAME, &key)?);
+            self.writer.write_and_wait(batch).await?;
+            Ok(key)
+        };
+        self.shared.mark_key.get_or_try_init(create).await.cloned()
+    }
+
+    /// Returns this node's watermark key, if it has created one.
+    pub fn mark_key(&self) -> Option<&MarkKey> {
+        self.shared.mark_key.get()
+    }
+
+    /// Passes this node's watermark key to `commit`, unless there is none or it is committed. Call
+    /// this before a mark record goes to the ledger.
+    ///
+    /// # Errors
+    /// The error of `commit`.
+    pub async fn commit_mark_key<E, F>(&self, commit: impl FnOnce(MarkKey) -> F) -> Result<(), E>
+    where
+        F: Future<Output = Result<(), E>>,
+    {
+        let is_committed = &self.shared.is_key_committed;
+        if let Some(key) = self.mark_key().filter(|_| !is_committed.load(Ordering::Acquire)) {
+            commit(key.clone()).await?;
+            is_committed.store(true, Ordering::Release);
+        }
+        Ok(())
     }
 
     /// Deletes entries durably. Call this only for records that the ledger holds.
@@ -227,6 +291,11 @@ pub fn salvage(
         }
         ControlFlow::Continue(())
     });
+    match read_mark_key(from) {
+        Ok(Some(key)) => batch.put(Column::Journal, MARK_KEY, encode(MARK_KEY_NAME, &key)?),
+        Ok(None) => {}
+        Err(error) => damage = Err(error),
+    }
     to.write(batch, Sync::Synced)?;
     Ok((records, scanned.and(damage)))
 }

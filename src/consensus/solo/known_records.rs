@@ -55,7 +55,10 @@ impl KnownRecords {
     /// # Errors
     /// The store failed.
     pub fn mark_keys(&self) -> Result<Vec<MarkKey>, StoreError> {
-        self.ledger.mark_keys()
+        let mut keys = self.ledger.mark_keys()?;
+        let own = self.journal.as_ref().and_then(Journal::mark_key);
+        keys.extend(own.filter(|own| !keys.contains(own)).cloned());
+        Ok(keys)
     }
 
     /// Returns the ids of all invisible marks.

@@ -187,7 +187,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__bench)
-            opts="-h --servers --local --token-file --ca --tls --keep --clients --reqs --rate --duration --warm-up --mode --no-retry --verify --cover --secret --secret-bytes --method --bits --passphrase-file --seed --json --plot --hdr-out --csv --help compare"
+            opts="-h --servers --token-file --ca --local --tls --keep --clients --reqs --rate --duration --warm-up --mode --no-retry --verify --cover --secret --secret-bytes --method --bits --passphrase-file --seed --json --plot --hdr-out --csv --help compare"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -197,15 +197,15 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --local)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
                 --token-file)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
                 --ca)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --local)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -597,7 +597,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__failover__subcmd__drill)
-            opts="-h --servers --local --token-file --ca --tls --keep --iterations --rounds --faults --clients --load --pace-ms --secret-bytes --seed --restart-cmd --slo --max-first-commit-ms --max-client-gap-ms --max-rejoin-ms --max-view-ms --json --plot --html --evidence --help"
+            opts="-y -v -h --servers --token-file --ca --local --tls --keep --yes --force --verbose --iterations --rounds --faults --clients --load --pace-ms --secret-bytes --seed --restart-cmd --slo --max-first-commit-ms --max-client-gap-ms --max-rejoin-ms --max-view-ms --json --plot --html --evidence --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -607,15 +607,15 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --local)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
                 --token-file)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
                 --ca)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --local)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -699,7 +699,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__kill__subcmd__leader)
-            opts="-h --servers --token-file --ca --signal --wait --stop-ms --json --timeout-ms --help"
+            opts="-h --servers --token-file --ca --signal --wait --force --stop-ms --json --timeout-ms --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1177,7 +1177,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__serve)
-            opts="-h --id --peers --listen --raft-listen --data-dir --config --cover --solo-after --timings --supervise --remote-admin --tokens --tls-dir --tls-ca --tls-cert --tls-key --secret-file --codec-threads --memory-mib --cover-cache-mib --log-format --log --set --print-config --supervised --help"
+            opts="-h --id --peers --listen --raft-listen --data-dir --config --cover --solo-after --timings --supervise --remote-admin --tokens --tls-dir --tls-ca --tls-cert --tls-key --secret-file --codec-threads --memory-mib --cover-cache-mib --log-format --log --set --print-config --supervised --temporary --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1275,7 +1275,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__status)
-            opts="-w -h --servers --token-file --ca --watch --interval-ms --json --timeout-ms --help"
+            opts="-w -h --servers --token-file --ca --watch --interval-ms --wide --json --timeout-ms --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

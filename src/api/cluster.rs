@@ -420,6 +420,10 @@ pub struct FailRequest {
     /// disk faults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration_ms: Option<u64>,
+    /// Only for `crash` and `term`: a node without `--supervise` restarts itself after this many
+    /// milliseconds. Default: it stays down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart_after_ms: Option<u64>,
     /// Only for `disk-slow`: how much longer each write takes, in milliseconds. Default: 800.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay_ms: Option<u64>,
@@ -439,6 +443,7 @@ impl FailRequest {
             action,
             node: None,
             duration_ms: None,
+            restart_after_ms: None,
             delay_ms: None,
             peers: Vec::new(),
             direction: None,

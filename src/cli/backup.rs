@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use indicatif::ProgressBar;
 
-use super::servers::{ServersArgs, at_any};
+use super::servers::{ServersArgs, require_quorum};
 use super::{exit, files, output};
 use crate::api::cluster::{MarkKeysRequest, RestoreResponse};
 use crate::api::codec::Consistency;
@@ -75,9 +75,12 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(60);
 /// # Errors
 /// No server sent its whole ledger, or the file could not be written.
 pub fn run_backup(args: &BackupArgs) -> anyhow::Result<ExitCode> {
-    let (client, _) = args.servers.client(ATTEMPT_MAX)?;
-    let client = client.with_attempt_max(ATTEMPT_MAX);
     files::check_free(&args.out, args.force)?;
+    let (client, stop) = args.servers.client(ATTEMPT_MAX)?;
+    let client = client.with_attempt_max(ATTEMPT_MAX);
+    if !args.stale {
+        require_quorum(client.servers(), &stop)?;
+    }
     let named = || format!("cannot write {}", args.out.display());
     // Write to a temporary file first. The file gets its name when it is complete and checked.
     let mut temporary = files::temporary_beside(&args.out, 0o600).with_context(named)?;
@@ -131,7 +134,8 @@ pub fn run_restore(args: &RestoreArgs) -> anyhow::Result<ExitCode> {
         Err(error) => bail!("{file}: {error}"),
     };
     let mark_keys = opened(mark_keys, args.secret_file.as_deref())?;
-    let (client, stop) = args.servers.client(ATTEMPT_MAX)?;
+    let (client, stop) = args.servers.admin_client(ATTEMPT_MAX)?;
+    require_quorum(client.servers(), &stop)?;
     let client = client.with_attempt_max(ATTEMPT_MAX);
     // indicatif hides the bar if standard error is not a terminal.
     let bar = ProgressBar::new(records);
@@ -146,9 +150,7 @@ pub fn run_restore(args: &RestoreArgs) -> anyhow::Result<ExitCode> {
         }
         let again = || format!("{} records were added; repeat the command", total.added);
         ensure!(!stop.is_tripped(), "interrupted: {}", again());
-        let body = page.join(&b'\n');
-        let answer = at_any(&client, |server| client.restore_records(server, body.clone()));
-        let answer = answer.with_context(again)?;
+        let answer = client.restore_records(page.join(&b'\n')).with_context(again)?;
         total.added += answer.added;
         total.present += answer.present;
         total.conflicts.extend(answer.conflicts);
@@ -168,7 +170,7 @@ pub fn run_restore(args: &RestoreArgs) -> anyhow::Result<ExitCode> {
     }
     let mut code = if total.conflicts.is_empty() { exit::OK } else { exit::FAILED };
     if !mark_keys.sealed.is_empty() || !mark_keys.opened.is_empty() {
-        let restored = at_any(&client, |server| client.restore_mark_keys(server, &mark_keys));
+        let restored = client.restore_mark_keys(&mark_keys);
         if let Err(error) = restored {
             code = exit::FAILED;
             output::complain(&format!(

@@ -102,7 +102,7 @@ pub fn codes(command: &str) -> &'static [Meaning] {
         ],
         "kill-leader" => &[
             (OK, "a new leader took over"),
-            (FAILED, "no new leader in time, or there was none to kill"),
+            (FAILED, "no new leader in time, none to kill, or the quorum would be lost"),
             WRONG_USAGE,
             NOBODY,
         ],

@@ -1,31 +1,40 @@
 //! `stegcluster failover-drill`: makes nodes fail under load, again and again, and checks that no
 //! record is lost.
 
+use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use anyhow::ensure;
+
+use super::discovery::STATUS_TIMEOUT;
 use super::files::is_std;
-use super::servers::{GroundArgs, interrupt};
+use super::judge::address;
+use super::servers::{GroundArgs, interrupt, ready_for_faults};
 use super::{exit, output, term};
+use crate::api::cluster::NodeStatus;
+use crate::tools::client::Interrupt;
 use crate::tools::drill::timeline::{IterationReport, Moment, Spread, Times};
 use crate::tools::drill::{
     self, DrillPlan, DrillReport, FaultKind, Ground, RestartCommand, Slo, Telling, evidence,
     picture,
 };
 
-/// How many local nodes to start if neither --servers nor --local is given.
-const LOCAL: usize = 3;
+/// The smallest cluster that survives the loss of a node.
+const NODES_MIN: usize = 3;
 /// Width of a timeline, in columns.
 const WIDTH: usize = 80;
 
 /// Make nodes fail under load, again and again, and check that no record is lost
 ///
-/// By default (--local 3) the drill starts its own local nodes, and kills, stops and restarts their
-/// processes. With --servers it uses running nodes, and causes each fault through /admin/fail. If
-/// such a node stops, its supervisor (serve --supervise) or --restart-cmd must start it again. Each
-/// round has every fault of --faults once, in an order that depends on the seed. At the end, the
-/// drill reads the ledger from every node and checks the history of all operations. Ctrl-C ends the
-/// drill early, with a report.
+/// The drill uses the cluster that `status` shows, and names it in its first line. On a terminal it
+/// asks first. Run it on the host of any member, as root or as the node's user; with --tokens it
+/// needs an admin token. Crashed nodes start again, also without --supervise. The drill starts
+/// temporary nodes only with --local, or if no cluster is configured or running.
+///
+/// Each round has every fault of --faults once, in an order that depends on the seed. At the end,
+/// the drill reads the ledger from every node and checks the history of all operations. Ctrl-C ends
+/// the drill early, with a report.
 ///
 /// Faults of the leader: crash (SIGKILL), term (SIGTERM, so that it hands over and stops), freeze
 /// (SIGSTOP), isolate (peer traffic is dropped), isolate-oneway (the same, but only in one
@@ -50,6 +59,15 @@ const WIDTH: usize = 80;
 pub struct FailoverDrillArgs {
     #[command(flatten)]
     ground: GroundArgs,
+    /// Do not ask before drilling a running cluster
+    #[arg(long, short)]
+    yes: bool,
+    /// Go on even if the cluster loses its quorum without the leader
+    #[arg(long)]
+    force: bool,
+    /// Also show the stages of each failover, the medians, and the checks
+    #[arg(long, short)]
+    verbose: bool,
     /// Number of faults
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     iterations: u32,
@@ -73,9 +91,9 @@ pub struct FailoverDrillArgs {
     /// The same seed gives the same secrets, pauses and order of faults
     #[arg(long, value_name = "SEED", default_value_t = 0)]
     seed: u64,
-    /// With --servers: a shell command that starts a node again after crash and term. The variables
+    /// Let the process end after crash and term, and restart it with this shell command. The variables
     /// STEGCLUSTER_NODE, STEGCLUSTER_HOST and STEGCLUSTER_PORT tell it which node
-    #[arg(long, value_name = "COMMAND", requires = "servers")]
+    #[arg(long, value_name = "COMMAND", conflicts_with = "local")]
     restart_cmd: Option<String>,
     /// Exit with 2 if a target is missed. A target is MEASURE[.p50|.p99|.max] < LIMIT; separate
     /// targets by commas, such as client_gap_ms.p99<250,failed<0.1%
@@ -110,29 +128,28 @@ pub struct FailoverDrillArgs {
 /// Runs the drill and reports the result.
 ///
 /// # Errors
-/// Ctrl-C could not be caught.
+/// Never. Problems are printed, and set the exit code.
 pub fn run(args: FailoverDrillArgs) -> anyhow::Result<ExitCode> {
-    let interrupt = interrupt()?;
-    // The first Ctrl-C must not stop the nodes, because the drill reads their ledgers before it
-    // ends.
-    let mut ground = match args.ground.ground(Some(LOCAL), &interrupt.at_once) {
-        Ok(ground) => ground,
+    let Target { mut ground, interrupt, name_width } = match args.target() {
+        Ok(target) => target,
         Err(error) => return Ok(output::fail(exit::COULD_NOT_RUN, &format!("{error:#}"))),
     };
-    if let Ground::Remote(_, restart) = &mut ground {
-        *restart = args.restart_cmd.clone().map(RestartCommand);
-    }
-    let json_takes_stdout = args.json.as_deref().is_some_and(is_std);
     let say = |text: &str| {
-        if !json_takes_stdout {
+        if !args.json_takes_stdout() {
             output::print(text)
         }
     };
     let plan = args.plan();
+    let table = Table::new(&plan, &ground, name_width);
     let told = |number: u32, report: &IterationReport| {
-        say(&iteration(report, number, plan.iterations));
+        say(&table.row(number, report, args.verbose));
     };
-    let telling = Telling { progress: &output::note, iteration: &told };
+    let progress = |text: &str| {
+        if args.verbose {
+            output::note(text);
+        }
+    };
+    let telling = Telling { progress: &progress, iteration: &told };
     let drilled = match drill::run(&mut ground, &plan, &interrupt, &telling) {
         Ok(drilled) => drilled,
         Err(error) => {
@@ -141,7 +158,7 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<ExitCode> {
         }
     };
     let report = &drilled.report;
-    say(&render(report));
+    say(&render(report, args.verbose));
     let mut code = match (report.is_sound(), report.met_targets()) {
         (false, _) => exit::LOST,
         (true, false) => exit::TARGET_MISSED,
@@ -156,7 +173,7 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<ExitCode> {
             }
         }
     }
-    if let Err(error) = args.write(report) {
+    if let Err(error) = args.write(report, &table) {
         output::complain(&format!("{error:#}"));
         // A lost record matters more than a report that could not be written.
         code = if report.is_sound() { exit::COULD_NOT_RUN } else { exit::LOST };
@@ -173,7 +190,75 @@ fn keep_nodes(ground: &mut Ground) {
     }
 }
 
+/// The nodes to drill.
+struct Target {
+    ground: Ground,
+    interrupt: Interrupt,
+    /// The length of the longest node name.
+    name_width: usize,
+}
+
+/// Asks the user at the terminal whether to go on.
+fn confirm(faults: u32) -> anyhow::Result<()> {
+    write!(io::stderr(), "This makes nodes of that cluster fail {faults} times. Continue? [y/N] ")?;
+    let mut line = String::new();
+    io::stdin().read_line(&mut line)?;
+    let agreed = ["y", "yes"].contains(&line.trim().to_lowercase().as_str());
+    ensure!(agreed, "cancelled; --yes skips the question, and --local 3 uses temporary nodes");
+    Ok(())
+}
+
 impl FailoverDrillArgs {
+    fn json_takes_stdout(&self) -> bool {
+        self.json.as_deref().is_some_and(is_std)
+    }
+
+    fn name_target(&self, target: &str) {
+        let line = term::wrapped(&format!("target: {target}"), WIDTH, 2).join("\n");
+        if self.json_takes_stdout() { output::say(&line) } else { output::print(&(line + "\n")) }
+    }
+
+    /// Chooses the nodes, names them, and checks that they may be drilled.
+    fn target(&self) -> anyhow::Result<Target> {
+        if let Some(nodes) = self.ground.local {
+            return self.temporary(nodes, "--local");
+        }
+        let cluster = self.ground.servers.seeds()?.discover(STATUS_TIMEOUT);
+        if cluster.is_absent() {
+            return self.temporary(NODES_MIN, "no cluster is configured or running");
+        }
+        let status = cluster.status()?;
+        let name = |node: &NodeStatus| format!("{}={}", node.id, address(node, node.http_port));
+        let nodes: Vec<String> = status.nodes.iter().map(name).collect();
+        self.name_target(&format!("cluster {}, {}", status.cluster_name, nodes.join(" ")));
+        ensure!(
+            nodes.len() >= NODES_MIN || self.force,
+            "a cluster of {} would lose its quorum without its leader; use --local 3 to drill \
+             temporary nodes, or --force",
+            nodes.len()
+        );
+        let keeps_all_nodes = self.faults.iter().all(|fault| *fault == FaultKind::Transfer);
+        let servers = ready_for_faults(&cluster)?.fault_targets(self.force || keeps_all_nodes)?;
+        let ground = Ground::Remote(servers, self.restart_cmd.clone().map(RestartCommand));
+        ground.can(&self.faults)?;
+        // Ask before catching Ctrl-C, so that Ctrl-C still ends the question.
+        if !self.yes && io::stdin().is_terminal() {
+            confirm(self.plan().iterations)?;
+        }
+        let name_width = status.nodes.iter().map(|node| node.id.as_str().len()).max().unwrap_or(0);
+        Ok(Target { ground, interrupt: interrupt()?, name_width })
+    }
+
+    fn temporary(&self, nodes: usize, reason: &str) -> anyhow::Result<Target> {
+        ensure!(nodes >= NODES_MIN, "a drill needs at least {NODES_MIN} nodes; use --local 3");
+        self.name_target(&format!("{nodes} temporary nodes on this host ({reason})"));
+        let interrupt = interrupt()?;
+        // The first Ctrl-C must not stop the nodes, because the drill reads their ledgers before it
+        // ends.
+        let ground = self.ground.start_local(nodes, &interrupt.at_once)?;
+        Ok(Target { ground, interrupt, name_width: format!("n{nodes}").len() })
+    }
+
     fn plan(&self) -> DrillPlan {
         let faults = self.faults.clone();
         let in_rounds = self.rounds.map(|rounds| rounds.saturating_mul(faults.len() as u32));
@@ -194,12 +279,13 @@ impl FailoverDrillArgs {
             secret_bytes: self.secret_bytes,
             seed: self.seed,
             slo,
+            downtime: DrillPlan::default().downtime.filter(|_| self.restart_cmd.is_none()),
             ..DrillPlan::default()
         }
     }
 
     /// Writes the report files that the flags ask for.
-    fn write(&self, report: &DrillReport) -> anyhow::Result<()> {
+    fn write(&self, report: &DrillReport, table: &Table) -> anyhow::Result<()> {
         if let Some(path) = &self.json {
             output::write_json(path, report)?;
         }
@@ -209,31 +295,73 @@ impl FailoverDrillArgs {
             output::write(path, if svg { figure.svg().into_bytes() } else { figure.png() })?;
         }
         if let Some(path) = &self.html {
-            output::write(path, page(report))?;
+            output::write(path, page(report, table))?;
         }
         Ok(())
     }
 }
 
-/// Renders one iteration: a headline, and the timeline.
-fn iteration(report: &IterationReport, number: u32, of: u32) -> String {
-    let IterationReport { fault, ok, failed, unknown, .. } = report;
-    let gap = output::ms(report.client_gap_ms);
-    let moment = |moment: &Moment| format!("{} {}", output::ms(Some(moment.t_ms)), moment.what);
-    let moments: Vec<String> = report.timeline.iter().map(moment).collect();
-    let lines = term::wrapped(&moments.join(" > "), WIDTH - 4, 0).join("\n    ");
-    format!(
-        "{number}/{of} {fault}: client gap {gap} ms, {ok} ok, {failed} failed, {unknown} unknown\n    \
-         {lines}\n"
-    )
+/// The table with one row for each fault. Rows are printed as they come, so the widths are fixed.
+struct Table {
+    number_width: usize,
+    fault_width: usize,
+    leaders_width: usize,
+}
+
+impl Table {
+    const HEAD: [&str; 8] =
+        ["#", "FAULT", "LEADER", "ELECT", "1ST COMMIT", "GAP", "REJOIN", "FAILED"];
+
+    fn new(plan: &DrillPlan, ground: &Ground, name_width: usize) -> Self {
+        let faults = plan.faults.iter().map(|fault| ground.word(*fault).len());
+        Self {
+            number_width: plan.iterations.to_string().len(),
+            fault_width: faults.fold("FAULT".len(), usize::max),
+            leaders_width: 2 * name_width + " -> ".len(),
+        }
+    }
+
+    fn line(
+        &self,
+        [number, fault, leaders, elect, commit, gap, rejoin, failed]: [&str; 8],
+    ) -> String {
+        let Self { number_width, fault_width, leaders_width } = *self;
+        format!(
+            "{number:>number_width$}  {fault:fault_width$}  {leaders:leaders_width$}  {elect:>5}  \
+             {commit:>10}  {gap:>5}  {rejoin:>6}  {failed:>6}\n"
+        )
+    }
+
+    /// Renders one fault, after the header if it is the first. `verbose` adds its timeline.
+    fn row(&self, number: u32, report: &IterationReport, verbose: bool) -> String {
+        let mut text =
+            if number == 1 { format!("\n{}", self.line(Self::HEAD)) } else { String::new() };
+        text += &self.line([
+            &number.to_string(),
+            report.fault,
+            &format!("{} -> {}", report.old_leader, report.new_leader.as_deref().unwrap_or("?")),
+            &output::span(report.elect_ms),
+            &output::span(report.first_commit_ms),
+            &output::span(report.client_gap_ms),
+            &output::span(report.rejoin_ms),
+            &(report.failed + report.unknown).to_string(),
+        ]);
+        if verbose {
+            let moment = |it: &Moment| format!("{} {}", output::ms(Some(it.t_ms)), it.what);
+            let moments: Vec<String> = report.timeline.iter().map(moment).collect();
+            for line in term::wrapped(&moments.join(" > "), WIDTH - 4, 0) {
+                text += &format!("    {line}\n");
+            }
+        }
+        text
+    }
 }
 
 /// Returns the whole report as one HTML page, for example to attach to a ticket.
-fn page(report: &DrillReport) -> String {
-    let of = report.config.plan.iterations;
+fn page(report: &DrillReport, table: &Table) -> String {
     let iterations = (1..).zip(&report.iterations);
-    let mut text: String = iterations.map(|(number, one)| iteration(one, number, of)).collect();
-    text += &render(report);
+    let mut text: String = iterations.map(|(number, one)| table.row(number, one, true)).collect();
+    text += &render(report, true);
     let text = text.replace('&', "&amp;").replace('<', "&lt;");
     format!(
         "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\">\
@@ -242,9 +370,33 @@ fn page(report: &DrillReport) -> String {
     )
 }
 
-/// Renders the report: a table with a row for each kind of fault (median and longest times), and a
-/// summary.
-fn render(report: &DrillReport) -> String {
+/// Renders the end of the report: the problems, and the verdict in the last line.
+fn render(report: &DrillReport, verbose: bool) -> String {
+    let summary = &report.summary;
+    let mut text = if verbose { details(report) } else { String::new() } + "\n";
+    for sentence in summary.examples.iter().chain(&summary.missed).chain(&summary.unfinished) {
+        text += &format!("! {sentence}\n");
+    }
+    let verdict = match report.is_sound() && report.met_targets() {
+        false => "FAIL",
+        true if summary.interrupted => "INTERRUPTED",
+        true => "PASS",
+    };
+    let (made, planned) = (report.iterations.len(), report.config.plan.iterations);
+    let records = match summary.acked {
+        0 => "no record was checked".to_owned(),
+        acked => format!(
+            "{acked} acknowledged records on {} nodes: lost {}, doubled {}",
+            report.config.servers.len(),
+            summary.lost,
+            summary.duplicated
+        ),
+    };
+    text + &format!("{verdict}: {made} of {planned} faults; {records}\n")
+}
+
+/// Renders a table with a row for each kind of fault (median and longest times), and the checks.
+fn details(report: &DrillReport) -> String {
     let head =
         ["FAULT", "N", "DETECT", "ELECT", "1ST COMMIT", "GAP", "REJOIN", "FAILED", "UNKNOWN"];
     let summary = &report.summary;
@@ -280,20 +432,6 @@ fn render(report: &DrillReport) -> String {
     text += &format!(
         "leaders: {} terms led, {} of them by two nodes; spurious elections: {}\n",
         summary.terms_led, summary.terms_conflicting, summary.spurious_elections
-    );
-    for sentence in summary.examples.iter().chain(&summary.missed).chain(&summary.unfinished) {
-        text += &format!("! {sentence}\n");
-    }
-    if summary.interrupted {
-        let (made, planned) = (report.iterations.len(), report.config.plan.iterations);
-        text += &format!("interrupted after {made} of {planned} faults\n");
-    }
-    text += &format!(
-        "{} acknowledged records on {} nodes: lost {}, doubled {}\n",
-        summary.acked,
-        report.config.servers.len(),
-        summary.lost,
-        summary.duplicated
     );
     text
 }

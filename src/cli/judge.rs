@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::api::cluster::{ClusterStatus, Mode, NodeStatus, Role};
 use crate::config::nodes::Endpoint;
-use crate::tools::client::{ClientError, Server};
+use crate::tools::client::ClientError;
 
 /// The overall state of the cluster, judged from all answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -29,16 +29,8 @@ pub struct Report {
     pub status: Option<ClusterStatus>,
     /// Contradictions between the nodes, in sentences.
     pub disagreements: Vec<String>,
-    /// Why servers did not answer.
+    /// Why servers did not respond to this host. This does not affect `health`.
     pub errors: Vec<String>,
-}
-
-/// Returns whether `server` may be a node of the cluster. It cannot be one if nodes answered and
-/// none of them knows a node with this port.
-pub fn may_belong(server: &Server, said: &[&ClusterStatus]) -> bool {
-    let port = server.address().rsplit(':').next().and_then(|port| port.parse().ok());
-    let mut nodes = said.iter().flat_map(|status| &status.nodes);
-    said.is_empty() || nodes.any(|node| Some(node.http_port) == port)
 }
 
 /// Returns `HOST:PORT` for a port of `node`. An IPv6 address gets its brackets back.
@@ -54,11 +46,6 @@ pub fn judge(asked: &[Asked]) -> Report {
     let Some((health, best)) = judge_seen(&said) else {
         let (health, disagreements) = (Health::Unreachable, Vec::new());
         return Report { health, status: None, disagreements, errors };
-    };
-    // The nodes say that the cluster is healthy, but a server did not answer.
-    let health = match health {
-        Health::Healthy if !errors.is_empty() => Health::Degraded,
-        health => health,
     };
     let disagreements = disagreements(best, &said);
     Report { health, status: Some(merged(best, &said)), disagreements, errors }
@@ -118,12 +105,20 @@ fn merged(best: &ClusterStatus, said: &[&ClusterStatus]) -> ClusterStatus {
         };
         *node = of_others;
     }
-    let warned = |status: &ClusterStatus| {
-        let name = status.node.as_ref().map(ToString::to_string).unwrap_or_default();
-        let warned = status.warnings.iter().map(move |warning| format!("{name}: {warning}"));
-        warned.collect::<Vec<_>>()
-    };
-    merged.warnings = said.iter().flat_map(|status| warned(status)).collect();
+    // Show a warning once, with all nodes that report it.
+    let mut reporters = std::collections::BTreeMap::<&str, Vec<&str>>::new();
+    for status in said {
+        for warning in &status.warnings {
+            reporters
+                .entry(warning)
+                .or_default()
+                .extend(status.node.as_ref().map(|it| it.as_str()));
+        }
+    }
+    merged.warnings = reporters
+        .iter()
+        .map(|(warning, nodes)| format!("{}: {warning}", nodes.join(", ")))
+        .collect();
     // Compute the lag again: the nodes' own answers are newer than what `best` knew about them.
     let commit = merged.nodes.iter().map(|node| node.commit).max().unwrap_or(0);
     for node in &mut merged.nodes {

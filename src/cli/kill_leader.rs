@@ -7,21 +7,23 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use serde::Serialize;
 
-use super::servers::ServersArgs;
-use super::{exit, judge, output};
+use super::discovery::STATUS_TIMEOUT;
+use super::servers::{ServersArgs, interrupt, ready_for_faults};
+use super::{exit, output};
 use crate::tools::client::Interrupt;
 use crate::tools::drill::timeline::IterationReport;
 use crate::tools::drill::{self, DrillPlan, FaultKind, Ground};
 
-const STATUS_WITHIN: Duration = Duration::from_secs(1);
+/// With `--force`: how long to wait for a supervisor to restore the quorum, in milliseconds.
+const NO_QUORUM_TIMEOUT_MS: u64 = 3000;
 
 /// Make the leader fail on purpose, wait for the next one, and show each step
 ///
 /// With kill, the leader's process ends at once. With term, it hands over leadership first. With
 /// stop, it freezes, and continues after --stop-ms. This command does not start the process again:
 /// the node's supervisor must do that. Meanwhile the command writes small records, to measure when
-/// writes succeed again. The leader accepts this command only from its own machine, unless it was
-/// started with --tokens or --remote-admin.
+/// writes succeed again. Run it on the host of any member, as root or as the node's user. If the
+/// nodes use --tokens, it needs an admin token, and works from any host.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster kill-leader
@@ -36,6 +38,9 @@ pub struct KillLeaderArgs {
     /// Also wait until the old leader is back and has caught up
     #[arg(long)]
     wait: bool,
+    /// Go on even if the cluster loses its quorum without the leader
+    #[arg(long)]
+    force: bool,
     /// With --signal stop: milliseconds until the leader continues
     #[arg(long, value_name = "MS", default_value_t = 2000)]
     stop_ms: u64,
@@ -86,11 +91,9 @@ struct Step {
 /// # Errors
 /// There is no leader, the leader could not be made to fail, or no other node took over in time.
 pub fn run(args: KillLeaderArgs) -> anyhow::Result<ExitCode> {
-    let (client, stop) = args.servers.client(Duration::from_secs(10))?;
-    let asked = client.statuses(STATUS_WITHIN);
-    let mut answers = asked.iter().map(Result::is_ok);
-    let servers = client.servers().only(|_| answers.next().unwrap_or(false));
-    let status = judge::best(asked)?;
+    let cluster = ready_for_faults(&args.servers.seeds()?.discover(STATUS_TIMEOUT))?;
+    let (status, servers) = (cluster.status()?, cluster.fault_targets(args.force)?);
+    let stop = interrupt()?.clean;
     let old = status.leader_id.as_ref().context("no node leads; see stegcluster status")?;
     let old_term = status.term;
     let (signal, fault) = match args.signal {
@@ -101,28 +104,35 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<ExitCode> {
     if !args.json {
         output::print(&format!("{signal} to {old}, leader of term {old_term}\n"));
     }
-    let within = Duration::from_millis(args.timeout_ms);
+    let loses_quorum = status.can_lose == 0;
+    let waited = match loses_quorum && !args.wait {
+        true => args.timeout_ms.min(NO_QUORUM_TIMEOUT_MS),
+        false => args.timeout_ms,
+    };
+    let within = Duration::from_millis(waited);
     let plan = DrillPlan {
         faults: vec![fault],
         clients: 0,
         failover_max: within,
         return_max: if args.wait { within } else { Duration::ZERO },
         freeze: Duration::from_millis(args.stop_ms),
+        downtime: None,
         ..DrillPlan::default()
     };
     // The first Ctrl-C ends everything at once, because there are no records to check afterwards.
     let interrupt = Interrupt { clean: stop.clone(), at_once: stop };
     let mut ground = Ground::Remote(servers, None);
-    let (seen, _) = drill::fail_over(&mut ground, &plan, &interrupt, &status)?;
+    let (seen, _) = drill::fail_over(&mut ground, &plan, &interrupt, status)?;
 
     let timeline = timeline(&seen);
     if !args.json {
         timeline.iter().for_each(|step| output::print(&output::step(step.at_ms, &step.what)));
     }
-    let waited = args.timeout_ms;
     let new_leader = seen.new_leader.zip(seen.elect_ms);
-    let (new_leader, elect_ms) = new_leader
-        .with_context(|| format!("{old} is gone, and no new leader came within {waited} ms"))?;
+    let (new_leader, elect_ms) = new_leader.with_context(|| match loses_quorum {
+        true => format!("no new leader: there is no quorum without {old}; start it again"),
+        false => format!("{old} is gone, and no new leader came within {waited} ms"),
+    })?;
     let report = Report {
         schema: 1,
         signal: args.signal,

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 
-use super::servers::{ServersArgs, at_any};
-use super::{exit, judge, output};
+use super::servers::{ServersArgs, require_quorum};
+use super::{exit, judge, output, status_table};
 use crate::api::cluster::{
-    AdminResponse, ClusterStatus, FormRequest, MembersAction, MembersRequest, Mode, NodeStatus,
-    Role, TransferRequest,
+    ClusterStatus, FormRequest, MembersAction, MembersRequest, Mode, NodeStatus, Role,
+    TransferRequest,
 };
 use crate::clock::{self, Instant};
 use crate::ident::NodeName;
@@ -136,7 +136,10 @@ const CALL_MAX: Duration = Duration::from_secs(70);
 /// # Errors
 /// No server could be reached, or the change was refused or not done in time.
 pub fn run(args: MembersArgs) -> anyhow::Result<ExitCode> {
-    let (client, stop) = args.servers.client(CALL_MAX)?;
+    let (client, stop) = args.servers.admin_client(CALL_MAX)?;
+    if !matches!(args.action, Action::List { .. } | Action::Form { .. }) {
+        require_quorum(client.servers(), &stop)?;
+    }
     let client = client.with_attempt_max(CALL_MAX);
     let within = Duration::from_secs(args.timeout_s);
     let change = Change { client, stop, within, begun: clock::now() };
@@ -168,7 +171,7 @@ fn table(status: &ClusterStatus) -> String {
             part.to_owned(),
             judge::address(node, node.http_port),
             node.raft_port.to_string(),
-            if node.healthy { "up" } else { "DOWN" }.to_owned(),
+            status_table::state(node),
         ]
     };
     let rows: Vec<Vec<String>> = status.nodes.iter().map(row).collect();
@@ -305,7 +308,7 @@ impl Change {
         if status.leader_id.as_ref() == Some(name) {
             self.say(&format!("{name} leads: handing over first"));
             let request = TransferRequest { to: None };
-            self.ask(|server| self.client.transfer(server, &request))?;
+            self.say(&self.client.transfer(&request)?.done);
         }
         if !node.healthy {
             self.say(&format!(
@@ -329,7 +332,7 @@ impl Change {
 
     fn form(&self, without: &[NodeName]) -> anyhow::Result<()> {
         let request = FormRequest { without: without.iter().cloned().collect() };
-        self.ask(|server| self.client.form(server, &request))?;
+        self.say(&self.client.form(&request)?.done);
         self.wait("waiting for the new cluster to have a leader", |status| {
             let leader = status.leader_id.as_ref().filter(|_| status.quorum);
             if let Some(leader) = leader {
@@ -341,15 +344,7 @@ impl Change {
 
     fn order(&self, action: MembersAction, name: &NodeName) -> anyhow::Result<()> {
         let request = MembersRequest { action, node: name.clone() };
-        self.ask(|server| self.client.members(server, &request))
-    }
-
-    /// Sends an admin request to any server that accepts it, and prints what the server did.
-    fn ask(
-        &self,
-        order: impl Fn(&Server) -> Result<AdminResponse, ClientError>,
-    ) -> anyhow::Result<()> {
-        self.say(&at_any(&self.client, order)?.done);
+        self.say(&self.client.members(&request)?.done);
         Ok(())
     }
 }

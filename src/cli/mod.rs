@@ -6,6 +6,7 @@ mod backup;
 mod bench;
 mod capacity;
 mod certs;
+mod discovery;
 mod doctor;
 mod embed;
 pub mod exit;
@@ -14,6 +15,7 @@ mod failover_drill;
 mod files;
 mod judge;
 mod kill_leader;
+mod local_node;
 mod mark;
 mod members;
 mod output;
@@ -86,6 +88,8 @@ enum Hidden {
     Generate(reference::GenerateArgs),
     #[command(name = "_thaw", hide = true)]
     Thaw(process::ThawArgs),
+    #[command(name = "_restart", hide = true)]
+    Restart(process::RestartArgs),
 }
 
 /// Returns version, commit and target for `--version`. The manual shows only the version, so that
@@ -107,6 +111,7 @@ pub fn run() -> ExitCode {
     let done = match Hidden::from_arg_matches(&matches) {
         Ok(Hidden::Generate(args)) => reference::generate(&args),
         Ok(Hidden::Thaw(args)) => process::thaw(&args),
+        Ok(Hidden::Restart(args)) => process::restart(args),
         Err(_) => {
             let cli = Cli::from_arg_matches(&matches);
             cli.unwrap_or_else(|error| error.exit()).command.run()

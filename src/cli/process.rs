@@ -1,5 +1,5 @@
 //! Functions for the process itself: the supervisor that restarts a node after a crash, the
-//! protection of memory and files, and the hidden command that wakes a frozen node.
+//! protection of memory and files, and the hidden commands that wake or restart a node in a drill.
 
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
@@ -169,6 +169,22 @@ pub fn thaw(args: &ThawArgs) -> anyhow::Result<ExitCode> {
     pause_thread(Duration::from_millis(args.ms));
     kill_process(pid, Signal::CONT).context("cannot wake the process")?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Run this program with other arguments after some milliseconds
+#[derive(Debug, clap::Args)]
+pub struct RestartArgs {
+    ms: u64,
+    arguments: Vec<std::ffi::OsString>,
+}
+
+/// Keeps the process of a node that failed on purpose, and then starts the node in it again.
+///
+/// # Errors
+/// The program cannot be started.
+pub fn restart(args: RestartArgs) -> anyhow::Result<ExitCode> {
+    pause_thread(Duration::from_millis(args.ms));
+    Err(crate::node::restart::exec(args.arguments)).context("the node cannot start again")
 }
 
 #[cfg(all(test, target_os = "linux"))]

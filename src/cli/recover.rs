@@ -132,8 +132,8 @@ type Others = Vec<(Member, Option<ClusterStatus>)>;
 /// # Errors
 /// A member may still run, but does not tell its status.
 fn ask(survivor: &Survivor, trust: &TrustArgs) -> anyhow::Result<Others> {
-    let named = ServersArgs { servers: None, trust: trust.clone() }.named()?;
-    let client = Client::new(named.servers, Patience::default(), Stop::new());
+    let seeds = ServersArgs { servers: None, trust: trust.clone() }.seeds()?;
+    let client = Client::new(seeds.unverified(), Patience::default(), Stop::new());
     let (identity, members) = (&survivor.identity, &survivor.survey.members);
     let mut others = Vec::new();
     for member in members.iter().filter(|member| Some(member.raft_id) != identity.raft_id) {

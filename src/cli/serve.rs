@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use super::{exit, process, term};
+use super::{exit, local_node, process, term};
 use crate::config::raw::{ConfigError, Partial, key};
 use crate::config::resolve;
 use crate::node::{self, Ended};
@@ -150,6 +150,9 @@ pub struct ServeArgs {
     /// Set by `--supervise` for the node that it starts
     #[arg(long, hide = true)]
     supervised: bool,
+    /// Set by `--local` for its nodes, so that other commands do not take them for the cluster
+    #[arg(long, hide = true)]
+    temporary: bool,
 }
 
 impl ServeArgs {
@@ -211,6 +214,9 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<ExitCode> {
     }
     for warning in &resolved.warnings {
         tracing::warn!("{warning}");
+    }
+    if !args.temporary {
+        local_node::announce(&config);
     }
     Ok(match node::serve(config)? {
         Ended::Stopped => ExitCode::SUCCESS,

@@ -8,10 +8,15 @@ use std::time::Duration;
 use anyhow::Context as _;
 use zeroize::Zeroizing;
 
+use super::discovery::{Cluster, STATUS_TIMEOUT, Seeds};
 use super::files::first_line;
 use super::output;
+use crate::api::codec::Consistency;
+use crate::clock;
 use crate::config::raw::{Partial, key};
 use crate::config::resolve::CONFIG_VARIABLE;
+use crate::host::rt::pause_thread;
+use crate::limits::READ_MAX;
 use crate::tools::client::{
     Client, ClientError, Interrupt, NoToken, Patience, Server, Servers, Stop, Token,
 };
@@ -20,19 +25,21 @@ use crate::tools::fleet::{Fleet, FleetPlan};
 use crate::trust::Roots;
 use crate::trust::make::CA_CERT;
 
-/// The default client addresses of three nodes on one machine.
-pub const DEFAULT: &str = "http://127.0.0.1:8081,http://127.0.0.1:8082,http://127.0.0.1:8083";
-
-/// How long a command keeps trying while no server accepts its connection. An election or a restart
-/// takes only a fraction of this.
-const REFUSED_MAX: Duration = Duration::from_secs(5);
+/// How long a command keeps trying while no server accepts its connection or has a quorum. This is
+/// longer than an election, a restart, and the default wait before a node serves alone.
+pub const REFUSED_MAX: Duration = Duration::from_secs(6);
+/// How long a command waits for a node that is just starting, and how often it looks.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
+const STARTUP_POLL: Duration = Duration::from_millis(100);
+/// Timeout for proving a quorum. It covers two reads that each wait for a leader in vain.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Which servers to use, and how to authenticate.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ServersArgs {
-    /// Nodes to talk to, separated by commas: HOST:PORT, https://HOST:PORT or http://HOST:PORT
-    /// [default: the nodes of the file in STEGCLUSTER_CONFIG, else of
-    /// /etc/stegcluster/cluster.yaml, else 127.0.0.1 with the ports 8081, 8082 and 8083]
+    /// One or more nodes of the cluster, separated by commas: HOST:PORT or a URL. They name the
+    /// other members [default: the nodes of the file in STEGCLUSTER_CONFIG, else of
+    /// /etc/stegcluster/cluster.yaml, else the node on this host]
     #[arg(long, value_name = "LIST", env = "STEGCLUSTER_SERVERS", hide_env_values = true)]
     pub servers: Option<Servers>,
     #[command(flatten)]
@@ -53,7 +60,7 @@ pub struct TrustArgs {
     )]
     token_file: Option<Token>,
     /// The certificate of the nodes' CA, if they use TLS. Addresses without http:// then use
-    /// https:// [default: tls.ca of the file that names the nodes]
+    /// https:// [default: tls.ca of the file that names the nodes, or of the node on this host]
     #[arg(long, value_name = "FILE", env = "STEGCLUSTER_CA", hide_env_values = true)]
     ca: Option<PathBuf>,
 }
@@ -68,14 +75,13 @@ fn token_in(path: &str) -> Result<Token, String> {
 const TOKEN_VARIABLE: &str = "STEGCLUSTER_TOKEN";
 
 impl TrustArgs {
-    /// Returns `servers` with the token to send, and with the CA of `--ca`, if one is given.
+    /// Returns the seeds with the token to send, and with the CA of `--ca`, if one is given.
     ///
     /// # Errors
     /// The token is not valid, or the CA's certificate cannot be read.
-    pub fn over(&self, mut servers: Servers) -> anyhow::Result<Servers> {
-        if let Some(file) = self.ca.as_ref().filter(|file| !file.as_os_str().is_empty()) {
-            servers = servers.trusting(Roots::read(file).context("--ca")?);
-        }
+    pub fn seeds(&self, configured: Option<Servers>) -> anyhow::Result<Seeds> {
+        let ca = self.ca.as_deref().filter(|file| !file.as_os_str().is_empty());
+        let roots = ca.map(Roots::read).transpose().context("--ca")?;
         let variable = std::env::var(TOKEN_VARIABLE).map(Zeroizing::new);
         let token = match (&self.token_file, variable) {
             (Some(token), _) => Some(token.clone()),
@@ -83,28 +89,8 @@ impl TrustArgs {
             // The variable is empty, unset or not UTF-8.
             (None, Ok(_) | Err(_)) => None,
         };
-        Ok(servers.with_token(token))
+        Ok(Seeds { configured, token, roots })
     }
-}
-
-/// The servers to use, and whether they are only the default.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Named {
-    pub servers: Servers,
-    /// True if no servers were configured, so that these are the local default.
-    pub by_default: bool,
-}
-
-/// Returns the servers from the flag or the environment variable; clap has already merged these
-/// two. Without them, returns the nodes of the configuration file, or else the local default.
-///
-/// # Errors
-/// The configuration file, the CA or the token cannot be read, or an address is invalid.
-fn named(given: Option<&Servers>, trust: &TrustArgs) -> anyhow::Result<Named> {
-    let configured = if given.is_some() { given.cloned() } else { configured()? };
-    let by_default = configured.is_none();
-    let usual = || DEFAULT.parse().expect("the default is a list of servers, as a test checks");
-    Ok(Named { servers: trust.over(configured.unwrap_or_else(usual))?, by_default })
 }
 
 /// The configuration file that packages install. A `cluster.yaml` in the current folder is not
@@ -137,47 +123,113 @@ fn configured() -> anyhow::Result<Option<Servers>> {
 }
 
 impl ServersArgs {
-    /// Returns the servers that the flags, the environment or the configuration file name.
+    /// Returns the seeds that the flags, the environment or the configuration file name.
     ///
     /// # Errors
     /// The configuration file, the CA or the token cannot be read, or an address is invalid.
-    pub fn named(&self) -> anyhow::Result<Named> {
-        named(self.servers.as_ref(), &self.trust)
+    pub fn seeds(&self) -> anyhow::Result<Seeds> {
+        self.trust.seeds(if self.servers.is_some() { self.servers.clone() } else { configured()? })
+    }
+
+    /// Finds the cluster. Waits a moment if no server responds, because a node may be starting.
+    ///
+    /// # Errors
+    /// The settings are wrong, no server responds, or the seeds lead to several clusters.
+    pub fn cluster(&self) -> anyhow::Result<Cluster> {
+        let (seeds, started) = (self.seeds()?, clock::now());
+        let mut cluster = seeds.discover(STATUS_TIMEOUT);
+        while !cluster.responds() && started.elapsed() < STARTUP_TIMEOUT {
+            pause_thread(STARTUP_POLL);
+            cluster = seeds.discover(STARTUP_TIMEOUT);
+        }
+        // If the servers refuse the status request, they may still accept the command's requests.
+        if !cluster.responds() || !cluster.nodes.is_empty() {
+            cluster.status()?;
+        }
+        Ok(cluster)
     }
 
     /// Returns a client whose requests end at the first Ctrl-C, and the `Stop` that Ctrl-C trips.
     ///
     /// # Errors
-    /// Ctrl-C could not be caught, or the configuration file is wrong.
+    /// Ctrl-C could not be caught, or see [`Self::cluster`].
     pub fn client(&self, deadline: Duration) -> anyhow::Result<(Client, Stop)> {
-        let stop = interrupt()?.clean;
-        let refused_max = Some(REFUSED_MAX);
-        let patience = Patience { deadline, refused_max, ..Patience::default() };
-        let client = Client::new(self.named()?.servers, patience, stop.clone());
-        Ok((client.telling(output::say), stop))
+        connect(self.cluster()?.servers(), deadline)
     }
 
-    /// Like [`ServersArgs::client`], but with the timeouts for work on pictures.
+    /// Like [`Self::client`], but admin requests go through the node on this host, if there is one.
     ///
     /// # Errors
-    /// Ctrl-C could not be caught, or the configuration file is wrong.
+    /// Ctrl-C could not be caught, or see [`Self::cluster`].
+    pub fn admin_client(&self, deadline: Duration) -> anyhow::Result<(Client, Stop)> {
+        let cluster = self.seeds()?.discover(STATUS_TIMEOUT);
+        cluster.status()?;
+        connect(cluster.servers().with_relays(cluster.relays()), deadline)
+    }
+
+    /// Like [`Self::client`], but with the timeouts for work on pictures.
+    ///
+    /// # Errors
+    /// Ctrl-C could not be caught, or see [`Self::cluster`].
     pub fn client_for_pictures(&self) -> anyhow::Result<Client> {
         let Patience { attempt_max, deadline, .. } = Patience::for_pictures();
         Ok(self.client(deadline)?.0.with_attempt_max(attempt_max))
     }
 }
 
+fn patience(deadline: Duration) -> Patience {
+    Patience { deadline, refused_max: Some(REFUSED_MAX), ..Patience::default() }
+}
+
+fn connect(servers: Servers, deadline: Duration) -> anyhow::Result<(Client, Stop)> {
+    let stop = interrupt()?.clean;
+    Ok((Client::new(servers, patience(deadline), stop.clone()).telling(output::say), stop))
+}
+
+/// Proves with a linearizable read that the cluster has a quorum. Leaves all other errors to the
+/// command's own requests.
+///
+/// # Errors
+/// [`ClientError::NoQuorum`].
+pub fn require_quorum(servers: &Servers, stop: &Stop) -> Result<(), ClientError> {
+    let patience = Patience { refused_max: Some(READ_MAX), ..patience(QUORUM_TIMEOUT) };
+    let client = Client::new(servers.clone(), patience, stop.clone()).telling(output::say);
+    match client.records(0, None, 1, Consistency::Linearizable).map_err(|error| error.last) {
+        Err(error @ ClientError::NoQuorum { .. }) => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the current state of `cluster`, for a command that makes the leader fail.
+///
+/// # Errors
+/// The cluster does not respond, or has no quorum.
+pub fn ready_for_faults(cluster: &Cluster) -> anyhow::Result<Cluster> {
+    cluster.status()?;
+    require_quorum(&cluster.servers(), &Stop::new())?;
+    let started = clock::now();
+    loop {
+        // The earlier statuses may predate a node that has just failed or returned.
+        let current = cluster.refresh(STATUS_TIMEOUT).settled(STATUS_TIMEOUT);
+        let status = current.status()?;
+        // After an election or a restart, a voter counts only once it has acknowledged an entry.
+        let is_catching_up =
+            status.can_lose == 0 && current.nodes.len() > status.nodes.len() / 2 + 1;
+        if !is_catching_up || started.elapsed() >= STARTUP_TIMEOUT {
+            return Ok(current);
+        }
+        pause_thread(STARTUP_POLL);
+    }
+}
+
 /// The nodes that a test command uses: local nodes that the command starts, or running nodes.
 #[derive(Debug, Clone, clap::Args)]
 pub struct GroundArgs {
-    /// Running nodes to use, separated by commas: HOST:PORT, https://HOST:PORT or http://HOST:PORT
-    #[arg(long, value_name = "LIST", env = "STEGCLUSTER_SERVERS", hide_env_values = true)]
-    servers: Option<Servers>,
-    /// Start this many nodes on this machine instead, in a temporary folder
-    #[arg(long, value_name = "N")]
-    local: Option<usize>,
     #[command(flatten)]
-    trust: TrustArgs,
+    pub servers: ServersArgs,
+    /// Start this many temporary nodes on this machine, instead of using the cluster
+    #[arg(long, value_name = "N")]
+    pub local: Option<usize>,
     /// Give the local nodes certificates, so that all traffic uses TLS
     #[arg(long)]
     tls: bool,
@@ -187,17 +239,11 @@ pub struct GroundArgs {
 }
 
 impl GroundArgs {
-    /// Returns the nodes to use: local nodes if `--local` is given, else running ones. With neither
-    /// `--local` nor `--servers`, starts `default_local` local nodes; if that is `None`, uses the
-    /// configured servers. Local nodes are started, but may not have formed a cluster yet.
+    /// Starts `nodes` temporary nodes. They may not have formed a cluster yet.
     ///
     /// # Errors
-    /// The local nodes could not be started, or the running ones cannot be found or trusted.
-    pub fn ground(&self, default_local: Option<usize>, stop: &Stop) -> anyhow::Result<Ground> {
-        let Some(nodes) = self.local.or(default_local.filter(|_| self.servers.is_none())) else {
-            let named = named(self.servers.as_ref(), &self.trust)?;
-            return Ok(Ground::Remote(named.servers, None));
-        };
+    /// The nodes could not be started.
+    pub fn start_local(&self, nodes: usize, stop: &Stop) -> anyhow::Result<Ground> {
         let mut fleet = Fleet::new(FleetPlan { tls: self.tls, ..FleetPlan::new(nodes) }, stop)?;
         if self.keep {
             fleet.keep_folder();
@@ -217,36 +263,4 @@ pub fn interrupt() -> anyhow::Result<Interrupt> {
     let pressed = interrupt.clone();
     crate::node::signals::on_stop(move || pressed.press(), || {}).context("cannot catch Ctrl-C")?;
     Ok(interrupt)
-}
-
-/// Sends an admin request to one server after the other, until a server accepts or refuses it.
-/// Servers answer 403 to admin requests from other machines. After a 403, tries the next server,
-/// which may run on this machine.
-///
-/// # Errors
-/// No server accepted the request. The error is that of the last server asked.
-pub fn at_any<T>(
-    client: &Client,
-    order: impl Fn(&Server) -> Result<T, ClientError>,
-) -> Result<T, ClientError> {
-    let mut last = ClientError::Stopped;
-    for server in client.servers().iter() {
-        match order(server) {
-            Err(
-                error @ (ClientError::NotSent { .. } | ClientError::Refused { status: 403, .. }),
-            ) => last = error,
-            answer => return answer,
-        }
-    }
-    Err(last)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_default_names_three_servers() {
-        assert_eq!(DEFAULT.parse::<Servers>().unwrap().len(), 3);
-    }
 }

@@ -5,24 +5,27 @@ use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use super::judge::{Asked, Health, Report, judge, may_belong};
-use super::servers::{Named, ServersArgs};
+use super::discovery::{Cluster, NOT_FOUND};
+use super::judge::{Asked, Health, Report, judge};
+use super::servers::{ServersArgs, interrupt};
 use super::status_table::{Line, render};
 use super::term::{Screen, Style};
 use super::{exit, output, term};
-use crate::api::cluster::ClusterStatus;
-use crate::tools::client::{Client, Server, Stop};
+use crate::tools::client::Stop;
+
+/// The width of the output without `--wide`, in columns.
+const WIDTH: usize = 80;
 
 /// Show the cluster: who leads, who is up, and how many nodes it can still lose
 ///
-/// Asks all servers at the same time, and waits at most --timeout-ms for each. The information
+/// Finds the members, asks all of them, and waits at most --timeout-ms for each. The information
 /// about a node comes from the node itself, if it answers. Contradictions between nodes are listed
-/// below the table. Columns that do not fit the terminal are left out; a pipe gets all columns.
+/// below the table. The output fits 80 columns; --wide shows more.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster status
   stegcluster status --watch
-  stegcluster status --servers 10.0.0.1:8081,10.0.0.2:8081,10.0.0.3:8081
+  stegcluster status --servers 10.0.0.1:8081 --wide
   stegcluster status --json | jq .leader_id")]
 pub struct StatusArgs {
     #[command(flatten)]
@@ -33,6 +36,9 @@ pub struct StatusArgs {
     /// With --watch: milliseconds between two updates
     #[arg(long, value_name = "MS", default_value_t = 500, requires = "watch")]
     interval_ms: u64,
+    /// Show all columns, however wide the table gets
+    #[arg(long, conflicts_with = "json")]
+    wide: bool,
     /// Print JSON instead of the table
     #[arg(long)]
     json: bool,
@@ -46,29 +52,39 @@ pub struct StatusArgs {
 /// # Errors
 /// The configuration file is wrong, or the terminal failed.
 pub fn run(args: StatusArgs) -> anyhow::Result<ExitCode> {
-    let Named { servers, by_default } = args.servers.named()?;
-    let (client, stop) = args.servers.client(Duration::from_secs(5))?;
-    let within = Duration::from_millis(args.timeout_ms);
+    let seeds = args.servers.seeds()?;
+    let timeout = Duration::from_millis(args.timeout_ms);
     if args.watch {
-        let look = || look(&client, by_default, within);
-        return watch(&look, &stop, Duration::from_millis(args.interval_ms));
+        let mut known: Option<Cluster> = None;
+        let mut look = || {
+            // Begin with the members that responded last time, because the seed may fail.
+            let again = known.take().map(|it| it.refresh(timeout)).filter(Cluster::responds);
+            let cluster = again.unwrap_or_else(|| seeds.discover(timeout));
+            let report = report(&cluster);
+            known = Some(cluster).filter(Cluster::responds);
+            report
+        };
+        return watch(&mut look, &interrupt()?.clean, &args);
     }
-    let report = look(&client, by_default, within);
+    let report = report(&seeds.discover(timeout).settled(timeout));
     if args.json {
         output::print(&output::json(&report)?);
     } else {
-        // A pipe has no width, so no column is left out.
-        let lines = render(&report, term::columns().unwrap_or(usize::MAX));
+        let lines = render(&report, args.width());
         lines.iter().for_each(|(line, style)| output::print(&(term::styled(line, *style) + "\n")));
-        report.errors.iter().for_each(|error| output::complain(error));
-        if report.health == Health::Unreachable && by_default {
-            output::complain(&format!(
-                "no servers were given, so {servers} were asked; \
-                 name yours with --servers, STEGCLUSTER_SERVERS or STEGCLUSTER_CONFIG"
-            ));
+        for error in &report.errors {
+            output::say(
+                &term::wrapped(&format!("stegcluster: {error}"), args.width(), 2).join("\n"),
+            );
         }
     }
     Ok(ExitCode::from(code(report.health)))
+}
+
+impl StatusArgs {
+    fn width(&self) -> usize {
+        if self.wide { usize::MAX } else { term::columns().unwrap_or(WIDTH).min(WIDTH) }
+    }
 }
 
 fn code(health: Health) -> u8 {
@@ -81,41 +97,38 @@ fn code(health: Health) -> u8 {
     }
 }
 
-/// Asks every server and judges the answers. Ignores default servers that do not answer and that no
-/// node knows: a single node has no neighbours.
-fn look(client: &Client, by_default: bool, within: Duration) -> Report {
-    let asked = client.statuses(within);
-    let said: Vec<&ClusterStatus> = asked.iter().flatten().collect();
-    let counts = |(server, asked): (&Server, &Asked)| {
-        !by_default || asked.is_ok() || may_belong(server, &said)
-    };
-    let counted: Vec<bool> = client.servers().iter().zip(&asked).map(counts).collect();
-    let asked = asked.into_iter().zip(counted);
-    let asked: Vec<Asked> = asked.filter_map(|(asked, counts)| counts.then_some(asked)).collect();
-    judge(&asked)
+fn report(cluster: &Cluster) -> Report {
+    let failures = cluster.failures.iter().map(|(_, error)| Err(error.clone()));
+    let asked: Vec<Asked> = cluster.statuses().cloned().map(Ok).chain(failures).collect();
+    let mut report = judge(&asked);
+    if cluster.is_absent() {
+        report.errors.push(NOT_FOUND.to_owned());
+    } else if let (Health::Conflict, Err(error)) = (report.health, cluster.status()) {
+        report.errors.push(error.to_string());
+    }
+    report
 }
 
 /// Shows one report after the other, until `stop` trips, q is pressed, or the reader of the pipe
 /// has closed it.
-fn watch(look: &dyn Fn() -> Report, stop: &Stop, every: Duration) -> anyhow::Result<ExitCode> {
+fn watch(
+    look: &mut dyn FnMut() -> Report,
+    stop: &Stop,
+    args: &StatusArgs,
+) -> anyhow::Result<ExitCode> {
+    let every = Duration::from_millis(args.interval_ms);
     let screen = term::columns().is_some().then(Screen::open).transpose()?;
-    let mut last = exit::OK;
     loop {
         let report = look();
-        // Ctrl-C aborts the requests, so this report would wrongly say that no server answers.
-        if stop.is_tripped() {
-            return Ok(ExitCode::from(last));
-        }
-        last = code(report.health);
         let over = match &screen {
             Some(screen) => {
-                screen.show(&live(&report, screen.size().0))?;
+                screen.show(&live(&report, screen.size().0.min(args.width())))?;
                 screen.quits_within(every, stop)
             }
-            None => print_all(&report).is_err() || stop.wait(every),
+            None => print_all(&report, args.width()).is_err() || stop.wait(every),
         };
         if over {
-            return Ok(ExitCode::from(last));
+            return Ok(ExitCode::from(code(report.health)));
         }
     }
 }
@@ -131,9 +144,9 @@ fn live(report: &Report, columns: usize) -> Vec<Line> {
 }
 
 /// Prints the whole table and an empty line, for a file or `grep`.
-fn print_all(report: &Report) -> io::Result<()> {
+fn print_all(report: &Report, width: usize) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
-    for (line, _) in render(report, usize::MAX) {
+    for (line, _) in render(report, width) {
         writeln!(stdout, "{}", output::harmless(&line))?;
     }
     writeln!(stdout)

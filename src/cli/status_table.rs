@@ -5,6 +5,7 @@ use super::judge::{Health, Report, address};
 use super::output::span;
 use super::term::{Style, wrapped};
 use crate::api::cluster::{ClusterStatus, Condition, Mode, NodeStatus};
+use crate::tools::client::ClientError;
 
 /// A line of text and its style.
 pub(super) type Line = (String, Style);
@@ -32,7 +33,7 @@ const fn number(head: &'static str, rank: u8, cell: fn(&NodeStatus) -> String) -
 /// The columns from left to right.
 const COLUMNS: &[Column] = &[
     text("NODE", 0, |node| node.id.to_string()),
-    text("ADDRESS", 15, |node| address(node, node.http_port)),
+    text("ADDRESS", 6, |node| address(node, node.http_port)),
     text("ROLE", 1, |node| node.role.to_string()),
     text("STATE", 2, state),
     text("VOTER", 9, |node| if node.voter { "yes" } else { "no" }.to_owned()),
@@ -41,7 +42,7 @@ const COLUMNS: &[Column] = &[
     number("APPLIED", 14, |node| node.applied.to_string()),
     number("LAG", 5, |node| node.lag.to_string()),
     Column { fresh: false, ..number("SEEN", 10, |node| span(node.last_contact_ms)) },
-    number("ACK", 6, |node| span(node.quorum_ack_ms)),
+    number("ACK", 15, |node| span(node.quorum_ack_ms)),
     number("FSYNC", 7, |node| span(node.fsync_p99_ms)),
     Column {
         number: false,
@@ -56,10 +57,11 @@ const COLUMNS: &[Column] = &[
     Column { number: false, ..number("VERSION", 13, |node| node.version.clone()) },
 ];
 
-/// Returns the node's state in one word.
-fn state(node: &NodeStatus) -> String {
+/// Returns the node's state in a word or two.
+pub(super) fn state(node: &NodeStatus) -> String {
     match node.mode {
-        _ if !node.healthy => "DOWN".to_owned(),
+        _ if !node.responds => "DOWN".to_owned(),
+        Mode::Normal if !node.healthy => node.condition.unwrap_or_default().to_string(),
         Mode::Normal => "up".to_owned(),
         Mode::Forming | Mode::Joining | Mode::Solo | Mode::Faulted => node.mode.to_string(),
     }
@@ -78,7 +80,9 @@ pub(super) fn render(report: &Report, width: usize) -> Vec<Line> {
         return vec![(format!("{health}: no server answered"), style)];
     };
     let head = format!("{health}: {}", summary(status));
-    let mut lines = vec![(head, style), (String::new(), Style::Plain)];
+    let mut lines: Vec<Line> =
+        wrapped(&head, width, 2).into_iter().map(|line| (line, style)).collect();
+    lines.push((String::new(), Style::Plain));
     lines.extend(table(&status.nodes, width));
     let longest = status.nodes.iter().filter(|node| node.ledger_head.is_some());
     if let Some(node) = longest.max_by_key(|node| node.records)
@@ -99,6 +103,12 @@ pub(super) fn render(report: &Report, width: usize) -> Vec<Line> {
 }
 
 fn summary(status: &ClusterStatus) -> String {
+    if status.cluster_uuid.is_none() {
+        let missing = status.nodes.iter().filter(|node| !node.responds);
+        let missing = missing.map(|node| node.id.as_str()).collect::<Vec<_>>().join(", ");
+        let waiting = if missing.is_empty() { "" } else { ", waiting for " };
+        return format!("cluster {} has not formed yet{waiting}{missing}", status.cluster_name);
+    }
     let leader = status.leader_id.as_ref().map_or("none".to_owned(), ToString::to_string);
     let quorum = match (status.quorum, status.can_lose) {
         (false, _) => "no quorum".to_owned(),
@@ -112,9 +122,8 @@ fn summary(status: &ClusterStatus) -> String {
 /// A column, its cells, and the width of the widest cell.
 type Filled<'a> = (&'a Column, Vec<String>, usize);
 
-/// If all columns up to this rank fit with two spaces between them, the table uses two spaces.
-/// Otherwise it uses one.
-const RANK_WANTED: u8 = 11;
+/// Spaces between two columns.
+const GAP: usize = 2;
 
 fn table(nodes: &[NodeStatus], width: usize) -> Vec<Line> {
     let filled = |column: &'static Column| -> Filled<'_> {
@@ -123,9 +132,7 @@ fn table(nodes: &[NodeStatus], width: usize) -> Vec<Line> {
         (column, cells, widest.max(column.head.len()))
     };
     let mut columns: Vec<Filled<'_>> = COLUMNS.iter().map(filled).collect();
-    let wanted = columns.iter().filter(|(column, ..)| column.rank <= RANK_WANTED);
-    let gap = if total(wanted, 2) <= width { 2 } else { 1 };
-    while columns.len() > 1 && total(columns.iter(), gap) > width {
+    while columns.len() > 1 && total(columns.iter()) > width {
         let last = columns.iter().enumerate().max_by_key(|(_, (column, ..))| column.rank);
         let last = last.map_or(0, |(at, _)| at);
         columns.remove(last);
@@ -135,7 +142,7 @@ fn table(nodes: &[NodeStatus], width: usize) -> Vec<Line> {
             let (text, width) = (cell(column), column.2);
             if column.0.number { format!("{text:>width$}") } else { format!("{text:<width$}") }
         });
-        padded.collect::<Vec<_>>().join(&" ".repeat(gap)).trim_end().to_owned()
+        padded.collect::<Vec<_>>().join(&" ".repeat(GAP)).trim_end().to_owned()
     };
     let mut lines = vec![(line(&|(column, ..)| column.head.to_owned()), Style::Faint)];
     for (row, node) in nodes.iter().enumerate() {
@@ -149,12 +156,12 @@ fn table(nodes: &[NodeStatus], width: usize) -> Vec<Line> {
     lines
 }
 
-fn total<'a>(columns: impl Iterator<Item = &'a Filled<'a>>, gap: usize) -> usize {
-    columns.map(|(_, _, width)| width + gap).sum::<usize>().saturating_sub(gap)
+fn total<'a>(columns: impl Iterator<Item = &'a Filled<'a>>) -> usize {
+    columns.map(|(_, _, width)| width + GAP).sum::<usize>().saturating_sub(GAP)
 }
 
 fn cell(column: &Column, node: &NodeStatus) -> String {
-    let text = if column.fresh && !node.healthy { String::new() } else { (column.cell)(node) };
+    let text = if column.fresh && !node.responds { String::new() } else { (column.cell)(node) };
     if text.is_empty() { "-".to_owned() } else { text }
 }
 
@@ -162,13 +169,17 @@ fn cell(column: &Column, node: &NodeStatus) -> String {
 fn notes(report: &Report, status: &ClusterStatus) -> Vec<Line> {
     let mut notes: Vec<Line> =
         status.warnings.iter().map(|warning| (warning.clone(), Style::Warning)).collect();
+    // Before the cluster has formed, the nodes' own warnings name the way out.
+    if report.health == Health::NoQuorum && status.cluster_uuid.is_some() {
+        notes.push((ClientError::no_quorum(status).to_string(), Style::Bad));
+    }
     let mut versions: Vec<&str> = Vec::new();
     for node in &status.nodes {
         let id = &node.id;
-        if let (false, Some(trouble)) = (node.healthy, &node.trouble) {
+        if let (false, Some(trouble)) = (node.responds, &node.trouble) {
             notes.push((format!("{id} is down: {trouble}"), Style::Bad));
         }
-        if let (true, Some(condition)) = (node.healthy, node.condition)
+        if let (true, Some(condition)) = (node.responds, node.condition)
             && condition != Condition::Well
         {
             notes.push((format!("{id} reports a problem: {condition}"), Style::Bad));

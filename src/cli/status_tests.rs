@@ -1,7 +1,7 @@
 //! Tests how answers are judged, and how the result is shown.
 
 use super::*;
-use crate::api::cluster::{Mode, NodeStatus, Role};
+use crate::api::cluster::{ClusterStatus, Mode, NodeStatus, Role};
 use crate::ident::ClusterUuid;
 use crate::tools::client::ClientError;
 
@@ -9,6 +9,7 @@ fn status(node: &str, role: Role, term: u64) -> ClusterStatus {
     let own = |name: &str| {
         let mut own = NodeStatus::unknown(name.parse().unwrap(), "127.0.0.1:1", "");
         (own.healthy, own.mode, own.term, own.voter) = (true, Mode::Normal, term, true);
+        own.responds = true;
         own.role = if name == node { role } else { Role::Follower };
         own
     };
@@ -20,6 +21,7 @@ fn status(node: &str, role: Role, term: u64) -> ClusterStatus {
         term,
         quorum: true,
         can_lose: 1,
+        healthy: true,
         nodes: ["n1", "n2"].map(own).into(),
         ..ClusterStatus::default()
     }
@@ -44,7 +46,8 @@ fn health_is_told_from_what_all_servers_say() {
     let leader = || status("n1", Role::Leader, 3);
     let follower = || status("n2", Role::Follower, 3);
     assert_eq!(health(&[Ok(leader()), Ok(follower())]), Health::Healthy);
-    assert_eq!(health(&[Ok(leader()), Err(refused())]), Health::Degraded);
+    // Only this host cannot reach the second server.
+    assert_eq!(health(&[Ok(leader()), Err(refused())]), Health::Healthy);
     assert_eq!(health(&[Err(refused())]), Health::Unreachable);
     let lone = ClusterStatus { quorum: false, ..leader() };
     assert_eq!(health(&[Ok(lone), Err(refused())]), Health::NoQuorum);
@@ -59,7 +62,9 @@ fn health_is_told_from_what_all_servers_say() {
 #[test]
 fn the_table_says_who_leads_and_how_many_may_go() {
     let mut down = status("n1", Role::Leader, 3);
+    down.healthy = false;
     down.nodes[1].healthy = false;
+    down.nodes[1].responds = false;
     down.nodes[1].trouble = Some("127.0.0.1:2 refused the connection".into());
     let text = text(&[Ok(down)], usize::MAX);
     assert!(text.starts_with("DEGRADED: cluster test, leader n1, term 3, can lose 1 more\n"));
@@ -74,14 +79,14 @@ fn columns_are_left_out_until_the_table_fits() {
     let asked = [Ok(wide)];
     for width in [30, 40, 60, 80, 100, 140] {
         let text = text(&asked, width);
-        let table: Vec<&str> = text.lines().skip(2).take(3).collect();
+        let table: Vec<&str> =
+            text.lines().skip_while(|line| !line.is_empty()).skip(1).take(3).collect();
         assert!(table.iter().all(|line| line.chars().count() <= width), "{width}:\n{text}");
         assert!(table[0].starts_with("NODE"), "{text}");
     }
     let at_80 = text(&asked, 80);
     let head = at_80.lines().nth(2).unwrap();
-    for column in ["ROLE", "STATE", "VOTER", "TERM", "COMMIT", "LAG", "SEEN", "ACK", "FSYNC", "P95"]
-    {
+    for column in ["ADDRESS", "ROLE", "STATE", "TERM", "COMMIT", "LAG", "FSYNC"] {
         assert!(head.contains(column), "{column} is missing at 80 columns: {head}");
     }
     assert!(text(&asked, usize::MAX).contains("1.2.3-with-a-long-suffix"));
@@ -93,6 +98,7 @@ fn each_node_speaks_for_itself_and_contradictions_are_told() {
     // The information that n1 has about n2 is outdated.
     (leader.nodes[1].term, leader.nodes[1].last_contact_ms) = (2, Some(12.0));
     leader.nodes[1].healthy = false;
+    leader.nodes[1].responds = false;
     leader.nodes[1].trouble = Some("127.0.0.1:2 did not answer within 300 ms".into());
     let mut other = status("n2", Role::Follower, 3);
     other.leader_id = None;
@@ -107,4 +113,13 @@ fn each_node_speaks_for_itself_and_contradictions_are_told() {
             "n1 does not hear n2: 127.0.0.1:2 did not answer within 300 ms",
         ]
     );
+}
+
+#[test]
+fn node_that_does_not_replicate_is_not_shown_as_down() {
+    let mut status = ClusterStatus { healthy: false, ..status("n1", Role::Leader, 3) };
+    status.nodes[1].healthy = false;
+    status.nodes[1].condition = Some(crate::api::cluster::Condition::NotReplicating);
+    let text = text(&[Ok(status)], 80);
+    assert!(text.contains("Follower  not replicating") && !text.contains("DOWN"), "{text}");
 }

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use serde::Serialize;
 
 use super::files::is_std;
-use super::servers::{ServersArgs, at_any};
+use super::servers::{ServersArgs, require_quorum};
 use super::{exit, output};
 use crate::api::cluster::{TransferRequest, Transferred};
 use crate::ident::NodeName;
@@ -47,9 +47,10 @@ struct Report<'a> {
 /// # Errors
 /// No server could be reached, leadership was not handed over, or the report cannot be written.
 pub fn run(args: TransferLeaderArgs) -> anyhow::Result<ExitCode> {
-    let (client, _stop) = args.servers.client(Duration::from_secs(10))?;
+    let (client, stop) = args.servers.admin_client(Duration::from_secs(10))?;
+    require_quorum(client.servers(), &stop)?;
     let request = TransferRequest { to: args.to };
-    let answer = at_any(&client, |server| client.transfer(server, &request))?;
+    let answer = client.transfer(&request)?;
     let transfer = answer.transfer.as_ref().with_context(|| {
         format!("{} answered without saying who leads: {}", answer.node, answer.done)
     })?;

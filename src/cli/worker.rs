@@ -37,7 +37,7 @@ impl WorkerArgs {
             // Cache the cover, because several secrets may use the same one.
             return Ok(Worker::Offline(Codec::new(Covers::new(COVERS_BYTES))));
         }
-        Ok(Worker::Cluster(self.servers.client_for_pictures()?))
+        Ok(Worker::Cluster(Box::new(self.servers.client_for_pictures()?)))
     }
 }
 
@@ -48,7 +48,7 @@ const STATUS_MAX: Duration = Duration::from_secs(1);
 
 /// Embeds and extracts, in the cluster or in this process.
 pub enum Worker {
-    Cluster(Client),
+    Cluster(Box<Client>),
     Offline(Codec),
 }
 

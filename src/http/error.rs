@@ -46,9 +46,9 @@ pub enum HttpError {
     })]
     Streams(Crowded),
     #[error(
-        "admin requests are accepted only from this machine, from root or this node's user; start the \
-         node with --remote-admin to accept them from other machines, or with --tokens to accept them \
-         with a token"
+        "admin requests are accepted only from a host on which a member runs; run `stegcluster` \
+         there, as root or as the node's user. For other hosts, start the nodes with --tokens or \
+         --remote-admin"
     )]
     NotLocal,
     #[error(

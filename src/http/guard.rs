@@ -3,9 +3,9 @@
 
 use std::net::SocketAddr;
 
-use http::Method;
 use http::header::{AUTHORIZATION, COOKIE, HeaderMap};
 use http::request::Parts;
+use http::{Method, Version};
 
 use super::Context;
 use super::error::HttpError;
@@ -58,12 +58,15 @@ pub(super) fn origin_of(context: &Context, head: &Parts) -> Result<Origin, HttpE
 
 /// Returns true if the client runs on this machine, as root or as the same user as this node. Only
 /// Linux tells the user; elsewhere, every user counts. Requests through a reverse proxy do not
-/// count, because a proxy on this machine also forwards requests from other machines.
-fn is_near(headers: &HeaderMap, client: SocketAddr, server: SocketAddr) -> bool {
+/// count, because a proxy on this machine also forwards requests from other machines. Our own
+/// commands do not depend on this check: they get the node's admin token over a Unix socket.
+fn is_near(head: &Parts, client: SocketAddr, server: SocketAddr) -> bool {
     let passed_on = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
     let user = rustix::process::geteuid().as_raw();
     client.ip().to_canonical().is_loopback()
-        && !passed_on.iter().any(|name| headers.contains_key(*name))
+        // By default, nginx adds none of these headers, but uses HTTP/1.0.
+        && head.version != Version::HTTP_10
+        && !passed_on.iter().any(|name| head.headers.contains_key(*name))
         && owner::of(client, server)
             .map_or(cfg!(not(target_os = "linux")), |owner| owner == 0 || owner == user)
 }
@@ -88,7 +91,7 @@ pub(super) fn allow(
         return Ok(None);
     }
     // Local programs need no token, so ignore any token that they send.
-    if !asks && !from_page && (context.remote_admin || is_near(&head.headers, client, server)) {
+    if !asks && !from_page && (context.remote_admin || is_near(head, client, server)) {
         return Ok(None);
     }
     match bearer(&head.headers)? {

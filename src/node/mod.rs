@@ -7,7 +7,7 @@ mod leadership;
 mod operate;
 pub mod recover;
 mod replica;
-mod restart;
+pub mod restart;
 mod runtimes;
 mod security;
 mod self_watch;
@@ -46,6 +46,7 @@ use crate::service::operate::Operator;
 use crate::service::{About, RequestStats, Service, ServiceParts, body_share};
 use crate::stego;
 use crate::trust::access::Access;
+use restart::RestartRequest;
 use runtimes::Runtimes;
 use security::Trusted;
 use status::StatusParts;
@@ -84,8 +85,7 @@ pub fn serve(config: ServeConfig) -> Result<Ended, NodeError> {
     let signalled = stop.clone();
     signals::on_stop(move || signalled.cancel(), signals::say_hung_up)
         .map_err(|error| NodeError::Signals(error.to_string()))?;
-    // `restart` is cancelled if an operator asks for a restart.
-    let (disk, restart) = (Disk::default(), CancellationToken::new());
+    let (disk, restart) = (Disk::default(), RestartRequest::default());
     if let Some(cause) = marked(&config)?
         && heal::heal(&config, &cause, &stop)? == heal::Healed::Stopped
     {
@@ -93,8 +93,13 @@ pub fn serve(config: ServeConfig) -> Result<Ended, NodeError> {
     }
     let (folder, alone) = (config.data_dir.clone(), config.peers.is_empty());
     match run_until(config, &stop, &disk, &restart) {
-        Ok(()) if restart.is_cancelled() => Ok(Ended::ForRestart),
-        Ok(()) => Ok(Ended::Stopped),
+        Ok(()) => {
+            let Some(downtime) = restart.get() else { return Ok(Ended::Stopped) };
+            if let Some(cause) = downtime.map(restart::start_again_after) {
+                tracing::error!(%cause, "this node cannot start again");
+            }
+            Ok(Ended::ForRestart)
+        }
         Err(NodeError::DiskFull { folder }) => {
             if restart::await_room(&folder, &disk, &stop) {
                 tracing::error!(cause = %restart::start_again(), "this node cannot start again");
@@ -134,7 +139,7 @@ fn run_until(
     config: ServeConfig,
     stop: &CancellationToken,
     disk: &Disk,
-    restart: &CancellationToken,
+    restart: &RestartRequest,
 ) -> Result<(), NodeError> {
     let trusted = Trusted::read(&config)?;
     let datadir = Arc::new(DataDir::open(&config.data_dir, &config.id)?);
@@ -247,7 +252,7 @@ impl Node {
         self,
         config: &ServeConfig,
         stop: &CancellationToken,
-        restart: &CancellationToken,
+        restart: &RestartRequest,
     ) -> Result<(), NodeError> {
         let core = self.core.clone();
         let stats = RequestStats::default();

@@ -8,9 +8,9 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::sync::{mpsc, watch};
-use tokio_util::sync::CancellationToken;
 
 use super::Replica;
+use super::restart::{RestartRequest, start_again_after};
 use crate::api::cluster::{
     Direction, FailRequest, FaultAction, FormRequest, MembersAction, MembersRequest,
     TransferRequest,
@@ -72,8 +72,7 @@ enum Area {
 pub struct Parts {
     core: Replica,
     pause: PauseGate,
-    /// Cancelled if an operator asks for a restart.
-    restart: CancellationToken,
+    restart: RestartRequest,
     /// For each [`Area`], reports new orders. They replace the planned end of earlier faults.
     newer: [watch::Sender<()>; 3],
 }
@@ -234,7 +233,7 @@ impl From<MembersError> for OperateError {
 }
 
 impl Parts {
-    pub fn new(core: Replica, pause: PauseGate, restart: CancellationToken) -> Self {
+    pub fn new(core: Replica, pause: PauseGate, restart: RestartRequest) -> Self {
         Self { core, pause, restart, newer: Default::default() }
     }
 
@@ -260,10 +259,13 @@ impl Parts {
         // Sending fails if the operator has disconnected. The order is carried out anyway.
         let _ = reply.send(result);
         if let (true, Operation::Fail(request)) = (begun, operation) {
+            // A supervisor restarts the node as after a real failure.
+            let downtime = request.restart_after_ms.filter(|_| !core.config.supervise);
+            let downtime = downtime.map(Duration::from_millis);
             if request.action == FaultAction::Term {
-                self.restart.cancel();
+                self.restart.get_or_init(|| downtime);
             }
-            end_process(request.action).await;
+            end_process(request.action, downtime).await;
         }
     }
 
@@ -300,6 +302,13 @@ impl Parts {
         if request.delay_ms.is_some() && request.action != FaultAction::DiskSlow {
             let reason = "delay_ms can be given for disk-slow only";
             return Err(OperateError::Refused(reason.into()));
+        }
+        if let Some(ms) = request.restart_after_ms {
+            bounded("the wait before a restart", ms)?;
+            if !matches!(request.action, FaultAction::Crash | FaultAction::Term) {
+                let reason = "restart_after_ms can be given for crash and term only";
+                return Err(OperateError::Refused(reason.into()));
+            }
         }
         let partly = !request.peers.is_empty() || request.direction.is_some();
         if partly && request.action != FaultAction::Isolate {
@@ -415,7 +424,7 @@ fn thaw_later(ms: u64) -> Result<(), OperateError> {
     Ok(())
 }
 
-async fn end_process(action: FaultAction) {
+async fn end_process(action: FaultAction, downtime: Option<Duration>) {
     let signal = match action {
         FaultAction::Crash => Signal::KILL,
         FaultAction::Freeze => Signal::STOP,
@@ -428,7 +437,10 @@ async fn end_process(action: FaultAction) {
         | FaultAction::Deafen => return,
     };
     tokio::time::sleep(ANSWER_TIME).await;
-    if let Err(error) = kill_process(getpid(), signal) {
+    if let (FaultAction::Crash, Some(downtime)) = (action, downtime) {
+        let cause = start_again_after(downtime);
+        tracing::error!(%cause, "this node cannot restart itself, so it does not crash");
+    } else if let Err(error) = kill_process(getpid(), signal) {
         tracing::error!(cause = %error, "the process could not signal itself");
     }
 }
@@ -440,7 +452,7 @@ mod tests {
     use super::*;
 
     fn parts(core: Replica) -> Parts {
-        Parts::new(core, PauseGate::default(), CancellationToken::new())
+        Parts::new(core, PauseGate::default(), RestartRequest::default())
     }
 
     #[tokio::test(start_paused = true)]

@@ -421,9 +421,10 @@ impl StatusParts {
         own.term = view.term.0;
         own.leader = view.leader_member().map(|leader| leader.name.clone());
         if own.mode == Mode::Solo {
-            // In solo mode the node acts as leader for its clients. Its role in Raft does not
-            // matter to them.
-            own.role = Role::Leader;
+            // A solo node leads its clients, unless it waits with others for the first bootstrap.
+            let responds = |peer: &Heard| peer.at.is_some() && peer.trouble.is_none();
+            let waits = consensus.is_none() && self.heard().values().any(responds);
+            own.role = if waits { Role::Unknown } else { Role::Leader };
             own.leader = None;
         }
         own.journal = self.core.journal.size().records;

@@ -110,7 +110,7 @@ fn impossible_bench_is_refused_with_a_reason_before_it_starts() {
     let table = [
         ("--json /nonexistent/run.json", "cannot write /nonexistent/run.json"),
         ("--secret /nonexistent/letter", "cannot read /nonexistent/letter"),
-        ("--clients 2", "no server answered: http://127.0.0.1:1"),
+        ("--clients 2", "http://127.0.0.1:1: connection refused"),
     ];
     for (args, expected) in table {
         let args = format!("bench --servers 127.0.0.1:1 {args}");

@@ -5,6 +5,8 @@
 //! ports and folder. Clusters run one at a time, because the tests depend on timings.
 
 mod bench;
+#[cfg(target_os = "linux")]
+mod commands;
 mod deposed;
 #[cfg(target_os = "linux")]
 mod disks;

@@ -119,7 +119,7 @@ fn marks_are_traced_after_a_restore_if_the_secret_is_there() {
 
 #[test]
 fn copies_marked_before_the_first_bootstrap_are_traced_on_every_node() {
-    let mut cluster = Cluster::configured(5, &["solo_after=2s"]);
+    let mut cluster = Cluster::configured(5, &["solo_after=2100ms"]);
     let request = |client: &Client, name: &str, durability| {
         let fields = [("file", stegcluster::stego::default_cover()), ("for", name.as_bytes())];
         let headers = [("accept", "*/*"), ("idempotency-key", name), ("x-durability", durability)];

@@ -178,6 +178,7 @@ impl Double {
             term: 1 + state.leader as u64,
             leader_id: name(state.leader).parse().ok().filter(|_| !strays),
             quorum: true,
+            healthy: true,
             nodes: (0..NODES).map(node).collect(),
             ..ClusterStatus::default()
         }

@@ -16,7 +16,7 @@ use anyhow::Context as _;
 use rustix::process::{Resource, getrlimit};
 
 use super::files::is_std;
-use super::servers::{GroundArgs, interrupt};
+use super::servers::{GroundArgs, REFUSED_MAX, interrupt};
 use super::{exit, output, process};
 use crate::record::Method;
 use crate::tools::client::{Client, Interrupt, Patience, Stop};
@@ -206,7 +206,20 @@ impl LoadArgs {
 fn measure(args: &LoadArgs, interrupt: &Interrupt) -> anyhow::Result<(BenchReport, Totals)> {
     let plan = plan(args)?;
     // Keep `ground` until the load is over: dropping it stops the local nodes.
-    let mut ground = args.ground.ground(None, &interrupt.clean)?;
+    let mut ground = match args.ground.local {
+        Some(nodes) => args.ground.start_local(nodes, &interrupt.clean)?,
+        None => {
+            let cluster = args.ground.servers.cluster()?;
+            cluster.status()?;
+            for node in cluster.unreached() {
+                output::say(&format!(
+                    "{} does not respond to this host, and gets no load",
+                    node.id
+                ));
+            }
+            Ground::Remote(cluster.servers(), None)
+        }
+    };
     allow_files(&plan, ground.servers().len())?;
     if let Ground::Local(fleet) = &mut ground {
         output::note("waiting for the local nodes to form a cluster");
@@ -217,7 +230,7 @@ fn measure(args: &LoadArgs, interrupt: &Interrupt) -> anyhow::Result<(BenchRepor
         true => Patience::for_pictures(),
         false => Patience::default(),
     };
-    let patience = Patience { attempts_max, ..usual };
+    let patience = Patience { attempts_max, refused_max: Some(REFUSED_MAX), ..usual };
     let client = Client::new(ground.servers().clone(), patience, interrupt.at_once.clone());
     let monitor = Monitor::default();
     monitor.look(&client, None);
@@ -234,6 +247,9 @@ fn measure(args: &LoadArgs, interrupt: &Interrupt) -> anyhow::Result<(BenchRepor
         generator::run(&client, &plan, &interrupt.clean, &meter)
     })?;
     monitor.look(&client, None);
+    if let Some(outage) = client.outage() {
+        output::complain(&format!("the load ended early: {outage}"));
+    }
     let interrupted = interrupt.clean.is_tripped();
     let totals = meter.totals();
     let report = BenchReport::new(&client, &plan, &totals, &monitor.learned(), interrupted);

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::machine::{FSYNCS_OF_A_FAILOVER, open_files, room};
 use super::{Findings, Level, Seen, election};
-use crate::api::cluster::{ClusterStatus, Condition, Mode, NodeReport};
-use crate::cli::judge::{address, may_belong};
+use crate::api::cluster::{Condition, Mode, NodeReport};
+use crate::cli::judge::address;
 use crate::cli::output::span;
 use crate::clock;
 use crate::host::datadir::Space;
@@ -55,16 +55,6 @@ fn ask_one(client: &Client, server: &Server, within: Duration) -> Seen {
         seen.report = Some(report);
     }
     seen
-}
-
-/// Drops default servers that do not answer and are not part of the cluster: a single node on port
-/// 8081 has no neighbours on 8082 and 8083.
-pub fn relevant(seen: &[Seen], by_default: bool) -> Vec<&Seen> {
-    let said: Vec<&ClusterStatus> =
-        seen.iter().filter_map(|seen| seen.status.as_ref().ok()).collect();
-    let belongs =
-        |seen: &&Seen| !by_default || seen.status.is_ok() || may_belong(&seen.server, &said);
-    seen.iter().filter(belongs).collect()
 }
 
 /// Checks the answers of all servers.

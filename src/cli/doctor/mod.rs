@@ -14,14 +14,15 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::discovery::Seeds;
 use super::serve::{PlaceArgs, environment};
-use super::servers::{self, Named, ServersArgs};
+use super::servers::{self, ServersArgs};
 use super::term::{self, Style};
 use super::{exit, judge, output};
 use crate::api::cluster::{ClusterStatus, NodeReport, NodeStatus};
 use crate::config::raw::ConfigError;
 use crate::config::resolve::{self, Resolved};
-use crate::tools::client::{ClientError, Server, Servers};
+use crate::tools::client::{Client, ClientError, Patience, Server, Servers, Stop};
 use crate::trust::Roots;
 
 /// The answers of one server.
@@ -157,14 +158,14 @@ struct Report {
 /// The configuration is not valid.
 pub fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
     let resolved = args.resolve()?;
-    let Named { servers, by_default } = args.cluster(&resolved)?;
+    let timeout = Duration::from_millis(args.timeout_ms);
+    let servers = args.seeds(&resolved)?.discover(timeout).all_servers();
     let mut machine = Findings::new("machine");
     machine::look(&resolved.config, &mut machine);
-    let (client, _) = args.servers.client(Duration::from_secs(10))?;
-    let client = client.to(servers);
-    let seen = cluster::ask(&client, Duration::from_millis(args.timeout_ms));
+    let client = Client::new(servers, Patience::default(), Stop::new());
+    let seen = cluster::ask(&client, timeout);
     let mut nodes = Findings::new("cluster");
-    cluster::look(&cluster::relevant(&seen, by_default), &mut nodes);
+    cluster::look(&seen.iter().collect::<Vec<_>>(), &mut nodes);
     let nobody = seen.iter().all(|seen| seen.status.is_err());
     let findings = [machine.list, nodes.list].concat();
     let level = findings.iter().map(|finding| finding.level).max().unwrap_or(Level::Ok);
@@ -191,12 +192,11 @@ impl DoctorArgs {
         resolve::load(self.place.partial()?, file, environment())
     }
 
-    /// Returns the servers given by flags. Without them, returns the nodes of the configuration, or
-    /// else the default servers.
-    fn cluster(&self, resolved: &Resolved) -> anyhow::Result<Named> {
+    /// Returns the usual seeds, or the nodes of `--peers` or `--config`.
+    fn seeds(&self, resolved: &Resolved) -> anyhow::Result<Seeds> {
         let config = &resolved.config;
         if self.servers.servers.is_some() || resolved.nodes_source.is_none() {
-            return self.servers.named();
+            return self.servers.seeds();
         }
         let own = (config.id.as_str(), config.advertise.as_str());
         let peers = config.peers.iter().map(|peer| (peer.name.as_str(), peer.http_addr.as_str()));
@@ -210,7 +210,7 @@ impl DoctorArgs {
         {
             servers = servers.trusting(Roots::read(&tls.ca)?);
         }
-        Ok(Named { servers: self.servers.trust.over(servers)?, by_default: false })
+        self.servers.trust.seeds(Some(servers))
     }
 
     fn title(&self, resolved: &Resolved) -> String {

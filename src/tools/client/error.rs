@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::api::cluster::{ClusterStatus, NodeStatus};
 use crate::api::problem::{Code, Problem};
 use crate::clock;
 
@@ -31,6 +32,9 @@ pub enum ClientError {
     /// The server reported success, but its answer could not be parsed.
     #[error("{server}: answer not understood: {cause}")]
     BadAnswer { server: String, cause: String },
+    /// Servers respond, but none of them has a quorum. `advice` names the cause and the way out.
+    #[error("no quorum: {advice}")]
+    NoQuorum { advice: String },
     /// The client was stopped before it sent anything.
     #[error("stopped before a server was asked")]
     Stopped,
@@ -57,12 +61,45 @@ impl ClientError {
         Self::Refused { server: server.to_owned(), status, code, message, retry_after }
     }
 
+    /// Explains why the node that sent `status` has no quorum, and what to do.
+    pub fn no_quorum(status: &ClusterStatus) -> Self {
+        let is_formed = status.cluster_uuid.is_some();
+        let nodes = status.nodes.iter().filter(|node| node.voter || !is_formed);
+        let down: Vec<&NodeStatus> = nodes.clone().filter(|node| !node.responds).collect();
+        let names = down.iter().map(|node| node.id.as_str()).collect::<Vec<_>>().join(", ");
+        let (all, up) = (nodes.clone().count(), nodes.count() - down.len());
+        let needed = all / 2 + 1;
+        let advice = if down.is_empty() || (is_formed && up >= needed) {
+            "enough nodes respond, but they cannot commit; run `stegcluster doctor`".to_owned()
+        } else if is_formed {
+            format!(
+                "{up} of {all} voters respond, and {needed} are needed. Start or reconnect \
+                 {names}. Until then, read with --stale. If their disks are lost, see \
+                 `stegcluster recover --help`"
+            )
+        } else {
+            format!(
+                "the cluster forms only when all {all} nodes run. Start {names}, or see \
+                 `stegcluster members form --help`. Until then, read with --stale"
+            )
+        };
+        Self::NoQuorum { advice }
+    }
+
+    /// Returns true if a missing quorum may have caused this refusal.
+    pub(crate) fn suggests_no_quorum(&self) -> bool {
+        matches!(
+            self,
+            Self::Refused { code: Some(Code::NoQuorum | Code::NotReady | Code::JournalFull), .. }
+        )
+    }
+
     /// Returns true if another server, or the same server later, may accept the request.
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::NotSent { .. } | Self::Untrusted { .. } | Self::NoAnswer { .. } => true,
             Self::Refused { status, .. } => matches!(status, 429 | 502 | 503 | 504),
-            Self::BadAnswer { .. } | Self::Stopped => false,
+            Self::BadAnswer { .. } | Self::NoQuorum { .. } | Self::Stopped => false,
         }
     }
 
@@ -70,7 +107,7 @@ impl ClientError {
     pub fn outcome_unknown(&self) -> bool {
         match self {
             Self::NotSent { .. } | Self::Untrusted { .. } | Self::Stopped => false,
-            Self::NoAnswer { .. } | Self::BadAnswer { .. } => true,
+            Self::NoAnswer { .. } | Self::BadAnswer { .. } | Self::NoQuorum { .. } => true,
             // A node that is busy or faulted refuses before it does anything. But a node that is
             // stopping (`not_ready`) or without a quorum may have proposed the record, which may
             // still be committed.
@@ -86,7 +123,7 @@ impl ClientError {
             | Self::Untrusted { .. }
             | Self::NoAnswer { .. }
             | Self::Stopped => true,
-            Self::Refused { .. } | Self::BadAnswer { .. } => false,
+            Self::Refused { .. } | Self::BadAnswer { .. } | Self::NoQuorum { .. } => false,
         }
     }
 

@@ -6,6 +6,7 @@
 //! Every call that writes has an id, and each retry sends the same id. So even if the answer to a
 //! write is lost, a retry does not write a second time.
 
+mod admin;
 mod bodies;
 mod error;
 pub mod events;
@@ -17,20 +18,17 @@ mod servers;
 mod stop;
 mod token;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use ureq::Agent;
 
 pub use error::{CallError, ClientError};
-pub use servers::{Server, ServerError, Servers};
+pub use servers::{Relay, Server, ServerError, Servers};
 pub use stop::{Interrupt, Stop, TripOnDrop};
 pub use token::{NoToken, Token};
 
-use crate::api::cluster::{
-    AdminResponse, ClusterStatus, FailRequest, FormRequest, MarkKeysRequest, MembersRequest,
-    NodeReport, RestoreResponse, TransferRequest,
-};
+use crate::api::cluster::{ClusterStatus, NodeReport};
 use crate::api::codec::{
     CapacityResponse, Consistency, EmbedResponse, ExtractResponse, IDEMPOTENCY_KEY, MarkResponse,
     RecordView, RecordsResponse, TraceResponse, WantedFormat,
@@ -39,7 +37,7 @@ use crate::clock;
 use crate::ident::{RecordId, Term};
 use crate::record::{Durability, Method, Record};
 pub use bodies::percent_encode;
-use bodies::{Form, commit, embed_form, json, picture_form, records_path, word};
+use bodies::{Form, commit, embed_form, picture_form, records_path, word};
 use exchange::{Outgoing, Reply, exchange};
 use notice::{Notice, Waiting};
 use retry::{Against, asked_pause, choose, jittered, less_busy, pause};
@@ -47,6 +45,9 @@ use retry::{Against, asked_pause, choose, jittered, less_busy, pause};
 /// For this long, an unreachable server is tried only after the others. So a dead host costs one
 /// connect timeout a second, and not one for each request.
 const AVOID: Duration = Duration::from_secs(1);
+
+/// Timeout for asking the servers whether they have a quorum.
+const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The timeouts and retry limits of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +58,8 @@ pub struct Patience {
     pub attempt_max: Duration,
     /// Timeout for the call with all its retries.
     pub deadline: Duration,
-    /// How long to keep trying while no server accepts a connection. `None`: until the deadline.
+    /// How long to keep trying while no server accepts a connection, or no server has a quorum.
+    /// After that, all later calls fail at once too. `None`: each call tries until its deadline.
     pub refused_max: Option<Duration>,
     /// Maximum number of requests in one call.
     pub attempts_max: u32,
@@ -136,6 +138,8 @@ pub struct Client {
     known: Arc<Mutex<Vec<Against>>>,
     /// See [`Client::telling`].
     notice: Option<Notice>,
+    /// See [`Client::outage`].
+    outage: Arc<OnceLock<ClientError>>,
 }
 
 impl Client {
@@ -144,7 +148,7 @@ impl Client {
     pub fn new(servers: Servers, patience: Patience, stop: Stop) -> Self {
         let known = Arc::new(Mutex::new(vec![Against::default(); servers.len()]));
         let agent = exchange::agent(patience.connect_max, &servers, &stop);
-        Self { agent, servers, patience, stop, known, notice: None }
+        Self { agent, servers, patience, stop, known, notice: None, outage: Arc::default() }
     }
 
     /// Sets the timeout for one server's answer.
@@ -159,11 +163,9 @@ impl Client {
         Self { notice: Some(Arc::new(notice)), ..self }
     }
 
-    /// Returns a client for `servers` that keeps this client's token.
-    pub fn to(self, servers: Servers) -> Self {
-        let servers = servers.with_token(self.servers.token().cloned());
-        let known = Arc::new(Mutex::new(vec![Against::default(); servers.len()]));
-        Self { servers, known, ..self }.with_own_connections()
+    /// Returns why this client has given up, if it has: see [`Patience::refused_max`].
+    pub fn outage(&self) -> Option<&ClientError> {
+        self.outage.get()
     }
 
     pub fn servers(&self) -> &Servers {
@@ -346,50 +348,6 @@ impl Client {
         })
     }
 
-    /// Inflicts a fault on `server`. After a crash there may be no answer: see
-    /// [`ClientError::NoAnswer`].
-    pub fn fail(&self, server: &Server, request: &FailRequest) -> Asked<AdminResponse> {
-        self.admin(server, "/admin/fail", json(request))
-    }
-
-    /// Ends faults made by [`Client::fail`].
-    pub fn restore(&self, server: &Server) -> Asked<AdminResponse> {
-        self.admin(server, "/admin/restore", b"{}".to_vec())
-    }
-
-    /// Hands leadership over. Any member accepts the request. [`Patience::attempt_max`] must be
-    /// longer than the transfer takes.
-    pub fn transfer(&self, server: &Server, request: &TransferRequest) -> Asked<AdminResponse> {
-        self.admin(server, "/admin/transfer-leader", json(request))
-    }
-
-    /// Changes the members. Any member accepts the request. [`Patience::attempt_max`] must be
-    /// longer than the change takes.
-    pub fn members(&self, server: &Server, request: &MembersRequest) -> Asked<AdminResponse> {
-        self.admin(server, "/admin/members", json(request))
-    }
-
-    /// Forms a cluster although some configured nodes are missing. Any configured node accepts the
-    /// request.
-    pub fn form(&self, server: &Server, request: &FormRequest) -> Asked<AdminResponse> {
-        self.admin(server, "/admin/form", json(request))
-    }
-
-    /// Writes the records of a backup, given as JSON lines, into the ledger. Nodes accept at most
-    /// [`RECORDS_PAGE_MAX`](crate::limits::RECORDS_PAGE_MAX) records at a time.
-    pub fn restore_records(&self, server: &Server, lines: Vec<u8>) -> Asked<RestoreResponse> {
-        self.admin(server, "/admin/records", lines)
-    }
-
-    /// Adds a backup's keys for invisible marks to the ledger.
-    pub fn restore_mark_keys(
-        &self,
-        server: &Server,
-        request: &MarkKeysRequest,
-    ) -> Asked<AdminResponse> {
-        self.admin(server, "/admin/mark-keys", json(request))
-    }
-
     /// Streams the whole ledger of `server` to `sink`. Returns the number of bytes written. There
     /// is no timeout once the answer has begun.
     ///
@@ -403,16 +361,6 @@ impl Client {
     ) -> Asked<u64> {
         let path = format!("/api/ledger?consistency={}", word(consistency));
         exchange::download(&self.agent, server.url(), &path, self.patience.attempt_max, sink)
-    }
-
-    fn admin<T: serde::de::DeserializeOwned>(
-        &self,
-        server: &Server,
-        path: &str,
-        body: Vec<u8>,
-    ) -> Asked<T> {
-        let outgoing = Outgoing::post(path, "application/json", body);
-        self.ask(server, &outgoing, self.patience.attempt_max)
     }
 
     /// Sends one request to one server, without retries.
@@ -440,9 +388,11 @@ impl Client {
         let mut outcome_unknown = false;
         let mut last = ClientError::Stopped;
         let mut refused_since = started;
-        let deadline_s = self.patience.deadline.as_secs();
         let waiting = self.notice.clone().map(Waiting::start);
-        while !self.stop.is_tripped() && attempts < self.patience.attempts_max {
+        while !self.stop.is_tripped()
+            && attempts < self.patience.attempts_max
+            && self.outage().is_none()
+        {
             let now = clock::now();
             let left = until.saturating_duration_since(now);
             if left.is_zero() {
@@ -458,7 +408,7 @@ impl Client {
             let server_index = choice.server;
             let server = self.servers.nth(server_index).url();
             if let Some(waiting) = waiting.as_ref().filter(|_| attempts == 0) {
-                waiting.says(format!("waiting for {server}, for up to {deadline_s} s"));
+                waiting.says(format!("waiting for {server}"));
             }
             attempts += 1;
             let attempt_max = self.patience.attempt_max.min(left);
@@ -488,22 +438,41 @@ impl Client {
             let retryable = error.is_retryable();
             let refused = matches!(error, ClientError::NotSent { .. });
             if let Some(waiting) = &waiting {
-                let max_s = self.patience.refused_max.filter(|_| refused).map(|max| max.as_secs());
-                let left_s = max_s.unwrap_or(deadline_s).min(deadline_s);
-                waiting.says(format!("no success yet ({error}); trying for up to {left_s} s"));
+                waiting.says(format!("no success yet ({error}); trying again"));
             }
             if !refused {
                 refused_since = clock::now();
             }
-            let refused_for = clock::now() - refused_since;
-            let given_up = self.patience.refused_max.is_some_and(|max| refused_for >= max);
+            self.detect_outage(&error, started, refused_since);
             last = error;
-            if !retryable || given_up {
+            if !retryable {
                 break;
             }
             self.stop.wait(jittered(pause(attempts), 0.5).min(left));
         }
+        let last = self.outage().cloned().unwrap_or(last);
         Err(CallError { last, attempts, elapsed: clock::now() - started, outcome_unknown })
+    }
+
+    /// Gives up if `error` belongs to an outage that is longer than [`Patience::refused_max`]. The
+    /// call began at `started`, and no server has accepted a connection since `refused_since`.
+    fn detect_outage(
+        &self,
+        error: &ClientError,
+        started: clock::Instant,
+        refused_since: clock::Instant,
+    ) {
+        let Some(max) = self.patience.refused_max else { return };
+        if matches!(error, ClientError::NotSent { .. }) && refused_since.elapsed() >= max {
+            self.outage.get_or_init(|| error.clone());
+        } else if error.suggests_no_quorum() && started.elapsed() >= max {
+            let statuses: Vec<_> =
+                self.statuses(QUORUM_CHECK_TIMEOUT).into_iter().flatten().collect();
+            let best = statuses.iter().max_by_key(|status| (status.quorum, status.term));
+            if let Some(status) = best.filter(|status| !status.quorum) {
+                self.outage.get_or_init(|| ClientError::no_quorum(status));
+            }
+        }
     }
 
     /// Returns the reasons not to try each server now, including those that arose during this call.

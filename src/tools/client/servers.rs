@@ -6,6 +6,7 @@ use std::str::FromStr;
 use ureq::http::Uri;
 
 use super::token::Token;
+use crate::ident::NodeName;
 use crate::trust::Roots;
 
 /// Why a text is not a valid server.
@@ -24,7 +25,8 @@ pub enum ServerError {
 /// The client address of one node. Prints as its URL. Servers with the same URL are equal.
 #[derive(Debug, Clone)]
 pub struct Server {
-    /// `http://HOST:PORT` or `https://HOST:PORT`, without a slash at the end.
+    /// `http://HOST:PORT` or `https://HOST:PORT`, and the path of a reverse proxy, if there is one.
+    /// There is no slash at the end.
     url: String,
     /// True if the user wrote no scheme.
     bare: bool,
@@ -37,7 +39,7 @@ impl Server {
 
     /// `HOST:PORT`.
     pub fn address(&self) -> &str {
-        self.url.split_once("://").map_or(&self.url, |(_, address)| address)
+        self.url.split('/').nth(2).unwrap_or(&self.url)
     }
 
     /// Returns the server with `https://`, unless the user wrote a scheme.
@@ -73,14 +75,22 @@ impl FromStr for Server {
         let url = format!("{scheme}://{address}");
         let uri: Uri = url.parse().map_err(|_| malformed())?;
         let authority = uri.authority().ok_or_else(malformed)?;
-        let only_address = authority.as_str() == address && !address.contains('@');
-        if !only_address || authority.host().is_empty() {
+        let path = address.strip_prefix(authority.as_str()).ok_or_else(malformed)?;
+        if address.contains(['@', '?', '#'])
+            || (bare && !path.is_empty())
+            || authority.host().is_empty()
+        {
             return Err(malformed());
         }
         match authority.port_u16() {
             Some(0) => Err(malformed()),
             Some(_) => Ok(Self { url, bare }),
-            None => Err(ServerError::NoPort(text.to_owned())),
+            None if bare => Err(ServerError::NoPort(text.to_owned())),
+            None if authority.as_str() != authority.host() => Err(malformed()),
+            None => {
+                let port = if scheme == "https" { 443 } else { 80 };
+                Ok(Self { url: format!("{scheme}://{authority}:{port}{path}"), bare })
+            }
         }
     }
 }
@@ -91,6 +101,15 @@ impl fmt::Display for Server {
     }
 }
 
+/// A node on this host that accepts this user's admin requests, and forwards them to its peers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Relay {
+    pub node: NodeName,
+    pub server: Server,
+    /// The node's own admin token. No other server gets it.
+    pub token: Token,
+}
+
 /// The servers in the given order, without duplicates. There is at least one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Servers {
@@ -98,6 +117,7 @@ pub struct Servers {
     token: Option<Token>,
     /// The CAs that `https://` servers are checked against.
     roots: Option<Roots>,
+    pub(super) relays: Vec<Relay>,
 }
 
 impl Servers {
@@ -108,7 +128,7 @@ impl Servers {
         if list.is_empty() {
             Err(ServerError::None)
         } else {
-            Ok(Self { list, token: None, roots: None })
+            Ok(Self { list, token: None, roots: None, relays: Vec::new() })
         }
     }
 
@@ -116,6 +136,17 @@ impl Servers {
     pub fn only(&self, mut wanted: impl FnMut(&Server) -> bool) -> Self {
         let list: Vec<Server> = self.list.iter().filter(|server| wanted(server)).cloned().collect();
         if list.is_empty() { self.clone() } else { Self { list, ..self.clone() } }
+    }
+
+    /// Returns other servers with the same credentials, or `None` if `servers` is empty.
+    pub fn with_list(&self, servers: impl IntoIterator<Item = Server>) -> Option<Self> {
+        let list = distinct(servers);
+        (!list.is_empty()).then(|| Self { list, ..self.clone() })
+    }
+
+    /// Sends admin requests through `relays`.
+    pub fn with_relays(self, relays: Vec<Relay>) -> Self {
+        Self { relays, ..self }
     }
 
     /// Sets the token that is sent with every request.
@@ -204,6 +235,16 @@ mod tests {
         let urls: Vec<&str> = servers.iter().map(Server::url).collect();
         assert_eq!(urls, ["http://127.0.0.1:8081", "http://n2.example:8082", "http://[::1]:8083"]);
         assert_eq!(servers.nth(4).address(), "n2.example:8082");
+    }
+
+    #[test]
+    fn url_of_a_proxy_may_have_a_path_and_no_port() {
+        let server: Server = "https://example.org/steg/".parse().unwrap();
+        assert_eq!(server.url(), "https://example.org:443/steg");
+        assert_eq!(server.address(), "example.org:443");
+        for bad in ["http://a:99999", "http://a/x?y"] {
+            assert!(bad.parse::<Server>().is_err(), "{bad}");
+        }
     }
 
     #[test]

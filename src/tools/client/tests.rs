@@ -293,20 +293,3 @@ fn call_ends_early_if_no_server_accepts_a_connection() {
     let answer = Client::new(servers, patience, Stop::new()).commit(0, &id()).unwrap();
     assert_eq!(answer.attempts, 2);
 }
-
-#[test]
-fn client_for_other_servers_trusts_their_ca() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("ca.pem");
-    let (_, ca) = crate::trust::make::Authority::new("test", 1).unwrap();
-    std::fs::write(&file, ca.cert).unwrap();
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let servers: Servers = listener.local_addr().unwrap().to_string().parse().unwrap();
-    std::thread::spawn(move || drop(listener.accept()));
-
-    let client = Client::new(servers.clone(), Patience::default(), Stop::new());
-    let client = client.to(servers.trusting(crate::trust::Roots::read(&file).unwrap()));
-    let asked = client.status(client.servers().nth(0), Duration::from_secs(10));
-    let error = asked.unwrap_err().to_string();
-    assert!(error.contains("https://") && !error.contains("--ca"), "{error}");
-}

@@ -42,16 +42,23 @@ impl fmt::Debug for Token {
     }
 }
 
+impl Token {
+    /// Returns the value of the `Authorization` header.
+    pub(super) fn bearer(&self) -> String {
+        format!("Bearer {}", self.0.as_str())
+    }
+}
+
 impl Middleware for Token {
     fn handle(
         &self,
         mut request: Request<SendBody>,
         next: MiddlewareNext,
     ) -> Result<Response<Body>, ureq::Error> {
-        let value = Zeroizing::new(format!("Bearer {}", self.0.as_str()));
+        let value = Zeroizing::new(self.bearer());
         if let Ok(mut value) = HeaderValue::from_str(&value) {
             value.set_sensitive(true);
-            request.headers_mut().insert(AUTHORIZATION, value);
+            request.headers_mut().entry(AUTHORIZATION).or_insert(value);
         }
         next.handle(request)
     }

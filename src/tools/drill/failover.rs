@@ -38,7 +38,7 @@ impl Drill<'_> {
         // after its restart.
         let survivors: Vec<Server> =
             self.client.servers().only(|server| *server != victim).iter().cloned().collect();
-        let old = Old { leader: leader.name.clone(), term: Term(status.term) };
+        let old = Old { leader: leader.name.to_string(), term: Term(status.term) };
         let client = self.client.clone();
         let way = self.way();
         let watch = Watch {
@@ -50,7 +50,7 @@ impl Drill<'_> {
             old: &old,
         };
         let (timing, seen) = watch.run(self.plan.failover_max, &self.interrupt.at_once, || {
-            ground.inflict(&client, &leader, kind, way, self.plan.freeze)
+            ground.inflict(&client, &leader, kind, way, self.plan)
         })?;
         let over = seen.first_commit().is_some() && seen.elected.is_some();
         if over {
@@ -59,7 +59,7 @@ impl Drill<'_> {
         let gap = self.load_gap(timing.at);
         let relieved = ground.relieve(&client, &leader, kind)?;
         let known = !ground.returns_unannounced(kind);
-        let restarts = matches!(kind, FaultKind::Term | FaultKind::DiskFull);
+        let restarts = matches!(kind, FaultKind::Crash | FaultKind::Term | FaultKind::DiskFull);
         let ended = restarts.then_some(timing.at);
         let back = if over {
             self.await_return(&victim, (relieved, known), seen.term, ended)

@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use super::DrillError;
 use super::faults::FaultKind;
+use super::plan::DrillPlan;
 use crate::api::cluster::{Direction, FailRequest, FaultAction, TransferRequest};
 use crate::clock::{self, Instant};
-use crate::tools::client::{Client, ClientError, Server, Servers};
+use crate::ident::NodeName;
+use crate::tools::client::{Client, ClientError, Patience, Server, Servers, Stop};
 use crate::tools::fleet::Fleet;
 
 /// How long a node may take to stop after SIGTERM.
@@ -19,6 +21,9 @@ const FULL_MS: u64 = 2000;
 const SILENT_AFTER: Duration = Duration::from_millis(100);
 /// How long a node may go on answering after it was told to fail.
 const FAIL_MAX: Duration = Duration::from_secs(5);
+
+/// Network and disk faults end by themselves after this time, in case the drill is killed.
+const FAULT_MS_MAX: u64 = 60_000;
 
 /// When a fault happened.
 #[derive(Debug, Clone, Copy)]
@@ -42,7 +47,7 @@ pub enum Ground {
     /// Processes that the drill starts, kills and restarts itself.
     Local(Box<Fleet>),
     /// A running cluster. The drill causes faults through `/admin/fail`. Stopped nodes are started
-    /// again by their supervisor, by people, or by the given command.
+    /// again by themselves, by their supervisor, or by the given command.
     Remote(Servers, Option<RestartCommand>),
 }
 
@@ -70,7 +75,7 @@ impl RestartCommand {
 /// The node that a fault hits.
 #[derive(Debug, Clone)]
 pub(super) struct Victim {
-    pub name: String,
+    pub name: NodeName,
     /// Index in the list of servers.
     pub number: usize,
 }
@@ -117,15 +122,14 @@ impl Ground {
     }
 
     /// Causes the fault on `victim` and returns when it happened. `way` matters only for faults
-    /// that cut one direction. A frozen node of a remote cluster continues by itself after
-    /// `freeze`.
+    /// that cut one direction.
     pub(super) fn inflict(
         &mut self,
         client: &Client,
         victim: &Victim,
         kind: FaultKind,
         way: Direction,
-        freeze: Duration,
+        plan: &DrillPlan,
     ) -> Result<Timing, DrillError> {
         let number = victim.number;
         match (&mut *self, kind) {
@@ -139,15 +143,18 @@ impl Ground {
             _ => {}
         }
         let at = clock::now();
-        let request = FailRequest::new;
+        let freeze = plan.freeze;
+        let request =
+            |action| FailRequest { duration_ms: Some(FAULT_MS_MAX), ..FailRequest::new(action) };
+        let restart_after_ms = plan.downtime.map(|time| time.as_millis() as u64);
+        let ending = |action| FailRequest { restart_after_ms, ..FailRequest::new(action) };
         let request = match kind {
             FaultKind::Transfer => {
-                let server = self.servers().nth(number);
-                let handed = client.transfer(server, &TransferRequest::default());
+                let handed = client.transfer(&TransferRequest::default());
                 return handed.map(|_| Timing::at(at)).map_err(DrillError::Fault);
             }
-            FaultKind::Crash => request(FaultAction::Crash),
-            FaultKind::Term => request(FaultAction::Term),
+            FaultKind::Crash => ending(FaultAction::Crash),
+            FaultKind::Term => ending(FaultAction::Term),
             FaultKind::Freeze => {
                 let duration_ms = Some(freeze.as_millis() as u64);
                 FailRequest { duration_ms, ..request(FaultAction::Freeze) }
@@ -164,9 +171,11 @@ impl Ground {
                 return Err(DrillError::LocalOnly(kind));
             }
         };
-        match client.fail(self.servers().nth(number), &request) {
+        match client.fail(&victim.name, self.servers().nth(number), request) {
             // A crash may leave no time to answer.
             Ok(_) | Err(ClientError::NoAnswer { .. }) => {}
+            // Then the forwarding node reports 503. The wait below verifies the crash.
+            Err(ClientError::Refused { status: 503, .. }) if kind == FaultKind::Crash => {}
             Err(error) => return Err(DrillError::Fault(error)),
         }
         match kind {
@@ -219,7 +228,10 @@ impl Ground {
             (Self::Local(fleet), FaultKind::Freeze) => drop(fleet.thaw(number)?),
             (ground, FaultKind::Isolate | FaultKind::IsolateOneway | FaultKind::DiskSlow) => {
                 let server = ground.servers().nth(number);
-                client.restore(server).map_err(DrillError::Fault)?;
+                // Use a new client, so that the fault ends even after a second Ctrl-C.
+                let client =
+                    Client::new(ground.servers().clone(), Patience::default(), Stop::new());
+                client.restore(&victim.name, server).map_err(DrillError::Fault)?;
             }
             (ground @ Self::Remote(_, Some(_)), FaultKind::Term) => {
                 ground.await_silence(client, number, STOP_MAX)?;
@@ -235,7 +247,7 @@ impl Ground {
     fn command(&self, victim: &Victim) -> Result<(), DrillError> {
         match self {
             Self::Remote(servers, Some(command)) => {
-                command.run(&victim.name, servers.nth(victim.number))
+                command.run(victim.name.as_str(), servers.nth(victim.number))
             }
             Self::Remote(_, None) | Self::Local(_) => Ok(()),
         }
@@ -254,6 +266,7 @@ impl Ground {
     pub(super) fn relieve_all(
         &mut self,
         client: &Client,
+        nodes: &[Victim],
         kinds: &[FaultKind],
     ) -> Result<(), DrillError> {
         if let Self::Local(fleet) = self {
@@ -263,7 +276,9 @@ impl Ground {
         }
         if kinds.iter().any(|kind| kind.cuts_off() || *kind == FaultKind::DiskSlow) {
             // Ignore errors: a node that is down lost its fault with its process.
-            self.servers().iter().for_each(|server| drop(client.restore(server)));
+            for node in nodes {
+                drop(client.restore(&node.name, self.servers().nth(node.number)));
+            }
         }
         Ok(())
     }

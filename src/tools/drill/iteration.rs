@@ -94,7 +94,7 @@ impl<'a> Drill<'a> {
     /// Ends all faults and waits until every node is back, because the check reads every node's
     /// ledger.
     pub fn bring_all_back(&mut self, ground: &mut Ground) -> Result<(), DrillError> {
-        ground.relieve_all(&self.client, &self.plan.faults)?;
+        ground.relieve_all(&self.client, &self.nodes(), &self.plan.faults)?;
         if let Ground::Local(fleet) = ground {
             // If a node's process has ended, this also reports the reason.
             fleet.wait_formed(self.plan.return_max, &self.interrupt.at_once)?;
@@ -186,7 +186,7 @@ impl<'a> Drill<'a> {
     pub fn leader(&self, status: &ClusterStatus) -> Result<Victim, DrillError> {
         let leader = status.leader_id.as_ref();
         let leader = leader.ok_or_else(|| DrillError::NotReady("no leader".to_owned()))?;
-        let found = self.nodes().into_iter().find(|node| node.name == leader.as_str());
+        let found = self.nodes().into_iter().find(|node| node.name == *leader);
         found.ok_or_else(|| {
             DrillError::NotReady(format!("the leader {leader} is none of the servers"))
         })
@@ -196,7 +196,7 @@ impl<'a> Drill<'a> {
     /// compared, because one address may be written in several ways.
     pub fn nodes(&self) -> Vec<Victim> {
         let named = |(number, status): (usize, Option<ClusterStatus>)| {
-            Some(Victim { name: status?.node?.to_string(), number })
+            Some(Victim { name: status?.node?, number })
         };
         self.look().into_iter().enumerate().filter_map(named).collect()
     }

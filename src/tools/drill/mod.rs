@@ -51,8 +51,6 @@ pub enum DrillError {
     Servers(#[from] ServerError),
     #[error("the cluster is not ready for the drill: {0}")]
     NotReady(String),
-    #[error("a drill needs at least 3 nodes to lose one of, and found {0}")]
-    TooSmall(usize),
     #[error("the ledger could not be read back: {0}")]
     Ledger(String),
     #[error("the node could not be made to fail: {0}")]
@@ -99,9 +97,6 @@ pub fn run(
     interrupt: &Interrupt,
     telling: &Telling<'_>,
 ) -> Result<Drilled, DrillError> {
-    if ground.servers().len() < 3 {
-        return Err(DrillError::TooSmall(ground.servers().len()));
-    }
     ground.can(&plan.faults)?;
     let stop = interrupt.at_once.clone();
     let client = Client::new(ground.servers().clone(), Patience::default(), stop.clone());

@@ -51,7 +51,7 @@ impl Drill<'_> {
         let now = statuses.iter().flatten().max_by_key(|status| status.term);
         let report = IterationReport {
             fault: scene.fault,
-            old_leader: scene.leader.name.clone(),
+            old_leader: scene.leader.name.to_string(),
             new_leader: now.and_then(|status| status.leader_id.as_ref().map(ToString::to_string)),
             term: now.map_or(scene.term, |status| status.term),
             client_gap_ms: gap.map(millis),
@@ -202,8 +202,7 @@ impl Drill<'_> {
         let mut longest = Duration::ZERO;
         for victim in self.nodes() {
             let begun = clock::now();
-            let (way, freeze) = (Direction::default(), self.plan.freeze);
-            ground.inflict(&client, &victim, FaultKind::Term, way, freeze)?;
+            ground.inflict(&client, &victim, FaultKind::Term, Direction::default(), self.plan)?;
             timeline.at(begun, format!("{} stops", victim.name));
             ground.relieve(&client, &victim, FaultKind::Term)?;
             let server = client.servers().nth(victim.number);

@@ -54,6 +54,10 @@ pub struct DrillPlan {
     /// take over.
     #[serde(skip)]
     pub freeze: Duration,
+    /// After this time, a crashed or stopped node of a remote cluster restarts itself, unless it
+    /// has a supervisor. `None`: it stays down.
+    #[serde(skip)]
+    pub downtime: Option<Duration>,
     /// Targets for the drill as a whole.
     pub slo: Vec<Slo>,
 }
@@ -71,6 +75,7 @@ impl Default for DrillPlan {
             failover_max: Duration::from_secs(15),
             return_max: Duration::from_secs(60),
             freeze: Duration::from_millis(1500),
+            downtime: Some(Duration::from_secs(1)),
             slo: Vec::new(),
         }
     }

@@ -405,7 +405,7 @@ impl Fleet {
         };
         let mut command = Command::new(&self.binary);
         command.args(["serve", "--id", node.name.as_str(), "--listen", node.server.address()]);
-        command.args(["--raft-listen", &node.raft_address, "--log-format", "text"]);
+        command.args(["--raft-listen", &node.raft_address, "--log-format", "text", "--temporary"]);
         command.arg("--data-dir").arg(self.folder.path().join(node.name.as_str()));
         if self.nodes.len() > 1 {
             let peers: Vec<String> = self.nodes.iter().map(peer).collect();

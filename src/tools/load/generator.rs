@@ -110,7 +110,7 @@ impl Common<'_> {
         for sequence in 0.. {
             let enough = self.plan.requests.is_some_and(|most| counted >= most);
             let late = start.until.is_some_and(|until| clock::now() >= until);
-            if enough || late || self.stop.is_tripped() {
+            if enough || late || self.stop.is_tripped() || self.client.outage().is_some() {
                 return;
             }
             // The prefix was checked before the threads were started.
@@ -139,7 +139,10 @@ impl Common<'_> {
             // add up rounding errors.
             let due = start.begin + Duration::from_secs_f64(ticket as f64 / rate_rps);
             let now = clock::now();
-            if ticket >= total || self.stop.wait(due.saturating_duration_since(now)) {
+            if ticket >= total
+                || self.client.outage().is_some()
+                || self.stop.wait(due.saturating_duration_since(now))
+            {
                 return;
             }
             let Ok(id) = self.plan.record_id(number, ticket) else { return };

@@ -1,0 +1,176 @@
+//! Lets commands find the nodes of this host. `serve` calls [`announce`], and commands call
+//! [`running`] and [`remembered`].
+//!
+//! Each node listens on an abstract Unix socket (unix(7), Linux only). Such a socket belongs to the
+//! network namespace, needs no directory, and disappears with its process. The kernel reports the
+//! user at the other end, so the node can give its admin token to root and its own user only.
+//!
+//! A node also writes its peers' addresses to the user's state directory. Commands use them while
+//! the node is down.
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{env, fs, io};
+
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::runtime::Runtime;
+use tokio::time::timeout;
+
+use crate::api::cluster::split_addr;
+use crate::clock;
+use crate::config::ServeConfig;
+use crate::trust::access::OWN_FILE;
+
+/// A socket's name is this prefix, a random id, a slash, and the node's client address.
+const PREFIX: &str = "stegcluster/";
+const TIMEOUT: Duration = Duration::from_secs(1);
+const MESSAGE_BYTES_MAX: u64 = 64 * 1024;
+/// Commands read at most this many sockets or files.
+const NODES_MAX: usize = 256;
+
+/// What a node tells the commands on its host. There is no `Debug`, which would show the token.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct LocalNode {
+    /// `HOST:PORT` at which this host reaches the node's client port.
+    pub address: String,
+    /// `HOST:PORT` of the client port in the member list.
+    pub advertise: String,
+    /// The client addresses of the other configured nodes.
+    pub peers: Vec<String>,
+    /// The CA certificate, if the node uses TLS.
+    pub ca: Option<PathBuf>,
+    /// `None` for other users, and if the node runs with `--tokens`.
+    pub admin_token: Option<String>,
+    /// True if the node runs as root or as the user of this command.
+    #[serde(skip)]
+    pub is_trusted: bool,
+}
+
+/// Tells commands on this host about the node, until the process ends. Only logs errors, because
+/// commands can still use `--servers`.
+pub fn announce(config: &ServeConfig) {
+    let mut local = config.listen;
+    match local {
+        _ if !local.ip().is_unspecified() => {}
+        SocketAddr::V4(_) => local.set_ip(Ipv4Addr::LOCALHOST.into()),
+        SocketAddr::V6(_) => local.set_ip(Ipv6Addr::LOCALHOST.into()),
+    }
+    let ca = config.security.tls.as_ref().and_then(|tls| std::path::absolute(&tls.ca).ok());
+    let node = LocalNode {
+        // A certificate need not name the loopback address.
+        address: if ca.is_some() { config.advertise.clone() } else { local.to_string() },
+        advertise: config.advertise.clone(),
+        peers: config.peers.iter().map(|peer| peer.http_addr.clone()).collect(),
+        ca,
+        ..LocalNode::default()
+    };
+    if !local_only(config)
+        && let Err(cause) = remember(&node)
+    {
+        // A system service has no home directory, but it has a configuration file.
+        tracing::debug!(%cause, "cannot save the peers' addresses for commands");
+    }
+    let token_file = config.tokens.is_none().then(|| config.data_dir.join(OWN_FILE));
+    if cfg!(target_os = "linux")
+        && let Err(cause) = listen(local, node, token_file)
+    {
+        tracing::warn!(%cause, "commands cannot find this node by themselves; use --servers");
+    }
+}
+
+fn local_only(config: &ServeConfig) -> bool {
+    config.peers.is_empty() || config.raft_listen.ip().is_loopback()
+}
+
+fn runtime() -> io::Result<Runtime> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()
+}
+
+/// Returns true if the process at the other end runs as root or as this process's user.
+fn is_trusted(stream: &UnixStream) -> bool {
+    let own = rustix::process::geteuid().as_raw();
+    stream.peer_cred().is_ok_and(|peer| [0, own].contains(&peer.uid()))
+}
+
+fn listen(local: SocketAddr, node: LocalNode, token_file: Option<PathBuf>) -> io::Result<()> {
+    let runtime = runtime()?;
+    let name = format!("\0{PREFIX}{}/{local}", clock::fresh_uuid().simple());
+    let listener = runtime.block_on(async { UnixListener::bind(name) })?;
+    let serve = async move {
+        loop {
+            let Ok((mut stream, _)) = listener.accept().await else {
+                // The process has no free file descriptor.
+                tokio::time::sleep(TIMEOUT).await;
+                continue;
+            };
+            let file = token_file.as_ref().filter(|_| is_trusted(&stream));
+            let admin_token = file.and_then(|file| fs::read_to_string(file).ok());
+            let message = serde_json::to_vec(&LocalNode { admin_token, ..node.clone() });
+            // Ignore errors: the command may have ended.
+            let _ = timeout(TIMEOUT, stream.write_all(&message.unwrap_or_default())).await;
+        }
+    };
+    let thread = std::thread::Builder::new().name("announce".into());
+    thread.spawn(move || runtime.block_on(serve)).map(drop)
+}
+
+/// Returns the nodes that run on this host, sorted by address. A frozen node has only an address.
+pub fn running() -> Vec<LocalNode> {
+    let (Ok(table), Ok(runtime)) = (fs::read("/proc/net/unix"), runtime()) else {
+        return Vec::new();
+    };
+    let table = String::from_utf8_lossy(&table);
+    let names = table.lines().filter_map(|line| line.split_once(" @")?.1.strip_prefix(PREFIX));
+    // The table repeats a name for each open connection.
+    let names: std::collections::BTreeSet<&str> = names.collect();
+    let queries = names.into_iter().take(NODES_MAX).map(query);
+    let nodes = runtime.block_on(futures_util::future::join_all(queries));
+    let mut nodes: Vec<LocalNode> = nodes.into_iter().flatten().collect();
+    nodes.sort_by(|a, b| a.address.cmp(&b.address));
+    nodes
+}
+
+async fn query(name: &str) -> Option<LocalNode> {
+    let address = name.split_once('/')?.1.to_owned();
+    let stream = UnixStream::connect(format!("\0{PREFIX}{name}")).await.ok()?;
+    let is_trusted = is_trusted(&stream);
+    let mut message = Vec::new();
+    let node =
+        match timeout(TIMEOUT, stream.take(MESSAGE_BYTES_MAX).read_to_end(&mut message)).await {
+            Ok(_) => serde_json::from_slice(&message).ok()?,
+            Err(_) => LocalNode { address, ..LocalNode::default() },
+        };
+    Some(LocalNode { is_trusted, ..node })
+}
+
+/// Returns this program's state directory (XDG Base Directory Specification).
+fn state_directory() -> Option<PathBuf> {
+    let path = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let base = path("XDG_STATE_HOME").or_else(|| Some(path("HOME")?.join(".local/state")))?;
+    Some(base.join("stegcluster"))
+}
+
+/// Writes one file for each host, because hosts may share a home directory.
+fn remember(node: &LocalNode) -> io::Result<()> {
+    let directory = state_directory().ok_or(io::ErrorKind::NotFound)?;
+    fs::create_dir_all(&directory)?;
+    let (host, _) = split_addr(&node.advertise);
+    fs::write(directory.join(format!("{host}.json")), serde_json::to_vec(node)?)
+}
+
+/// Returns the cluster member that this user last started on this host. It may be long gone.
+pub fn remembered() -> Option<LocalNode> {
+    let read = |file: &Path| {
+        let node: LocalNode = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
+        // Only this host's addresses can be bound. Names are not resolved, which may take long.
+        let address = node.advertise.parse::<SocketAddr>();
+        let is_here = address.ok().is_none_or(|address| UdpSocket::bind((address.ip(), 0)).is_ok());
+        is_here.then_some((file.metadata().ok()?.modified().ok()?, node))
+    };
+    let files = fs::read_dir(state_directory()?).ok()?.flatten().take(NODES_MAX);
+    let nodes = files.filter_map(|file| read(&file.path()));
+    nodes.max_by_key(|(started, _)| *started).map(|(_, node)| node)
+}

@@ -129,6 +129,13 @@ pub const PEER_IDLE_MAX: usize = 16;
 /// How long connecting to a peer may take. The handshake may then take as long again.
 pub const PEER_DIAL_MAX: Duration = Duration::from_millis(500);
 
+/// How long a command waits for DNS. The system's resolver asks its second name server after 5 s.
+pub const DNS_LOOKUP_MAX: Duration = Duration::from_secs(12);
+/// Names in the DNS cache. Beyond it: the name with the oldest lookup is dropped.
+pub const DNS_NAMES_MAX: usize = 256;
+/// Addresses of one name; ureq accepts no more. Beyond it: they are ignored.
+pub const DNS_ADDRESSES_MAX: usize = 16;
+
 /// How long a node retries to commit a record before it answers 503.
 pub const SUBMIT_MAX: Duration = Duration::from_secs(8);
 /// How long a linearizable read may wait until a quorum confirms the leader, and until this node

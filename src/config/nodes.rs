@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::str::FromStr;
 
 use super::PeerConfig;
@@ -12,6 +12,9 @@ use crate::ident::NodeName;
 
 /// The default Raft port is the client port minus this number: 8081 gives 5001.
 pub const RAFT_PORT_BELOW: u16 = 3080;
+
+/// Debian and Ubuntu map the machine's own name to this address in `/etc/hosts`.
+const OWN_NAME_PLACEHOLDER: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 
 /// One entry of the node list as text, not checked yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,15 +83,17 @@ impl Endpoint {
         self.ip().is_some_and(|ip| ip.is_loopback())
     }
 
-    /// Returns the address to bind for `--listen`. Looks up host names, and prefers IPv4.
+    /// Returns the address to bind for `--listen`. Looks up host names. Prefers an address that this
+    /// machine has, and then IPv4.
     fn bind(&self) -> Result<SocketAddr, String> {
         if let Some(ip) = self.ip() {
             return Ok(SocketAddr::new(ip, self.port));
         }
         let found = (self.host.as_str(), self.port).to_socket_addrs();
-        let mut found: Vec<SocketAddr> =
-            found.map_err(|cause| format!("host {:?} is unknown: {cause}", self.host))?.collect();
-        found.sort_by_key(SocketAddr::is_ipv6);
+        let mut found: Vec<SocketAddr> = found
+            .map_err(|cause| format!("the DNS lookup of {:?} failed: {cause}", self.host))?
+            .collect();
+        found.sort_by_key(|address| (!can_bind(address.ip()), address.is_ipv6()));
         found.first().copied().ok_or_else(|| format!("host {:?} has no address", self.host))
     }
 
@@ -99,10 +104,16 @@ impl Endpoint {
         let ip = match self.ip() {
             Some(ip) if ip.is_loopback() => ip,
             Some(IpAddr::V6(_)) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
+            // A name may have addresses of both families, now or later. `[::]` accepts both.
+            None if can_bind(Ipv6Addr::UNSPECIFIED.into()) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
             Some(IpAddr::V4(_)) | None => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         };
         SocketAddr::new(ip, self.port)
     }
+}
+
+fn can_bind(ip: IpAddr) -> bool {
+    UdpSocket::bind((ip, 0)).is_ok()
 }
 
 impl From<SocketAddr> for Endpoint {
@@ -170,7 +181,7 @@ pub(super) fn place(
     let mut known = read_nodes(nodes)?;
     let own = known.remove(id);
     let listen = match (listen, &own) {
-        (Some(given), _) => bind_given(given, "listen")?,
+        (Some(given), _) => bind_given(given, "listen", own.as_ref().map(|own| &own.http))?,
         (None, Some(own)) => Sourced { value: own.http.bind_behind(), source: own_entry(id, own) },
         (None, None) => {
             let address = Endpoint { host: Ipv4Addr::LOCALHOST.to_string(), port: 8081 };
@@ -182,7 +193,7 @@ pub(super) fn place(
         None => advertise_listen(id, &listen, &known)?,
     };
     let raft_listen = match (raft_listen, &own) {
-        (Some(given), _) => bind_given(given, "raft_listen")?,
+        (Some(given), _) => bind_given(given, "raft_listen", own.as_ref().map(|own| &own.raft))?,
         (None, Some(own)) => {
             let mut value = own.raft.bind_behind();
             // If clients and nodes use the same host, --listen also limits where nodes connect.
@@ -303,8 +314,18 @@ fn default_raft_port(client: u16) -> Result<u16, String> {
     }
 }
 
-fn bind_given(given: &Sourced<String>, field: &str) -> Result<Sourced<SocketAddr>, ConfigError> {
-    let bound = given.value.parse::<Endpoint>().and_then(|endpoint| endpoint.bind());
+/// Returns the address to bind for a setting. `listed` is where the other nodes expect this port.
+fn bind_given(
+    given: &Sourced<String>,
+    field: &str,
+    listed: Option<&Endpoint>,
+) -> Result<Sourced<SocketAddr>, ConfigError> {
+    let bound = given.value.parse::<Endpoint>().and_then(|endpoint| {
+        let address = endpoint.bind()?;
+        // The other nodes resolve the same name to a real address of this machine.
+        let is_placeholder = address.ip() == OWN_NAME_PLACEHOLDER && listed == Some(&endpoint);
+        Ok(if is_placeholder { endpoint.bind_behind() } else { address })
+    });
     let source = given.source.clone();
     match bound {
         Ok(value) => Ok(Sourced { value, source }),
@@ -477,7 +498,7 @@ mod tests {
                 three,
                 "",
                 "",
-                "0.0.0.0:8083 0.0.0.0:6003 host-3:8083 host-3:6003 \
+                "[::]:8083 [::]:6003 host-3:8083 host-3:6003 \
                  n1=10.0.0.1:8081/10.0.0.1:5001 n2=10.0.0.2:8082/10.0.0.2:5002",
             ),
             // Others use the address in the node list; --listen only says where to bind.
@@ -567,7 +588,7 @@ mod tests {
                 "",
                 "--peers: nodes n2 and n3 have the same address a:8081",
             ),
-            ("n1", "n1=a:8081/8081", "", "cannot share 0.0.0.0:8081"),
+            ("n1", "n1=10.0.0.1:8081/8081", "", "cannot share 0.0.0.0:8081"),
             (
                 "n9",
                 "n1=127.0.0.1:8081",

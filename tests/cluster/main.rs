@@ -10,6 +10,8 @@ mod commands;
 mod deposed;
 #[cfg(target_os = "linux")]
 mod disks;
+#[cfg(target_os = "linux")]
+mod dns;
 mod drills;
 mod failover;
 #[cfg(target_os = "linux")]

@@ -23,7 +23,7 @@ const NEVER_ALONE: &[&str] = &["solo_after=never"];
 
 /// Three namespaces, each with one cable to a hub. They are removed when dropped.
 pub struct Lan {
-    hub: String,
+    pub hub: String,
     pub spokes: Vec<String>,
 }
 

@@ -17,6 +17,7 @@ use crate::consensus::peer::routes::{Admit, Refusal, Routes};
 use crate::consensus::raft::{Consensus, LateConsensus, MembersError, ProposeError};
 use crate::consensus::view::{LeaderView, Member};
 use crate::host::datadir::SECRET_FILE;
+use crate::host::net::dns;
 use crate::ident::{NodeName, Term};
 use crate::observe::events::{Change, Events};
 use crate::trust::SecretText;
@@ -47,7 +48,7 @@ pub(super) fn mount(routes: &mut Routes, mounts: &Mounts, late: &LateConsensus) 
             let Some(from) = envelope.stranger else {
                 return answer(&consensus, join).await;
             };
-            if join.raft_id.is_some() || !is_listed(&mounts, &join.name, from).await {
+            if join.raft_id.is_some() || !is_listed(&mounts, &join.name, from).await? {
                 return Err(stays_out(&join.name));
             }
             claim(&consensus, &mounts, join).await
@@ -56,13 +57,13 @@ pub(super) fn mount(routes: &mut Routes, mounts: &Mounts, late: &LateConsensus) 
 }
 
 /// Returns true if this node's configuration lists `name` at the address `from`.
-async fn is_listed(mounts: &Mounts, name: &NodeName, from: IpAddr) -> bool {
+async fn is_listed(mounts: &Mounts, name: &NodeName, from: IpAddr) -> Result<bool, Refusal> {
     let Some(peer) = mounts.config.peers.iter().find(|peer| peer.name == *name) else {
-        return false;
+        return Ok(false);
     };
-    let looking = tokio::time::timeout(LOOK_UP_MAX, tokio::net::lookup_host(&peer.raft_addr));
-    let Ok(Ok(mut addrs)) = looking.await else { return false };
-    addrs.any(|addr| addr.ip().to_canonical() == from)
+    let addresses = dns::resolve(&peer.raft_addr, LOOK_UP_MAX).await;
+    let addresses = addresses.map_err(|error| Refusal::unavailable(error.to_string()))?;
+    Ok(addresses.iter().any(|address| address.ip().to_canonical() == from))
 }
 
 fn stays_out(name: &NodeName) -> Refusal {

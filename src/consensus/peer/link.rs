@@ -12,7 +12,6 @@ use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::SendRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -21,7 +20,7 @@ use super::PeerError;
 use super::addresses::Addresses;
 use super::envelope::{self, Sender};
 use crate::clock::{self, Instant};
-use crate::host::net::dial::{self, Body, DialError};
+use crate::host::net::dial::{self, Body, Connection, DialError};
 use crate::host::net::gate::{Gate, Peer, Way};
 use crate::host::rt::RaftRt;
 use crate::ident::{NodeName, RaftId};
@@ -49,7 +48,7 @@ pub enum Lane {
 }
 
 /// Idle connections, by address and lane.
-type Idle = BTreeMap<(String, Lane), Vec<SendRequest<Body>>>;
+type Idle = BTreeMap<(String, Lane), Vec<Connection>>;
 
 /// The connections to all peers, shared by everything that sends messages to them. Cheap to clone.
 #[derive(Clone)]
@@ -175,23 +174,18 @@ impl Links {
         Link { to: Some(member), ..self.to(addr, lane) }
     }
 
-    fn take_idle(&self, key: &(String, Lane)) -> Option<SendRequest<Body>> {
+    fn take_idle(&self, key: &(String, Lane)) -> Option<Connection> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        let senders = idle.get_mut(key)?;
-        while let Some(sender) = senders.pop() {
-            if sender.is_ready() {
-                return Some(sender);
-            }
-        }
-        None
+        let connections = idle.get_mut(key)?;
+        std::iter::from_fn(|| connections.pop()).find(|connection| connection.is_ready_for(&key.0))
     }
 
-    fn put_idle(&self, key: (String, Lane), sender: SendRequest<Body>) {
+    fn put_idle(&self, key: (String, Lane), connection: Connection) {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        let senders = idle.entry(key).or_default();
-        senders.retain(|sender| !sender.is_closed());
-        if senders.len() < PEER_IDLE_MAX {
-            senders.push(sender);
+        let connections = idle.entry(key).or_default();
+        connections.retain(|connection| !connection.sender.is_closed());
+        if connections.len() < PEER_IDLE_MAX {
+            connections.push(connection);
         }
     }
 }
@@ -389,8 +383,8 @@ impl Link {
             PeerTrust::Open | PeerTrust::Tls(_) => true,
             PeerTrust::Secret(keyring) => keyring.to_speak().1,
         };
-        let mut sender = match self.links.take_idle(&(self.addr.clone(), self.lane)) {
-            Some(sender) => sender,
+        let mut connection = match self.links.take_idle(&(self.addr.clone(), self.lane)) {
+            Some(connection) => connection,
             None => self.dial().await?,
         };
         let mut request = Request::new(body);
@@ -407,12 +401,14 @@ impl Link {
             envelope::put_checksum(headers, crc);
         }
         let mut response =
-            sender.send_request(request).await.map_err(|error| self.broken(&error))?;
+            connection.sender.send_request(request).await.map_err(|error| self.broken(&error))?;
         self.pass_gate(Way::In).await;
         let newest = envelope::newest_of(response.headers());
         self.links.hear(&self.addr, newest);
         let misjudged = self.links.sender.format_for(Some(newest)) != wire;
-        response.extensions_mut().insert(Reusable(Arc::new(Mutex::new(Some(sender))), reusable));
+        response
+            .extensions_mut()
+            .insert(Reusable(Arc::new(Mutex::new(Some(connection))), reusable));
         Ok(Sent { response, misjudged })
     }
 
@@ -422,7 +418,7 @@ impl Link {
         }
     }
 
-    async fn dial(&self) -> Result<SendRequest<Body>, PeerError> {
+    async fn dial(&self) -> Result<Connection, PeerError> {
         // Connecting needs an answer from the peer, so incoming messages must pass too.
         self.pass_gate(Way::In).await;
         let Links { rt, trust, .. } = &self.links;
@@ -448,11 +444,11 @@ impl Link {
             .await
             .map_err(|error| self.unreachable(error))?
             .to_bytes();
-        let sender = reusable
+        let connection = reusable
             .filter(|reusable| reusable.1)
             .and_then(|reusable| reusable.0.lock().unwrap_or_else(PoisonError::into_inner).take());
-        if let Some(sender) = sender {
-            self.links.put_idle((self.addr.clone(), self.lane), sender);
+        if let Some(connection) = connection {
+            self.links.put_idle((self.addr.clone(), self.lane), connection);
         }
         if status != StatusCode::OK {
             return Err(self.rejected(status, String::from_utf8_lossy(&body).into_owned()));
@@ -529,7 +525,7 @@ pub(super) struct Sent {
 
 /// The connection of a response, and whether it may be used again.
 #[derive(Clone)]
-struct Reusable(Arc<Mutex<Option<SendRequest<Body>>>>, bool);
+struct Reusable(Arc<Mutex<Option<Connection>>>, bool);
 
 #[cfg(test)]
 #[cfg(not(sim))]

@@ -6,6 +6,7 @@
 
 pub mod crowd;
 pub mod dial;
+pub mod dns;
 pub mod gate;
 pub mod pace;
 pub mod refusals;
@@ -127,6 +128,10 @@ fn bind_now(addr: SocketAddr) -> io::Result<Bound> {
     let socket = Bound::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
     // Allow a restarted node to reuse its port while old connections are still in TIME_WAIT.
     socket.set_reuse_address(true)?;
+    if addr.is_ipv6() {
+        // Let `[::]` accept IPv4 too, whatever the system's default is.
+        socket.set_only_v6(false)?;
+    }
     socket.set_nonblocking(true)?;
     socket.bind(&addr.into())?;
     Ok(socket)

@@ -111,6 +111,8 @@ pub async fn serve<F, S, B>(
     let closing = CancellationToken::new();
     let (service_for, door) = (Arc::new(service_for), Arc::new(Door::new(guard)));
     let serve_one = |(stream, client, slot): Accepted| {
+        // A dual-stack listener reports IPv4 clients as `::ffff:a.b.c.d`.
+        let client = SocketAddr::new(client.ip().to_canonical(), client.port());
         let place = match crowd.enter(client.ip()) {
             Ok(place) => place,
             Err(crowded) => {

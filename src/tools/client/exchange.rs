@@ -1,16 +1,14 @@
 //! Sends one request to one server, without retries.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use ureq::config::Config;
-use ureq::http::{HeaderMap, Uri};
-use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver};
-use ureq::unversioned::transport::{Connector as _, DefaultConnector, NextTimeout};
+use ureq::http::HeaderMap;
+use ureq::unversioned::transport::{Connector as _, DefaultConnector};
 use ureq::{Agent, Timeout};
 
 use super::error::ClientError;
+use super::resolver::{self, CachedResolver, ResolveFirst};
 use super::secured::{self, TlsIfAsked};
 use super::servers::Servers;
 use super::stop::Stop;
@@ -86,6 +84,7 @@ pub(crate) fn agent(connect_max: Duration, servers: &Servers, stop: &Stop) -> Ag
         // Nodes are on the local network, which a proxy for the Internet cannot reach.
         .proxy(None)
         .timeout_connect(Some(connect_max))
+        .middleware(ResolveFirst::new(connect_max, servers, stop))
         .max_idle_connections(IDLE_MAX)
         .max_idle_connections_per_host(IDLE_MAX)
         .user_agent(concat!("stegcluster/", env!("CARGO_PKG_VERSION")));
@@ -94,37 +93,10 @@ pub(crate) fn agent(connect_max: Duration, servers: &Servers, stop: &Stop) -> Ag
         None => config,
     };
     let connector = DefaultConnector::default().chain(TlsIfAsked(servers.roots().cloned()));
-    let agent = Agent::with_parts(config.build(), connector, AddressFirst::default());
+    let agent = Agent::with_parts(config.build(), connector, CachedResolver);
     let stopping = agent.clone();
     stop.when_tripped(move || stopping.shutdown());
     agent
-}
-
-/// Looks up only host names, and uses IP addresses directly. ureq's own resolver starts a thread
-/// for each request with a deadline, and all our requests have one.
-#[derive(Debug, Default)]
-struct AddressFirst {
-    names: DefaultResolver,
-}
-
-impl Resolver for AddressFirst {
-    fn resolve(
-        &self,
-        uri: &Uri,
-        config: &Config,
-        timeout: NextTimeout,
-    ) -> Result<ResolvedSocketAddrs, ureq::Error> {
-        let host = uri.host().unwrap_or_default();
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        match (host.parse::<IpAddr>(), uri.port_u16()) {
-            (Ok(ip), Some(port)) => {
-                let mut addresses = self.empty();
-                addresses.push(SocketAddr::new(ip, port));
-                Ok(addresses)
-            }
-            _ => self.names.resolve(uri, config, timeout),
-        }
-    }
 }
 
 /// Sends `outgoing` once to `server` (a URL without path), with the timeout `attempt_max`.
@@ -216,6 +188,9 @@ pub(crate) fn failed(server: &str, error: &ureq::Error) -> ClientError {
     if let Some(cause) = secured::mistrust(error) {
         return ClientError::Untrusted { server, cause };
     }
+    if let Some(cause) = resolver::dial_error(error) {
+        return ClientError::NotSent { server, cause: cause.to_string() };
+    }
     // After any other TLS error, the server may have carried out the request.
     if let ureq::Error::Io(error) = error
         && words::is_certificate_missing(error)
@@ -226,7 +201,6 @@ pub(crate) fn failed(server: &str, error: &ureq::Error) -> ClientError {
     let cause = match error {
         ureq::Error::Io(error) => plain(error),
         ureq::Error::Timeout(Timeout::Connect) => "no connection in time".to_owned(),
-        ureq::Error::Timeout(Timeout::Resolve) => "host name not looked up in time".to_owned(),
         ureq::Error::Timeout(_) => "timed out".to_owned(),
         ureq::Error::HostNotFound => "host not found".to_owned(),
         other => other.to_string(),

@@ -12,6 +12,7 @@ mod error;
 pub mod events;
 mod exchange;
 mod notice;
+mod resolver;
 mod retry;
 mod secured;
 mod servers;

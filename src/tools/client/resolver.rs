@@ -1,0 +1,103 @@
+//! Lets ureq use the DNS cache and the choice of addresses in `host::net`. Begin with
+//! [`ResolveFirst`].
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use tokio::runtime::{Builder, Runtime};
+use tokio_util::sync::CancellationToken;
+use ureq::config::Config;
+use ureq::http::{Request, Response, Uri};
+use ureq::middleware::{Middleware, MiddlewareNext};
+use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver};
+use ureq::unversioned::transport::NextTimeout;
+use ureq::{Body, SendBody};
+
+use super::servers::Servers;
+use super::stop::Stop;
+use crate::host::net::dial::{self, DialError};
+use crate::host::net::dns;
+use crate::limits::DNS_LOOKUP_MAX;
+
+/// Runs the asynchronous functions of `host::net` on the threads that wait for them.
+static RUNTIME: LazyLock<io::Result<Runtime>> =
+    LazyLock::new(|| Builder::new_current_thread().enable_all().build());
+
+/// Returns `HOST:PORT` of a URL.
+fn addr_of(uri: &Uri) -> Option<String> {
+    DefaultResolver::host_and_port(uri.scheme()?, uri.authority()?)
+}
+
+/// Resolves the host name before a request's timeouts begin, so that slow DNS does not make a
+/// server look dead.
+pub(super) struct ResolveFirst {
+    connect_max: Duration,
+    stopped: CancellationToken,
+}
+
+impl ResolveFirst {
+    /// Starts to look up all `servers` in parallel.
+    pub fn new(connect_max: Duration, servers: &Servers, stop: &Stop) -> Self {
+        for addr in servers.iter().filter_map(|server| addr_of(&server.url().parse().ok()?)) {
+            dns::cached(&addr);
+        }
+        let stopped = CancellationToken::new();
+        let token = stopped.clone();
+        stop.when_tripped(move || token.cancel());
+        Self { connect_max, stopped }
+    }
+
+    async fn choose_address(&self, addr: &str) -> Result<(), DialError> {
+        match dns::resolve(addr, DNS_LOOKUP_MAX).await?[..] {
+            [only] => dns::prefer(addr, Some(only)),
+            // ureq cannot race connections, so a trial connection finds the address that works.
+            _ => drop(dial::connect(addr, self.connect_max).await?),
+        }
+        Ok(())
+    }
+}
+
+impl Middleware for ResolveFirst {
+    fn handle(
+        &self,
+        request: Request<SendBody>,
+        next: MiddlewareNext,
+    ) -> Result<Response<Body>, ureq::Error> {
+        let name = addr_of(request.uri()).filter(|addr| addr.parse::<SocketAddr>().is_err());
+        let Some(name) = name else { return next.handle(request) };
+        if !dns::has_preferred(&name) {
+            let runtime = RUNTIME.as_ref().map_err(|error| io::Error::other(error.to_string()))?;
+            let choosing = self.stopped.run_until_cancelled(self.choose_address(&name));
+            let chosen = runtime.block_on(choosing).ok_or(ureq::Error::ConnectionFailed)?;
+            chosen.map_err(io::Error::other)?;
+        }
+        next.handle(request).inspect_err(|_| dns::prefer(&name, None))
+    }
+}
+
+/// Returns the cause if [`ResolveFirst`] ended the request before anything was sent.
+pub(super) fn dial_error(error: &ureq::Error) -> Option<&DialError> {
+    let ureq::Error::Io(error) = error else { return None };
+    error.get_ref()?.downcast_ref()
+}
+
+/// Gives ureq the addresses that [`ResolveFirst`] has found. Never waits.
+#[derive(Debug)]
+pub(super) struct CachedResolver;
+
+impl Resolver for CachedResolver {
+    fn resolve(
+        &self,
+        uri: &Uri,
+        _: &Config,
+        _: NextTimeout,
+    ) -> Result<ResolvedSocketAddrs, ureq::Error> {
+        let mut addresses = self.empty();
+        for address in addr_of(uri).iter().flat_map(|addr| dns::cached(addr)) {
+            addresses.push(address);
+        }
+        if addresses.is_empty() { Err(ureq::Error::HostNotFound) } else { Ok(addresses) }
+    }
+}

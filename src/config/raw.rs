@@ -3,7 +3,7 @@
 //! parses the values.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use serde_yaml::{Mapping, Value};
@@ -83,6 +83,20 @@ settings! {
     SNAPSHOT_EVERY = "snapshots.every_entries": "Number of log entries between two snapshots.";
     SNAPSHOT_KEEP = "snapshots.keep_entries": "Number of log entries to keep after a snapshot.";
 }
+
+/// The settings that name a file or a directory.
+const PATHS: [&str; 10] = [
+    key::DATA_DIR,
+    key::COVER,
+    key::TOKENS,
+    key::TLS_DIR,
+    key::TLS_CA,
+    key::TLS_CERT,
+    key::TLS_KEY,
+    key::TLS_CLIENT_CERT,
+    key::TLS_CLIENT_KEY,
+    key::SECRET_FILE,
+];
 
 /// Variables that begin with `STEGCLUSTER_` but are no settings of `serve`.
 const OTHER_VARIABLES: [&str; 9] = [
@@ -182,16 +196,25 @@ impl Partial {
         Ok(layer)
     }
 
-    /// Reads a configuration file.
+    /// Reads a configuration file. Relative paths in it begin at the file's directory.
     ///
     /// # Errors
     /// The file cannot be read, is not YAML, or contains unknown keys or the wrong kind of value.
     pub fn from_file(path: &Path) -> Result<Self, ConfigError> {
         let shown = path.display().to_string();
-        match std::fs::read_to_string(path) {
-            Ok(text) => Self::from_yaml(&shown, &text),
-            Err(cause) => Err(ConfigError::Unreadable { path: shown, cause }),
+        let unreadable = |cause| ConfigError::Unreadable { path: shown.clone(), cause };
+        let mut layer =
+            Self::from_yaml(&shown, &std::fs::read_to_string(path).map_err(unreadable)?)?;
+        let mut directory = std::path::absolute(path).map_err(unreadable)?;
+        directory.pop();
+        for (key, Sourced { value, .. }) in &mut layer.values {
+            // Keep an empty path, so that `resolve` reports it.
+            if PATHS.contains(key) && !value.trim().is_empty() {
+                let joined: PathBuf = directory.join(value.trim()).components().collect();
+                *value = joined.display().to_string();
+            }
         }
+        Ok(layer)
     }
 
     /// Parses the text of a configuration file. `path` is for error messages.

@@ -55,7 +55,9 @@ fn the_printed_configuration_shows_values_and_sources_and_can_be_read_back() {
     std::fs::write(&again, &text).unwrap();
     let output = serve(&["--config", again.to_str().unwrap(), "--print-config"]);
     let values = |text: &str| -> Vec<String> {
-        text.lines()
+        // In a file, the default data directory is relative to that file.
+        text.replace(folder.path().to_str().unwrap(), ".")
+            .lines()
             .filter_map(|line| line.split(" #").next())
             .map(|s| s.trim_end().to_owned())
             .collect()
@@ -89,4 +91,42 @@ fn invalid_file_is_reported_with_line_and_field() {
         assert!(text.starts_with(&expected), "{yaml:?}: {text}");
         assert_eq!(text.lines().count(), 1, "{text}");
     }
+}
+
+#[test]
+fn paths_in_a_file_are_relative_to_that_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("cluster.yaml");
+    let yaml = "data_dir: state/{id}\ntls: {dir: ., ca: /ca.pem}\ntokens: ../t\nsecret_file: s\n";
+    std::fs::write(&file, yaml).unwrap();
+    let output = serve(&["--config", file.to_str().unwrap(), "--cover=c.png", "--print-config"]);
+    let text = String::from_utf8(output.stdout).unwrap();
+    let text = text.replace(directory.path().to_str().unwrap(), "DIR");
+    for setting in [
+        "data_dir: DIR/state/n1 ",
+        " dir: DIR ",
+        "ca: /ca.pem ",
+        "tokens: DIR/../t ",
+        "secret_file: DIR/s ",
+        "cover: c.png ",
+    ] {
+        assert!(text.contains(setting), "{setting}: {text}");
+    }
+}
+
+#[test]
+fn the_systemd_unit_respects_data_dir() {
+    let unit = include_str!("../../packaging/systemd/stegcluster@.service").replace("%i", "n1");
+    let values = |key: &'static str| unit.lines().filter_map(move |line| line.strip_prefix(key));
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("cluster.yaml");
+    std::fs::write(&file, "data_dir: /srv/steg/{id}\n").unwrap();
+    let start = values("ExecStart=").next().unwrap();
+    let start = start.replace("/etc/stegcluster/cluster.yaml", file.to_str().unwrap());
+    let mut command = Command::new(env!("CARGO_BIN_EXE_stegcluster"));
+    command.env_clear().envs(values("Environment=").filter_map(|pair| pair.split_once('=')));
+    let output = command.args(start.split(' ').skip(1)).arg("--print-config").output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(text.contains("data_dir: /srv/steg/n1 "), "{text}");
+    assert_eq!(values("ProtectSystem=").next(), Some("full"), "strict makes /srv read-only");
 }

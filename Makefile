@@ -159,12 +159,14 @@ test-deb: release ## Install, upgrade, remove and purge the package on this mach
 	  --fast --no-strip --target $(STATIC_TARGET) --deb-version "$(VERSION)+1" --output "$(BUILT)/newer.deb"
 	./packaging/test-deb.sh "$(DIST)/stegcluster_$(VERSION)-1_amd64.deb" "$(BUILT)/newer.deb"
 
-check: setup cargo-deny ## Check formatting, lints, and the licenses and sources of dependencies
+check: setup cargo-deny ## Check formatting, lints, alert rules, and the licenses and sources of dependencies
 	$(CARGO) fmt --all -- --check
 	$(CARGO) clippy --locked --all-targets -- -D warnings
 	$(CARGO) clippy --locked --features simulation --lib --test sim -- -D warnings
 	$(CARGO) check --locked --manifest-path fuzz/Cargo.toml --lib
 	$(CARGO) deny --log-level error check bans licenses sources
+	@./packaging/setup.sh alerts
+	promtool test rules packaging/prometheus/alerts_test.yml
 
 audit: setup cargo-deny ## Look for known vulnerabilities of dependencies; needs the network
 	$(CARGO) deny check advisories

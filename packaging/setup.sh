@@ -1,9 +1,10 @@
 #!/bin/sh
 # Installs missing build tools: a C++ compiler, libclang, make, git and Rust.
 #
-#   packaging/setup.sh [static] [browser]
+#   packaging/setup.sh [static] [browser] [alerts]
 #
 # `static`: also the static C and C++ libraries for `make static`.
+# `alerts`: also promtool, which tests the alert rules.
 # `browser`: also Chromium, Node and npm for the dashboard's tests. If that fails, the script still
 # succeeds, because the tests are then skipped.
 #
@@ -14,11 +15,13 @@ set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
 want_static=no
 want_browser=no
+want_alerts=no
 for argument in "$@"; do
   case $argument in
     static) want_static=yes ;;
+    alerts) want_alerts=yes ;;
     browser) want_browser=yes ;;
-    *) echo "usage: packaging/setup.sh [static] [browser]" >&2; exit 2 ;;
+    *) echo "usage: packaging/setup.sh [static] [browser] [alerts]" >&2; exit 2 ;;
   esac
 done
 
@@ -227,6 +230,11 @@ fi
 if [ $want_browser = yes ] && ! have_browser; then
   say "the dashboard's tests want Chromium, Node and npm"
   (install_browser) || say "no browser; the dashboard's tests will be skipped"
+fi
+
+if [ $want_alerts = yes ] && ! have promtool; then
+  # Older distributions have promtool only in the server's package.
+  (install_packages promtool || install_packages prometheus) || say "no promtool"
 fi
 
 if ! have_rust; then

@@ -73,3 +73,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} entries behind"
           description: It has committed entries that its ledger does not hold yet; its disk is too slow for the load.
+      - alert: StegclusterCertificateExpiring
+        expr: stegcluster_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 14 days"
+          description: Nodes and clients refuse an expired certificate. Make a new one (`stegcluster certs`), and copy it over the old one; the node needs no restart.
+      - alert: StegclusterCertificateExpiring
+        expr: stegcluster_certificate_expiry_timestamp_seconds - time() < 2 * 86400
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 2 days, or has expired"
+          description: Nodes and clients refuse an expired certificate. Make a new one (`stegcluster certs`), and copy it over the old one; the node needs no restart.

@@ -259,7 +259,7 @@ impl Node {
         let pause = PauseGate::default();
         let status_parts =
             StatusParts::new(core.clone(), stats.clone(), pause.clone(), self.trusted.clone());
-        let fresh = self.trusted.clone().keep_fresh(core.rt.clone());
+        let fresh = self.trusted.clone().keep_fresh(core.rt.clone(), Arc::clone(&core.metrics));
         core.rt.spawn_until_stop("certificates", fresh);
         let mut routes = Routes::default();
         let (operator, operations) = Operator::channel(OPERATIONS_MAX);

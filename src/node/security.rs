@@ -2,12 +2,13 @@
 //! they change, and warns the operator about problems with them. Begin with [`Trusted`].
 
 use std::sync::{Arc, PoisonError, RwLock};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use super::NodeError;
 use crate::config::ServeConfig;
 use crate::host::datadir::SECRET_FILE;
 use crate::host::rt::RaftRt;
+use crate::observe::metrics::Metrics;
 use crate::trust::tls::Refreshed;
 use crate::trust::{ClusterSecret, Keyring, PeerTrust, SecretText, Tls, TrustError};
 
@@ -101,11 +102,16 @@ impl Trusted {
         new
     }
 
-    /// Reloads certificates when they change, until the node stops.
-    pub async fn keep_fresh(self, rt: RaftRt) {
+    /// Reloads certificates when they change and publishes their expiry, until the node stops.
+    pub async fn keep_fresh(self, rt: RaftRt, metrics: Arc<Metrics>) {
         let Some(tls) = self.tls.clone() else { return };
         let mut looks = 0_u32;
         loop {
+            for (label, expiry) in tls.expiries() {
+                let seconds = expiry.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+                let gauges = &metrics.certificate_expiry_timestamp_seconds;
+                gauges.with_label_values(&[label]).set(seconds as i64);
+            }
             tokio::time::sleep(LOOK_EVERY).await;
             let fresh = tls.clone();
             match rt.blocking(move || fresh.refresh()).await {

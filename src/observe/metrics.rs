@@ -101,6 +101,7 @@ metrics! {
     detector_missed_probes_total: IntCounter::with_opts(), "Probes that the leader did not answer in time.";
     detector_patience_seconds: Gauge::with_opts(), "Time added to the probe timeout because this machine itself is running late.";
     peer_healthy: IntGaugeVec::new(["peer"]), "1 if the peer responds and replicates.";
+    certificate_expiry_timestamp_seconds: IntGaugeVec::new(["certificate"]), "Unix time at which a certificate in use expires: node, client or ca. The earliest one if a file has several.";
     process_percent: GaugeVec::new(["resource"]), "Use of CPU and memory by this process.";
 }
 

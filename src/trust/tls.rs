@@ -7,6 +7,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::SystemTime;
 
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -59,6 +60,7 @@ struct Loaded {
     client_server: Arc<ServerConfig>,
     /// Certificates with their names for warnings. The node's own certificate comes first.
     facts: Vec<(String, Facts)>,
+    expiries: Vec<(&'static str, SystemTime)>,
     warnings: Vec<String>,
 }
 
@@ -122,6 +124,12 @@ impl Tls {
         let current = self.current();
         let expiring = current.facts.iter().filter_map(|(what, facts)| facts.warning(what));
         current.warnings.iter().cloned().chain(expiring).collect()
+    }
+
+    /// Returns the earliest expiry in each file in use: `node`, `ca`, and `client` if the client
+    /// port has its own certificate. Intermediate certificates count too.
+    pub fn expiries(&self) -> Vec<(&'static str, SystemTime)> {
+        self.current().expiries.clone()
     }
 
     /// Reads the files again if they have changed. Blocks on the disk, so do not call it on an
@@ -191,12 +199,19 @@ fn load(node: &NodeName, files: &TlsFiles) -> Result<Loaded, TrustError> {
     for certificate in &ca {
         facts.push(fact("the CA's certificate".to_owned(), certificate, &files.ca)?);
     }
+    let expiry = |label, chain: &[CertificateDer<'_>]| {
+        let all = chain.iter().filter_map(|certificate| Facts::of(certificate).ok());
+        all.map(|facts| (label, facts.not_after)).min()
+    };
+    let mut expiries: Vec<_> =
+        expiry("node", &chain).into_iter().chain(expiry("ca", &ca)).collect();
     let (peer_server, peer_client) = peer_configs(files, nodes, &chain)?;
     let (client_chain, key_file) = match &files.client {
         None => (chain, &files.key),
         Some((cert, key)) => {
             let chain = chain_of(cert, &super::read(cert)?)?;
             facts.push(fact(format!("{node}'s certificate for clients"), &chain[0], cert)?);
+            expiries.extend(expiry("client", &chain));
             warnings.extend(too_open(key));
             (chain, key)
         }
@@ -214,6 +229,7 @@ fn load(node: &NodeName, files: &TlsFiles) -> Result<Loaded, TrustError> {
         peer_client: Arc::new(peer_client),
         client_server: Arc::new(client_server),
         facts,
+        expiries,
         warnings,
     })
 }

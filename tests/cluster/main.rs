@@ -7,6 +7,7 @@
 mod bench;
 #[cfg(target_os = "linux")]
 mod commands;
+mod deployment;
 mod deposed;
 #[cfg(target_os = "linux")]
 mod disks;

@@ -1,0 +1,48 @@
+//! Tests what monitoring systems and container runtimes need from a node.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::Path;
+
+use stegcluster::clock;
+use stegcluster::trust::Roots;
+use stegcluster::trust::make::{Authority, CA_CERT, NODE_CERT, NODE_KEY};
+
+use crate::support::Cluster;
+
+fn issue(ca: &Authority, directory: &Path, days: u32) {
+    let issued = ca.node(&"n1".parse().expect("a name"), &[], days).expect("a certificate");
+    std::fs::write(directory.join(NODE_KEY), issued.key.as_bytes()).expect("a file");
+    std::fs::write(directory.join(NODE_CERT), issued.cert).expect("a file");
+}
+
+/// Starts a node whose CA is valid for 100 days, and whose certificate is valid for one day.
+fn node_with_tls(directory: &Path) -> (Cluster, Authority) {
+    let (ca, issued) = Authority::new("test", 100).expect("a CA");
+    std::fs::write(directory.join(CA_CERT), issued.cert).expect("a file");
+    issue(&ca, directory, 1);
+    let mut cluster = Cluster::configured(1, &[&format!("tls.dir={}", directory.display())]);
+    cluster.start(0);
+    (cluster, ca)
+}
+
+#[test]
+fn metrics_show_the_expiry_of_certificates_and_follow_a_renewal() {
+    let directory = tempfile::tempdir().unwrap();
+    let (cluster, ca) = node_with_tls(directory.path());
+    let roots = Roots::read(&directory.path().join(CA_CERT)).unwrap();
+    let expires_in = |label: &str, days: f64| {
+        let stream = TcpStream::connect(("127.0.0.1", cluster.nodes[0].http_port)).ok()?;
+        let mut stream = roots.open("127.0.0.1", stream).ok()?;
+        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").ok()?;
+        let mut text = String::new();
+        stream.read_to_string(&mut text).ok()?;
+        let series = format!("expiry_timestamp_seconds{{certificate=\"{label}\"}} ");
+        let expiry: f64 = text.split_once(&series)?.1.lines().next()?.parse().ok()?;
+        let left = (expiry - clock::unix_ms() as f64 / 1e3) / 86_400.0;
+        ((left - days).abs() <= 1.0).then_some(())
+    };
+    cluster.wait("both expiries show", |_| expires_in("node", 1.0).and(expires_in("ca", 100.0)));
+    issue(&ca, directory.path(), 50);
+    cluster.wait("the new expiry shows", |_| expires_in("node", 50.0));
+}

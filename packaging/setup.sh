@@ -5,7 +5,7 @@
 #
 # `static`: also the static C and C++ libraries for `make static`.
 # `alerts`: also promtool, which tests the alert rules.
-# `browser`: also Chromium, Node and npm for the dashboard's tests. If that fails, the script still
+# `browser`: also Chromium, Node, npm and nginx for the dashboard's tests. If that fails, the script still
 # succeeds, because the tests are then skipped.
 #
 # If everything is there already, the script changes nothing and does not use the network. It
@@ -79,7 +79,9 @@ have_chromium() {
   return 1
 }
 
-have_browser() { have node && have npm && have_chromium; }
+have_nginx() { have nginx || [ -x /usr/sbin/nginx ]; }
+
+have_browser() { have node && have npm && have_nginx && have_chromium; }
 
 rust_wanted=$(sed -n 's/^rust-version *= *"\(.*\)"/\1/p' "$root/Cargo.toml")
 
@@ -159,6 +161,7 @@ install_browser() {
   wanted=""
   have node || wanted="$wanted nodejs"
   have npm || wanted="$wanted npm"
+  have_nginx || wanted="$wanted nginx"
   have_chromium || wanted="$wanted chromium"
   # shellcheck disable=SC2086 # a list of words, here and below
   find_manager $wanted
@@ -178,7 +181,7 @@ install_browser() {
     # shellcheck disable=SC2086
     dnf) $root $limit dnf install -y $wanted ;;
     # shellcheck disable=SC2086
-    brew) $limit brew install node ;;
+    brew) $limit brew install node nginx ;;
   esac
 }
 
@@ -228,7 +231,7 @@ if [ -n "$missing" ]; then
 fi
 
 if [ $want_browser = yes ] && ! have_browser; then
-  say "the dashboard's tests want Chromium, Node and npm"
+  say "the dashboard's tests want Chromium, Node, npm and nginx"
   (install_browser) || say "no browser; the dashboard's tests will be skipped"
 fi
 

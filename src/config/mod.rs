@@ -52,6 +52,8 @@ pub struct ServeConfig {
     pub supervise: bool,
     /// Accept admin requests (`/admin/...`) from other machines too.
     pub remote_admin: bool,
+    /// The URL under which a reverse proxy serves this node.
+    pub public_url: Option<String>,
     /// The file with the clients' tokens and roles. With `None`, everybody may do everything except
     /// admin requests.
     pub tokens: Option<PathBuf>,

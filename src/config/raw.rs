@@ -50,6 +50,7 @@ settings! {
     SOLO_AFTER = "solo_after": "How long a node without a quorum waits until it serves alone, such as 5s, or never.";
     SUPERVISE = "supervise": "Restart the node when it crashes: true or false.";
     REMOTE_ADMIN = "remote_admin": "Accept admin requests (/admin/...) from other machines: true or false.";
+    PUBLIC_URL = "public_url": "URL under which a reverse proxy serves the nodes, such as https://example.com/steg/. The node accepts this host name, and pages from it.";
     TOKENS = "tokens": "File with the clients' tokens, one ROLE NAME TOKEN per line. Without it, everybody may do everything except admin requests.";
     TLS_DIR = "tls.dir": "Folder with ca.pem, node.pem and node.key, as `stegcluster certs` makes it.";
     TLS_CA = "tls.ca": "Certificate of the CA of all nodes, in PEM form. TLS is on if tls.ca, tls.cert and tls.key are set.";
@@ -489,7 +490,7 @@ log: {format: json, filter: debug}
             (
                 "cluster: x\nlisten_on: y\n",
                 "c.yaml line 2: unknown key `listen_on`; known here: cluster, id, listen, raft_listen, \
-                 nodes, data_dir, cover, solo_after, supervise, remote_admin, tokens, tls, secret_file, core_dumps, codec_threads, memory_mib, cover_cache_mib, patience_s, connections_max, connections_per_client_max, log, timings, snapshots",
+                 nodes, data_dir, cover, solo_after, supervise, remote_admin, public_url, tokens, tls, secret_file, core_dumps, codec_threads, memory_mib, cover_cache_mib, patience_s, connections_max, connections_per_client_max, log, timings, snapshots",
             ),
             (
                 "log:\n  colour: red\n",

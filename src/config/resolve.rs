@@ -176,6 +176,7 @@ pub fn resolve(layers: &Layers) -> Result<Resolved, ConfigError> {
         solo_after,
         supervise: merge.get(key::SUPERVISE, "false", yes_or_no)?,
         remote_admin: merge.get(key::REMOTE_ADMIN, "false", yes_or_no)?,
+        public_url: merge.get(key::PUBLIC_URL, "", public_url)?,
         tokens: merge.path(key::TOKENS)?,
         security: merge.security()?,
         codec_threads: merge.whole(key::CODEC_THREADS, cores(), 1..=limits::CODEC_THREADS_MAX)?,
@@ -263,6 +264,14 @@ fn cluster_name(text: &str) -> Result<String, String> {
         Ok(text.to_owned())
     } else {
         Err(format!("must be 1 to {} printable characters", limits::CLUSTER_NAME_MAX))
+    }
+}
+
+fn public_url(text: &str) -> Result<Option<String>, String> {
+    match text.parse::<http::Uri>() {
+        _ if text.is_empty() => Ok(None),
+        Ok(url) if matches!(url.scheme_str(), Some("http" | "https")) => Ok(Some(text.to_owned())),
+        _ => Err(format!("{text:?} is not a URL such as https://example.com/steg/")),
     }
 }
 

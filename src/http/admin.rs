@@ -74,10 +74,13 @@ pub async fn operate(call: Call) -> Answer {
             // A node that has just lost the leadership must not redirect clients to itself.
             let elsewhere = status.leader_id.as_ref() != Some(node);
             let address = status.leader_address.clone().filter(|_| elsewhere);
+            // A client behind a proxy cannot reach the leader's own address.
+            let target =
+                address.as_ref().filter(|_| !call.head.headers.contains_key("x-forwarded-for"));
             Err(HttpError::NotLeader {
                 leader: status.leader_id.clone(),
                 // A URL without a scheme uses the scheme of the request (RFC 3986, section 4.2).
-                redirect: address.as_ref().map(|address| format!("//{address}/admin/{name}")),
+                redirect: target.map(|address| format!("//{address}/admin/{name}")),
                 address,
             })
         }

@@ -71,7 +71,7 @@ pub enum HttpError {
     ForeignOrigin,
     #[error(
         "{host} is not a name of this node; use its IP address, localhost, or its name in --peers. With \
-         --tokens, the node answers to any name"
+         --tokens, the node answers to any name. Behind a proxy, set public_url"
     )]
     StrangeHost { host: String },
     #[error("this node was paused by POST /admin/fail; use another node, or POST /admin/restore")]

@@ -83,6 +83,8 @@ pub async fn events(call: Call) -> Answer {
     });
     let mut response = reply::stream("text/event-stream", all);
     reply::header(&mut response, "cache-control", "no-store");
+    // Otherwise nginx holds events back until its buffer is full.
+    reply::header(&mut response, "x-accel-buffering", "no");
     Ok(response)
 }
 

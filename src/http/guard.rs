@@ -37,13 +37,18 @@ fn role_for(method: &Method, path: &str) -> Option<Role> {
 /// A foreign web page sends more than a plain GET, or the request names an unknown host.
 pub(super) fn origin_of(context: &Context, head: &Parts) -> Result<Origin, HttpError> {
     let headers = &head.headers;
-    let origin = origin::of(headers, &context.service.status(), context.service.scheme());
+    let public_url = context.service.parts().about.public_url.as_ref();
+    let origin =
+        public_url.and_then(|url| origin::of_public_page(headers, url)).unwrap_or_else(|| {
+            origin::of(headers, &context.service.status(), context.service.scheme())
+        });
     let looks = head.method == Method::GET || head.method == Method::HEAD;
     let bare = !headers.contains_key(AUTHORIZATION) && !headers.contains_key(COOKIE);
     // Prevents DNS rebinding: a foreign page could point its own host name to this node, and then
     // read every answer. With tokens this is not needed, since such a page has none.
     if !context.access.asks_for_tokens()
         && let Some(host) = origin::strange_host(headers, &context.service.status())
+        && !public_url.and_then(|url| url.host()).is_some_and(|own| own.eq_ignore_ascii_case(&host))
     {
         return Err(HttpError::StrangeHost { host });
     }

@@ -12,14 +12,14 @@ use http::header::{
     HeaderMap, HeaderValue, ORIGIN, VARY,
 };
 use http::request::Parts;
-use http::{Method, StatusCode};
+use http::{Method, StatusCode, Uri};
 
 use super::reply::Response;
 use crate::api::cluster::{ClusterStatus, NodeStatus};
 
 /// Request headers that a page may set.
-const ALLOWED_HEADERS: &str =
-    "accept, authorization, content-type, idempotency-key, last-event-id, x-durability";
+const ALLOWED_HEADERS: &str = "accept, authorization, content-type, idempotency-key, last-event-id, x-durability, \
+     x-requested-with";
 const ALLOWED_METHODS: &str = "GET, HEAD, POST";
 /// How long a browser may cache both lists, in seconds.
 const REMEMBERED_S: &str = "600";
@@ -49,7 +49,19 @@ pub fn of(headers: &HeaderMap, status: &ClusterStatus, members: &str) -> Origin 
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
     let own = host.and_then(|host| Place::parse(host, port_of(scheme))) == Some(place.clone());
     let member = || scheme == members && status.nodes.iter().any(|node| Place::of(node) == place);
-    if own || member() { Origin::Page(origin.clone()) } else { Origin::Foreign }
+    // A proxy may have replaced `Host`. A browser sends this header to another origin only after a
+    // preflight request, which never has the header and so fails for a foreign page.
+    let dashboard = headers.get("x-requested-with").is_some_and(|value| value == "stegcluster");
+    if own || dashboard || member() { Origin::Page(origin.clone()) } else { Origin::Foreign }
+}
+
+/// Returns the header `Origin` if the request comes from a page at `public_url`.
+pub fn of_public_page(headers: &HeaderMap, public_url: &Uri) -> Option<Origin> {
+    let origin = headers.get(ORIGIN)?;
+    let (scheme, place) = Place::of_origin(origin.to_str().ok()?)?;
+    let public = Place::parse(public_url.authority()?.as_str(), port_of(scheme))?;
+    (public_url.scheme_str() == Some(scheme) && place == public)
+        .then(|| Origin::Page(origin.clone()))
 }
 
 /// A host and port in normalised form.

@@ -330,6 +330,7 @@ impl Node {
             traffic: self.core.links.traffic().clone(),
             about: About {
                 settings: config.shared_settings(),
+                public_url: config.public_url.as_ref().and_then(|url| url.parse().ok()),
                 data_dir: std::path::absolute(&config.data_dir)
                     .unwrap_or_else(|_| config.data_dir.clone()),
             },

@@ -112,12 +112,14 @@ pub struct About {
     /// Settings that must be equal on all nodes.
     pub settings: BTreeMap<String, String>,
     pub data_dir: PathBuf,
+    /// The URL under which a reverse proxy serves this node.
+    pub public_url: Option<http::Uri>,
 }
 
 impl Service {
     /// Returns this node's report, with the current time.
     pub async fn about(&self) -> NodeReport {
-        let About { settings, data_dir } = self.parts().about.clone();
+        let About { settings, data_dir, .. } = self.parts().about.clone();
         let folder = data_dir.clone();
         let space = self.blocking(move || datadir::space(&folder)).await;
         NodeReport {

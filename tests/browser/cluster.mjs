@@ -12,7 +12,7 @@ const BINARY = process.env.STEGCLUSTER;
 const WAIT_MS = 30_000;
 
 /** @returns {Promise<number[]>} free local ports. */
-async function freePorts(count) {
+export async function freePorts(count) {
   const servers = Array.from({ length: count }, () => createServer());
   for (const server of servers) {
     server.listen(0, "127.0.0.1");

@@ -7,7 +7,8 @@ import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { after, before, describe, test } from "node:test";
-import { Cluster, until } from "./cluster.mjs";
+import { Cluster, freePorts, until } from "./cluster.mjs";
+import { DOCUMENTED, withNginx } from "./nginx.mjs";
 import { close, show, textIs, withPage } from "./page.mjs";
 
 const ASSETS = new URL("../../assets/", import.meta.url);
@@ -532,4 +533,84 @@ test("a node with tokens requires one, and each token allows its role", async ()
     await cluster.stop();
     await rm(folder, { recursive: true, force: true });
   }
+});
+
+describe("behind nginx", () => {
+  let cluster, port;
+
+  before(async () => {
+    [port] = await freePorts(1);
+    cluster = await Cluster.start(3, { flags: ["--set", `public_url=http://steg.example.com:${port}/steg/`] });
+    for (const id of cluster.nodes.keys()) await cluster.healthy(id);
+  });
+
+  after(() => cluster.stop());
+
+  async function hide(page, cover) {
+    await show(page, "hide");
+    await page.setInputFiles("#hide-secret input", text("letter.txt"));
+    await page.setInputFiles("#hide-cover input", cover);
+    const [response] = await Promise.all([page.waitForResponse(/api\/embed/), page.click("#hide-form button[type=submit]")]);
+    assert.equal(response.status(), 200);
+    await textIs(page, "#hide-facts", /a quorum/);
+  }
+
+  test("a bare proxy_pass serves the dashboard, but no foreign page", async () => {
+    const site = "server { listen 80; location /steg/ { proxy_pass http://10.0.0.1:8081/; } location / { default_type text/html; return 200 x; } }";
+    const url = `http://other.example.com:${port}/steg/`;
+    await withNginx(cluster, site, port, () =>
+      withPage(url, {}, async (page) => {
+        await textIs(page, "#banner", /^All 3 nodes healthy/);
+        await hide(page, png);
+        const foreign = await page.context().newPage();
+        await foreign.goto(`http://evil.example.com:${port}/`);
+        const request = { method: "POST", headers: { "X-Requested-With": "stegcluster", "Idempotency-Key": "forged" } };
+        await assert.rejects(foreign.evaluate((args) => fetch(...args), [`${url}api/commit`, request]));
+        assert.equal((await fetch(`${cluster.url("n1")}/api/records/forged`)).status, 404);
+      }),
+    );
+  });
+
+  test("the documented configuration locks out admin requests and unknown names", async () => {
+    await withNginx(cluster, DOCUMENTED, port, async () => {
+      const post = async (path, headers) => (await fetch(`http://127.0.0.1:${port}/steg/${path}`, { method: "POST", headers })).status;
+      const own = { Origin: `http://steg.example.com:${port}` };
+      assert.equal(await post("api/commit", own), 200);
+      assert.equal(await post("api/commit", { Origin: "http://evil.example.com" }), 403);
+      for (const headers of [{}, own]) assert.match(String(await post("admin/restore", headers)), /^40[13]$/);
+      await withPage(`http://evil.example.com:${port}/steg/`, {}, (page) => textIs(page, "body", /set public_url/));
+    });
+  });
+
+  test("the documented configuration serves the whole dashboard, also when its node dies", async () => {
+    const url = `http://steg.example.com:${port}/steg`;
+    await withNginx(cluster, DOCUMENTED, port, () =>
+      withPage("about:blank", {}, async (page) => {
+        const urls = [];
+        page.on("request", (request) => urls.push(request.url()));
+        await page.goto(url);
+        await textIs(page, "#banner", /^All 3 nodes healthy/);
+        await textIs(page, "#unreached", /only the messages of n\d/);
+        const home = (await page.textContent("#unreached")).match(/n\d/)[0];
+        // This cover is larger than nginx's default limit.
+        await hide(page, { name: "large.bmp", mimeType: "image/bmp", buffer: bmp(800) });
+
+        await show(page, "load");
+        const { leader_id } = await cluster.status(home);
+        const next = [...cluster.nodes.keys()].find((id) => id !== leader_id);
+        await page.click(`[aria-label="Make leader ${next}"]`);
+        await page.click("#confirm-yes");
+        await page.fill("#token-input", await cluster.adminToken(home));
+        await page.keyboard.press("Enter");
+        await textIs(page, "#drill-message", new RegExp(`handed over to ${next}`));
+
+        await cluster.kill(home);
+        await show(page, "cluster");
+        await textIs(page, "#tile-quorum-more", /^2 of 3 voters up$/);
+        await hide(page, png);
+        urls.push(...(await page.$$eval("a[href]", (links) => links.map((link) => link.href))));
+        assert.deepEqual(urls.filter((other) => other.startsWith("http") && !other.startsWith(url)), []);
+      }),
+    );
+  });
 });

@@ -10,7 +10,7 @@ let browser = null;
 
 async function launch() {
   // Chromium refuses to start with its sandbox if it runs as root, as in a container.
-  browser ??= await chromium.launch({ executablePath, args: ["--no-sandbox"] });
+  browser ??= await chromium.launch({ executablePath, args: ["--no-sandbox", "--no-proxy-server", "--host-resolver-rules=MAP *.example.com 127.0.0.1"] });
   return browser;
 }
 

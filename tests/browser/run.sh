@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs the dashboard's tests in a real browser: tests/browser/run.sh BINARY
 #
-# Needs Node 18 or newer with npm, and Chromium (or CHROMIUM=/path/to/it). The first run also needs
+# Needs Node 18 or newer with npm, nginx, and Chromium (or CHROMIUM=/path/to/it). The first run also needs
 # the network, to download the two packages in package-lock.json. If something is missing, the tests
 # are skipped with a warning. With BROWSER_TESTS=required, they fail instead.
 set -eu
@@ -33,6 +33,9 @@ for name in chromium chromium-browser google-chrome-stable google-chrome; do
   [ -n "$chromium" ] || chromium=$(command -v "$name" || true)
 done
 [ -n "$chromium" ] || skip 'There is no Chromium; say where with CHROMIUM=/path/to/it.'
+
+PATH=$PATH:/usr/sbin
+have nginx || skip 'There is no nginx (Debian: apt-get install nginx).'
 
 # npm ci writes this file last.
 if [ ! node_modules/.package-lock.json -nt package-lock.json ]; then

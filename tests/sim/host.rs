@@ -136,6 +136,7 @@ impl Host {
             supervise: false,
             codec_threads: 1,
             remote_admin: false,
+            public_url: None,
             memory_mib: 256,
             tokens: None,
             security: stegcluster::config::Security::default(),

@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn page_loads_exactly_the_served_files() {
         let mut loaded = vec!["index.html".to_owned()];
-        loaded.extend(quoted(&File::named("index.html").unwrap().text(), "=\"/page/"));
+        loaded.extend(quoted(&File::named("index.html").unwrap().text(), "=\"page/"));
         for file in page().filter(|file| file.name.ends_with(".js")) {
             loaded.extend(quoted(&file.text(), "from \"./"));
             loaded.extend(quoted(&file.text(), "import(\"./"));
@@ -144,7 +144,7 @@ mod tests {
             assert!(!page.contains(forbidden), "{forbidden}");
         }
         for script in page.split("<script").skip(1) {
-            assert!(script.contains(" src=\"/page/"), "an inline script");
+            assert!(script.contains(" src=\"page/"), "an inline script");
         }
     }
 

@@ -23,6 +23,9 @@ const LOST = {
   code: "unreachable",
 };
 
+/** Errors of a reverse proxy, which have no JSON body. */
+const PROXY_ERRORS = { 413: { error: "the proxy refuses an upload of this size", code: "too_large" }, 502: LOST, 504: LOST };
+
 /** Error codes after which another node should be tried. */
 const ELSEWHERE = ["faulted", "not_ready", "busy"];
 
@@ -131,7 +134,8 @@ async function callOne(node, path, { admin = false, why = "", headers = {}, sign
     try {
       const answer = await fetch(baseOf(node) + path, {
         ...request,
-        headers: { ...headers, ...auth },
+        // Identifies this page even if a proxy replaces `Host`. See `http/origin.rs`.
+        headers: { ...headers, ...auth, "X-Requested-With": "stegcluster" },
         cache: "no-store",
         signal: AbortSignal.any([gone.signal, signal].filter(Boolean)),
       });
@@ -149,7 +153,7 @@ async function callOne(node, path, { admin = false, why = "", headers = {}, sign
       // Add the node's name as a property, because a proxy could remove a header.
       return Object.assign(response, { node });
     }
-    const problem = await response.json().catch(() => ({ error: `status ${response.status}` }));
+    const problem = await response.json().catch(() => PROXY_ERRORS[response.status] ?? { error: `status ${response.status}` });
     const refused = response.status === 401 || (response.status === 403 && admin);
     if (refused) {
       // Keep a token with too few rights, because other calls can still use it.

@@ -1,7 +1,7 @@
 // The cluster overview: tiles, the node table, a summary of problems, and the source of the data.
 
 import { announce, byId, h, setAttr, setClass, setText, svg } from "./dom.js";
-import { nodeAddress, nodes, on, state } from "./state.js";
+import { isProxied, nodeAddress, nodes, on, state } from "./state.js";
 import { NONE, clockTime, duration, list, millis, number, plural, rate, sentence } from "./words.js";
 
 const COLUMNS = [
@@ -120,7 +120,7 @@ function makeRow(node) {
 function fillRow(row, node) {
   row.node = node;
   const address = nodeAddress(node);
-  setAttr(row.link, "href", `${location.protocol}//${address}/`);
+  if (!isProxied()) setAttr(row.link, "href", `${location.protocol}//${address}/`);
   setText(row.where, address);
   const leads = state.leader.id === node.id;
   setClass(row.element, rowClass(node, leads));
@@ -217,6 +217,10 @@ function showLive() {
 
 /** Lists nodes that are healthy but that this browser cannot reach. */
 function showUnreached() {
+  if (state.status?.nodes.length > 1 && isProxied()) {
+    setText(byId("unreached"), `At this address, only the messages of ${state.primary} are shown.`);
+    return;
+  }
   const broken = ([, stream]) => stream.state === "broken" && performance.now() - stream.brokenAt > UNREACHED_MS;
   const isWell = (name) => state.status?.nodes.find((node) => node.id === name)?.healthy;
   const names = silent ? [] : [...state.streams].filter(broken).map(([name]) => name).filter(isWell);

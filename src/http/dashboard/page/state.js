@@ -100,3 +100,9 @@ export function nodes() {
 }
 
 export const nodeAddress = (node) => `${node.ip.includes(":") ? `[${node.ip}]` : node.ip}:${node.http_port}`;
+
+/** Returns true if this page was not loaded from a member's own address, as behind a proxy. */
+export function isProxied() {
+  const normal = (host) => new URL(`${location.protocol}//${host}`).host.replace(/^localhost\b/, "127.0.0.1");
+  return !state.status?.nodes.some((node) => normal(nodeAddress(node)) === normal(location.host));
+}

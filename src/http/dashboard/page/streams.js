@@ -5,7 +5,7 @@
 // header, and lets us notice a silent stream.
 
 import { askForAccess, onTokenChange, tokenFor } from "./access.js";
-import { emit, nodeAddress, state, takeChange, takeStatus } from "./state.js";
+import { emit, isProxied, nodeAddress, state, takeChange, takeStatus } from "./state.js";
 
 // A stream without data for this long is broken: nodes send their status five times a second, but a
 // frozen node keeps its connections open.
@@ -17,9 +17,11 @@ const RETRY_UNREACHED_MS = 10_000;
 // If a node's stream has been broken for this long while another node answers, calls to it fail.
 const GONE_MS = 10_000;
 const HISTORY = 300;
+// The base URL of the node that served this page. It is relative, because a proxy may add a path.
+const HOME = ".";
 
 class Stream {
-  /** @param {string} base the node's base URL; empty for the node that served this page. */
+  /** @param {string} base the node's base URL. */
   constructor(base) {
     this.base = base;
     this.node = null;
@@ -35,7 +37,7 @@ class Stream {
   }
 
   get home() {
-    return this.base === "";
+    return this.base === HOME;
   }
 
   stop() {
@@ -104,6 +106,8 @@ class Stream {
 
   knows(node) {
     if (this.node === node) return;
+    // Behind a load balancer, the same URL may now lead to another node.
+    if (state.streams.get(this.node) === this) state.streams.delete(this.node);
     this.node = node;
     if (this.home) state.home = node;
     // Two addresses may lead to the same node. Keep only one stream to it.
@@ -163,6 +167,8 @@ function drop(stream) {
 
 /** Opens a stream to each node that the primary lists, and closes all others. */
 function reconcile(status) {
+  // The other nodes would refuse this page, even if the browser could reach them.
+  if (all.size === 1 && isProxied()) return;
   const wanted = new Map(status.nodes.map((node) => [node.id, `${location.protocol}//${nodeAddress(node)}`]));
   for (const stream of [...all]) {
     if (stream.home || !stream.node) continue;
@@ -194,12 +200,9 @@ function choosePrimary() {
   if (own && from) takeStatus(own.status, true);
 }
 
-/**
- * Returns the base URL of `node` (by default the primary). It is empty for the node that served
- * this page.
- */
+/** Returns the base URL of `node` (by default the primary). */
 export function baseOf(node = state.primary) {
-  return state.streams.get(node)?.base ?? "";
+  return state.streams.get(node)?.base ?? HOME;
 }
 
 /** Returns the names of all nodes that answer now, with the primary first. */
@@ -215,7 +218,7 @@ export function isGone(node) {
 }
 
 export function startStreams() {
-  all.add(new Stream(""));
+  all.add(new Stream(HOME));
   setInterval(() => {
     for (const stream of all) {
       if (!stream.abort || performance.now() - stream.heardAt < SILENT_MS) continue;

@@ -120,7 +120,7 @@ impl Timings {
         fsync_exit_ms: 20_000,
     };
 
-    /// Returns the longest time that the detector needs to suspect a silent leader, in
+    /// Returns an upper bound for the time that the detector needs to suspect a silent leader, in
     /// milliseconds.
     pub const fn suspect_after_ms(&self) -> u64 {
         (self.probe_misses as u64)

@@ -4,9 +4,12 @@
 //! The watch connection is a request whose answer never ends. The leader sends one byte of it, a
 //! pulse, at each probe interval.
 
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use http_body_util::BodyExt;
 use tokio::sync::{Notify, mpsc};
 
@@ -15,7 +18,7 @@ use super::pause::pause;
 use super::preround::{self, PROBE, WATCH};
 use super::rules::{Action, Cause, Event, LeaderRules};
 use super::{Held, Opinion, Parts};
-use crate::clock;
+use crate::clock::{self, Instant};
 use crate::config::Timings;
 use crate::consensus::peer::PeerError;
 use crate::consensus::peer::link::Lane;
@@ -41,6 +44,11 @@ const REOPEN_PROBES: u32 = 4;
 /// While pulses arrive, one probe is sent for this many of them. Pulses only show that the leader
 /// reaches this node; the probe checks the other direction.
 const PULSES_PER_PROBE: u32 = 10;
+/// A missed probe stays open for this many probe timeouts. Its late response is still a sign of
+/// life, and its connection survives a TCP retransmission.
+const PROBE_LIFETIME: u32 = 5;
+/// Most open probes. Each has its own connection.
+const PROBES_MAX: usize = 16;
 /// A pulse may be late by one eighth of the interval.
 const PULSE_SLACK: u32 = 8;
 /// How many events of one leader may wait to be processed. If there are more, the tasks that watch
@@ -293,64 +301,69 @@ fn redial_interval(timings: &Timings, refusals: u32, resets: u32) -> Duration {
 /// Asks the leader's Raft runtime at intervals whether it is running, and less often while pulses
 /// arrive. If the watch closes, asks at once: a living process answers over its other open
 /// connection, before the refusals count as a crash.
+///
+/// Probes overlap, each on its own connection. TCP may take 200 ms to resend a lost packet, and that
+/// must not delay the next probe.
 async fn probe(parts: &Parts, leader: &Member, events: &mpsc::Sender<Event>, signs: &Signs) {
-    let link = parts.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Probe);
+    let link = &parts.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Probe);
     let timings = &parts.timings;
     let timeout = Duration::from_millis(timings.probe_timeout_ms);
     let interval = Duration::from_millis(timings.probe_interval_ms);
     // Waiting longer than the election timer would be useless.
     let patience_max = Duration::from_millis(timings.election_timeout_min_ms);
     let mut lateness = Lateness::new(patience_max, clock::now());
-    let mut next = clock::now();
-    // When the next pulse is overdue.
-    let mut pulse_due = next;
-    let (mut pulses, mut missed) = (0, false);
+    let mut probes = FuturesUnordered::new();
+    // When each open probe was sent and when it counts as missed, oldest first.
+    let mut deadlines = VecDeque::<(Instant, Instant)>::new();
+    let (mut next_probe, mut pulses, mut answered) = (clock::now(), 0, true);
+    let pulse_due = || clock::now() + interval + interval / PULSE_SLACK;
     loop {
-        // If the last probe took longer than the interval, this wake-up is due now and not late.
-        let due = next.max(clock::now());
-        tokio::select! {
+        let due = deadlines.front().map_or(next_probe, |(_, deadline)| next_probe.min(*deadline));
+        let event = tokio::select! {
             biased;
-            () = signs.closed.notified() => pulse_due = clock::now(),
-            // Pulses do not count after a missed probe. They show that the leader reaches this
-            // node, but the probe may have been lost in the other direction.
-            () = signs.pulse.notified(), if !missed => {
+            () = signs.closed.notified() => None,
+            Some((sent, response)) = probes.next() => {
+                // The watch handles refusals and broken connections.
+                deadlines.retain(|(other, _)| *other != sent);
+                let Ok(()) = response else { continue };
+                (next_probe, answered) = (pulse_due(), true);
+                Some(Event::ProbeAnswered { sent })
+            }
+            () = signs.pulse.notified() => {
                 lateness.woke(due, clock::now());
-                pulse_due = clock::now() + interval + interval / PULSE_SLACK;
                 pulses += 1;
-                if pulses < PULSES_PER_PROBE {
-                    next = pulse_due;
-                    continue;
+                // Pulses do not replace a response: the other direction may be cut.
+                if answered {
+                    next_probe = if pulses < PULSES_PER_PROBE { pulse_due() } else { clock::now() };
+                }
+                Some(Event::Keepalive)
+            }
+            () = tokio::time::sleep_until(due) => {
+                lateness.woke(due, clock::now());
+                match deadlines.pop_front_if(|(_, deadline)| *deadline == due) {
+                    // This machine was not running, so it must not blame the leader.
+                    Some(_) if due.elapsed() > LATENESS_MAX => continue,
+                    Some((sent, _)) => {
+                        parts.metrics.detector_missed_probes_total.inc();
+                        Some(Event::ProbeMissed { sent })
+                    }
+                    None => None,
                 }
             }
-            () = tokio::time::sleep_until(due) => lateness.woke(due, clock::now()),
-        }
-        pulses = 0;
-        next = clock::now() + interval;
-        let patience = lateness.patience(clock::now());
-        parts.metrics.detector_patience_seconds.set(patience.as_secs_f64());
-        let sent = clock::now();
-        let answer = link.call::<_, serde::de::IgnoredAny>(PROBE, &(), timeout + patience).await;
-        let overdue = sent.elapsed().saturating_sub(timeout + patience);
-        let event = match answer {
-            Ok(_) => Event::ProbeAnswered { sent },
-            Err(PeerError::Timeout { .. }) if overdue <= LATENESS_MAX => Event::ProbeMissed,
-            Err(PeerError::Timeout { .. }) => {
-                // This machine was not running when the answer was due, so it must not blame the
-                // leader.
-                lateness.woke(sent + timeout + patience, clock::now());
-                continue;
-            }
-            // The watch handles refusals and broken connections.
-            Err(_) => continue,
         };
-        missed = event == Event::ProbeMissed;
-        if missed {
-            parts.metrics.detector_missed_probes_total.inc();
-        } else {
-            next = next.max(pulse_due);
+        if let Some(event) = event {
+            if events.send(event).await.is_err() {
+                return;
+            }
+            continue;
         }
-        if events.send(event).await.is_err() {
-            return;
+        let (sent, patience) = (clock::now(), lateness.patience(clock::now()));
+        parts.metrics.detector_patience_seconds.set(patience.as_secs_f64());
+        (next_probe, pulses, answered) = (sent + interval + patience, 0, false);
+        if probes.len() < PROBES_MAX {
+            deadlines.push_back((sent, sent + timeout + patience));
+            let lifetime = timeout * PROBE_LIFETIME + patience;
+            probes.push(async move { (sent, link.call::<_, ()>(PROBE, &(), lifetime).await) });
         }
     }
 }

@@ -6,6 +6,10 @@
 
 use crate::clock::Instant;
 
+/// While keepalives arrive, this many times more probes must be missed. The leader is running then,
+/// and packet loss is likelier than a link that works in one direction only.
+const ONE_WAY_FACTOR: u32 = 2;
+
 /// Why a leader is considered dead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
@@ -28,7 +32,11 @@ pub enum Event {
         sent: Instant,
     },
     /// A probe was not answered in time.
-    ProbeMissed,
+    ProbeMissed {
+        sent: Instant,
+    },
+    /// A keepalive arrived on the watch connection.
+    Keepalive,
 }
 
 /// The action that an event leads to.
@@ -50,8 +58,12 @@ pub struct LeaderRules {
     watched: bool,
     refusals: u32,
     misses: u32,
-    /// When the first of the current misses was noticed.
+    /// How many of the missed probes were sent after the last keepalive.
+    silent_misses: u32,
+    /// When the first of the currently missed probes was sent.
     first_miss: Option<Instant>,
+    answered_at: Option<Instant>,
+    keepalive_at: Option<Instant>,
     dead: Option<Cause>,
 }
 
@@ -63,7 +75,10 @@ impl LeaderRules {
             watched: false,
             refusals: 0,
             misses: 0,
+            silent_misses: 0,
             first_miss: None,
+            answered_at: None,
+            keepalive_at: None,
             dead: None,
         }
     }
@@ -91,10 +106,14 @@ impl LeaderRules {
                 if self.closed.is_some_and(|closed| sent >= closed) {
                     self.lives(now);
                 }
-                self.misses = 0;
-                self.first_miss = None;
-                if self.dead == Some(Cause::Silent) {
-                    self.dead = None;
+                self.answered_at = Some(now);
+                self.clear_misses();
+                None
+            }
+            Event::Keepalive => {
+                (self.keepalive_at, self.silent_misses) = (Some(now), 0);
+                if !self.is_silent() {
+                    self.dead.take_if(|cause| *cause == Cause::Silent);
                 }
                 None
             }
@@ -106,7 +125,7 @@ impl LeaderRules {
                 None
             }
             Event::Refused => self.refused(heard),
-            Event::ProbeMissed => self.missed(now, heard),
+            Event::ProbeMissed { sent } => self.missed(sent, heard),
         }
     }
 
@@ -120,7 +139,7 @@ impl LeaderRules {
             return None;
         }
         self.refusals += 1;
-        self.conclude(self.refusals, Cause::Crashed)
+        self.conclude(self.refusals >= self.misses_max, self.refusals, Cause::Crashed)
     }
 
     /// Notes a sign of life at the time `at`, after the watch had closed. Refusals count again from
@@ -134,22 +153,31 @@ impl LeaderRules {
         }
     }
 
-    fn missed(&mut self, now: Instant, heard: Option<Instant>) -> Option<Action> {
-        let first = *self.first_miss.get_or_insert(now);
-        if heard.is_some_and(|heard| heard > first) {
-            self.misses = 0;
-            self.first_miss = Some(now);
-            if self.dead == Some(Cause::Silent) {
-                self.dead = None;
-            }
+    fn missed(&mut self, sent: Instant, heard: Option<Instant>) -> Option<Action> {
+        // Probes overlap, so another one may have been answered meanwhile.
+        if self.answered_at > Some(sent) {
+            return None;
+        }
+        if heard > Some(*self.first_miss.get_or_insert(sent)) {
+            self.clear_misses();
             return None;
         }
         self.misses += 1;
-        self.conclude(self.misses, Cause::Silent)
+        self.silent_misses += u32::from(self.keepalive_at < Some(sent));
+        self.conclude(self.is_silent(), self.misses, Cause::Silent)
     }
 
-    fn conclude(&mut self, attempt: u32, cause: Cause) -> Option<Action> {
-        if attempt < self.misses_max {
+    fn is_silent(&self) -> bool {
+        self.silent_misses >= self.misses_max || self.misses >= self.misses_max * ONE_WAY_FACTOR
+    }
+
+    fn clear_misses(&mut self) {
+        (self.misses, self.silent_misses, self.first_miss) = (0, 0, None);
+        self.dead.take_if(|cause| *cause == Cause::Silent);
+    }
+
+    fn conclude(&mut self, is_dead: bool, attempt: u32, cause: Cause) -> Option<Action> {
+        if !is_dead {
             return Some(Action::Report { attempt, cause });
         }
         self.dead = Some(cause);
@@ -171,6 +199,10 @@ mod tests {
 
     fn closed(ms: u64) -> Event {
         Event::WatchClosed { at: at(ms) }
+    }
+
+    fn missed(sent_ms: u64) -> Event {
+        Event::ProbeMissed { sent: at(sent_ms) }
     }
 
     fn run(events: &[Event], heard: Option<Instant>) -> (LeaderRules, Vec<Action>) {
@@ -222,13 +254,28 @@ mod tests {
     #[test]
     fn three_silent_probes_in_a_row_are_silence_and_an_answer_clears_it() {
         use Event::*;
-        let missed = [WatchOpened, ProbeMissed, ProbeMissed, ProbeMissed];
-        assert_eq!(run(&missed, None).0.dead(), Some(Cause::Silent));
+        let silent = [WatchOpened, missed(1), missed(2), missed(3)];
+        assert_eq!(run(&silent, None).0.dead(), Some(Cause::Silent));
         let answer = ProbeAnswered { sent: at(0) };
-        let answered = [ProbeMissed, ProbeMissed, answer, ProbeMissed, ProbeMissed];
+        let answered = [missed(0), missed(1), answer, missed(3), missed(4)];
         assert_eq!(run(&answered, None).0.dead(), None);
-        let late = [ProbeMissed, ProbeMissed, ProbeMissed, answer];
-        assert_eq!(run(&late, None).0.dead(), None);
+        for sign_of_life in [answer, Keepalive] {
+            assert_eq!(run(&[missed(0), missed(1), missed(2), sign_of_life], None).0.dead(), None);
+        }
+    }
+
+    #[test]
+    fn a_lost_probe_does_not_count_if_another_one_was_answered_meanwhile() {
+        let (rules, actions) = run(&[Event::ProbeAnswered { sent: at(1) }, missed(0)], None);
+        assert_eq!((rules.suspected(), actions.len()), (false, 0));
+    }
+
+    #[test]
+    fn a_leader_that_sends_keepalives_must_miss_twice_as_many_probes() {
+        let events: Vec<_> = (0..6).flat_map(|n| [missed(2 * n), Event::Keepalive]).collect();
+        let accuses = |events| run(events, None).1.contains(&Action::Accuse(Cause::Silent));
+        assert!(!accuses(&events[..10]));
+        assert_eq!(run(&events, None).0.dead(), Some(Cause::Silent));
     }
 
     #[test]
@@ -252,7 +299,8 @@ mod tests {
             Just(closed(0)),
             Just(Event::Refused),
             Just(Event::ProbeAnswered { sent: at(0) }),
-            Just(Event::ProbeMissed),
+            Just(missed(0)),
+            Just(Event::Keepalive),
         ]
     }
 
@@ -267,6 +315,7 @@ mod tests {
                 let now = at(ms as u64 * 10 + 1);
                 let event = match event {
                     Event::WatchClosed { .. } => &Event::WatchClosed { at: now },
+                    Event::ProbeMissed { .. } => &Event::ProbeMissed { sent: now },
                     other => other,
                 };
                 let action = core.step(*event, now, Some(now + Duration::from_millis(5)));
@@ -283,12 +332,13 @@ mod tests {
             let mut core = LeaderRules::new(3);
             let (mut misses, mut refusals) = (0, 0);
             for (ms, event) in events.iter().enumerate() {
+                let event = if *event == missed(0) { &missed(ms as u64 + 1) } else { event };
                 match event {
-                    Event::ProbeMissed => misses += 1,
+                    Event::ProbeMissed { .. } => misses += 1,
                     Event::ProbeAnswered { .. } => misses = 0,
                     Event::Refused => refusals += 1,
                     Event::WatchOpened => (misses, refusals) = (0, 0),
-                    Event::WatchClosed { .. } => {}
+                    Event::WatchClosed { .. } | Event::Keepalive => {}
                 }
                 match core.step(*event, at(ms as u64 + 1), None) {
                     Some(Action::Accuse(Cause::Silent)) => prop_assert!(misses >= 3),

@@ -59,12 +59,17 @@ impl LogStore {
     pub fn open(rt: RaftRt, store: Arc<dyn Store>, writer: LogWriter) -> Result<Self, StoreError> {
         let purged = load(&*store, Column::Meta, PURGED_KEY, "the purge position")?;
         let last = last_entry(&*store, purged)?;
+        // Fill the cache now. Otherwise this node would read these entries during its election.
+        let end = last.map_or(0, |last| last.index() + 1);
+        let first = purged.map_or(0, |purged| purged.index() + 1);
+        let first = first.max(end.saturating_sub(LOG_CACHE_ENTRIES_MAX as u64));
+        let recent = read_from_disk(&*store, first, u64::MAX)?;
         let memory = Memory {
             vote: load(&*store, Column::Meta, VOTE_KEY, "the vote")?,
             committed: load(&*store, Column::Meta, COMMITTED_KEY, "the commit position")?,
             purged,
             last,
-            recent: BTreeMap::new(),
+            recent: recent.into_iter().map(|entry| (entry.log_id().index(), entry)).collect(),
             flushed: last.map_or(0, |last| last.index()),
         };
         Ok(Self { rt, store, writer, memory: Arc::new(Mutex::new(memory)) })

@@ -17,7 +17,7 @@ use openraft::errors::{NetworkError, RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
 use tokio::sync::mpsc;
 
-use super::types::{LogId, TypeConfig};
+use super::types::{Entry, LogId, TypeConfig, position};
 use crate::consensus::peer::PeerError;
 use crate::consensus::peer::exchange::{Listener, Speaker};
 use crate::consensus::peer::link::Link;
@@ -29,6 +29,9 @@ pub const APPEND_ALL: &str = "/raft/append-all";
 /// The maximum number of messages without an answer. A higher maximum would only make messages
 /// smaller, because entries that have to wait are sent together in the next message.
 pub(super) const UNANSWERED_MAX: usize = 8;
+
+/// A new leader first assumes that a follower lacks at most this many entries of earlier terms.
+const OLD_ENTRIES_SENT: usize = 32;
 
 type Request = AppendEntriesRequest<TypeConfig>;
 type Response = AppendEntriesResponse<TypeConfig>;
@@ -89,7 +92,7 @@ where
             };
         }
         let sent = Sent::of(&request);
-        match link.call(APPEND, &request, answer_max).await {
+        match append_tail_first(&link, &request, answer_max).await {
             Ok(response) => {
                 let (answer, goes_on) = sent.answered(response);
                 let asking = Self::Asking { link, requests, answer_max, asked: true };
@@ -98,6 +101,29 @@ where
             Err(error) => Some((Err(rpc_error(error)), None)),
         }
     }
+}
+
+/// Sends only the end of `request` if it has many entries of earlier terms. Sends all of it after a
+/// conflict.
+///
+/// A new leader of openraft searches each follower's log from the middle, with full batches of
+/// entries that the follower usually has. A follower that accepts the end of a batch has all entries
+/// before it (Log Matching Property, Raft paper section 5.3).
+async fn append_tail_first(
+    link: &Link,
+    request: &Request,
+    timeout: Duration,
+) -> Result<Response, PeerError> {
+    let is_old = |entry: &Entry| position(Some(&entry.log_id())).term < request.vote.leader_id.term;
+    let skipped = request.entries.partition_point(is_old).saturating_sub(OLD_ENTRIES_SENT);
+    if let ([.., prev], tail) = request.entries.split_at(skipped) {
+        let tail = Request { prev_log_id: Some(prev.log_id()), entries: tail.to_vec(), ..*request };
+        let response: Response = link.call(APPEND, &tail, timeout).await?;
+        if !response.is_conflict() {
+            return Ok(response);
+        }
+    }
+    link.call(APPEND, request, timeout).await
 }
 
 /// The place of a message's entries in the log: `prev` is the entry before them.

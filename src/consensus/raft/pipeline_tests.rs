@@ -15,7 +15,7 @@ use crate::consensus::peer::frames::{Frames, frame};
 use crate::consensus::peer::link::{Lane, Links};
 use crate::consensus::peer::routes::{Admit, Refusal, Routes, streamed};
 use crate::consensus::peer::testing;
-use crate::consensus::raft::types::{Entry, Vote};
+use crate::consensus::raft::types::Vote;
 use crate::host::net::gate::Gate;
 use crate::host::rt::RaftRt;
 use crate::observe::traffic::Kind;
@@ -182,4 +182,29 @@ async fn a_follower_that_goes_or_falls_silent_ends_the_session_with_an_error() {
         .map(|(_, count)| count)
         .sum();
     assert_eq!(lost, 2);
+}
+
+#[tokio::test]
+async fn new_leader_sends_old_entries_only_to_a_follower_that_lacks_them() {
+    for (follower_last, expected) in [(499, OLD_ENTRIES_SENT), (7, OLD_ENTRIES_SENT + 500)] {
+        let rt = RaftRt::new(tokio::runtime::Handle::current());
+        let (received, mut routes) = (Arc::new(AtomicUsize::new(0)), Routes::default());
+        let count = Arc::clone(&received);
+        routes.json(APPEND, Admit::Newcomers, move |_, request: Request| {
+            count.fetch_add(request.entries.len(), Ordering::Relaxed);
+            let matches = request.prev_log_id <= Some(id(follower_last));
+            async move { Ok(if matches { Response::Success } else { Response::Conflict }) }
+        });
+        let (addr, _stop) = testing::serve(&rt, routes, Sender::new("n2".parse().unwrap())).await;
+        let links = Links::new(rt, Sender::new("n1".parse().unwrap()), Gate::default());
+        let request = Request {
+            vote: Vote::new_committed(2, 1),
+            prev_log_id: Some(id(0)),
+            entries: (1..=500).map(|index| Entry::new_blank(id(index))).collect(),
+            leader_commit: None,
+        };
+        let responses = send(links.to(addr, Lane::Entries), stream::iter([request]), PATIENCE);
+        assert_eq!(all(responses).await, (vec![Some(id(500))], None));
+        assert_eq!(received.load(Ordering::Relaxed), expected);
+    }
 }

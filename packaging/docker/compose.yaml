@@ -11,6 +11,11 @@ x-node: &node
   restart: unless-stopped
   # Gives the node time to hand over and to answer the remaining requests.
   stop_grace_period: 30s
+  healthcheck:
+    test: [CMD, /stegcluster, healthcheck]
+    interval: 5s
+    timeout: 5s
+    start_period: 30s
   environment: &environment
     STEGCLUSTER_PEERS: n1=n1:8081,n2=n2:8082,n3=n3:8083
 

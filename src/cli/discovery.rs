@@ -74,7 +74,7 @@ impl Seeds {
     }
 
     /// Returns `addresses` as seeds, with the scheme and the CA of `node`.
-    fn of_node<'a>(
+    pub fn of_node<'a>(
         &self,
         node: &LocalNode,
         addresses: impl Iterator<Item = &'a String>,

@@ -93,6 +93,7 @@ pub fn codes(command: &str) -> &'static [Meaning] {
             (CONFLICT, "conflict: two leaders of one term, or different clusters"),
             NOBODY,
         ],
+        "healthcheck" => &[(OK, "the node serves requests"), (FAILED, "it does not"), WRONG_USAGE],
         "doctor" => &[
             (OK, "nothing to do"),
             (WARNED, "something needs attention"),

@@ -13,6 +13,7 @@ pub mod exit;
 mod extract;
 mod failover_drill;
 mod files;
+mod healthcheck;
 mod judge;
 mod kill_leader;
 mod local_node;
@@ -61,6 +62,7 @@ enum Command {
     Serve(Box<serve::ServeArgs>),
     Status(status::StatusArgs),
     Doctor(doctor::DoctorArgs),
+    Healthcheck(healthcheck::HealthcheckArgs),
     KillLeader(kill_leader::KillLeaderArgs),
     Members(members::MembersArgs),
     Recover(recover::RecoverArgs),
@@ -126,6 +128,7 @@ impl Command {
             Self::Serve(args) => serve::run(&args),
             Self::Status(args) => status::run(args),
             Self::Doctor(args) => doctor::run(args),
+            Self::Healthcheck(args) => Ok(healthcheck::run(&args)),
             Self::KillLeader(args) => kill_leader::run(args),
             Self::Members(args) => members::run(args),
             Self::Recover(args) => recover::run(&args),

@@ -46,3 +46,24 @@ fn metrics_show_the_expiry_of_certificates_and_follow_a_renewal() {
     issue(&ca, directory.path(), 50);
     cluster.wait("the new expiry shows", |_| expires_in("node", 50.0));
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn health_check_of_the_image_finds_its_node_and_reports_readiness() {
+    use crate::netns::{inside, on_a_lan};
+
+    let dockerfile = include_str!("../../packaging/docker/Dockerfile");
+    let line = dockerfile.lines().find(|line| line.starts_with("HEALTHCHECK")).unwrap();
+    let words: Vec<String> = serde_json::from_str(line.split_once(" CMD ").unwrap().1).unwrap();
+    let compose = include_str!("../../packaging/docker/compose.yaml");
+    assert!(compose.contains(&format!("test: [CMD, {}]", words.join(", "))));
+    let check = || crate::support::command(&words[1..]).output().unwrap().status.code();
+    on_a_lan("healthcheck", &["solo_after=never"], |lan, cluster| {
+        let exits =
+            |node: usize, code| (inside(&lan.spokes[node], check) == Some(code)).then_some(());
+        cluster.kill(2);
+        cluster.wait("n1 is ready without n3", |_| exits(0, 0).and(exits(2, 1)));
+        cluster.kill(1);
+        cluster.wait("n1 is not ready without a quorum", |_| exits(0, 1));
+    });
+}

@@ -331,6 +331,11 @@ impl Client {
         self.ask(server, &Outgoing::get("/cluster/status"), within)
     }
 
+    /// Succeeds if `server` serves requests. Sends one request.
+    pub fn ready(&self, server: &Server, within: Duration) -> Asked<serde::de::IgnoredAny> {
+        self.ask(server, &Outgoing::get("/readyz"), within)
+    }
+
     /// Returns the settings of `server` and the resources of its machine. Sends one request.
     pub fn report(&self, server: &Server, within: Duration) -> Asked<NodeReport> {
         self.ask(server, &Outgoing::get("/cluster/node"), within)

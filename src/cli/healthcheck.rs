@@ -1,0 +1,54 @@
+//! `healthcheck`: check `/readyz` in a container, which has neither a shell nor curl.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Context as _;
+
+use super::servers::TrustArgs;
+use super::{exit, local_node, output};
+use crate::tools::client::{Client, Patience, Servers, Stop};
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Check that the node on this host serves requests
+///
+/// Asks the node's /readyz, which needs no token. This is the health check of the container image.
+/// To check the whole cluster, use `status`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster healthcheck
+  stegcluster healthcheck https://n1.example.com:8081 --ca ca.pem")]
+pub struct HealthcheckArgs {
+    /// The node to check: HOST:PORT or a URL [default: the nodes on this host]
+    #[arg(value_name = "SERVER")]
+    server: Option<Servers>,
+    #[command(flatten)]
+    trust: TrustArgs,
+}
+
+/// Runs the check. Every failure has exit code 1, as Docker requires.
+pub fn run(args: &HealthcheckArgs) -> ExitCode {
+    match check(args) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => output::fail(exit::FAILED, &format!("{error:#}")),
+    }
+}
+
+fn check(args: &HealthcheckArgs) -> anyhow::Result<()> {
+    let seeds = args.trust.seeds(args.server.clone())?;
+    let servers = if args.server.is_some() {
+        seeds.unverified()
+    } else {
+        let nodes = local_node::running();
+        let addresses = nodes.iter().map(|node| &node.address);
+        let servers = nodes.first().and_then(|node| seeds.of_node(node, addresses));
+        servers.context("no node runs on this host")?.with_token(None)
+    };
+    let client = Client::new(servers, Patience::default(), Stop::new());
+    for server in client.servers().iter() {
+        client.ready(server, TIMEOUT)?;
+        output::print(&format!("{server} is ready\n"));
+    }
+    Ok(())
+}

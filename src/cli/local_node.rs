@@ -8,7 +8,7 @@
 //! A node also writes its peers' addresses to the user's state directory. Commands use them while
 //! the node is down.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs, io};
@@ -53,10 +53,9 @@ pub struct LocalNode {
 /// commands can still use `--servers`.
 pub fn announce(config: &ServeConfig) {
     let mut local = config.listen;
-    match local {
-        _ if !local.ip().is_unspecified() => {}
-        SocketAddr::V4(_) => local.set_ip(Ipv4Addr::LOCALHOST.into()),
-        SocketAddr::V6(_) => local.set_ip(Ipv6Addr::LOCALHOST.into()),
+    if local.ip().is_unspecified() {
+        // `[::]` accepts IPv4 too, and a host without IPv6 has no `::1`.
+        local.set_ip(Ipv4Addr::LOCALHOST.into());
     }
     let ca = config.security.tls.as_ref().and_then(|tls| std::path::absolute(&tls.ca).ok());
     let node = LocalNode {

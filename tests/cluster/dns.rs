@@ -143,16 +143,19 @@ impl Site {
     fn healthy(&self) -> usize {
         let leader_at = |index| {
             let status = self.status(index)?;
-            let voters = status.nodes.iter().filter(|node| node.healthy && node.voter).count();
-            let leader = status.leader_id.filter(|_| voters == 3 && self.commits(index))?;
+            let leader = status
+                .leader_id
+                .filter(|_| status.healthy && status.can_lose == 1 && self.commits(index))?;
             ["n1", "n2", "n3"].iter().position(|name| *name == leader.as_str())
         };
         self.wait("all are healthy", || leader_at(0).and(leader_at(1)).and(leader_at(2)))
     }
 
-    fn status_command_succeeds(&self, index: usize) {
-        let output = self.run(index, &[BINARY, "status", SERVERS]);
-        assert!(output.status.success(), "{output:?}");
+    fn commands_succeed(&self, index: usize) {
+        for args in [&[BINARY, "status", SERVERS][..], &[BINARY, "healthcheck"]] {
+            let output = self.run(index, args);
+            assert!(output.status.success(), "{output:?}");
+        }
     }
 
     /// Kills the leader. The others must notice the crash, and not wait for any timeout.
@@ -183,7 +186,7 @@ fn slow_dns_delays_the_start_but_not_a_failover() {
     site.set_zone(3, |index| vec![address(index)]);
     (0..3).for_each(|index| site.start(index, &[]));
     site.healthy();
-    site.status_command_succeeds(0);
+    site.commands_succeed(0);
     site.fails_over_at_once();
 }
 
@@ -234,7 +237,7 @@ fn names_may_have_only_ipv4_only_ipv6_or_both() {
         site.start(index, &[]);
     }
     site.healthy();
-    site.status_command_succeeds(0);
+    site.commands_succeed(0);
 }
 
 #[test]
@@ -251,6 +254,6 @@ fn unusable_addresses_of_a_name_are_skipped() {
     site.start(1, &["--listen=h2.test:8081"]);
     site.start(2, &[]);
     site.healthy();
-    (0..3).for_each(|index| site.status_command_succeeds(index));
+    (0..3).for_each(|index| site.commands_succeed(index));
     site.fails_over_at_once();
 }

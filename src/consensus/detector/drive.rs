@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use http_body_util::BodyExt;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, watch};
 
 use super::lateness::Lateness;
 use super::pause::pause;
@@ -24,6 +24,7 @@ use crate::consensus::peer::PeerError;
 use crate::consensus::peer::link::Lane;
 use crate::consensus::view::{LeaderView, Member};
 use crate::ident::{RaftId, Term};
+use crate::limits::HEADER_READ_MAX;
 use crate::observe::events::Change;
 
 /// If this node notices a probe's timeout later than this, the missing answer proves nothing: the
@@ -153,6 +154,32 @@ async fn watch_leader(parts: &Parts, leader: &Member, term: Term) {
         () = hold_watch(parts, leader, &events, &signs) => {}
         () = probe(parts, leader, &events, &signs) => {}
         () = weigh => {}
+        () = keep_connected(parts, leader.raft_id) => {}
+    }
+}
+
+/// Keeps connections to the other followers open, so that an election needs no handshakes.
+async fn keep_connected(parts: &Parts, leader: RaftId) {
+    let retry = Duration::from_millis(parts.timings.heartbeat_interval_ms);
+    let timeout = Duration::from_millis(parts.timings.preround_timeout_ms);
+    let mut connected = false;
+    loop {
+        // A peer closes connections that are idle for `HEADER_READ_MAX`.
+        tokio::time::sleep(if connected { HEADER_READ_MAX / 3 } else { retry }).await;
+        let view = parts.views.borrow().clone();
+        connected = true;
+        for member in &view.members {
+            if member.raft_id == leader || Some(member.raft_id) == view.me {
+                continue;
+            }
+            for lane in [Lane::Vote, Lane::Entries, Lane::Heartbeat] {
+                let link = parts.links.to_member(member.raft_id, &member.raft_addr, lane);
+                if link.call::<_, ()>(PROBE, &(), timeout).await.is_err() {
+                    connected = false;
+                    break;
+                }
+            }
+        }
     }
 }
 
@@ -163,6 +190,21 @@ struct Signs {
     closed: Notify,
     /// A pulse arrived, so the leader's runtime is running.
     pulse: Notify,
+    /// A probe's connection broke or was refused after the watch had closed.
+    probe_failed: watch::Sender<bool>,
+}
+
+impl Signs {
+    /// Pauses between two dials. While they are `confirming` a crash, the pause lets a living leader
+    /// respond to the probe. So it ends when that probe fails.
+    async fn pause(&self, time: Duration, confirming: bool) {
+        let mut failed = self.probe_failed.subscribe();
+        tokio::select! {
+            biased;
+            _ = failed.wait_for(|failed| *failed), if confirming => {}
+            () = pause(time) => {}
+        }
+    }
 }
 
 impl Watched<'_> {
@@ -266,6 +308,7 @@ async fn hold_watch(parts: &Parts, leader: &Member, events: &mpsc::Sender<Event>
                 return;
             }
             if matches!(seen, Event::WatchClosed { .. }) {
+                signs.probe_failed.send_replace(false);
                 signs.closed.notify_one();
                 continue;
             }
@@ -278,7 +321,7 @@ async fn hold_watch(parts: &Parts, leader: &Member, events: &mpsc::Sender<Event>
         } else {
             redial_interval(timings, refusals, resets)
         };
-        pause(time).await;
+        signs.pause(time, opened && (1..timings.probe_misses).contains(&refusals)).await;
     }
 }
 
@@ -323,8 +366,11 @@ async fn probe(parts: &Parts, leader: &Member, events: &mpsc::Sender<Event>, sig
             biased;
             () = signs.closed.notified() => None,
             Some((sent, response)) = probes.next() => {
-                // The watch handles refusals and broken connections.
                 deadlines.retain(|(other, _)| *other != sent);
+                // The watch handles refusals and broken connections.
+                if let Err(PeerError::Refused { .. } | PeerError::Unreachable { .. }) = response {
+                    signs.probe_failed.send_replace(true);
+                }
                 let Ok(()) = response else { continue };
                 (next_probe, answered) = (pulse_due(), true);
                 Some(Event::ProbeAnswered { sent })

@@ -490,8 +490,9 @@ impl Link {
 /// modules; only those that people want to see separately are listed here.
 fn kind_of(lane: Lane, path: &str) -> Kind {
     match (lane, path) {
-        (Lane::Heartbeat, _) => Kind::Heartbeat,
         (Lane::Probe, _) => Kind::Probe,
+        (_, "/detector/probe") => Kind::Other,
+        (Lane::Heartbeat, _) => Kind::Heartbeat,
         (Lane::Snapshot, _) => Kind::Snapshot,
         (_, "/raft/append" | "/raft/append-all") => Kind::Append,
         (_, "/raft/vote") => Kind::Vote,

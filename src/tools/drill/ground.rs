@@ -29,6 +29,7 @@ const FAULT_MS_MAX: u64 = 60_000;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Timing {
     /// Just before the fault. If a remote node crashes or freezes: the time of its last answer.
+    /// If a node is isolated: the time at which it confirmed that.
     pub at: Instant,
     /// The old leader cannot acknowledge a write that is sent after this moment. Exceptions: after
     /// a planned hand-over and with a slow disk, the old leader still works.
@@ -184,6 +185,8 @@ impl Ground {
                 Ok(Timing { at, effective: at + SILENT_AFTER })
             }
             FaultKind::Crash | FaultKind::Freeze => self.await_silence(client, number, FAIL_MAX),
+            // The node works on while it authorises the request, and cuts its links as it responds.
+            FaultKind::Isolate | FaultKind::IsolateOneway => Ok(Timing::at(clock::now())),
             _ => Ok(Timing { at, effective: clock::now() }),
         }
     }

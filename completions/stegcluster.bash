@@ -43,6 +43,9 @@ _stegcluster() {
             stegcluster,failover-drill)
                 cmd="stegcluster__subcmd__failover__subcmd__drill"
                 ;;
+            stegcluster,healthcheck)
+                cmd="stegcluster__subcmd__healthcheck"
+                ;;
             stegcluster,kill-leader)
                 cmd="stegcluster__subcmd__kill__subcmd__leader"
                 ;;
@@ -125,7 +128,7 @@ _stegcluster() {
 
     case "${cmd}" in
         stegcluster)
-            opts="-h -V --help --version serve status doctor kill-leader members recover transfer-leader bench failover-drill embed extract capacity mark trace verify records backup restore certs analyze"
+            opts="-h -V --help --version serve status doctor healthcheck kill-leader members recover transfer-leader bench failover-drill embed extract capacity mark trace verify records backup restore certs analyze"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -688,6 +691,28 @@ _stegcluster() {
                     return 0
                     ;;
                 --evidence)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        stegcluster__subcmd__healthcheck)
+            opts="-h --token-file --ca --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --token-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --ca)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

@@ -29,6 +29,7 @@ complete -c stegcluster -n "__fish_stegcluster_needs_command" -s V -l version -d
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "serve" -d 'Run a node'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "status" -d 'Show the cluster: who leads, who is up, and how many nodes it can still lose'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "doctor" -d 'Find problems of this machine and of the cluster, and how to fix them'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "healthcheck" -d 'Check that the node on this host serves requests'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "kill-leader" -d 'Make the leader fail on purpose, wait for the next one, and show each step'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "members" -d 'List, add, remove, promote or replace members of the cluster'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "recover" -d 'Make a new cluster from one surviving node, after a majority was lost for good'
@@ -94,6 +95,9 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l confi
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l timeout-ms -d 'Milliseconds to wait for each node' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l ca -d 'The certificate of the nodes\' CA, if they use TLS. Addresses without http:// then use https:// [default: tls.ca of the file that names the nodes, or of the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l servers -d 'One or more nodes of the cluster, separated by commas: HOST:PORT or a URL. They name the other members [default: the nodes of the file in STEGCLUSTER_CONFIG, else of /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l ca -d 'The certificate of the nodes\' CA, if they use TLS. Addresses without http:// then use https:// [default: tls.ca of the file that names the nodes, or of the node on this host]' -r -F

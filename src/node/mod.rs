@@ -14,6 +14,7 @@ mod self_watch;
 pub mod signals;
 mod solo;
 mod status;
+mod usage;
 mod version;
 
 use std::sync::Arc;

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 use tokio::sync::watch;
 
 use super::Replica;
 use super::security::Trusted;
+use super::usage::{Usage, read_usage};
 use crate::api::cluster::{Access, ClusterStatus, Condition, Mode, NodeStatus, Role, split_addr};
 use crate::clock;
 use crate::consensus::detector::Opinion;
@@ -63,12 +63,6 @@ struct Heard {
     trouble: Option<String>,
     /// This node's detector declared the node dead, and it has not answered since.
     dead: bool,
-}
-
-#[derive(Debug, Clone, Copy, Default)]
-struct Usage {
-    cpu_pct: f64,
-    mem_pct: f64,
 }
 
 /// The current leader, and since when this node knows it.
@@ -465,8 +459,7 @@ impl StatusParts {
         let spare = |voters: usize| voters.saturating_sub(view.quorum_size()) as u32;
         // This node may notice a failure before the leader reports it.
         let can_lose = if quorum { view.can_lose().min(spare(voters_up)) } else { 0 };
-        let is_healthy =
-            |node: &NodeStatus| node.healthy && node.voter && node.mode == Mode::Normal;
+        let is_healthy = |node: &NodeStatus| node.healthy && node.voter && node.mode != Mode::Solo;
         let healthy =
             quorum && can_lose == spare(view.voters().count()) && nodes.iter().all(is_healthy);
         let advertised = view.i_lead().then_some(&self.core.config.advertise);
@@ -558,29 +551,6 @@ fn other(
         node.role = Role::Follower;
     }
     node
-}
-
-/// Returns this process's memory use, and its CPU use since the last call.
-fn read_usage() -> Option<Usage> {
-    static SYSTEM: Mutex<Option<System>> = Mutex::new(None);
-    let mut system = SYSTEM.lock().unwrap_or_else(PoisonError::into_inner);
-    if system.is_none() {
-        *system = System::new().ok();
-    }
-    let system = system.as_mut()?;
-    let pid = Pid::from_u32(std::process::id());
-    system.refresh_memory();
-    system.refresh_processes_specifics(
-        ProcessesToUpdate::Some(&[pid]),
-        false,
-        ProcessRefreshKind::nothing().with_cpu().with_memory(),
-    );
-    let process = system.process(pid)?;
-    let total = system.total_memory().max(1) as f64;
-    Some(Usage {
-        cpu_pct: f64::from(process.cpu_usage()),
-        mem_pct: process.memory() as f64 * 100.0 / total,
-    })
 }
 
 /// Returns the quantile in milliseconds, rounded up to the bound of its bucket. `None` if there are

@@ -301,7 +301,7 @@ async fn go_through(cluster: &Arc<Cluster>, episode: &Episode) {
     }
     sim::pass(episode.lasts).await;
     let is_calm = cluster.checks.lock().terms.is_calm();
-    if !is_calm && episode.faults.iter().all(tolerance::is_steady) && random::draw(|r| r.chance(15))
+    if !is_calm && episode.faults.iter().all(tolerance::is_steady) && random::draw(|r| r.chance(30))
     {
         tolerance::check(cluster).await;
     }

@@ -76,7 +76,7 @@ impl Lan {
         ip(&args).expect("the link is there");
     }
 
-    /// Makes the cable of one node drop large packets. Its host still assumes an MTU of 1,500.
+    /// Makes the cable of one node drop large packets. Its host still assumes the old MTU.
     fn limit_mtu(&self, index: usize, bytes: &str) {
         for spoke in &self.spokes {
             // The MTU does not apply to packets that the kernel has not segmented yet.
@@ -266,5 +266,23 @@ fn leader_behind_an_mtu_black_hole_steps_down_and_is_reported() {
         lan.limit_mtu(old, "1500");
         steps_down(cluster, old, new_term);
         cluster.assert_kept(&acknowledged);
+    });
+}
+
+#[test]
+fn black_hole_for_jumbo_frames_is_reported() {
+    on_a_lan("jumbo", NEVER_ALONE, |lan, cluster| {
+        for (index, spoke) in lan.spokes.iter().enumerate() {
+            cluster.kill(index);
+            ip(&["-n", spoke, "link", "set", "eth0", "mtu", "9000"]).unwrap();
+            lan.limit_mtu(index, "9000");
+        }
+        (0..3).for_each(|index| cluster.start(index));
+        let leader = cluster.whole();
+        lan.limit_mtu((leader + 1) % 3, "8950");
+        cluster.wait("the leader names the cause", |cluster| {
+            let status = cluster.nodes[leader].client.status()?;
+            (status.can_lose == 0 && status.warnings.concat().contains("MTU")).then_some(())
+        });
     });
 }

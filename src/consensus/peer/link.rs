@@ -208,6 +208,12 @@ impl Link {
         Self { to: self.to, expected: Some(name.clone()), ..self.links.to(addr, self.lane) }
     }
 
+    /// Returns TCP's maximum segment size on this link, if it has an idle connection.
+    pub fn segment_bytes(&self) -> Option<u32> {
+        let idle = self.links.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        idle.get(&(self.addr.clone(), self.lane))?.last()?.segment_bytes
+    }
+
     /// Returns this link with the member's latest address.
     pub fn current(&self) -> Self {
         match self.to {

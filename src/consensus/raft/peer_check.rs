@@ -2,7 +2,7 @@
 //! leader. Begin with [`Consensus::check_peers`].
 //!
 //! Both sides announce their addresses (`peer::addresses`) and compare checkpoints (`rollback`).
-//! The request also carries a [`Report`] for `monitor`. It is padded to several packets, so that a
+//! The request also carries a [`Report`] for `monitor`. It is padded to fill a packet, so that a
 //! link that drops only large packets (an MTU black hole, RFC 2923) shows while the cluster is idle.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,8 +26,9 @@ use crate::ident::{NodeName, RaftId};
 
 pub const CHECK: &str = "/raft/check";
 
-/// More than two Ethernet frames.
-const PADDING_BYTES: usize = 4096;
+/// The padding is one TCP segment: at least an Ethernet frame, and at most a jumbo frame.
+const PADDING_BYTES_MIN: u32 = 1500;
+const PADDING_BYTES_MAX: u32 = 9216;
 /// The pause after a failed check.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -111,7 +112,9 @@ impl Consensus {
             while result.is_ok() {
                 own.mark_unchanged();
                 let link = self.parts.links.to_member(id, &member.raft_addr, Lane::Check);
-                result = self.check(&link, &member.name, PADDING_BYTES).await;
+                let padding =
+                    link.segment_bytes().unwrap_or(0).clamp(PADDING_BYTES_MIN, PADDING_BYTES_MAX);
+                result = self.check(&link, &member.name, padding as usize).await;
                 if result.is_ok() {
                     only_plain_passed = false;
                     let now = Some(clock::now());

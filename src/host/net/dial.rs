@@ -119,6 +119,8 @@ async fn connect_to(address: SocketAddr, within: Duration) -> Result<TcpStream, 
 /// An HTTP/1.1 connection to a peer. It closes when it is dropped.
 pub struct Connection {
     pub sender: SendRequest<Body>,
+    /// The payload of the connection's largest packet (TCP's maximum segment size).
+    pub segment_bytes: Option<u32>,
     remote: SocketAddr,
 }
 
@@ -143,6 +145,10 @@ pub async fn http(
     expected: Option<&NodeName>,
 ) -> Result<Connection, DialError> {
     let (stream, remote) = connect(addr, within).await?;
+    #[cfg(not(sim))]
+    let segment_bytes = socket2::SockRef::from(&stream).tcp_mss().ok();
+    #[cfg(sim)]
+    let segment_bytes = None;
     let shaking = secured::outgoing(stream, trust, expected);
     let shaken = tokio::time::timeout(within, shaking).await;
     let stream = shaken.map_err(|_| DialError::Timeout(within))??;
@@ -154,5 +160,5 @@ pub async fn http(
             tracing::trace!(cause = %error, "peer connection ended");
         }
     });
-    Ok(Connection { sender, remote })
+    Ok(Connection { sender, segment_bytes, remote })
 }

@@ -31,6 +31,19 @@ fn leader_whose_large_messages_are_lost_steps_down() {
 }
 
 #[test]
+fn the_only_node_with_good_links_becomes_the_leader() {
+    with_cluster(5, |cluster, leader| async move {
+        let hub = (leader + 1) % 5;
+        for (a, b) in cluster.directions().filter(|&(a, b)| a != hub && b != hub) {
+            Fault::DropLarge(a, Some(b)).begin(&cluster).await;
+        }
+        settles_at(&cluster, Some(0)).await;
+        must(&cluster, writes_commit(&cluster).await, || "writes did not resume".into());
+        must(&cluster, cluster.leader() == Some(hub), || "another node leads".into());
+    });
+}
+
+#[test]
 fn idle_cluster_with_one_bad_link_can_lose_nothing_and_keeps_its_leader() {
     with_cluster(3, |cluster, leader| async move {
         let (a, b) = ((leader + 1) % 3, (leader + 2) % 3);

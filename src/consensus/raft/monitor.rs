@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::Consensus;
 use super::peer_check::Report;
-use super::progress::{Progress, Sample, Voter, clique};
+use super::progress::{Progress, Sample, Voter};
 use super::types::{TRANSFER, TypeConfig};
 use crate::clock::{self, Instant};
 use crate::consensus::peer::link::Lane;
@@ -148,7 +148,7 @@ impl Consensus {
         }
     }
 
-    /// Returns the voter with the newest log, if the other voters form a majority by themselves.
+    /// Returns a voter that could win an election and commit without this node.
     async fn successor(&self, timeout: Duration) -> Option<Member> {
         let view = self.view();
         let responses = self.ask(view.voters(), timeout).await.into_iter();
@@ -160,9 +160,12 @@ impl Consensus {
         let (_, reports) = self.recent_checks();
         // This leader's own links may drop the reports, so a missing one excludes nobody.
         let reaches = |a, b| reports.get(&a).is_none_or(|report| report.reaches.contains(&b));
-        let able = clique(logs.keys().copied().collect(), |a, b| reaches(a, b) && reaches(b, a));
-        let best = able.iter().max_by_key(|id| logs.get(id))?;
-        view.member(*best).filter(|_| able.len() >= view.quorum_size()).cloned()
+        let followers = |a: RaftId| {
+            let follows = |b: RaftId| a == b || (reaches(a, b) && reaches(b, a));
+            logs.iter().filter(|(b, log)| follows(**b) && **log <= logs[&a]).count()
+        };
+        let (count, best) = logs.keys().map(|&id| (followers(id), id)).max()?;
+        view.member(best).filter(|_| count >= view.quorum_size()).cloned()
     }
 }
 

@@ -112,7 +112,7 @@ impl Progress {
 
 /// Returns a subset of `nodes` in which all pairs are linked. It drops the worst connected node
 /// first, so the subset may not be the largest one.
-pub fn clique(mut nodes: Vec<RaftId>, linked: impl Fn(RaftId, RaftId) -> bool) -> Vec<RaftId> {
+fn clique(mut nodes: Vec<RaftId>, linked: impl Fn(RaftId, RaftId) -> bool) -> Vec<RaftId> {
     loop {
         let broken = |a: RaftId| nodes.iter().filter(|&&b| a != b && !linked(a, b)).count();
         match nodes.iter().map(|&node| (broken(node), node)).max() {

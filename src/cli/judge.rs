@@ -185,7 +185,7 @@ fn disagreements(best: &ClusterStatus, said: &[&ClusterStatus]) -> Vec<String> {
     found
 }
 
-/// Returns whether two nodes lead in the same term, or the nodes belong to different clusters.
+/// Returns whether two nodes lead in the same term, or have different clusters or ledgers.
 fn in_conflict(said: &[&ClusterStatus]) -> bool {
     let mut uuids = said.iter().filter_map(|status| status.cluster_uuid);
     let first = uuids.next();
@@ -195,7 +195,10 @@ fn in_conflict(said: &[&ClusterStatus]) -> bool {
     let mut leaders: Vec<(u64, &str)> = said.iter().copied().filter_map(leads).collect();
     leaders.sort_unstable();
     leaders.dedup();
-    strangers || leaders.windows(2).any(|pair| pair[0].0 == pair[1].0)
+    let ledgers = || said.iter().copied().filter_map(own).filter(|own| own.ledger_head.is_some());
+    let diverged = ledgers()
+        .any(|a| ledgers().any(|b| a.records == b.records && a.ledger_head != b.ledger_head));
+    strangers || diverged || leaders.windows(2).any(|pair| pair[0].0 == pair[1].0)
 }
 
 fn leads(status: &ClusterStatus) -> Option<(u64, &str)> {

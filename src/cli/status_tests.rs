@@ -57,6 +57,10 @@ fn health_is_told_from_what_all_servers_say() {
     let stranger =
         ClusterStatus { cluster_uuid: Some(ClusterUuid(uuid::Uuid::nil())), ..follower() };
     assert_eq!(health(&[Ok(leader()), Ok(stranger)]), Health::Conflict);
+    let (mut leader, mut follower) = (leader(), follower());
+    leader.nodes[0].ledger_head = Some(crate::record::Digest::of(b"one"));
+    follower.nodes[1].ledger_head = Some(crate::record::Digest::of(b"another"));
+    assert_eq!(health(&[Ok(leader), Ok(follower)]), Health::Conflict);
 }
 
 #[test]

@@ -243,7 +243,7 @@ impl StatusParts {
                 return;
             }
             self.note_dead();
-            self.warn_of_black_holes();
+            self.update_warnings();
             let known = self.heard().clone();
             let status = self.cluster(self.own(), &known);
             healthy.retain(|name, _| {
@@ -269,8 +269,16 @@ impl StatusParts {
         }
     }
 
-    fn warn_of_black_holes(&self) {
-        let peers = self.core.late.get().map(Consensus::mtu_black_holes).unwrap_or_default();
+    fn update_warnings(&self) {
+        let Some(consensus) = self.core.late.get() else { return };
+        if let Some(leader) = consensus.diverged_from() {
+            let warning = format!(
+                "the ledgers have diverged: this node has acknowledged records that {leader} \
+                 lacks. Keep its data directory, and see \"Diverged ledgers\" in RUNBOOK.md"
+            );
+            self.core.warnings.set("diverged", warning);
+        }
+        let peers = consensus.mtu_black_holes();
         if peers.is_empty() {
             return self.core.warnings.clear("mtu");
         }

@@ -63,6 +63,31 @@ fn rolled_back_node_waits_for_the_node_that_has_its_forgotten_records() {
 }
 
 #[test]
+fn node_keeps_its_records_if_a_rollback_had_no_witness() {
+    let mut cluster = Cluster::formed(3, &["solo_after=never"]);
+    let intact = cluster.whole();
+    let (restored, behind) = ((intact + 1) % 3, (intact + 2) % 3);
+    cluster.kill(behind);
+    let snapshot = cluster.folder().join("snapshot");
+    cluster.nodes[restored].freeze();
+    copy(&cluster.nodes[restored].data_dir, &snapshot);
+    cluster.nodes[restored].thaw();
+    let forgotten = commit_all(&[&cluster.nodes[intact].client], "forgotten", 3);
+    cluster.kill(intact);
+    restore(&mut cluster, restored, &snapshot);
+    cluster.start(behind);
+    cluster.whole();
+    commit_all(&[&cluster.nodes[behind].client], "later", 6);
+    cluster.start(intact);
+    let client = &cluster.nodes[intact].client;
+    let status = cluster.wait("the node reports the divergence", |_| {
+        client.status().filter(|status| status.warnings.concat().contains("diverged"))
+    });
+    assert!(!status.healthy);
+    assert_eq!(client.record_ids().unwrap(), forgotten);
+}
+
+#[test]
 fn nodes_may_move_or_swap_addresses_while_the_others_keep_running() {
     let mut cluster = Cluster::formed(3, &["solo_after=never"]);
     let mut acknowledged = commit_all(&[&cluster.nodes[0].client], "before", 3);

@@ -19,8 +19,8 @@ pub fn look(seen: &[&Seen], findings: &mut Findings) {
     match health {
         Health::Conflict => findings.problem(
             "leader",
-            "two leaders of one term, or nodes of different clusters",
-            "see stegcluster status; the nodes of the wrong cluster must get new data folders",
+            "two leaders of one term, nodes of different clusters, or different ledgers",
+            "see stegcluster status; back up a node before you give it a new data directory",
         ),
         Health::Healthy | Health::Degraded => led(best, findings),
         Health::NoQuorum | Health::Unreachable => unled(best, &said, findings),

@@ -9,6 +9,7 @@ use std::ops::{Bound, ControlFlow, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use openraft::entry::RaftEntry;
+use openraft::raft::AppendEntriesRequest;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 
@@ -79,6 +80,17 @@ impl LogStore {
     pub fn durable(&self) -> (u64, u64) {
         let memory = self.memory();
         (memory.vote.map_or(0, |vote| vote.leader_id.term), memory.flushed)
+    }
+
+    /// Returns true if a current leader's `request` would replace a committed entry. Raft rules
+    /// that out, unless the leader was elected with the vote of a rolled-back node.
+    pub fn contradicts(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+        let memory = self.memory();
+        let (Some(vote), Some(committed)) = (memory.vote, memory.committed) else { return false };
+        let ids = request.prev_log_id.into_iter().chain(request.entries.iter().map(Entry::log_id));
+        // Log ids are ordered by term first.
+        request.vote.leader_id.term >= vote.leader_id.term
+            && ids.take_while(|id| id.index() <= committed.index()).any(|id| id > committed)
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {

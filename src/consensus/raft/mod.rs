@@ -34,7 +34,7 @@ pub mod testing;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -62,7 +62,7 @@ use crate::consensus::peer::link::Links;
 use crate::consensus::view::{LeaderView, Member};
 use crate::host::rt::RaftRt;
 use crate::host::store::{Disk, LogWriter, Store, StoreError};
-use crate::ident::{ClusterUuid, RaftId};
+use crate::ident::{ClusterUuid, NodeName, RaftId};
 use crate::limits::READS_PER_ROUND_MAX;
 use crate::observe::metrics::Metrics;
 #[cfg(sim)]
@@ -135,6 +135,8 @@ pub struct Consensus {
     head: LedgerHead,
     log: log_store::LogStore,
     rollback: Arc<rollback::RollbackGuard>,
+    /// The leader that contradicted a committed entry. Once set, this node follows no leader.
+    diverged_from: Arc<OnceLock<NodeName>>,
     checks: Arc<peer_check::PeerChecks>,
 }
 
@@ -203,6 +205,7 @@ impl Consensus {
             head,
             log,
             rollback,
+            diverged_from: Arc::default(),
             checks: Arc::default(),
         };
         let (rt, this) = (consensus.rt(), || consensus.clone());
@@ -221,6 +224,11 @@ impl Consensus {
     /// The node must then stop, and rejoin as a new member. Cancel-safe.
     pub async fn rolled_back(&self) -> String {
         self.rollback.detected().await
+    }
+
+    /// Returns the leader that lacks entries which this node has committed, if there was one.
+    pub fn diverged_from(&self) -> Option<&NodeName> {
+        self.diverged_from.get()
     }
 
     pub fn me(&self) -> RaftId {

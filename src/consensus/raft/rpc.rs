@@ -36,6 +36,8 @@ use crate::sim::{
 /// This node's consensus; empty until the node belongs to a cluster.
 pub type LateConsensus = Arc<OnceLock<Consensus>>;
 
+const DIVERGED: &str = "this node has committed entries that the leader lacks";
+
 type Append = AppendEntriesRequest<TypeConfig>;
 type Transfer = TransferLeaderRequest<TypeConfig>;
 type VoteAsked = VoteRequest<TypeConfig>;
@@ -68,7 +70,7 @@ pub fn mount(
     answer(routes, APPEND, late, move |consensus, envelope, rpc: Append| {
         let contact = heard.clone();
         async move {
-            for_itself(&consensus, &envelope, &rpc.vote)?;
+            check_append(&consensus, &envelope, &rpc)?;
             contact.heard(leader_of(&rpc.vote), term_of(&rpc.vote));
             consensus.raft.append_entries(rpc).await.map_err(failed)
         }
@@ -178,8 +180,25 @@ pub(super) fn for_itself(
         let reason = format!("{} sent this message in the name of {}", envelope.from, other.name);
         return Err(Refusal::forbidden(reason));
     }
+    if consensus.diverged_from().is_some() {
+        return Err(Refusal::forbidden(DIVERGED));
+    }
     if !consensus.rollback.admits(&envelope.from) {
         return Err(Refusal::unavailable("this node is checking that its data are current"));
+    }
+    Ok(())
+}
+
+/// Like [`for_itself`], and protects committed entries: this node may have their only copy.
+fn check_append(
+    consensus: &Consensus,
+    envelope: &Envelope,
+    append: &Append,
+) -> Result<(), Refusal> {
+    for_itself(consensus, envelope, &append.vote)?;
+    if consensus.log.contradicts(append) {
+        consensus.diverged_from.get_or_init(|| envelope.from.clone());
+        return Err(Refusal::forbidden(DIVERGED));
     }
     Ok(())
 }
@@ -266,7 +285,7 @@ impl Requests {
         self.gate.passes(Peer::Name(&self.envelope.from), Way::In).await;
         let request: Append = serde_json::from_slice(&json)
             .map_err(|error| Refusal::bad_request(format!("message: {error}")))?;
-        for_itself(&self.consensus, &self.envelope, &request.vote)?;
+        check_append(&self.consensus, &self.envelope, &request)?;
         self.contact.heard(leader_of(&request.vote), term_of(&request.vote));
         Ok(Some(request))
     }

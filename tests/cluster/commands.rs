@@ -299,3 +299,15 @@ fn drill_starts_temporary_nodes_only_if_no_cluster_is_configured_or_running() {
         hosts.check(0, "stegcluster kill-leader --force", 1, &["there is no quorum without"]);
     });
 }
+
+#[test]
+fn bench_fails_without_a_quorum() {
+    on_three_hosts(|hosts| {
+        hosts.start(0, &serve(0));
+        hosts.wait(0, "echo x > x && stegcluster embed x --out a.png", 0, &[]);
+        for mode in ["commit", "embed"] {
+            let bench = format!("stegcluster bench --mode {mode} --clients 2 --reqs 2");
+            hosts.check(0, &bench, 1, &["ok 0, failed 4", "no quorum"]);
+        }
+    });
+}

@@ -275,7 +275,8 @@ impl Client {
 
     /// Stores a record without a picture: the smallest possible write.
     pub fn commit(&self, first: usize, id: &RecordId) -> Called<Record> {
-        self.call(first, &commit(id), |reply| reply.json())
+        let answer: Answer<Record> = self.call(first, &commit(id), |reply| reply.json())?;
+        Ok(Answer { durability: Some(answer.value.durability), ..answer })
     }
 
     /// Like [`Client::commit`], but sends one request to one server, with the timeout

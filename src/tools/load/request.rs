@@ -7,7 +7,7 @@ use super::plan::{LoadError, LoadPlan};
 use super::random::Random;
 use crate::clock::{self, Instant};
 use crate::ident::RecordId;
-use crate::record::Digest;
+use crate::record::{Digest, Durability};
 use crate::tools::client::{Answer, CallError, Client};
 
 /// Maximum number of pictures that are prepared for extract mode. All clients share them. A few are
@@ -146,12 +146,18 @@ fn differs(found: &[u8], secret: &[u8]) -> Option<String> {
 }
 
 impl Done {
-    /// Notes the server that answered and the number of attempts.
+    /// Notes the server that answered and the number of attempts. A write that no quorum stored is
+    /// a failure.
     fn count<T>(&mut self, called: Result<Answer<T>, CallError>) -> Result<T, Failure> {
         match called {
             Ok(answer) => {
                 self.server = Some(answer.server_index);
                 self.attempts = self.attempts.max(answer.attempts);
+                if answer.durability == Some(Durability::Local) {
+                    let cause =
+                        "no quorum: only one node stored the record; see `stegcluster status`";
+                    return Err(Failure { cause: cause.to_owned(), outcome_unknown: false });
+                }
                 Ok(answer.value)
             }
             Err(CallError { last, attempts, outcome_unknown, .. }) => {

@@ -35,6 +35,12 @@ pub struct PlaceArgs {
 }
 
 impl PlaceArgs {
+    /// Returns true if any of these flags is given.
+    pub fn is_given(&self) -> bool {
+        let flags = [&self.id, &self.listen, &self.raft_listen, &self.data_dir];
+        !self.peers.is_empty() || flags.iter().any(|flag| flag.is_some())
+    }
+
     /// Returns these flags as settings.
     ///
     /// # Errors

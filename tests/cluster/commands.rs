@@ -155,6 +155,12 @@ fn deployment_guide_passes_its_four_tests() {
         for host in 0..3 {
             assert_fits(&hosts.wait(host, "stegcluster status", 0, &["healthy", "can lose 1"]));
             assert_eq!(leaders(&hosts.healthy(host)).len(), 1);
+            hosts.check(
+                host,
+                "cd / && stegcluster doctor; test $? -le 1",
+                0,
+                &["runs on this host"],
+            );
         }
 
         // Test 3: the leader crashes under load. The command comes from a follower's host.

@@ -18,10 +18,11 @@ use super::discovery::Seeds;
 use super::serve::{PlaceArgs, environment};
 use super::servers::{self, ServersArgs};
 use super::term::{self, Style};
-use super::{exit, judge, output};
+use super::{exit, judge, local_node, output};
 use crate::api::cluster::{ClusterStatus, NodeReport, NodeStatus};
 use crate::config::raw::ConfigError;
 use crate::config::resolve::{self, Resolved};
+use crate::host::datadir::DataDir;
 use crate::tools::client::{Client, ClientError, Patience, Server, Servers, Stop};
 use crate::trust::Roots;
 
@@ -161,7 +162,19 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
     let timeout = Duration::from_millis(args.timeout_ms);
     let servers = args.seeds(&resolved)?.discover(timeout).all_servers();
     let mut machine = Findings::new("machine");
-    machine::look(&resolved.config, &mut machine);
+    // Without flags, the defaults may not describe the node that runs here.
+    let is_described =
+        args.place.is_given() || DataDir::holder(&resolved.config.data_dir).is_some();
+    let running = if is_described { Vec::new() } else { local_node::running() };
+    for node in &running {
+        machine.ok(format!("node at {}", node.address), "runs on this host");
+    }
+    let title = if running.is_empty() {
+        machine::look(&resolved.config, &mut machine);
+        args.title(&resolved)
+    } else {
+        "this machine (to check its ports and disk, add the flags of `serve`)".to_owned()
+    };
     let client = Client::new(servers, Patience::default(), Stop::new());
     let seen = cluster::ask(&client, timeout);
     let mut nodes = Findings::new("cluster");
@@ -173,7 +186,7 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
     if args.json {
         output::print(&output::json(&report)?);
     } else {
-        print(&report, &args.title(&resolved), &format!("cluster at {}", client.servers()));
+        print(&report, &title, &format!("cluster at {}", client.servers()));
     }
     Ok(ExitCode::from(match level {
         _ if nobody => exit::UNREACHABLE,

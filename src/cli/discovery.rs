@@ -56,7 +56,14 @@ impl Seeds {
         if let Some(local) = local.as_ref().filter(|local| local.responds()) {
             return local.clone();
         }
-        self.through_peers(timeout).or(local).unwrap_or_else(|| self.guess(timeout))
+        match (self.through_peers(timeout), local) {
+            (Some(peers), _) if peers.responds() => peers,
+            (_, Some(local)) => local,
+            (peers, None) => {
+                let guess = self.guess(timeout);
+                peers.filter(|_| guess.is_absent()).unwrap_or(guess)
+            }
+        }
     }
 
     /// Returns the configured seeds, or else the usual local ports, without asking anybody.
@@ -103,7 +110,9 @@ impl Seeds {
     fn through_peers(&self, timeout: Duration) -> Option<Cluster> {
         let node = local_node::remembered()?;
         let seeds = self.of_node(&node, node.peers.iter())?;
-        Some(Cluster::ask(seeds, timeout, |status| lists(status, &node))).filter(Cluster::responds)
+        let cluster = Cluster::ask(seeds, timeout, |status| lists(status, &node));
+        // While the node's data exist, silent peers mean an outage.
+        (cluster.responds() || node.data_dir.exists()).then_some(cluster)
     }
 
     /// Tries the usual ports. The first node that responds decides which cluster is meant.
@@ -302,7 +311,8 @@ impl Cluster {
         };
         let candidates: Vec<_> = local_node::running().into_iter().filter_map(candidate).collect();
         let servers = self.seeds.with_list(candidates.iter().map(|(server, _)| server.clone()));
-        let mut responses = statuses(servers.map(|it| it.with_token(None)), STATUS_TIMEOUT);
+        // Wait longer than usual: without a relay, the admin request is refused.
+        let mut responses = statuses(servers.map(|it| it.with_token(None)), STATUS_TIMEOUT * 3);
         responses.sort_by_key(|(_, status)| !status.as_ref().is_ok_and(|status| status.quorum));
         let relay = |(server, status): (Server, judge::Asked)| {
             let node = status.ok().filter(|status| self.includes(status))?.node?;
@@ -323,6 +333,7 @@ impl Cluster {
         if status.can_lose == 0 && !force {
             let names: Vec<&str> = unhealthy.iter().map(|node| node.id.as_str()).collect();
             let advice = match names.is_empty() {
+                true if healthy.len() > 2 => "repair what `stegcluster status` names".to_owned(),
                 true => "add nodes".to_owned(),
                 false => format!("bring back {}", names.join(", ")),
             };
@@ -331,6 +342,8 @@ impl Cluster {
         // Prefer a node's own address, because a seed may be a load balancer.
         let own = self.seeds.with_list(healthy.iter().filter_map(|node| self.address(node)));
         let own = statuses(own, STATUS_TIMEOUT);
+        let cause = own.iter().find_map(|(_, status)| status.as_ref().err());
+        let cause = cause.map(|error| format!(" ({error})")).unwrap_or_default();
         let own = own.iter().filter_map(|(server, status)| Some((server, status.as_ref().ok()?)));
         let all = own.chain(self.nodes.iter().map(|(server, status)| (server, status)));
         let mut servers = Vec::new();
@@ -340,8 +353,8 @@ impl Cluster {
             let server = all.clone().find(|(_, status)| is_node(status));
             ensure!(
                 server.is_some(),
-                "this command must watch every node, and cannot reach {} at {}; run it on a host \
-                 that can",
+                "this command must watch every node, and cannot reach {} at {}{cause}; run it on \
+                 a host that can",
                 node.id,
                 judge::address(node, node.http_port)
             );

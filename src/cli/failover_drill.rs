@@ -162,6 +162,7 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<ExitCode> {
     let mut code = match (report.is_sound(), report.met_targets()) {
         (false, _) => exit::LOST,
         (true, false) => exit::TARGET_MISSED,
+        (true, true) if report.summary.interrupted => exit::COULD_NOT_RUN,
         (true, true) => exit::OK,
     };
     if !report.is_sound() || report.summary.unfinished.is_some() {

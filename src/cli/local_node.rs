@@ -40,6 +40,8 @@ pub struct LocalNode {
     pub advertise: String,
     /// The client addresses of the other configured nodes.
     pub peers: Vec<String>,
+    /// The absolute path of the data directory.
+    pub data_dir: PathBuf,
     /// The CA certificate, if the node uses TLS.
     pub ca: Option<PathBuf>,
     /// `None` for other users, and if the node runs with `--tokens`.
@@ -64,6 +66,7 @@ pub fn announce(config: &ServeConfig) {
         advertise: config.advertise.clone(),
         peers: config.peers.iter().map(|peer| peer.http_addr.clone()).collect(),
         ca,
+        data_dir: std::path::absolute(&config.data_dir).unwrap_or_default(),
         ..LocalNode::default()
     };
     if !local_only(config)

@@ -243,7 +243,7 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
         let lines = BufReader::new(drill.stdout.take().expect("a pipe")).lines();
         let last = lines.map_while(Result::ok).last().unwrap_or_default();
         assert!(
-            drill.wait().expect("a child").success() && last.starts_with("INTERRUPTED"),
+            drill.wait().expect("a child").code() == Some(3) && last.starts_with("INTERRUPTED"),
             "{last}"
         );
         hosts.healthy(0);
@@ -290,6 +290,13 @@ fn drill_starts_temporary_nodes_only_if_no_cluster_is_configured_or_running() {
         let configured =
             format!("echo 'nodes: {{n1: \"127.0.0.1:1\"}}' > c; STEGCLUSTER_CONFIG=c {drill}");
         hosts.check(0, &configured, 3, &["cannot reach the cluster"]);
+
+        // A member has run on this host, and now no node responds.
+        let member = hosts.start(1, &serve(1));
+        hosts.wait(1, "stegcluster status", 2, &["waiting for"]);
+        hosts.processes[member].kill().expect("a child");
+        hosts.processes[member].wait().expect("a child");
+        hosts.check(1, drill, 3, &["cannot reach the cluster"]);
 
         // Five nodes on one host can spare the leader even if one of them is down.
         let peers = [1, 2, 3, 4, 5].map(|n| format!("n{n}=127.0.0.1:900{n}")).join(",");

@@ -96,7 +96,9 @@ pub(super) fn allow(
         return Ok(None);
     }
     // Local programs need no token, so ignore any token that they send.
-    if !asks && !from_page && (context.remote_admin || is_near(head, client, server)) {
+    let has_proxy = context.service.parts().about.public_url.is_some();
+    let is_local = || !has_proxy && is_near(head, client, server);
+    if !asks && !from_page && (context.remote_admin || is_local()) {
         return Ok(None);
     }
     match bearer(&head.headers)? {

@@ -84,3 +84,11 @@ fn page_of_a_node_may_isolate_another_node_and_foreign_pages_may_not() {
         assert!(log.contains("admin.token"), "the log says where the token is");
     }
 }
+
+#[test]
+fn loopback_grants_nothing_behind_a_proxy() {
+    let cluster = Cluster::formed(1, &["public_url=https://example.com/steg/"]);
+    let client = cluster.nodes[0].client.without_token();
+    let json = [("content-type", "application/json")];
+    assert_eq!(client.post("/admin/restore", &json, b"{}").unwrap().status, 403);
+}

@@ -62,7 +62,7 @@ test: setup ## Run all tests, and some minutes of simulated clusters
 	./tests/browser/run.sh $(TARGET_DIR)/debug/stegcluster
 	@echo "test 5/6: ordinary clients, which never retry: two minutes"
 	./tests/outside/run.py $(TARGET_DIR)/debug/stegcluster
-	@echo "test 6/6: 2000 simulated clusters: nine minutes or more"
+	@echo "test 6/6: 2000 simulated clusters: twenty minutes or more"
 	$(SIM)
 
 browser-test: ## Test the dashboard with three real nodes; skipped if there is no Chromium

@@ -210,7 +210,11 @@ impl Consensus {
         };
         let (rt, this) = (consensus.rt(), || consensus.clone());
         rt.spawn_until_stop("membership changes", this().keep_changes_finished());
-        rt.spawn_until_stop("peer checks", this().check_peers());
+        // Without peers there is no Raft port to announce. And this may be a copy of a running
+        // member's data directory, whose checkpoint would make that member look rolled back.
+        if !consensus.parts.peers.is_empty() {
+            rt.spawn_until_stop("peer checks", this().check_peers());
+        }
         rt.spawn_until_stop("replication monitor", this().monitor(replication));
         rt.spawn_until_stop("step down", this().step_down_when_stalled());
         let Self { rollback, parts, .. } = this();

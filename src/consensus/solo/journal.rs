@@ -18,7 +18,7 @@ use crate::consensus::ledger::query::Ledger;
 use crate::host::rt::RaftRt;
 use crate::host::store::{
     Batch, Column, Durability as Sync, LogWriter, Place, Reader, Store, StoreError, decode, encode,
-    try_scan,
+    load, try_scan,
 };
 use crate::ident::RecordId;
 use crate::limits::{JOURNAL_BYTES_MAX, JOURNAL_RECORDS_MAX};
@@ -106,7 +106,7 @@ const MARK_KEY: &[u8] = b"k";
 const MARK_KEY_NAME: &str = "the journal's watermark key";
 
 fn read_mark_key(store: &dyn Reader) -> Result<Option<MarkKey>, StoreError> {
-    store.get(Column::Journal, MARK_KEY)?.map(|json| decode(MARK_KEY_NAME, &json)).transpose()
+    load(store, Column::Journal, MARK_KEY, MARK_KEY_NAME)
 }
 
 fn key(id: &RecordId) -> Vec<u8> {

@@ -56,33 +56,33 @@ test: setup ## Run all tests, and some minutes of simulated clusters
 	@echo "test 2/6: unit tests, commands, and clusters of real nodes: five minutes"
 	$(CARGO) test --locked
 	@echo "test 3/6: hold every answer of a node to openapi.json: two minutes"
-	@./tests/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
+	@./tests/e2e/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
 	@echo "test 4/6: the dashboard in a browser: one minute"
 	@./packaging/setup.sh browser
-	./tests/browser/run.sh $(TARGET_DIR)/debug/stegcluster
+	./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster
 	@echo "test 5/6: ordinary clients, which never retry: two minutes"
-	./tests/outside/run.py $(TARGET_DIR)/debug/stegcluster
+	./tests/e2e/outside/run.py $(TARGET_DIR)/debug/stegcluster
 	@echo "test 6/6: 2000 simulated clusters: twenty minutes or more"
 	$(SIM)
 
 browser-test: ## Test the dashboard with three real nodes; skipped if there is no Chromium
 	@./packaging/setup.sh browser
 	$(CARGO) build --locked
-	./tests/browser/run.sh $(TARGET_DIR)/debug/stegcluster
+	./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster
 
 api-test: setup ## Check every answer of a node against openapi.json (schemathesis, by pip)
 	$(CARGO) build --locked
-	STEGCLUSTER_API_TEST=must ./tests/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
+	STEGCLUSTER_API_TEST=must ./tests/e2e/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
 
 bench-marks: $(STEGCLUSTER) ## Mark, attack and trace photographs (PHOTOS=FOLDER): the table in docs/TRACING.md
-	./tests/python.sh $(TARGET_DIR)/tmp/marks tests/marks/requirements.txt
-	STEGCLUSTER=$(abspath $(STEGCLUSTER)) $(TARGET_DIR)/tmp/marks/bin/python tests/marks/run.py --photos $(or $(PHOTOS),$(error PHOTOS=FOLDER names a folder of photographs))
+	./tests/python.sh $(TARGET_DIR)/tmp/marks benches/system/watermark/requirements.txt
+	STEGCLUSTER=$(abspath $(STEGCLUSTER)) $(TARGET_DIR)/tmp/marks/bin/python benches/system/watermark/run.py --photos $(or $(PHOTOS),$(error PHOTOS=FOLDER names a folder of photographs))
 
 outside-test: $(STEGCLUSTER) ## Test 3 nodes with ordinary clients; PHOTOS=FOLDER for own covers
-	./tests/outside/run.py $(STEGCLUSTER) $(if $(PHOTOS),--photos $(PHOTOS)) --requests 200
+	./tests/e2e/outside/run.py $(STEGCLUSTER) $(if $(PHOTOS),--photos $(PHOTOS)) --requests 200
 
 overload: $(STEGCLUSTER) ## Send 3 nodes 10 times the load they can handle, for OVERLOAD_MINUTES (5)
-	./tests/overload/run.py $(STEGCLUSTER) --minutes $(or $(OVERLOAD_MINUTES),5) \
+	./benches/system/overload.py $(STEGCLUSTER) --minutes $(or $(OVERLOAD_MINUTES),5) \
 	  --out $(TARGET_DIR)/overload
 
 sim: setup ## Test simulated clusters only; STEGCLUSTER_SIM_SEED=7 replays run 7
@@ -94,11 +94,11 @@ sim-soak: setup ## Simulate clusters with new seeds until stopped, or for SOAK_M
 	  $(SIM) every_property
 
 soak: $(STEGCLUSTER) ## Run 3 nodes with load and faults for SOAK_MINUTES (60), to find leaks
-	benches/soak.py --stegcluster $(STEGCLUSTER) --minutes $(or $(SOAK_MINUTES),60) \
+	benches/system/soak.py --stegcluster $(STEGCLUSTER) --minutes $(or $(SOAK_MINUTES),60) \
 	  --json $(TARGET_DIR)/soak.json
 
 cold-start: $(STEGCLUSTER) ## Measure how long a node takes to start after ten thousand embeds
-	benches/cold-start.py --stegcluster $(STEGCLUSTER)
+	benches/system/cold-start.py --stegcluster $(STEGCLUSTER)
 
 UPGRADE := $(TARGET_DIR)/upgrade
 
@@ -111,7 +111,7 @@ upgrade-test: setup ## Upgrade three nodes under load, one by one, to the next v
 	  $(CARGO) build --locked --profile $(PROFILE) $$(test $$new = 0 || echo --features next-format) && \
 	  cp $(TARGET_DIR)/$(subst dev,debug,$(PROFILE))/stegcluster $(UPGRADE)/$$new || exit 1; \
 	done
-	benches/upgrade.py --old $(UPGRADE)/0 --new $(UPGRADE)/1
+	benches/system/upgrade.py --old $(UPGRADE)/0 --new $(UPGRADE)/1
 
 build: setup ## Build target/release/stegcluster
 	$(CARGO) build --locked --release
@@ -181,9 +181,9 @@ fuzz: ## Fuzz all parsers of outside data, each for FUZZ_SECONDS (60); needs a n
 
 bench: $(STEGCLUSTER) ## Measure codec and cluster, and update docs/BENCHMARKS.md
 	$(CARGO) bench --locked
-	benches/system.py --stegcluster $(STEGCLUSTER) --write docs/BENCHMARKS.md
-	benches/idle.py --stegcluster $(STEGCLUSTER)
-	benches/ledger.py --stegcluster $(STEGCLUSTER)
+	benches/system/throughput.py --stegcluster $(STEGCLUSTER) --write docs/BENCHMARKS.md
+	benches/system/idle.py --stegcluster $(STEGCLUSTER)
+	benches/system/ledger.py --stegcluster $(STEGCLUSTER)
 
 pictures: $(STEGCLUSTER) ## Film docs/failover.gif again, with real nodes and Chromium
 	./tests/python.sh $(TARGET_DIR)/tmp/pictures packaging/pictures.txt

@@ -15,7 +15,7 @@ import tempfile
 from PIL import Image
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
-BROWSER = ROOT / "tests/browser"
+BROWSER = ROOT / "tests/e2e/browser"
 FRAME_MS = 200
 COLOURS = 128
 

@@ -4,7 +4,10 @@
 //! `support` starts the processes, waits for conditions and speaks HTTP. Each test has its own
 //! ports and folder. Clusters run one at a time, because the tests depend on timings.
 
+mod admin_origin;
 mod bench;
+#[cfg(target_os = "linux")]
+mod bit_flips;
 #[cfg(target_os = "linux")]
 mod commands;
 mod deployment;
@@ -15,33 +18,30 @@ mod disks;
 mod dns;
 mod drills;
 mod failover;
-#[cfg(target_os = "linux")]
-mod flips;
 mod formation;
 mod full_disk;
 #[cfg(target_os = "linux")]
 mod guide;
 mod hand_over;
 mod hostile;
-mod lone;
 mod marks;
-mod mistakes;
 #[cfg(target_os = "linux")]
 mod netns;
 mod operate;
-mod orders;
 #[cfg(target_os = "linux")]
 #[path = "../it/pages.rs"]
 mod pages;
 mod partition;
+mod peer_auth;
 mod pictures;
 mod replication;
 mod secrets;
 mod signals;
 mod silent;
+mod single_node;
 mod snapshots;
 mod solo;
-mod strangers;
+mod startup_errors;
 mod support;
 mod tokens;
 mod upgrade;

@@ -6,6 +6,7 @@
 mod analyze;
 mod circles;
 mod cli;
+mod cli_output;
 mod config;
 mod docs;
 mod drill_doubles;
@@ -13,5 +14,4 @@ mod generated;
 mod lexer;
 mod pages;
 mod reader;
-mod said;
 mod tidy;

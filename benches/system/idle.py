@@ -6,7 +6,7 @@ SIGTERM. Measures the time until /readyz returns 200 on all nodes, and repeats t
 times. Then starts a cluster without load, and measures the processor time of each thread
 (/proc/PID/task/*/schedstat), how often each thread ran per second, and the resident memory.
 
-    benches/idle.py --stegcluster target/release/stegcluster --seconds 30
+    benches/system/idle.py --stegcluster target/release/stegcluster --seconds 30
 """
 
 import argparse

@@ -11,7 +11,7 @@ import { Cluster, freePorts, until } from "./cluster.mjs";
 import { DOCUMENTED, withNginx } from "./nginx.mjs";
 import { close, show, textIs, withPage } from "./page.mjs";
 
-const ASSETS = new URL("../../assets/", import.meta.url);
+const ASSETS = new URL("../../../assets/", import.meta.url);
 const COVER = await readFile(new URL("dandelions.jpg", ASSETS));
 const PNG_COVER = await readFile(new URL("astronaut.png", ASSETS));
 const AXE = await readFile(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");

@@ -8,7 +8,7 @@ of the groups, and needs enough processor time of its own: on two cores, use at 
 0.15. With `--unequal` the last node gets only a quarter of the share, which shows whether clients
 prefer the others.
 
-    benches/scaling.py --stegcluster target/release/stegcluster --nodes 1,3,5 --share 0.15
+    benches/system/scaling.py --stegcluster target/release/stegcluster --nodes 1,3,5 --share 0.15
 """
 
 import argparse

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs the dashboard's tests in a real browser: tests/browser/run.sh BINARY
+# Runs the dashboard's tests in a real browser: tests/e2e/browser/run.sh BINARY
 #
 # Needs Node 18 or newer with npm, nginx, and Chromium (or CHROMIUM=/path/to/it). The first run also needs
 # the network, to download the two packages in package-lock.json. If something is missing, the tests

@@ -9,8 +9,8 @@ Reports the elections, and how near the followers came to one: how often a follo
 probes in a row. An election needs 3 at both followers at once (6 while keepalives arrive).
 Exits with 1 after an election. Needs Linux, unshare, ip and nft.
 
-    benches/stability.py target/release/stegcluster --minutes 10
-    benches/stability.py old/stegcluster new/stegcluster --minutes 2
+    benches/system/stability.py target/release/stegcluster --minutes 10
+    benches/system/stability.py old/stegcluster new/stegcluster --minutes 2
 """
 
 import argparse

@@ -18,7 +18,7 @@ of samples, which single samples hardly change.
 
 Also, no request may fail, and no node may lose or duplicate a record.
 
-    benches/soak.py --stegcluster target/release/stegcluster --minutes 60 --json soak.json
+    benches/system/soak.py --stegcluster target/release/stegcluster --minutes 60 --json soak.json
 """
 
 import argparse

@@ -25,7 +25,7 @@ import time
 import urllib.request
 
 HERE = pathlib.Path(__file__).resolve().parent
-ASSETS = HERE.parents[1] / "assets"
+ASSETS = HERE.parents[2] / "assets"
 
 
 def ports(count):

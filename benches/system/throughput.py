@@ -13,9 +13,9 @@ The load goes to one cluster at a time, so that both have the same conditions.
             node's own cover. The answer is a PNG. The baseline is a plain socket server that sends
             answers of the same size without any work.
 
-    benches/system.py --stegcluster target/release/stegcluster --seconds 10
-    benches/system.py --only commit --clients 20
-    benches/system.py --write docs/BENCHMARKS.md      # the table there, as `make bench` does
+    benches/system/throughput.py --stegcluster target/release/stegcluster --seconds 10
+    benches/system/throughput.py --only commit --clients 20
+    benches/system/throughput.py --write docs/BENCHMARKS.md      # the table there, as `make bench` does
 """
 
 import argparse
@@ -34,7 +34,7 @@ import time
 from nodes import Cluster, fetch, free_ports
 
 SECRET_BYTES = 50_000
-COVER = os.path.join(os.path.dirname(__file__), "..", "assets", "dandelions.jpg")
+COVER = os.path.join(os.path.dirname(__file__), "..", "..", "assets", "dandelions.jpg")
 BOUNDARY = "stegcluster-bench"
 
 # Sends different requests to several addresses. Each thread uses one address.
@@ -290,7 +290,7 @@ def embeds(args, folder, cluster, leader, rows):
             rows.append(show(f"embed: {label}", clients, ran, anchor))
 
 
-BEGIN, END = "<!-- begin: benches/system.py -->", "<!-- end -->"
+BEGIN, END = "<!-- begin: benches/system/throughput.py -->", "<!-- end -->"
 
 
 def machine():
@@ -309,7 +309,7 @@ def table(rows, args):
     lines = [
         BEGIN, "",
         f"{time.strftime('%Y-%m-%d')}, {machine()}; "
-        f"`benches/system.py --seconds {args.seconds}`:", "",
+        f"`benches/system/throughput.py --seconds {args.seconds}`:", "",
         "| what | clients | a second | beside its anchor | p50, ms | p99, ms |",
         "|---|---|---|---|---|---|",
     ]

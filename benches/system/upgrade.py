@@ -8,7 +8,7 @@ SIGTERM, as `systemctl restart` does. When all nodes run the new build, the form
 folders must rise by itself. The old build must then refuse such a folder and leave it unchanged.
 Fails if a request fails, or if a node loses or duplicates a record.
 
-    benches/upgrade.py --old target/upgrade/old --new target/upgrade/new
+    benches/system/upgrade.py --old target/upgrade/old --new target/upgrade/new
 """
 
 import argparse

@@ -7,10 +7,10 @@ ones; kill the leader with SIGKILL; measure the time until the first write that 
 kill is acknowledged; restart the killed node. With --freeze, the leader is stopped with SIGSTOP
 instead: it stays connected, but says nothing. Needs python3 and etcd (Debian: etcd-server).
 
-    benches/etcd-failover.py                         # etcd's defaults, idle
-    benches/etcd-failover.py --tuned                 # heartbeat 10 ms, election timeout 50 ms
-    benches/etcd-failover.py --tuned --clients 21    # with 21 other writers at the same time
-    benches/etcd-failover.py --freeze                # a leader that says nothing
+    benches/system/etcd-failover.py                         # etcd's defaults, idle
+    benches/system/etcd-failover.py --tuned                 # heartbeat 10 ms, election timeout 50 ms
+    benches/system/etcd-failover.py --tuned --clients 21    # with 21 other writers at the same time
+    benches/system/etcd-failover.py --freeze                # a leader that says nothing
 """
 
 import argparse

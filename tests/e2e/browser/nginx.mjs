@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { readFile, writeFile } from "node:fs/promises";
 import { until } from "./cluster.mjs";
 
-const MANUAL = await readFile(new URL("../../docs/OPERATE.md", import.meta.url), "utf8");
+const MANUAL = await readFile(new URL("../../../docs/OPERATE.md", import.meta.url), "utf8");
 
 /** The documented configuration. */
 export const DOCUMENTED = MANUAL.match(/```nginx\n(.*?)```/s)[1];

@@ -3,15 +3,15 @@
 # (openapi.json) allows, and much that it does not. Each answer must match the description: no 5xx
 # except a described 503, and no other status, header, content type or body.
 #
-# usage: tests/api/run.sh BINARY TOOLS_FOLDER [ARGUMENTS OF SCHEMATHESIS]
+# usage: tests/e2e/api/run.sh BINARY TOOLS_FOLDER [ARGUMENTS OF SCHEMATHESIS]
 # Needs python3 with venv, and PyPI the first time. Without them the script prints a note and
 # succeeds, unless STEGCLUSTER_API_TEST=must.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
+cd "$(dirname "$0")/../../.."
 binary=$1 tools=$2
 shift 2
 venv=$tools/schemathesis
-wanted=tests/api/requirements.txt
+wanted=tests/e2e/api/requirements.txt
 
 skip() {
   echo "SKIPPED: the API test: $1" >&2
@@ -41,8 +41,8 @@ trap 'kill "$node" 2>/dev/null || true; wait "$node" 2>/dev/null || true; rm -rf
 # - negative_data_rejection: all form fields are texts, so a number instead of a text is no visible
 #   error. And unknown query parameters are ignored on purpose, because some proxies add them.
 status=0
-SCHEMATHESIS_HOOKS=hooks PYTHONPATH=tests/api PYTHONDONTWRITEBYTECODE=1 \
-  timeout "${API_TEST_SECONDS:-110}" "$venv/bin/st" --config-file tests/api/schemathesis.toml run "http://127.0.0.1:$client/openapi.json" \
+SCHEMATHESIS_HOOKS=hooks PYTHONPATH=tests/e2e/api PYTHONDONTWRITEBYTECODE=1 \
+  timeout "${API_TEST_SECONDS:-110}" "$venv/bin/st" --config-file tests/e2e/api/schemathesis.toml run "http://127.0.0.1:$client/openapi.json" \
   --wait-for-schema 20 --request-timeout 20 --no-color --seed 1 \
   --max-examples "${API_TEST_EXAMPLES:-60}" --continue-on-failure --no-shrink \
   --exclude-path /cluster/events --exclude-operation-id fail \

@@ -6,7 +6,7 @@ page cache (posix_fadvise), starts it again, and measures the time until /readyz
 until a linearizable read returns the first record. Then it repeats this after a clean stop. Fails
 if a start takes longer than the target.
 
-    benches/cold-start.py --stegcluster target/release/stegcluster --target-ms 1000
+    benches/system/cold-start.py --stegcluster target/release/stegcluster --target-ms 1000
 """
 
 import argparse

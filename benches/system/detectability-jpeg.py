@@ -16,7 +16,7 @@ secret in a JPEG must not go into the decoded pixels.
 
 Needs steghide and, from PyPI, conseal, jpeglib, numba and pillow. A photograph takes about 3 s.
 
-    benches/detectability-jpeg.py --binary target/release/stegcluster ~/Pictures
+    benches/system/detectability-jpeg.py --binary target/release/stegcluster ~/Pictures
 """
 
 import argparse

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Draws docs/growth.svg from the latest results of `make bench-codec`.
 
-    benches/growth.py target/criterion docs/growth.svg
+    benches/system/growth.py target/criterion docs/growth.svg
 
 The two log-log plots show how the time of an embed depends on the size of the secret, and on the
 pixels of the cover. Also prints the results as tables. Needs only Python.

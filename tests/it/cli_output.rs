@@ -1,7 +1,7 @@
 //! Checks the exact output of the command line: the help of every command, and common errors. The
-//! expected texts are files in `tests/it/said`.
+//! expected texts are files in `tests/it/cli_output`.
 //!
-//! `STEGCLUSTER_REGENERATE=1 cargo test --test it said` writes the files again. Review the changes
+//! `STEGCLUSTER_REGENERATE=1 cargo test --test it cli_output` writes the files again. Review the changes
 //! afterwards.
 
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use std::{env, fs};
 use crate::cli::{stderr, stdout, stegcluster};
 
 fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/said")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/cli_output")
 }
 
 /// Compares a text with its file, or writes the file.
@@ -25,7 +25,7 @@ fn check(name: &str, said: &str) {
     let expected = fs::read_to_string(&file).unwrap_or_default();
     assert_eq!(
         said, expected,
-        "{name} changed; if intended, run STEGCLUSTER_REGENERATE=1 cargo test --test it said"
+        "{name} changed; if intended, run STEGCLUSTER_REGENERATE=1 cargo test --test it cli_output"
     );
 }
 

@@ -21,7 +21,7 @@ VERSION := $(shell sed -n 's/^version *= *"\(.*\)"/\1/p' Cargo.toml | head -n 1)
 # The output folder of `make release`.
 DIST := $(TARGET_DIR)/dist
 
-.PHONY: bench-marks deb rpm test-deb release reproducible cargo-tools help demo drill-all test browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz pictures clean setup cargo-deny
+.PHONY: bench-marks deb rpm test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz pictures clean setup cargo-deny
 
 help: ## Show this list (the default)
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 18
@@ -49,20 +49,32 @@ drill-all: $(STEGCLUSTER) ## Inject each fault 5 times, with 3 and 5 nodes; repo
 $(TARGET_DIR)/release/stegcluster:
 	$(MAKE) build
 
-test: setup ## Run all tests, and some minutes of simulated clusters
+# The modules of tests/cluster that `make test` runs. `make test-slow` runs all others.
+MAIN_CLUSTER_TESTS := failover:: formation:: hand_over:: marks:: pictures:: single_node:: solo:: tokens::
+
+test: setup ## Run the everyday tests: units, commands, real clusters, 50 simulated clusters
 	@./tests/python.sh $(TARGET_DIR)/tmp/reader tests/it/reader.txt || echo 'docs/read_stego.py will not be tested'
-	@echo "test 1/6: compile the tests: three minutes after make demo, else nine"
-	$(CARGO) test --locked --no-run
-	@echo "test 2/6: unit tests, commands, and clusters of real nodes: five minutes"
-	$(CARGO) test --locked
-	@echo "test 3/6: hold every answer of a node to openapi.json: two minutes"
+	@echo "test 1/4: compile the tests"
+	$(CARGO) test --locked --no-run --lib --test it --test cluster
+	@echo "test 2/4: unit tests, commands and doc examples"
+	$(CARGO) test --locked --lib --test it
+	$(CARGO) test --locked --doc
+	@echo "test 3/4: clusters of real nodes"
+	$(CARGO) test --locked --test cluster -- $(MAIN_CLUSTER_TESTS)
+	@echo "test 4/4: 50 simulated clusters"
+	STEGCLUSTER_SIM_RUNS=50 $(SIM) seeds::
+
+test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 2000 simulated clusters
+	@echo "test-slow 1/5: the other tests with real nodes"
+	$(CARGO) test --locked --test cluster -- $(addprefix --skip ,$(MAIN_CLUSTER_TESTS))
+	@echo "test-slow 2/5: check the responses against the OpenAPI description"
 	@./tests/e2e/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
-	@echo "test 4/6: the dashboard in a browser: one minute"
+	@echo "test-slow 3/5: the dashboard in a browser"
 	@./packaging/setup.sh browser
 	./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster
-	@echo "test 5/6: ordinary clients, which never retry: two minutes"
+	@echo "test-slow 4/5: clients without retries"
 	./tests/e2e/outside/run.py $(TARGET_DIR)/debug/stegcluster
-	@echo "test 6/6: 2000 simulated clusters: twenty minutes or more"
+	@echo "test-slow 5/5: simulation scenarios, planted bugs and 2000 seeds"
 	$(SIM)
 
 browser-test: ## Test the dashboard with three real nodes; skipped if there is no Chromium

@@ -47,7 +47,7 @@ archive=$name-$version-x86_64-linux
 tree=$built/$archive
 rm -rf "$tree"
 mkdir -p "$tree/docs"
-cp "$built/$name" "$built/THIRD-PARTY" README.md CHANGELOG.md SECURITY.md LICENSE "$tree"
+cp "$built/$name" "$built/THIRD-PARTY" README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md LICENSE "$tree"
 cp packaging/cluster.yaml "$tree"
 cp -R man completions "$tree"
 cp docs/*.* "$tree/docs"

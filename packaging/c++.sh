@@ -1,11 +1,11 @@
 #!/bin/sh
-# Compiles RocksDB in groups of source files, and each group only once.
+# Compiles RocksDB in groups of source files.
 #
 # Cargo runs this script as its C++ compiler (.cargo/config.toml). RocksDB has 343 source files that
 # include the same headers: compiled one by one they take four times as long. So the first file of
-# a group stands for the whole group, and the others become empty objects. The script keeps the
-# results in ~/.cache/stegcluster/rocksdb, for every profile, target folder and clone that uses the same
-# flags. Everything that is not part of RocksDB goes to the compiler as it is: $CXX, or c++.
+# a group stands for the whole group, and the others become empty objects. Development builds share
+# their objects through ~/.cache/stegcluster/rocksdb. Release builds never use that cache.
+# Everything that is not part of RocksDB goes to the compiler as it is: $CXX, or c++.
 set -eu
 
 GROUP_FILES=86
@@ -46,6 +46,12 @@ done
 group=$(grep -vxF util/build_version.cc rocksdb_lib_sources.txt | awk -v file="${source#rocksdb/}" -v size=$GROUP_FILES '
   (NR - 1) % size == 0 { wanted = $1 == file }
   wanted { printf "#include \"rocksdb/%s\"\n", $1 }')
+
+# Cargo sets PROFILE for build scripts.
+if [ "${PROFILE:-}" != debug ]; then
+  echo "$group" | $compiler "$@" -x c++ -c - -o "$object"
+  exit
+fi
 
 key=$({ $compiler --version; basename "$PWD"; echo "$@" "$group"; } | sha256sum | cut -c 1-40)
 folder=${XDG_CACHE_HOME:-${HOME:-/tmp}/.cache}/stegcluster/rocksdb

@@ -22,7 +22,6 @@ git clone --quiet . "$folder/elsewhere/source"
 # Reuse the downloaded packages, with links if the file system supports them.
 cp -al "$home/registry" "$folder/elsewhere/cargo/" 2>/dev/null || cp -R "$home/registry" "$folder/elsewhere/cargo/"
 PATH=$PATH:$home/bin CARGO_HOME=$folder/elsewhere/cargo CARGO_TARGET_DIR=$folder/elsewhere/target \
-  XDG_CACHE_HOME=$folder/elsewhere/cache \
   make --no-print-directory -C "$folder/elsewhere/source" static
 other=$folder/elsewhere/target/x86_64-unknown-linux-gnu/release/stegcluster
 sha256sum "$binary" "$other"

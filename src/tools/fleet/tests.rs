@@ -15,7 +15,8 @@ fn fleet_of(script: &str) -> (Fleet, tempfile::TempDir) {
 }
 
 fn runs(pid: u32) -> bool {
-    Path::new(&format!("/proc/{pid}")).exists()
+    let pid = rustix::process::Pid::from_raw(pid.try_into().unwrap()).unwrap();
+    rustix::process::test_kill_process(pid).is_ok()
 }
 
 const LONG: Duration = Duration::from_secs(20);

@@ -42,7 +42,7 @@ drill-all: $(STEGCLUSTER) ## Inject each fault 5 times, with 3 and 5 nodes; repo
 	@set -e; for nodes in 3 5; do \
 	  $(STEGCLUSTER) failover-drill --local $$nodes --faults all --rounds 5 \
 	    --slo 'lost<=0,duplicated<=0,spurious_elections<=0' --evidence $(DRILL_FOLDER) \
-	    --json $(DRILL_FOLDER)/drill-$$nodes.json --plot $(DRILL_FOLDER)/drill-$$nodes.png \
+	    --json $(DRILL_FOLDER)/drill-$$nodes.json --plot $(DRILL_FOLDER)/drill-$$nodes.svg \
 	    --html $(DRILL_FOLDER)/drill-$$nodes.html; \
 	done; echo "reports: $(DRILL_FOLDER)"
 

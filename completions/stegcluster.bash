@@ -79,9 +79,6 @@ _stegcluster() {
             stegcluster,verify)
                 cmd="stegcluster__subcmd__verify"
                 ;;
-            stegcluster__subcmd__bench,compare)
-                cmd="stegcluster__subcmd__bench__subcmd__compare"
-                ;;
             stegcluster__subcmd__certs,host)
                 cmd="stegcluster__subcmd__certs__subcmd__host"
                 ;;
@@ -190,7 +187,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__bench)
-            opts="-h --servers --token-file --ca --local --tls --keep --clients --reqs --rate --duration --warm-up --mode --no-retry --verify --cover --secret --secret-bytes --method --bits --passphrase-file --seed --json --plot --hdr-out --csv --help compare"
+            opts="-h --servers --token-file --ca --local --tls --keep --clients --reqs --rate --duration --warm-up --mode --no-retry --verify --cover --secret --secret-bytes --method --bits --passphrase-file --seed --json --plot --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -272,28 +269,6 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --hdr-out)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --csv)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                *)
-                    COMPREPLY=()
-                    ;;
-            esac
-            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-            return 0
-            ;;
-        stegcluster__subcmd__bench__subcmd__compare)
-            opts="-h --json --help"
-            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
-                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-                return 0
-            fi
-            case "${prev}" in
                 *)
                     COMPREPLY=()
                     ;;
@@ -600,7 +575,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__failover__subcmd__drill)
-            opts="-y -v -h --servers --token-file --ca --local --tls --keep --yes --force --verbose --iterations --rounds --faults --clients --load --pace-ms --secret-bytes --seed --restart-cmd --slo --max-first-commit-ms --max-client-gap-ms --max-rejoin-ms --max-view-ms --json --plot --html --evidence --help"
+            opts="-y -v -h --servers --token-file --ca --local --tls --keep --yes --force --verbose --iterations --rounds --faults --clients --load --pace-ms --secret-bytes --seed --restart-cmd --slo --json --plot --html --evidence --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -659,22 +634,6 @@ _stegcluster() {
                     return 0
                     ;;
                 --slo)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --max-first-commit-ms)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --max-client-gap-ms)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --max-rejoin-ms)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --max-view-ms)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

@@ -167,35 +167,30 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader"
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l to -d 'The node that should lead [default: the one with the newest log]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l json -d 'Write a report as JSON to this file, `-` for standard output' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l servers -d 'One or more nodes of the cluster, separated by commas: HOST:PORT or a URL. They name the other members [default: the nodes of the file in STEGCLUSTER_CONFIG, else of /etc/stegcluster/cluster.yaml, else the node on this host]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l ca -d 'The certificate of the nodes\' CA, if they use TLS. Addresses without http:// then use https:// [default: tls.ca of the file that names the nodes, or of the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l local -d 'Start this many temporary nodes on this machine, instead of using the cluster' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l clients -d 'Number of clients; with --rate, the maximum [default: 20; 256 with --rate]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l reqs -d 'Requests of each client [default: 200, or as many as --duration allows]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l rate -d 'Open loop: requests per second, from all clients together' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l duration -d 'Duration of the load without the warm-up, such as 30s or 5m' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l warm-up -d 'Length of the warm-up, such as 2s; its requests do not count' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l mode -d 'The kind of requests: embed, extract, roundtrip or commit, or a mix such as embed=70,extract=30' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l cover -d 'Hide secrets in this picture, or in the pictures of this folder [default: the node\'s own picture]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l secret -d 'Hide this file, or the files of this folder [default: random bytes]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l secret-bytes -d 'Size of each random secret' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l method -d 'How to hide secrets: lsb, spread, adaptive or jpeg [default: the node chooses]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l bits -d 'Low bits of each colour sample to use, 1 to 4; more than 1 for lsb only' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l passphrase-file -d 'Encrypt with the passphrase on the first line of this file' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l seed -d 'The same seed gives the same secrets' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l json -d 'Also write the report as JSON; `-` is standard output' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l plot -d 'Also draw a PNG chart of throughput, latencies and changes of leader over time' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l hdr-out -d 'Also write the whole latency distribution in HdrHistogram\'s text format (.hgrm), in ms' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l csv -d 'Also write a row for each second, as comma-separated values' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l tls -d 'Give the local nodes certificates, so that all traffic uses TLS'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l keep -d 'Keep the temporary folder of the local nodes, with their logs, and say where it is'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l no-retry -d 'Do not retry: a request that a node refuses or does not answer counts as failed'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -l verify -d 'Read each result back through another node, and compare; this does not count as latency'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and not __fish_seen_subcommand_from compare" -f -a "compare" -d 'Compare two runs, and tell real changes from noise'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and __fish_seen_subcommand_from compare" -l json -d 'Print the comparison as JSON'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench; and __fish_seen_subcommand_from compare" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l servers -d 'One or more nodes of the cluster, separated by commas: HOST:PORT or a URL. They name the other members [default: the nodes of the file in STEGCLUSTER_CONFIG, else of /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l ca -d 'The certificate of the nodes\' CA, if they use TLS. Addresses without http:// then use https:// [default: tls.ca of the file that names the nodes, or of the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l local -d 'Start this many temporary nodes on this machine, instead of using the cluster' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l clients -d 'Number of clients; with --rate, the maximum [default: 20; 256 with --rate]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l reqs -d 'Requests of each client [default: 200, or as many as --duration allows]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l rate -d 'Open loop: requests per second, from all clients together' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l duration -d 'Duration of the load without the warm-up, such as 30s or 5m' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l warm-up -d 'Length of the warm-up, such as 2s; its requests do not count' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l mode -d 'The kind of requests: embed, extract, roundtrip or commit, or a mix such as embed=70,extract=30' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l cover -d 'Hide secrets in this picture, or in the pictures of this folder [default: the node\'s own picture]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l secret -d 'Hide this file, or the files of this folder [default: random bytes]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l secret-bytes -d 'Size of each random secret' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l method -d 'How to hide secrets: lsb, spread, adaptive or jpeg [default: the node chooses]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l bits -d 'Low bits of each colour sample to use, 1 to 4; more than 1 for lsb only' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l passphrase-file -d 'Encrypt with the passphrase on the first line of this file' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l seed -d 'The same seed gives the same secrets' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l json -d 'Also write the report as JSON; `-` is standard output' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l plot -d 'Also draw an SVG chart of throughput, latencies and changes of leader over time' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l tls -d 'Give the local nodes certificates, so that all traffic uses TLS'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l keep -d 'Keep the temporary folder of the local nodes, with their logs, and say where it is'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l no-retry -d 'Do not retry: a request that a node refuses or does not answer counts as failed'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l verify -d 'Read each result back through another node, and compare; this does not count as latency'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l servers -d 'One or more nodes of the cluster, separated by commas: HOST:PORT or a URL. They name the other members [default: the nodes of the file in STEGCLUSTER_CONFIG, else of /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l ca -d 'The certificate of the nodes\' CA, if they use TLS. Addresses without http:// then use https:// [default: tls.ca of the file that names the nodes, or of the node on this host]' -r -F
@@ -209,12 +204,8 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l seed -d 'The same seed gives the same secrets, pauses and order of faults' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l restart-cmd -d 'Let the process end after crash and term, and restart it with this shell command. The variables STEGCLUSTER_NODE, STEGCLUSTER_HOST and STEGCLUSTER_PORT tell it which node' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l slo -d 'Exit with 2 if a target is missed. A target is MEASURE[.p50|.p99|.max] < LIMIT; separate targets by commas, such as client_gap_ms.p99<250,failed<0.1%' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l max-first-commit-ms -d 'Exit with 2 if a first commit takes longer than this' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l max-client-gap-ms -d 'Exit with 2 if a client gap is longer than this' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l max-rejoin-ms -d 'Exit with 2 if a node takes longer than this to rejoin' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l max-view-ms -d 'Exit with 2 if a survivor shows the new leader later than this after the first commit' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l json -d 'Also write the report as JSON; `-` is standard output' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l plot -d 'Also draw a chart of the gaps: an SVG if FILE ends with .svg, otherwise a PNG' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l plot -d 'Also draw an SVG chart of the gaps' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l html -d 'Also write the report as a single HTML file' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l evidence -d 'Where to save the history, ledgers and logs if a record is lost, doubled or read stale' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l tls -d 'Give the local nodes certificates, so that all traffic uses TLS'

@@ -79,7 +79,6 @@ def main():
         for file, text in texts(package):
             users.setdefault(text, []).append(f"{name} ({file})")
     print("uPlot 1.6.32: MIT; https://github.com/leeoniya/uPlot")
-    print("Roboto 2.138: Apache-2.0; https://github.com/googlefonts/roboto-2")
     with open("src/http/dashboard/page/vendor/uPlot.LICENSE", encoding="utf-8") as text:
         users.setdefault(text.read().strip(), []).append("uPlot")
     with open("LICENSE", encoding="utf-8") as text:

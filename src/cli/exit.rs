@@ -114,10 +114,10 @@ pub fn codes(command: &str) -> &'static [Meaning] {
             NOBODY,
         ],
         "bench" => &[
-            (OK, "every request succeeded; compare: nothing is worse beyond noise"),
-            (FAILED, "some requests failed; compare: something is worse beyond noise"),
+            (OK, "every request succeeded"),
+            (FAILED, "some requests failed"),
             WRONG_USAGE,
-            (COULD_NOT_RUN, "could not run, or could not read or write a report"),
+            (COULD_NOT_RUN, "could not run, or could not write a report"),
         ],
         "failover-drill" => &[
             (OK, "nothing lost, nothing doubled"),

@@ -51,9 +51,9 @@ const WIDTH: usize = 80;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster failover-drill --iterations 5
-  stegcluster failover-drill --local 5 --faults all --rounds 2 --html drill.html --plot gaps.png
+  stegcluster failover-drill --local 5 --faults all --rounds 2 --html drill.html --plot gaps.svg
   stegcluster failover-drill --faults crash,freeze --slo 'client_gap_ms.p99<250,failed<0.1%'
-  stegcluster failover-drill --load 0 --iterations 100 --max-first-commit-ms 60
+  stegcluster failover-drill --load 0 --iterations 100 --slo 'first_commit_ms<=60'
   stegcluster failover-drill --servers 10.0.0.1:8081,10.0.0.2:8081,10.0.0.3:8081 \\
       --restart-cmd 'ssh $STEGCLUSTER_HOST systemctl start stegcluster'")]
 pub struct FailoverDrillArgs {
@@ -99,23 +99,11 @@ pub struct FailoverDrillArgs {
     /// targets by commas, such as client_gap_ms.p99<250,failed<0.1%
     #[arg(long, value_name = "TARGETS", value_parser = Slo::list)]
     slo: Option<std::vec::Vec<Slo>>,
-    /// Exit with 2 if a first commit takes longer than this
-    #[arg(long, value_name = "MS")]
-    max_first_commit_ms: Option<f64>,
-    /// Exit with 2 if a client gap is longer than this
-    #[arg(long, value_name = "MS")]
-    max_client_gap_ms: Option<f64>,
-    /// Exit with 2 if a node takes longer than this to rejoin
-    #[arg(long, value_name = "MS")]
-    max_rejoin_ms: Option<f64>,
-    /// Exit with 2 if a survivor shows the new leader later than this after the first commit
-    #[arg(long, value_name = "MS")]
-    max_view_ms: Option<f64>,
     /// Also write the report as JSON; `-` is standard output
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Also draw a chart of the gaps: an SVG if FILE ends with .svg, otherwise a PNG
-    #[arg(long, value_name = "FILE")]
+    /// Also draw an SVG chart of the gaps
+    #[arg(long, value_name = "FILE.svg", value_parser = output::svg_path)]
     plot: Option<PathBuf>,
     /// Also write the report as a single HTML file
     #[arg(long, value_name = "FILE")]
@@ -263,15 +251,6 @@ impl FailoverDrillArgs {
     fn plan(&self) -> DrillPlan {
         let faults = self.faults.clone();
         let in_rounds = self.rounds.map(|rounds| rounds.saturating_mul(faults.len() as u32));
-        let mut slo = self.slo.clone().unwrap_or_default();
-        for (time, ms_max) in [
-            ("first_commit_ms", self.max_first_commit_ms),
-            ("client_gap_ms", self.max_client_gap_ms),
-            ("rejoin_ms", self.max_rejoin_ms),
-            ("view_ms", self.max_view_ms),
-        ] {
-            slo.extend(ms_max.map(|ms_max| Slo::at_most(time, ms_max)));
-        }
         DrillPlan {
             iterations: in_rounds.unwrap_or(self.iterations),
             faults,
@@ -279,7 +258,7 @@ impl FailoverDrillArgs {
             pace_ms: self.pace_ms,
             secret_bytes: self.secret_bytes,
             seed: self.seed,
-            slo,
+            slo: self.slo.clone().unwrap_or_default(),
             downtime: DrillPlan::default().downtime.filter(|_| self.restart_cmd.is_none()),
             ..DrillPlan::default()
         }
@@ -291,9 +270,7 @@ impl FailoverDrillArgs {
             output::write_json(path, report)?;
         }
         if let Some(path) = &self.plot {
-            let figure = picture::gaps(report);
-            let svg = path.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("svg"));
-            output::write(path, if svg { figure.svg().into_bytes() } else { figure.png() })?;
+            output::write(path, picture::gaps(report).svg())?;
         }
         if let Some(path) = &self.html {
             output::write(path, page(report, table))?;

@@ -106,9 +106,9 @@ impl ServeConfig {
             ("snapshots", serde_json::to_value(self.snapshots)),
         ];
         for (group, value) in groups {
-            let value = value.expect("timings and snapshots are plain numbers");
+            let value = value.expect("timings and snapshots are plain values");
             for (key, value) in value.as_object().into_iter().flatten() {
-                settings.insert(format!("{group}.{key}"), value.to_string());
+                settings.insert(format!("{group}.{key}"), value.to_string().replace('"', ""));
             }
         }
         settings

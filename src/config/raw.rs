@@ -75,9 +75,6 @@ settings! {
     PROBE_INTERVAL_MS = "timings.probe_interval_ms": "Time between two probes of the leader, in milliseconds.";
     PROBE_TIMEOUT_MS = "timings.probe_timeout_ms": "How long the leader may take to answer a probe, in milliseconds.";
     PROBE_MISSES = "timings.probe_misses": "Number of failed probes in a row after which a follower suspects the leader.";
-    CONFIRM_INTERVAL_MS = "timings.confirm_interval_ms": "Time between the connection attempts that confirm a crash, in milliseconds.";
-    PREROUND_TIMEOUT_MS = "timings.preround_timeout_ms": "How long the other voters may take to confirm that the leader is dead, in milliseconds.";
-    TURN_MS = "timings.turn_ms": "How long a candidate waits for each better candidate, in milliseconds.";
     CAMPAIGN_SPACING_MS = "timings.campaign_spacing_ms": "Minimum time between two campaigns of one node, in milliseconds.";
     FSYNC_HANDOVER_MS = "timings.fsync_handover_ms": "A leader hands over when a write to its log takes longer than this, in milliseconds.";
     FSYNC_EXIT_MS = "timings.fsync_exit_ms": "A node exits when a write to its log takes longer than this, in milliseconds.";

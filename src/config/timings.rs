@@ -41,6 +41,8 @@ impl Preset {
 /// Intervals and timeouts of Raft and of the failure detector, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Timings {
+    /// The source of the defaults. It alone sets the fields that are not serialized.
+    pub preset: Preset,
     /// Time between two heartbeats from the leader to its followers.
     pub heartbeat_interval_ms: u64,
     /// Raft's own election timer expires between these two times. It is the fallback if the
@@ -56,11 +58,14 @@ pub struct Timings {
     pub probe_misses: u32,
     /// After the connection to the leader has closed: time between the connection attempts that
     /// confirm a crash.
+    #[serde(skip)]
     pub confirm_interval_ms: u64,
     /// Timeout for the other voters' answer to the question whether the leader is dead.
+    #[serde(skip)]
     pub preround_timeout_ms: u64,
     /// A candidate waits this long for each candidate that has a newer log, or the same log and a
     /// lower Raft id. An election takes less time.
+    #[serde(skip)]
     pub turn_ms: u64,
     /// Minimum time between two campaigns of one node.
     pub campaign_spacing_ms: u64,
@@ -72,6 +77,7 @@ pub struct Timings {
 
 impl Timings {
     const LAN: Self = Self {
+        preset: Preset::Lan,
         // A quarter of the election timeout, so that one or two lost heartbeats change nothing.
         // Faster heartbeats would not help: commits are announced without them, and the detector
         // uses pulses to find a silent leader.
@@ -105,6 +111,7 @@ impl Timings {
 
     /// Every timeout is long enough for a few round trips of 300 ms.
     const WAN: Self = Self {
+        preset: Preset::Wan,
         heartbeat_interval_ms: 500,
         election_timeout_min_ms: 5000,
         election_timeout_max_ms: 10_000,
@@ -163,11 +170,6 @@ impl Merge<'_> {
                 base.probe_misses,
                 1..=limits::PROBE_MISSES_MAX,
             )?,
-            confirm_interval_ms: self
-                .milliseconds(key::CONFIRM_INTERVAL_MS, base.confirm_interval_ms)?,
-            preround_timeout_ms: self
-                .milliseconds(key::PREROUND_TIMEOUT_MS, base.preround_timeout_ms)?,
-            turn_ms: self.milliseconds(key::TURN_MS, base.turn_ms)?,
             // With less time, votes of one election could arrive during the next one.
             campaign_spacing_ms: self.whole(
                 key::CAMPAIGN_SPACING_MS,
@@ -176,6 +178,7 @@ impl Merge<'_> {
             )?,
             fsync_handover_ms: self.milliseconds(key::FSYNC_HANDOVER_MS, base.fsync_handover_ms)?,
             fsync_exit_ms: self.milliseconds(key::FSYNC_EXIT_MS, base.fsync_exit_ms)?,
+            ..base
         };
         self.check(&timings, solo_after)?;
         Ok(timings)

@@ -1,21 +1,14 @@
-//! Draws charts for reports with `plotters`, as PNG bytes or as an SVG string. A chart has panels
-//! with lines, areas and dots over one x axis, and marks with labels. Begin with [`Figure`].
-//!
-//! A server may have no fonts, so the binary contains two (`assets/SOURCES.md`), 29 kB together.
+//! Draws SVG charts for reports with `plotters`. A chart has panels with lines, areas and dots over
+//! one x axis, and marks with labels. Begin with [`Figure`].
 
-use std::io::Cursor;
 use std::ops::Range;
-use std::sync::LazyLock;
 
-use image::imageops::thumbnail;
-use image::{ImageFormat, RgbImage};
 use plotters::coord::Shift;
 use plotters::coord::ranged1d::{DefaultFormatting, KeyPointHint, Ranged};
 use plotters::coord::types::RangedCoordf64;
 use plotters::element::DashedPathElement;
 use plotters::prelude::*;
 pub use plotters::style::RGBColor as Colour;
-use plotters::style::register_font;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 /// Colours that colour-blind people can tell apart (after Okabe and Ito, "Color Universal Design",
@@ -106,8 +99,7 @@ impl Panel {
     }
 }
 
-/// Charts are drawn at this size. The PNG has half the width and height, which makes all edges
-/// smooth.
+/// Width and height of the SVG's `viewBox`. All other lengths use the same unit.
 const SIZE: (u32, u32) = (3840, 2160);
 const MARGIN: i32 = 106;
 /// Height of a panel's heading, which contains the label and the legend.
@@ -126,14 +118,12 @@ const AIR: f64 = 1.12;
 const LABEL_ROWS: i32 = 8;
 const LABEL_HEIGHT: i32 = 50;
 const GRID: Colour = Colour(0xe3, 0xe6, 0xea);
-/// Browsers show an SVG with the first of these fonts that they have. The fonts in the binary are
-/// registered under this whole text.
+/// Browsers show an SVG with the first of these fonts that they have.
 const FONT: &str = "Roboto, 'Helvetica Neue', Arial, sans-serif";
-const REGULAR: &[u8] = include_bytes!("../../assets/roboto-regular-subset.ttf");
-const MEDIUM: &[u8] = include_bytes!("../../assets/roboto-medium-subset.ttf");
 
-type Drawn<DB> = Result<(), DrawingAreaErrorKind<<DB as DrawingBackend>::ErrorType>>;
-type Chart<'a, DB> = ChartContext<'a, DB, Cartesian2d<Ruler, Ruler>>;
+type Drawn = Result<(), DrawingAreaErrorKind<std::io::Error>>;
+type Area<'a, Coordinates = Shift> = DrawingArea<SVGBackend<'a>, Coordinates>;
+type Chart<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<Ruler, Ruler>>;
 
 impl Axis {
     /// Returns a linear axis that begins at 0.
@@ -219,17 +209,6 @@ impl Ranged for Ruler {
 }
 
 impl Figure {
-    /// Returns the chart as a PNG of 1920 by 1080 pixels, the size of a slide.
-    pub fn png(&self) -> Vec<u8> {
-        let (width, height) = SIZE;
-        let mut image = RgbImage::new(width, height);
-        self.draw(BitMapBackend::with_buffer(&mut image, SIZE)).expect("memory can be drawn on");
-        let mut png = Cursor::new(Vec::new());
-        let half = thumbnail(&image, width / 2, height / 2);
-        half.write_to(&mut png, ImageFormat::Png).expect("a picture can be written to memory");
-        png.into_inner()
-    }
-
     /// Returns an `<svg>` element for a file or a web page. The element names its fonts but does
     /// not contain them.
     pub fn svg(&self) -> String {
@@ -239,7 +218,7 @@ impl Figure {
         text.replacen(&format!("width=\"{}\" height=\"{}\" ", SIZE.0, SIZE.1), "", 1)
     }
 
-    fn draw<DB: DrawingBackend>(&self, backend: DB) -> Drawn<DB> {
+    fn draw(&self, backend: SVGBackend<'_>) -> Drawn {
         let root = backend.into_drawing_area();
         root.fill(&WHITE)?;
         let (right, bottom) = (SIZE.0 as i32 - MARGIN, SIZE.1 as i32 - 55);
@@ -261,12 +240,7 @@ impl Figure {
     }
 
     /// Draws a panel. `x_labels` is the height of the x axis's labels; 0 hides them.
-    fn panel<DB: DrawingBackend>(
-        &self,
-        panel: &Panel,
-        area: &DrawingArea<DB, Shift>,
-        x_labels: i32,
-    ) -> Drawn<DB> {
+    fn panel(&self, panel: &Panel, area: &Area<'_>, x_labels: i32) -> Drawn {
         let line = HEADING / 2;
         write(area, (0, line), HPos::Left, &bold(54, INK), &panel.y.label)?;
         let (mut right, legend) = (area.dim_in_pixel().0 as i32, regular(49, INK));
@@ -314,7 +288,7 @@ impl Figure {
 }
 
 impl Series {
-    fn draw<DB: DrawingBackend>(&self, chart: &mut Chart<'_, DB>, axis: &Axis) -> Drawn<DB> {
+    fn draw(&self, chart: &mut Chart<'_, '_>, axis: &Axis) -> Drawn {
         let line = self.colour.stroke_width(6);
         for run in self.points.split(|(_, y)| !axis.can_show(*y)) {
             let run = run.iter().copied();
@@ -334,11 +308,11 @@ impl Series {
 impl Mark {
     /// Draws the mark, and adds its label to `labels`: the horizontal range of each label, and its
     /// distance from the top, in pixels.
-    fn draw<DB: DrawingBackend>(
+    fn draw(
         &self,
-        area: &DrawingArea<DB, Cartesian2d<Ruler, Ruler>>,
+        area: &Area<'_, Cartesian2d<Ruler, Ruler>>,
         labels: &mut Vec<(Range<i32>, i32)>,
-    ) -> Drawn<DB> {
+    ) -> Drawn {
         let (xs, ys) = (area.get_x_range(), area.get_y_range());
         let (line, label, colour) = match self {
             Self::At { x, label, colour } => ([(*x, ys.end), (*x, ys.start)], label, colour),
@@ -375,35 +349,17 @@ impl Mark {
     }
 }
 
-fn write<DB: DrawingBackend>(
-    area: &DrawingArea<DB, Shift>,
-    at: (i32, i32),
-    side: HPos,
-    style: &TextStyle<'_>,
-    words: &str,
-) -> Drawn<DB> {
+fn write(area: &Area<'_>, at: (i32, i32), side: HPos, style: &TextStyle<'_>, words: &str) -> Drawn {
     // plotters draws capital letters a little too high, so move the text down.
     area.draw_text(words, &style.pos(Pos::new(side, VPos::Center)), (at.0, at.1 + 8))
 }
 
 fn regular(size: u32, colour: Colour) -> TextStyle<'static> {
-    styled(size, FontStyle::Normal, colour)
+    (FONT, size).into_font().color(&colour)
 }
 
 fn bold(size: u32, colour: Colour) -> TextStyle<'static> {
-    styled(size, FontStyle::Bold, colour)
-}
-
-fn styled(size: u32, style: FontStyle, colour: Colour) -> TextStyle<'static> {
-    static REGISTERED: LazyLock<()> = LazyLock::new(|| {
-        for (style, bytes) in [(FontStyle::Normal, REGULAR), (FontStyle::Bold, MEDIUM)] {
-            // `expect` does not work on the `Result`, because `InvalidFont` does not implement
-            // `Debug`.
-            register_font(FONT, style, bytes).ok().expect("the fonts in the binary are valid");
-        }
-    });
-    LazyLock::force(&REGISTERED);
-    TextStyle { color: colour.to_backend_color(), ..(FONT, size, style).into_text_style(&SIZE) }
+    (FONT, size, FontStyle::Bold).into_font().color(&colour)
 }
 
 #[cfg(test)]
@@ -433,19 +389,6 @@ mod tests {
             footer: String::new(),
             x: Axis { label: "Seconds".into(), ..Axis::default() },
             panels: vec![throughput, latency],
-        }
-    }
-
-    #[test]
-    fn png_is_a_slide_with_the_figures_colours() {
-        let picture = image::load_from_memory(&figure().png()).unwrap().into_rgb8();
-        assert_eq!(picture.dimensions(), (1920, 1080));
-        for (colour, pixels_min) in
-            [(colours::RED, 300), (colours::INK, 1000), (Colour(255, 255, 255), 1_000_000)]
-        {
-            let wanted = image::Rgb([colour.0, colour.1, colour.2]);
-            let found = picture.pixels().filter(|pixel| **pixel == wanted).count();
-            assert!(found > pixels_min, "{colour:?}: {found}");
         }
     }
 

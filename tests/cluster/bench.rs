@@ -76,13 +76,11 @@ fn a_mix_is_verified_and_its_files_agree_with_the_report() {
     std::fs::write(secrets.join("b.bin"), [7; 3000]).expect("written");
     let args = format!(
         "--mode embed=50,extract=30,roundtrip=10,commit=10 --clients 4 --reqs 15 --verify \
-         --secret {} --cover {} --json {} --csv {} --hdr-out {} --plot {}",
+         --secret {} --cover {} --json {} --plot {}",
         secrets.display(),
         Path::new(env!("CARGO_MANIFEST_DIR")).join("assets/astronaut.png").display(),
         path("run.json").display(),
-        path("run.csv").display(),
-        path("run.hgrm").display(),
-        path("run.png").display(),
+        path("run.svg").display(),
     );
     let (_, output) = finished(bench(&cluster, &args), 0);
     let said = String::from_utf8_lossy(&output.stdout);
@@ -98,11 +96,10 @@ fn a_mix_is_verified_and_its_files_agree_with_the_report() {
     assert_eq!(report["per_node"]["n1"]["ok"], 60, "{report:#}");
     assert_eq!((report["covers"].as_u64(), report["secrets"].as_u64()), (Some(1), Some(2)));
 
-    let of_second = |line: &str| line.split(',').nth(1)?.parse::<u64>().ok();
-    assert_eq!(text("run.csv").lines().skip(1).filter_map(of_second).sum::<u64>(), 60);
-    assert!(text("run.hgrm").contains("Total count    =           60]"), "{}", text("run.hgrm"));
-    let png = std::fs::read(path("run.png")).expect("it was written");
-    assert!(png.starts_with(b"\x89PNG") && png.len() > 10_000);
+    let seconds = report["timeline"].as_array().expect("a timeline");
+    assert_eq!(seconds.iter().filter_map(|second| second["ok"].as_u64()).sum::<u64>(), 60);
+    let svg = text("run.svg");
+    assert!(svg.starts_with("<svg") && svg.contains("60 requests in"), "{svg}");
 }
 
 #[test]

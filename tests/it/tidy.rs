@@ -37,7 +37,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("clap", &["src/cli/"]),
     ("clap_complete", &["src/cli/reference.rs"]),
     ("clap_mangen", &["src/cli/reference.rs"]),
-    ("image", &["src/stego/", "src/tools/plot.rs"]),
+    ("image", &["src/stego/"]),
     ("indicatif", &["src/cli/"]),
     ("multer", &["src/http/"]),
     ("openraft", &["src/consensus/raft/"]),

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 
-use super::LoadArgs;
+use super::BenchArgs;
 use crate::cli::embed::passphrase;
 use crate::cli::files::{self, is_picture};
 use crate::tools::load::Material;
 
-pub(super) fn material(args: &LoadArgs) -> anyhow::Result<Material> {
+pub(super) fn material(args: &BenchArgs) -> anyhow::Result<Material> {
     let covers = read_all(&args.cover, is_picture).context("--cover")?;
     let secrets = read_all(&args.secret, |_| true).context("--secret")?;
     Ok(Material {

@@ -1,8 +1,7 @@
 //! `stegcluster bench`: sends many requests to the cluster, and reports latencies and errors.
-//! `files` reads covers and secrets, `progress` shows the progress, `text` and `picture` render the
-//! report, and `compare` compares two runs.
+//! `files` reads covers and secrets, `progress` shows the progress, and `text` and `picture` render
+//! the report.
 
-mod compare;
 mod files;
 mod picture;
 mod progress;
@@ -55,29 +54,11 @@ const OTHER_FILES: u64 = 128;
 /// A request that fails is retried on another node under the same id, and its latency includes all
 /// attempts. Ctrl-C ends the load with the report so far.
 #[derive(Debug, clap::Args)]
-#[command(
-    args_conflicts_with_subcommands = true,
-    disable_help_subcommand = true,
-    after_help = "Examples:
+#[command(after_help = "Examples:
   stegcluster bench --local 3 --clients 20 --reqs 200
-  stegcluster bench --rate 500 --duration 60s --warm-up 5s --plot run.png --json run.json
-  stegcluster bench --mode embed=70,extract=30 --cover photos/ --secret letters/ --verify
-  stegcluster bench compare before.json after.json"
-)]
+  stegcluster bench --rate 500 --duration 60s --warm-up 5s --plot run.svg --json run.json
+  stegcluster bench --mode embed=70,extract=30 --cover photos/ --secret letters/ --verify")]
 pub struct BenchArgs {
-    #[command(subcommand)]
-    command: Option<BenchCommand>,
-    #[command(flatten)]
-    load: LoadArgs,
-}
-
-#[derive(Debug, clap::Subcommand)]
-enum BenchCommand {
-    Compare(compare::CompareArgs),
-}
-
-#[derive(Debug, clap::Args)]
-struct LoadArgs {
     #[command(flatten)]
     ground: GroundArgs,
     /// Number of clients; with --rate, the maximum [default: 20; 256 with --rate]
@@ -130,15 +111,9 @@ struct LoadArgs {
     /// Also write the report as JSON; `-` is standard output
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Also draw a PNG chart of throughput, latencies and changes of leader over time
-    #[arg(long, value_name = "FILE")]
+    /// Also draw an SVG chart of throughput, latencies and changes of leader over time
+    #[arg(long, value_name = "FILE.svg", value_parser = output::svg_path)]
     plot: Option<PathBuf>,
-    /// Also write the whole latency distribution in HdrHistogram's text format (.hgrm), in ms
-    #[arg(long, value_name = "FILE")]
-    hdr_out: Option<PathBuf>,
-    /// Also write a row for each second, as comma-separated values
-    #[arg(long, value_name = "FILE")]
-    csv: Option<PathBuf>,
 }
 
 fn rate(text: &str) -> Result<f64, String> {
@@ -151,19 +126,15 @@ fn some_time(text: &str) -> Result<Duration, String> {
     if time.is_zero() { Err("must be longer than 0 s".to_owned()) } else { Ok(time) }
 }
 
-/// Runs a load and reports the result, or compares two reports.
+/// Runs a load and reports the result.
 ///
 /// # Errors
 /// Never. Problems are printed, and set the exit code.
 pub fn run(args: BenchArgs) -> anyhow::Result<ExitCode> {
-    let done = match args.command {
-        Some(BenchCommand::Compare(args)) => compare::run(&args),
-        None => load(&args.load),
-    };
-    Ok(done.unwrap_or_else(|error| output::fail(exit::COULD_NOT_RUN, &format!("{error:#}"))))
+    Ok(load(&args).unwrap_or_else(|error| output::fail(exit::COULD_NOT_RUN, &format!("{error:#}"))))
 }
 
-fn load(args: &LoadArgs) -> anyhow::Result<ExitCode> {
+fn load(args: &BenchArgs) -> anyhow::Result<ExitCode> {
     let interrupt = interrupt()?;
     // Check the output files first: an error after the load would waste the run.
     args.check_outputs()?;
@@ -176,9 +147,9 @@ fn load(args: &LoadArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(code))
 }
 
-impl LoadArgs {
+impl BenchArgs {
     fn check_outputs(&self) -> anyhow::Result<()> {
-        let all = [&self.json, &self.plot, &self.hdr_out, &self.csv];
+        let all = [&self.json, &self.plot];
         for path in all.into_iter().flatten().filter(|path| !is_std(path)) {
             let opened = std::fs::File::options().append(true).create(true).open(path);
             opened.with_context(|| format!("cannot write {}", path.display()))?;
@@ -191,19 +162,13 @@ impl LoadArgs {
             output::write_json(path, report)?;
         }
         if let Some(path) = &self.plot {
-            output::write(path, picture::figure(report, &totals.slices.rows()).png())?;
-        }
-        if let Some(path) = &self.hdr_out {
-            output::write(path, totals.latency.hgrm())?;
-        }
-        if let Some(path) = &self.csv {
-            output::write(path, report.csv())?;
+            output::write(path, picture::figure(report, &totals.slices.rows()).svg())?;
         }
         Ok(())
     }
 }
 
-fn measure(args: &LoadArgs, interrupt: &Interrupt) -> anyhow::Result<(BenchReport, Totals)> {
+fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<(BenchReport, Totals)> {
     let plan = plan(args)?;
     // Keep `ground` until the load is over: dropping it stops the local nodes.
     let mut ground = match args.ground.local {
@@ -256,7 +221,7 @@ fn measure(args: &LoadArgs, interrupt: &Interrupt) -> anyhow::Result<(BenchRepor
     Ok((report, totals))
 }
 
-fn plan(args: &LoadArgs) -> anyhow::Result<LoadPlan> {
+fn plan(args: &BenchArgs) -> anyhow::Result<LoadPlan> {
     let usual = if args.rate.is_some() { CLIENTS_OPEN } else { CLIENTS_CLOSED };
     let clients = args.clients.unwrap_or(usual) as usize;
     let usual = args.duration.is_none().then_some(REQUESTS);
@@ -303,9 +268,9 @@ mod tests {
         bench: BenchArgs,
     }
 
-    fn parsed(line: &str) -> Result<LoadArgs, String> {
+    fn parsed(line: &str) -> Result<BenchArgs, String> {
         let words = std::iter::once("bench").chain(line.split_whitespace());
-        Line::try_parse_from(words).map(|line| line.bench.load).map_err(|error| error.to_string())
+        Line::try_parse_from(words).map(|line| line.bench).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -331,6 +296,7 @@ mod tests {
             ("--rate 5 --duration 1s --reqs 2", "cannot be used with"),
             ("--duration 0s", "longer than 0 s"),
             ("--duration 5", "time unit"),
+            ("--plot run.png", "charts are SVG files"),
             ("--clients 0", "1..=10000"),
             ("--mode embed=1,embed=2", "given twice"),
             ("--secret x --secret-bytes 9", "cannot be used with"),

@@ -94,8 +94,6 @@ pub struct Slo {
 enum Measure {
     /// A time and its statistic.
     Time(&'static str, &'static str),
-    /// The longest time of all iterations. If no iteration has this time, the target is met.
-    Longest(&'static str),
     Count(&'static str),
     /// A count as a percentage of all writes.
     Share(&'static str),
@@ -123,18 +121,11 @@ impl Slo {
         Ok(targets)
     }
 
-    /// Returns a target that is missed if `time` is longer than `ms_max` in any iteration.
-    pub fn at_most(time: &'static str, ms_max: f64) -> Self {
-        let (text, measure) = (format!("{time}<={ms_max}"), Measure::Longest(time));
-        Self { text, measure, holds: |value, limit| value <= limit, limit: ms_max }
-    }
-
     /// Returns a sentence if `summary`, the report's summary as JSON, misses the target.
     pub(super) fn missed(&self, summary: &Value) -> Option<String> {
         let count = |name: &str| summary[name].as_f64();
         let (value, unit) = match self.measure {
             Measure::Time(time, stat) => (summary[time][stat].as_f64(), " ms"),
-            Measure::Longest(time) => (summary[time]["max"].as_f64(), " ms"),
             Measure::Count(name) => (count(name), ""),
             Measure::Share(name) => {
                 let writes: f64 = ["ok", "failed", "unknown"].into_iter().filter_map(count).sum();
@@ -142,7 +133,6 @@ impl Slo {
             }
         };
         match value {
-            None if matches!(self.measure, Measure::Longest(_)) => None,
             None => Some(format!("{}: it was not measured", self.text)),
             Some(value) if (self.holds)(value, self.limit) => None,
             Some(value) => Some(format!("{}: it was {}{unit}", self.text, plain(value))),
@@ -267,15 +257,6 @@ mod tests {
                 "view_ms<9: it was not measured",
             ]
         );
-    }
-
-    #[test]
-    fn a_limit_for_each_iteration_holds_for_those_that_have_the_time() {
-        let summary = json!({"client_gap_ms": {"max": 1250.5}, "view_ms": {"max": null}});
-        let missed = |time, ms_max| Slo::at_most(time, ms_max).missed(&summary);
-        let sentence = "client_gap_ms<=1000: it was 1250.5 ms".to_owned();
-        assert_eq!(missed("client_gap_ms", 1000.0), Some(sentence));
-        assert_eq!((missed("client_gap_ms", 1251.0), missed("view_ms", 1.0)), (None, None));
     }
 
     #[test]

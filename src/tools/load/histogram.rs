@@ -3,13 +3,10 @@
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 /// The longest latency that can be recorded: two minutes. Longer ones count as two minutes.
 const MICROS_MAX: u64 = 120_000_000;
-/// How many lines an `.hgrm` file has for each halving of the distance to 100 %. HdrHistogram's own
-/// tools use the same number.
-const HGRM_TICKS: u32 = 5;
 
 /// A histogram of latencies or delays.
 #[derive(Debug, Clone, PartialEq)]
@@ -18,7 +15,7 @@ pub struct Latencies {
 }
 
 /// Percentiles in milliseconds. `None` if nothing was recorded.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Percentiles {
     pub mean: Option<f64>,
     pub p50: Option<f64>,
@@ -65,38 +62,6 @@ impl Latencies {
             max: self.quantile_ms(1.0),
         }
     }
-
-    /// Returns the percentile distribution in milliseconds, in HdrHistogram's text format
-    /// (`.hgrm`), which its plotting tools read.
-    pub fn hgrm(&self) -> String {
-        let mut text = format!(
-            "{:>12} {:>14} {:>10} {:>14}\n\n",
-            "Value", "Percentile", "TotalCount", "1/(1-Percentile)"
-        );
-        let mut total = 0;
-        for step in self.micros.iter_quantiles(HGRM_TICKS) {
-            total += step.count_since_last_iteration();
-            let value = step.value_iterated_to() as f64 / 1e3;
-            let quantile = step.quantile_iterated_to();
-            text += &format!("{value:12.3} {quantile:2.12} {total:10}");
-            if quantile < 1.0 {
-                text += &format!(" {:14.2}", 1.0 / (1.0 - quantile));
-            }
-            text.push('\n');
-        }
-        let buckets = self.micros.buckets();
-        let sub_buckets = (2 * 10u32.pow(u32::from(self.micros.sigfig()))).next_power_of_two();
-        text += &format!(
-            "#[Mean    = {:12.3}, StdDeviation   = {:12.3}]\n\
-             #[Max     = {:12.3}, Total count    = {:12}]\n\
-             #[Buckets = {buckets:12}, SubBuckets     = {sub_buckets:12}]\n",
-            self.micros.mean() / 1e3,
-            self.micros.stdev() / 1e3,
-            self.micros.max() as f64 / 1e3,
-            self.micros.len(),
-        );
-        text
-    }
 }
 
 #[cfg(test)]
@@ -116,26 +81,6 @@ mod tests {
         close(percentiles.p50, 500.0);
         close(percentiles.p99, 990.0);
         close(percentiles.max, 1000.0);
-    }
-
-    #[test]
-    fn the_percentile_file_is_as_hdrhistogram_writes_it() {
-        let mut latencies = Latencies::new(3);
-        (1..=1000).for_each(|ms| latencies.record(Duration::from_millis(ms)));
-        let text = latencies.hgrm();
-        let lines: Vec<&str> = text.lines().collect();
-        assert_eq!(lines[0], "       Value     Percentile TotalCount 1/(1-Percentile)");
-        assert_eq!(lines[1], "");
-        assert_eq!(lines[2], "       1.000 0.000000000000          1           1.00");
-        let half = lines.iter().find(|line| line.contains("0.500000000000")).unwrap();
-        assert_eq!(
-            half.split_whitespace().skip(1).collect::<Vec<_>>(),
-            ["0.500000000000", "500", "2.00"]
-        );
-        assert_eq!(lines[lines.len() - 4].split_whitespace().count(), 3);
-        assert!(lines[lines.len() - 3].starts_with("#[Mean    =      500."), "{text}");
-        assert!(lines[lines.len() - 2].ends_with("Total count    =         1000]"), "{text}");
-        assert!(Latencies::new(3).hgrm().contains("Total count    =            0]"));
     }
 
     #[test]

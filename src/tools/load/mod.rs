@@ -1,10 +1,8 @@
 //! Puts load on a cluster and measures what clients see: latencies, the longest gap without a
 //! success, a timeline. This module uses only the public API of the nodes.
 //!
-//! Begin with [`generator::run`]. `plan` has the settings, `meter` counts the results and measures
-//! the longest gap, and `compare` decides whether two runs differ by more than noise.
+//! Begin with [`generator::run`]. `plan` has the settings, and `meter` counts the results.
 
-pub mod compare;
 pub mod generator;
 pub mod histogram;
 pub mod meter;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::histogram::Percentiles;
 use super::meter::{Part, Totals};
@@ -13,7 +13,7 @@ use crate::clock::{self, Instant, millis};
 use crate::tools::client::Client;
 
 /// The report that `bench --json` writes. Times are in milliseconds unless a name says otherwise.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct BenchReport {
     pub schema: u32,
     /// Version of the program.
@@ -71,7 +71,7 @@ pub struct BenchReport {
 }
 
 /// Requests of one mode, or of one node.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct PartReport {
     pub ok: u64,
     pub failed: u64,
@@ -85,7 +85,7 @@ impl From<&Part> for PartReport {
 }
 
 /// A node became leader.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct LeaderChangeReport {
     /// Seconds since counting began. Negative during the warm-up.
     pub t_s: f64,
@@ -143,27 +143,6 @@ impl BenchReport {
             failures: totals.failures.iter().cloned().collect(),
         }
     }
-
-    /// Returns the timeline as comma-separated values (RFC 4180), one row for each second.
-    pub fn csv(&self) -> String {
-        let mut text = "t_s,ok,failed,p50_ms,p90_ms,p99_ms,max_ms,leader\r\n".to_owned();
-        let ms = |value: Option<f64>| value.map(|ms| format!("{ms:.3}")).unwrap_or_default();
-        for row in &self.timeline {
-            text += &format!(
-                "{},{},{},{},{},{},{},{}\r\n",
-                row.t_s,
-                row.ok,
-                row.failed,
-                ms(row.p50_ms),
-                ms(row.p90_ms),
-                ms(row.p99_ms),
-                ms(row.max_ms),
-                // Node names contain neither commas nor quotes.
-                row.leader.as_deref().unwrap_or_default(),
-            );
-        }
-        text
-    }
 }
 
 fn changes(learned: &Learned, started: Instant) -> Vec<LeaderChangeReport> {
@@ -177,20 +156,4 @@ fn changes(learned: &Learned, started: Instant) -> Vec<LeaderChangeReport> {
         term: change.term,
     };
     learned.changes.iter().map(report).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn csv_has_a_row_for_each_second() {
-        let (p50_ms, p99_ms) = (Some(1.0), Some(2.0));
-        let second =
-            Second { ok: 4, p50_ms, p99_ms, leader: Some("n1".into()), ..Second::default() };
-        let csv = BenchReport { timeline: vec![second], ..BenchReport::default() }.csv();
-        let lines: Vec<&str> = csv.split("\r\n").collect();
-        assert_eq!(lines[1], "0,4,0,1.000,,2.000,,n1");
-        assert_eq!(lines[0].split(',').count(), lines[1].split(',').count());
-    }
 }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::histogram::Latencies;
 
 /// One row: a second of a load, or a slice of another length.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Second {
     /// Start of this row, in seconds since counting began.
     pub t_s: f64,

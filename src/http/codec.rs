@@ -16,10 +16,11 @@ use crate::api::codec::{
     WantedFormat,
 };
 use crate::clock;
+use crate::consensus::submit::Submitted;
 use crate::ident::RecordId;
 use crate::limits::BODY_BYTES_MAX;
 use crate::record::{Durability, Method, Record};
-use crate::service::{EmbedRequest, Embedded, Kind, MarkRequest, Marked, ServiceError, Submitted};
+use crate::service::{EmbedRequest, Embedded, Kind, MarkRequest, Marked, ServiceError};
 use crate::stego::{Metadata, Passphrase, copy_name, sniff_mime};
 use crate::tools::client::percent_encode;
 

@@ -10,13 +10,13 @@ use http::header::{ALLOW, HeaderValue, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE};
 use super::reply::{self, Response};
 use crate::api::problem::{Code, CoverSize, Problem};
 use crate::consensus::solo::JournalError;
+use crate::consensus::submit::SubmitError;
 use crate::host::net::crowd::Crowded;
 use crate::host::store::StoreError;
 use crate::ident::NodeName;
 use crate::limits;
 use crate::service::ServiceError;
 use crate::service::operate::OperateError;
-use crate::service::submit::SubmitError;
 use crate::stego::StegoError;
 use crate::trust::access::Role;
 

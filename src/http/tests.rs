@@ -16,6 +16,7 @@ use super::*;
 use crate::api::cluster::{ClusterStatus, NodeStatus};
 use crate::consensus::ledger::query::Ledger;
 use crate::consensus::solo::Journal;
+use crate::consensus::submit::{LedgerAccess, LedgerFuture, Submitted};
 use crate::host::rt::ClientRt;
 use crate::observe::events::Events;
 use crate::observe::metrics::Metrics;
@@ -23,9 +24,8 @@ use crate::observe::recent::Recent;
 use crate::observe::traffic::Traffic;
 use crate::pool::Pool;
 use crate::record::{Durability, Record};
-use crate::service::leader::Submitted;
 use crate::service::operate::Operator;
-use crate::service::{LedgerAccess, LedgerFuture, RequestStats, ServiceParts};
+use crate::service::{RequestStats, ServiceParts};
 use crate::trust::{Keyring, MarkKey};
 
 /// All calls, by method and path. Add a new route here and in `openapi.json`.

@@ -20,6 +20,7 @@ use crate::consensus::peer::link::Links;
 use crate::consensus::peer::routes::Routes;
 use crate::consensus::raft::{self, Consensus, HandOverError, LateConsensus};
 use crate::consensus::solo::{Drain, Journal, Sink, Solo};
+use crate::consensus::submit::{FormerCluster, LedgerOrJournal, Submitter};
 use crate::consensus::view::LeaderView;
 use crate::host::datadir::DataDir;
 use crate::host::net::gate::Gate;
@@ -33,8 +34,6 @@ use crate::limits;
 use crate::observe::events::{Change, Events};
 use crate::observe::metrics::Metrics;
 use crate::observe::warnings::Warnings;
-use crate::service::submit::Submitter;
-use crate::service::{FormerCluster, LedgerOrJournal};
 #[cfg(sim)]
 use crate::sim::sabotage::{self, Bug};
 use crate::trust::PeerTrust;

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Permit, Service, ServiceError, Submitted, cost};
+use super::{Permit, Service, ServiceError, cost};
 use crate::api::analysis::Quality;
 use crate::api::codec::{CoverInfo, WantedFormat};
 use crate::clock;
+use crate::consensus::submit::Submitted;
 use crate::ident::{RecordId, TokenName};
 use crate::pool::Memory;
 use crate::record::{Digest, Durability, Method, Record};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::operate::OperateError;
-use super::submit::SubmitError;
+use crate::consensus::submit::SubmitError;
 use crate::host::store::StoreError;
 use crate::ident::RecordId;
 use crate::stego::StegoError;

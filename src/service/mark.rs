@@ -7,12 +7,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
-use super::submit::SubmitError;
-use super::{Permit, Service, ServiceError, Submitted, cost};
+use super::{Permit, Service, ServiceError, cost};
 use crate::api::cluster::{Condition, MarkKeysRequest};
 use crate::api::codec::Consistency;
 use crate::clock;
 use crate::consensus::ledger::apply::MARK_KEYS_MAX;
+use crate::consensus::submit::{SubmitError, Submitted};
 use crate::ident::{RecordId, TokenName};
 use crate::limits::SUBMIT_MAX;
 use crate::mark::{Key, Marker, Reader};

@@ -2,24 +2,19 @@
 //! use case is one of its methods.
 //!
 //! The use cases know neither HTTP nor Raft. Picture work runs on the [`Pool`], records go through
-//! [`LedgerAccess`], and operators' commands go to the [`Operator`]. Only `submit`, `batch` and
-//! `leader` know Raft: they bring records to the leader.
+//! [`LedgerAccess`], and operators' commands go to the [`Operator`].
 
 mod admission;
-mod batch;
 mod cost;
 mod covers;
 mod digests;
 mod embed;
 mod error;
 mod extract;
-pub mod leader;
 mod mark;
 pub mod operate;
 mod records;
-mod solo;
 mod stats;
-pub mod submit;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
@@ -38,10 +33,8 @@ pub use self::admission::{Kind, Permit, body_share};
 pub use self::embed::{EmbedRequest, Embedded};
 pub use self::error::ServiceError;
 pub use self::extract::Extracted;
-pub use self::leader::Submitted;
 pub use self::mark::{MarkRequest, Marked};
 pub use self::records::RecordsPage;
-pub use self::solo::{FormerCluster, LedgerAccess, LedgerFuture, LedgerOrJournal};
 pub use self::stats::{About, RequestStats};
 
 use self::admission::Admission;
@@ -50,6 +43,7 @@ use self::mark::Marks;
 use self::operate::{Done, Operation, Operator};
 use crate::api::cluster::{ClusterStatus, Mode};
 use crate::api::codec::CapacityResponse;
+use crate::consensus::submit::LedgerAccess;
 use crate::host::rt::ClientRt;
 use crate::ident::{NodeName, TokenName};
 use crate::observe::events::Events;
@@ -70,7 +64,7 @@ pub struct ServiceParts {
     /// Runs the service's own tasks. Cancelling its token also ends open event streams.
     pub rt: ClientRt,
     pub node: NodeName,
-    /// Access to the ledger. A real node uses [`LedgerOrJournal`].
+    /// Access to the ledger. A real node uses `LedgerOrJournal`.
     pub ledger: Arc<dyn LedgerAccess>,
     pub pool: Pool,
     /// The cover for requests without one.

@@ -7,13 +7,12 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use tokio::sync::mpsc;
 
-use super::leader::Submitted;
-use super::submit::SubmitError;
 use super::{Service, ServiceError};
 use crate::api::cluster::RestoreResponse;
 use crate::api::codec::Consistency;
 use crate::clock;
 use crate::consensus::solo::KnownRecords;
+use crate::consensus::submit::{SubmitError, Submitted};
 use crate::host::store::StoreError;
 use crate::ident::{RecordId, TokenName};
 use crate::limits;

@@ -7,15 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 
-use super::leader::Submitted;
 use super::operate::{OperateJob, Operator};
-use super::submit::SubmitError;
-use super::{LedgerAccess, LedgerFuture, RequestStats, Service, ServiceParts};
+use super::{RequestStats, Service, ServiceParts};
 use crate::api::cluster::ClusterStatus;
 use crate::consensus::ledger::apply::{Applier, LedgerState};
 use crate::consensus::ledger::query::Ledger;
 use crate::consensus::ledger::{Command, Outcome};
 use crate::consensus::solo::Journal;
+use crate::consensus::submit::{LedgerAccess, LedgerFuture, SubmitError, Submitted};
 use crate::host::rt::ClientRt;
 use crate::host::store::{Durability, MemoryStore, Store};
 use crate::observe::events::Events;

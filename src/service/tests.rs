@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 
-use super::submit::SubmitError;
 use super::testing::{Bench, MemoryLedger};
 use super::{EmbedRequest, Kind, Permit, Service, ServiceError};
 use crate::api::codec::{Consistency, Match, WantedFormat};
+use crate::consensus::submit::SubmitError;
 use crate::record::{Digest, Durability, Method};
 use crate::stego::{Metadata, Passphrase, StegoError};
 

@@ -16,7 +16,7 @@ const LAYERS: &[&[&str]] = &[
     &["client", "ledger", "peer"],
     &["detector", "fleet", "load", "solo"],
     &["drill", "raft"],
-    &["formation"],
+    &["formation", "submit"],
     &["service"],
     &["http"],
     &["node"],
@@ -62,8 +62,8 @@ const CRATES: &[(&str, &[&str])] = &[
 /// Names of the wall clock, and the modules that must not use them. These modules help to decide
 /// who leads, which must not depend on a clock that can jump. They use the monotonic `clock::now`.
 const WALL_CLOCK: [&str; 3] = ["unix_ms", "SystemTime", "UNIX_EPOCH"];
-const TIMELESS: [&str; 8] =
-    ["detector", "formation", "ledger", "net", "peer", "raft", "rt", "store"];
+const TIMELESS: [&str; 9] =
+    ["detector", "formation", "ledger", "net", "peer", "raft", "rt", "store", "submit"];
 
 /// The most lines that a file may have, without tests. Split longer files.
 const LINES_MAX: usize = 600;

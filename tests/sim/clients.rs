@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use stegcluster::clock;
 use stegcluster::consensus::solo::KnownRecords;
+use stegcluster::consensus::submit::{LedgerAccess, LedgerOrJournal, SubmitError};
 use stegcluster::ident::RecordId;
 use stegcluster::record::{Digest, Durability, Method, Record};
-use stegcluster::service::submit::SubmitError;
-use stegcluster::service::{LedgerAccess, LedgerOrJournal};
 use stegcluster::sim::random::Random;
 use stegcluster::sim::{self, process, random};
 

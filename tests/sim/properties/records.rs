@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use stegcluster::consensus::submit::Submitted;
 use stegcluster::ident::RecordId;
 use stegcluster::record::{Digest, Durability, Record};
-use stegcluster::service::leader::Submitted;
 use stegcluster::tools::drill::check::{Listing, check};
 use stegcluster::tools::drill::history::Acked;
 

@@ -3,14 +3,21 @@
 //! The leader commits records, and every other node sends its records to the leader. While the
 //! leader changes, the node waits and retries under the same record id, so that the client sees a
 //! slower answer instead of an error.
+//!
+//! A record passes three steps. `fallback` sends it to the local journal if there is no quorum.
+//! Otherwise this file finds the leader and retries, and `batch` proposes it with other records.
+
+mod batch;
+mod fallback;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::batch::{Entered, Groups, Leader, PUT_ALL};
-use super::leader::{Attempt, NO_QUORUM, Submitted};
+pub use self::batch::Submitted;
+use self::batch::{Attempt, Entered, Groups, Leader, NO_QUORUM, PUT_ALL};
+pub use self::fallback::{FormerCluster, LedgerAccess, LedgerFuture, LedgerOrJournal};
 use crate::api::cluster::Condition;
 use crate::clock;
 use crate::consensus::detector::health::Health;

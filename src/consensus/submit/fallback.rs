@@ -11,8 +11,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use super::leader::Submitted;
-use super::submit::{SubmitError, Submitter};
+use super::{SubmitError, Submitted, Submitter};
 use crate::api::cluster::Condition;
 use crate::consensus::ledger::query::Ledger;
 use crate::consensus::solo::{Entered, Journal, Sink, SinkError, SinkFuture, Solo};

@@ -287,6 +287,13 @@ impl std::fmt::Display for Denial {
     }
 }
 
+impl ClusterStatus {
+    /// Returns the entry in which the responding node describes itself.
+    pub fn own(&self) -> Option<&NodeStatus> {
+        self.nodes.iter().find(|node| Some(&node.id) == self.node.as_ref())
+    }
+}
+
 impl NodeStatus {
     /// Returns the status of a node of which only the addresses are known.
     pub fn unknown(id: NodeName, http_addr: &str, raft_addr: &str) -> Self {

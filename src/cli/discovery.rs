@@ -217,8 +217,8 @@ impl Cluster {
             (Some(ours), Some(theirs)) => ours == theirs,
             _ => {
                 let place = |node: &NodeStatus| (node.id.clone(), node.ip.clone(), node.http_port);
-                let knows = |a: &ClusterStatus, b| {
-                    a.nodes.iter().any(|node| Some(place(node)) == judge::own(b).map(place))
+                let knows = |a: &ClusterStatus, b: &ClusterStatus| {
+                    a.nodes.iter().any(|node| Some(place(node)) == b.own().map(place))
                 };
                 knows(best, status) && knows(status, best)
             }

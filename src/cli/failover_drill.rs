@@ -386,7 +386,7 @@ fn details(report: &DrillReport) -> String {
         rows.push(row(fault, of.iterations, &of.times, failed, unknown));
     }
     if summary.by_fault.len() > 1 {
-        let (failed, unknown) = (summary.failed, summary.unknown);
+        let (failed, unknown) = (summary.counts.failed, summary.counts.unknown);
         rows.push(row("all", report.iterations.len(), &summary.times, failed, unknown));
     }
     let mut text = "\n".to_owned() + &output::table(&head, &rows);
@@ -396,10 +396,10 @@ fn details(report: &DrillReport) -> String {
     }
     text += &format!(
         "load: ok {}, failed {}, unknown {}, retried {}; longest gap {} ms; seed {}\n",
-        summary.ok,
-        summary.failed,
-        summary.unknown,
-        summary.retried,
+        summary.counts.ok,
+        summary.counts.failed,
+        summary.counts.unknown,
+        summary.counts.retried,
         output::ms(Some(summary.max_gap_ms)),
         report.seed
     );

@@ -87,7 +87,7 @@ pub fn best(asked: Vec<Asked>) -> Result<ClusterStatus, ClientError> {
 fn merged(best: &ClusterStatus, said: &[&ClusterStatus]) -> ClusterStatus {
     let mut merged = best.clone();
     for node in &mut merged.nodes {
-        let Some(own) = said.iter().find_map(|status| own(status).filter(|own| own.id == node.id))
+        let Some(own) = said.iter().find_map(|status| status.own().filter(|own| own.id == node.id))
         else {
             continue;
         };
@@ -127,11 +127,6 @@ fn merged(best: &ClusterStatus, said: &[&ClusterStatus]) -> ClusterStatus {
     merged
 }
 
-/// Returns the entry in which the answering node describes itself.
-pub fn own(status: &ClusterStatus) -> Option<&NodeStatus> {
-    status.nodes.iter().find(|node| Some(&node.id) == status.node.as_ref())
-}
-
 /// Finds contradictions between the answers.
 fn disagreements(best: &ClusterStatus, said: &[&ClusterStatus]) -> Vec<String> {
     let mut found = Vec::new();
@@ -165,7 +160,7 @@ fn disagreements(best: &ClusterStatus, said: &[&ClusterStatus]) -> Vec<String> {
             found.push(format!("{chief} has the voters {ours}; {other} has {theirs}"));
         }
     }
-    let ledgers: Vec<&NodeStatus> = said.iter().copied().filter_map(own).collect();
+    let ledgers: Vec<&NodeStatus> = said.iter().copied().filter_map(ClusterStatus::own).collect();
     for (at, node) in ledgers.iter().enumerate() {
         let differs = |other: &&&NodeStatus| {
             other.records == node.records && other.ledger_head != node.ledger_head
@@ -195,14 +190,16 @@ fn in_conflict(said: &[&ClusterStatus]) -> bool {
     let mut leaders: Vec<(u64, &str)> = said.iter().copied().filter_map(leads).collect();
     leaders.sort_unstable();
     leaders.dedup();
-    let ledgers = || said.iter().copied().filter_map(own).filter(|own| own.ledger_head.is_some());
+    let ledgers = || {
+        said.iter().copied().filter_map(ClusterStatus::own).filter(|own| own.ledger_head.is_some())
+    };
     let diverged = ledgers()
         .any(|a| ledgers().any(|b| a.records == b.records && a.ledger_head != b.ledger_head));
     strangers || diverged || leaders.windows(2).any(|pair| pair[0].0 == pair[1].0)
 }
 
 fn leads(status: &ClusterStatus) -> Option<(u64, &str)> {
-    let own = own(status)?;
+    let own = status.own()?;
     let leads = own.role == Role::Leader && own.mode == Mode::Normal;
     leads.then(|| (own.term, own.id.as_str()))
 }

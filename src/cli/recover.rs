@@ -160,7 +160,7 @@ fn listens(server: &Server) -> bool {
 
 fn answer(member: &Member, status: Option<&ClusterStatus>) -> String {
     let (name, address) = (&member.name, &member.http_addr);
-    let log = status.and_then(super::judge::own).map(|own| own.last_log);
+    let log = status.and_then(ClusterStatus::own).map(|own| own.last_log);
     match log {
         Some(log) => format!(
             "{name} at {address}: answers; its log ends with entry {} of term {}\n",
@@ -183,8 +183,8 @@ fn object(survivor: &Survivor, others: &Others) -> anyhow::Result<()> {
          the cluster works again",
         alive.len()
     );
-    let is_newer = |status| {
-        super::judge::own(status).is_some_and(|own| own.last_log > survivor.survey.last_log)
+    let is_newer = |status: &ClusterStatus| {
+        status.own().is_some_and(|own| own.last_log > survivor.survey.last_log)
     };
     if let Some((member, _)) = alive.iter().find(|(_, status)| is_newer(status)) {
         bail!("{} has a newer log than this node: recover that one instead", member.name);

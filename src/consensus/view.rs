@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use crate::ident::{LogPosition, NodeName, RaftId, Term};
 
@@ -103,4 +104,9 @@ impl LeaderView {
     pub fn quorum_size(&self) -> usize {
         self.voters().count() / 2 + 1
     }
+}
+
+/// Stores `value`, and wakes the receivers only if it differs from the previous one.
+pub(crate) fn publish<T: PartialEq>(channel: &watch::Sender<T>, value: T) {
+    channel.send_if_modified(|current| std::mem::replace(current, value) != *current);
 }

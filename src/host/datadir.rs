@@ -141,7 +141,7 @@ impl DataDir {
     pub fn open_marked(path: &Path, node: &NodeName) -> Result<Self, DataDirError> {
         let lock = files::open_folder(path)?;
         let identity = match load_value(&path.join(IDENTITY_FILE))? {
-            Some(found) => read_identity(path, found, node)?,
+            Some(found) => parse_identity(path, found)?,
             None => {
                 let identity = Identity {
                     format: FORMAT_OLDEST,
@@ -157,6 +157,10 @@ impl DataDir {
                 identity
             }
         };
+        if identity.node != *node {
+            let (owner, node) = (identity.node, node.clone());
+            return Err(DataDirError::OtherNode { path: path.to_owned(), owner, node });
+        }
         let remains = Mutex::new(damage::load(path)?);
         Ok(Self { path: path.to_owned(), _lock: lock, remains, identity: Mutex::new(identity) })
     }
@@ -308,19 +312,6 @@ fn parse_identity(path: &Path, found: serde_json::Value) -> Result<Identity, Dat
         return Err(DataDirError::NewerFormat { path: path.to_owned(), found: format });
     }
     open_json(&path.join(IDENTITY_FILE), found)
-}
-
-fn read_identity(
-    path: &Path,
-    found: serde_json::Value,
-    node: &NodeName,
-) -> Result<Identity, DataDirError> {
-    let identity = parse_identity(path, found)?;
-    if identity.node != *node {
-        let (owner, node) = (identity.node, node.clone());
-        return Err(DataDirError::OtherNode { path: path.to_owned(), owner, node });
-    }
-    Ok(identity)
 }
 
 fn load_value(path: &Path) -> Result<Option<serde_json::Value>, DataDirError> {

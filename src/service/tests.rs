@@ -3,6 +3,8 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::Semaphore;
 
 use super::testing::{Bench, MemoryLedger};
@@ -180,13 +182,8 @@ async fn a_secret_too_large_for_the_clients_cover_is_refused_and_the_nodes_own_g
     let service = &bench.service;
     let available = service.own_capacity(None, None, false).await.unwrap().cover.capacity_bytes;
     // Random bytes, because compression cannot make them smaller.
-    let mut noise = 1_u64;
-    let secret: Vec<u8> = (0..=available * 3)
-        .map(|_| {
-            noise = noise.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            (noise >> 56) as u8
-        })
-        .collect();
+    let mut secret = vec![0_u8; available as usize * 3 + 1];
+    SmallRng::seed_from_u64(1).fill(&mut secret[..]);
     let mut large = request(None, b"");
     (large.secret, large.bits, large.method) = (secret.clone().into(), None, None);
     large.cover = Some(service.parts().default_cover.clone());

@@ -7,6 +7,8 @@ use std::fs;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
 use stegcluster::host::datadir::{DataDir, DataDirError};
 use stegcluster::host::store::{Column, Disk, Expected, Reader as _, RocksStore, WatchedStore};
 
@@ -16,19 +18,6 @@ use crate::support::{Client, Cluster, PATIENCE, commit_all, copy_folder, poll};
 const FLIPS: u64 = 60;
 /// Flips in the test with a whole cluster.
 const ROUNDS: usize = 12;
-
-/// A random number generator (SplitMix64) in this file, so that a seed always gives the same flips.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut word = self.0;
-        word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((word ^ (word >> 31)) % bound as u64) as usize
-    }
-}
 
 fn asked(variable: &str, default: u64) -> u64 {
     let given = std::env::var(variable).ok().and_then(|number| number.parse().ok());
@@ -66,9 +55,9 @@ fn files(folder: &Path) -> BTreeMap<String, Vec<PathBuf>> {
     kinds
 }
 
-fn flip(path: &Path, random: &mut Random) -> String {
+fn flip(path: &Path, random: &mut SmallRng) -> String {
     let mut bytes = fs::read(path).expect("it is there");
-    let (at, bit) = (random.below(bytes.len()), random.below(8));
+    let (at, bit) = (random.random_range(0..bytes.len()), random.random_range(0..8));
     bytes[at] ^= 1 << bit;
     fs::write(path, bytes).expect("it can be written");
     format!("{}, byte {at}, bit {bit}", path.display())
@@ -132,7 +121,7 @@ fn no_flipped_bit_changes_what_a_node_knows() {
     assert!(truth.1.len() > 300, "{} pairs", truth.1.len());
     let seed = seed();
     eprintln!("STEGCLUSTER_FLIP_SEED={seed}");
-    let (mut random, flips) = (Random(seed), asked("STEGCLUSTER_FLIPS", FLIPS));
+    let (mut random, flips) = (SmallRng::seed_from_u64(seed), asked("STEGCLUSTER_FLIPS", FLIPS));
     let kinds: Vec<String> = files(&kept).into_keys().collect();
     for kind in kinds {
         let (mut found, mut harmless) = (0, 0);
@@ -140,7 +129,7 @@ fn no_flipped_bit_changes_what_a_node_knows() {
             let trial = folder.path().join(format!("{kind}-{number}"));
             copy_folder(&kept, &trial);
             let paths = &files(&trial)[&kind];
-            let what = flip(&paths[random.below(paths.len())], &mut random);
+            let what = flip(&paths[random.random_range(0..paths.len())], &mut random);
             match know(&trial) {
                 Ok(known) => {
                     assert!(known == truth, "{what}: wrong data was read without an error");
@@ -160,19 +149,19 @@ fn a_cluster_keeps_everything_whatever_bit_flips_in_one_of_its_nodes() {
     let mut cluster = Cluster::formed(3, &["solo_after=never"]);
     let seed = seed();
     eprintln!("STEGCLUSTER_FLIP_SEED={seed}");
-    let mut random = Random(seed);
+    let mut random = SmallRng::seed_from_u64(seed);
     let mut acknowledged = BTreeSet::new();
     let (mut healed, mut well) = (0, 0);
     for round in 0..ROUNDS {
         let all: Vec<&Client> = cluster.nodes.iter().map(|node| &node.client).collect();
         acknowledged.extend(commit_all(&all, &format!("round-{round}"), 15));
-        let node = random.below(3);
+        let node = random.random_range(0..3);
         cluster.caught_up(node);
         let number = cluster.own(node).and_then(|own| own.raft_id);
         cluster.kill(node);
         let kinds: Vec<Vec<PathBuf>> = files(&cluster.nodes[node].data_dir).into_values().collect();
-        let paths = &kinds[random.below(kinds.len())];
-        let what = flip(&paths[random.below(paths.len())], &mut random);
+        let paths = &kinds[random.random_range(0..kinds.len())];
+        let what = flip(&paths[random.random_range(0..paths.len())], &mut random);
         cluster.start(node);
         let refused = poll(PATIENCE, || {
             let ended = cluster.gone(node, std::time::Duration::ZERO);

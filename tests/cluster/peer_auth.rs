@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::Value;
 use stegcluster::clock;
 use stegcluster::consensus::ledger::transfer::export;
@@ -135,14 +137,8 @@ fn wait_in(log: &Path, text: &str) {
 fn make_noise(addresses: &[&str], hello: &[u8]) {
     const ROUNDS: u64 = 300;
     const FIRST: [u8; 6] = [0x16, 0x01, b'G', b'P', 0, 0xff];
-    // Xorshift (Marsaglia 2003). The random bytes are the same each time.
-    let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut draw = move |below: u64| {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state % below
-    };
+    let mut rng = SmallRng::seed_from_u64(1);
+    let mut draw = move |below: u64| rng.random_range(0..below);
     for round in 0..ROUNDS {
         for address in addresses {
             let bytes = if round % 3 == 0 {

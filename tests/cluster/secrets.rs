@@ -7,6 +7,8 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
 use stegcluster::tools::client::Stop;
 use stegcluster::tools::fleet::{Fleet, FleetPlan};
 use stegcluster::trust::make;
@@ -146,15 +148,8 @@ fn use_one(number: usize, client: &Client) -> Vec<(String, Vec<u8>)> {
     let find = [("file", FILE_NAME, picture), ("passphrase", "", passphrase)];
     let found = post("/api/extract", "application/octet-stream", &find);
     assert_eq!(found.body, secret, "the markers do pass through the node");
-    // Random data, which cannot be compressed: xorshift (Marsaglia 2003).
-    let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut draw = || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        (state >> 32) as u8
-    };
-    let large: Vec<u8> = (0..4 << 20).map(|_| draw()).collect();
+    // Random data, which cannot be compressed.
+    let large: Vec<u8> = SmallRng::seed_from_u64(1).random_iter().take(4 << 20).collect();
     let wrong = [PASSPHRASE, "-and-more"].concat();
     let cases: [(&str, u16, &[Field<'_>]); 6] = [
         ("/api/embed", 200, &hide),

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 use std::process::Output;
 
 use image::RgbImage;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::Value;
 use stegcluster::stego;
 use tempfile::TempDir;
@@ -21,17 +23,17 @@ impl Pictures {
         let clean = image::load_from_memory(stego::default_cover()).unwrap().into_rgb8();
         clean.save(pictures.path("clean.png")).unwrap();
         // Overwrite the lowest bit of every second sample.
-        let mut noise = noise();
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
         let mut spread = clean.clone();
         for sample in spread.iter_mut().step_by(2) {
-            *sample = *sample & !1 | noise() as u8;
+            *sample = *sample & !1 | rng.random_range(0..2_u8);
         }
         spread.save(pictures.path("spread.png")).unwrap();
         // Overwrite two bits of each sample in the upper quarter.
         let mut top = clean.clone();
         let end = top.len() / 4;
         for sample in top.iter_mut().take(end) {
-            *sample = *sample & !3 | (noise() << 1 | noise()) as u8;
+            *sample = *sample & !3 | rng.random_range(0..4_u8);
         }
         top.save(pictures.path("top.png")).unwrap();
         image::imageops::grayscale(&top).save(pictures.path("grey.png")).unwrap();
@@ -68,17 +70,6 @@ impl Pictures {
     }
 }
 
-/// Returns random bits (xorshift64, Marsaglia 2003).
-fn noise() -> impl FnMut() -> u64 {
-    let mut state = 88_172_645_463_325_252_u64;
-    move || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state >> 40 & 1
-    }
-}
-
 #[test]
 fn each_picture_has_a_line() {
     let pictures = Pictures::new();
@@ -86,9 +77,9 @@ fn each_picture_has_a_line() {
     insta::assert_snapshot!(pictures.table(&output), @"
     FILE        SIZE     SAMPLES     PAIRS  RS     WS      FROM TOP  READING
     clean.png   512x512  RGB 8-bit   5.7 %  2.7 %  1.0 %   0.0 %     nothing found
-    spread.png  512x512  RGB 8-bit   51 %   50 %   50 %    0.0 %     about 50 % of samples carry bits
-    top.png     512x512  RGB 8-bit   32 %   31 %   32 %    25 %      about 25 % of samples carry bits, from the top on
-    grey.png    512x512  grey 8-bit  0.9 %  0.2 %  -1.4 %  0.0 %     nothing found
+    spread.png  512x512  RGB 8-bit   51 %   51 %   51 %    0.0 %     about 51 % of samples carry bits
+    top.png     512x512  RGB 8-bit   32 %   30 %   33 %    25 %      about 25 % of samples carry bits, from the top on
+    grey.png    512x512  grey 8-bit  1.3 %  0.2 %  -0.3 %  0.0 %     nothing found
     black.png   8x8      RGB 8-bit   0.0 %  0.0 %  0.0 %   0.0 %     too little to judge by
     ");
     assert_eq!((output.status.code(), stderr(&output).as_str()), (Some(3), ""));

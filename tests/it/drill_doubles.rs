@@ -298,7 +298,7 @@ fn a_cluster_that_never_recovers_gets_a_report() {
     assert_eq!((report.iterations.len(), report.met_targets()), (1, false), "{summary:#?}");
     let why = summary.unfinished.as_ref().unwrap();
     assert!(why.contains("iteration 2") && why.contains("no record was checked"), "{why}");
-    assert!(summary.ok > 0 && !drilled.operations.is_empty(), "{summary:#?}");
+    assert!(summary.counts.ok > 0 && !drilled.operations.is_empty(), "{summary:#?}");
 }
 
 #[test]

@@ -45,7 +45,8 @@ const CRATES: &[(&str, &[&str])] = &[
     ("plotters", &["src/tools/plot.rs"]),
     ("pulp", &["src/mark/", "src/stego/"]),
     ("prometheus", &["src/node/status.rs", "src/observe/"]),
-    ("rand", &["src/consensus/raft/sim_runtime.rs"]),
+    // Simulated code must draw its random numbers from the seed.
+    ("rand", &["src/consensus/raft/sim_runtime.rs", "src/tools/"]),
     ("rcgen", &["src/trust/"]),
     ("realfft", &["src/mark/"]),
     ("rocksdb", &["src/host/store/rocks.rs"]),

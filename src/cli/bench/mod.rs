@@ -143,7 +143,8 @@ fn load(args: &BenchArgs) -> anyhow::Result<ExitCode> {
         output::print(&text::render(&report));
     }
     args.write_outputs(&report, &totals)?;
-    let code = if report.failed > 0 || report.ok == 0 { exit::FAILED } else { exit::OK };
+    let code =
+        if report.counts.failed > 0 || report.counts.ok == 0 { exit::FAILED } else { exit::OK };
     Ok(ExitCode::from(code))
 }
 
@@ -197,13 +198,9 @@ fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<(BenchRepo
     };
     let patience = Patience { attempts_max, refused_max: Some(REFUSED_MAX), ..usual };
     let client = Client::new(ground.servers().clone(), patience, interrupt.at_once.clone());
-    let monitor = Monitor::default();
-    monitor.look(&client, None);
-    anyhow::ensure!(
-        monitor.learned().first_term.is_some(),
-        "no server answered: {}",
-        client.servers()
-    );
+    let mut monitor = Monitor::default();
+    monitor.poll(&client);
+    anyhow::ensure!(monitor.first_term.is_some(), "no server answered: {}", client.servers());
     let (meter, done) = (Meter::start(), Stop::new());
     std::thread::scope(|scope| -> Result<(), LoadError> {
         let _guard = done.trip_on_drop();
@@ -211,13 +208,13 @@ fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<(BenchRepo
         scope.spawn(|| progress::show(&meter, &done));
         generator::run(&client, &plan, &interrupt.clean, &meter)
     })?;
-    monitor.look(&client, None);
+    monitor.poll(&client);
     if let Some(outage) = client.outage() {
         output::complain(&format!("the load ended early: {outage}"));
     }
     let interrupted = interrupt.clean.is_tripped();
     let totals = meter.totals();
-    let report = BenchReport::new(&client, &plan, &totals, &monitor.learned(), interrupted);
+    let report = BenchReport::new(&client, &plan, &totals, &monitor, interrupted);
     Ok((report, totals))
 }
 

@@ -34,7 +34,7 @@ fn throughput(report: &BenchReport, rows: &[Row<'_>]) -> Panel {
     let area = Shape::Area;
     let ok = series(rows, "succeeded", colours::BLUE, area, |(row, s)| row.ok as f64 / s);
     panel.series.push(ok);
-    if report.failed > 0 {
+    if report.counts.failed > 0 {
         let failed = series(rows, "failed", colours::RED, area, |(row, s)| row.failed as f64 / s);
         panel.series.push(failed);
     }
@@ -91,7 +91,7 @@ fn subtitle(report: &BenchReport) -> String {
     let mut parts = vec![
         format!("{} requests in {:.1} s", report.requests, report.duration_s),
         format!("{:.0} a second", report.throughput_rps),
-        format!("{} failed", report.failed),
+        format!("{} failed", report.counts.failed),
         format!(
             "ms: p50 {}, p99 {}, p99.9 {}, max {}",
             ms(latency.p50),
@@ -159,7 +159,8 @@ mod tests {
     fn the_picture_names_the_leaders_and_the_rule() {
         let change = |t_s, leader: &str| LeaderChangeReport { t_s, leader: leader.into(), term: 2 };
         let leader_changes = vec![change(-1.0, "n1"), change(2.5, "n2")];
-        let run = BenchReport { leader_changes, rate_rps: Some(500.0), failed: 1, ..report(9.0) };
+        let mut run = BenchReport { leader_changes, rate_rps: Some(500.0), ..report(9.0) };
+        run.counts.failed = 1;
         let svg = figure(&run, &[]).svg();
         assert!(svg.contains("n2 leads") && !svg.contains("n1 leads"));
         assert!(svg.contains("was due") && svg.contains("due: 500 a second"));

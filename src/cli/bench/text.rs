@@ -3,6 +3,7 @@
 use crate::cli::output::{ms, table};
 use crate::tools::load::BenchReport;
 use crate::tools::load::histogram::Percentiles;
+use crate::tools::load::meter::Counts;
 use crate::tools::load::report::PartReport;
 
 /// Report send delays that are longer than this, in milliseconds: inexact timers alone do not cause
@@ -13,17 +14,13 @@ const CHANGES_SHOWN: usize = 10;
 
 pub(super) fn render(report: &BenchReport) -> String {
     let mut text = head(report);
+    let Counts { ok, failed, unknown, retried, verified, mismatched } = report.counts;
+    let percent = report.error_rate * 100.0;
     text += &format!(
-        "ok {}, failed {} ({:.2} %), unknown {}, retried {}\n",
-        report.ok,
-        report.failed,
-        report.error_rate * 100.0,
-        report.unknown,
-        report.retried,
+        "ok {ok}, failed {failed} ({percent:.2} %), unknown {unknown}, retried {retried}\n"
     );
-    if report.verified + report.mismatched > 0 {
-        let (right, wrong) = (report.verified, report.mismatched);
-        text += &format!("read back and compared: {right} right, {wrong} wrong\n");
+    if verified + mismatched > 0 {
+        text += &format!("read back and compared: {verified} right, {mismatched} wrong\n");
     }
     text += &format!("latency ms: {}\n", percentiles(&report.latency_ms));
     text += &open_loop(report);

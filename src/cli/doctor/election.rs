@@ -2,7 +2,7 @@
 
 use super::{Findings, Seen};
 use crate::api::cluster::{ClusterStatus, DenialReason, NodeStatus};
-use crate::cli::judge::{Health, judge_seen, own};
+use crate::cli::judge::{Health, judge_seen};
 
 /// Reports the leader and how many more nodes may fail, or what prevents an election.
 pub fn look(seen: &[&Seen], findings: &mut Findings) {
@@ -50,7 +50,7 @@ fn led(best: &ClusterStatus, findings: &mut Findings) {
 }
 
 fn unled(best: &ClusterStatus, said: &[&ClusterStatus], findings: &mut Findings) {
-    let words: Vec<&NodeStatus> = said.iter().filter_map(|status| own(status)).collect();
+    let words: Vec<&NodeStatus> = said.iter().filter_map(|status| status.own()).collect();
     if said.iter().all(|status| status.cluster_uuid.is_none()) {
         let (up, all) = (said.len(), best.nodes.len());
         let text = format!("no cluster yet: {up} of {all} configured nodes answer here");

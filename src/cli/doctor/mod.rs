@@ -18,7 +18,7 @@ use super::discovery::Seeds;
 use super::serve::{PlaceArgs, environment};
 use super::servers::{self, ServersArgs};
 use super::term::{self, Style};
-use super::{exit, judge, local_node, output};
+use super::{exit, local_node, output};
 use crate::api::cluster::{ClusterStatus, NodeReport, NodeStatus};
 use crate::config::raw::ConfigError;
 use crate::config::resolve::{self, Resolved};
@@ -44,7 +44,7 @@ impl Seen {
     }
 
     fn own(&self) -> Option<&NodeStatus> {
-        judge::own(self.status.as_ref().ok()?)
+        self.status.as_ref().ok()?.own()
     }
 }
 

@@ -22,7 +22,7 @@ use crate::clock::{self, Instant};
 use crate::config::Timings;
 use crate::consensus::peer::PeerError;
 use crate::consensus::peer::link::Lane;
-use crate::consensus::view::{LeaderView, Member};
+use crate::consensus::view::{LeaderView, Member, publish};
 use crate::ident::{RaftId, Term};
 use crate::limits::HEADER_READ_MAX;
 use crate::observe::events::Change;
@@ -63,18 +63,18 @@ pub async fn run(parts: Parts) {
         let (watched, seen) = {
             let view = views.borrow_and_update();
             let leader = view.leader_member().filter(|_| !view.i_lead()).cloned();
-            (leader.map(|leader| (leader, view.term)), Seen::of(&view))
+            (leader.map(|leader| (leader, view.term)), watch_key(&view))
         };
         let follow = async {
             match watched {
                 Some((leader, term)) => watch_leader(&parts, &leader, term).await,
                 None => {
-                    parts.verdict.set(Held::default());
+                    publish(&parts.verdict.held, Held::default());
                     std::future::pending().await
                 }
             }
         };
-        let changed = async { views.wait_for(|view| Seen::of(view) != seen).await.is_ok() };
+        let changed = async { views.wait_for(|view| watch_key(view) != seen).await.is_ok() };
         tokio::select! {
             () = follow => {}
             more = changed => if !more { return },
@@ -82,24 +82,10 @@ pub async fn run(parts: Parts) {
     }
 }
 
-/// The part of the view that decides which leader is watched, and at which address.
-#[derive(PartialEq, Eq)]
-struct Seen {
-    leader: Option<RaftId>,
-    term: Term,
-    lead: bool,
-    raft_addr: Option<String>,
-}
-
-impl Seen {
-    fn of(view: &LeaderView) -> Self {
-        Self {
-            leader: view.leader,
-            term: view.term,
-            lead: view.i_lead(),
-            raft_addr: view.leader_member().map(|leader| leader.raft_addr.clone()),
-        }
-    }
+/// Returns the parts of `view` that decide which leader to watch, and at which address.
+fn watch_key(view: &LeaderView) -> impl PartialEq + use<> {
+    let address = view.leader_member().map(|leader| leader.raft_addr.clone());
+    (view.leader, view.term, view.i_lead(), address)
 }
 
 /// The state for watching one leader in one term.
@@ -214,7 +200,10 @@ impl Watched<'_> {
             None if self.core.suspected() => Opinion::Suspected,
             None => Opinion::Alive,
         };
-        self.parts.verdict.set(Held { leader: self.leader.raft_id, term: self.term, opinion });
+        publish(
+            &self.parts.verdict.held,
+            Held { leader: self.leader.raft_id, term: self.term, opinion },
+        );
     }
 
     /// Updates the evidence with `event`. Returns true if the other voters should be asked.

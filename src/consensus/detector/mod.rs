@@ -141,14 +141,6 @@ impl Verdict {
         });
         matches!(tokio::time::timeout(within, dead).await, Ok(Ok(_)))
     }
-
-    fn set(&self, held: Held) {
-        self.held.send_if_modified(|current| {
-            let modified = *current != held;
-            *current = held;
-            modified
-        });
-    }
 }
 
 /// The parts of the node that the detector uses.

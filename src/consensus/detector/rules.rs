@@ -49,7 +49,7 @@ pub enum Action {
 }
 
 /// Evidence about one leader of one term. Create a new value for a new leader or term.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct LeaderRules {
     /// How many refusals or missed probes in a row show that the leader is dead.
     misses_max: u32,
@@ -69,18 +69,7 @@ pub struct LeaderRules {
 
 impl LeaderRules {
     pub fn new(misses_max: u32) -> Self {
-        Self {
-            misses_max,
-            closed: None,
-            watched: false,
-            refusals: 0,
-            misses: 0,
-            silent_misses: 0,
-            first_miss: None,
-            answered_at: None,
-            keepalive_at: None,
-            dead: None,
-        }
+        Self { misses_max, ..Self::default() }
     }
 
     pub fn dead(&self) -> Option<Cause> {

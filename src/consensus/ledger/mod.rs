@@ -35,72 +35,48 @@ pub(crate) mod keys {
     }
 
     pub fn records(generation: u32) -> Vec<u8> {
-        let mut key = self::generation(generation);
-        key.push(RECORD);
-        key
+        [self::generation(generation).as_slice(), &[RECORD]].concat()
     }
 
     pub fn record(generation: u32, id: &RecordId) -> Vec<u8> {
-        let mut key = records(generation);
-        key.extend_from_slice(id.as_str().as_bytes());
-        key
+        [records(generation).as_slice(), id.as_str().as_bytes()].concat()
     }
 
     /// Returns the common prefix of all links of the chain: see [`super::chain`].
     pub fn places(generation: u32) -> Vec<u8> {
-        let mut key = self::generation(generation);
-        key.push(PLACE);
-        key
+        [self::generation(generation).as_slice(), &[PLACE]].concat()
     }
 
     /// Returns the key of the chain's link number `place`. The first one is number 1.
     pub fn place(generation: u32, place: u64) -> Vec<u8> {
-        let mut key = places(generation);
-        key.extend_from_slice(&place.to_be_bytes());
-        key
+        [places(generation).as_slice(), &place.to_be_bytes()].concat()
     }
 
     pub fn marks(generation: u32) -> Vec<u8> {
-        let mut key = self::generation(generation);
-        key.push(MARK);
-        key
+        [self::generation(generation).as_slice(), &[MARK]].concat()
     }
 
     pub fn marked(generation: u32, mark: MarkId) -> Vec<u8> {
-        let mut key = marks(generation);
-        key.extend_from_slice(&mark.0.to_be_bytes());
-        key
+        [marks(generation).as_slice(), &mark.0.to_be_bytes()].concat()
     }
 
     pub fn mark(generation: u32, mark: MarkId, id: &RecordId) -> Vec<u8> {
-        let mut key = marked(generation, mark);
-        key.extend_from_slice(id.as_str().as_bytes());
-        key
+        [marked(generation, mark).as_slice(), id.as_str().as_bytes()].concat()
     }
 
     pub fn all_looks(generation: u32) -> Vec<u8> {
-        let mut key = self::generation(generation);
-        key.push(LOOKS);
-        key
+        [self::generation(generation).as_slice(), &[LOOKS]].concat()
     }
 
     pub fn looks(generation: u32, looks: &Fingerprint, id: &RecordId) -> Vec<u8> {
-        let mut key = all_looks(generation);
-        key.extend_from_slice(&looks.0.0);
-        key.extend_from_slice(id.as_str().as_bytes());
-        key
+        [all_looks(generation).as_slice(), &looks.0.0, id.as_str().as_bytes()].concat()
     }
 
     pub fn digests(generation: u32, digest: &Digest) -> Vec<u8> {
-        let mut key = self::generation(generation);
-        key.push(DIGEST);
-        key.extend_from_slice(&digest.0);
-        key
+        [self::generation(generation).as_slice(), &[DIGEST], &digest.0].concat()
     }
 
     pub fn digest(generation: u32, digest: &Digest, id: &RecordId) -> Vec<u8> {
-        let mut key = digests(generation, digest);
-        key.extend_from_slice(id.as_str().as_bytes());
-        key
+        [digests(generation, digest).as_slice(), id.as_str().as_bytes()].concat()
     }
 }

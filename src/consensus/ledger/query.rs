@@ -42,7 +42,11 @@ impl Ledger {
     /// Returns the first record whose id follows `prefix` in an index.
     fn by_prefix(&self, prefix: impl Fn(u32) -> Vec<u8>) -> Result<Option<Record>, StoreError> {
         self.read(|view, state| {
-            let id = first_suffix(view, &prefix(state.generation))?;
+            let (prefix, mut id) = (prefix(state.generation), None);
+            view.scan(Column::Ledger, &prefix, &end_of(&prefix), &mut |key, _| {
+                id = Some(key[prefix.len()..].to_vec());
+                ControlFlow::Break(())
+            })?;
             id.map_or(Ok(None), |id| get(view, state.generation, &parsed(&id)?))
         })
     }
@@ -235,15 +239,6 @@ pub fn each_link(
         }
         Ok(visit(head, json))
     })
-}
-
-fn first_suffix(reader: &dyn Reader, prefix: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-    let mut first = None;
-    reader.scan(Column::Ledger, prefix, &end_of(prefix), &mut |key, _| {
-        first = Some(key[prefix.len()..].to_vec());
-        ControlFlow::Break(())
-    })?;
-    Ok(first)
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ pub struct Speaker {
 
 /// Receives the answers of an exchange.
 pub struct Listener {
-    link: Link,
+    pub link: Link,
     kind: Kind,
     answers: Frames<Incoming>,
     /// An answer that has arrived but is held back by the fault gate.
@@ -100,11 +100,6 @@ impl Listener {
         let Some(json) = self.held.take() else { return Ok(None) };
         self.link.counts().ended(self.kind, Outcome::Answered);
         serde_json::from_slice(&json).map(Some).map_err(|error| self.link.unreadable(error))
-    }
-
-    /// Returns the peer's address, for logs and errors.
-    pub fn peer(&self) -> String {
-        self.link.addr().to_owned()
     }
 
     /// Counts `messages` as lost, because their answers will not come.

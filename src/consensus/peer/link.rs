@@ -349,10 +349,7 @@ impl Link {
         within: Duration,
         exchange: impl Future<Output = Result<T, PeerError>>,
     ) -> Result<T, PeerError> {
-        match tokio::time::timeout(within, exchange).await {
-            Ok(result) => result,
-            Err(_) => Err(self.timeout(within)),
-        }
+        tokio::time::timeout(within, exchange).await.map_err(|_| self.timeout(within))?
     }
 
     /// Sends one request. If the peer refuses the wire format because its version has changed,
@@ -465,7 +462,7 @@ impl Link {
         serde_json::from_slice(&body).map_err(|error| self.unreadable(error))
     }
 
-    fn timeout(&self, after: Duration) -> PeerError {
+    pub fn timeout(&self, after: Duration) -> PeerError {
         PeerError::Timeout { peer: self.addr.clone(), ms: after.as_millis() }
     }
 
@@ -483,11 +480,11 @@ impl Link {
         }
     }
 
-    pub(super) fn unreachable(&self, cause: impl std::fmt::Display) -> PeerError {
+    pub fn unreachable(&self, cause: impl std::fmt::Display) -> PeerError {
         PeerError::Unreachable { peer: self.addr.clone(), cause: cause.to_string() }
     }
 
-    pub(super) fn unreadable(&self, cause: impl std::fmt::Display) -> PeerError {
+    pub fn unreadable(&self, cause: impl std::fmt::Display) -> PeerError {
         PeerError::Unreadable { peer: self.addr.clone(), cause: cause.to_string() }
     }
 }

@@ -3,6 +3,7 @@
 //! Begin with [`Consensus::admit`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -83,6 +84,10 @@ pub(super) fn node_of(member: &Member) -> MemberNode {
 }
 
 impl Consensus {
+    fn view_as_leader(&self) -> Result<Arc<LeaderView>, MembersError> {
+        Some(self.view()).filter(|view| view.i_lead()).ok_or(MembersError::NotLeader)
+    }
+
     /// Takes `member` one step closer to being a voter: adds it as a learner or, once it has caught
     /// up, makes it a voter. Updates its addresses, and replaces any other member with the same
     /// name. Does not wait until the learner has caught up: the node must ask again.
@@ -92,10 +97,7 @@ impl Consensus {
     pub async fn admit(&self, member: &Member) -> Result<(), MembersError> {
         let Ok(mut obstacle) = self.members_slot.try_lock() else { return Err(MembersError::Busy) };
         self.finish_change().await?;
-        let view = self.view();
-        if !view.i_lead() {
-            return Err(MembersError::NotLeader);
-        }
+        let view = self.view_as_leader()?;
         let (id, name) = (member.raft_id, &member.name);
         let former = |other: &&Member| other.name == *name && other.raft_id != id;
         let known = view.member(id);
@@ -175,10 +177,7 @@ impl Consensus {
     pub async fn remove(&self, name: &NodeName) -> Result<(), MembersError> {
         let Ok(_slot) = self.members_slot.try_lock() else { return Err(MembersError::Busy) };
         self.finish_change().await?;
-        let view = self.view();
-        if !view.i_lead() {
-            return Err(MembersError::NotLeader);
-        }
+        let view = self.view_as_leader()?;
         let leaving: Vec<&Member> = view.members.iter().filter(|m| m.name == *name).collect();
         if leaving.is_empty() {
             return Err(no_such_member(name, &view));
@@ -228,10 +227,7 @@ impl Consensus {
     /// # Errors
     /// See [`MembersError`].
     pub async fn promote(&self, name: &NodeName) -> Result<(), MembersError> {
-        let view = self.view();
-        if !view.i_lead() {
-            return Err(MembersError::NotLeader);
-        }
+        let view = self.view_as_leader()?;
         // While a node is being replaced, its former self has the same name and a lower number.
         let called = view.members.iter().filter(|member| member.name == *name);
         match called.max_by_key(|member| member.raft_id) {

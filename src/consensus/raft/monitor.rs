@@ -15,17 +15,13 @@ use super::progress::{Progress, Sample, Voter};
 use super::types::{TRANSFER, TypeConfig};
 use crate::clock::{self, Instant};
 use crate::consensus::peer::link::Lane;
-use crate::consensus::view::{LeaderView, Member, Replication};
+use crate::consensus::view::{LeaderView, Member, Replication, publish};
 use crate::ident::{RaftId, Term};
 #[cfg(sim)]
 use crate::sim::sabotage::{self, Bug};
 
 /// How often a new leader looks for its first commit and acknowledgements.
 const NEW_LEADER_TICK: Duration = Duration::from_millis(10);
-
-fn publish<T: PartialEq>(channel: &watch::Sender<T>, value: T) {
-    channel.send_if_modified(|current| std::mem::replace(current, value) != *current);
-}
 
 impl Consensus {
     /// Keeps this node's report and `replication` current. A leader evaluates its own progress, and

@@ -95,8 +95,7 @@ impl Connection {
         let response = if self.rollback.admits(&self.name) {
             link.call(path, request, option.soft_ttl()).await
         } else {
-            let cause = "it has not responded since this node started".to_owned();
-            Err(PeerError::Unreachable { peer: link.addr().to_owned(), cause })
+            Err(link.unreachable("it has not responded since this node started"))
         };
         self.denials.note(&self.name, request, &response);
         response

@@ -197,10 +197,7 @@ impl Flow {
             sent = self.unanswered.recv() => {
                 let sent = sent?;
                 let heard = tokio::time::timeout(self.answer_max, self.listener.hear()).await;
-                let overdue = |_| {
-                    let (peer, ms) = (self.listener.peer(), self.answer_max.as_millis());
-                    Err(PeerError::Timeout { peer, ms })
-                };
+                let overdue = |_| Err(self.listener.link.timeout(self.answer_max));
                 (Some(sent), heard.unwrap_or_else(overdue))
             }
             // The other task may have sent a message since `unanswered` was read above.
@@ -216,14 +213,9 @@ impl Flow {
             }
             // The follower has answered everything, and is stopping.
             (None, Ok(None)) => return None,
-            (Some(_), Ok(None)) => {
-                let (peer, cause) = (self.listener.peer(), "it ended the exchange".into());
-                PeerError::Unreachable { peer, cause }
-            }
+            (Some(_), Ok(None)) => self.listener.link.unreachable("it ended the exchange"),
             (None, Ok(Some(_))) => {
-                let (peer, cause) =
-                    (self.listener.peer(), "it answered a message that was never sent".into());
-                PeerError::Unreadable { peer, cause }
+                self.listener.link.unreadable("it answered a message that was never sent")
             }
             (_, Err(error)) => error,
         };
@@ -383,8 +375,8 @@ mod tests {
         let (mut messages, count) = (follower.messages.clone(), 3 * UNANSWERED_MAX as u64);
         let mut answers = send(follower.link.clone(), requests(1, 1 + count), PATIENCE);
         assert_eq!(answers.next().await.unwrap().unwrap().unwrap(), Some(id(1)));
-        // While the second answer is missing, the follower gets the messages that may be sent without
-        // it.
+        // While the second answer is missing, the follower gets the messages that may be sent
+        // without it.
         let waiting = async {
             let second = answers.next().await;
             (second, all(answers).await)

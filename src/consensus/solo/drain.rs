@@ -247,7 +247,7 @@ mod tests {
 
     use proptest::prelude::*;
 
-    use super::super::{Entered, KnownRecords, Size};
+    use super::super::{KnownRecords, Size, Submitted};
     use super::*;
     use crate::consensus::ledger::apply::tests::record;
     use crate::consensus::ledger::apply::{Applier, LedgerState};
@@ -263,8 +263,8 @@ mod tests {
         Before,
         /// The record is committed, but the answer is lost.
         After,
-        /// The record is acknowledged but not committed. This must never happen. Even if it does, no
-        /// record may be lost.
+        /// The record is acknowledged but not committed. This must never happen. Even if it does,
+        /// no record may be lost.
         Lie,
     }
 
@@ -376,7 +376,7 @@ mod tests {
             }
         }
 
-        async fn enter(&self, id: &str, content: &str) -> Entered {
+        async fn enter(&self, id: &str, content: &str) -> Submitted {
             self.journal.enter(record(id, content)).await.unwrap()
         }
     }
@@ -409,7 +409,7 @@ mod tests {
         node.store.write(applier.finish().unwrap().0, store::Durability::Synced).unwrap();
         let entered = node.enter("known", "y").await;
         let durability = Durability::Quorum;
-        assert_eq!(entered, Entered { record: known, replayed: true, durability });
+        assert_eq!(entered, Submitted { record: known, replayed: true, durability });
         assert_eq!(node.journal.size(), Size::default());
     }
 
@@ -616,8 +616,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// The ledger holds each acknowledged record once and unchanged. If another record already has
-        /// that id, the ledger holds the record under a new id made from the old one.
+        /// The ledger holds each acknowledged record once and unchanged. If another record already
+        /// has that id, the ledger holds the record under a new id made from the old one.
         #[test]
         fn the_ledger_ends_as_the_union_of_what_was_acknowledged(steps in steps()) {
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();

@@ -12,6 +12,7 @@ use std::ops::{Bound, ControlFlow};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use serde::{Deserialize, Serialize};
 use tokio::sync::{OnceCell, oneshot, watch};
 
 use crate::consensus::ledger::query::Ledger;
@@ -48,15 +49,21 @@ pub struct Size {
     pub bytes: u64,
 }
 
-/// The record that this node has on stable storage under an id.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entered {
-    /// The submitted record, or an earlier one with the same id.
+/// An acknowledged record.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Submitted {
+    /// The record that is stored under this id: the submitted one, or an earlier one.
     pub record: Record,
     /// True if there was already a record with this id.
     pub replayed: bool,
-    /// [`Durability::Quorum`] if the ledger already had the record.
+    /// Whether a quorum or only this node acknowledged the record. Not sent between nodes, because
+    /// there it is always a quorum.
+    #[serde(skip, default = "by_quorum")]
     pub durability: Durability,
+}
+
+fn by_quorum() -> Durability {
+    Durability::Quorum
 }
 
 /// The journal on this node's disk. Cheap to clone.
@@ -164,7 +171,7 @@ impl Journal {
     ///
     /// # Cancel safety
     /// A record that was queued is entered even if the wait for it is dropped.
-    pub async fn enter(&self, record: Record) -> Result<Entered, JournalError> {
+    pub async fn enter(&self, record: Record) -> Result<Submitted, JournalError> {
         let record = Record { durability: Durability::Local, ..record };
         let turn = Arc::clone(&self.entering).lock_owned().await;
         let (shared, place) = (Arc::clone(&self.shared), self.writer.place().await?);
@@ -360,7 +367,7 @@ impl Shared {
         self: Arc<Self>,
         record: Record,
         place: Place,
-    ) -> Result<(Entered, Option<Written>), JournalError> {
+    ) -> Result<(Submitted, Option<Written>), JournalError> {
         // Look here before the ledger: an entry leaves the journal only after the ledger has it.
         let earlier = {
             let entries = self.entries();
@@ -370,7 +377,7 @@ impl Shared {
         let mut batch = Batch::default();
         let record = match earlier {
             Some((record, true)) => {
-                return Ok((Entered { record, replayed, durability: Durability::Local }, None));
+                return Ok((Submitted { record, replayed, durability: Durability::Local }, None));
             }
             // Another call is still writing this record. The empty batch ends after that write, and
             // fails if that write failed.
@@ -378,7 +385,7 @@ impl Shared {
             None => {
                 if let Some(record) = self.ledger.get(&record.id)? {
                     let durability = Durability::Quorum;
-                    return Ok((Entered { record, replayed: true, durability }, None));
+                    return Ok((Submitted { record, replayed: true, durability }, None));
                 }
                 let (key, json) = (key(&record.id), encode("a journal entry", &record)?);
                 self.add(&record, (key.len() + json.len()) as u64)?;
@@ -398,6 +405,6 @@ impl Shared {
             let _ = tell.send(result);
         };
         place.write(batch, Box::new(done));
-        Ok((Entered { record, replayed, durability: Durability::Local }, Some(written)))
+        Ok((Submitted { record, replayed, durability: Durability::Local }, Some(written)))
     }
 }

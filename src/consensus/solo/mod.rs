@@ -23,7 +23,7 @@ mod rules;
 use tokio::sync::watch;
 
 pub use drain::{Drain, DrainError, Sink, SinkError, SinkFuture};
-pub use journal::{Entered, Journal, JournalError, Size, salvage};
+pub use journal::{Journal, JournalError, Size, Submitted, salvage};
 pub use known_records::KnownRecords;
 pub use rules::{Sight, SoloRules, SoloTimings, Step};
 
@@ -39,7 +39,7 @@ impl Solo {
     }
 
     pub fn set(&self, on: bool) {
-        self.on.send_if_modified(|current| std::mem::replace(current, on) != on);
+        super::view::publish(&self.on, on);
     }
 
     pub fn changes(&self) -> watch::Receiver<bool> {

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use http::StatusCode;
-use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot};
 
 use crate::clock;
@@ -20,6 +19,7 @@ use crate::consensus::ledger::{Command, Outcome};
 use crate::consensus::peer::PeerError;
 use crate::consensus::peer::link::Link;
 use crate::consensus::raft::{Consensus, ProposeError};
+use crate::consensus::solo::Submitted;
 use crate::host::rt::RaftRt;
 use crate::limits::SUBMIT_MAX;
 use crate::observe::metrics::Metrics;
@@ -58,23 +58,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(1);
 pub(super) const NO_QUORUM: StatusCode = StatusCode::GATEWAY_TIMEOUT;
 /// How long a new leader keeps records waiting until a quorum has acknowledged it.
 const NEW_LEADER_MAX: Duration = Duration::from_millis(300);
-
-/// An acknowledged record.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Submitted {
-    /// The record that the ledger holds under this id: the submitted one, or an earlier one.
-    pub record: Record,
-    /// True if there was already a record with this id.
-    pub replayed: bool,
-    /// Whether a quorum or only this node acknowledged the record. Not sent between nodes, because
-    /// there it is always a quorum.
-    #[serde(skip, default = "by_quorum")]
-    pub durability: Durability,
-}
-
-fn by_quorum() -> Durability {
-    Durability::Quorum
-}
 
 /// Why one attempt failed.
 #[derive(Debug, Clone, Copy)]
@@ -318,58 +301,38 @@ impl Groups {
     }
 }
 
-/// Commits a group on this node, which leads.
-async fn enter(consensus: &Consensus, group: Vec<Waiting>) {
-    let records = group.iter().map(|waiting| waiting.record.clone()).collect();
-    let answers = put_all_here(consensus, records).await;
-    for (waiting, answer) in group.into_iter().zip(answers) {
-        waiting.answer(answer.map_err(Attempt::from));
-    }
-}
-
-/// Commits `records` on this node, which leads. Returns one answer for each, in the same order.
+/// Commits a batch on this node, which leads.
 ///
 /// A newly elected leader refuses records for about a round trip, until a quorum has acknowledged
 /// it. This function retries meanwhile, which is quicker than a retry from another node.
-async fn put_all_here(
-    consensus: &Consensus,
-    records: Vec<Record>,
-) -> Vec<Result<Submitted, ProposeError>> {
+async fn enter(consensus: &Consensus, mut batch: Vec<Waiting>) {
     let until = clock::now() + NEW_LEADER_MAX;
     let mut views = consensus.views();
-    let mut answers: Vec<_> = records.iter().map(|_| None).collect();
-    let mut left: Vec<usize> = (0..records.len()).collect();
     loop {
         let leads = views.borrow_and_update().i_lead();
-        let put = |at: &usize| Command::Put { record: records[*at].clone() };
-        let outcomes = consensus.propose_all(left.iter().map(put)).await;
-        let again = leads && clock::now() < until;
-        left = std::iter::zip(left, outcomes)
-            .filter_map(|(at, outcome)| match outcome {
-                Err(ProposeError::NotLeader) if again => Some(at),
-                outcome => {
-                    answers[at] = Some(submitted(outcome));
-                    None
+        let put = |waiting: &Waiting| Command::Put { record: waiting.record.clone() };
+        let outcomes = consensus.propose_all(batch.iter().map(put)).await;
+        let may_retry = leads && clock::now() < until;
+        for (waiting, outcome) in std::mem::take(&mut batch).into_iter().zip(outcomes) {
+            match outcome {
+                Ok(Outcome::Put { record, replayed }) => {
+                    let durability = Durability::Quorum;
+                    waiting.answer(Ok(Submitted { record, replayed, durability }));
                 }
-            })
-            .collect();
-        if left.is_empty() {
-            return answers.into_iter().flatten().collect();
+                // The ledger gives a put no other outcome.
+                Ok(_) => waiting.answer(Err(Attempt::Stopped)),
+                Err(ProposeError::NotLeader) if may_retry => batch.push(waiting),
+                Err(error) => waiting.answer(Err(error.into())),
+            }
+        }
+        if batch.is_empty() {
+            return;
         }
         // The view changes when a quorum acknowledges this leader.
         tokio::select! {
             _ = views.changed() => {}
             () = tokio::time::sleep(RETRY_PAUSE) => {}
         }
-    }
-}
-
-fn submitted(outcome: Result<Outcome, ProposeError>) -> Result<Submitted, ProposeError> {
-    match outcome? {
-        Outcome::Put { record, replayed } => {
-            Ok(Submitted { record, replayed, durability: Durability::Quorum })
-        }
-        other => Err(ProposeError::Stopped(format!("a put had the outcome {other:?}"))),
     }
 }
 
@@ -512,7 +475,8 @@ mod tests {
         assert_eq!(flights(&long[1..]), 1);
         assert_eq!(flights(&long), FLIGHTS_HERE_MAX);
         assert_eq!(flights(&[9; COMMITS_JUDGED]), 2);
-        // One quick commit among the recent ones means that the others were slow for another reason.
+        // One quick commit among the recent ones means that the others were slow for another
+        // reason.
         let quick = |before: usize| [vec![1], vec![20; before]].concat();
         assert_eq!(flights(&quick(COMMITS_JUDGED - 1)), 1);
         assert_eq!(flights(&quick(COMMITS_JUDGED)), FLIGHTS_HERE_MAX);

@@ -11,10 +11,12 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use super::{SubmitError, Submitted, Submitter};
+use super::{KEEP_MARK_KEY, Leader, SubmitError, Submitted, Submitter};
 use crate::api::cluster::Condition;
+use crate::consensus::ledger::Outcome;
 use crate::consensus::ledger::query::Ledger;
-use crate::consensus::solo::{Entered, Journal, Sink, SinkError, SinkFuture, Solo};
+use crate::consensus::peer::link::Lane;
+use crate::consensus::solo::{Journal, Sink, SinkError, SinkFuture, Solo};
 use crate::host::store::Store;
 use crate::limits::{READ_MAX, SUBMIT_MAX};
 use crate::record::{Durability, Record};
@@ -102,8 +104,7 @@ impl LedgerOrJournal {
         }
         let entered = tokio::time::timeout(SUBMIT_MAX, self.journal.enter(record)).await;
         let stuck = SubmitError::Unwell { condition: Condition::StuckDisk };
-        let Entered { record, replayed, durability } = entered.map_err(|_| stuck)??;
-        Ok(Submitted { record, replayed, durability })
+        Ok(entered.map_err(|_| stuck)??)
     }
 
     async fn barrier(&self) -> Result<(), SubmitError> {
@@ -154,26 +155,23 @@ impl LedgerAccess for LedgerOrJournal {
     }
 }
 
+impl From<SubmitError> for SinkError {
+    fn from(error: SubmitError) -> Self {
+        Self(error.to_string())
+    }
+}
+
 impl Sink for Submitter {
     fn add_mark_key(&self, key: MarkKey) -> SinkFuture<'_, ()> {
-        Box::pin(async move {
-            self.keep_mark_key(key, false).await.map_err(|error| SinkError(error.to_string()))
-        })
+        Box::pin(async move { Ok(self.keep_mark_key(key, false).await?) })
     }
 
     fn put(&self, record: Record) -> SinkFuture<'_, Record> {
-        Box::pin(async move {
-            let submitted = Self::put(self, record).await;
-            submitted
-                .map(|submitted| submitted.record)
-                .map_err(|error| SinkError(error.to_string()))
-        })
+        Box::pin(async move { Ok(Self::put(self, record).await?.record) })
     }
 
     fn settle(&self) -> SinkFuture<'_, ()> {
-        Box::pin(
-            async move { Self::barrier(self).await.map_err(|error| SinkError(error.to_string())) },
-        )
+        Box::pin(async move { Ok(self.barrier().await?) })
     }
 
     fn ledger(&self) -> Option<Ledger> {
@@ -191,11 +189,20 @@ pub struct FormerCluster {
 
 impl Sink for FormerCluster {
     fn add_mark_key(&self, key: MarkKey) -> SinkFuture<'_, ()> {
-        Box::pin(self.submitter.add_mark_key_at(&self.leader, key))
+        let link = self.submitter.links.to(&self.leader, Lane::Service);
+        Box::pin(async move {
+            let added = link.call::<_, Outcome>(KEEP_MARK_KEY, &(key, false), SUBMIT_MAX).await;
+            added.map(drop).map_err(|error| SinkError(error.to_string()))
+        })
     }
 
     fn put(&self, record: Record) -> SinkFuture<'_, Record> {
-        Box::pin(async move { Ok(self.submitter.put_at(&self.leader, record).await?.record) })
+        let Self { submitter, leader: address } = self;
+        let leader = Leader::There(submitter.links.to(address, Lane::Service));
+        let refused = move |_| SinkError(format!("{address} did not accept a record"));
+        Box::pin(
+            async move { Ok(submitter.groups.put(&leader, record).await.map_err(refused)?.record) },
+        )
     }
 
     fn settle(&self) -> SinkFuture<'_, ()> {

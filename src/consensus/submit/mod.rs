@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-pub use self::batch::Submitted;
 use self::batch::{Attempt, Entered, Groups, Leader, NO_QUORUM, PUT_ALL};
 pub use self::fallback::{FormerCluster, LedgerAccess, LedgerFuture, LedgerOrJournal};
 use crate::api::cluster::Condition;
@@ -23,10 +22,11 @@ use crate::clock;
 use crate::consensus::detector::health::Health;
 use crate::consensus::ledger::query::Ledger;
 use crate::consensus::ledger::{Command, Outcome};
-use crate::consensus::peer::link::{Lane, Link, Links};
+use crate::consensus::peer::link::{Lane, Links};
 use crate::consensus::peer::routes::{Admit, Refusal, Routes};
 use crate::consensus::raft::{Consensus, LateConsensus};
-use crate::consensus::solo::{JournalError, SinkError};
+use crate::consensus::solo::JournalError;
+pub use crate::consensus::solo::Submitted;
 use crate::consensus::view::LeaderView;
 use crate::ident::NodeName;
 use crate::limits::{READ_MAX, SUBMIT_MAX};
@@ -100,37 +100,11 @@ impl Submitter {
     /// See [`SubmitError`].
     pub async fn put(&self, record: Record) -> Result<Submitted, SubmitError> {
         // A follower only forwards the record, so a stuck disk of its own does not matter.
-        self.retry(SUBMIT_MAX, false, |consensus, leader| {
+        self.retry(SUBMIT_MAX, false, |leader| {
             let record = record.clone();
-            async move {
-                let leader = match leader {
-                    None => Leader::Here(consensus),
-                    Some(link) => Leader::There(link),
-                };
-                self.groups.put(&leader, record).await
-            }
+            async move { self.groups.put(&leader, record).await }
         })
         .await
-    }
-
-    /// Asks the leader at `addr` once to commit `record`.
-    ///
-    /// # Errors
-    /// The leader refused the record or did not answer.
-    pub async fn put_at(&self, addr: &str, record: Record) -> Result<Submitted, SinkError> {
-        let leader = Leader::There(self.links.to(addr, Lane::Service));
-        let put = self.groups.put(&leader, record).await;
-        put.map_err(|_| SinkError(format!("{addr} did not accept a record")))
-    }
-
-    /// Asks the leader at `addr` once to commit a watermark key.
-    ///
-    /// # Errors
-    /// The leader refused the key or did not respond.
-    pub async fn add_mark_key_at(&self, addr: &str, key: MarkKey) -> Result<(), SinkError> {
-        let link = self.links.to(addr, Lane::Service);
-        let added = link.call::<_, Outcome>(KEEP_MARK_KEY, &(key, false), SUBMIT_MAX).await;
-        added.map(drop).map_err(|error| SinkError(error.to_string()))
     }
 
     /// Adds a key for invisible marks to the ledger. If `first` is true, does so only if the ledger
@@ -139,17 +113,8 @@ impl Submitter {
     /// # Errors
     /// See [`SubmitError`].
     pub async fn keep_mark_key(&self, key: MarkKey, first: bool) -> Result<(), SubmitError> {
-        self.retry(SUBMIT_MAX, false, |consensus, leader| {
-            let key = key.clone();
-            async move {
-                match leader {
-                    None => consensus.propose(Command::KeepMarkKey { key, first }).await?,
-                    Some(link) => link.call(KEEP_MARK_KEY, &(key, first), SUBMIT_MAX).await?,
-                };
-                Ok(())
-            }
-        })
-        .await
+        self.retry(SUBMIT_MAX, false, |leader| leader.add_mark_key(key.clone(), first)).await?;
+        Ok(())
     }
 
     /// Waits until this node's ledger holds everything that was acknowledged anywhere
@@ -164,14 +129,7 @@ impl Submitter {
         let started = clock::now();
         // Each attempt asks for a new index: one from before a change of leader would prove
         // nothing.
-        let index: u64 = self
-            .retry(READ_MAX, true, |consensus, leader| async move {
-                match leader {
-                    None => consensus.read_index().await.map_err(Attempt::from),
-                    Some(link) => link.call(READ_INDEX, &(), READ_MAX).await.map_err(Attempt::from),
-                }
-            })
-            .await?;
+        let index = self.retry(READ_MAX, true, |leader| leader.read_index(READ_MAX)).await?;
         let consensus = self.late.get().ok_or(SubmitError::NotReady)?;
         let rest = READ_MAX.saturating_sub(started.elapsed());
         tokio::select! {
@@ -190,22 +148,18 @@ impl Submitter {
     /// # Cancel safety
     /// Safe: it only asks.
     pub async fn reaches_quorum(&self, within: Duration) -> bool {
-        let Some(consensus) = self.late.get() else { return false };
-        let leader = {
-            let view = self.views.borrow();
-            view.leader_member().map(|leader| (view.i_lead(), leader.raft_addr.clone()))
-        };
-        let asking = async {
-            match leader {
-                None => false,
-                Some((true, _)) => consensus.read_index().await.is_ok(),
-                Some((false, addr)) => {
-                    let link = self.links.to(addr, Lane::Service);
-                    link.call::<_, u64>(READ_INDEX, &(), within).await.is_ok()
-                }
-            }
-        };
-        tokio::time::timeout(within, asking).await.unwrap_or(false)
+        let view = Arc::clone(&self.views.borrow());
+        let Some(leader) = self.leader(&view) else { return false };
+        matches!(tokio::time::timeout(within, leader.read_index(within)).await, Ok(Ok(_)))
+    }
+
+    /// Returns the leader of `view`. `None` if there is none, or if Raft has not started here.
+    fn leader(&self, view: &LeaderView) -> Option<Leader> {
+        let (consensus, member) = (self.late.get()?, view.leader_member()?);
+        Some(match view.i_lead() {
+            true => Leader::Here(consensus.clone()),
+            false => Leader::There(self.links.to(&member.raft_addr, Lane::Service)),
+        })
     }
 
     /// Returns this node's copy of the ledger; `None` until the node belongs to a cluster.
@@ -213,14 +167,14 @@ impl Submitter {
         self.late.get().map(Consensus::ledger)
     }
 
-    /// Calls `attempt` until it succeeds or `within` is over. `attempt` gets a link to the leader,
-    /// or `None` if this node leads. An attempt is abandoned when there is a new leader. Gives up
-    /// early if this node's condition, such as a stuck disk, makes further attempts pointless.
+    /// Calls `attempt` until it succeeds or `within` is over. An attempt is abandoned when there is
+    /// a new leader. Gives up early if this node's condition, such as a stuck disk, makes further
+    /// attempts pointless.
     async fn retry<T, F>(
         &self,
         within: Duration,
         needs_disk: bool,
-        attempt: impl Fn(Consensus, Option<Link>) -> F,
+        attempt: impl Fn(Leader) -> F,
     ) -> Result<T, SubmitError>
     where
         F: Future<Output = Result<T, Attempt>>,
@@ -229,20 +183,14 @@ impl Submitter {
         let mut views = self.views.clone();
         let mut pause = RETRY_PAUSE_MIN;
         loop {
-            let (leader, term) = {
-                let view = views.borrow_and_update();
-                let leader = view.leader_member();
-                let to = leader.map(|leader| (view.i_lead(), leader.raft_addr.clone()));
-                (to, view.term)
-            };
-            if let (Some((here, addr)), Some(consensus)) = (&leader, self.late.get()) {
-                let link = (!here).then(|| self.links.to(addr, Lane::Service));
+            let view = Arc::clone(&views.borrow_and_update());
+            if let Some(leader) = self.leader(&view) {
                 tokio::select! {
                     biased;
-                    condition = hopeless(&self.health, *here, needs_disk) => {
+                    condition = hopeless(&self.health, view.i_lead(), needs_disk) => {
                         return Err(SubmitError::Unwell { condition });
                     }
-                    result = attempt(consensus.clone(), link) => match result {
+                    result = attempt(leader) => match result {
                         Ok(value) => return Ok(value),
                         Err(Attempt::Stopped) => return Err(SubmitError::Stopped),
                         Err(Attempt::NoQuorum) => {
@@ -250,7 +198,7 @@ impl Submitter {
                         }
                         Err(Attempt::Again) => {}
                     },
-                    _ = other_leader(&mut views, term) => continue,
+                    _ = other_leader(&mut views, view.term) => continue,
                     () = tokio::time::sleep_until(deadline) => return Err(self.no_quorum(within)),
                 }
             }
@@ -275,6 +223,24 @@ impl Submitter {
         }
         let view = self.views.borrow();
         SubmitError::NoQuorum { waited, leader: view.leader_member().map(|m| m.name.clone()) }
+    }
+}
+
+impl Leader {
+    /// Asks once to commit a watermark key.
+    async fn add_mark_key(self, key: MarkKey, first: bool) -> Result<Outcome, Attempt> {
+        Ok(match self {
+            Self::Here(consensus) => consensus.propose(Command::KeepMarkKey { key, first }).await?,
+            Self::There(link) => link.call(KEEP_MARK_KEY, &(key, first), SUBMIT_MAX).await?,
+        })
+    }
+
+    /// Asks once for the read index. `timeout` applies only to a request to another node.
+    async fn read_index(self, timeout: Duration) -> Result<u64, Attempt> {
+        Ok(match self {
+            Self::Here(consensus) => consensus.read_index().await?,
+            Self::There(link) => link.call(READ_INDEX, &(), timeout).await?,
+        })
     }
 }
 
@@ -314,7 +280,7 @@ impl Submitter {
         routes.json(PUT_ALL, Admit::Members, move |_, records: Vec<Record>| {
             let this = this.clone();
             async move {
-                let leader = Leader::Here(leading(&this.late)?);
+                let leader = leading(&this.late)?;
                 let answers =
                     while_well(&this.health, this.groups.put_all(&leader, records)).await?;
                 let enter = |answer: Result<_, _>| answer.map_err(|why| refused(why).reason);
@@ -325,19 +291,16 @@ impl Submitter {
         routes.json(KEEP_MARK_KEY, Admit::Members, move |_, (key, first): (MarkKey, bool)| {
             let this = this.clone();
             async move {
-                let consensus = leading(&this.late)?;
-                let kept = consensus.propose(Command::KeepMarkKey { key, first });
-                let kept = while_well(&this.health, kept).await?;
-                kept.map_err(|error| refused(Attempt::from(error)))
+                let added = leading(&this.late)?.add_mark_key(key, first);
+                while_well(&this.health, added).await?.map_err(refused)
             }
         });
         let this = self.clone();
         routes.json(READ_INDEX, Admit::Members, move |_, (): ()| {
             let this = this.clone();
             async move {
-                let consensus = leading(&this.late)?;
-                let index = while_well(&this.health, consensus.read_index()).await?;
-                index.map_err(|error| refused(Attempt::from(error)))
+                let index = leading(&this.late)?.read_index(READ_MAX);
+                while_well(&this.health, index).await?.map_err(refused)
             }
         });
     }
@@ -355,8 +318,9 @@ async fn while_well<T>(health: &Health, answer: impl Future<Output = T>) -> Resu
     }
 }
 
-fn leading(late: &LateConsensus) -> Result<Consensus, Refusal> {
-    late.get().cloned().ok_or_else(|| Refusal::unavailable("this node is still starting"))
+fn leading(late: &LateConsensus) -> Result<Leader, Refusal> {
+    let leader = late.get().cloned().map(Leader::Here);
+    leader.ok_or_else(|| Refusal::unavailable("this node is still starting"))
 }
 
 fn refused(attempt: Attempt) -> Refusal {

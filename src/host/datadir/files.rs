@@ -1,7 +1,7 @@
 //! The data folder's files on a real disk.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Read as _, Seek as _, Write as _};
+use std::io::{self, Seek as _, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
@@ -70,13 +70,9 @@ fn lock(folder: &Path) -> Result<Lock, DataDirError> {
     match taken {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
-            let mut pid = String::new();
-            // Ignore errors: the process id is only a detail of the message.
-            let _ = file.read_to_string(&mut pid);
-            let pid = match pid.trim() {
-                "" => "(unknown)".to_owned(),
-                pid => pid.to_owned(),
-            };
+            // The holder may not have written its process id yet.
+            let pid = read_pid(&file).filter(|pid| !pid.is_empty());
+            let pid = pid.unwrap_or_else(|| "(unknown)".to_owned());
             return Err(DataDirError::Locked { path: folder.to_owned(), pid });
         }
         Err(TryLockError::Error(cause)) => return Err(io_error("lock", &path)(cause)),
@@ -94,15 +90,16 @@ fn lock(folder: &Path) -> Result<Lock, DataDirError> {
 
 /// Returns the id of the process that has locked the folder, or `None` if it is not locked.
 pub fn holder(folder: &Path) -> Option<String> {
-    let mut file = File::open(folder.join(LOCK_FILE)).ok()?;
+    let file = File::open(folder.join(LOCK_FILE)).ok()?;
     match file.try_lock() {
-        Err(TryLockError::WouldBlock) => {}
+        Err(TryLockError::WouldBlock) => read_pid(&file),
         // If this call took the lock, dropping `file` releases it.
-        Ok(()) | Err(TryLockError::Error(_)) => return None,
+        Ok(()) | Err(TryLockError::Error(_)) => None,
     }
-    let mut pid = String::new();
-    file.read_to_string(&mut pid).ok()?;
-    Some(pid.trim().to_owned())
+}
+
+fn read_pid(lock: &File) -> Option<String> {
+    Some(io::read_to_string(lock).ok()?.trim().to_owned())
 }
 
 /// Reads a file. Returns `None` if it does not exist.

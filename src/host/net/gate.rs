@@ -67,11 +67,6 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// Drops the traffic of all peers in both directions.
-    pub fn shut(&self) {
-        self.shut_all(Direction::Both);
-    }
-
     /// Also drops the traffic of all peers in `direction`. Earlier faults stay.
     pub fn shut_all(&self, direction: Direction) {
         self.faults.send_modify(|faults| faults.all.push(direction));
@@ -168,7 +163,7 @@ mod tests {
         assert_eq!(drops(&gate, 1), [true; 4]);
         assert_eq!(drops(&gate, 2), [false, true, false, true]);
         assert!(!gate.is_shut(), "others still pass");
-        gate.shut();
+        gate.shut_all(Direction::Both);
         assert!(gate.is_shut() && drops(&gate, 3) == [true; 4]);
         gate.open();
         assert_eq!(drops(&gate, 1), [false; 4]);
@@ -183,7 +178,7 @@ mod tests {
         let gate = Gate::default();
         let n1 = name("n1");
         gate.passes(Peer::Name(&n1), Way::In).await;
-        gate.shut();
+        gate.shut_all(Direction::Both);
         let waiting = gate.passes(Peer::Name(&n1), Way::In);
         let mut waiting = std::pin::pin!(waiting);
         let long = Duration::from_secs(60);

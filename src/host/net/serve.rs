@@ -1,18 +1,17 @@
 //! Accepts connections and serves HTTP/1.1 over them, for both ports. Begin with [`serve`].
 
 use std::convert::Infallible;
-use std::future::Future;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::TryFutureExt as _;
 use http::header::{CONNECTION, HeaderValue};
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
-use hyper::service::Service;
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -134,7 +133,11 @@ pub async fn serve<F, S, B>(
             let Shaken { stream, proven, stranger } = shaken;
             let inner = service_for(Caller { addr: client, local, proven, stranger });
             let stream = TokioIo::new(Paced::new(stream, pace));
-            let connection = http.serve_connection(stream, Parting { inner, stop });
+            let service = service_fn(move |request| {
+                let stop = stop.clone();
+                inner.call(request).map_ok(move |response| close_on_shutdown(response, &stop))
+            });
+            let connection = http.serve_connection(stream, service);
             let mut connection = std::pin::pin!(connection);
             let result = tokio::select! {
                 result = connection.as_mut() => result,
@@ -255,33 +258,13 @@ async fn accept_all(ear: &mut Ear, slots: &Arc<Semaphore>, serve_one: &impl Fn(A
     }
 }
 
-/// Adds `Connection: close` to each answer once `stop` is cancelled.
-struct Parting<S> {
-    inner: S,
-    stop: CancellationToken,
-}
-
-impl<S, B> Service<Request<Incoming>> for Parting<S>
-where
-    S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible>,
-    S::Future: Send + 'static,
-    B: 'static,
-{
-    type Response = Response<B>;
-    type Error = Infallible;
-    type Future = Pin<Box<dyn Future<Output = Result<Response<B>, Infallible>> + Send>>;
-
-    fn call(&self, request: Request<Incoming>) -> Self::Future {
-        let answer = self.inner.call(request);
-        let stop = self.stop.clone();
-        Box::pin(async move {
-            let mut response = answer.await?;
-            if stop.is_cancelled() {
-                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-            }
-            Ok(response)
-        })
+/// Adds `Connection: close` once the server is stopping. The client then sends no further request
+/// on a connection that is about to close.
+fn close_on_shutdown<B>(mut response: Response<B>, stop: &CancellationToken) -> Response<B> {
+    if stop.is_cancelled() {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
+    response
 }
 
 type Accepted = (super::TcpStream, SocketAddr, tokio::sync::OwnedSemaphorePermit);

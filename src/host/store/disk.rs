@@ -127,9 +127,9 @@ impl Disk {
         });
     }
 
-    /// Records the error of a read, if there was one, and returns the result unchanged.
-    fn noted<T>(&self, read: Result<T, StoreError>) -> Result<T, StoreError> {
-        read.inspect_err(|error| self.note(error))
+    /// Records the error of a read or write, if there was one, and returns the result unchanged.
+    fn noted<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
+        result.inspect_err(|error| self.note(error))
     }
 
     /// Checks the free space at `folder`, and returns the time until the next check. The less space
@@ -265,10 +265,7 @@ impl<S: Store> Store for WatchedStore<S> {
         }
         let batch = batch.map_values(seal);
         let written = self.disk.pass().and_then(|()| self.inner.write(batch, durability));
-        if let Err(error) = &written {
-            self.disk.note(error);
-        }
-        written
+        self.disk.noted(written)
     }
 
     fn view(

@@ -114,7 +114,7 @@ impl Store for MemoryStore {
     fn write(&self, batch: Batch, durability: Durability) -> Result<(), StoreError> {
         let contents = &mut *self.lock();
         let current = Arc::make_mut(&mut contents.current);
-        for write in batch.into_writes() {
+        for write in batch.writes {
             change(current, write.clone());
             contents.pending.push(write);
         }

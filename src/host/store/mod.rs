@@ -170,10 +170,6 @@ impl Batch {
         self.writes.is_empty()
     }
 
-    pub fn len(&self) -> usize {
-        self.writes.len()
-    }
-
     /// Replaces each value with the result of `change`, which gets column, key and value.
     fn map_values(mut self, change: impl Fn(Column, &[u8], &[u8]) -> Vec<u8>) -> Self {
         for write in &mut self.writes {
@@ -182,10 +178,6 @@ impl Batch {
             }
         }
         self
-    }
-
-    fn into_writes(self) -> Vec<Write> {
-        self.writes
     }
 }
 

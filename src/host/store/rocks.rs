@@ -284,7 +284,7 @@ impl Reader for View<'_> {
 impl Store for RocksStore {
     fn write(&self, batch: Batch, durability: Durability) -> Result<(), StoreError> {
         let mut raw = WriteBatch::default();
-        for write in batch.into_writes() {
+        for write in batch.writes {
             match write {
                 Write::Put { column, key, value } => raw.put_cf(self.column(column), key, value),
                 Write::Delete { column, key } => raw.delete_cf(self.column(column), key),

@@ -496,8 +496,7 @@ impl Client {
     /// often the one with the shorter queue.
     pub fn less_busy(&self, first: usize) -> usize {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let random = clock::fresh_uuid().as_u128() as u32;
-        less_busy(first, &known, clock::now(), f64::from(random) / f64::from(u32::MAX))
+        less_busy(first, &known, clock::now(), rand::random())
     }
 
     fn learn_busy(&self, server: usize, busy: Duration) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::clock::{self, Instant};
+use crate::clock::Instant;
 
 /// First pause between two attempts. Each further pause is twice as long, up to [`PAUSE_MAX`].
 const PAUSE_FIRST: Duration = Duration::from_millis(5);
@@ -26,9 +26,7 @@ pub(crate) fn asked_pause(asked: Duration) -> Duration {
 
 /// Returns a random time, at most `time` and at least `time * least`. `least` is from 0 to 1.
 pub(crate) fn jittered(time: Duration, least: f64) -> Duration {
-    // A random UUID is random enough to spread clients.
-    let random = clock::fresh_uuid().as_u128() as u32;
-    time.mul_f64(least + (1.0 - least) * f64::from(random) / f64::from(u32::MAX))
+    time.mul_f64(rand::random_range(least..=1.0))
 }
 
 /// Reasons not to try a server now.
@@ -114,6 +112,7 @@ pub(crate) fn choose(first: usize, known: &[Against], now: Instant) -> Choice {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clock;
 
     const SECOND: Duration = Duration::from_secs(1);
 

@@ -173,8 +173,7 @@ fn holds_dead(status: &ClusterStatus, old_leader: &str) -> bool {
     if status.leader_id.as_ref().is_none_or(|leader| leader.as_str() != old_leader) {
         return true;
     }
-    let own = status.nodes.iter().find(|node| Some(&node.id) == status.node.as_ref());
-    own.and_then(|own| own.detector).is_some_and(LeaderState::is_doubtful)
+    status.own().and_then(|own| own.detector).is_some_and(LeaderState::is_doubtful)
 }
 
 #[cfg(test)]

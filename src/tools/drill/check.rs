@@ -11,7 +11,7 @@ use crate::record::Digest;
 use crate::tools::client::{Client, Server};
 
 /// How many examples of each kind the report lists. The rest are only counted.
-const EXAMPLES_MAX: usize = 5;
+const EXAMPLES_MAX: u64 = 5;
 
 /// All records that one node lists.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,20 +39,14 @@ impl Verdict {
         self.lost == 0 && self.duplicated == 0
     }
 
-    fn example(&mut self, kind: u64, sentence: impl FnOnce() -> String) {
-        if kind <= EXAMPLES_MAX as u64 {
-            self.examples.push(sentence());
-        }
-    }
-
     fn lose(&mut self, sentence: impl FnOnce() -> String) {
         self.lost += 1;
-        self.example(self.lost, sentence);
+        self.examples.extend((self.lost <= EXAMPLES_MAX).then(sentence));
     }
 
     fn double(&mut self, sentence: impl FnOnce() -> String) {
         self.duplicated += 1;
-        self.example(self.duplicated, sentence);
+        self.examples.extend((self.duplicated <= EXAMPLES_MAX).then(sentence));
     }
 }
 

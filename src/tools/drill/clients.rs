@@ -4,13 +4,16 @@
 
 use std::time::Duration;
 
+use rand::RngExt as _;
+use rand::rngs::SmallRng;
+
 use super::history::{Act, Ended, History, Part};
 use super::plan::DrillPlan;
 use crate::clock;
 use crate::ident::RecordId;
 use crate::record::{Digest, Durability, Record};
 use crate::tools::client::{Answer, CallError, Client, ClientError, EmbedRequest, Server, Stop};
-use crate::tools::load::random::Random;
+use crate::tools::load::{fresh_prefix, seeded_rng};
 
 /// Pause between two reads at one node.
 const READ_EVERY: Duration = Duration::from_millis(25);
@@ -29,7 +32,7 @@ pub(super) struct Clients<'a> {
 impl Clients<'_> {
     /// Runs all clients until `stop` trips.
     pub fn run(&self) {
-        let prefix = format!("drill-{}", clock::fresh_time_ordered_uuid().simple());
+        let prefix = fresh_prefix("drill");
         let servers = self.client.servers().len();
         // One more client for each server writes small records. These writes are fast, so they
         // measure the gap more exactly. Each client begins with its own server, like clients behind
@@ -52,7 +55,7 @@ impl Clients<'_> {
 
     fn write(&self, act: Act, number: usize, prefix: &str) {
         let pace = Duration::from_millis(self.plan.pace_ms);
-        let mut random = Random::stream(self.plan.seed, 16 + number as u64);
+        let mut random = seeded_rng(self.plan.seed, 16 + number as u64);
         let mut next = clock::now();
         for sequence in 0_u64.. {
             if self.stop.wait(next.saturating_duration_since(clock::now())) {
@@ -68,9 +71,10 @@ impl Clients<'_> {
         }
     }
 
-    fn write_one(&self, act: Act, first: usize, id: RecordId, random: &mut Random) {
+    fn write_one(&self, act: Act, first: usize, id: RecordId, random: &mut SmallRng) {
         let client = self.client;
-        let secret = if act == Act::Embed { random.bytes(self.plan.secret_bytes) } else { vec![] };
+        let mut secret = vec![0; if act == Act::Embed { self.plan.secret_bytes } else { 0 }];
+        random.fill(&mut secret[..]);
         let call = self.history.call(Part::Load, act, id.clone());
         let (server, attempts, result) = if act == Act::Embed {
             let request = EmbedRequest { secret: &secret, ..EmbedRequest::default() };
@@ -88,9 +92,11 @@ impl Clients<'_> {
     /// acknowledged.
     fn read(&self, number: usize, server: &Server) {
         let every = if self.plan.clients > 0 { READ_EVERY } else { READ_IDLE_EVERY };
-        let mut random = Random::stream(self.plan.seed, 4096 + number as u64);
+        let mut random = seeded_rng(self.plan.seed, 4096 + number as u64);
         while !self.stop.wait(every) {
-            let Some(id) = self.history.recent(|many| random.below(many)) else { continue };
+            let Some(id) = self.history.recent(|many| random.random_range(0..many.max(1))) else {
+                continue;
+            };
             let call = self.history.call(Part::Reader, Act::Read, id.clone());
             let result = match self.client.record_of(server, &id) {
                 Ok(view) => Ended::Found { digest: Some(view.record.stego_sha256) },

@@ -1,16 +1,19 @@
 //! Faults of the leader, after which another node has to take over.
 
+use rand::RngExt as _;
+
 use super::DrillError;
 use super::board::{Old, Seen};
 use super::faults::FaultKind;
 use super::ground::{Ground, Timing};
-use super::iteration::{Drill, Inflicted, LOOK_EVERY, STATUS_WITHIN, began_after, follows, own};
+use super::iteration::{Drill, Inflicted, STATUS_WITHIN, began_after, follows};
 use super::probe::Watch;
 use super::timeline::{IterationReport, Stages, Timeline};
 use crate::api::cluster::{ClusterStatus, Direction};
 use crate::clock::{self, Instant, millis};
 use crate::ident::Term;
 use crate::tools::client::Server;
+use crate::tools::fleet::poll_until;
 
 /// When the old leader came back.
 #[derive(Debug, Clone, Copy)]
@@ -40,7 +43,7 @@ impl Drill<'_> {
             self.client.servers().only(|server| *server != victim).iter().cloned().collect();
         let old = Old { leader: leader.name.to_string(), term: Term(status.term) };
         let client = self.client.clone();
-        let way = self.way();
+        let way = if self.random.random() { Direction::Out } else { Direction::In };
         let watch = Watch {
             client: &client,
             history,
@@ -80,7 +83,7 @@ impl Drill<'_> {
             caught_up_ms: back.map(|back| since(timing, back.caught_up)),
             ..report(ground.word(kind), &old, timing, &seen)
         };
-        let report = report.counted(history.counts().since(&before));
+        let report = report.counted(before, history.counts());
         let what = match (kind, way) {
             (FaultKind::IsolateOneway, Direction::In) => format!("{} (incoming)", report.fault),
             (FaultKind::IsolateOneway, _) => format!("{} (outgoing)", report.fault),
@@ -94,11 +97,6 @@ impl Drill<'_> {
         }
         let timeline = timeline.into_moments();
         Ok((IterationReport { timeline, ..report }, stuck.map(str::to_owned)))
-    }
-
-    /// Chooses a random direction for a fault that cuts only one direction.
-    fn way(&mut self) -> Direction {
-        if self.random.below(2) == 0 { Direction::Out } else { Direction::In }
     }
 
     /// Waits until `victim` is back: it follows a leader of `term` or later, and has applied all
@@ -116,22 +114,16 @@ impl Drill<'_> {
         let until = relieved + self.plan.return_max;
         let mut back = known.then_some(relieved);
         let mut goal = back.and_then(|_| self.leaders_commit(term));
-        while clock::now() < until {
-            if let Ok(status) = self.client.status(victim, STATUS_WITHIN)
-                && ended.is_none_or(|ended| own(&status).is_none_or(|own| began_after(own, ended)))
-            {
-                let since = *back.get_or_insert_with(clock::now);
-                // Ask again if no node led at the last attempt.
-                goal = goal.or_else(|| self.leaders_commit(term));
-                if goal.is_some_and(|goal| follows(&status, term, goal)) {
-                    return Some(Return { since, caught_up: clock::now().max(since) });
-                }
-            }
-            if self.interrupt.at_once.wait(LOOK_EVERY) {
+        poll_until(until, &self.interrupt.at_once, || {
+            let status = self.client.status(victim, STATUS_WITHIN).ok()?;
+            if status.own().zip(ended).is_some_and(|(own, ended)| !began_after(own, ended)) {
                 return None;
             }
-        }
-        None
+            let since = *back.get_or_insert_with(clock::now);
+            // Ask again if no node led at the last attempt.
+            goal = goal.or_else(|| self.leaders_commit(term));
+            follows(&status, term, goal?).then(|| Return { since, caught_up: clock::now() })
+        })
     }
 }
 

@@ -3,9 +3,11 @@
 use std::fmt;
 use std::str::FromStr;
 
+use rand::RngExt as _;
+use rand::rngs::SmallRng;
 use serde::{Serialize, Serializer};
 
-use crate::tools::load::random::Random;
+use crate::tools::load::seeded_rng;
 
 /// A fault that `--faults` can name. `docs/OPERATE.md` says what must still work during each fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -136,20 +138,20 @@ pub fn faults(text: &str) -> Result<Vec<FaultKind>, String> {
 pub(super) struct Schedule {
     kinds: Vec<FaultKind>,
     round: Vec<FaultKind>,
-    random: Random,
+    random: SmallRng,
 }
 
 impl Schedule {
     pub fn new(kinds: &[FaultKind], seed: u64) -> Self {
         let kinds = if kinds.is_empty() { vec![FaultKind::Crash] } else { kinds.to_vec() };
-        Self { kinds, round: Vec::new(), random: Random::stream(seed, 3) }
+        Self { kinds, round: Vec::new(), random: seeded_rng(seed, 3) }
     }
 
     pub fn next(&mut self) -> FaultKind {
         if self.round.is_empty() {
             self.round.clone_from(&self.kinds);
         }
-        let drawn = self.random.below(self.round.len() as u64) as usize;
+        let drawn = self.random.random_range(0..self.round.len());
         self.round.swap_remove(drawn)
     }
 }

@@ -133,15 +133,13 @@ impl Ground {
         plan: &DrillPlan,
     ) -> Result<Timing, DrillError> {
         let number = victim.number;
-        match (&mut *self, kind) {
-            (Self::Local(fleet), FaultKind::Crash) => return Ok(Timing::at(fleet.kill(number)?)),
-            (Self::Local(fleet), FaultKind::Term) => {
-                return Ok(Timing::at(fleet.terminate(number)?));
+        if let Self::Local(fleet) = self {
+            match kind {
+                FaultKind::Crash => return Ok(Timing::at(fleet.kill(number)?)),
+                FaultKind::Term => return Ok(Timing::at(fleet.terminate(number)?)),
+                FaultKind::Freeze => return Ok(Timing::at(fleet.freeze(number)?)),
+                _ => {}
             }
-            (Self::Local(fleet), FaultKind::Freeze) => {
-                return Ok(Timing::at(fleet.freeze(number)?));
-            }
-            _ => {}
         }
         let at = clock::now();
         let freeze = plan.freeze;
@@ -172,7 +170,8 @@ impl Ground {
                 return Err(DrillError::LocalOnly(kind));
             }
         };
-        match client.fail(&victim.name, self.servers().nth(number), request) {
+        let server = self.servers().nth(number);
+        match client.fail(&victim.name, server, request) {
             // A crash may leave no time to answer.
             Ok(_) | Err(ClientError::NoAnswer { .. }) => {}
             // Then the forwarding node reports 503. The wait below verifies the crash.
@@ -184,31 +183,11 @@ impl Ground {
             FaultKind::Freeze if at.elapsed() >= freeze => {
                 Ok(Timing { at, effective: at + SILENT_AFTER })
             }
-            FaultKind::Crash | FaultKind::Freeze => self.await_silence(client, number, FAIL_MAX),
+            FaultKind::Crash | FaultKind::Freeze => await_silence(client, server, FAIL_MAX),
             // The node works on while it authorises the request, and cuts its links as it responds.
             FaultKind::Isolate | FaultKind::IsolateOneway => Ok(Timing::at(clock::now())),
             _ => Ok(Timing { at, effective: clock::now() }),
         }
-    }
-
-    /// Waits until the victim stops answering. Returns the time of its last answer as the time of
-    /// the fault.
-    fn await_silence(
-        &self,
-        client: &Client,
-        number: usize,
-        within: Duration,
-    ) -> Result<Timing, DrillError> {
-        let victim = self.servers().nth(number);
-        let asked = clock::now();
-        let mut answered = asked;
-        while clock::now() < asked + within {
-            match client.status(victim, SILENT_AFTER) {
-                Ok(_) => answered = clock::now(),
-                Err(_) => return Ok(Timing::at(answered)),
-            }
-        }
-        Err(DrillError::NotReady(format!("{victim} was told to fail and still answers")))
     }
 
     /// Ends the fault, unless the fault ends by itself. Returns the time just before.
@@ -236,24 +215,15 @@ impl Ground {
                     Client::new(ground.servers().clone(), Patience::default(), Stop::new());
                 client.restore(&victim.name, server).map_err(DrillError::Fault)?;
             }
-            (ground @ Self::Remote(_, Some(_)), FaultKind::Term) => {
-                ground.await_silence(client, number, STOP_MAX)?;
-                ground.command(victim)?;
+            (Self::Remote(servers, Some(command)), FaultKind::Crash | FaultKind::Term) => {
+                if kind == FaultKind::Term {
+                    await_silence(client, servers.nth(number), STOP_MAX)?;
+                }
+                command.run(victim.name.as_str(), servers.nth(number))?;
             }
-            (ground @ Self::Remote(..), FaultKind::Crash) => ground.command(victim)?,
             _ => {}
         }
         Ok(begun)
-    }
-
-    /// Runs the operator's restart command, if there is one.
-    fn command(&self, victim: &Victim) -> Result<(), DrillError> {
-        match self {
-            Self::Remote(servers, Some(command)) => {
-                command.run(victim.name.as_str(), servers.nth(victim.number))
-            }
-            Self::Remote(_, None) | Self::Local(_) => Ok(()),
-        }
     }
 
     /// Returns the local nodes, for a fault that works only with local nodes.
@@ -285,4 +255,18 @@ impl Ground {
         }
         Ok(())
     }
+}
+
+/// Waits until the victim stops answering. Returns the time of its last answer as the time of
+/// the fault.
+fn await_silence(client: &Client, victim: &Server, within: Duration) -> Result<Timing, DrillError> {
+    let asked = clock::now();
+    let mut answered = asked;
+    while clock::now() < asked + within {
+        match client.status(victim, SILENT_AFTER) {
+            Ok(_) => answered = clock::now(),
+            Err(_) => return Ok(Timing::at(answered)),
+        }
+    }
+    Err(DrillError::NotReady(format!("{victim} was told to fail and still answers")))
 }

@@ -101,7 +101,7 @@ pub struct Acked {
 }
 
 /// Counts the load's writes by how they ended.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Counts {
     pub ok: u64,
     /// Does not include writes of unknown outcome.
@@ -113,16 +113,6 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Returns the difference to the `earlier` counts.
-    pub fn since(&self, earlier: &Self) -> Self {
-        Self {
-            ok: self.ok - earlier.ok,
-            failed: self.failed - earlier.failed,
-            unknown: self.unknown - earlier.unknown,
-            retried: self.retried - earlier.retried,
-        }
-    }
-
     fn count(&mut self, operation: &Operation) {
         self.retried += u64::from(operation.attempts > 1);
         match operation.result {

@@ -6,6 +6,9 @@
 
 use std::time::Duration;
 
+use rand::RngExt as _;
+use rand::rngs::SmallRng;
+
 use super::faults::{FaultKind, Schedule};
 use super::ground::{Ground, Victim};
 use super::history::History;
@@ -17,10 +20,9 @@ use crate::api::cluster::{ClusterStatus, NodeStatus, Role};
 use crate::clock::{self, Instant};
 use crate::tools::client::events::EventWatch;
 use crate::tools::client::{Client, Interrupt, Server, Stop};
-use crate::tools::fleet::whole;
-use crate::tools::load::random::Random;
+use crate::tools::fleet::{poll_until, whole};
+use crate::tools::load::seeded_rng;
 
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(5);
 pub(super) const STATUS_WITHIN: Duration = Duration::from_secs(1);
 /// How long the load runs before each fault, so that a gap is clearly visible. Together with
 /// [`AFTERMATH`], this is also longer than a node must wait between two election campaigns
@@ -42,7 +44,7 @@ pub(super) struct Drill<'a> {
     pub interrupt: &'a Interrupt,
     pub history: &'a History,
     pub leaders: &'a Leaders,
-    pub random: Random,
+    pub random: SmallRng,
     schedule: Schedule,
     /// Number of elections that the faults so far can explain.
     accounted: u64,
@@ -65,7 +67,7 @@ impl<'a> Drill<'a> {
             interrupt,
             history,
             leaders,
-            random: Random::stream(plan.seed, 2),
+            random: seeded_rng(plan.seed, 2),
             schedule: Schedule::new(&plan.faults, plan.seed),
             accounted: 0,
             violations: Vec::new(),
@@ -117,16 +119,9 @@ impl<'a> Drill<'a> {
     /// Waits until all nodes follow one leader, and returns the first node's status. Returns `None`
     /// after `within`, or when `stop` trips.
     pub fn await_leader(&self, within: Duration, stop: &Stop) -> Option<ClusterStatus> {
-        let until = clock::now() + within;
-        loop {
-            let statuses = self.look();
-            if whole(&statuses) {
-                return statuses.into_iter().next().flatten();
-            }
-            if clock::now() >= until || stop.wait(LOOK_EVERY) {
-                return None;
-            }
-        }
+        let statuses =
+            poll_until(clock::now() + within, stop, || Some(self.look()).filter(|all| whole(all)));
+        statuses?.into_iter().next()?
     }
 
     /// Causes the planned faults. If the cluster does not recover from a fault in time, stops and
@@ -140,7 +135,7 @@ impl<'a> Drill<'a> {
         for number in 1..=self.plan.iterations {
             let of = self.plan.iterations;
             (telling.progress)(&format!("{number} of {of}: load, then the fault"));
-            let jitter = Duration::from_millis(self.random.below(JITTER_MS));
+            let jitter = Duration::from_millis(self.random.random_range(0..JITTER_MS));
             if self.interrupt.clean.wait(WARM_UP + jitter) {
                 return Ok(None);
             }
@@ -150,7 +145,12 @@ impl<'a> Drill<'a> {
             };
             let kind = self.schedule.next();
             let begun = clock::now();
-            let (report, stuck) = self.inflict(kind, ground, &status)?;
+            let (report, stuck) = match kind {
+                FaultKind::KillBothFollowers => self.kill_followers(ground, &status)?,
+                FaultKind::RollingRestart => self.rolling_restart(ground, &status)?,
+                FaultKind::Wipe => self.wipe(ground, &status)?,
+                _ => self.failover(kind, ground, &status)?,
+            };
             self.leaders.told(&self.events.since(begun));
             let rises = self.leaders.highest_term().saturating_sub(status.term);
             self.accounted += rises.min(kind.elections_max(self.client.servers().len()));
@@ -161,20 +161,6 @@ impl<'a> Drill<'a> {
             }
         }
         Ok(None)
-    }
-
-    fn inflict(
-        &mut self,
-        kind: FaultKind,
-        ground: &mut Ground,
-        status: &ClusterStatus,
-    ) -> Result<Inflicted, DrillError> {
-        match kind {
-            FaultKind::KillBothFollowers => self.kill_followers(ground, status),
-            FaultKind::RollingRestart => self.rolling_restart(ground, status),
-            FaultKind::Wipe => self.wipe(ground, status),
-            _ => self.failover(kind, ground, status),
-        }
     }
 
     /// Returns why the drill cannot go on, unless Ctrl-C has ended it.
@@ -213,12 +199,9 @@ impl<'a> Drill<'a> {
         let until = clock::now() + self.plan.failover_max;
         let already = self.history.counts().ok;
         self.interrupt.at_once.wait(AFTERMATH);
-        while self.plan.clients > 0 && !self.interrupt.clean.is_tripped() {
-            if self.history.counts().ok > already || clock::now() >= until {
-                return;
-            }
-            self.interrupt.clean.wait(LOOK_EVERY);
-        }
+        let resumed =
+            || (self.plan.clients == 0 || self.history.counts().ok > already).then_some(());
+        poll_until(until, &self.interrupt.clean, resumed);
     }
 
     /// Polls `server` until `condition` is true for the node's report about itself. Returns the
@@ -229,35 +212,22 @@ impl<'a> Drill<'a> {
         within: Duration,
         mut condition: impl FnMut(&ClusterStatus, &NodeStatus) -> bool,
     ) -> Option<Instant> {
-        let until = clock::now() + within;
-        while clock::now() < until {
-            if let Ok(status) = self.client.status(server, STATUS_WITHIN) {
-                self.leaders.said(&status);
-                if own(&status).is_some_and(|own| condition(&status, own)) {
-                    return Some(clock::now());
-                }
-            }
-            if self.interrupt.at_once.wait(LOOK_EVERY) {
-                return None;
-            }
-        }
-        None
+        poll_until(clock::now() + within, &self.interrupt.at_once, || {
+            let status = self.client.status(server, STATUS_WITHIN).ok()?;
+            self.leaders.said(&status);
+            condition(&status, status.own()?).then(clock::now)
+        })
     }
 
     /// Returns the commit index that the leader of `term` or a later term reports for itself.
     pub fn leaders_commit(&self, term: u64) -> Option<u64> {
         let commit = |status: &ClusterStatus| {
             let leads = status.leader_id == status.node && status.term >= term;
-            leads.then_some((status.term, own(status)?.commit))
+            leads.then_some((status.term, status.own()?.commit))
         };
         let statuses = self.look();
         statuses.iter().flatten().filter_map(commit).max().map(|(_, commit)| commit)
     }
-}
-
-/// Returns the entry of `status` in which the node describes itself.
-pub(super) fn own(status: &ClusterStatus) -> Option<&NodeStatus> {
-    status.nodes.iter().find(|node| Some(&node.id) == status.node.as_ref())
 }
 
 /// Returns true if the node's process began after `time`. Otherwise the node has not restarted yet.
@@ -275,5 +245,5 @@ pub(super) fn follows(status: &ClusterStatus, term: u64, goal: u64) -> bool {
     };
     status.leader_id.is_some()
         && status.term >= term
-        && own(status).is_some_and(|own| in_place(own.role) && own.applied >= goal)
+        && status.own().is_some_and(|own| in_place(own.role) && own.applied >= goal)
 }

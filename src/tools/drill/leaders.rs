@@ -19,11 +19,7 @@ impl Leaders {
     }
 
     fn note(&self, term: u64, leader: &str) {
-        let mut by_term = self.by_term();
-        let leaders = by_term.entry(term).or_default();
-        if !leaders.contains(leader) {
-            leaders.insert(leader.to_owned());
-        }
+        self.by_term().entry(term).or_default().insert(leader.to_owned());
     }
 
     /// Notes the leader that a status names.

@@ -27,16 +27,16 @@ use std::time::Duration;
 
 pub use faults::{FaultKind, faults};
 pub use ground::{Ground, RestartCommand};
-pub use plan::{DrillPlan, Slo, SloError};
+pub use plan::{DrillPlan, Slo};
 pub use report::DrillReport;
 
 use crate::api::cluster::ClusterStatus;
 use crate::clock::{self, millis};
-use crate::tools::client::{Client, ClientError, Interrupt, Patience, ServerError, Servers, Stop};
+use crate::tools::client::{Client, ClientError, Interrupt, Patience, Stop};
 use crate::tools::fleet::FleetError;
 use check::{Listing, Verdict};
 use clients::Clients;
-use history::{Counts, History, Operation};
+use history::{History, Operation};
 use iteration::{Drill, WARM_UP};
 use leaders::Leaders;
 use report::Summary;
@@ -47,8 +47,6 @@ use timeline::{IterationReport, Spread};
 pub enum DrillError {
     #[error(transparent)]
     Fleet(#[from] FleetError),
-    #[error(transparent)]
-    Servers(#[from] ServerError),
     #[error("the cluster is not ready for the drill: {0}")]
     NotReady(String),
     #[error("the ledger could not be read back: {0}")]
@@ -100,7 +98,11 @@ pub fn run(
     ground.can(&plan.faults)?;
     let stop = interrupt.at_once.clone();
     let client = Client::new(ground.servers().clone(), Patience::default(), stop.clone());
-    let loading = load_client(ground.servers(), plan, stop);
+    let is_silent = plan.faults.iter().any(|kind| kind.is_silent());
+    let mut loading = Client::new(ground.servers().clone(), Patience::default(), stop);
+    if is_silent {
+        loading = loading.with_attempt_max(SILENT_ATTEMPT_MAX);
+    }
     let (history, leaders) = (History::default(), Leaders::default());
     let mut drill = Drill::new(client.clone(), plan, interrupt, &history, &leaders);
     (telling.progress)("waiting for the cluster to be whole");
@@ -138,15 +140,11 @@ pub fn run(
     };
     let linear = linear::check(&operations);
     let conflicts = leaders.conflicts();
-    let Counts { ok, failed, unknown, retried } = history.counts();
     let latency = |operation: &Operation| {
         operation.is_acked_load().then(|| millis(operation.ended - operation.called))
     };
     let summary = Summary {
-        ok,
-        failed,
-        retried,
-        unknown,
+        counts: history.counts(),
         acked: verdict.acked,
         lost: verdict.lost,
         duplicated: verdict.duplicated,
@@ -187,12 +185,4 @@ pub fn fail_over(
     // Wait a moment for the event streams to open.
     interrupt.at_once.wait(WARM_UP);
     drill.failover(plan.faults[0], ground, status)
-}
-
-fn load_client(servers: &Servers, plan: &DrillPlan, stop: Stop) -> Client {
-    let mut patience = Patience::default();
-    if plan.faults.iter().any(|kind| kind.is_silent()) {
-        patience.attempt_max = SILENT_ATTEMPT_MAX;
-    }
-    Client::new(servers.clone(), patience, stop)
 }

@@ -3,17 +3,19 @@
 
 use std::time::Duration;
 
+use rand::seq::IteratorRandom as _;
+
 use super::DrillError;
 use super::clients::commit;
 use super::faults::FaultKind;
 use super::ground::{Ground, STOP_MAX, Victim};
-use super::iteration::{Drill, Inflicted, LOOK_EVERY, began_after, own};
+use super::iteration::{Drill, Inflicted, began_after};
 use super::timeline::{IterationReport, Timeline};
 use crate::api::cluster::{ClusterStatus, Direction, Mode};
 use crate::clock::{self, Instant, millis};
 use crate::record::Durability;
 use crate::tools::client::Server;
-use crate::tools::fleet::whole;
+use crate::tools::fleet::{poll_until, whole};
 
 /// How many records the remaining node must acknowledge alone before the followers return.
 const LOCAL_MIN: u32 = 20;
@@ -45,7 +47,7 @@ impl Drill<'_> {
     }
 
     /// Returns the report of an iteration whose fault took effect at `effective`.
-    fn told(&self, scene: &Scene, effective: Instant, timeline: Timeline) -> IterationReport {
+    fn told(&self, scene: &Scene, effective: Instant, mut timeline: Timeline) -> IterationReport {
         let gap = self.load_gap(effective);
         let statuses = self.look();
         let now = statuses.iter().flatten().max_by_key(|status| status.term);
@@ -58,9 +60,8 @@ impl Drill<'_> {
             first_answer_ms: self.history.first_answer(effective).map(|at| timeline.ms(at)),
             ..IterationReport::default()
         };
-        let mut timeline = timeline;
         timeline.after(report.first_answer_ms, "first client answer");
-        let report = report.counted(self.history.counts().since(&scene.counts));
+        let report = report.counted(scene.counts, self.history.counts());
         IterationReport { timeline: timeline.into_moments(), ..report }
     }
 
@@ -92,10 +93,7 @@ impl Drill<'_> {
         ground.fleet(kind)?.start_all()?;
         timeline.at(returned, "followers started");
         let drained = alone.and_then(|()| self.reunite(&lone, returned, &mut timeline));
-        let (rejoin, stuck) = match drained {
-            Ok(drained) => (Some(millis(drained - returned)), None),
-            Err(why) => (None, Some(why)),
-        };
+        let rejoin = drained.as_ref().ok().map(|drained| millis(*drained - returned));
         let caught_up_ms = rejoin.map(|_| timeline.ms(clock::now()));
         let told = self.told(&scene, killed, timeline);
         let report = IterationReport {
@@ -105,7 +103,7 @@ impl Drill<'_> {
             caught_up_ms,
             ..told
         };
-        Ok((report, stuck))
+        Ok((report, drained.err()))
     }
 
     /// Waits until the remaining node serves alone, and writes until it has acknowledged
@@ -126,10 +124,9 @@ impl Drill<'_> {
         timeline.at(solo.ok_or("the lone node did not begin to serve alone")?, "serves alone");
         let until = clock::now() + within;
         let mut local = 0;
-        while local < LOCAL_MIN {
+        let done = poll_until(until, &self.interrupt.at_once, || {
             let number = Some(scene.leader.number);
-            let history = self.history;
-            let how = commit(&self.client, history, number, lone, LONE_WRITE_MAX);
+            let how = commit(&self.client, self.history, number, lone, LONE_WRITE_MAX);
             if how == Some(Durability::Local) {
                 local += 1;
                 if local == 1 {
@@ -138,11 +135,9 @@ impl Drill<'_> {
                     timeline.at(now, "first write on one disk");
                 }
             }
-            if clock::now() >= until || self.interrupt.at_once.wait(LOOK_EVERY) {
-                return Err(format!("the lone node acknowledged only {local} records alone"));
-            }
-        }
-        Ok(())
+            (local >= LOCAL_MIN).then_some(())
+        });
+        done.ok_or_else(|| format!("the lone node acknowledged only {local} records alone"))
     }
 
     /// Waits until a quorum is back, the journal is empty and every node has caught up. Returns the
@@ -169,22 +164,16 @@ impl Drill<'_> {
         let left = until.saturating_duration_since(clock::now());
         let status = self.await_leader(left, &self.interrupt.clean).ok_or_else(late)?;
         let mut goal = None;
-        loop {
+        let caught_up = poll_until(until, &self.interrupt.at_once, || {
             goal = goal.or_else(|| self.leaders_commit(status.term));
             let statuses = self.look();
             let level = |status: &Option<ClusterStatus>| {
-                let own = status.as_ref().and_then(own);
+                let own = status.as_ref().and_then(ClusterStatus::own);
                 own.zip(goal).is_some_and(|(own, goal)| own.applied >= goal && own.journal == 0)
             };
-            let now = clock::now();
-            if whole(&statuses) && statuses.iter().all(level) {
-                timeline.at(now, "all caught up");
-                return Ok(now);
-            }
-            if now >= until || self.interrupt.at_once.wait(LOOK_EVERY) {
-                return Err(late());
-            }
-        }
+            (whole(&statuses) && statuses.iter().all(level)).then(clock::now)
+        });
+        caught_up.inspect(|at| timeline.at(*at, "all caught up")).ok_or_else(late)
     }
 
     /// Restarts one node after the other, as an upgrade does. Each node must be back before the
@@ -240,10 +229,8 @@ impl Drill<'_> {
     ) -> Result<Inflicted, DrillError> {
         let kind = FaultKind::Wipe;
         let scene = self.scene(kind, ground, status)?;
-        let followers: Vec<Victim> =
-            self.nodes().into_iter().filter(|node| node.number != scene.leader.number).collect();
-        let drawn = self.random.below(followers.len() as u64) as usize;
-        let Some(victim) = followers.get(drawn).cloned() else {
+        let followers = self.nodes().into_iter().filter(|node| node.number != scene.leader.number);
+        let Some(victim) = followers.choose(&mut self.random) else {
             return Err(DrillError::NotReady("no follower answers".to_owned()));
         };
         let server = self.client.servers().nth(victim.number).clone();
@@ -284,6 +271,6 @@ impl Drill<'_> {
     /// Returns the Raft id that `server` reports for itself.
     fn raft_id(&self, server: &Server) -> Option<u64> {
         let status = self.client.status(server, super::iteration::STATUS_WITHIN).ok()?;
-        own(&status)?.raft_id
+        status.own()?.raft_id
     }
 }

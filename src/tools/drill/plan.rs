@@ -13,7 +13,6 @@ use serde_json::Value;
 
 use super::faults::FaultKind;
 use super::timeline::TIMES;
-use crate::clock::millis;
 
 /// Counts in the summary that targets can name. Targets can also name the times in [`TIMES`].
 const COUNTS: [&str; 8] =
@@ -30,7 +29,7 @@ const SIGNS: [(&str, Holds); 4] = [
 type Holds = fn(f64, f64) -> bool;
 
 /// Which faults to inflict, how many, under what load, and the time limits.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 pub struct DrillPlan {
     pub iterations: u32,
     /// Each round has all of these faults, in a random order that depends on the seed. A fault that
@@ -99,24 +98,17 @@ enum Measure {
     Share(&'static str),
 }
 
-/// Explains what is wrong with a target.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{target:?}: {problem}")]
-pub struct SloError {
-    target: String,
-    problem: String,
-}
-
 impl Slo {
     /// Parses targets that are separated by commas.
     ///
     /// # Errors
     /// Names the first target that is invalid.
-    pub fn list(text: &str) -> Result<Vec<Self>, SloError> {
+    pub fn list(text: &str) -> Result<Vec<Self>, String> {
         let targets = text.split(',').map(str::trim).filter(|target| !target.is_empty());
-        let targets: Vec<Self> = targets.map(str::parse).collect::<Result<_, _>>()?;
+        let parse = |target: &str| target.parse().map_err(|error| format!("{target:?}: {error}"));
+        let targets: Vec<Self> = targets.map(parse).collect::<Result<_, _>>()?;
         if targets.is_empty() {
-            return Err(wrong(text, "no target; for example client_gap_ms.p99<250"));
+            return Err("no target; for example client_gap_ms.p99<250".to_owned());
         }
         Ok(targets)
     }
@@ -140,25 +132,27 @@ impl Slo {
     }
 }
 
+impl Serialize for Slo {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.text)
+    }
+}
+
 /// Formats `value` with up to three decimals and without trailing zeros.
 fn plain(value: f64) -> String {
     let text = format!("{value:.3}");
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-fn wrong(target: &str, problem: impl Into<String>) -> SloError {
-    SloError { target: target.to_owned(), problem: problem.into() }
-}
-
 impl FromStr for Slo {
-    type Err = SloError;
+    type Err = String;
 
-    fn from_str(text: &str) -> Result<Self, SloError> {
+    fn from_str(text: &str) -> Result<Self, String> {
         let split = |(word, holds): &(&str, Holds)| {
             text.split_once(word).map(|(name, limit)| (name.trim(), *holds, limit.trim()))
         };
         let Some((name, holds, limit)) = SIGNS.iter().find_map(split) else {
-            return Err(wrong(text, "a target has one of <, <=, > and >= in it"));
+            return Err("a target has one of <, <=, > and >= in it".to_owned());
         };
         let (base, stat) = match name.split_once('.') {
             Some((base, stat)) => (base, Some(stat)),
@@ -170,57 +164,40 @@ impl FromStr for Slo {
         let (measure, limit) = if let Some(time) = known(&times, base) {
             let stat = stat.unwrap_or("max");
             let Some(stat) = known(&STATS, stat) else {
-                let problem = format!("no statistic {stat:?}; known: {}", STATS.join(", "));
-                return Err(wrong(text, problem));
+                return Err(format!("no statistic {stat:?}; known: {}", STATS.join(", ")));
             };
-            (Measure::Time(time, stat), milliseconds(text, limit)?)
+            (Measure::Time(time, stat), milliseconds(limit)?)
         } else if let Some(count) = known(&COUNTS, base) {
             if stat.is_some() {
-                return Err(wrong(text, format!("{base} is a count and has no statistic")));
+                return Err(format!("{base} is a count and has no statistic"));
             }
             match limit.strip_suffix('%') {
-                Some(share) => (Measure::Share(count), number(text, share)?),
-                None => (Measure::Count(count), number(text, limit)?),
+                Some(share) => (Measure::Share(count), number(share)?),
+                None => (Measure::Count(count), number(limit)?),
             }
         } else {
             let all = [&times[..], &COUNTS].concat().join(", ");
-            return Err(wrong(text, format!("no measure {base:?}; known: {all}")));
+            return Err(format!("no measure {base:?}; known: {all}"));
         };
         Ok(Self { text: text.to_owned(), measure, holds, limit })
     }
 }
 
-fn milliseconds(target: &str, limit: &str) -> Result<f64, SloError> {
+fn milliseconds(limit: &str) -> Result<f64, String> {
     if limit.ends_with('%') {
-        return Err(wrong(target, "a time is limited in ms or s, not in %"));
+        return Err("a time is limited in ms or s, not in %".to_owned());
     }
     match (limit.strip_suffix("ms"), limit.strip_suffix('s')) {
-        (Some(ms), _) => number(target, ms),
-        (None, Some(seconds)) => {
-            let seconds = number(target, seconds)?;
-            let time = Duration::try_from_secs_f64(seconds);
-            time.map(millis).map_err(|_| wrong(target, format!("no time: {limit}")))
-        }
-        (None, None) => number(target, limit),
+        (Some(ms), _) => number(ms),
+        (None, Some(seconds)) => Ok(number(seconds)? * 1e3),
+        (None, None) => number(limit),
     }
 }
 
-fn number(target: &str, text: &str) -> Result<f64, SloError> {
+fn number(text: &str) -> Result<f64, String> {
     let number: Option<f64> = text.trim().parse().ok();
     let number = number.filter(|number| number.is_finite() && *number >= 0.0);
-    number.ok_or_else(|| wrong(target, format!("{text:?} is no limit: a number, 0 or greater")))
-}
-
-impl PartialEq for Slo {
-    fn eq(&self, other: &Self) -> bool {
-        self.text == other.text
-    }
-}
-
-impl Serialize for Slo {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&self.text)
-    }
+    number.ok_or_else(|| format!("{text:?} is no limit: a number, 0 or greater"))
 }
 
 #[cfg(test)]
@@ -272,7 +249,7 @@ mod tests {
             ("failed<-1", "0 or greater"),
             ("", "no target"),
         ] {
-            let error = Slo::list(text).unwrap_err().to_string();
+            let error = Slo::list(text).unwrap_err();
             assert!(error.contains(part), "{text}: {error}");
         }
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::ground::Ground;
+use super::history::Counts;
 use super::plan::DrillPlan;
 use super::timeline::{IterationReport, Times, times};
 
@@ -23,10 +24,9 @@ pub struct Summary {
     pub times: Times,
     /// Keyed by the fault's name in the iterations.
     pub by_fault: BTreeMap<&'static str, FaultSummary>,
-    pub ok: u64,
-    pub failed: u64,
-    pub retried: u64,
-    pub unknown: u64,
+    /// The load's writes, by outcome.
+    #[serde(flatten)]
+    pub counts: Counts,
     /// Acknowledged records that were checked. 0 if the ledgers could not be read.
     pub acked: u64,
     pub lost: u64,
@@ -64,7 +64,7 @@ pub struct Summary {
 }
 
 /// The settings of the drill.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 pub struct Setup {
     pub local: bool,
     pub servers: Vec<String>,
@@ -74,7 +74,7 @@ pub struct Setup {
 }
 
 /// The report that `failover-drill --json` writes.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 pub struct DrillReport {
     pub schema: u32,
     pub iterations: Vec<IterationReport>,

@@ -53,9 +53,10 @@ pub struct IterationReport {
 }
 
 impl IterationReport {
-    /// Adds the counts of the load's writes in this iteration.
-    pub(super) fn counted(self, counts: Counts) -> Self {
-        Self { ok: counts.ok, failed: counts.failed, unknown: counts.unknown, ..self }
+    /// Adds the counts of the load's writes between `before` and `after`.
+    pub(super) fn counted(self, before: Counts, after: Counts) -> Self {
+        let (ok, failed) = (after.ok - before.ok, after.failed - before.failed);
+        Self { ok, failed, unknown: after.unknown - before.unknown, ..self }
     }
 }
 

@@ -19,11 +19,11 @@ use crate::clock::{self, Instant};
 use crate::host::datadir::SECRET_FILE;
 use crate::ident::NodeName;
 use crate::tools::client::{Client, Patience, Server, Servers, Stop};
-use crate::trust::Roots;
 use crate::trust::make::{self, Authority};
+use crate::trust::{Roots, TrustError};
 
-/// How often to check processes and statuses. This is short compared to all the waits.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+/// Short compared to the times that a drill measures.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Timeout of a status request.
 const STATUS_WITHIN: Duration = Duration::from_millis(500);
 /// How long the certificates of a fleet are valid: longer than any drill.
@@ -33,8 +33,7 @@ const FLEET_DAYS: u32 = 30;
 /// down and its peers try to connect: Linux could choose the node's own port for such an outgoing
 /// connection. The peer would then be connected to itself, and the node could not open its port
 /// again.
-const PORT_MIN: u16 = 10_240;
-const PORTS: u32 = 22_000;
+const PORTS: std::ops::Range<u16> = 10_240..32_240;
 /// How many random ports to try for each port needed.
 const PORT_TRIES: usize = 200;
 /// Maximum number of nodes. The memory of one machine sets the limit.
@@ -48,22 +47,16 @@ pub enum FleetError {
     #[error("cannot tell where this program is: {0}")]
     Binary(#[source] io::Error),
     #[error("cannot write to {}: {cause}", folder.display())]
-    Folder {
-        folder: PathBuf,
-        #[source]
-        cause: io::Error,
-    },
-    /// Certificates could not be created or read.
-    #[error("{0}")]
-    Trust(String),
+    Folder { folder: PathBuf, cause: io::Error },
+    /// Certificates could not be created.
+    #[error(transparent)]
+    Issue(#[from] make::MakeError),
+    #[error(transparent)]
+    Trust(#[from] TrustError),
     #[error("no free ports on 127.0.0.1: {0}")]
     Ports(#[source] io::Error),
     #[error("cannot run {}: {cause}", binary.display())]
-    Start {
-        binary: PathBuf,
-        #[source]
-        cause: io::Error,
-    },
+    Start { binary: PathBuf, cause: io::Error },
     #[error("{0} does not run")]
     NotRunning(NodeName),
     #[error("{0} still runs")]
@@ -305,13 +298,10 @@ impl Fleet {
     pub fn await_exit(&mut self, number: usize, within: Duration) -> Result<bool, FleetError> {
         let node = &mut self.nodes[number];
         let process = node.process.as_mut().ok_or(FleetError::NotRunning(node.name.clone()))?;
-        let (until, pause) = (clock::now() + within, Stop::new());
-        while clock::now() < until {
-            if let Ok(Some(status)) = process.try_wait() {
-                node.process = None;
-                return Ok(status.success());
-            }
-            pause.wait(LOOK_EVERY);
+        let exited = || process.try_wait().ok()?;
+        if let Some(status) = poll_until(clock::now() + within, &Stop::new(), exited) {
+            node.process = None;
+            return Ok(status.success());
         }
         self.kill(number)?;
         Ok(false)
@@ -337,7 +327,7 @@ impl Fleet {
     }
 
     fn running_pid(&self, number: usize) -> Result<Pid, FleetError> {
-        let pid = self.pid(number).and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
+        let pid = self.nodes[number].process.as_ref().map(Pid::from_child);
         pid.ok_or_else(|| FleetError::NotRunning(self.name(number).clone()))
     }
 
@@ -367,7 +357,7 @@ impl Fleet {
                 let said = statuses.iter().map(|status| said(status.as_ref())).collect();
                 return Err(FleetError::Late { what, within, said });
             }
-            if stop.wait(LOOK_EVERY) {
+            if stop.wait(POLL_INTERVAL) {
                 return Err(FleetError::Stopped);
             }
         }
@@ -442,12 +432,26 @@ impl Drop for Fleet {
     }
 }
 
+/// Calls `poll` until it returns a value. Returns `None` from `deadline` on, or once `stop` trips.
+pub(super) fn poll_until<T>(
+    deadline: Instant,
+    stop: &Stop,
+    mut poll: impl FnMut() -> Option<T>,
+) -> Option<T> {
+    while clock::now() < deadline {
+        let value = poll();
+        if value.is_some() || stop.wait(POLL_INTERVAL) {
+            return value;
+        }
+    }
+    None
+}
+
 /// Returns `count` different free ports on loopback.
 fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     let free = || {
-        let random = || clock::fresh_uuid().as_u128() as u32 % PORTS;
         let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-        let tried = (0..PORT_TRIES).find_map(|_| bind(PORT_MIN + random() as u16).ok());
+        let tried = (0..PORT_TRIES).find_map(|_| bind(rand::random_range(PORTS)).ok());
         tried.map_or_else(|| bind(0), Ok)
     };
     // Keep each port bound until all are found, so that none is chosen twice.
@@ -461,20 +465,18 @@ fn tls_folder(folder: &Path, node: &Node) -> PathBuf {
 
 /// Creates a CA and a certificate for each node. Returns the CA certificate that clients need.
 fn certify(folder: &Path, nodes: &[Node]) -> Result<Roots, FleetError> {
-    let trust = |error: &dyn std::fmt::Display| FleetError::Trust(error.to_string());
-    let (ca, issued) = Authority::new("local", FLEET_DAYS).map_err(|error| trust(&error))?;
+    let (ca, issued) = Authority::new("local", FLEET_DAYS)?;
     for node in nodes {
-        let issued = ca.node(&node.name, &[], FLEET_DAYS).map_err(|error| trust(&error))?;
-        make::write_node(&tls_folder(folder, node), ca.cert(), &issued)
-            .map_err(|error| trust(&error))?;
+        let issued = ca.node(&node.name, &[], FLEET_DAYS)?;
+        make::write_node(&tls_folder(folder, node), ca.cert(), &issued)?;
     }
     // Also save the CA's key, so that more certificates can be made. Nothing but this fleet trusts
     // this CA.
     let folder = folder.join("tls");
     let (cert, key) = (folder.join(make::CA_CERT), folder.join(make::CA_KEY));
-    make::write_new(&key, issued.key.as_bytes(), 0o600).map_err(|error| trust(&error))?;
-    make::write_new(&cert, issued.cert.as_bytes(), 0o644).map_err(|error| trust(&error))?;
-    Roots::read(&cert).map_err(|error| trust(&error))
+    make::write_new(&key, issued.key.as_bytes(), 0o600)?;
+    make::write_new(&cert, issued.cert.as_bytes(), 0o644)?;
+    Ok(Roots::read(&cert)?)
 }
 
 /// Returns true if every node answers, is a voter and follows the same leader in the same term.

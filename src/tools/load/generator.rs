@@ -11,15 +11,17 @@
 //! Clients are threads and not async tasks, because our client blocks. One machine can run 2,000 of
 //! them, with 443 MB of memory.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
+
+use rand::rngs::SmallRng;
 
 use super::meter::Meter;
 use super::mix::Mode;
 use super::plan::{LoadError, LoadPlan};
-use super::random::Random;
 use super::request::{Context, Done, Failure, Prepared, prepare};
+use super::seeded_rng;
 use crate::clock::{self, Instant};
 use crate::tools::client::{Client, Stop};
 
@@ -64,20 +66,14 @@ pub fn run(client: &Client, plan: &LoadPlan, stop: &Stop, meter: &Meter) -> Resu
     }
     let pictures = prepare(client, plan)?;
     let common = &Common { client, plan, stop, meter, pictures, next: AtomicU64::new(0) };
-    // Client threads wait at the gate until all of them run. If one cannot be started, `start`
-    // stays empty and the others return at once.
-    let (gate, start) = (&Mutex::new(()), &OnceLock::new());
+    // Client threads wait until all of them run. If one cannot be started, the others get `None`.
+    let start = &OnceLock::<Option<Start>>::new();
     std::thread::scope(|scope| {
-        let closed = gate.lock().unwrap_or_else(PoisonError::into_inner);
         for number in 0..plan.clients {
-            let client = move || {
-                drop(gate.lock());
-                if let Some(start) = start.get() {
-                    common.run_client(number, *start);
-                }
-            };
+            let client = move || start.wait().map(|start| common.run_client(number, start));
             let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
             if let Err(cause) = thread.spawn_scoped(scope, client) {
+                start.get_or_init(|| None);
                 let wanted = plan.clients;
                 return Err(LoadError::Threads { started: number, wanted, cause });
             }
@@ -86,8 +82,7 @@ pub fn run(client: &Client, plan: &LoadPlan, stop: &Stop, meter: &Meter) -> Resu
         let counted_from = begin + plan.warm_up;
         let until = plan.duration.map(|duration| counted_from + duration);
         meter.restart(counted_from);
-        start.get_or_init(|| Start { begin, counted_from, until });
-        drop(closed);
+        start.get_or_init(|| Some(Start { begin, counted_from, until }));
         Ok(())
     })
 }
@@ -98,14 +93,14 @@ impl Common<'_> {
         let own = (self.plan.clients > SHARED_POOL_MAX).then(|| self.client.with_own_connections());
         let client = own.as_ref().unwrap_or(self.client);
         let context = Context { client, plan: self.plan, pictures: &self.pictures };
-        let random = Random::stream(self.plan.seed, number as u64);
+        let random = seeded_rng(self.plan.seed, number as u64);
         match self.plan.rate_rps {
             None => self.run_closed(&context, number, start, random),
             Some(rate_rps) => self.run_open(&context, number, start, random, rate_rps),
         }
     }
 
-    fn run_closed(&self, context: &Context<'_>, number: usize, start: Start, mut random: Random) {
+    fn run_closed(&self, context: &Context<'_>, number: usize, start: Start, mut random: SmallRng) {
         let mut counted = 0;
         for sequence in 0.. {
             let enough = self.plan.requests.is_some_and(|most| counted >= most);
@@ -127,7 +122,7 @@ impl Common<'_> {
         context: &Context<'_>,
         number: usize,
         start: Start,
-        mut random: Random,
+        mut random: SmallRng,
         rate_rps: f64,
     ) {
         // An open loop has a duration: `run` checks it.
@@ -203,7 +198,12 @@ mod tests {
             secret_bytes: 16,
             seed: 1,
             id_prefix: fresh_prefix("test"),
-            ..LoadPlan::default()
+            duration: None,
+            warm_up: Duration::ZERO,
+            rate_rps: None,
+            sticky: false,
+            verify: false,
+            material: Default::default(),
         }
     }
 
@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn every_client_makes_every_request() {
         let totals = totals(&plan()).unwrap();
-        assert_eq!((totals.ok, totals.failed, totals.unknown), (0, 12, 0));
+        assert_eq!((totals.counts.ok, totals.counts.failed, totals.counts.unknown), (0, 12, 0));
         assert!(totals.failures[0].0.contains("connection refused"), "{:?}", totals.failures);
     }
 
@@ -240,7 +240,7 @@ mod tests {
             ..plan()
         };
         let made = totals(&open).unwrap();
-        assert_eq!(made.failed, 60);
+        assert_eq!(made.counts.failed, 60);
         assert!(made.send_delay.percentiles().max.unwrap() > 100.0, "{made:?}");
         let endless = LoadPlan { duration: None, ..open };
         assert!(matches!(totals(&endless), Err(LoadError::Endless)));
@@ -250,7 +250,7 @@ mod tests {
     fn requests_of_the_warm_up_are_not_counted() {
         let warm_up = Duration::from_millis(60);
         let begun = clock::now();
-        assert_eq!(totals(&LoadPlan { warm_up, ..plan() }).unwrap().failed, 12);
+        assert_eq!(totals(&LoadPlan { warm_up, ..plan() }).unwrap().counts.failed, 12);
         assert!(clock::now() - begun > warm_up);
     }
 
@@ -258,7 +258,7 @@ mod tests {
     fn many_clients_have_connections_of_their_own() {
         let clients = SHARED_POOL_MAX + 1;
         let totals = totals(&LoadPlan { clients, requests: Some(1), ..plan() }).unwrap();
-        assert_eq!(totals.failed, clients as u64);
+        assert_eq!(totals.counts.failed, clients as u64);
     }
 
     #[test]
@@ -274,7 +274,7 @@ mod tests {
             });
             run(&client, &endless, &stop, &meter).unwrap();
         });
-        assert!(meter.totals().failed > 0);
+        assert!(meter.totals().counts.failed > 0);
     }
 
     #[test]

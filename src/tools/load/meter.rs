@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use serde::Serialize;
+
 use super::histogram::Latencies;
 use super::mix::Mode;
 use super::request::Done;
@@ -44,19 +46,26 @@ impl Part {
     }
 }
 
-/// All results since counting began.
-#[derive(Debug, Clone)]
-pub struct Totals {
-    pub started: Instant,
+/// Numbers of finished requests, by outcome.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
+pub struct Counts {
     pub ok: u64,
     /// Includes requests of unknown outcome.
     pub failed: u64,
     pub unknown: u64,
     /// Requests that needed more than one attempt.
     pub retried: u64,
-    /// Results that were read back and were correct.
+    /// Results that were read back and were correct. `mismatched` counts those that were wrong or
+    /// could not be read back. They also count as failed.
     pub verified: u64,
     pub mismatched: u64,
+}
+
+/// All results since counting began.
+#[derive(Debug, Clone)]
+pub struct Totals {
+    pub started: Instant,
+    pub counts: Counts,
     /// Time from when a request was due until its answer.
     pub latency: Latencies,
     /// Time from when a request was sent until its answer, without the wait for a free client.
@@ -106,7 +115,7 @@ impl Meter {
         let mut totals = self.lock();
         let leader = totals.seconds.leader();
         *totals = Totals::new(started);
-        totals.set_leader(leader);
+        totals.seconds.set_leader(leader);
     }
 
     /// Counts a finished request, unless it was due before counting began.
@@ -121,7 +130,7 @@ impl Meter {
     pub fn set_leader(&self, leader: Option<String>) {
         let mut totals = self.lock();
         totals.advance(clock::now());
-        totals.set_leader(leader);
+        totals.seconds.set_leader(leader);
     }
 
     pub fn live(&self) -> Live {
@@ -129,8 +138,8 @@ impl Meter {
         let now = clock::now();
         totals.advance(now);
         Live {
-            ok: totals.ok,
-            failed: totals.failed,
+            ok: totals.counts.ok,
+            failed: totals.counts.failed,
             last: totals.seconds.last_closed().cloned(),
             elapsed: now.saturating_duration_since(totals.started),
         }
@@ -145,12 +154,7 @@ impl Totals {
     fn new(started: Instant) -> Self {
         Self {
             started,
-            ok: 0,
-            failed: 0,
-            unknown: 0,
-            retried: 0,
-            verified: 0,
-            mismatched: 0,
+            counts: Counts::default(),
             latency: Latencies::new(3),
             service: Latencies::new(3),
             send_delay: Latencies::new(3),
@@ -165,13 +169,6 @@ impl Totals {
         }
     }
 
-    fn set_leader(&mut self, leader: Option<String>) {
-        if let Some(leader) = leader {
-            self.seconds.set_leader(leader.clone());
-            self.slices.set_leader(leader);
-        }
-    }
-
     fn advance(&mut self, now: Instant) {
         let elapsed = now.saturating_duration_since(self.started);
         self.seconds.advance(elapsed);
@@ -181,9 +178,9 @@ impl Totals {
     fn record(&mut self, done: &Done) {
         self.advance(done.ended);
         self.last_done = self.last_done.max(done.ended);
-        self.retried += u64::from(done.attempts > 1);
-        self.verified += u64::from(done.verified == Some(true));
-        self.mismatched += u64::from(done.verified == Some(false));
+        self.counts.retried += u64::from(done.attempts > 1);
+        self.counts.verified += u64::from(done.verified == Some(true));
+        self.counts.mismatched += u64::from(done.verified == Some(false));
         let latency = done.ended.saturating_duration_since(done.started);
         let ok = done.outcome.is_ok();
         if let Some(server) = done.server {
@@ -195,7 +192,7 @@ impl Totals {
         }
         match &done.outcome {
             Ok(()) => {
-                self.ok += 1;
+                self.counts.ok += 1;
                 self.latency.record(latency);
                 self.service.record(done.ended.saturating_duration_since(done.sent));
                 self.seconds.success(latency);
@@ -206,8 +203,8 @@ impl Totals {
                 self.last_success = self.last_success.max(done.ended);
             }
             Err(failure) => {
-                self.failed += 1;
-                self.unknown += u64::from(failure.outcome_unknown);
+                self.counts.failed += 1;
+                self.counts.unknown += u64::from(failure.outcome_unknown);
                 self.seconds.failure();
                 self.slices.failure();
                 self.remember(&failure.cause);
@@ -311,7 +308,7 @@ mod tests {
         meter.record(&done(&meter, 5, 10, Ok(()), 0));
         meter.record(&done(&meter, 50, 10, Ok(()), 0));
         let totals = meter.totals();
-        assert_eq!((totals.ok, totals.longest_gap()), (1, Duration::from_millis(50)));
+        assert_eq!((totals.counts.ok, totals.longest_gap()), (1, Duration::from_millis(50)));
         assert_eq!(totals.duration(), Duration::from_millis(50));
     }
 
@@ -321,8 +318,8 @@ mod tests {
         let unknown = done(&meter, 5, 1, failed("lost", true), 0);
         meter.record(&Done { verified: Some(false), ..unknown });
         let totals = meter.totals();
-        assert_eq!((totals.ok, totals.failed, totals.unknown), (0, 1, 1));
-        assert_eq!((totals.verified, totals.mismatched), (0, 1));
+        assert_eq!((totals.counts.ok, totals.counts.failed, totals.counts.unknown), (0, 1, 1));
+        assert_eq!((totals.counts.verified, totals.counts.mismatched), (0, 1));
         assert_eq!(totals.by_mode[&Mode::Commit].failed, 1);
     }
 
@@ -344,6 +341,6 @@ mod tests {
         }
         let totals = meter.totals();
         assert_eq!(totals.failures.len(), FAILURES_KEPT_MAX);
-        assert_eq!((totals.failures[0].1, totals.failed), (5, 100));
+        assert_eq!((totals.failures[0].1, totals.counts.failed), (5, 100));
     }
 }

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::random::Random;
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom as _;
 
 /// A kind of request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,21 +60,10 @@ impl Mix {
         self.modes().any(|each| each == mode)
     }
 
-    /// Chooses a random mode by weight. Uses no random number if there is only one mode.
-    pub(crate) fn pick(&self, random: &mut Random) -> Mode {
-        let [(first, _), rest @ ..] = &self.0[..] else { return Mode::Embed };
-        if rest.is_empty() {
-            return *first;
-        }
-        let total = self.0.iter().map(|(_, weight)| u64::from(*weight)).sum();
-        let mut left = random.below(total);
-        for (mode, weight) in &self.0 {
-            match left.checked_sub(u64::from(*weight)) {
-                None => return *mode,
-                Some(less) => left = less,
-            }
-        }
-        *first
+    /// Chooses a random mode by weight.
+    pub(crate) fn pick(&self, random: &mut SmallRng) -> Mode {
+        let chosen = self.0.choose_weighted(random, |(_, weight)| u64::from(*weight));
+        chosen.expect("a mix has a mode with a positive weight").0
     }
 }
 
@@ -99,15 +89,11 @@ impl FromStr for Mix {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if let Ok(mode) = text.parse::<Mode>() {
-            return Ok(mode.into());
-        }
         let mut parts: Vec<(Mode, u32)> = Vec::new();
         for part in text.split(',') {
             let (name, weight) = match part.split_once('=') {
                 Some(split) => split,
-                // The text is a single word, but not a mode. Parsing it below returns the right
-                // error.
+                // A single mode needs no weight.
                 None if !text.contains(',') => (part, "1"),
                 None => {
                     return Err(format!("{part:?} has no weight; write {part}=50, for instance"));
@@ -158,7 +144,7 @@ mod tests {
     #[test]
     fn modes_are_drawn_as_often_as_their_weights_say() {
         let mix: Mix = "embed=70,extract=20,commit=10".parse().unwrap();
-        let mut random = Random::new(3);
+        let mut random = crate::tools::load::seeded_rng(3, 0);
         let drawn: Vec<Mode> = (0..10_000).map(|_| mix.pick(&mut random)).collect();
         for (mode, share) in [(Mode::Embed, 7000), (Mode::Extract, 2000), (Mode::Commit, 1000)] {
             let found = drawn.iter().filter(|each| **each == mode).count();

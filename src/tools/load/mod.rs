@@ -9,13 +9,20 @@ pub mod meter;
 pub mod mix;
 pub mod monitor;
 mod plan;
-pub mod random;
 pub mod report;
 mod request;
 pub mod timeline;
+
+use rand::SeedableRng as _;
+use rand::rngs::SmallRng;
 
 pub use meter::Meter;
 pub use mix::{Mix, Mode};
 pub use monitor::Monitor;
 pub use plan::{LoadError, LoadPlan, Material, fresh_prefix};
 pub use report::BenchReport;
+
+/// Returns a reproducible generator for test data. Each `stream` of a seed has its own sequence.
+pub(super) fn seeded_rng(seed: u64, stream: u64) -> SmallRng {
+    SmallRng::seed_from_u64(seed ^ stream.rotate_left(32))
+}

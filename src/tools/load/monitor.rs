@@ -1,6 +1,5 @@
 //! Watches the cluster during a load: who leads, since when, and how often the leader changes.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::meter::Meter;
@@ -24,9 +23,9 @@ pub struct LeaderChange {
     pub term: u64,
 }
 
-/// Everything that the monitor has learned about the cluster.
+/// Polls every server's status, and keeps what it has learned.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Learned {
+pub struct Monitor {
     /// The node name of each server, in the order of the servers. `None` if unknown.
     pub names: Vec<Option<String>>,
     pub first_term: Option<u64>,
@@ -37,7 +36,21 @@ pub struct Learned {
     pub changes: Vec<LeaderChange>,
 }
 
-impl Learned {
+impl Monitor {
+    /// Asks every server once.
+    pub fn poll(&mut self, client: &Client) {
+        let statuses: Vec<_> = client.statuses(WITHIN).into_iter().map(Result::ok).collect();
+        self.take_in(&statuses, clock::now());
+    }
+
+    /// Polls until `stop` trips, and tells `meter` who leads. Run it in its own thread.
+    pub fn watch(&mut self, client: &Client, meter: &Meter, stop: &Stop) {
+        while !stop.wait(INTERVAL) {
+            self.poll(client);
+            meter.set_leader(self.leader.clone());
+        }
+    }
+
     /// Returns the number of elections. Each new term counts as one election.
     pub fn elections(&self) -> u64 {
         self.last_term.unwrap_or(0).saturating_sub(self.first_term.unwrap_or(0))
@@ -85,42 +98,6 @@ impl Learned {
     }
 }
 
-/// Polls every server's status.
-#[derive(Debug, Default)]
-pub struct Monitor {
-    learned: Mutex<Learned>,
-}
-
-impl Monitor {
-    fn lock(&self) -> MutexGuard<'_, Learned> {
-        self.learned.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Asks every server once.
-    pub fn look(&self, client: &Client, meter: Option<&Meter>) {
-        let statuses: Vec<Option<ClusterStatus>> =
-            client.statuses(WITHIN).into_iter().map(Result::ok).collect();
-        let mut learned = self.lock();
-        learned.take_in(&statuses, clock::now());
-        let leader = learned.leader.clone();
-        drop(learned);
-        if let Some(meter) = meter {
-            meter.set_leader(leader);
-        }
-    }
-
-    /// Watches until `stop` trips. Run it in its own thread.
-    pub fn watch(&self, client: &Client, meter: &Meter, stop: &Stop) {
-        while !stop.wait(INTERVAL) {
-            self.look(client, Some(meter));
-        }
-    }
-
-    pub fn learned(&self) -> Learned {
-        self.lock().clone()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -137,7 +114,7 @@ mod tests {
     #[test]
     fn elections_are_rises_of_the_highest_term() {
         let now = clock::now();
-        let mut learned = Learned::default();
+        let mut learned = Monitor::default();
         learned.take_in(&[status("n1", "n1", 3), None], now);
         learned.take_in(&[None, status("n2", "n2", 4)], now);
         learned.take_in(&[status("n1", "n1", 3), status("n2", "n2", 4)], now);
@@ -146,14 +123,14 @@ mod tests {
         assert_eq!(learned.names, [Some("n1".to_owned()), Some("n2".to_owned())]);
         let change = LeaderChange { at: now, leader: "n2".into(), term: 4 };
         assert_eq!(learned.changes, [change]);
-        assert_eq!(Learned::default().elections(), 0);
+        assert_eq!(Monitor::default().elections(), 0);
     }
 
     #[test]
     fn node_that_is_elected_again_is_a_change_of_leader() {
         let start = clock::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut learned = Learned::default();
+        let mut learned = Monitor::default();
         learned.take_in(&[status("n1", "n1", 3)], start);
         // First the monitor sees the candidacy, and later a report from the old term.
         learned.take_in(&[status("n1", "", 4)], at(100));

@@ -2,20 +2,22 @@
 //! random bytes.
 
 use std::borrow::Cow;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, io};
 
-use super::mix::{Mix, Mode};
-use super::random::Random;
-use crate::api::codec::WantedFormat;
+use rand::RngExt as _;
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom as _;
+
+use super::mix::Mix;
 use crate::clock;
 use crate::ident::RecordId;
 use crate::record::Method;
 use crate::tools::client::{CallError, EmbedRequest};
 
 /// The requests of a load: which kinds, how many and how fast.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct LoadPlan {
     pub mix: Mix,
     pub clients: usize,
@@ -41,26 +43,6 @@ pub struct LoadPlan {
     pub seed: u64,
     /// All record ids of this load begin with this prefix. No other load may use the same prefix.
     pub id_prefix: String,
-}
-
-impl Default for LoadPlan {
-    /// One client embeds until it is stopped.
-    fn default() -> Self {
-        Self {
-            mix: Mode::Embed.into(),
-            clients: 1,
-            requests: None,
-            duration: None,
-            warm_up: Duration::ZERO,
-            rate_rps: None,
-            sticky: false,
-            verify: false,
-            secret_bytes: 1024,
-            material: Material::default(),
-            seed: 0,
-            id_prefix: fresh_prefix("load"),
-        }
-    }
 }
 
 /// Why the load could not begin.
@@ -90,6 +72,7 @@ pub fn fresh_prefix(word: &str) -> String {
 }
 
 /// The covers, secrets and options for embeds. Cheap to clone, because clones share the bytes.
+/// There is no `Debug`, which would show the passphrase.
 #[derive(Clone, Default)]
 pub struct Material {
     /// Each embed uses a random one of these. If empty, the node's own cover is used.
@@ -106,46 +89,27 @@ pub struct Material {
 impl Material {
     /// Returns a random one of the given secrets, or `made_up_bytes` random bytes if there are
     /// none.
-    pub(super) fn secret(&self, random: &mut Random, made_up_bytes: usize) -> Cow<'_, [u8]> {
-        match one_of(&self.secrets, random) {
+    pub(super) fn secret(&self, random: &mut SmallRng, made_up_bytes: usize) -> Cow<'_, [u8]> {
+        match self.secrets.choose(random) {
             Some(secret) => Cow::Borrowed(secret),
-            None => Cow::Owned(random.bytes(made_up_bytes)),
+            None => {
+                let mut secret = vec![0; made_up_bytes];
+                random.fill(&mut secret[..]);
+                Cow::Owned(secret)
+            }
         }
     }
 
     /// Returns the request that hides `secret` in a random one of the given covers.
-    pub(super) fn embed<'a>(&'a self, secret: &'a [u8], random: &mut Random) -> EmbedRequest<'a> {
+    pub(super) fn embed<'a>(&'a self, secret: &'a [u8], random: &mut SmallRng) -> EmbedRequest<'a> {
         EmbedRequest {
-            name: None,
             secret,
-            cover: one_of(&self.covers, random),
+            cover: self.covers.choose(random).map(Vec::as_slice),
             passphrase: self.passphrase.as_deref(),
             method: self.method,
             bits: self.bits,
-            format: WantedFormat::Auto,
-            keep_metadata: None,
-            report: false,
+            ..EmbedRequest::default()
         }
-    }
-}
-
-fn one_of<'a>(all: &'a [Vec<u8>], random: &mut Random) -> Option<&'a [u8]> {
-    match all {
-        [] => None,
-        [only] => Some(only),
-        several => Some(&several[random.below(several.len() as u64) as usize]),
-    }
-}
-
-impl fmt::Debug for Material {
-    /// Leaves out secrets and the passphrase.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Material")
-            .field("covers", &self.covers.len())
-            .field("secrets", &self.secrets.len())
-            .field("method", &self.method)
-            .field("bits", &self.bits)
-            .finish_non_exhaustive()
     }
 }
 
@@ -155,7 +119,7 @@ mod tests {
 
     #[test]
     fn what_was_given_goes_before_what_is_made_up() {
-        let mut random = Random::new(1);
+        let mut random = crate::tools::load::seeded_rng(1, 0);
         let nothing = Material::default();
         let secret = nothing.secret(&mut random, 9);
         assert_eq!(secret.len(), 9);
@@ -169,6 +133,5 @@ mod tests {
         let drawn: Vec<Option<&[u8]>> =
             (0..50).map(|_| given.embed(b"s", &mut random).cover).collect();
         assert!(drawn.contains(&Some(b"a")) && drawn.contains(&Some(b"b")));
-        assert!(!format!("{given:?}").contains("passphrase"), "{given:?}");
     }
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::histogram::Percentiles;
-use super::meter::{Part, Totals};
-use super::monitor::Learned;
+use super::meter::{Counts, Part, Totals};
+use super::monitor::Monitor;
 use super::plan::LoadPlan;
 use super::timeline::Second;
 use crate::clock::{self, Instant, millis};
@@ -31,15 +31,8 @@ pub struct BenchReport {
     pub warm_up_s: f64,
     /// Finished requests, without the warm-up.
     pub requests: u64,
-    pub ok: u64,
-    /// Includes requests of unknown outcome.
-    pub failed: u64,
-    pub unknown: u64,
-    pub retried: u64,
-    /// Results that were read back and were correct. `mismatched` counts those that were wrong or
-    /// could not be read back. They also count as failed.
-    pub verified: u64,
-    pub mismatched: u64,
+    #[serde(flatten)]
+    pub counts: Counts,
     /// Share of requests that failed, 0 to 1.
     pub error_rate: f64,
     pub duration_s: f64,
@@ -98,13 +91,14 @@ impl BenchReport {
         client: &Client,
         plan: &LoadPlan,
         totals: &Totals,
-        learned: &Learned,
+        monitor: &Monitor,
         interrupted: bool,
     ) -> Self {
-        let named = |(server, part): (&usize, &Part)| (learned.name(client, *server), part.into());
+        let named = |(server, part): (&usize, &Part)| (monitor.name(client, *server), part.into());
         let open = plan.rate_rps.is_some();
         let age_ms = clock::now().saturating_duration_since(totals.started).as_millis() as u64;
-        let (requests, duration_s) = (totals.ok + totals.failed, totals.duration().as_secs_f64());
+        let Counts { ok, failed, .. } = totals.counts;
+        let (requests, duration_s) = (ok + failed, totals.duration().as_secs_f64());
         Self {
             schema: 1,
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -115,23 +109,18 @@ impl BenchReport {
             rate_rps: plan.rate_rps,
             warm_up_s: plan.warm_up.as_secs_f64(),
             requests,
-            ok: totals.ok,
-            failed: totals.failed,
-            unknown: totals.unknown,
-            retried: totals.retried,
-            verified: totals.verified,
-            mismatched: totals.mismatched,
-            error_rate: totals.failed as f64 / requests.max(1) as f64,
+            counts: totals.counts,
+            error_rate: failed as f64 / requests.max(1) as f64,
             duration_s,
-            throughput_rps: if duration_s > 0.0 { totals.ok as f64 / duration_s } else { 0.0 },
+            throughput_rps: if duration_s > 0.0 { ok as f64 / duration_s } else { 0.0 },
             latency_ms: totals.latency.percentiles(),
             service_ms: open.then(|| totals.service.percentiles()),
             send_delay_ms: open.then(|| totals.send_delay.percentiles()),
             max_gap_ms: millis(totals.longest_gap()),
             per_node: totals.per_server.iter().map(named).collect(),
             by_mode: totals.by_mode.iter().map(|(m, part)| (m.to_string(), part.into())).collect(),
-            elections: learned.elections(),
-            leader_changes: changes(learned, totals.started),
+            elections: monitor.elections(),
+            leader_changes: changes(monitor, totals.started),
             timeline: totals.seconds.rows(),
             secret_bytes: plan.secret_bytes,
             covers: plan.material.covers.len(),
@@ -145,7 +134,7 @@ impl BenchReport {
     }
 }
 
-fn changes(learned: &Learned, started: Instant) -> Vec<LeaderChangeReport> {
+fn changes(monitor: &Monitor, started: Instant) -> Vec<LeaderChangeReport> {
     let since = |at: Instant| match at.checked_duration_since(started) {
         Some(after) => after.as_secs_f64(),
         None => -(started - at).as_secs_f64(),
@@ -155,5 +144,5 @@ fn changes(learned: &Learned, started: Instant) -> Vec<LeaderChangeReport> {
         leader: change.leader.clone(),
         term: change.term,
     };
-    learned.changes.iter().map(report).collect()
+    monitor.changes.iter().map(report).collect()
 }

@@ -2,9 +2,12 @@
 
 use std::borrow::Cow;
 
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom as _;
+
 use super::mix::Mode;
 use super::plan::{LoadError, LoadPlan};
-use super::random::Random;
+use super::seeded_rng;
 use crate::clock::{self, Instant};
 use crate::ident::RecordId;
 use crate::record::{Digest, Durability};
@@ -61,7 +64,7 @@ impl Context<'_> {
         &self,
         first: usize,
         id: &RecordId,
-        random: &mut Random,
+        random: &mut SmallRng,
         due: Option<Instant>,
     ) -> Done {
         let Self { client, plan, pictures } = self;
@@ -69,8 +72,7 @@ impl Context<'_> {
         let server = Some(first % client.servers().len());
         // Prepare the input before the clock starts, because the time to make random bytes is not
         // part of the latency.
-        let picture = (mode == Mode::Extract)
-            .then(|| &pictures[random.below(pictures.len() as u64) as usize]);
+        let picture = pictures.choose(random).filter(|_| mode == Mode::Extract);
         let secret = match picture {
             Some(prepared) => Cow::Borrowed(&prepared.secret[..]),
             None => plan.material.secret(random, plan.secret_bytes),
@@ -174,7 +176,7 @@ pub(super) fn prepare(client: &Client, plan: &LoadPlan) -> Result<Vec<Prepared>,
         return Ok(Vec::new());
     }
     let count = plan.clients.max(plan.material.covers.len()).clamp(1, PREPARED_MAX);
-    let mut random = Random::stream(plan.seed, u64::MAX);
+    let mut random = seeded_rng(plan.seed, u64::MAX);
     (0..count)
         .map(|number| {
             // No client has this number, so these ids are unique.

@@ -27,11 +27,8 @@ pub struct Timeline {
     length: Duration,
     rows_max: usize,
     closed: Vec<Second>,
-    /// Index of the open row.
-    number: u64,
     open: Second,
     latencies: Latencies,
-    leader: Option<String>,
 }
 
 impl Timeline {
@@ -39,19 +36,16 @@ impl Timeline {
     pub(super) fn new(length: Duration, rows_max: usize) -> Self {
         let latencies = Latencies::new(2);
         let open = Second::default();
-        Self { length, rows_max, closed: Vec::new(), number: 0, open, latencies, leader: None }
+        Self { length, rows_max, closed: Vec::new(), open, latencies }
     }
 
     /// Closes the rows that are over at `elapsed`.
     pub(super) fn advance(&mut self, elapsed: Duration) {
-        let current = (elapsed.as_nanos() / self.length.as_nanos().max(1)) as u64;
-        while self.number < current && self.closed.len() < self.rows_max {
-            self.number += 1;
-            let t_s = self.length.as_secs_f64() * self.number as f64;
-            let next = Second { t_s, leader: self.leader.clone(), ..Second::default() };
-            let closed = self.filled();
-            self.closed.push(closed);
-            self.open = next;
+        let current = (elapsed.as_nanos() / self.length.as_nanos().max(1)) as usize;
+        while self.closed.len() < current.min(self.rows_max) {
+            self.closed.push(self.filled());
+            let t_s = self.length.as_secs_f64() * self.closed.len() as f64;
+            self.open = Second { t_s, leader: self.open.leader.take(), ..Second::default() };
             self.latencies.clear();
         }
     }
@@ -65,13 +59,12 @@ impl Timeline {
         self.open.failed += 1;
     }
 
-    pub(super) fn set_leader(&mut self, leader: String) {
-        self.open.leader = Some(leader.clone());
-        self.leader = Some(leader);
+    pub(super) fn set_leader(&mut self, leader: Option<String>) {
+        self.open.leader = leader;
     }
 
     pub(super) fn leader(&self) -> Option<String> {
-        self.leader.clone()
+        self.open.leader.clone()
     }
 
     /// Returns the last finished row.
@@ -109,7 +102,7 @@ mod tests {
     #[test]
     fn rows_have_no_holes_and_end_at_rows_max() {
         let mut timeline = Timeline::new(100 * MS, 4);
-        timeline.set_leader("n1".into());
+        timeline.set_leader(Some("n1".into()));
         timeline.success(7 * MS);
         timeline.advance(250 * MS);
         timeline.failure();

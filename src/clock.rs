@@ -5,11 +5,9 @@
 
 use std::time::Duration;
 
-use uuid::Uuid;
-
 #[cfg(sim)]
 pub(crate) use imp::begin;
-pub use imp::{fresh_uuid, unix_ms};
+pub use imp::{fresh_time_ordered_uuid, fresh_uuid, unix_ms};
 
 /// A point in monotonic time. In a simulation it is simulated time.
 pub type Instant = tokio::time::Instant;
@@ -17,11 +15,6 @@ pub type Instant = tokio::time::Instant;
 /// Returns the current monotonic time.
 pub fn now() -> Instant {
     Instant::now()
-}
-
-/// Returns a new time-ordered id (UUIDv7, RFC 9562 section 5.7).
-pub fn fresh_time_ordered_uuid() -> Uuid {
-    imp::fresh_time_ordered_uuid()
 }
 
 /// Returns `duration` in milliseconds, the unit of all reports.
@@ -46,6 +39,7 @@ mod imp {
         Uuid::new_v4()
     }
 
+    /// Returns a new time-ordered id (UUIDv7, RFC 9562 section 5.7).
     pub fn fresh_time_ordered_uuid() -> Uuid {
         Uuid::now_v7()
     }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use indicatif::ProgressBar;
 
 use super::servers::{ServersArgs, require_quorum};
@@ -97,10 +97,8 @@ pub fn run_backup(args: &BackupArgs) -> anyhow::Result<ExitCode> {
     let bytes = copied?;
     temporary.as_file().sync_all().with_context(named)?;
     let mut reader = BufReader::new(temporary.reopen().with_context(named)?);
-    let Backup { head, mark_keys } = match backup::read(&mut reader, &mut |_, _| Ok(())) {
-        Ok(backup) => backup,
-        Err(error) => bail!("the backup is damaged: {error}"),
-    };
+    let Backup { head, mark_keys } = backup::read(&mut reader, &mut |_, _| Ok(()))
+        .map_err(|error| anyhow!("the backup is damaged: {error}"))?;
     files::keep(temporary, &args.out, args.force).with_context(named)?;
     let (records, out) = (head.records, args.out.display());
     output::print(&format!(
@@ -129,11 +127,10 @@ pub fn run_restore(args: &RestoreArgs) -> anyhow::Result<ExitCode> {
     let file = args.file.display();
     let named = || format!("cannot read {file}");
     let open = || File::open(&args.file).map(BufReader::new).with_context(named);
-    let (records, mark_keys) = match backup::read(&mut open()?, &mut |_, _| Ok(())) {
-        Ok(backup) => (backup.head.records, backup.mark_keys),
-        Err(error) => bail!("{file}: {error}"),
-    };
-    let mark_keys = opened(mark_keys, args.secret_file.as_deref())?;
+    let backup = backup::read(&mut open()?, &mut |_, _| Ok(()))
+        .map_err(|error| anyhow!("{file}: {error}"))?;
+    let records = backup.head.records;
+    let mark_keys = opened(backup.mark_keys, args.secret_file.as_deref())?;
     let (client, stop) = args.servers.admin_client(ATTEMPT_MAX)?;
     require_quorum(client.servers(), &stop)?;
     let client = client.with_attempt_max(ATTEMPT_MAX);

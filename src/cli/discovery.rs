@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
+use itertools::Itertools as _;
 
 use super::judge;
 use super::local_node::{self, LocalNode};
@@ -34,8 +35,10 @@ pub struct Seeds {
 }
 
 /// The result of a search for the cluster.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Cluster {
+    /// The nodes on this host, if the search has listed them.
+    local_nodes: Option<Vec<LocalNode>>,
     seeds: Servers,
     /// True if no seeds are configured and no node runs on this host.
     is_guess: bool,
@@ -98,12 +101,11 @@ impl Seeds {
 
     /// Prefers this user's nodes to those of other users, and cluster members to single nodes.
     fn through_running_nodes(&self, timeout: Duration) -> Option<Cluster> {
-        let mut nodes = local_node::running();
+        let all = local_node::running();
         let rank = |node: &LocalNode| (node.is_trusted, node.is_trusted && !node.peers.is_empty());
-        let highest = nodes.iter().map(rank).max()?;
-        nodes.retain(|node| rank(node) == highest);
+        let nodes = all.iter().max_set_by_key(|node| rank(node));
         let seeds = self.of_node(nodes.first()?, nodes.iter().map(|node| &node.address))?;
-        Some(Cluster::ask(seeds, timeout, |_| true))
+        Some(Cluster { local_nodes: Some(all), ..Cluster::ask(seeds, timeout, |_| true) })
     }
 
     /// Asks the peers of a local node that is down. They count only if they still list that node.
@@ -157,7 +159,8 @@ impl Cluster {
         mut wanted: impl FnMut(&ClusterStatus) -> bool,
     ) -> Self {
         let responses = statuses(Some(seeds.clone()), timeout);
-        let mut cluster = Self { seeds, is_guess: false, nodes: Vec::new(), failures: Vec::new() };
+        let (nodes, failures) = (Vec::new(), Vec::new());
+        let mut cluster = Self { local_nodes: None, seeds, is_guess: false, nodes, failures };
         for (server, response) in responses {
             if response.as_ref().ok().is_none_or(&mut wanted) {
                 cluster.add(server, response);
@@ -298,6 +301,11 @@ impl Cluster {
         })
     }
 
+    /// Returns the nodes that run on this host, of any cluster.
+    pub fn local_nodes(&self) -> Vec<LocalNode> {
+        self.local_nodes.clone().unwrap_or_else(local_node::running)
+    }
+
     /// Returns the members on this host that accept this user's admin requests.
     pub fn relays(&self) -> Vec<Relay> {
         let candidate = |node: LocalNode| {
@@ -309,7 +317,7 @@ impl Cluster {
             // Any user can announce a node. Believe only an address that the cluster confirms.
             lists(self.best()?, &node).then_some((self.server_at(&node.advertise)?, token))
         };
-        let candidates: Vec<_> = local_node::running().into_iter().filter_map(candidate).collect();
+        let candidates: Vec<_> = self.local_nodes().into_iter().filter_map(candidate).collect();
         let servers = self.seeds.with_list(candidates.iter().map(|(server, _)| server.clone()));
         // Wait longer than usual: without a relay, the admin request is refused.
         let mut responses = statuses(servers.map(|it| it.with_token(None)), STATUS_TIMEOUT * 3);

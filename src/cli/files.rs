@@ -60,6 +60,30 @@ pub fn expand(named: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
+/// Returns the files in `directory` that are `wanted`, sorted by name. Does not follow links to
+/// directories, because they could form a cycle.
+///
+/// # Errors
+/// A directory cannot be read. The error names it.
+pub fn list(
+    directory: &Path,
+    recursive: bool,
+    wanted: fn(&Path) -> bool,
+) -> anyhow::Result<Vec<PathBuf>> {
+    let unreadable = |cause| Unreadable { path: directory.to_owned(), cause };
+    let mut files = Vec::new();
+    for entry in directory.read_dir().map_err(unreadable)? {
+        let path = entry.map_err(unreadable)?.path();
+        if recursive && path.is_dir() && !path.is_symlink() {
+            files.extend(list(&path, recursive, wanted)?);
+        } else if !path.is_dir() && wanted(&path) {
+            files.push(path);
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
 /// A file that cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read {}: {cause}", path.display())]

@@ -1,5 +1,6 @@
 //! Judges the state of the cluster from the answers of all nodes. Begin with [`judge`].
 
+use itertools::Itertools as _;
 use serde::Serialize;
 
 use crate::api::cluster::{ClusterStatus, Mode, NodeStatus, Role};
@@ -71,18 +72,6 @@ pub fn judge_seen<'a>(said: &[&'a ClusterStatus]) -> Option<(Health, &'a Cluster
     Some((health, best))
 }
 
-/// Returns the answer of the best informed server.
-///
-/// # Errors
-/// No server answered.
-pub fn best(asked: Vec<Asked>) -> Result<ClusterStatus, ClientError> {
-    let said: Vec<&ClusterStatus> = asked.iter().flatten().collect();
-    if let Some((_, best)) = judge_seen(&said) {
-        return Ok(best.clone());
-    }
-    Err(asked.into_iter().find_map(Result::err).unwrap_or(ClientError::Stopped))
-}
-
 /// Returns `best`, but takes each node's entry from that node's own answer, if there is one.
 fn merged(best: &ClusterStatus, said: &[&ClusterStatus]) -> ClusterStatus {
     let mut merged = best.clone();
@@ -138,9 +127,7 @@ fn disagreements(best: &ClusterStatus, said: &[&ClusterStatus]) -> Vec<String> {
         format!("{leader} leads, in term {}", status.term)
     };
     let voters = |status: &ClusterStatus| {
-        let voters: Vec<&str> =
-            status.nodes.iter().filter(|n| n.voter).map(|n| n.id.as_str()).collect();
-        voters.join(", ")
+        status.nodes.iter().filter(|node| node.voter).map(|node| &node.id).join(", ")
     };
     for status in said.iter().copied().filter(|status| status.node != best.node) {
         let other = name(status);
@@ -160,14 +147,8 @@ fn disagreements(best: &ClusterStatus, said: &[&ClusterStatus]) -> Vec<String> {
             found.push(format!("{chief} has the voters {ours}; {other} has {theirs}"));
         }
     }
-    let ledgers: Vec<&NodeStatus> = said.iter().copied().filter_map(ClusterStatus::own).collect();
-    for (at, node) in ledgers.iter().enumerate() {
-        let differs = |other: &&&NodeStatus| {
-            other.records == node.records && other.ledger_head != node.ledger_head
-        };
-        if let Some(other) = ledgers[at + 1..].iter().find(differs) {
-            found.push(format!("the ledgers of {} and {} differ", node.id, other.id));
-        }
+    for [a, b] in diverged_ledgers(said) {
+        found.push(format!("the ledgers of {} and {} differ", a.id, b.id));
     }
     for status in said {
         let (reporter, up) = (name(status), |id| said.iter().any(|s| s.node.as_ref() == Some(id)));
@@ -182,24 +163,18 @@ fn disagreements(best: &ClusterStatus, said: &[&ClusterStatus]) -> Vec<String> {
 
 /// Returns whether two nodes lead in the same term, or have different clusters or ledgers.
 fn in_conflict(said: &[&ClusterStatus]) -> bool {
-    let mut uuids = said.iter().filter_map(|status| status.cluster_uuid);
-    let first = uuids.next();
-    let strangers = uuids.any(|uuid| Some(uuid) != first);
+    let same_cluster = said.iter().filter_map(|status| status.cluster_uuid).all_equal();
     // Count only nodes that say that they lead, because other nodes may have old information.
     // Ignore solo nodes: they call themselves leader, but lead nobody.
-    let mut leaders: Vec<(u64, &str)> = said.iter().copied().filter_map(leads).collect();
-    leaders.sort_unstable();
-    leaders.dedup();
-    let ledgers = || {
-        said.iter().copied().filter_map(ClusterStatus::own).filter(|own| own.ledger_head.is_some())
-    };
-    let diverged = ledgers()
-        .any(|a| ledgers().any(|b| a.records == b.records && a.ledger_head != b.ledger_head));
-    strangers || diverged || leaders.windows(2).any(|pair| pair[0].0 == pair[1].0)
+    let leaders = said.iter().filter_map(|status| status.own());
+    let leaders = leaders.filter(|own| own.role == Role::Leader && own.mode == Mode::Normal);
+    let mut terms = leaders.unique_by(|own| (own.term, &own.id)).map(|own| own.term);
+    !same_cluster || !terms.all_unique() || !diverged_ledgers(said).is_empty()
 }
 
-fn leads(status: &ClusterStatus) -> Option<(u64, &str)> {
-    let own = status.own()?;
-    let leads = own.role == Role::Leader && own.mode == Mode::Normal;
-    leads.then(|| (own.term, own.id.as_str()))
+/// Returns the pairs of nodes whose ledgers have the same length but different heads.
+fn diverged_ledgers<'a>(statuses: &[&'a ClusterStatus]) -> Vec<[&'a NodeStatus; 2]> {
+    let nodes = statuses.iter().filter_map(|status| status.own());
+    let pairs = nodes.filter(|node| node.ledger_head.is_some()).array_combinations();
+    pairs.filter(|[a, b]| a.records == b.records && a.ledger_head != b.ledger_head).collect()
 }

@@ -8,7 +8,7 @@
 //! A node also writes its peers' addresses to the user's state directory. Commands use them while
 //! the node is down.
 
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs, io};
@@ -22,6 +22,7 @@ use tokio::time::timeout;
 use crate::api::cluster::split_addr;
 use crate::clock;
 use crate::config::ServeConfig;
+use crate::config::nodes::can_bind;
 use crate::trust::access::OWN_FILE;
 
 /// A socket's name is this prefix, a random id, a slash, and the node's client address.
@@ -169,7 +170,7 @@ pub fn remembered() -> Option<LocalNode> {
         let node: LocalNode = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
         // Only this host's addresses can be bound. Names are not resolved, which may take long.
         let address = node.advertise.parse::<SocketAddr>();
-        let is_here = address.ok().is_none_or(|address| UdpSocket::bind((address.ip(), 0)).is_ok());
+        let is_here = address.ok().is_none_or(|address| can_bind(address.ip()));
         is_here.then_some((file.metadata().ok()?.modified().ok()?, node))
     };
     let files = fs::read_dir(state_directory()?).ok()?.flatten().take(NODES_MAX);

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
+use itertools::Itertools as _;
 
 use super::servers::{ServersArgs, require_quorum};
 use super::{exit, judge, output, status_table};
@@ -200,7 +201,13 @@ impl Change {
     }
 
     fn status(&self) -> Result<ClusterStatus, ClientError> {
-        judge::best(self.client.statuses(STATUS_WITHIN))
+        let responses = self.client.statuses(STATUS_WITHIN);
+        match judge::judge_seen(&responses.iter().flatten().collect_vec()) {
+            Some((_, best)) => Ok(best.clone()),
+            None => {
+                Err(responses.into_iter().find_map(Result::err).unwrap_or(ClientError::Stopped))
+            }
+        }
     }
 
     /// Requests the status repeatedly until `look` returns true or fails, or the time is up. `what`

@@ -47,18 +47,15 @@ impl PlaceArgs {
     /// The node list is invalid.
     pub fn partial(&self) -> Result<Partial, ConfigError> {
         let mut partial = Partial::default();
-        put(
-            &mut partial,
-            &[
-                ("--id", key::ID, &self.id),
-                ("--listen", key::LISTEN, &self.listen),
-                ("--raft-listen", key::RAFT_LISTEN, &self.raft_listen),
-                ("--data-dir", key::DATA_DIR, &self.data_dir),
-            ],
-        )?;
-        if !self.peers.is_empty() {
-            partial.flag("--peers", key::NODES, &self.peers.join(","))?;
-        }
+        let peers = (!self.peers.is_empty()).then(|| self.peers.join(","));
+        let flags = [
+            ("--id", key::ID, &self.id),
+            ("--listen", key::LISTEN, &self.listen),
+            ("--raft-listen", key::RAFT_LISTEN, &self.raft_listen),
+            ("--data-dir", key::DATA_DIR, &self.data_dir),
+            ("--peers", key::NODES, &peers),
+        ];
+        put(&mut partial, &flags)?;
         Ok(partial)
     }
 }
@@ -164,6 +161,7 @@ pub struct ServeArgs {
 impl ServeArgs {
     fn partial(&self) -> Result<Partial, ConfigError> {
         let mut partial = self.place.partial()?;
+        let switch = |is_on: bool| is_on.then(|| "true".to_owned());
         let flags = [
             ("--cover", key::COVER, &self.cover),
             ("--solo-after", key::SOLO_AFTER, &self.solo_after),
@@ -179,14 +177,10 @@ impl ServeArgs {
             ("--cover-cache-mib", key::COVER_CACHE_MIB, &self.cover_cache_mib),
             ("--log-format", key::LOG_FORMAT, &self.log_format),
             ("--log", key::LOG_FILTER, &self.log),
+            ("--supervise", key::SUPERVISE, &switch(self.supervise)),
+            ("--remote-admin", key::REMOTE_ADMIN, &switch(self.remote_admin)),
         ];
         put(&mut partial, &flags)?;
-        if self.supervise {
-            partial.flag("--supervise", key::SUPERVISE, "true")?;
-        }
-        if self.remote_admin {
-            partial.flag("--remote-admin", key::REMOTE_ADMIN, "true")?;
-        }
         for assignment in &self.set {
             partial.assignment(assignment)?;
         }

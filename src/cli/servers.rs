@@ -18,7 +18,7 @@ use crate::config::resolve::CONFIG_VARIABLE;
 use crate::host::rt::pause_thread;
 use crate::limits::READ_MAX;
 use crate::tools::client::{
-    Client, ClientError, Interrupt, NoToken, Patience, Server, Servers, Stop, Token,
+    Client, ClientError, Interrupt, NoToken, Patience, Servers, Stop, Token,
 };
 use crate::tools::drill::Ground;
 use crate::tools::fleet::{Fleet, FleetPlan};
@@ -110,16 +110,22 @@ fn configured() -> anyhow::Result<Option<Servers>> {
     if addresses.is_empty() {
         return Ok(None);
     }
-    let parsed: Result<Vec<Server>, _> = addresses.iter().map(|address| address.parse()).collect();
-    let servers = parsed.and_then(Servers::new);
+    let servers = addresses.join(",").parse::<Servers>();
     let servers = servers.with_context(|| format!("{}: nodes", file.display()))?;
     let dir = layer.text_of(key::TLS_DIR).map(|dir| Path::new(dir).join(CA_CERT));
     // Ignore a path that contains `{id}`: it belongs to a single node.
     let ca = layer.text_of(key::TLS_CA).map(PathBuf::from).or(dir);
-    Ok(Some(match ca.filter(|ca| !ca.to_string_lossy().contains("{id}") && ca.is_file()) {
-        Some(ca) => servers.trusting(Roots::read(&ca).context("tls.ca")?),
-        None => servers,
-    }))
+    let ca = ca.filter(|ca| !ca.to_string_lossy().contains("{id}"));
+    with_ca(servers, ca.as_deref()).map(Some)
+}
+
+/// Makes `servers` trust the CA of the setting `tls.ca`, if that file exists on this host.
+///
+/// # Errors
+/// The file is not a readable certificate.
+pub fn with_ca(servers: Servers, ca: Option<&Path>) -> anyhow::Result<Servers> {
+    let Some(ca) = ca.filter(|ca| ca.is_file()) else { return Ok(servers) };
+    Ok(servers.trusting(Roots::read(ca).context("tls.ca")?))
 }
 
 impl ServersArgs {

@@ -122,7 +122,7 @@ fn watch(
         let report = look();
         let over = match &screen {
             Some(screen) => {
-                screen.show(&live(&report, screen.size().0.min(args.width())))?;
+                screen.show(&live(&report, term::size().0.min(args.width())))?;
                 screen.quits_within(every, stop)
             }
             None => print_all(&report, args.width()).is_err() || stop.wait(every),
@@ -195,6 +195,14 @@ mod tests {
     fn text(asked: &[Asked], width: usize) -> String {
         let lines = render(&judge(asked), width);
         lines.into_iter().map(|(line, _)| line + "\n").collect()
+    }
+
+    #[test]
+    fn node_without_a_ledger_has_not_diverged() {
+        let mut leader = status("n1", Role::Leader, 2);
+        leader.nodes[0].ledger_head = Some(crate::record::Digest::default());
+        let report = judge(&[Ok(leader), Ok(status("n2", Role::Follower, 2))]);
+        assert_eq!(report.disagreements, Vec::<String>::new());
     }
 
     #[test]

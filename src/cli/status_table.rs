@@ -1,6 +1,8 @@
 //! Renders the status of a cluster as text: a table with as many columns as fit, and notes with
 //! further details.
 
+use itertools::Itertools as _;
+
 use super::judge::{Health, Report, address};
 use super::output::span;
 use super::term::{Style, wrapped};
@@ -80,8 +82,9 @@ pub(super) fn render(report: &Report, width: usize) -> Vec<Line> {
         return vec![(format!("{health}: no server answered"), style)];
     };
     let head = format!("{health}: {}", summary(status));
-    let mut lines: Vec<Line> =
-        wrapped(&head, width, 2).into_iter().map(|line| (line, style)).collect();
+    let wrap =
+        |text: &str, style| wrapped(text, width, 2).into_iter().map(move |line| (line, style));
+    let mut lines: Vec<Line> = wrap(&head, style).collect();
     lines.push((String::new(), Style::Plain));
     lines.extend(table(&status.nodes, width));
     let longest = status.nodes.iter().filter(|node| node.ledger_head.is_some());
@@ -90,22 +93,20 @@ pub(super) fn render(report: &Report, width: usize) -> Vec<Line> {
     {
         lines.push((String::new(), Style::Plain));
         let ledger = format!("ledger: {} records, head {head}", node.records);
-        lines.extend(wrapped(&ledger, width, 2).into_iter().map(|line| (line, Style::Faint)));
+        lines.extend(wrap(&ledger, Style::Faint));
     }
     let notes: Vec<Line> = notes(report, status);
     if !notes.is_empty() {
         lines.push((String::new(), Style::Plain));
     }
-    for (note, style) in notes {
-        lines.extend(wrapped(&note, width, 2).into_iter().map(|line| (line, style)));
-    }
+    lines.extend(notes.iter().flat_map(|(note, style)| wrap(note, *style)));
     lines
 }
 
 fn summary(status: &ClusterStatus) -> String {
     if status.cluster_uuid.is_none() {
         let missing = status.nodes.iter().filter(|node| !node.responds);
-        let missing = missing.map(|node| node.id.as_str()).collect::<Vec<_>>().join(", ");
+        let missing = missing.map(|node| node.id.as_str()).join(", ");
         let waiting = if missing.is_empty() { "" } else { ", waiting for " };
         return format!("cluster {} has not formed yet{waiting}{missing}", status.cluster_name);
     }
@@ -133,9 +134,8 @@ fn table(nodes: &[NodeStatus], width: usize) -> Vec<Line> {
     };
     let mut columns: Vec<Filled<'_>> = COLUMNS.iter().map(filled).collect();
     while columns.len() > 1 && total(columns.iter()) > width {
-        let last = columns.iter().enumerate().max_by_key(|(_, (column, ..))| column.rank);
-        let last = last.map_or(0, |(at, _)| at);
-        columns.remove(last);
+        let last = columns.iter().position_max_by_key(|(column, ..)| column.rank);
+        columns.remove(last.unwrap_or(0));
     }
     let line = |cell: &dyn Fn(&Filled<'_>) -> String| {
         let padded = columns.iter().map(|column| {
@@ -173,7 +173,6 @@ fn notes(report: &Report, status: &ClusterStatus) -> Vec<Line> {
     if report.health == Health::NoQuorum && status.cluster_uuid.is_some() {
         notes.push((ClientError::no_quorum(status).to_string(), Style::Bad));
     }
-    let mut versions: Vec<&str> = Vec::new();
     for node in &status.nodes {
         let id = &node.id;
         if let (false, Some(trouble)) = (node.responds, &node.trouble) {
@@ -202,12 +201,11 @@ fn notes(report: &Report, status: &ClusterStatus) -> Vec<Line> {
             let (by, cause) = (&denial.by, &denial.cause);
             notes.push((format!("{by} {denial} {id}: {cause}"), Style::Warning));
         }
-        if node.healthy && !node.version.is_empty() && !versions.contains(&node.version.as_str()) {
-            versions.push(&node.version);
-        }
     }
-    if versions.len() > 1 {
-        let versions = versions.join(", ");
+    let versions = status.nodes.iter().filter(|node| node.healthy).map(|node| &node.version);
+    let versions = versions.filter(|version| !version.is_empty());
+    if !versions.clone().all_equal() {
+        let versions = versions.unique().join(", ");
         notes.push((format!("the nodes run different versions: {versions}"), Style::Warning));
     }
     let said = report.disagreements.iter();

@@ -25,7 +25,7 @@ pub fn columns() -> Option<usize> {
 }
 
 /// Returns columns and lines.
-fn size() -> (usize, usize) {
+pub fn size() -> (usize, usize) {
     match tcgetwinsize(io::stdout()) {
         Ok(size) if size.ws_col > 0 && size.ws_row > 0 => (size.ws_col.into(), size.ws_row.into()),
         // A serial console does not report its size.
@@ -117,11 +117,6 @@ impl Screen {
         // Switch to the alternate screen and hide the cursor (xterm's private modes 1049 and 25).
         write("\x1b[?1049h\x1b[?25l")?;
         Ok(screen)
-    }
-
-    /// Returns the current number of columns and lines.
-    pub fn size(&self) -> (usize, usize) {
-        size()
     }
 
     /// Shows as many of `lines` as fit on the screen. Longer lines are cut.

@@ -1,12 +1,11 @@
 //! `stegcluster trace`: finds out which records pictures belong to.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::Context as _;
 use serde::Serialize;
 
-use super::files::{expand, is_picture, read};
+use super::files::{expand, is_picture, list, read};
 use super::servers::ServersArgs;
 use super::worker::complain;
 use super::{exit, output};
@@ -55,7 +54,7 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<ExitCode> {
     for path in expand(&args.files)? {
         if path.is_dir() {
             let before = pictures.len();
-            add_pictures(&path, args.recursive, &mut pictures)?;
+            pictures.extend(list(&path, args.recursive, is_picture)?);
             anyhow::ensure!(pictures.len() > before, "{} has no pictures", path.display());
         } else {
             pictures.push(path);
@@ -84,25 +83,6 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::from(code))
-}
-
-/// Adds the pictures in a folder, in order of name.
-fn add_pictures(folder: &Path, recursive: bool, pictures: &mut Vec<PathBuf>) -> anyhow::Result<()> {
-    let named = || format!("cannot read {}", folder.display());
-    let entries: Result<Vec<_>, _> = folder.read_dir().with_context(named)?.collect();
-    let mut entries = entries.with_context(named)?;
-    entries.sort_by_key(std::fs::DirEntry::file_name);
-    for entry in entries {
-        // Do not follow links to folders, because they could lead in circles.
-        let is_folder = entry.file_type().with_context(named)?.is_dir();
-        let path = entry.path();
-        if is_folder && recursive {
-            add_pictures(&path, recursive, pictures)?;
-        } else if !is_folder && is_picture(&path) {
-            pictures.push(path);
-        }
-    }
-    Ok(())
 }
 
 fn sentence(answer: &TraceResponse) -> String {

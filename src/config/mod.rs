@@ -18,6 +18,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use itertools::Itertools as _;
 use serde::Serialize;
 
 pub use security::Security;
@@ -84,21 +85,21 @@ impl ServeConfig {
         (self.memory_mib - limits::MEMORY_OWN_MIB - self.cover_cache_mib) << 20
     }
 
+    /// Returns the name, client address and Raft address of every configured node, sorted by name.
+    pub fn nodes(&self) -> impl Iterator<Item = (&NodeName, &String, &String)> {
+        let peers = self.peers.iter().map(|peer| (&peer.name, &peer.http_addr, &peer.raft_addr));
+        peers.chain([(&self.id, &self.advertise, &self.raft_advertise)]).sorted()
+    }
+
     /// Returns the settings that must be equal on all nodes of a cluster, so that `doctor` can
     /// compare them. `nodes` lists every configured node with both addresses, as
     /// `NAME=CLIENT/RAFT`.
     pub fn shared_settings(&self) -> BTreeMap<String, String> {
-        let mut nodes: Vec<String> = self
-            .peers
-            .iter()
-            .map(|peer| format!("{}={}/{}", peer.name, peer.http_addr, peer.raft_addr))
-            .collect();
-        nodes.push(format!("{}={}/{}", self.id, self.advertise, self.raft_advertise));
-        nodes.sort();
+        let nodes = self.nodes().map(|(name, client, raft)| format!("{name}={client}/{raft}"));
         let mut settings = BTreeMap::from([
             (raw::key::CLUSTER.to_owned(), self.cluster_name.clone()),
             (raw::key::SOLO_AFTER.to_owned(), merge::show_patience(self.solo_after)),
-            ("nodes".to_owned(), nodes.join(",")),
+            ("nodes".to_owned(), nodes.sorted().join(",")),
             ("peer_trust".to_owned(), self.security.peer_trust().to_owned()),
         ]);
         let groups = [

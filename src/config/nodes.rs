@@ -112,7 +112,8 @@ impl Endpoint {
     }
 }
 
-fn can_bind(ip: IpAddr) -> bool {
+/// Returns true if `ip` is an address of this host.
+pub fn can_bind(ip: IpAddr) -> bool {
     UdpSocket::bind((ip, 0)).is_ok()
 }
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use itertools::Itertools as _;
 use serde::Deserialize;
 use serde_yaml::{Mapping, Value};
 
@@ -20,9 +21,10 @@ pub struct Setting {
 }
 
 impl Setting {
-    /// Returns the environment variable of this setting.
+    /// Returns the environment variable of this setting. That of `nodes` is named after `--peers`.
     pub fn variable(&self) -> String {
-        variable(self.key)
+        let name = if self.key == key::NODES { "peers" } else { self.key };
+        format!("STEGCLUSTER_{}", name.to_ascii_uppercase().replace('.', "_"))
     }
 }
 
@@ -108,15 +110,6 @@ const OTHER_VARIABLES: [&str; 9] = [
     "STEGCLUSTER_REGENERATE",
     "STEGCLUSTER_API_TEST",
 ];
-
-/// Returns the environment variable of a key. The variable of `nodes` is named after the flag
-/// `--peers`.
-fn variable(key: &str) -> String {
-    match key {
-        key::NODES => "STEGCLUSTER_PEERS".to_owned(),
-        key => format!("STEGCLUSTER_{}", key.to_ascii_uppercase().replace('.', "_")),
-    }
-}
 
 fn setting(key: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.key == key)
@@ -289,7 +282,7 @@ impl Partial {
 
     fn put(&mut self, at: Source, key: &str, value: &str) -> Result<(), ConfigError> {
         let Some(setting) = setting(key) else {
-            let known = SETTINGS.iter().map(|setting| setting.key).collect::<Vec<_>>().join(", ");
+            let known = SETTINGS.iter().map(|setting| setting.key).join(", ");
             return Err(ConfigError::UnknownKey { at, key: key.to_owned(), known });
         };
         if setting.key == key::NODES {
@@ -310,14 +303,8 @@ impl Partial {
 
 /// Returns the keys of one level, for error messages.
 fn known_under(prefix: &str) -> String {
-    let mut known = Vec::new();
-    for rest in SETTINGS.iter().filter_map(|setting| setting.key.strip_prefix(prefix)) {
-        let level = rest.split('.').next().unwrap_or(rest);
-        if !known.contains(&level) {
-            known.push(level);
-        }
-    }
-    known.join(", ")
+    let below = SETTINGS.iter().filter_map(|setting| setting.key.strip_prefix(prefix));
+    below.filter_map(|rest| rest.split('.').next()).unique().join(", ")
 }
 
 /// Returns a YAML scalar as text; `None` for nulls, lists and mappings.

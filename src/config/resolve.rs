@@ -2,7 +2,6 @@
 //! which override the file, which overrides the defaults. Errors name the source of the wrong
 //! value. Begin with [`load`].
 
-use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -66,13 +65,13 @@ impl Resolved {
             let (above, name) = shown.key.split_once('.').unwrap_or(("", shown.key));
             if above != level {
                 if !above.is_empty() {
-                    push_line(&mut yaml, format_args!("{above}:"));
+                    yaml += &format!("{above}:\n");
                 }
                 level = above;
             }
             let indent = if above.is_empty() { "" } else { "  " };
             let pair = format!("{indent}{name}: {}", quoted(&shown.value));
-            push_line(&mut yaml, format_args!("{:<44} # {}", pair, shown.source));
+            yaml += &format!("{:<44} # {}\n", pair, shown.source);
             if shown.key == key::RAFT_LISTEN {
                 self.nodes_to_yaml(&mut yaml);
             }
@@ -82,23 +81,13 @@ impl Resolved {
 
     fn nodes_to_yaml(&self, yaml: &mut String) {
         let Some(source) = &self.nodes_source else { return };
-        push_line(yaml, format_args!("{:<44} # {source}", "nodes:"));
-        let config = &self.config;
-        let own = (&config.id, &config.advertise, &config.raft_advertise);
-        let peers = config.peers.iter().map(|peer| (&peer.name, &peer.http_addr, &peer.raft_addr));
-        let mut nodes: Vec<_> = peers.chain([own]).collect();
-        nodes.sort();
-        for (name, address, raft) in nodes {
+        *yaml += &format!("{:<44} # {source}\n", "nodes:");
+        for (name, address, raft) in self.config.nodes() {
             let name = quoted(name.as_str());
             let (address, raft) = (quoted(address), quoted(raft));
-            push_line(yaml, format_args!("  {name}: {{address: {address}, raft: {raft}}}"));
+            *yaml += &format!("  {name}: {{address: {address}, raft: {raft}}}\n");
         }
     }
-}
-
-fn push_line(yaml: &mut String, line: std::fmt::Arguments<'_>) {
-    // Writing to a String cannot fail.
-    let _ = writeln!(yaml, "{line}");
 }
 
 /// Returns `text` as a YAML scalar, with quotes only if YAML would otherwise read another text.

@@ -55,22 +55,17 @@ pub fn heal(
     stop: &CancellationToken,
 ) -> Result<Healed, NodeError> {
     let mut ward = Ward::open(&config.data_dir, cause)?;
-    let refused = |ward: &Ward| NodeError::Damaged {
-        folder: config.data_dir.clone(),
-        cause: ward.cause().to_owned(),
-    };
+    let (folder, cause) = (config.data_dir.clone(), ward.cause().to_owned());
     if config.peers.is_empty() {
-        return Err(refused(&ward));
+        return Err(NodeError::Damaged { folder, cause });
     }
     if ward.is_hopeless()? {
-        let (folder, times) = (config.data_dir.clone(), ward.damages()? + 1);
-        return Err(NodeError::BadDisk { folder, times, cause: ward.cause().to_owned() });
+        return Err(NodeError::BadDisk { folder, times: ward.damages()? + 1, cause });
     }
     if !ward.is_numbered() {
         let Some(identity) = number(config, &ward, stop)? else { return Ok(Healed::Stopped) };
         ward.come_back_as(identity)?;
     }
-    let cause = ward.cause().to_owned();
     let aside = ward.exchange()?;
     tracing::warn!(
         folder = %aside.display(), %cause,
@@ -132,12 +127,7 @@ fn number(
             tokio::time::sleep(ASK_EVERY).await;
         }
     };
-    let identity = runtimes.block_on(async {
-        tokio::select! {
-            () = stop.cancelled() => None,
-            identity = asking => Some(identity),
-        }
-    });
+    let identity = runtimes.block_on(stop.run_until_cancelled(asking));
     runtimes.stop();
     Ok(identity)
 }

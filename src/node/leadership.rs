@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Replica;
 use crate::consensus::view::LeaderView;
-use crate::ident::{NodeName, RaftId};
+use crate::ident::NodeName;
 use crate::observe::events::Change;
 
 /// Reports changes until the node stops.
@@ -42,13 +42,9 @@ fn voters(view: &LeaderView) -> Vec<NodeName> {
     view.voters().map(|voter| voter.name.clone()).collect()
 }
 
-fn name_of(view: &LeaderView, id: Option<RaftId>) -> Option<NodeName> {
-    view.member(id?).map(|member| member.name.clone())
-}
-
 fn leader_changed(before: &LeaderView, view: &LeaderView, core: &Replica) {
     let events = &core.events;
-    let leader = name_of(view, view.leader);
+    let leader = view.leader_member().map(|leader| leader.name.clone());
     let term = view.term.0;
     match &leader {
         Some(_) if view.i_lead() => {

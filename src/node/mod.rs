@@ -37,7 +37,7 @@ use crate::host::net::secured::Guard;
 use crate::host::net::serve::ServeLimits;
 use crate::host::net::{self, ListenError, Reserved, TcpListener};
 use crate::host::rt::{self, ClientRt};
-use crate::host::store::{Disk, Store, StoreError, WatchedStore};
+use crate::host::store::{Disk, Store, WatchedStore};
 use crate::http::PauseGate;
 use crate::limits;
 use crate::observe::recent::Recent;
@@ -428,11 +428,19 @@ fn watch_room(
 /// Opens the database. If it replaces a damaged one, this also copies all readable records of the
 /// old journal.
 fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError> {
-    let (identity, remains) = (datadir.identity(), datadir.remains());
-    // After damage, the node begins with an empty database.
-    let was_there = identity.cluster_uuid.is_some() && remains.is_none();
-    let store = open_database(&datadir.store(), disk, was_there)
-        .map_err(|cause| NodeError::Store { folder: datadir.store(), cause })?;
+    let remains = datadir.remains();
+    #[cfg(not(sim))]
+    let store = {
+        use crate::host::store::{Expected, RocksStore};
+        // After damage, the node begins with an empty database.
+        let was_there = datadir.identity().cluster_uuid.is_some() && remains.is_none();
+        RocksStore::open_expected(&datadir.store(), Expected { store: was_there, guard: was_there })
+            .map_err(|cause| NodeError::Store { folder: datadir.store(), cause })?
+    };
+    // Never runs: simulations give `Replica` the stores of their simulated disks.
+    #[cfg(sim)]
+    let store = crate::host::store::MemoryStore::default();
+    let store = Arc::new(WatchedStore::new(store, disk));
     if let Some(remains) = remains {
         heal::save_journal(&remains, &*store)
             .map_err(|cause| NodeError::of_disk(datadir.path(), &cause))?;
@@ -445,25 +453,4 @@ fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError
         );
     }
     Ok(store)
-}
-
-#[cfg(not(sim))]
-fn open_database(
-    folder: &std::path::Path,
-    disk: Disk,
-    was_there: bool,
-) -> Result<Arc<dyn Store>, StoreError> {
-    let expected = crate::host::store::Expected { store: was_there, guard: was_there };
-    let store = crate::host::store::RocksStore::open_expected(folder, expected)?;
-    Ok(Arc::new(WatchedStore::new(store, disk)))
-}
-
-/// Unused in simulations, which give [`Replica`] the stores of their simulated disks.
-#[cfg(sim)]
-fn open_database(
-    _folder: &std::path::Path,
-    disk: Disk,
-    _was_there: bool,
-) -> Result<Arc<dyn Store>, StoreError> {
-    Ok(Arc::new(WatchedStore::new(crate::host::store::MemoryStore::default(), disk)))
 }

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use itertools::Itertools as _;
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::sync::{mpsc, watch};
 
@@ -156,7 +157,14 @@ async fn at_leader(core: &Replica, operation: &Operation, within: Duration) -> A
 async fn lead(core: &Replica, consensus: &Consensus, operation: &Operation) -> Answer {
     match operation {
         Operation::TransferLeader(request) => transfer(core, consensus, request).await,
-        Operation::Members(request) => Ok(change_members(consensus, request).await?.into()),
+        Operation::Members(MembersRequest { action: MembersAction::Remove, node }) => {
+            consensus.remove(node).await?;
+            Ok(format!("{node} was removed").into())
+        }
+        Operation::Members(MembersRequest { action: MembersAction::Promote, node }) => {
+            consensus.promote(node).await?;
+            Ok(format!("{node} is a voter").into())
+        }
         Operation::Fail(_) | Operation::Restore(_) | Operation::Form(_) => {
             Err(OperateError::Refused("this order is not for the leader".to_owned()))
         }
@@ -179,25 +187,9 @@ async fn transfer(core: &Replica, consensus: &Consensus, request: &TransferReque
     Ok(Done { sentence, transfer: Some(handed), by: None })
 }
 
-async fn change_members(
-    consensus: &Consensus,
-    request: &MembersRequest,
-) -> Result<String, MembersError> {
-    let node = &request.node;
-    match request.action {
-        MembersAction::Remove => {
-            consensus.remove(node).await.map(|()| format!("{node} was removed"))
-        }
-        MembersAction::Promote => {
-            consensus.promote(node).await.map(|()| format!("{node} is a voter"))
-        }
-    }
-}
-
 /// Forms the cluster without some of the configured nodes.
 async fn form(core: &Replica, request: &FormRequest) -> Answer {
-    let without: Vec<&str> = request.without.iter().map(NodeName::as_str).collect();
-    let without = without.join(", ");
+    let without = request.without.iter().join(", ");
     match core.formation().form_without(&request.without).await {
         Ok(()) => Ok(format!(
             "a cluster was formed without {without}; if {without} has records of an older cluster, \
@@ -390,8 +382,7 @@ impl Parts {
         } else {
             let targets = request.peers.iter().map(|name| self.target(name));
             gate.shut_some(targets.collect::<Result<_, _>>()?, direction);
-            let names: Vec<&str> = request.peers.iter().map(NodeName::as_str).collect();
-            names.join(", ")
+            request.peers.iter().join(", ")
         };
         self.end_later(Area::Peers, request.duration_ms);
         let way = match direction {

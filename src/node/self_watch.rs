@@ -29,24 +29,19 @@ struct Watch {
 ///
 /// # Errors
 /// The thread cannot be started.
-#[cfg(not(sim))]
 pub fn start(core: Replica, consensus: Consensus) -> std::io::Result<oneshot::Receiver<Duration>> {
-    let (mut watch, end) = Watch::new(core, consensus);
-    let stop = watch.core.rt.token().clone();
+    let (rt, limits) = (core.rt.clone(), Limits::of(&core.config.timings));
+    let (exit, end) = oneshot::channel();
+    let rules = HealthRules::new(limits);
+    let mut watch = Watch { core, consensus, limits, rules, exit: Some(exit) };
+    #[cfg(not(sim))]
     std::thread::Builder::new().name("self-watch".into()).spawn(move || {
-        while !stop.is_cancelled() {
+        while !rt.token().is_cancelled() {
             let time = watch.look();
             crate::host::rt::pause_thread(time);
         }
     })?;
-    Ok(end)
-}
-
-/// Like the function above, but simulations use a task instead of a thread.
-#[cfg(sim)]
-pub fn start(core: Replica, consensus: Consensus) -> std::io::Result<oneshot::Receiver<Duration>> {
-    let (mut watch, end) = Watch::new(core, consensus);
-    let rt = watch.core.rt.clone();
+    #[cfg(sim)]
     rt.spawn_until_stop("self-watch", async move {
         loop {
             let time = watch.look();
@@ -57,13 +52,6 @@ pub fn start(core: Replica, consensus: Consensus) -> std::io::Result<oneshot::Re
 }
 
 impl Watch {
-    fn new(core: Replica, consensus: Consensus) -> (Self, oneshot::Receiver<Duration>) {
-        let limits = Limits::of(&core.config.timings);
-        let (exit, end) = oneshot::channel();
-        let rules = HealthRules::new(limits);
-        (Self { core, consensus, limits, rules, exit: Some(exit) }, end)
-    }
-
     /// Checks the node once, and returns the time until the next check.
     fn look(&mut self) -> Duration {
         let (core, consensus) = (&self.core, &self.consensus);

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::Replica;
 use super::security::Trusted;
-use super::usage::{Usage, read_usage};
+use super::usage::update_usage;
 use crate::api::cluster::{Access, ClusterStatus, Condition, Mode, NodeStatus, Role, split_addr};
 use crate::clock;
 use crate::consensus::detector::Opinion;
@@ -84,7 +84,6 @@ pub struct StatusParts {
     /// Notes when somebody reads the status.
     readers: Recent,
     started: clock::Instant,
-    usage: Arc<Mutex<Usage>>,
     led: Arc<Mutex<Option<Led>>>,
     /// The last status of each other node.
     heard: Arc<Mutex<BTreeMap<NodeName, Heard>>>,
@@ -100,7 +99,6 @@ impl StatusParts {
             trusted,
             readers: Recent::new(READ_WITHIN),
             started: clock::now(),
-            usage: Arc::default(),
             led: Arc::default(),
             heard: Arc::default(),
             published: watch::Sender::default(),
@@ -164,7 +162,8 @@ impl StatusParts {
     async fn keep_reading_usage(&self) {
         let mut begins = self.readers.beginnings();
         loop {
-            self.read_usage().await;
+            let metrics = Arc::clone(&self.core.metrics);
+            self.core.rt.blocking(move || update_usage(&metrics)).await;
             let read = clock::now();
             if !self.readers.is() {
                 // Ignore the result: a timeout is normal, and `self` keeps the channel open.
@@ -319,29 +318,18 @@ impl StatusParts {
     /// Returns the names and the HTTP and Raft addresses of all other nodes: members, and
     /// configured nodes that are not members yet.
     fn others(&self) -> BTreeMap<NodeName, (String, String)> {
-        let mut others: BTreeMap<_, _> = self
-            .core
-            .config
-            .peers
-            .iter()
-            .map(|peer| (peer.name.clone(), (peer.http_addr.clone(), peer.raft_addr.clone())))
-            .collect();
-        for member in &self.core.views.borrow().members {
-            others
-                .insert(member.name.clone(), (member.http_addr.clone(), member.raft_addr.clone()));
-        }
-        others.remove(&self.core.config.id);
-        others
+        let (config, view) = (&self.core.config, self.core.views.borrow());
+        let members = view.members.iter().map(|it| (&it.name, &it.http_addr, &it.raft_addr));
+        // A member's addresses replace the configured ones.
+        let others = config.nodes().chain(members).filter(|(name, ..)| **name != config.id);
+        others.map(|(name, http, raft)| (name.clone(), (http.clone(), raft.clone()))).collect()
     }
 
     /// Asks one node for its status, stores the answer, and returns the node's name.
     async fn ask(&self, name: NodeName, addr: String) -> NodeName {
         let link = self.core.links.to(addr, Lane::Service);
         let asked = clock::now();
-        {
-            let mut heard = self.heard();
-            heard.entry(name.clone()).or_default().waiting.get_or_insert(asked);
-        }
+        self.heard().entry(name.clone()).or_default().waiting.get_or_insert(asked);
         let answer = link.call::<_, NodeStatus>(STATUS, &(), ANSWER_MAX).await;
         let rtt = Some(asked.elapsed());
         let mut heard = self.heard();
@@ -360,17 +348,6 @@ impl StatusParts {
             Err(error) => entry.trouble = Some(error.to_string()),
         }
         name
-    }
-
-    async fn read_usage(&self) {
-        let usage = Arc::clone(&self.usage);
-        let read = self.core.links.rt().blocking(read_usage).await;
-        if let Some(read) = read {
-            let gauge = &self.core.metrics.process_percent;
-            gauge.with_label_values(&["cpu"]).set(read.cpu_pct);
-            gauge.with_label_values(&["memory"]).set(read.mem_pct);
-            *usage.lock().unwrap_or_else(PoisonError::into_inner) = read;
-        }
     }
 
     fn mode(&self, consensus: Option<&Consensus>, view: &LeaderView) -> Mode {
@@ -435,8 +412,8 @@ impl StatusParts {
         own.last_contact_ms = Some(0.0);
         own.fsync_p99_ms = quantile_ms(&self.core.metrics.raft_fsync_seconds, 0.99);
         own.detector = Some(self.core.verdict.opinion().into());
-        let usage = *self.usage.lock().unwrap_or_else(PoisonError::into_inner);
-        (own.cpu_pct, own.mem_pct) = (usage.cpu_pct, usage.mem_pct);
+        let usage = |resource| self.core.metrics.process_percent.with_label_values(&[resource]);
+        (own.cpu_pct, own.mem_pct) = (usage("cpu").get(), usage("memory").get());
         own.qps_1m = self.stats.qps_1m();
         own.p95_ms = self.stats.p95_ms();
         own.uptime_s = self.started.elapsed().as_secs_f64();

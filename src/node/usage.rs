@@ -4,15 +4,11 @@ use std::sync::{Mutex, PoisonError};
 
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
-/// Use in per cent: of one core, and of the machine's memory.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Usage {
-    pub cpu_pct: f64,
-    pub mem_pct: f64,
-}
+use crate::observe::metrics::Metrics;
 
-/// Returns this process's memory use, and its CPU use since the last call.
-pub fn read_usage() -> Option<Usage> {
+/// Sets the gauges `process_percent`: CPU use since the last call in per cent of one core, and
+/// memory use in per cent of the machine's. Returns `None` if the system does not report them.
+pub fn update_usage(metrics: &Metrics) -> Option<()> {
     static SYSTEM: Mutex<Option<System>> = Mutex::new(None);
     let mut system = SYSTEM.lock().unwrap_or_else(PoisonError::into_inner);
     if system.is_none() {
@@ -28,8 +24,8 @@ pub fn read_usage() -> Option<Usage> {
     );
     let process = system.process(pid)?;
     let total = system.total_memory().max(1) as f64;
-    Some(Usage {
-        cpu_pct: f64::from(process.cpu_usage()),
-        mem_pct: process.memory() as f64 * 100.0 / total,
-    })
+    let gauge = |resource| metrics.process_percent.with_label_values(&[resource]);
+    gauge("cpu").set(process.cpu_usage().into());
+    gauge("memory").set(process.memory() as f64 * 100.0 / total);
+    Some(())
 }

@@ -49,11 +49,6 @@ const KINDS: [(Kind, &str); 9] = [
 ];
 
 impl Kind {
-    /// Returns the name that JSON and metric labels use.
-    pub fn word(self) -> &'static str {
-        KINDS[self as usize].1
-    }
-
     /// Returns true for election messages. They are rare, and an election ends quickly, so watchers
     /// are told at once.
     fn is_urgent(self) -> bool {
@@ -125,17 +120,11 @@ impl PeerCounts {
 }
 
 /// The counters of all peers. Clones share them.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Traffic {
     peers: Arc<Mutex<BTreeMap<String, PeerCounts>>>,
     names: Arc<Mutex<BTreeMap<String, NodeName>>>,
     urgent: watch::Sender<()>,
-}
-
-impl Default for Traffic {
-    fn default() -> Self {
-        Self { peers: Arc::default(), names: Arc::default(), urgent: watch::Sender::new(()) }
-    }
 }
 
 impl Traffic {
@@ -269,7 +258,7 @@ mod tests {
     fn every_kind_has_the_place_of_its_number() {
         for (place, (kind, _)) in KINDS.iter().enumerate() {
             assert_eq!(*kind as usize, place);
-            assert_eq!(serde_json::to_value(kind).unwrap(), kind.word());
+            assert_eq!(serde_json::to_value(kind).unwrap(), KINDS[*kind as usize].1);
         }
     }
 

@@ -28,26 +28,15 @@ fn read_all(paths: &[PathBuf], wanted: fn(&Path) -> bool) -> anyhow::Result<Vec<
     let mut named = Vec::new();
     for path in paths {
         if path.is_dir() {
-            named.extend(files_of(path, wanted)?);
+            let mut found = files::list(path, false, wanted)?;
+            found.retain(|file| file.is_file());
+            anyhow::ensure!(!found.is_empty(), "no such file in folder {}", path.display());
+            named.extend(found);
         } else {
             named.push(path.clone());
         }
     }
     named.iter().map(|file| files::read(file)).collect()
-}
-
-fn files_of(folder: &Path, wanted: fn(&Path) -> bool) -> anyhow::Result<Vec<PathBuf>> {
-    let cannot = || format!("cannot read folder {}", folder.display());
-    let mut files = Vec::new();
-    for entry in std::fs::read_dir(folder).with_context(cannot)? {
-        let path = entry.with_context(cannot)?.path();
-        if path.is_file() && wanted(&path) {
-            files.push(path);
-        }
-    }
-    anyhow::ensure!(!files.is_empty(), "no such file in folder {}", folder.display());
-    files.sort();
-    Ok(files)
 }
 
 #[cfg(test)]

@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use itertools::Itertools as _;
+
 use super::machine::{FSYNCS_OF_A_FAILOVER, open_files, room};
 use super::{Findings, Level, Seen, election};
-use crate::api::cluster::{Condition, Mode, NodeReport};
+use crate::api::cluster::{ClusterStatus, Condition, Mode, NodeReport};
+use crate::cli::discovery::Cluster;
 use crate::cli::judge::address;
 use crate::cli::output::span;
 use crate::clock;
@@ -25,18 +28,28 @@ const RTT_SHARE_MAX: f64 = 0.5;
 const FSYNC_SLOW_MS: f64 = 50.0;
 
 /// Asks all servers at the same time. Each question may take at most `within`.
-pub fn ask(client: &Client, within: Duration) -> Vec<Seen> {
+pub fn ask(client: &Client, cluster: &Cluster, within: Duration) -> Vec<Seen> {
     std::thread::scope(|scope| {
         let servers = client.servers().iter();
-        let asking: Vec<_> =
-            servers.map(|server| scope.spawn(move || ask_one(client, server, within))).collect();
+        let asking: Vec<_> = servers
+            .map(|server| scope.spawn(move || ask_one(client, cluster, server, within)))
+            .collect();
         // Ignore threads that panicked: the panic was printed, and the other answers still count.
         asking.into_iter().filter_map(|asked| asked.join().ok()).collect()
     })
 }
 
-fn ask_one(client: &Client, server: &Server, within: Duration) -> Seen {
-    let status = client.status(server, within);
+fn ask_one(client: &Client, cluster: &Cluster, server: &Server, within: Duration) -> Seen {
+    let status = cluster.nodes.iter().find(|(known, _)| known == server);
+    let failure = cluster.failures.iter().find(|(known, _)| known == server);
+    let status = match (status, failure) {
+        (Some((_, status)), _) => Ok(status.clone()),
+        (_, Some((_, error))) if !matches!(error, ClientError::Untrusted { .. }) => {
+            Err(error.clone())
+        }
+        // Discovery drops the responses of other programs and other clusters.
+        _ => client.status(server, within),
+    };
     let mut seen =
         Seen { server: server.clone(), status, report: None, rtt_ms: None, skew_ms: None };
     if seen.status.is_err() {
@@ -58,7 +71,7 @@ fn ask_one(client: &Client, server: &Server, within: Duration) -> Seen {
 }
 
 /// Checks the answers of all servers.
-pub fn look(seen: &[&Seen], findings: &mut Findings) {
+pub fn look(seen: &[Seen], findings: &mut Findings) {
     let names = names(seen);
     seen.iter().for_each(|seen| answers(seen, &names, findings));
     raft_ports(seen, findings);
@@ -71,10 +84,14 @@ pub fn look(seen: &[&Seen], findings: &mut Findings) {
     election::look(seen, findings);
 }
 
+/// Returns the name and the status of each node that responded.
+fn statuses(seen: &[Seen]) -> impl Iterator<Item = (&str, &ClusterStatus)> {
+    seen.iter().filter_map(|seen| Some((seen.name()?, seen.status.as_ref().ok()?)))
+}
+
 /// Returns the name of the node at each client address, as the nodes report it.
-fn names(seen: &[&Seen]) -> BTreeMap<String, String> {
-    let statuses = seen.iter().filter_map(|seen| seen.status.as_ref().ok());
-    let nodes = statuses.flat_map(|status| &status.nodes);
+fn names(seen: &[Seen]) -> BTreeMap<String, String> {
+    let nodes = statuses(seen).flat_map(|(_, status)| &status.nodes);
     nodes.map(|node| (address(node, node.http_port), node.id.to_string())).collect()
 }
 
@@ -116,11 +133,10 @@ fn cause(error: &ClientError) -> String {
 }
 
 /// Checks whether the nodes report that they reach each other's Raft ports.
-fn raft_ports(seen: &[&Seen], findings: &mut Findings) {
+fn raft_ports(seen: &[Seen], findings: &mut Findings) {
     let mut silent: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut reached = BTreeSet::new();
-    for seen in seen {
-        let (Ok(status), Some(reporter)) = (&seen.status, seen.name()) else { continue };
+    for (reporter, status) in statuses(seen) {
         for node in status.nodes.iter().filter(|node| node.id.as_str() != reporter) {
             let port = format!("{}, {}", node.id, address(node, node.raft_port));
             if let Some(trouble) = &node.trouble {
@@ -143,18 +159,12 @@ fn raft_ports(seen: &[&Seen], findings: &mut Findings) {
     }
 }
 
-fn distances(seen: &[&Seen], findings: &mut Findings) {
-    let mut longest: Option<(f64, &str, &str)> = None;
-    for seen in seen {
-        let (Ok(status), Some(reporter)) = (&seen.status, seen.name()) else { continue };
-        for node in status.nodes.iter().filter(|node| node.healthy) {
-            let Some(rtt) = node.rtt_ms else { continue };
-            if longest.is_none_or(|(most, _, _)| rtt > most) {
-                longest = Some((rtt, reporter, node.id.as_str()));
-            }
-        }
-    }
-    let Some((rtt, from, to)) = longest else { return };
+fn distances(seen: &[Seen], findings: &mut Findings) {
+    let round_trips = statuses(seen).flat_map(|(reporter, status)| {
+        let healthy = status.nodes.iter().filter(|node| node.healthy);
+        healthy.filter_map(move |node| Some((node.rtt_ms?, reporter, &node.id)))
+    });
+    let Some((rtt, from, to)) = round_trips.max_by(|a, b| a.0.total_cmp(&b.0)) else { return };
     let timeout = seen
         .iter()
         .filter_map(|seen| seen.report.as_ref()?.settings.get("timings.probe_timeout_ms"))
@@ -170,12 +180,9 @@ fn distances(seen: &[&Seen], findings: &mut Findings) {
     }
 }
 
-fn clocks(seen: &[&Seen], findings: &mut Findings) {
-    let skews: Vec<(f64, &str)> =
-        seen.iter().filter_map(|seen| Some((seen.skew_ms?, seen.name()?))).collect();
-    let least = skews.iter().copied().min_by(|a, b| a.0.total_cmp(&b.0));
-    let most = skews.iter().copied().max_by(|a, b| a.0.total_cmp(&b.0));
-    let (Some(least), Some(most)) = (least, most) else { return };
+fn clocks(seen: &[Seen], findings: &mut Findings) {
+    let skews = seen.iter().filter_map(|seen| Some((seen.skew_ms?, seen.name()?)));
+    let Some((least, most)) = skews.minmax().into_option() else { return };
     let apart = most.0 - least.0;
     if apart > SKEW_MAX_MS {
         let text = format!("{} is {} ahead of {}", most.1, span(Some(apart)), least.1);
@@ -187,18 +194,17 @@ fn clocks(seen: &[&Seen], findings: &mut Findings) {
     }
 }
 
-fn versions(seen: &[&Seen], findings: &mut Findings) {
-    let version = |seen: &&'_ Seen| Some((seen.own()?.version.clone(), seen.name()?.to_owned()));
-    let versions: Vec<(String, String)> = seen.iter().filter_map(version).collect();
-    if let Some(differing) = differing(&versions) {
+fn versions(seen: &[Seen], findings: &mut Findings) {
+    let mut versions = seen.iter().filter_map(|seen| Some((&*seen.own()?.version, seen.name()?)));
+    if let Some(differing) = differing(versions.clone()) {
         let advice = "upgrade all nodes to one version, one after the other, the leader last";
         findings.warn("versions", differing, advice);
-    } else if let Some((version, _)) = versions.first() {
+    } else if let Some((version, _)) = versions.next() {
         findings.ok("versions", format!("all run {version}"));
     }
 }
 
-fn settings(seen: &[&Seen], findings: &mut Findings) {
+fn settings(seen: &[Seen], findings: &mut Findings) {
     let reports: Vec<(&str, &NodeReport)> =
         seen.iter().filter_map(|seen| Some((seen.name()?, seen.report.as_ref()?))).collect();
     if reports.len() < 2 {
@@ -208,12 +214,10 @@ fn settings(seen: &[&Seen], findings: &mut Findings) {
         reports.iter().flat_map(|(_, report)| report.settings.keys()).collect();
     let mut equal = true;
     for key in keys {
-        let value = |report: &NodeReport| {
-            report.settings.get(key).map_or("nothing".to_owned(), String::clone)
-        };
-        let values: Vec<(String, String)> =
-            reports.iter().map(|(name, report)| (value(report), (*name).to_owned())).collect();
-        if let Some(differing) = differing(&values) {
+        let values = reports.iter().map(|(name, report)| {
+            (report.settings.get(key).map_or("nothing", String::as_str), *name)
+        });
+        if let Some(differing) = differing(values) {
             equal = false;
             let advice = "use the same value on all nodes, ideally with one cluster.yaml for all";
             findings.warn(format!("setting {key}"), differing, advice);
@@ -226,20 +230,15 @@ fn settings(seen: &[&Seen], findings: &mut Findings) {
 
 /// Takes pairs of a value and the node that has it. If the values differ, returns a text that says
 /// which nodes have which value.
-fn differing(values: &[(String, String)]) -> Option<String> {
-    let mut by_value: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for (value, node) in values {
-        by_value.entry(value).or_default().push(node);
-    }
-    let list: Vec<String> =
-        by_value.iter().map(|(value, nodes)| format!("{value} on {}", nodes.join(", "))).collect();
+fn differing<'a>(values: impl Iterator<Item = (&'a str, &'a str)>) -> Option<String> {
+    let groups = values.into_group_map().into_iter().sorted();
+    let mut list = groups.map(|(value, nodes)| format!("{value} on {}", nodes.join(", ")));
     (list.len() > 1).then(|| list.join("; "))
 }
 
 /// Adds the warnings that the nodes themselves report.
-fn warnings(seen: &[&Seen], findings: &mut Findings) {
-    for seen in seen {
-        let (Some(name), Ok(status)) = (seen.name(), &seen.status) else { continue };
+fn warnings(seen: &[Seen], findings: &mut Findings) {
+    for (name, status) in statuses(seen) {
         for warning in &status.warnings {
             findings.add(Level::Warning, format!("{name} warns"), warning, None);
         }

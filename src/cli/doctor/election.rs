@@ -1,11 +1,13 @@
 //! Reports who leads, or why there is no leader.
 
+use itertools::Itertools as _;
+
 use super::{Findings, Seen};
 use crate::api::cluster::{ClusterStatus, DenialReason, NodeStatus};
 use crate::cli::judge::{Health, judge_seen};
 
 /// Reports the leader and how many more nodes may fail, or what prevents an election.
-pub fn look(seen: &[&Seen], findings: &mut Findings) {
+pub fn look(seen: &[Seen], findings: &mut Findings) {
     let said: Vec<&ClusterStatus> =
         seen.iter().filter_map(|seen| seen.status.as_ref().ok()).collect();
     let Some((health, best)) = judge_seen(&said) else {
@@ -59,17 +61,14 @@ fn unled(best: &ClusterStatus, said: &[&ClusterStatus], findings: &mut Findings)
         findings.problem("leader", text, advice);
         return;
     }
-    let voters: Vec<&NodeStatus> = most_voters(said);
-    let up: Vec<&NodeStatus> =
-        voters.iter().copied().filter(|voter| words.iter().any(|own| own.id == voter.id)).collect();
+    // Use the longest list of voters that any node reports.
+    let lists = said.iter().map(|status| status.nodes.iter().filter(|node| node.voter));
+    let voters = lists.map(Vec::from_iter).max_by_key(Vec::len).unwrap_or_default();
+    let (up, down): (Vec<_>, Vec<_>) =
+        voters.iter().map(|voter| &voter.id).partition(|id| words.iter().any(|own| own.id == **id));
     let quorum = voters.len() / 2 + 1;
     if up.len() < quorum {
-        let down: Vec<&str> = voters
-            .iter()
-            .filter(|voter| !up.iter().any(|up| up.id == voter.id))
-            .map(|voter| voter.id.as_str())
-            .collect();
-        let (up, all, down) = (up.len(), voters.len(), down.join(", "));
+        let (up, all, down) = (up.len(), voters.len(), down.iter().join(", "));
         findings.problem(
             "leader",
             format!("nobody can lead: {up} of {all} voters answer, {quorum} are needed"),
@@ -87,14 +86,6 @@ fn unled(best: &ClusterStatus, said: &[&ClusterStatus], findings: &mut Findings)
     );
     denials(&words, findings);
     newest_log(&words, findings);
-}
-
-/// Returns the longest list of voters that any node reports.
-fn most_voters<'a>(said: &[&'a ClusterStatus]) -> Vec<&'a NodeStatus> {
-    let voters = |status: &&'a ClusterStatus| -> Vec<&'a NodeStatus> {
-        status.nodes.iter().filter(|node| node.voter).collect()
-    };
-    said.iter().map(voters).max_by_key(Vec::len).unwrap_or_default()
 }
 
 fn denials(words: &[&NodeStatus], findings: &mut Findings) {
@@ -182,7 +173,7 @@ mod tests {
 
     fn found(seen: &[Seen]) -> Vec<(Level, String)> {
         let mut findings = Findings::new("cluster");
-        look(&seen.iter().collect::<Vec<_>>(), &mut findings);
+        look(seen, &mut findings);
         findings.list.into_iter().map(|finding| (finding.level, finding.text)).collect()
     }
 

@@ -86,7 +86,23 @@ fn ports(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {
             ),
             Ok(_) => findings.ok(subject, "free"),
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                taken(subject, flag, address, (owner, config), findings);
+                match holder(address, owner) {
+                    Some((pid, _)) if owner == Some(pid.to_string().as_str()) => {
+                        findings.ok(subject, format!("{} listens here (process {pid})", config.id));
+                    }
+                    Some((pid, name)) => findings.problem(
+                        subject,
+                        format!("held by {name} (process {pid})"),
+                        format!("stop that process, or give this node another port with {flag}"),
+                    ),
+                    None => findings.problem(
+                        subject,
+                        "held by a process of another user, which the system does not name",
+                        format!(
+                            "look as root (`ss -tlnp`), or give this node another port with {flag}"
+                        ),
+                    ),
+                }
             }
             Err(error) => findings.problem(
                 subject,
@@ -94,30 +110,6 @@ fn ports(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {
                 format!("give {flag} an address of this machine that this user may open"),
             ),
         }
-    }
-}
-
-fn taken(
-    subject: String,
-    flag: &str,
-    address: SocketAddr,
-    (owner, config): (Option<&str>, &ServeConfig),
-    findings: &mut Findings,
-) {
-    match holder(address, owner) {
-        Some((pid, _)) if owner == Some(pid.to_string().as_str()) => {
-            findings.ok(subject, format!("{} listens here (process {pid})", config.id));
-        }
-        Some((pid, name)) => findings.problem(
-            subject,
-            format!("held by {name} (process {pid})"),
-            format!("stop that process, or give this node another port with {flag}"),
-        ),
-        None => findings.problem(
-            subject,
-            "held by a process of another user, which the system does not name",
-            format!("look as root (`ss -tlnp`), or give this node another port with {flag}"),
-        ),
     }
 }
 

@@ -12,19 +12,19 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use itertools::Itertools as _;
 use serde::Serialize;
 
 use super::discovery::Seeds;
 use super::serve::{PlaceArgs, environment};
 use super::servers::{self, ServersArgs};
 use super::term::{self, Style};
-use super::{exit, local_node, output};
+use super::{exit, output};
 use crate::api::cluster::{ClusterStatus, NodeReport, NodeStatus};
 use crate::config::raw::ConfigError;
 use crate::config::resolve::{self, Resolved};
 use crate::host::datadir::DataDir;
-use crate::tools::client::{Client, ClientError, Patience, Server, Servers, Stop};
-use crate::trust::Roots;
+use crate::tools::client::{Client, ClientError, Patience, Server, Stop};
 
 /// The answers of one server.
 #[derive(Debug)]
@@ -160,12 +160,12 @@ struct Report {
 pub fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
     let resolved = args.resolve()?;
     let timeout = Duration::from_millis(args.timeout_ms);
-    let servers = args.seeds(&resolved)?.discover(timeout).all_servers();
+    let discovered = args.seeds(&resolved)?.discover(timeout).settled(timeout);
     let mut machine = Findings::new("machine");
     // Without flags, the defaults may not describe the node that runs here.
     let is_described =
         args.place.is_given() || DataDir::holder(&resolved.config.data_dir).is_some();
-    let running = if is_described { Vec::new() } else { local_node::running() };
+    let running = if is_described { Vec::new() } else { discovered.local_nodes() };
     for node in &running {
         machine.ok(format!("node at {}", node.address), "runs on this host");
     }
@@ -175,10 +175,10 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
     } else {
         "this machine (to check its ports and disk, add the flags of `serve`)".to_owned()
     };
-    let client = Client::new(servers, Patience::default(), Stop::new());
-    let seen = cluster::ask(&client, timeout);
+    let client = Client::new(discovered.all_servers(), Patience::default(), Stop::new());
+    let seen = cluster::ask(&client, &discovered, timeout);
     let mut nodes = Findings::new("cluster");
-    cluster::look(&seen.iter().collect::<Vec<_>>(), &mut nodes);
+    cluster::look(&seen, &mut nodes);
     let nobody = seen.iter().all(|seen| seen.status.is_err());
     let findings = [machine.list, nodes.list].concat();
     let level = findings.iter().map(|finding| finding.level).max().unwrap_or(Level::Ok);
@@ -211,19 +211,9 @@ impl DoctorArgs {
         if self.servers.servers.is_some() || resolved.nodes_source.is_none() {
             return self.servers.seeds();
         }
-        let own = (config.id.as_str(), config.advertise.as_str());
-        let peers = config.peers.iter().map(|peer| (peer.name.as_str(), peer.http_addr.as_str()));
-        let mut nodes: Vec<_> = peers.chain([own]).collect();
-        nodes.sort_unstable();
-        let parsed: Result<Vec<Server>, _> =
-            nodes.iter().map(|(_, address)| address.parse()).collect();
-        let mut servers = parsed.and_then(Servers::new)?;
-        if let Some(tls) = &config.security.tls
-            && tls.ca.is_file()
-        {
-            servers = servers.trusting(Roots::read(&tls.ca)?);
-        }
-        self.servers.trust.seeds(Some(servers))
+        let servers = config.nodes().map(|(_, address, _)| address).join(",").parse()?;
+        let ca = config.security.tls.as_ref().map(|tls| tls.ca.as_path());
+        self.servers.trust.seeds(Some(servers::with_ca(servers, ca)?))
     }
 
     fn title(&self, resolved: &Resolved) -> String {

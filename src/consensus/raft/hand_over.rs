@@ -8,6 +8,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use itertools::Itertools as _;
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
 
@@ -248,8 +249,7 @@ fn successors(
 ) -> Result<Vec<Member>, HandOverError> {
     if let Some(name) = to {
         let Some((_, answer)) = asked.iter().find(|(voter, _)| voter.name == *name) else {
-            let voters: Vec<&str> = view.voters().map(|voter| voter.name.as_str()).collect();
-            let voters = voters.join(", ");
+            let voters = view.voters().map(|voter| voter.name.as_str()).join(", ");
             return Err(HandOverError::NoSuchVoter { name: name.clone(), voters });
         };
         if let Some(cause) = unfit(answer, ours) {

@@ -265,7 +265,6 @@ mod tests {
     use crate::consensus::raft::types::Vote;
     use crate::host::net::gate::Gate;
     use crate::host::rt::RaftRt;
-    use crate::observe::traffic::Kind;
 
     /// A timeout so long that no test reaches it.
     const PATIENCE: Duration = Duration::from_secs(20);
@@ -425,7 +424,7 @@ mod tests {
             .traffic()
             .endings()
             .iter()
-            .filter(|([_, kind, outcome], _)| kind == Kind::Append.word() && outcome == "lost")
+            .filter(|([_, kind, outcome], _)| kind == "append" && outcome == "lost")
             .map(|(_, count)| count)
             .sum();
         assert_eq!(lost, 2);

@@ -1,35 +1,21 @@
 //! Values with their sources, and errors that name the source of a wrong value.
 
-use std::fmt;
+use derive_more::Display;
 
 /// Where a value comes from. Shown in errors and by `serve --print-config`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Display)]
 pub enum Source {
     /// A flag, with its dashes.
     Flag(String),
     /// An environment variable.
     Variable(String),
     /// The configuration file and, if known, the line.
-    File {
-        path: String,
-        line: Option<usize>,
-    },
+    #[display("{path}{}", line.map(|line| format!(" line {line}")).unwrap_or_default())]
+    File { path: String, line: Option<usize> },
     /// Computed from other values, which the text names.
     Derived(String),
+    #[display("default")]
     Default,
-}
-
-impl fmt::Display for Source {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Flag(flag) => f.write_str(flag),
-            Self::Variable(name) => f.write_str(name),
-            Self::File { path, line: Some(line) } => write!(f, "{path} line {line}"),
-            Self::File { path, line: None } => f.write_str(path),
-            Self::Derived(from) => f.write_str(from),
-            Self::Default => f.write_str("default"),
-        }
-    }
 }
 
 /// A value and its source.

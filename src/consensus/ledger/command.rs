@@ -1,5 +1,6 @@
 //! The commands in the replicated log, and their outcomes. Peers also send them to each other.
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use crate::ident::{InstanceUuid, NodeName, RaftId};
@@ -8,13 +9,15 @@ use crate::trust::MarkKey;
 
 /// One entry of the replicated log. New variants may be added. Never change the meaning of an old
 /// one, because old logs contain it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[serde(tag = "op", rename_all = "snake_case")]
 #[allow(clippy::large_enum_variant, reason = "nearly all of them are records")]
 pub enum Command {
     /// Enter a record, unless its id is there already.
+    #[display("put {}", record.id)]
     Put { record: Record },
     /// Give a node's instance (its data folder) a number, unless it has one.
+    #[display("assign a number to {name}")]
     Assign {
         name: NodeName,
         instance: InstanceUuid,
@@ -28,30 +31,21 @@ pub enum Command {
         first: bool,
     },
     /// Never let the member with this number in again: an operator removed it.
+    #[display("retire member {raft_id}")]
     Retire { raft_id: RaftId },
     /// Raise the cluster's version. This is proposed only after every member has said that it can
     /// read this version's formats. Otherwise a member could get stuck at this entry for ever.
     /// Exists since version 2.
+    #[display("upgrade the cluster to version {version}")]
     Upgrade { version: u32 },
     /// Keep a key for invisible marks. The first key that the ledger gets is used for new marks.
+    #[display("keep a key for marks")]
     KeepMarkKey {
         key: MarkKey,
         /// If true, the key is ignored when the ledger has one already.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         first: bool,
     },
-}
-
-impl std::fmt::Display for Command {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Put { record } => write!(f, "put {}", record.id),
-            Self::Assign { name, .. } => write!(f, "assign a number to {name}"),
-            Self::Retire { raft_id } => write!(f, "retire member {raft_id}"),
-            Self::Upgrade { version } => write!(f, "upgrade the cluster to version {version}"),
-            Self::KeepMarkKey { .. } => f.write_str("keep a key for marks"),
-        }
-    }
 }
 
 /// The result of a command. It is the same on every replica.

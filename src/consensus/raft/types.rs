@@ -1,7 +1,6 @@
 //! openraft's types, filled in with our commands, outcomes and members. Only `raft` uses them.
 
-use std::fmt;
-
+use derive_more::Display;
 use openraft::vote::RaftLeaderId;
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +12,8 @@ pub const PRE_VOTE: &str = "/raft/pre-vote";
 pub const TRANSFER: &str = "/raft/transfer";
 
 /// A member, as Raft's membership entries store it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[display("{name} at {raft_addr}")]
 pub struct MemberNode {
     pub name: NodeName,
     /// `HOST:PORT` for clients.
@@ -30,12 +30,6 @@ impl Default for MemberNode {
             http_addr: String::new(),
             raft_addr: String::new(),
         }
-    }
-}
-
-impl fmt::Display for MemberNode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at {}", self.name, self.raft_addr)
     }
 }
 

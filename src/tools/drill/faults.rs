@@ -1,16 +1,18 @@
 //! The faults that a drill can inflict, and the order in which they come.
 
-use std::fmt;
 use std::str::FromStr;
 
+use derive_more::Display;
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 
 use crate::tools::load::seeded_rng;
 
 /// A fault that `--faults` can name. `docs/OPERATE.md` says what must still work during each fault.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Display, Serialize)]
+#[display("{}", self.word())]
+#[serde(rename_all = "kebab-case")]
 pub enum FaultKind {
     /// The leader's process ends at once.
     Crash,
@@ -91,18 +93,6 @@ impl FaultKind {
             Self::KillBothFollowers => 2,
             _ => 1,
         }
-    }
-}
-
-impl fmt::Display for FaultKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.word())
-    }
-}
-
-impl Serialize for FaultKind {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.word())
     }
 }
 

@@ -3,11 +3,13 @@
 use std::fmt;
 use std::str::FromStr;
 
+use derive_more::Display;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 
 /// A kind of request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Display)]
+#[display(rename_all = "lowercase")]
 pub enum Mode {
     /// Hide a secret in the node's default cover, or in a given one.
     Embed,
@@ -22,17 +24,6 @@ pub enum Mode {
 impl Mode {
     /// Every mode, for help texts.
     pub const ALL: [Self; 4] = [Self::Embed, Self::Extract, Self::Roundtrip, Self::Commit];
-}
-
-impl fmt::Display for Mode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Embed => "embed",
-            Self::Extract => "extract",
-            Self::Roundtrip => "roundtrip",
-            Self::Commit => "commit",
-        })
-    }
 }
 
 impl FromStr for Mode {

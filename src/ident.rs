@@ -33,38 +33,30 @@ pub enum IdentError {
 /// Longest name of a node or a token, in characters.
 const NAME_LENGTH_MAX: usize = 64;
 
-/// Defines a type for names that an operator chooses.
-macro_rules! name_type {
-    ($(#[$doc:meta])* $name:ident) => {
-        $(#[$doc])*
-        #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-        #[serde(try_from = "String", into = "String")]
-        pub struct $name(String);
+/// Implements `Display` for a type that is a single string or number in JSON.
+macro_rules! display_as_json {
+    ($name:ident) => {
+        impl std::fmt::Display for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                serde::Serialize::serialize(self, f)
+            }
+        }
+    };
+}
 
+/// Implements the conversions of a newtype around a `String` that `FromStr` validates.
+macro_rules! string_newtype {
+    ($name:ident) => {
         impl $name {
             pub fn as_str(&self) -> &str {
                 &self.0
             }
         }
 
-        impl FromStr for $name {
-            type Err = IdentError;
-
-            fn from_str(text: &str) -> Result<Self, IdentError> {
-                let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-                let starts_well = text.starts_with(|c: char| c.is_ascii_alphanumeric());
-                if starts_well && text.len() <= NAME_LENGTH_MAX && text.chars().all(allowed) {
-                    Ok(Self(text.to_owned()))
-                } else {
-                    Err(IdentError::Name(text.chars().take(80).collect()))
-                }
-            }
-        }
-
         impl TryFrom<String> for $name {
-            type Error = IdentError;
+            type Error = <Self as FromStr>::Err;
 
-            fn try_from(text: String) -> Result<Self, IdentError> {
+            fn try_from(text: String) -> Result<Self, Self::Error> {
                 text.parse()
             }
         }
@@ -78,6 +70,34 @@ macro_rules! name_type {
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.pad(&self.0)
+            }
+        }
+    };
+}
+
+pub(crate) use {display_as_json, string_newtype};
+
+/// Defines a type for names that an operator chooses.
+macro_rules! name_type {
+    ($(#[$doc:meta])* $name:ident) => {
+        $(#[$doc])*
+        #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+        #[serde(try_from = "String", into = "String")]
+        pub struct $name(String);
+
+        string_newtype!($name);
+
+        impl FromStr for $name {
+            type Err = IdentError;
+
+            fn from_str(text: &str) -> Result<Self, IdentError> {
+                let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+                let starts_well = text.starts_with(|c: char| c.is_ascii_alphanumeric());
+                if starts_well && text.len() <= NAME_LENGTH_MAX && text.chars().all(allowed) {
+                    Ok(Self(text.to_owned()))
+                } else {
+                    Err(IdentError::Name(text.chars().take(80).collect()))
+                }
             }
         }
     };
@@ -100,11 +120,7 @@ name_type! {
 #[serde(transparent)]
 pub struct RaftId(pub u64);
 
-impl fmt::Display for RaftId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
+display_as_json!(RaftId);
 
 /// Raft's logical clock. Each term has at most one leader.
 #[derive(
@@ -113,11 +129,7 @@ impl fmt::Display for RaftId {
 #[serde(transparent)]
 pub struct Term(pub u64);
 
-impl fmt::Display for Term {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
+display_as_json!(Term);
 
 /// The term and index of a log's last entry. Ordered as Raft compares logs: by term, then by index
 /// (Raft dissertation, section 3.6.1).
@@ -141,11 +153,7 @@ impl fmt::Display for LogPosition {
 #[serde(transparent)]
 pub struct ClusterUuid(pub Uuid);
 
-impl fmt::Display for ClusterUuid {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
+display_as_json!(ClusterUuid);
 
 /// Identifies a data folder. Generated once when the folder is created, so a node with a wiped disk
 /// is a new instance.
@@ -153,11 +161,7 @@ impl fmt::Display for ClusterUuid {
 #[serde(transparent)]
 pub struct InstanceUuid(pub Uuid);
 
-impl fmt::Display for InstanceUuid {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
+display_as_json!(InstanceUuid);
 
 /// A ledger entry's key: a UUIDv7, or the client's `Idempotency-Key`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -167,11 +171,9 @@ pub struct RecordId(String);
 impl RecordId {
     /// Longest id, in bytes.
     pub const LENGTH_MAX: usize = 128;
-
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
 }
+
+string_newtype!(RecordId);
 
 impl From<Uuid> for RecordId {
     fn from(uuid: Uuid) -> Self {
@@ -189,26 +191,6 @@ impl FromStr for RecordId {
         } else {
             Err(IdentError::RecordId)
         }
-    }
-}
-
-impl TryFrom<String> for RecordId {
-    type Error = IdentError;
-
-    fn try_from(text: String) -> Result<Self, IdentError> {
-        text.parse()
-    }
-}
-
-impl From<RecordId> for String {
-    fn from(id: RecordId) -> String {
-        id.0
-    }
-}
-
-impl fmt::Display for RecordId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
     }
 }
 

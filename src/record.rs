@@ -8,7 +8,7 @@ use ring::digest::{Context, SHA256, digest};
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::ident::{NodeName, RecordId, TokenName};
+use crate::ident::{NodeName, RecordId, TokenName, display_as_json, string_newtype};
 
 /// A SHA-256 digest (FIPS 180-4), written as 64 lower-case hex digits.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -157,11 +157,7 @@ const RECIPIENT_BYTES_MAX: usize = 200;
 #[error("the recipient needs a name of 1 to {RECIPIENT_BYTES_MAX} bytes on one line")]
 pub struct RecipientError;
 
-impl Recipient {
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-}
+string_newtype!(Recipient);
 
 impl FromStr for Recipient {
     type Err = RecipientError;
@@ -174,26 +170,6 @@ impl FromStr for Recipient {
         } else {
             Err(RecipientError)
         }
-    }
-}
-
-impl TryFrom<String> for Recipient {
-    type Error = RecipientError;
-
-    fn try_from(text: String) -> Result<Self, RecipientError> {
-        text.parse()
-    }
-}
-
-impl From<Recipient> for String {
-    fn from(recipient: Recipient) -> Self {
-        recipient.0
-    }
-}
-
-impl fmt::Display for Recipient {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
     }
 }
 
@@ -222,6 +198,8 @@ pub enum Durability {
     /// On stable storage of one node that reached no quorum.
     Local,
 }
+
+display_as_json!(Durability);
 
 /// How the secret was hidden.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -260,12 +238,7 @@ impl FromStr for Method {
     }
 }
 
-impl fmt::Display for Method {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Print the same words as in JSON.
-        self.serialize(f)
-    }
-}
+display_as_json!(Method);
 
 /// One ledger entry. Immutable once committed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

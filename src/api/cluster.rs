@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::ident::{ClusterUuid, LogPosition, NodeName, RecordId};
+use crate::ident::{ClusterUuid, LogPosition, NodeName, RecordId, display_as_json};
 use crate::observe::traffic::Sent;
 use crate::record::Digest;
 
@@ -20,12 +20,7 @@ pub enum Role {
     Unknown,
 }
 
-impl std::fmt::Display for Role {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Print the same words as in JSON.
-        self.serialize(f)
-    }
-}
+display_as_json!(Role);
 
 /// The state of a node, apart from its Raft role.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,12 +39,7 @@ pub enum Mode {
     Faulted,
 }
 
-impl std::fmt::Display for Mode {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Print the same words as in JSON.
-        self.serialize(f)
-    }
-}
+display_as_json!(Mode);
 
 /// Answer to `GET /cluster/status`: the state of all nodes, as one node sees it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -212,12 +202,7 @@ pub enum Condition {
     DamagedDisk,
 }
 
-impl std::fmt::Display for Condition {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Print the same words as in JSON.
-        self.serialize(f)
-    }
-}
+display_as_json!(Condition);
 
 /// The state of a leader, as a follower's failure detector sees it. JSON shows it as a phrase for
 /// people.
@@ -246,12 +231,7 @@ impl LeaderState {
     }
 }
 
-impl std::fmt::Display for LeaderState {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Print the same words as in JSON.
-        self.serialize(f)
-    }
-}
+display_as_json!(LeaderState);
 
 /// A vote that a candidate asked for and did not get.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -394,12 +374,7 @@ pub enum FaultAction {
     Deafen,
 }
 
-impl std::fmt::Display for FaultAction {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Print the same words as in JSON.
-        self.serialize(f)
-    }
-}
+display_as_json!(FaultAction);
 
 /// The direction in which traffic is dropped, as seen from the failing node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

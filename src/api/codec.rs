@@ -1,12 +1,11 @@
 //! Requests and answers for embed, extract, mark, trace, capacity and records.
 
-use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
 use super::analysis::Quality;
-use crate::ident::{NodeName, RecordId};
+use crate::ident::{NodeName, RecordId, display_as_json};
 use crate::record::{Digest, Durability, MarkId, Method, Record};
 
 /// The request header that carries a client's own record id.
@@ -43,7 +42,8 @@ impl Format {
 }
 
 /// The format that a client asks for.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
 pub enum WantedFormat {
     /// A JPEG if the cover is one, otherwise a PNG.
     #[default]
@@ -65,15 +65,7 @@ impl FromStr for WantedFormat {
     }
 }
 
-impl fmt::Display for WantedFormat {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Auto => "auto",
-            Self::Png => "png",
-            Self::Jpeg => "jpeg",
-        })
-    }
-}
+display_as_json!(WantedFormat);
 
 /// The size of a cover, and how much it can carry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -291,3 +283,5 @@ pub enum Consistency {
     /// Includes only the records that this node has, which may be out of date.
     Stale,
 }
+
+display_as_json!(Consistency);

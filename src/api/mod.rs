@@ -5,3 +5,12 @@ pub mod analysis;
 pub mod cluster;
 pub mod codec;
 pub mod problem;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+/// Encodes everything except the unreserved characters (RFC 3986, section 2.3) as `%XX`.
+pub fn percent_encode(text: &str) -> String {
+    const ENCODED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ENCODED).to_string()
+}

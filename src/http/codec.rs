@@ -15,6 +15,7 @@ use crate::api::codec::{
     DURABILITY, EmbedResponse, ExtractResponse, Format, IDEMPOTENCY_KEY, MarkResponse, RecordView,
     WantedFormat,
 };
+use crate::api::percent_encode;
 use crate::clock;
 use crate::consensus::submit::Submitted;
 use crate::ident::RecordId;
@@ -22,7 +23,6 @@ use crate::limits::BODY_BYTES_MAX;
 use crate::record::{Durability, Method, Record};
 use crate::service::{EmbedRequest, Embedded, Kind, MarkRequest, Marked, ServiceError};
 use crate::stego::{Metadata, Passphrase, copy_name, sniff_mime};
-use crate::tools::client::percent_encode;
 
 const EMBED_FIELDS: &[&str] =
     &["file", "cover", "passphrase", "method", "format", "bits", "keep_metadata", "report"];

@@ -22,8 +22,8 @@ pub enum LogFormat {
 }
 
 /// Hides most log lines of these crates. openraft logs every internal step, and our own lines
-/// already report what matters.
-const QUIET: &str = "openraft=error,hyper=warn";
+/// already report what matters. rustls would let any client fill the log with failed handshakes.
+const QUIET: &str = "openraft=error,hyper=warn,rustls=off";
 
 /// Checks that [`start`] would accept `filter`.
 ///

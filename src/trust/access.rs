@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
-pub use super::tokens::{Holder, Role, TokensError};
+pub use super::tokens::{Holder, Role, TokensError, is_token};
 
 use super::tokens::Tokens;
 use crate::limits::TOKENS_FILE_BYTES_MAX;
@@ -41,33 +41,21 @@ pub enum AccessError {
 const OTHERS_MODE: u32 = 0o027;
 
 #[derive(Debug)]
-struct Book {
-    /// Digest of the file.
-    digest: [u8; 32],
-    tokens: Tokens,
-}
-
-#[derive(Debug)]
 struct File {
     path: PathBuf,
-    book: RwLock<Arc<Book>>,
+    tokens: RwLock<Tokens>,
 }
 
-#[derive(Debug)]
-struct Inner {
+/// Looks up what a token allows. Clones share their tokens.
+#[derive(Debug, Clone)]
+pub struct Access {
     /// The operator's tokens file, if one is configured.
-    file: Option<File>,
+    file: Option<Arc<File>>,
     /// Digest of the node's own token for admin requests. The token itself is in the file
     /// `own_path`.
     own: [u8; 32],
     own_path: PathBuf,
     warnings: Warnings,
-}
-
-/// Looks up what a token allows. Cheap to clone.
-#[derive(Debug, Clone)]
-pub struct Access {
-    inner: Arc<Inner>,
 }
 
 /// Key of the tokens file in [`Warnings`].
@@ -85,41 +73,39 @@ impl Access {
         warnings: Warnings,
     ) -> Result<Self, AccessError> {
         let file = file.map(|path| {
-            let book = read(path).map_err(|cause| {
-                let path = path.to_owned();
-                AccessError::Tokens { path, cause }
-            })?;
+            let tokens =
+                read(path).map_err(|cause| AccessError::Tokens { path: path.into(), cause })?;
             warn_of_mode(path, &warnings);
-            Ok(File { path: path.to_owned(), book: RwLock::new(Arc::new(book)) })
+            Ok(Arc::new(File { path: path.to_owned(), tokens: RwLock::new(tokens) }))
         });
         let own_path = data_dir.join(OWN_FILE);
         let own = own_token(data_dir)
             .map_err(|cause| AccessError::Own { path: own_path.clone(), cause })?;
         let file = file.transpose()?;
-        Ok(Self { inner: Arc::new(Inner { file, own, own_path, warnings }) })
+        Ok(Self { file, own, own_path, warnings })
     }
 
     /// Returns whether every request needs a token from the operator's file.
     pub fn asks_for_tokens(&self) -> bool {
-        self.inner.file.is_some()
+        self.file.is_some()
     }
 
     /// Returns the file with the node's own token for admin requests. That token is valid only if
     /// the operator configured no tokens file.
     pub fn own_path(&self) -> &Path {
-        &self.inner.own_path
+        &self.own_path
     }
 
     /// Returns the role and name of `token`, or `None` if it is not valid. The time this takes does
     /// not depend on the token.
     pub fn holder_of(&self, token: &str) -> Option<Holder> {
         let digest: [u8; 32] = Sha256::digest(token.as_bytes()).into();
-        match &self.inner.file {
+        match &self.file {
             Some(file) => {
-                let book = file.book.read().unwrap_or_else(PoisonError::into_inner).clone();
-                book.tokens.holder_of(&digest).cloned()
+                let tokens = file.tokens.read().unwrap_or_else(PoisonError::into_inner);
+                tokens.holder_of(&digest).cloned()
             }
-            None => bool::from(digest.ct_eq(&self.inner.own))
+            None => bool::from(digest.ct_eq(&self.own))
                 .then_some(Holder { role: Role::Admin, name: None }),
         }
     }
@@ -127,31 +113,30 @@ impl Access {
     /// Reads the operator's file again if it has changed. If the new file cannot be used, the old
     /// tokens stay valid and a warning is set. Blocks on the disk.
     pub fn look(&self) {
-        let Some(file) = &self.inner.file else { return };
+        let Some(file) = &self.file else { return };
         let path = file.path.display();
         match read(&file.path) {
-            Ok(book) => {
-                warn_of_mode(&file.path, &self.inner.warnings);
-                let mut current = file.book.write().unwrap_or_else(PoisonError::into_inner);
-                if current.digest != book.digest {
+            Ok(tokens) => {
+                warn_of_mode(&file.path, &self.warnings);
+                let mut current = file.tokens.write().unwrap_or_else(PoisonError::into_inner);
+                if *current != tokens {
                     tracing::info!("read the changed tokens in {path}");
-                    *current = Arc::new(book);
+                    *current = tokens;
                 }
             }
             Err(cause) => {
                 let sentence = format!("tokens {path}: {cause}; the previous tokens stay valid");
-                self.inner.warnings.set(SUBJECT, sentence);
+                self.warnings.set(SUBJECT, sentence);
             }
         }
     }
 }
 
-fn read(path: &Path) -> Result<Book, TokensError> {
+fn read(path: &Path) -> Result<Tokens, TokensError> {
     if fs::metadata(path)?.len() > TOKENS_FILE_BYTES_MAX {
         return Err(TokensError::TooLarge);
     }
-    let text = Zeroizing::new(fs::read_to_string(path)?);
-    Ok(Book { digest: Sha256::digest(text.as_bytes()).into(), tokens: text.parse()? })
+    Zeroizing::new(fs::read_to_string(path)?).parse()
 }
 
 fn warn_of_mode(path: &Path, warnings: &Warnings) {

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, ConfigBuilder, RootCertStore, version};
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
@@ -120,22 +120,15 @@ pub(super) fn node_names(certificate: &CertificateDer<'_>) -> Vec<NodeName> {
 /// # Errors
 /// The file cannot be read, or contains no certificate.
 pub fn read_chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, TrustError> {
-    chain_of(file, &super::read(file)?)
-}
-
-pub(super) fn chain_of(
-    file: &Path,
-    pem: &[u8],
-) -> Result<Vec<CertificateDer<'static>>, TrustError> {
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&super::read(file)?).collect();
     match chain {
         Ok(chain) if !chain.is_empty() => Ok(chain),
         Ok(_) | Err(_) => Err(TrustError::unusable(file, "holds no certificate in PEM form")),
     }
 }
 
-pub(super) fn key_of(file: &Path, pem: &[u8]) -> Result<PrivateKeyDer<'static>, TrustError> {
-    PrivateKeyDer::from_pem_slice(pem)
+pub(super) fn read_key(file: &Path) -> Result<PrivateKeyDer<'static>, TrustError> {
+    PrivateKeyDer::from_pem_slice(&super::read(file)?)
         .map_err(|_| TrustError::unusable(file, "holds no private key in PEM form"))
 }
 
@@ -162,15 +155,12 @@ pub(super) fn root_store(
     Ok(roots)
 }
 
-/// Names ring explicitly, so that no library can choose another crypto provider for us.
-pub(super) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
-}
-
-pub(super) fn client_builder() -> ConfigBuilder<ClientConfig, rustls::WantsVerifier> {
-    ClientConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&version::TLS13])
-        .expect("ring has ciphers of TLS 1.3")
+/// Returns ring with only the cipher suites of TLS 1.3, so that no library can choose another
+/// provider or an older version for us.
+pub fn provider() -> Arc<CryptoProvider> {
+    let mut provider = rustls::crypto::ring::default_provider();
+    provider.cipher_suites.retain(|suite| suite.tls13().is_some());
+    Arc::new(provider)
 }
 
 #[cfg(test)]
@@ -221,7 +211,7 @@ mod tests {
         let hosts = ["10.0.0.1", "n1.example"].map(str::to_owned);
         let node = ca.node(&"n1".parse().unwrap(), &hosts, 5).unwrap();
         let facts = |pem: &str| {
-            let chain = chain_of(Path::new("x"), pem.as_bytes()).unwrap();
+            let chain = [CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()];
             Facts::of(&chain[0]).unwrap()
         };
         let said = facts(&node.cert);

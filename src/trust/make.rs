@@ -64,7 +64,8 @@ impl Authority {
     /// See [`MakeError`].
     pub fn new(name: &str, days: u32) -> Result<(Self, Issued), MakeError> {
         let key = KeyPair::generate()?;
-        let mut params = params(format!("{name} CA {}", short(&clock::fresh_uuid())), days);
+        // The random suffix tells two CAs with the same name apart.
+        let mut params = params(format!("{name} CA {:.8}", clock::fresh_uuid().to_string()), days);
         // This CA may sign certificates of nodes, but not of other CAs.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -118,8 +119,7 @@ impl Authority {
         self.issue(params(name.to_owned(), days), hosts)
     }
 
-    fn issue(&self, params: CertificateParams, hosts: &[String]) -> Result<Issued, MakeError> {
-        let mut params = params;
+    fn issue(&self, mut params: CertificateParams, hosts: &[String]) -> Result<Issued, MakeError> {
         let near = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
         for host in hosts.iter().chain(&near) {
             let name = host_name(host)?;
@@ -136,11 +136,6 @@ impl Authority {
         let cert = params.signed_by(&key, &self.issuer)?.pem();
         Ok(Issued { cert, key: Zeroizing::new(key.serialize_pem()) })
     }
-}
-
-/// Returns the first characters of `id`: enough to tell two CAs with the same name apart.
-fn short(id: &uuid::Uuid) -> String {
-    id.simple().to_string().chars().take(8).collect()
 }
 
 fn params(common_name: String, days: u32) -> CertificateParams {

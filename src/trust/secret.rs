@@ -75,21 +75,12 @@ impl ClusterSecret {
     /// Derives the key from a secret. Returns `None` if the secret is shorter than
     /// [`SECRET_BYTES_MIN`].
     pub fn of(bytes: &[u8]) -> Option<Self> {
-        if bytes.len() < SECRET_BYTES_MIN {
-            return None;
-        }
-        let mut key = Zeroizing::new([0; 32]);
-        let derive = Hkdf::<Sha256>::new(None, bytes).expand(PROLOGUE, key.as_mut_slice());
-        derive.expect("32 bytes are less than 255 digests");
-        Some(Self(Arc::new(key)))
+        (bytes.len() >= SECRET_BYTES_MIN).then(|| Self(Arc::new(derive_key(bytes, PROLOGUE))))
     }
 
     /// Derives a separate key for the purpose that `label` names.
     pub fn derive(&self, label: &[u8]) -> Zeroizing<[u8; 32]> {
-        let mut key = Zeroizing::new([0; 32]);
-        let derive = Hkdf::<Sha256>::new(None, self.0.as_slice()).expand(label, key.as_mut_slice());
-        derive.expect("32 bytes are less than 255 digests");
-        key
+        derive_key(self.0.as_slice(), label)
     }
 
     /// Begins a handshake. `first` is true on the side that sends the first message.
@@ -101,6 +92,14 @@ impl ClusterSecret {
         let state = if first { builder.build_initiator() } else { builder.build_responder() };
         Shaking(state.expect("the pattern needs nothing more"))
     }
+}
+
+/// HKDF-SHA256 (RFC 5869) without a salt.
+fn derive_key(secret: &[u8], label: &[u8]) -> Zeroizing<[u8; 32]> {
+    let mut key = Zeroizing::new([0; 32]);
+    let derive = Hkdf::<Sha256>::new(None, secret).expand(label, key.as_mut_slice());
+    derive.expect("32 bytes are less than 255 digests");
+    key
 }
 
 /// The text of a secret, as nodes send it to each other and store it in a file. `Debug` does not

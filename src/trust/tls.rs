@@ -17,7 +17,7 @@ use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore, Serve
 use sha2::{Digest as _, Sha256};
 
 use super::certificates::{
-    Facts, NODE_URI, chain_of, client_builder, key_of, node_names, provider, root_store,
+    Facts, NODE_URI, node_names, provider, read_chain, read_key, root_store,
 };
 use super::verify::NodesOnly;
 use super::{TrustError, too_open, words};
@@ -186,9 +186,9 @@ fn digest(files: &TlsFiles) -> Result<[u8; 32], TrustError> {
 fn load(node: &NodeName, files: &TlsFiles) -> Result<Loaded, TrustError> {
     // Take the digest first: if a file changes while we read, the next refresh notices it.
     let digest = digest(files)?;
-    let ca = chain_of(&files.ca, &super::read(&files.ca)?)?;
+    let ca = read_chain(&files.ca)?;
     let roots = root_store(&files.ca, &ca)?;
-    let chain = chain_of(&files.cert, &super::read(&files.cert)?)?;
+    let chain = read_chain(&files.cert)?;
     let mut warnings: Vec<String> = too_open(&files.key).into_iter().collect();
     let nodes = check_own(node, files, roots, &chain)?;
     let fact = |what: String, certificate: &CertificateDer<'_>, file: &Path| {
@@ -209,20 +209,17 @@ fn load(node: &NodeName, files: &TlsFiles) -> Result<Loaded, TrustError> {
     let (client_chain, key_file) = match &files.client {
         None => (chain, &files.key),
         Some((cert, key)) => {
-            let chain = chain_of(cert, &super::read(cert)?)?;
+            let chain = read_chain(cert)?;
             facts.push(fact(format!("{node}'s certificate for clients"), &chain[0], cert)?);
             expiries.extend(expiry("client", &chain));
             warnings.extend(too_open(key));
             (chain, key)
         }
     };
-    let key = key_of(key_file, &super::read(key_file)?)?;
-    let client_server = server_builder().with_no_client_auth();
-    let mut client_server = client_server.with_single_cert(client_chain, key);
-    if let Ok(config) = &mut client_server {
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    }
-    let client_server = client_server.map_err(|error| mismatch(key_file, &error))?;
+    let key = read_key(key_file)?;
+    let config = server_builder().with_no_client_auth().with_single_cert(client_chain, key);
+    let mut client_server = config.map_err(|error| mismatch(key_file, &error))?;
+    client_server.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(Loaded {
         digest,
         peer_server: Arc::new(peer_server),
@@ -279,14 +276,16 @@ fn peer_configs(
     nodes: Arc<NodesOnly>,
     chain: &[CertificateDer<'static>],
 ) -> Result<(ServerConfig, ClientConfig), TrustError> {
-    let key = key_of(&files.key, &super::read(&files.key)?)?;
+    let key = read_key(&files.key)?;
     let mut server = server_builder()
         .with_client_cert_verifier(nodes.clone())
         .with_single_cert(chain.to_vec(), key.clone_key())
         .map_err(|error| mismatch(&files.key, &error))?;
     server.session_storage = Arc::new(NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
-    let mut client = client_builder()
+    let mut client = ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&version::TLS13])
+        .expect("ring has ciphers of TLS 1.3")
         .dangerous()
         .with_custom_certificate_verifier(nodes)
         .with_client_auth_cert(chain.to_vec(), key)

@@ -2,7 +2,6 @@
 //! are comments.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::io;
 use std::str::FromStr;
 
@@ -10,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use subtle::{ConditionallySelectable as _, ConstantTimeEq as _};
 
-use crate::ident::TokenName;
+use crate::ident::{TokenName, display_as_json};
 use crate::limits::{TOKEN_BYTES_MAX, TOKEN_BYTES_MIN, TOKENS_MAX};
 
 /// The rights of a token. Each role includes the roles before it.
@@ -25,12 +24,7 @@ pub enum Role {
     Admin,
 }
 
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Print the same words as in JSON.
-        self.serialize(f)
-    }
-}
+display_as_json!(Role);
 
 /// The role and the name of a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +61,7 @@ pub enum TokensError {
 }
 
 /// The digest of each token, with the token's role and name.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 pub(super) struct Tokens {
     entries: Vec<([u8; 32], Holder)>,
 }
@@ -127,7 +121,7 @@ impl FromStr for Tokens {
 
 /// Returns whether `text` is a `b64token` (RFC 6750, section 2.1) that is long enough to be hard to
 /// guess.
-fn is_token(text: &str) -> bool {
+pub fn is_token(text: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte);
     (TOKEN_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&text.len()) && text.bytes().all(allowed)
 }

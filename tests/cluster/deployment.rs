@@ -8,7 +8,7 @@ use stegcluster::clock;
 use stegcluster::trust::Roots;
 use stegcluster::trust::make::{Authority, CA_CERT, NODE_CERT, NODE_KEY};
 
-use crate::support::Cluster;
+use crate::support::{Cluster, tls_handshake};
 
 fn issue(ca: &Authority, directory: &Path, days: u32) {
     let issued = ca.node(&"n1".parse().expect("a name"), &[], days).expect("a certificate");
@@ -33,7 +33,7 @@ fn metrics_show_the_expiry_of_certificates_and_follow_a_renewal() {
     let roots = Roots::read(&directory.path().join(CA_CERT)).unwrap();
     let expires_in = |label: &str, days: f64| {
         let stream = TcpStream::connect(("127.0.0.1", cluster.nodes[0].http_port)).ok()?;
-        let mut stream = roots.open("127.0.0.1", stream).ok()?;
+        let mut stream = tls_handshake(&roots, stream).ok()?;
         stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").ok()?;
         let mut text = String::new();
         stream.read_to_string(&mut text).ok()?;

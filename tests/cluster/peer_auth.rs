@@ -25,7 +25,7 @@ use stegcluster::trust::make::{self, Authority};
 use stegcluster::trust::{ClusterSecret, Keyring, PeerTrust, Roots, Tls, TlsFiles, words};
 use tempfile::TempDir;
 
-use crate::support::{BINARY, PATIENCE, Process, command, free_port, poll, turn};
+use crate::support::{BINARY, PATIENCE, Process, command, free_port, poll, tls_handshake, turn};
 
 fn started(plan: FleetPlan) -> (Fleet, Client) {
     let plan = FleetPlan { binary: Some(BINARY.into()), ..plan };
@@ -207,7 +207,7 @@ fn a_cluster_with_certificates_lets_in_its_nodes_and_nobody_else() {
     // CA, and as another node.
     let roots = Roots::read(&tls.join(make::CA_CERT)).unwrap();
     let stream = TcpStream::connect(&raft).unwrap();
-    let mut stream = roots.open("127.0.0.1", stream).unwrap();
+    let mut stream = tls_handshake(&roots, stream).unwrap();
     let ended = stream.write_all(message("n2").as_bytes()).and_then(|()| {
         let mut answer = String::new();
         stream.read_to_string(&mut answer)
@@ -312,7 +312,7 @@ fn certificates_are_renewed_without_a_restart() {
     let shown = |number: usize| {
         let address = fleet.servers().nth(number).address().to_owned();
         let stream = TcpStream::connect(address).unwrap();
-        let stream = roots.open("127.0.0.1", stream).unwrap();
+        let stream = tls_handshake(&roots, stream).unwrap();
         stream.conn.peer_certificates().unwrap()[0].to_vec()
     };
     let replace = |file: PathBuf, content: &[u8]| {

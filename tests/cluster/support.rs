@@ -597,3 +597,19 @@ pub fn commit_all(clients: &[&Client], prefix: &str, count: usize) -> BTreeSet<S
     }
     ids.into_iter().collect()
 }
+
+/// Does the TLS handshake with a server on 127.0.0.1, without a client certificate.
+pub fn tls_handshake(
+    roots: &stegcluster::trust::Roots,
+    mut stream: std::net::TcpStream,
+) -> std::io::Result<rustls::StreamOwned<rustls::ClientConnection, std::net::TcpStream>> {
+    let mut store = rustls::RootCertStore::empty();
+    store.add_parsable_certificates(roots.certificates().iter().cloned());
+    let config =
+        rustls::ClientConfig::builder().with_root_certificates(store).with_no_client_auth();
+    let host = std::net::Ipv4Addr::LOCALHOST.into();
+    let mut connection =
+        rustls::ClientConnection::new(config.into(), host).map_err(std::io::Error::other)?;
+    connection.complete_io(&mut stream)?;
+    Ok(rustls::StreamOwned::new(connection, stream))
+}

@@ -29,6 +29,9 @@ const SIM: &str = "tests/sim/machine/";
 /// Folders that only group main modules.
 const GROUPS: [&str; 3] = ["consensus", "host", "tools"];
 
+/// The modules of the server. They must not import `tools`, although it is in a lower layer.
+const SERVER: [&str; 3] = ["http", "node", "service"];
+
 /// Crates that only these files may name, so that a crate is easy to replace.
 const CRATES: &[(&str, &[&str])] = &[
     ("anyhow", &["src/cli/"]),
@@ -175,6 +178,9 @@ fn imports(file: &str, tokens: &[Token]) -> Vec<String> {
             && tokens.get(at + 1).is_some_and(|next| next.kind == Kind::PathSep);
         if !is_root {
             continue;
+        }
+        if SERVER.contains(&module) && tokens.get(at + 2).and_then(Token::word) == Some("tools") {
+            problems.push(format!("{file}:{}: {module} must not import tools", token.line));
         }
         for named in first_names(&tokens[at + 2..]) {
             let allowed = match layer_of(named) {
@@ -334,6 +340,7 @@ fn each_rule_finds_a_violation() {
             "detector must not import raft",
         ),
         ("src/http/mod.rs", "use crate::node::X;", "http must not import node"),
+        ("src/http/mod.rs", "use crate::tools::client::X;", "http must not import tools"),
         ("src/garage/mod.rs", "", "module garage is not in the table"),
         ("src/pool.rs", "use crate::garage::X;", "pool must not import garage"),
         (

@@ -4,6 +4,7 @@
 use super::EmbedRequest;
 use super::exchange::Outgoing;
 use crate::api::codec::{Consistency, IDEMPOTENCY_KEY, WantedFormat};
+use crate::api::percent_encode;
 use crate::clock;
 use crate::ident::RecordId;
 
@@ -18,72 +19,33 @@ pub(super) fn commit(id: &RecordId) -> Outgoing {
 }
 
 pub(super) fn embed_form(id: &RecordId, request: &EmbedRequest<'_>) -> Outgoing {
-    let mut form = Form::new();
     // Send small fields first, so that a server that streams the form knows them before the files
     // arrive.
-    if let Some(method) = request.method {
-        form = form.text("method", &method.to_string());
-    }
-    if let Some(bits) = request.bits {
-        form = form.text("bits", &bits.to_string());
-    }
-    if request.format != WantedFormat::Auto {
-        form = form.text("format", &request.format.to_string());
-    }
-    if let Some(keep) = request.keep_metadata {
-        form = form.text("keep_metadata", &keep.to_string());
-    }
-    if request.report {
-        form = form.text("report", "true");
-    }
-    if let Some(passphrase) = request.passphrase {
-        form = form.text("passphrase", passphrase);
-    }
+    let mut form = Form::new()
+        .text("method", request.method)
+        .text("bits", request.bits)
+        .text("format", Some(request.format).filter(|format| *format != WantedFormat::Auto))
+        .text("keep_metadata", request.keep_metadata)
+        .text("report", request.report.then_some(true))
+        .text("passphrase", request.passphrase);
     if let Some(cover) = request.cover {
         form = form.file("cover", cover);
     }
-    let (content_type, body) =
-        form.named_file("file", request.name.unwrap_or_default(), request.secret).finish();
-    Outgoing::post("/api/embed", &content_type, body).header(IDEMPOTENCY_KEY, id.as_str())
+    let form = form.named_file("file", request.name.unwrap_or_default(), request.secret);
+    form.post("/api/embed").header(IDEMPOTENCY_KEY, id.as_str())
 }
 
 pub(super) fn picture_form(path: &str, picture: &[u8], passphrase: Option<&str>) -> Outgoing {
-    let mut form = Form::new();
-    if let Some(passphrase) = passphrase {
-        form = form.text("passphrase", passphrase);
-    }
-    let (content_type, body) = form.file("file", picture).finish();
-    Outgoing::post(path, &content_type, body)
+    Form::new().text("passphrase", passphrase).file("file", picture).post(path)
 }
 
-pub(super) fn word(consistency: Consistency) -> &'static str {
-    match consistency {
-        Consistency::Linearizable => "linearizable",
-        Consistency::Stale => "stale",
-    }
+pub(super) fn record(id: &RecordId) -> Outgoing {
+    Outgoing::get(format!("/api/records/{}", percent_encode(id.as_str())))
 }
 
-pub(super) fn records_path(
-    after: Option<&RecordId>,
-    limit: usize,
-    consistency: Consistency,
-) -> String {
-    let consistency = word(consistency);
-    let after = after.map(|id| format!("&after={}", percent_encode(id.as_str())));
-    format!("/api/records?limit={limit}&consistency={consistency}{}", after.unwrap_or_default())
-}
-
-/// Encodes everything except RFC 3986's unreserved characters as `%XX`.
-pub fn percent_encode(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            encoded.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    encoded
+pub(super) fn page(after: Option<&RecordId>, limit: usize, consistency: Consistency) -> Outgoing {
+    let after = after.map_or(String::new(), |id| format!("&after={}", percent_encode(id.as_str())));
+    Outgoing::get(format!("/api/records?limit={limit}&consistency={consistency}{after}"))
 }
 
 /// Builds a `multipart/form-data` body.
@@ -114,9 +76,11 @@ impl Form {
         self.part(&disposition, bytes)
     }
 
-    pub fn text(self, name: &str, value: &str) -> Self {
+    /// Adds a text field, unless `value` is `None`.
+    pub fn text(self, name: &str, value: Option<impl ToString>) -> Self {
+        let Some(value) = value else { return self };
         let disposition = format!("Content-Disposition: form-data; name=\"{name}\"\r\n\r\n");
-        self.part(&disposition, value.as_bytes())
+        self.part(&disposition, value.to_string().as_bytes())
     }
 
     fn part(mut self, head: &str, bytes: &[u8]) -> Self {
@@ -126,10 +90,10 @@ impl Form {
         self
     }
 
-    /// Returns the content type and the body.
-    pub fn finish(mut self) -> (String, Vec<u8>) {
+    /// Returns a request that posts the form to `path`.
+    pub fn post(mut self, path: &str) -> Outgoing {
         self.body.extend_from_slice(format!("--{}--\r\n", self.boundary).as_bytes());
-        (format!("multipart/form-data; boundary={}", self.boundary), self.body)
+        Outgoing::post(path, &format!("multipart/form-data; boundary={}", self.boundary), self.body)
     }
 }
 
@@ -139,8 +103,8 @@ mod tests {
 
     #[test]
     fn form_has_the_format_of_the_rfc() {
-        let (content_type, body) =
-            Form::new().file("file", b"\r\n--\0").text("passphrase", "p").finish();
+        let request = Form::new().file("file", b"\r\n--\0").text("passphrase", Some("p")).post("/");
+        let (content_type, body) = (&request.headers[0].1, request.body.unwrap());
         let boundary = content_type.strip_prefix("multipart/form-data; boundary=").unwrap();
         let expected = format!(
             "--{boundary}\r\nContent-Disposition: form-data; name=\"file\"; filename=\"file\"\r\n\

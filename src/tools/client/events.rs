@@ -48,7 +48,8 @@ impl EventWatch {
             let (server, seen, stop) = (server.clone(), seen.clone(), stop.clone());
             // When `stop` trips, this ends a read that waits for the next event.
             let agent = exchange::agent(Duration::from_millis(300), servers, &stop);
-            std::thread::spawn(move || follow(number, &server, &agent, &seen, &stop))
+            let on_event = move |at, event| keep(&seen, Seen { server: number, at, event });
+            std::thread::spawn(move || follow(&server, &agent, &stop, on_event))
         };
         let threads = servers.iter().enumerate().map(follow).collect();
         Self { seen, stop, threads }
@@ -71,25 +72,15 @@ impl Drop for EventWatch {
     }
 }
 
-fn follow(
-    number: usize,
-    server: &Server,
-    agent: &Agent,
-    seen: &Mutex<VecDeque<Seen>>,
-    stop: &Stop,
-) {
+/// Passes the events of `server` to `on_event`, and reconnects until `stop` trips.
+fn follow(server: &Server, agent: &Agent, stop: &Stop, on_event: impl Fn(Instant, Event)) {
     loop {
-        let request = agent.get(format!("{}/cluster/events", server.url()));
-        let request = request.header("accept", "text/event-stream");
-        let request = request.config().timeout_recv_response(Some(Duration::from_secs(2)));
-        if let Ok(response) = request.build().call()
-            && response.status().is_success()
-        {
-            let lines = BufReader::new(response.into_body().into_reader()).lines();
-            for line in lines.map_while(Result::ok) {
+        let timeout = Duration::from_secs(2);
+        if let Ok(body) = exchange::open(agent, server.url(), "/cluster/events", timeout) {
+            for line in BufReader::new(body).lines().map_while(Result::ok) {
                 let at = clock::now();
                 if let Some(event) = event_of(&line) {
-                    keep(seen, Seen { server: number, at, event });
+                    on_event(at, event);
                 }
             }
         }

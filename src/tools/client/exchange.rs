@@ -3,16 +3,17 @@
 use std::io;
 use std::time::Duration;
 
-use ureq::http::HeaderMap;
-use ureq::unversioned::transport::{Connector as _, DefaultConnector};
-use ureq::{Agent, Timeout};
+use ureq::http::Response;
+use ureq::unversioned::transport::DefaultConnector;
+use ureq::{Agent, Body, RequestBuilder, Timeout};
 
-use super::error::ClientError;
-use super::resolver::{self, CachedResolver, ResolveFirst};
-use super::secured::{self, TlsIfAsked};
+use super::resolver::{CachedResolver, ResolveFirst};
+use super::secured::{HandshakeErrors, NoTrust, tls_config};
 use super::servers::Servers;
 use super::stop::Stop;
+use super::{Asked, ClientError};
 use crate::api::codec::{BUSY_MS, DURABILITY};
+use crate::host::net::dial::DialError;
 use crate::limits::BODY_BYTES_MAX;
 use crate::record::Durability;
 use crate::trust::words;
@@ -50,6 +51,13 @@ impl Outgoing {
         self.headers.push((name, value.into()));
         self
     }
+
+    fn prepare<B>(&self, mut request: RequestBuilder<B>, timeout: Duration) -> RequestBuilder<B> {
+        for (name, value) in &self.headers {
+            request = request.header(*name, value);
+        }
+        request.config().timeout_global(Some(timeout)).build()
+    }
 }
 
 /// A 2xx answer.
@@ -63,9 +71,9 @@ pub(crate) struct Reply {
 }
 
 impl Reply {
-    pub fn json<T: serde::de::DeserializeOwned>(&self) -> Result<T, ClientError> {
+    pub fn json<T: serde::de::DeserializeOwned>(self) -> Result<T, ClientError> {
         serde_json::from_slice(&self.body).map_err(|error| ClientError::BadAnswer {
-            server: self.server.clone(),
+            server: self.server,
             cause: error.to_string(),
         })
     }
@@ -83,6 +91,7 @@ pub(crate) fn agent(connect_max: Duration, servers: &Servers, stop: &Stop) -> Ag
         .max_redirects_will_error(false)
         // Nodes are on the local network, which a proxy for the Internet cannot reach.
         .proxy(None)
+        .tls_config(tls_config(servers.roots()))
         .timeout_connect(Some(connect_max))
         .middleware(ResolveFirst::new(connect_max, servers, stop))
         .max_idle_connections(IDLE_MAX)
@@ -92,7 +101,10 @@ pub(crate) fn agent(connect_max: Duration, servers: &Servers, stop: &Stop) -> Ag
         Some(token) => config.middleware(token.clone()),
         None => config,
     };
-    let connector = DefaultConnector::default().chain(TlsIfAsked(servers.roots().cloned()));
+    let connector = HandshakeErrors {
+        connector: DefaultConnector::default(),
+        has_roots: servers.roots().is_some(),
+    };
     let agent = Agent::with_parts(config.build(), connector, CachedResolver);
     let stopping = agent.clone();
     stop.when_tripped(move || stopping.shutdown());
@@ -108,127 +120,84 @@ pub(crate) fn exchange(
 ) -> Result<Reply, ClientError> {
     let url = format!("{server}{}", outgoing.path);
     let sent = match &outgoing.body {
-        None => {
-            let mut request = agent.get(&url);
-            for (name, value) in &outgoing.headers {
-                request = request.header(*name, value);
-            }
-            request.config().timeout_global(Some(attempt_max)).build().call()
-        }
-        Some(body) => {
-            let mut request = agent.post(&url);
-            for (name, value) in &outgoing.headers {
-                request = request.header(*name, value);
-            }
-            request.config().timeout_global(Some(attempt_max)).build().send(&body[..])
-        }
+        None => outgoing.prepare(agent.get(url), attempt_max).call(),
+        Some(body) => outgoing.prepare(agent.post(url), attempt_max).send(&body[..]),
     };
-    let mut response = sent.map_err(|error| failed(server, &error))?;
-    let status = response.status().as_u16();
-    let retry_after = retry_after(response.headers());
-    let durability = text_header(response.headers(), DURABILITY);
-    let busy = text_header(response.headers(), BUSY_MS);
-    let busy = busy.and_then(|ms| ms.parse().ok()).map(Duration::from_millis);
-    // An incomplete body counts as no answer, whatever the status says.
-    let body = response
-        .body_mut()
-        .with_config()
-        .limit(ANSWER_BYTES_MAX)
-        .read_to_vec()
-        .map_err(|error| failed(server, &error))?;
-    if (200..300).contains(&status) {
-        let durability = durability.and_then(|word| match word.as_str() {
-            "local" => Some(Durability::Local),
-            "quorum" => Some(Durability::Quorum),
-            _ => None,
-        });
-        Ok(Reply { server: server.to_owned(), durability, busy, body })
-    } else {
-        Err(ClientError::refused(server, status, retry_after, &body))
-    }
+    let response = successful(server, sent)?;
+    let word = header::<String>(&response, DURABILITY);
+    let durability = word.and_then(|word| serde_json::from_value(word.into()).ok());
+    let busy = header(&response, BUSY_MS).map(Duration::from_millis);
+    Ok(Reply { server: server.to_owned(), durability, busy, body: read_body(server, response)? })
 }
 
-/// Streams the answer to a GET to `sink`, and returns the number of bytes. Waits at most
-/// `begin_max` for the answer to begin. The rest has no timeout.
-pub(crate) fn download(
+/// Sends a GET, and returns the body of the response as a stream. Only the response's head must
+/// arrive within `timeout`.
+pub(crate) fn open(
     agent: &Agent,
     server: &str,
     path: &str,
-    begin_max: Duration,
-    sink: &mut dyn io::Write,
-) -> Result<u64, ClientError> {
+    timeout: Duration,
+) -> Asked<impl io::Read> {
     let request = agent.get(format!("{server}{path}"));
-    let request = request.config().timeout_recv_response(Some(begin_max)).build();
-    let mut response = request.call().map_err(|error| failed(server, &error))?;
-    let status = response.status().as_u16();
-    if !(200..300).contains(&status) {
-        let body = response.body_mut().read_to_vec().map_err(|error| failed(server, &error))?;
-        return Err(ClientError::refused(server, status, None, &body));
+    let request = request.config().timeout_recv_response(Some(timeout)).build();
+    Ok(successful(server, request.call())?.into_body().into_reader())
+}
+
+/// Turns everything but a 2xx response into an error.
+fn successful(server: &str, sent: Result<Response<Body>, ureq::Error>) -> Asked<Response<Body>> {
+    let response = sent.map_err(|error| failed(server, &error))?;
+    let status = response.status();
+    if status.is_success() {
+        return Ok(response);
     }
-    let mut reader = response.into_body().into_reader();
-    io::copy(&mut reader, sink).map_err(|error| ClientError::NoAnswer {
-        server: server.to_owned(),
-        cause: format!("the answer broke off: {}", plain(&error)),
-    })
+    // `Retry-After` may also be a date (RFC 9110, section 10.2.3), which we ignore.
+    let retry_after = header(&response, "retry-after").map(Duration::from_secs);
+    Err(ClientError::refused(server, status.as_u16(), retry_after, &read_body(server, response)?))
 }
 
-fn text_header(headers: &HeaderMap, name: &str) -> Option<String> {
-    Some(headers.get(name)?.to_str().ok()?.to_owned())
+/// Reads the whole body. An incomplete body counts as no response, whatever the status says.
+fn read_body(server: &str, response: Response<Body>) -> Asked<Vec<u8>> {
+    let body = response.into_body().into_with_config().limit(ANSWER_BYTES_MAX);
+    body.read_to_vec().map_err(|error| failed(server, &error))
 }
 
-/// Reads `Retry-After` in seconds (RFC 9110 section 10.2.3). Ignores a date.
-fn retry_after(headers: &HeaderMap) -> Option<Duration> {
-    text_header(headers, "retry-after")?.trim().parse().ok().map(Duration::from_secs)
+fn header<T: std::str::FromStr>(response: &Response<Body>, name: &str) -> Option<T> {
+    response.headers().get(name)?.to_str().ok()?.trim().parse().ok()
 }
 
 /// Converts an error of ureq. Distinguishes requests that were never sent from those whose outcome
 /// is unknown.
-pub(crate) fn failed(server: &str, error: &ureq::Error) -> ClientError {
-    let server = server.to_owned();
-    if let Some(cause) = secured::mistrust(error) {
-        return ClientError::Untrusted { server, cause };
-    }
-    if let Some(cause) = resolver::dial_error(error) {
-        return ClientError::NotSent { server, cause: cause.to_string() };
-    }
-    // After any other TLS error, the server may have carried out the request.
-    if let ureq::Error::Io(error) = error
-        && words::is_certificate_missing(error)
-    {
-        let cause = "it asks for a node's certificate; is this a Raft port?".to_owned();
-        return ClientError::Untrusted { server, cause };
-    }
-    let cause = match error {
-        ureq::Error::Io(error) => plain(error),
-        ureq::Error::Timeout(Timeout::Connect) => "no connection in time".to_owned(),
-        ureq::Error::Timeout(_) => "timed out".to_owned(),
-        ureq::Error::HostNotFound => "host not found".to_owned(),
-        other => other.to_string(),
-    };
-    let not_sent = match error {
-        ureq::Error::HostNotFound
-        | ureq::Error::ConnectionFailed
-        | ureq::Error::BadUri(_)
-        | ureq::Error::Timeout(Timeout::Connect | Timeout::Resolve) => true,
-        // These two kinds happen only while connecting. Others may also mean that an open
-        // connection broke.
-        ureq::Error::Io(error) => {
-            matches!(
-                error.kind(),
-                io::ErrorKind::ConnectionRefused | io::ErrorKind::AddrNotAvailable
-            )
+fn failed(server: &str, error: &ureq::Error) -> ClientError {
+    let not_sent = |cause| ClientError::NotSent { server: server.to_owned(), cause };
+    let untrusted = |cause| ClientError::Untrusted { server: server.to_owned(), cause };
+    let unknown = |cause| ClientError::NoAnswer { server: server.to_owned(), cause };
+    match error {
+        ureq::Error::Io(error) => match (error.get_ref(), error.kind()) {
+            (Some(cause), _) if cause.is::<NoTrust>() => untrusted(cause.to_string()),
+            (Some(cause), _) if cause.is::<DialError>() => not_sent(cause.to_string()),
+            // After any other TLS error, the server may have carried out the request.
+            _ if words::is_certificate_missing(error) => {
+                untrusted("it asks for a node's certificate; is this a Raft port?".into())
+            }
+            // These two kinds happen only while connecting. Others may also mean that an open
+            // connection broke.
+            (_, io::ErrorKind::ConnectionRefused | io::ErrorKind::AddrNotAvailable) => {
+                not_sent(plain(error))
+            }
+            _ => unknown(plain(error)),
+        },
+        ureq::Error::Timeout(Timeout::Connect) => not_sent("no connection in time".into()),
+        ureq::Error::Timeout(Timeout::Resolve) => not_sent("timed out".into()),
+        ureq::Error::Timeout(_) => unknown("timed out".into()),
+        ureq::Error::HostNotFound | ureq::Error::ConnectionFailed | ureq::Error::BadUri(_) => {
+            not_sent(error.to_string())
         }
-        _ => false,
-    };
-    if not_sent {
-        ClientError::NotSent { server, cause }
-    } else {
-        ClientError::NoAnswer { server, cause }
+        _ => unknown(error.to_string()),
     }
 }
 
 /// Describes common errors in plain words, without the operating system's error number.
-fn plain(error: &io::Error) -> String {
+pub(super) fn plain(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
         io::ErrorKind::ConnectionReset => "connection reset".to_owned(),

@@ -19,7 +19,7 @@ mod servers;
 mod stop;
 mod token;
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use ureq::Agent;
@@ -37,8 +37,7 @@ use crate::api::codec::{
 use crate::clock;
 use crate::ident::{RecordId, Term};
 use crate::record::{Durability, Method, Record};
-pub use bodies::percent_encode;
-use bodies::{Form, commit, embed_form, picture_form, records_path, word};
+use bodies::{Form, commit, embed_form, page, picture_form, record};
 use exchange::{Outgoing, Reply, exchange};
 use notice::{Notice, Waiting};
 use retry::{Against, asked_pause, choose, jittered, less_busy, pause};
@@ -190,7 +189,7 @@ impl Client {
         request: &EmbedRequest<'_>,
     ) -> Called<EmbedResponse> {
         let outgoing = embed_form(id, request).header("accept", "application/json");
-        self.call(first, &outgoing, |reply| reply.json())
+        self.call(first, &outgoing, Reply::json)
     }
 
     /// Hides a secret and returns the picture alone.
@@ -212,7 +211,7 @@ impl Client {
         passphrase: Option<&str>,
     ) -> Called<ExtractResponse> {
         let outgoing = picture_form("/api/extract", picture, passphrase);
-        self.call(first, &outgoing.header("accept", "application/json"), |reply| reply.json())
+        self.call(first, &outgoing.header("accept", "application/json"), Reply::json)
     }
 
     /// Extracts a secret and returns only its bytes.
@@ -237,13 +236,12 @@ impl Client {
     ) -> Called<CapacityResponse> {
         let outgoing = match cover {
             None => Outgoing::get(format!("/api/capacity?encrypted={encrypted}")),
-            Some(cover) => {
-                let form = Form::new().text("encrypted", &encrypted.to_string());
-                let (content_type, body) = form.file("cover", cover).finish();
-                Outgoing::post("/api/capacity", &content_type, body)
-            }
+            Some(cover) => Form::new()
+                .text("encrypted", Some(encrypted))
+                .file("cover", cover)
+                .post("/api/capacity"),
         };
-        self.call(first, &outgoing, |reply| reply.json())
+        self.call(first, &outgoing, Reply::json)
     }
 
     /// Marks a picture invisibly for one recipient.
@@ -254,12 +252,9 @@ impl Client {
         picture: &[u8],
         recipient: &str,
     ) -> Called<MarkResponse> {
-        let (content_type, body) =
-            Form::new().text("for", recipient).file("file", picture).finish();
-        let outgoing = Outgoing::post("/api/mark", &content_type, body)
-            .header(IDEMPOTENCY_KEY, id.as_str())
-            .header("accept", "application/json");
-        self.call(first, &outgoing, |reply| reply.json())
+        let form = Form::new().text("for", Some(recipient)).file("file", picture);
+        let outgoing = form.post("/api/mark").header(IDEMPOTENCY_KEY, id.as_str());
+        self.call(first, &outgoing.header("accept", "application/json"), Reply::json)
     }
 
     /// Searches for the record of a picture.
@@ -269,13 +264,13 @@ impl Client {
         picture: &[u8],
         consistency: Consistency,
     ) -> Called<TraceResponse> {
-        let path = format!("/api/trace?consistency={}", word(consistency));
-        self.call(first, &picture_form(&path, picture, None), |reply| reply.json())
+        let path = format!("/api/trace?consistency={consistency}");
+        self.call(first, &picture_form(&path, picture, None), Reply::json)
     }
 
     /// Stores a record without a picture: the smallest possible write.
     pub fn commit(&self, first: usize, id: &RecordId) -> Called<Record> {
-        let answer: Answer<Record> = self.call(first, &commit(id), |reply| reply.json())?;
+        let answer: Answer<Record> = self.call(first, &commit(id), Reply::json)?;
         Ok(Answer { durability: Some(answer.value.durability), ..answer })
     }
 
@@ -292,8 +287,7 @@ impl Client {
 
     /// Reads one record linearizably.
     pub fn record(&self, first: usize, id: &RecordId) -> Called<RecordView> {
-        let path = format!("/api/records/{}", percent_encode(id.as_str()));
-        self.call(first, &Outgoing::get(path), |reply| reply.json())
+        self.call(first, &record(id), Reply::json)
     }
 
     /// Reads one page of the ledger from any server.
@@ -304,8 +298,7 @@ impl Client {
         limit: usize,
         consistency: Consistency,
     ) -> Called<RecordsResponse> {
-        let outgoing = Outgoing::get(records_path(after, limit, consistency));
-        self.call(first, &outgoing, |reply| reply.json())
+        self.call(first, &page(after, limit, consistency), Reply::json)
     }
 
     /// Reads one page of the ledger from `server` only.
@@ -316,14 +309,12 @@ impl Client {
         limit: usize,
         consistency: Consistency,
     ) -> Asked<RecordsResponse> {
-        let outgoing = Outgoing::get(records_path(after, limit, consistency));
-        self.ask(server, &outgoing, self.patience.attempt_max)
+        self.ask(server, &page(after, limit, consistency), self.patience.attempt_max)
     }
 
     /// Reads one record from `server` only, without retries.
     pub fn record_of(&self, server: &Server, id: &RecordId) -> Asked<RecordView> {
-        let path = format!("/api/records/{}", percent_encode(id.as_str()));
-        self.ask(server, &Outgoing::get(path), self.patience.attempt_max)
+        self.ask(server, &record(id), self.patience.attempt_max)
     }
 
     /// Returns the cluster's status as `server` sees it. Sends one request, with the timeout
@@ -366,8 +357,12 @@ impl Client {
         consistency: Consistency,
         sink: &mut dyn std::io::Write,
     ) -> Asked<u64> {
-        let path = format!("/api/ledger?consistency={}", word(consistency));
-        exchange::download(&self.agent, server.url(), &path, self.patience.attempt_max, sink)
+        let path = format!("/api/ledger?consistency={consistency}");
+        let mut body = exchange::open(&self.agent, server.url(), &path, self.patience.attempt_max)?;
+        std::io::copy(&mut body, sink).map_err(|error| ClientError::NoAnswer {
+            server: server.to_string(),
+            cause: format!("the answer broke off: {}", exchange::plain(&error)),
+        })
     }
 
     /// Sends one request to one server, without retries.
@@ -421,20 +416,21 @@ impl Client {
             let attempt_max = self.patience.attempt_max.min(left);
             let reply = exchange(&self.agent, server, outgoing, attempt_max);
             if let Ok(Reply { busy: Some(busy), .. }) = &reply {
-                self.learn_busy(server_index, *busy);
+                self.lock_known()[server_index].busy = Some((*busy, clock::now()));
             }
             let durability = reply.as_ref().ok().and_then(|reply| reply.durability);
             let result = reply.and_then(&read);
+            let is_unreachable = result.as_ref().is_err_and(ClientError::is_unreachable);
+            self.lock_known()[server_index].unreachable_until =
+                is_unreachable.then(|| clock::now() + AVOID);
             let error = match result {
                 Ok(value) => {
-                    self.learn(server_index, false);
                     let elapsed = clock::now() - started;
                     return Ok(Answer { value, server_index, attempts, elapsed, durability });
                 }
                 Err(error) => error,
             };
             outcome_unknown |= error.outcome_unknown();
-            self.learn(server_index, error.is_unreachable());
             if let Some(wait) = error.retry_after() {
                 asked_until[server_index] = Some(clock::now() + asked_pause(wait));
             }
@@ -442,7 +438,6 @@ impl Client {
                 // Retries do not make a server trusted, so this call does not ask it again.
                 asked_until[server_index] = Some(until);
             }
-            let retryable = error.is_retryable();
             let refused = matches!(error, ClientError::NotSent { .. });
             if let Some(waiting) = &waiting {
                 waiting.says(format!("no success yet ({error}); trying again"));
@@ -452,7 +447,7 @@ impl Client {
             }
             self.detect_outage(&error, started, refused_since);
             last = error;
-            if !retryable {
+            if !last.is_retryable() {
                 break;
             }
             self.stop.wait(jittered(pause(attempts), 0.5).min(left));
@@ -484,7 +479,7 @@ impl Client {
 
     /// Returns the reasons not to try each server now, including those that arose during this call.
     fn known(&self, asked_until: &[Option<clock::Instant>]) -> Vec<Against> {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.lock_known();
         let with_asked = |(against, asked): (&Against, &Option<clock::Instant>)| Against {
             asked_until: *asked,
             ..*against
@@ -495,18 +490,11 @@ impl Client {
     /// Returns the index of the server to begin a call with: `first` or a random other server, more
     /// often the one with the shorter queue.
     pub fn less_busy(&self, first: usize) -> usize {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        less_busy(first, &known, clock::now(), rand::random())
+        less_busy(first, &self.lock_known(), clock::now(), rand::random())
     }
 
-    fn learn_busy(&self, server: usize, busy: Duration) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known[server].busy = Some((busy, clock::now()));
-    }
-
-    fn learn(&self, server: usize, unreachable: bool) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known[server].unreachable_until = unreachable.then(|| clock::now() + AVOID);
+    fn lock_known(&self) -> MutexGuard<'_, Vec<Against>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

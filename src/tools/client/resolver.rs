@@ -77,12 +77,6 @@ impl Middleware for ResolveFirst {
     }
 }
 
-/// Returns the cause if [`ResolveFirst`] ended the request before anything was sent.
-pub(super) fn dial_error(error: &ureq::Error) -> Option<&DialError> {
-    let ureq::Error::Io(error) = error else { return None };
-    error.get_ref()?.downcast_ref()
-}
-
 /// Gives ureq the addresses that [`ResolveFirst`] has found. Never waits.
 #[derive(Debug)]
 pub(super) struct CachedResolver;

@@ -1,16 +1,11 @@
-//! TLS for the HTTP client of our commands. It runs over the connection that ureq opened, and
-//! trusts only the CAs that the user named.
+//! Configures ureq's TLS to trust only the CAs that the user named, and explains failed handshakes.
 
-use std::fmt;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, ErrorKind};
 
-use ureq::unversioned::transport::{
-    Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, Transport,
-    TransportAdapter,
-};
+use ureq::tls::{Certificate, TlsConfig};
+use ureq::unversioned::transport::{ConnectionDetails, Connector, DefaultConnector, Transport};
 
-use crate::trust::roots::{Roots, Secured};
-use crate::trust::words;
+use crate::trust::{Roots, certificates, words};
 
 /// Nothing was sent, because the server is not trusted. The text follows the server's name in the
 /// error.
@@ -18,92 +13,156 @@ use crate::trust::words;
 #[error("{0}")]
 pub(super) struct NoTrust(String);
 
-/// Adds TLS to connections whose URL begins with `https://`.
-#[derive(Debug)]
-pub(super) struct TlsIfAsked(pub Option<Roots>);
+/// Returns settings that allow only TLS 1.3. Without `roots`, no server is trusted.
+pub(super) fn tls_config(roots: Option<&Roots>) -> TlsConfig {
+    let roots = roots.into_iter().flat_map(Roots::certificates);
+    TlsConfig::builder()
+        .root_certs(roots.map(|root| Certificate::from_der(root).to_owned()).into())
+        .unversioned_rustls_crypto_provider(certificates::provider())
+        .build()
+}
 
-impl<In: Transport> Connector<In> for TlsIfAsked {
-    type Out = Either<In, Wrapped>;
+/// Turns the handshake errors of ureq's connector into [`NoTrust`]. ureq reports them like errors
+/// of an open connection, after which the outcome of a request would be unknown.
+#[derive(Debug)]
+pub(super) struct HandshakeErrors {
+    pub connector: DefaultConnector,
+    pub has_roots: bool,
+}
+
+impl Connector for HandshakeErrors {
+    type Out = Box<dyn Transport>;
 
     fn connect(
         &self,
         details: &ConnectionDetails,
-        chained: Option<In>,
+        chained: Option<()>,
     ) -> Result<Option<Self::Out>, ureq::Error> {
-        let Some(transport) = chained else { return Ok(None) };
-        if !details.needs_tls() {
-            return Ok(Some(Either::A(transport)));
-        }
-        let Some(roots) = &self.0 else {
-            let cause =
-                "https:// needs the certificate of the nodes' CA: --ca FILE, or STEGCLUSTER_CA";
-            return Err(no_trust(cause.to_owned()));
+        let error = match self.connector.connect(details, chained) {
+            Err(ureq::Error::Io(error)) if details.needs_tls() => error,
+            other => return other,
         };
-        let host = details.uri.host().unwrap_or_default();
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        let mut below = TransportAdapter::new(transport.boxed(), details.current_time.clone());
-        below.set_timeout(details.timeout);
-        let stream = roots.open(host, below).map_err(|error| match words::of(&error) {
-            Some(words) => no_trust(words),
-            None => match error.kind() {
-                io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
-                    no_trust("it closed the connection during the TLS handshake".to_owned())
+        let closed = matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset);
+        let cause = match words::of(&error) {
+            None if !closed => return Err(error.into()),
+            _ if !self.has_roots => {
+                "https:// needs the certificate of the nodes' CA: --ca FILE, or STEGCLUSTER_CA"
+                    .into()
+            }
+            None => "it closed the connection during the TLS handshake".into(),
+            Some(cause) => cause,
+        };
+        Err(io::Error::other(NoTrust(cause)).into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpListener;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use rustls::ServerConfig;
+
+    use super::*;
+    use crate::tools::client::{Client, ClientError, Patience, Servers, Stop};
+    use crate::trust::make::{self, Authority};
+    use crate::trust::{Tls, TlsFiles};
+
+    /// Sends a request to a server with `config`. Returns why the client does not trust the server.
+    fn handshake_error(
+        config: Arc<ServerConfig>,
+        host: &str,
+        roots: Option<Roots>,
+    ) -> Option<String> {
+        let listener = TcpListener::bind((host, 0)).unwrap();
+        let mut servers: Servers =
+            format!("https://{host}:{}", listener.local_addr().unwrap().port()).parse().unwrap();
+        std::thread::spawn(move || {
+            for stream in listener.incoming() {
+                let connection = rustls::ServerConnection::new(config.clone()).unwrap();
+                let mut stream = rustls::StreamOwned::new(connection, stream.unwrap());
+                if stream.read(&mut [0; 4096]).is_ok() {
+                    return stream
+                        .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}")
+                        .unwrap();
                 }
-                _ => ureq::Error::from(error),
-            },
-        })?;
-        let config = details.config;
-        let buffers = LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size());
-        Ok(Some(Either::B(Wrapped { buffers, stream })))
-    }
-}
-
-fn no_trust(words: String) -> ureq::Error {
-    ureq::Error::Io(io::Error::other(NoTrust(words)))
-}
-
-/// Returns the text if `error` is a [`NoTrust`].
-pub(super) fn mistrust(error: &ureq::Error) -> Option<String> {
-    let ureq::Error::Io(error) = error else { return None };
-    let inner = error.get_ref()?.downcast_ref::<NoTrust>()?;
-    Some(inner.0.clone())
-}
-
-/// A connection over TLS.
-pub(super) struct Wrapped {
-    buffers: LazyBuffers,
-    stream: Secured<TransportAdapter>,
-}
-
-impl fmt::Debug for Wrapped {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Wrapped")
-    }
-}
-
-impl Transport for Wrapped {
-    fn buffers(&mut self) -> &mut dyn Buffers {
-        &mut self.buffers
+            }
+        });
+        if let Some(roots) = roots {
+            servers = servers.trusting(roots);
+        }
+        let timeout = Duration::from_secs(20);
+        let client = Client::new(
+            servers,
+            Patience { connect_max: timeout, ..Patience::default() },
+            Stop::new(),
+        );
+        match client.ready(client.servers().nth(0), timeout) {
+            Ok(_) => None,
+            Err(ClientError::Untrusted { cause, .. }) => Some(cause),
+            Err(other) => panic!("{other:?}"),
+        }
     }
 
-    fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), ureq::Error> {
-        self.stream.get_mut().set_timeout(timeout);
-        self.stream.write_all(&self.buffers.output()[..amount])?;
-        Ok(())
+    /// Connects to a node as `host`, and returns what the client says is wrong. The node's
+    /// certificate is issued by `ca` and valid for `days`; the client trusts the CAs in `trusted`.
+    fn wrong(ca: &Authority, days: u32, host: &str, trusted: &str) -> Option<String> {
+        let folder = tempfile::tempdir().unwrap();
+        let (node, hosts) = ("n1".parse().unwrap(), ["10.0.0.1".to_owned()]);
+        let issued = ca.node(&node, &hosts, days).unwrap();
+        make::write_node(folder.path(), ca.cert(), &issued).unwrap();
+        let file = |name| folder.path().join(name);
+        let files = TlsFiles {
+            ca: file(make::CA_CERT),
+            cert: file(make::NODE_CERT),
+            key: file(make::NODE_KEY),
+            client: None,
+        };
+        let tls = Tls::read(node, files).unwrap();
+        // A certificate is valid until the end of its last second, so wait for the next one.
+        let second = || crate::clock::unix_ms() / 1000;
+        let issued_in = second();
+        while days == 0 && second() == issued_in {
+            std::thread::yield_now();
+        }
+        assert_eq!(tls.warnings().is_empty(), days > 0, "{:?}", tls.warnings());
+        std::fs::write(file("trusted.pem"), trusted).unwrap();
+        let roots = (!trusted.is_empty()).then(|| Roots::read(&file("trusted.pem")).unwrap());
+        handshake_error(tls.client_server(), host, roots)
     }
 
-    fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, ureq::Error> {
-        self.stream.get_mut().set_timeout(timeout);
-        let read = self.stream.read(self.buffers.input_append_buf())?;
-        self.buffers.input_appended(read);
-        Ok(read > 0)
+    #[test]
+    fn tls_1_2_is_refused() {
+        let (ca, _) = Authority::new("test", 10).unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, ca.cert()).unwrap();
+        let config = ServerConfig::builder_with_protocol_versions(&[&rustls::version::TLS12])
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::new(rustls::server::ResolvesServerCertUsingSni::new()));
+        let error = handshake_error(config.into(), "127.0.0.1", Roots::read(file.path()).ok());
+        assert_eq!(error.as_deref(), Some("it does not speak TLS 1.3"));
     }
 
-    fn is_open(&mut self) -> bool {
-        self.stream.get_mut().get_mut().is_open()
-    }
-
-    fn is_tls(&self) -> bool {
-        true
+    #[test]
+    fn certificate_errors_are_explained() {
+        let (ours, _) = Authority::new("test", 10).unwrap();
+        let (other, _) = Authority::new("test", 10).unwrap();
+        assert_eq!(wrong(&ours, 5, "localhost", ours.cert()), None);
+        assert_eq!(wrong(&ours, 5, "127.0.0.1", ours.cert()), None);
+        assert_eq!(wrong(&ours, 5, "127.0.0.1", &[other.cert(), ours.cert()].concat()), None);
+        // Other systems have only one loopback address.
+        if cfg!(target_os = "linux") {
+            let said = wrong(&ours, 5, "127.0.0.2", ours.cert()).unwrap();
+            let for_others = "its certificate is not for 127.0.0.2, but for 10.0.0.1, localhost,";
+            assert!(said.starts_with(for_others), "{said}");
+        }
+        let said = wrong(&ours, 5, "127.0.0.1", "").unwrap();
+        assert!(said.contains("--ca FILE"), "{said}");
+        let said = wrong(&ours, 5, "localhost", other.cert()).unwrap();
+        assert_eq!(said, "its certificate is not of the CA that is trusted here");
+        let said = wrong(&ours, 0, "localhost", ours.cert()).unwrap();
+        assert!(said.starts_with("its certificate expired on 20"), "{said}");
     }
 }

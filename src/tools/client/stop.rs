@@ -3,8 +3,6 @@
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::clock;
-
 type Callback = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
@@ -48,16 +46,9 @@ impl Stop {
 
     /// Waits for `duration`, or until the signal trips. Returns true if it has tripped.
     pub fn wait(&self, duration: Duration) -> bool {
-        let until = clock::now() + duration;
-        let mut state = self.state();
-        loop {
-            let left = until.saturating_duration_since(clock::now());
-            if state.tripped || left.is_zero() {
-                return state.tripped;
-            }
-            state =
-                self.shared.1.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
-        }
+        let waited =
+            self.shared.1.wait_timeout_while(self.state(), duration, |state| !state.tripped);
+        waited.unwrap_or_else(PoisonError::into_inner).0.tripped
     }
 
     /// Runs `callback` when the signal trips, in the thread that trips it. If it has already

@@ -11,6 +11,7 @@ use ureq::{Body, SendBody};
 use zeroize::Zeroizing;
 
 use crate::limits::{TOKEN_BYTES_MAX, TOKEN_BYTES_MIN};
+use crate::trust::access::is_token;
 
 /// The text is not a valid token. The error does not show it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -27,12 +28,7 @@ impl FromStr for Token {
     /// Ignores white space around the token, such as the end of a line.
     fn from_str(text: &str) -> Result<Self, NoToken> {
         let text = text.trim();
-        let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte);
-        let bounds = TOKEN_BYTES_MIN..=TOKEN_BYTES_MAX;
-        if !bounds.contains(&text.len()) || !text.bytes().all(allowed) {
-            return Err(NoToken);
-        }
-        Ok(Self(Arc::new(Zeroizing::new(text.to_owned()))))
+        is_token(text).then(|| Self(Arc::new(Zeroizing::new(text.to_owned())))).ok_or(NoToken)
     }
 }
 

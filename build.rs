@@ -25,7 +25,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let packed = PathBuf::from(std::env::var("OUT_DIR")?).join("page");
     std::fs::create_dir_all(&packed)?;
-    let mut files = vec![Path::new(DASHBOARD).join("openapi.json")];
+    let mut files = Vec::new();
     for folder in ["page", "page/vendor"] {
         let folder = Path::new(DASHBOARD).join(folder);
         println!("cargo::rerun-if-changed={}", folder.display());

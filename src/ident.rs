@@ -7,6 +7,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 use uuid::Uuid;
 
 /// Version of the format in which nodes write messages, data folders and log entries. Increase it
@@ -83,6 +84,8 @@ macro_rules! name_type {
         $(#[$doc])*
         #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
         #[serde(try_from = "String", into = "String")]
+        #[derive(ToSchema)]
+        #[schema(pattern = "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$")]
         pub struct $name(String);
 
         string_newtype!($name);
@@ -134,7 +137,7 @@ display_as_json!(Term);
 /// The term and index of a log's last entry. Ordered as Raft compares logs: by term, then by index
 /// (Raft dissertation, section 3.6.1).
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema,
 )]
 pub struct LogPosition {
     pub term: u64,
@@ -163,9 +166,11 @@ pub struct InstanceUuid(pub Uuid);
 
 display_as_json!(InstanceUuid);
 
-/// A ledger entry's key: a UUIDv7, or the client's `Idempotency-Key`.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+/// A ledger entry's key: a UUIDv7, or the client's `Idempotency-Key`. It is visible ASCII without
+/// quotes, slashes or spaces.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schema(min_length = 1, max_length = 128)]
 pub struct RecordId(String);
 
 impl RecordId {

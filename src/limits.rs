@@ -29,8 +29,6 @@ pub const QUERY_PARAMETERS_MAX: usize = 16;
 pub const BODY_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Largest form field other than a file, in bytes. Beyond it: 400.
 pub const FIELD_BYTES_MAX: usize = 4 * 1024;
-/// Most fields in one form. Beyond it: 400.
-pub const FIELDS_MAX: usize = 16;
 /// Largest header of a form part, in bytes, together with any data between it and the previous
 /// part. The check runs after each received chunk, so slightly more may pass. Beyond it: 400.
 pub const PART_HEAD_BYTES_MAX: u64 = 16 * 1024;

@@ -7,11 +7,13 @@ use std::str::FromStr;
 use ring::digest::{Context, SHA256, digest};
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use utoipa::ToSchema;
 
 use crate::ident::{NodeName, RecordId, TokenName, display_as_json, string_newtype};
 
 /// A SHA-256 digest (FIPS 180-4), written as 64 lower-case hex digits.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, ToSchema)]
+#[schema(value_type = String, pattern = "^[0-9a-f]{64}$")]
 pub struct Digest(pub [u8; 32]);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -112,13 +114,14 @@ impl<'de> Deserialize<'de> for Digest {
 
 /// Describes the looks of a picture in 256 bits. Fingerprints of similar pictures differ in few
 /// bits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(transparent)]
 pub struct Fingerprint(pub Digest);
 
 /// The number that an invisible mark writes into a picture.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schema(value_type = String, pattern = "^[0-9a-f]{16}$")]
 pub struct MarkId(pub u64);
 
 impl MarkId {
@@ -146,8 +149,9 @@ impl TryFrom<String> for MarkId {
 }
 
 /// The person or group that a marked copy is for, as named by the client.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schema(min_length = 1, max_length = 200)]
 pub struct Recipient(String);
 
 /// Longest name of a recipient, in bytes.
@@ -174,53 +178,53 @@ impl FromStr for Recipient {
 }
 
 /// An invisible mark, as stored in the ledger.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Mark {
     pub id: MarkId,
     #[serde(rename = "for")]
     pub recipient: Recipient,
     /// Width of the marked picture, in pixels.
+    #[schema(minimum = 1)]
     pub width: u32,
     /// Height of the marked picture, in pixels.
+    #[schema(minimum = 1)]
     pub height: u32,
     /// A tiny copy of the picture, in base64. A trace uses it to tell which part of the picture was
     /// found.
     pub sketch: String,
 }
 
-/// Where a record was stored when the client got its answer. This never changes: a record that a
-/// single node acknowledged keeps `Local` after it has entered the ledger.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// Where a record is stored. A response shows the durability now. A record shows the durability of
+/// its first acknowledgement, which never changes.
+/// - `quorum`: On stable storage of a majority of the voters.
+/// - `local`: On stable storage of one node that reached no quorum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Durability {
-    /// On stable storage of a majority of the voters.
     Quorum,
-    /// On stable storage of one node that reached no quorum.
     Local,
 }
 
 display_as_json!(Durability);
 
 /// How the secret was hidden.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// - `lsb`: Replaces the least significant bits, in order.
+/// - `spread`: Uses positions derived from a key. A value whose lowest bit is wrong changes by one
+///   (LSB matching).
+/// - `adaptive`: Changes the picture where its texture hides changes best (syndrome-trellis codes
+///   with HILL costs).
+/// - `jpeg`: Changes coefficients of a JPEG, and returns a JPEG (syndrome-trellis codes with
+///   J-UNIWARD costs).
+/// - `mark`: A watermarked copy without a secret. Only `/api/mark` makes it.
+/// - `none`: A record without an image, for benchmarks and drills. Only `/api/commit` makes it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Method {
-    /// Replaces the least significant bits, in order.
     Lsb,
-    /// Uses positions derived from a key. A value whose lowest bit is wrong changes by one (LSB
-    /// matching).
     Spread,
-    /// Changes the picture where its texture hides changes best (syndrome-trellis codes with HILL
-    /// costs).
     Adaptive,
-    /// Changes coefficients of a JPEG, and returns a JPEG (syndrome-trellis codes with J-UNIWARD
-    /// costs).
     Jpeg,
-    /// Hides nothing, and marks the picture invisibly instead: see [`Mark`]. This method has its
-    /// own API call, so it cannot be parsed from text.
     Mark,
-    /// Hides nothing: a ledger entry without a picture, for benchmarks and drills. It has its own
-    /// API call (`/api/commit`), so it cannot be parsed from text.
     None,
 }
 
@@ -241,7 +245,7 @@ impl FromStr for Method {
 display_as_json!(Method);
 
 /// One ledger entry. Immutable once committed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Record {
     pub id: RecordId,
     /// Milliseconds since the Unix epoch, by the clock of the node that processed the embed.

@@ -211,7 +211,7 @@ def report(result, args):
     statuses = {}
     for labels, count in result["answers"].items():
         status = re.search(r'status="(\d+)"', labels)[1]
-        if 'call="api' in labels:
+        if 'route="api' in labels:
             statuses[status] = statuses.get(status, 0) + int(count)
     odd = {s: n for s, n in statuses.items() if s not in ("200", "429", "503")}
     lines = [

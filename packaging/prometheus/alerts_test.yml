@@ -10,7 +10,7 @@ tests:
       - {series: 'stegcluster_cluster_healthy{job="stegcluster",instance="n1"}', values: "1x60"}
       - {series: 'stegcluster_solo{job="stegcluster",instance="n1"}', values: "0x60"}
       - {series: 'stegcluster_raft_leader_changes_total{job="stegcluster",instance="n1"}', values: "1x60"}
-      - {series: 'stegcluster_http_requests_total{job="stegcluster",instance="n1",call="api_embed",status="200"}', values: "0+50x60"}
+      - {series: 'stegcluster_http_requests_total{job="stegcluster",instance="n1",route="api_embed",status="200"}', values: "0+50x60"}
     alert_rule_test:
       - {eval_time: 5m, alertname: StegclusterNodeDown, exp_alerts: []}
       - {eval_time: 5m, alertname: StegclusterNoQuorum, exp_alerts: []}
@@ -68,8 +68,8 @@ tests:
       - {series: 'stegcluster_cluster_quorum{job="stegcluster",instance="n1"}', values: "0x60"}
       - {series: 'stegcluster_solo{job="stegcluster",instance="n1"}', values: "1x60"}
       - {series: 'stegcluster_journal_records{job="stegcluster",instance="n1"}', values: "90000x60"}
-      - {series: 'stegcluster_http_requests_total{job="stegcluster",instance="n1",call="api_embed",status="503"}', values: "0+50x200"}
-      - {series: 'stegcluster_http_requests_total{job="stegcluster",instance="n1",call="api_embed",status="200"}', values: "0+50x200"}
+      - {series: 'stegcluster_http_requests_total{job="stegcluster",instance="n1",route="api_embed",status="503"}', values: "0+50x200"}
+      - {series: 'stegcluster_http_requests_total{job="stegcluster",instance="n1",route="api_embed",status="200"}', values: "0+50x200"}
     alert_rule_test:
       - eval_time: 1m
         alertname: StegclusterNoQuorum

@@ -1,6 +1,7 @@
 //! Results of steganalysis, and what an embed changed in its cover.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// The result of one estimator: the estimated fraction of samples whose lowest bit carries a
 /// payload bit. 0 means none and 1 means all; because of noise, an estimate may be slightly below 0
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 ///
 /// The estimators assume that the payload overwrote the lowest bits (LSB replacement). Only about
 /// half of the overwritten bits changed, because the others already had the right value.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Estimate {
     /// The mean of `channels`.
     pub rate: f64,
@@ -17,7 +18,7 @@ pub struct Estimate {
 }
 
 /// The results of all estimators for one picture.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Estimates {
     /// Sample pair analysis (Dumitrescu, Wu, Wang 2003).
     pub sample_pairs: Estimate,
@@ -27,28 +28,32 @@ pub struct Estimates {
     pub ws: Estimate,
     /// The standard error of `ws.rate`, estimated from the picture itself. 1 if no sample is
     /// usable.
+    #[schema(minimum = 0, maximum = 1)]
     pub ws_error: f64,
     /// The fraction of the picture that is filled by a payload that starts in the first row (Ker,
     /// Böhme 2008, on sequential embedding). 0 if no such part stands out from the noise, or if
     /// that part is not full.
+    #[schema(minimum = 0, maximum = 1)]
     pub ws_from_top: f64,
     pub verdict: Verdict,
     /// The estimated fraction of samples that carry a payload bit, if the verdict is `found`. It is
     /// `ws_from_top` if the payload starts at the top, otherwise the rate of `ws`.
+    #[schema(required)]
     pub likely_rate: Option<f64>,
 }
 
 /// A summary of the estimates for people who are not experts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// - `nothing`: No estimate is higher than in pictures without a payload. This does not prove that
+///   the image is clean: these estimators cannot detect changes by plus or minus one.
+/// - `doubtful`: Some estimates are too high for a clean picture, but the others do not agree.
+/// - `found`: The lowest bits were overwritten.
+/// - `unreadable`: The picture has too few usable samples or too much noise for an estimate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// No estimate is higher than in pictures without a payload.
     Nothing,
-    /// Some estimates are too high for a clean picture, but the others do not agree.
     Doubtful,
-    /// The lowest bits were overwritten.
     Found,
-    /// The picture has too few usable samples or too much noise for an estimate.
     Unreadable,
 }
 
@@ -69,16 +74,19 @@ pub struct Analysis {
 }
 
 /// The changes that an embed made to its cover, and whether they can be detected.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Quality {
     /// Colour samples that differ between cover and stego image.
     pub changed_samples: u64,
     /// `changed_samples` divided by the number of colour samples.
+    #[schema(minimum = 0, maximum = 1)]
     pub changed_fraction: f64,
     /// Peak signal-to-noise ratio of the colour samples in dB: `10 log10(max² / mse)`, where `max`
     /// is 255 or 65535. Null if nothing changed.
+    #[schema(required)]
     pub psnr_db: Option<f64>,
     /// Payload bits per pixel.
+    #[schema(minimum = 0)]
     pub bits_per_pixel: f64,
     /// Estimates for the cover.
     pub before: Estimates,

@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::ident::{ClusterUuid, LogPosition, NodeName, RecordId, display_as_json};
 use crate::observe::traffic::Sent;
 use crate::record::Digest;
 
-/// A node's role in Raft. The spelling must not change: the `jq` commands in the guide depend on
-/// it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A node's role in Raft.
+// The spelling must not change: the `jq` commands in the guide depend on it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub enum Role {
     Leader,
     Follower,
@@ -23,37 +24,41 @@ pub enum Role {
 display_as_json!(Role);
 
 /// The state of a node, apart from its Raft role.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// - `normal`: A voter in a cluster.
+/// - `forming`: Waiting for all configured nodes, to form a cluster with them.
+/// - `joining`: Being added to an existing cluster; not a voter yet.
+/// - `solo`: Serving alone, without a quorum.
+/// - `faulted`: Cut off or paused on purpose, by `/admin/fail`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    /// A voter in a cluster.
     Normal,
-    /// Waiting for all configured nodes, to form a cluster with them.
     #[default]
     Forming,
-    /// Being added to an existing cluster; not a voter yet.
     Joining,
-    /// Serving alone, without a quorum.
     Solo,
-    /// Cut off or paused on purpose, by `/admin/fail`.
     Faulted,
 }
 
 display_as_json!(Mode);
 
 /// Answer to `GET /cluster/status`: the state of all nodes, as one node sees it.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterStatus {
     pub cluster_name: String,
+    #[schema(required, value_type = Option<String>, format = "uuid")]
     pub cluster_uuid: Option<ClusterUuid>,
     /// The node that answers.
+    #[schema(required)]
     pub node: Option<NodeName>,
     pub term: u64,
+    #[schema(required)]
     pub leader_id: Option<NodeName>,
     /// `HOST:PORT` of the leader's client port.
+    #[schema(required)]
     pub leader_address: Option<String>,
     /// When this node learned about the current leader, in milliseconds since the Unix epoch.
-    #[serde(default)]
+    #[schema(required)]
     pub leader_since_ms: Option<u64>,
     /// True if writes commit, every node is a healthy voter, and `can_lose` is at its maximum.
     pub healthy: bool,
@@ -63,28 +68,26 @@ pub struct ClusterStatus {
     /// reach each other count. 0 if there is no quorum.
     pub can_lose: u32,
     /// Problems of this node that an operator should fix, in sentences.
-    #[serde(default)]
     pub warnings: Vec<String>,
-    #[serde(default)]
     pub access: Access,
     /// Sorted by name.
     pub nodes: Vec<NodeStatus>,
 }
 
 /// The credentials that a client needs to call this node.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// - `open`: None, except for admin requests.
+/// - `tokens`: A token with each call.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Access {
-    /// None, except for admin requests.
     #[default]
     Open,
-    /// A token with each call.
     Tokens,
 }
 
 /// The event `traffic` of `GET /cluster/events?traffic=1`: the messages that a node sent to its
 /// peers since the previous `traffic` event on this connection.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TrafficReport {
     /// Milliseconds since the Unix epoch.
     pub time_ms: u64,
@@ -95,14 +98,18 @@ pub struct TrafficReport {
 
 /// The state of one node, as the node last reported it. If it never reported, most fields have
 /// default values. Below, the "reporting node" is the one that answered `GET /cluster/status`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeStatus {
     pub id: NodeName,
+    #[schema(required)]
     pub raft_id: Option<u64>,
     /// The host in the node's client address.
     pub ip: String,
+    #[schema(maximum = 65535)]
     pub http_port: u16,
+    #[schema(maximum = 65535)]
     pub raft_port: u16,
+    /// A node in the mode `solo` shows `Leader`, but leads only itself.
     pub role: Role,
     /// The node responds to the reporting node.
     pub responds: bool,
@@ -112,6 +119,7 @@ pub struct NodeStatus {
     pub voter: bool,
     pub term: u64,
     /// Name of the leader that this node follows.
+    #[schema(required)]
     pub leader: Option<NodeName>,
     /// The last committed log index that the node knows.
     pub commit: u64,
@@ -121,44 +129,44 @@ pub struct NodeStatus {
     pub lag: u64,
     /// Milliseconds since the reporting node last heard from this node; 0 for the reporting node
     /// itself.
+    #[schema(required)]
     pub last_contact_ms: Option<f64>,
     /// Round-trip time of the reporting node's last answered request to this node's Raft port, in
-    /// milliseconds. `None` for the reporting node itself.
-    #[serde(default)]
+    /// milliseconds. Null for the reporting node itself.
+    #[schema(required)]
     pub rtt_ms: Option<f64>,
     /// Why the reporting node's last request to this node's Raft port got no answer.
-    #[serde(default)]
+    #[schema(required)]
     pub trouble: Option<String>,
     /// The last entry of the node's log.
-    #[serde(default)]
     pub last_log: LogPosition,
     /// If the node has no quorum: which voters last denied it a vote or a pre-vote, and why.
-    #[serde(default)]
     pub denied: Vec<Denial>,
     /// Only on the leader: milliseconds since a quorum last acknowledged it.
+    #[schema(required)]
     pub quorum_ack_ms: Option<f64>,
+    #[schema(required)]
     pub fsync_p99_ms: Option<f64>,
     /// Age in milliseconds of the node's oldest unfinished write to the Raft log, if there is one.
     /// After `timings.fsync_handover_ms` a leader hands over; after `timings.fsync_exit_ms` a node
     /// exits.
-    #[serde(default)]
+    #[schema(required)]
     pub write_age_ms: Option<f64>,
-    /// The node's own health. `None` if nothing was heard from the node.
-    #[serde(default)]
+    /// The node's own health. Null if nothing was heard from the node.
+    #[schema(required)]
     pub condition: Option<Condition>,
     /// True while the node is the leader and hands over to another node.
-    #[serde(default)]
     pub handing_over: bool,
     /// The state of the leader that the node follows, as its failure detector sees it.
+    #[schema(required)]
     pub detector: Option<LeaderState>,
     /// Records in the node's ledger.
     pub records: u64,
     /// The last hash in the ledger's hash chain. Nodes with the same number of records must have
     /// the same hash.
-    #[serde(default)]
+    #[schema(required)]
     pub ledger_head: Option<Digest>,
     /// Records that the node acknowledged without a quorum and that are not in the ledger yet.
-    #[serde(default)]
     pub journal: u64,
     /// CPU use in per cent of one core. May be above 100.
     pub cpu_pct: f64,
@@ -173,7 +181,7 @@ pub struct NodeStatus {
 }
 
 /// A node's own health.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub enum Condition {
     #[default]
     #[serde(rename = "well")]
@@ -206,7 +214,7 @@ display_as_json!(Condition);
 
 /// The state of a leader, as a follower's failure detector sees it. JSON shows it as a phrase for
 /// people.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub enum LeaderState {
     /// The node follows nobody, or leads itself.
     #[serde(rename = "no leader to watch")]
@@ -234,7 +242,7 @@ impl LeaderState {
 display_as_json!(LeaderState);
 
 /// A vote that a candidate asked for and did not get.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Denial {
     /// The voter.
     pub by: NodeName,
@@ -246,7 +254,7 @@ pub struct Denial {
 }
 
 /// Why a voter did not vote for a candidate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DenialReason {
     /// The voter's log has entries that the candidate lacks.
@@ -327,8 +335,9 @@ pub fn split_addr(addr: &str) -> (String, u16) {
 }
 
 /// Answer to `GET /cluster/node`: a node's settings and the resources of its machine.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeReport {
+    #[schema(required)]
     pub node: Option<NodeName>,
     pub version: String,
     /// The node's clock when it answered, in milliseconds since the Unix epoch.
@@ -339,45 +348,48 @@ pub struct NodeReport {
     pub data_dir: String,
     /// Free space for the node's user on the file system of the data folder. `disk_bytes` is the
     /// total size of that file system.
+    #[schema(required)]
     pub disk_free_bytes: Option<u64>,
+    #[schema(required)]
     pub disk_bytes: Option<u64>,
-    /// How many files and sockets the process may open. `None` means no limit.
+    /// How many files and sockets the process may open. Null means no limit.
+    #[schema(required)]
     pub open_files_max: Option<u64>,
 }
 
 /// A fault that an operator causes on purpose, for drills.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// - `crash`: The process ends at once, as by SIGKILL.
+/// - `pause`: Clients get 503 until restored. Status, metrics and admin requests still work.
+/// - `freeze`: The process stops, as by SIGSTOP, for `duration_ms`.
+/// - `isolate`: Peer traffic is dropped until restored.
+/// - `term`: The process hands over and stops, as after SIGTERM. Its exit code tells the supervisor
+///   to start it again.
+/// - `disk-stall`: Writes of the database hang until restored, as on a stuck disk.
+/// - `disk-slow`: Each write of the database takes `delay_ms` longer until restored.
+/// - `disk-full`: Writes of the database find no space for `duration_ms`. The node stops serving,
+///   and starts again when there is space.
+/// - `deafen`: The Raft port refuses new connections until restored. Open connections stay.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum FaultAction {
-    /// The process ends at once, as by SIGKILL.
     Crash,
-    /// Clients get 503 until restored. Status, metrics and admin requests still work.
     Pause,
-    /// The process stops, as by SIGSTOP, for `duration_ms`.
     Freeze,
-    /// Peer traffic is dropped until restored.
     Isolate,
-    /// The process hands over and stops, as after SIGTERM. Its exit code tells the supervisor to
-    /// start it again.
     Term,
-    /// Writes of the database hang until restored, as on a stuck disk.
     #[serde(rename = "disk-stall")]
     DiskStall,
-    /// Each write of the database takes `delay_ms` longer until restored.
     #[serde(rename = "disk-slow")]
     DiskSlow,
-    /// Writes of the database find no space for `duration_ms`. The node stops serving, and starts
-    /// again when there is space.
     #[serde(rename = "disk-full")]
     DiskFull,
-    /// The Raft port refuses new connections until restored. Open connections stay.
     Deafen,
 }
 
 display_as_json!(FaultAction);
 
 /// The direction in which traffic is dropped, as seen from the failing node.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Direction {
     /// Messages from peers do not arrive.
@@ -389,7 +401,7 @@ pub enum Direction {
 }
 
 /// Body of `POST /admin/fail`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FailRequest {
     pub action: FaultAction,
@@ -405,6 +417,7 @@ pub struct FailRequest {
     /// Only for `crash` and `term`: a node without `--supervise` restarts itself after this many
     /// milliseconds. Default: it stays down.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(maximum = 600000)]
     pub restart_after_ms: Option<u64>,
     /// Only for `disk-slow`: how much longer each write takes, in milliseconds. Default: 800.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -434,7 +447,7 @@ impl FailRequest {
 }
 
 /// Body of `POST /admin/restore`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreRequest {
     /// The node whose faults should end. Default: the node that gets the request.
@@ -444,7 +457,7 @@ pub struct RestoreRequest {
 
 /// Body of `POST /admin/transfer-leader`. Without `to`, the most up-to-date follower becomes the
 /// leader.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TransferRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -452,7 +465,7 @@ pub struct TransferRequest {
 }
 
 /// How to change a member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum MembersAction {
     /// Removes the node from the cluster for good.
@@ -462,7 +475,7 @@ pub enum MembersAction {
 }
 
 /// Body of `POST /admin/members`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MembersRequest {
     pub action: MembersAction,
@@ -470,7 +483,7 @@ pub struct MembersRequest {
 }
 
 /// Body of `POST /admin/form`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FormRequest {
     /// Configured nodes that will never start and never belonged to a cluster.
@@ -478,7 +491,7 @@ pub struct FormRequest {
 }
 
 /// Answer to `POST /admin/records`: what happened to the records.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RestoreResponse {
     /// Number of records that were added to the ledger.
     pub added: u64,
@@ -488,9 +501,9 @@ pub struct RestoreResponse {
     pub conflicts: Vec<RecordId>,
 }
 
-/// Body of `POST /admin/mark-keys`: the keys of a backup's marks. There is no `Debug`, which would
-/// show them.
-#[derive(Clone, Default, Serialize, Deserialize)]
+/// Body of `POST /admin/mark-keys`: the keys of a backup's marks.
+// There is no `Debug`, which would show the keys.
+#[derive(Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MarkKeysRequest {
     /// Encrypted keys, copied from the backup. This cluster's secret must be able to decrypt them.
@@ -502,7 +515,7 @@ pub struct MarkKeysRequest {
 }
 
 /// Answer to the admin calls.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct AdminResponse {
     /// The node that carried out the command or forwarded it to the leader.
     pub node: NodeName,
@@ -514,7 +527,7 @@ pub struct AdminResponse {
 }
 
 /// A completed change of leader.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Transferred {
     pub old_leader: NodeName,
     /// Equal to `old_leader` if that node was the leader already.

@@ -3,6 +3,7 @@
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::analysis::Quality;
 use crate::ident::{NodeName, RecordId, display_as_json};
@@ -20,7 +21,7 @@ pub const DURABILITY: &str = "x-durability";
 pub const BUSY_MS: &str = "x-busy-ms";
 
 /// The file format of a stego image.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {
     Png,
@@ -42,7 +43,7 @@ impl Format {
 }
 
 /// The format that a client asks for.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum WantedFormat {
     /// A JPEG if the cover is one, otherwise a PNG.
@@ -68,7 +69,7 @@ impl FromStr for WantedFormat {
 display_as_json!(WantedFormat);
 
 /// The size of a cover, and how much it can carry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CoverInfo {
     /// Pixels.
     pub width: u32,
@@ -76,16 +77,18 @@ pub struct CoverInfo {
     pub height: u32,
     /// Colour channels, which all carry payload. Alpha never does.
     pub channels: u8,
+    #[schema(maximum = 4)]
     pub lsb_per_channel: u8,
     /// Size in bytes of the largest secret that fits even if it cannot be compressed.
     pub capacity_bytes: u64,
 }
 
 /// How much a cover can carry with one method.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MethodCapacity {
     pub method: Method,
     /// Low bits used in each colour sample.
+    #[schema(minimum = 1, maximum = 4)]
     pub bits: u8,
     /// Size in bytes of the largest secret that fits even if it cannot be compressed.
     pub capacity_bytes: u64,
@@ -96,7 +99,7 @@ pub struct MethodCapacity {
 }
 
 /// Answer to `GET` and `POST /api/capacity`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CapacityResponse {
     /// Capacity with the requested method and bits.
     #[serde(flatten)]
@@ -108,12 +111,11 @@ pub struct CapacityResponse {
     pub methods: Vec<MethodCapacity>,
     /// True if the cover is no JPEG now, but was decoded from one. Changed pixels are then easy to
     /// detect.
-    #[serde(default)]
     pub was_jpeg: bool,
 }
 
 /// Answer to `POST /api/embed`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct EmbedResponse {
     /// The record's id.
     pub request_id: RecordId,
@@ -129,9 +131,10 @@ pub struct EmbedResponse {
     pub note: Option<String>,
     /// Size of the stego image.
     pub payload_size_bytes: u64,
-    /// The stego image in standard base64. The server adds this field after it has serialized the
-    /// others.
+    /// The stego image in standard base64.
+    // The server adds this field after it has serialized the others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(required, content_encoding = "base64", nullable = false)]
     pub stego_image_b64: Option<String>,
     pub durability: Durability,
     /// SHA-256 of the stego image.
@@ -143,20 +146,23 @@ pub struct EmbedResponse {
     pub quality: Option<Quality>,
 }
 
-/// Answer to `POST /api/extract`. `Debug` does not show the secret.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Answer to `POST /api/extract`.
+// `Debug` does not show the secret.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ExtractResponse {
     /// A new id for this answer. The ledger has no record with this id.
     pub request_id: RecordId,
     pub recovered_size_bytes: u64,
     /// The media type, guessed from the content.
     pub recovered_mime: String,
-    /// The original file name, if it was hidden with the secret.
-    #[serde(default)]
+    /// The original file name, if it was hidden with the secret. Do not trust it: the sender may
+    /// have chosen any name.
+    #[schema(required)]
     pub recovered_name: Option<String>,
-    /// The secret in standard base64. The server adds this field after it has serialized the
-    /// others.
+    /// The secret in standard base64.
+    // The server adds this field after it has serialized the others.
     #[serde(skip_serializing_if = "String::is_empty")]
+    #[schema(required, content_encoding = "base64")]
     pub recovered_b64: String,
 }
 
@@ -170,11 +176,12 @@ impl std::fmt::Debug for ExtractResponse {
 }
 
 /// A ledger record as clients see it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecordView {
     #[serde(flatten)]
     pub record: Record,
     /// `record.time_ms` as RFC 3339, in UTC.
+    #[schema(format = DateTime)]
     pub time: String,
 }
 
@@ -187,7 +194,7 @@ impl From<Record> for RecordView {
 }
 
 /// Answer to `POST /api/mark`, if the client asks for JSON.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MarkResponse {
     pub record: RecordView,
     /// Whether a quorum or only one node acknowledged the record.
@@ -195,30 +202,33 @@ pub struct MarkResponse {
     /// True if the ledger already had the record.
     pub replayed: bool,
     /// `image/jpeg` or `image/png`.
+    #[schema(pattern = "^image/(jpeg|png)$")]
     pub media_type: String,
     /// Sentences about what may weaken the mark.
     pub warnings: Vec<String>,
-    /// The marked picture in standard base64. The server adds this field after it has serialized
-    /// the others.
+    /// The marked picture in standard base64.
+    // The server adds this field after it has serialized the others.
     #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[schema(required, content_encoding = "base64")]
     pub picture_b64: String,
 }
 
 /// How a picture was found.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// - `exact`: The file is unchanged.
+/// - `mark`: The picture has an invisible mark of this cluster.
+/// - `looks_like`: The picture has no mark, but looks like pictures in the ledger. This proves
+///   nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Match {
-    /// The file is unchanged.
     Exact,
-    /// The picture has an invisible mark of this cluster.
     Mark,
-    /// The picture has no mark, but looks like pictures in the ledger.
     LooksLike,
     None,
 }
 
 /// Answer to `POST /api/trace`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TraceResponse {
     /// SHA-256 of the picture that was sent.
     pub sha256: Digest,
@@ -231,6 +241,7 @@ pub struct TraceResponse {
     pub mark: Option<MarkId>,
     /// The probability that a picture without a mark gives such a match.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 0, maximum = 1)]
     pub chance: Option<f64>,
     /// How the marked picture was changed. Absent without a mark, or without its record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -238,12 +249,14 @@ pub struct TraceResponse {
 }
 
 /// How a marked picture was changed before it was found.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TraceView {
     /// The share of the marked picture's area that is left, 0 to 1.
+    #[schema(minimum = 0, maximum = 1)]
     pub part: f64,
     /// The size of details in the found picture: 0.5 means half as wide and high as in the marked
     /// picture.
+    #[schema(minimum = 0)]
     pub scale: f64,
     /// By how many degrees the stored pixels were turned clockwise, -180 to 180. Cameras may store
     /// a photograph on its side, and programs that save it again often turn it upright.
@@ -251,16 +264,18 @@ pub struct TraceView {
     /// True if the picture was mirrored left to right, before it was turned.
     pub mirrored: bool,
     /// How much more the width was scaled than the height: 1 if both were scaled equally.
+    #[schema(minimum = 0)]
     pub aspect: f64,
     /// The corners of the found picture as viewers show it, in stored pixels of the marked picture:
     /// top left, top right, bottom right, bottom left. They lie outside the marked picture if
     /// something was added around it, as in a screenshot. Absent if they are not known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<(f64, f64)>>, min_items = 4, max_items = 4)]
     pub corners: Option<[[f64; 2]; 4]>,
 }
 
 /// Answer to `GET /api/records`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecordsResponse {
     /// Ordered by id. For ids that the service creates, this is the order of time.
     pub records: Vec<RecordView>,
@@ -273,14 +288,14 @@ pub struct RecordsResponse {
 }
 
 /// How fresh a read of the ledger must be.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// - `linearizable`: Includes every record that a quorum acknowledged before the read began
+///   (ReadIndex, Raft dissertation, section 6.4).
+/// - `stale`: Includes only the records that this node has, which may be out of date.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Consistency {
-    /// Includes every record that a quorum acknowledged before the read began (ReadIndex, Raft
-    /// dissertation, section 6.4).
     #[default]
     Linearizable,
-    /// Includes only the records that this node has, which may be out of date.
     Stale,
 }
 

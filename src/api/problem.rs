@@ -1,12 +1,14 @@
 //! The body of error answers: a message, a stable code, and the numbers that a client needs.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::codec::MethodCapacity;
-use crate::ident::NodeName;
+use crate::ident::{NodeName, display_as_json};
 
-/// Stable names for errors. Only `http::error` maps them to HTTP statuses.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Stable names for errors.
+// Only `http::error` maps them to HTTP statuses.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Code {
     BadRequest,
@@ -31,21 +33,27 @@ pub enum Code {
     Internal,
 }
 
+display_as_json!(Code);
+
 /// Size of a cover, in pixels.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CoverSize {
+    #[schema(minimum = 1)]
     pub width: u32,
+    #[schema(minimum = 1)]
     pub height: u32,
 }
 
 /// Body of every error answer.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Problem {
     /// A message for people: what failed, and what to do.
     pub error: String,
     pub code: Code,
+    /// With status 413: the size that the request needs, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub needed_bytes: Option<u64>,
+    /// With status 413: the limit or the capacity, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub available_bytes: Option<u64>,
     /// Methods with which this cover would hold the secret, the hardest to detect first.
@@ -55,8 +63,10 @@ pub struct Problem {
     /// method.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cover_size_needed: Option<CoverSize>,
+    /// If this node is not the leader or has no quorum: the leader, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current_leader: Option<NodeName>,
+    /// `HOST:PORT` of the leader's client port, if this node is not the leader but knows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_address: Option<String>,
 }

@@ -1,26 +1,38 @@
 //! Handlers for operator commands: injecting and ending faults, handing over leadership, changing
 //! members, and restoring records. `guard` decides who may send them.
 
-use bytes::Bytes;
-use serde::de::DeserializeOwned;
-
+use super::body::Upload;
 use super::error::HttpError;
-use super::{Answer, Call, multipart, reply};
-use crate::api::cluster::{AdminResponse, MarkKeysRequest};
+use super::filters::{self, AdminRequest};
+use super::{Answer, multipart, reply};
+use crate::api::cluster::{
+    AdminResponse, FailRequest, FormRequest, MarkKeysRequest, MembersRequest, RestoreRequest,
+    RestoreResponse, TransferRequest,
+};
 use crate::ident::TokenName;
 use crate::limits::RECORDS_PAGE_MAX;
 use crate::record::Record;
 use crate::service::operate::{OperateError, Operation};
 use crate::service::{Kind, ServiceError};
 
-/// Largest body of a command, in bytes.
-const BODY_BYTES_MAX: u64 = 16 * 1024;
 /// Largest body of a request to restore records, in bytes. A record takes about 500 bytes.
 const RECORDS_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// Restores records from a backup. The body has one record per line, as JSON.
-pub async fn records(call: Call) -> Answer {
-    let (body, _permit) = call.body(Kind::Other, RECORDS_BYTES_MAX).await?;
+/// Restores records of a backup.
+///
+/// Adds each record whose id is not in the ledger yet. Existing records stay unchanged. Safe to
+/// repeat. The body has at most 1000 records, as in the lines of `GET /api/ledger`.
+#[utoipa::path(
+    post, path = "/admin/records", operation_id = "restore_records", tag = "Admin",
+    request_body(content((String = "application/jsonl"))),
+    responses(
+        (status = 200, description = "The counts and conflicts.", body = RestoreResponse),
+        (status = 500),
+    ),
+)]
+pub async fn records(admin: AdminRequest, upload: Upload) -> Answer {
+    let mut permit = filters::admit(&admin.service, &upload, Kind::Other).await?;
+    let body = multipart::whole(&upload, Some(&mut permit), RECORDS_BYTES_MAX).await?;
     let lines = body.split(|byte| *byte == b'\n').enumerate();
     let lines = lines.filter(|(_, line)| !line.is_empty());
     let parse = |(number, line): (usize, &[u8])| {
@@ -32,62 +44,114 @@ pub async fn records(call: Call) -> Answer {
         let cause = format!("a request may have at most {RECORDS_PAGE_MAX} records");
         return Err(HttpError::BadRequest(cause));
     }
-    let by = call.by.as_ref().map(TokenName::as_str);
+    let by = admin.by.as_ref().map(TokenName::as_str);
     tracing::info!(records = records.len(), by, "an operator restores records of a backup");
-    Ok(reply::ok(&call.service.restore(records).await?))
+    Ok(reply::ok(&admin.service.restore(records).await?))
 }
 
-/// Restores the keys that are needed to read the invisible marks of a backup's records.
-pub async fn mark_keys(call: Call) -> Answer {
-    let body = multipart::whole(&call.upload, None, BODY_BYTES_MAX).await?;
-    let request: MarkKeysRequest = decode(&body)?;
-    let keys = call.service.restore_mark_keys(&request).await?;
-    let by = call.by.as_ref().map(TokenName::as_str);
+/// Restores the keys of a backup's watermarks.
+///
+/// The watermarks of the backup can then be traced. New watermarks still use the first key of this
+/// cluster. Safe to repeat.
+#[utoipa::path(
+    post, path = "/admin/mark-keys", tag = "Admin", request_body = MarkKeysRequest,
+    responses((status = 200, description = "Done.", body = AdminResponse), (status = 500)),
+)]
+pub async fn mark_keys(admin: AdminRequest, request: MarkKeysRequest) -> Answer {
+    let keys = admin.service.restore_mark_keys(&request).await?;
+    let by = admin.by.as_ref().map(TokenName::as_str);
     tracing::info!(keys, by, "an operator restored the keys of a backup's marks");
-    let node = call.service.parts().node.clone();
+    let node = admin.service.parts().node.clone();
     let done = "the keys of the marks are in the ledger".to_owned();
     Ok(reply::ok(&AdminResponse { node, done, transfer: None }))
 }
 
-/// Passes a command to the node. The last part of the path names the command.
-pub async fn operate(call: Call) -> Answer {
-    let body = multipart::whole(&call.upload, None, BODY_BYTES_MAX).await?;
-    let name = call.last_part();
-    let operation = match name {
-        "fail" => Operation::Fail(decode(&body)?),
-        "form" => Operation::Form(decode(&body)?),
-        "members" => Operation::Members(decode(&body)?),
-        "restore" if body.is_empty() => Operation::Restore(Default::default()),
-        "restore" => Operation::Restore(decode(&body)?),
-        _ if body.is_empty() => Operation::TransferLeader(Default::default()),
-        _ => Operation::TransferLeader(decode(&body)?),
-    };
-    let node = &call.service.parts().node;
-    match call.service.operate(operation, call.by.clone()).await {
+/// Injects a fault into a node.
+///
+/// The node forwards a request for another node.
+#[utoipa::path(
+    post, path = "/admin/fail", tag = "Admin", request_body = FailRequest,
+    responses((status = 200, description = "Done.", body = AdminResponse)),
+)]
+pub async fn fail(admin: AdminRequest, request: FailRequest) -> Answer {
+    operate(admin, Operation::Fail(request)).await
+}
+
+/// Ends the injected faults of a node.
+///
+/// The node forwards a request for another node.
+#[utoipa::path(
+    post, path = "/admin/restore", tag = "Admin", request_body = Option<RestoreRequest>,
+    responses((status = 200, description = "Done.", body = AdminResponse)),
+)]
+pub async fn restore(admin: AdminRequest, request: RestoreRequest) -> Answer {
+    operate(admin, Operation::Restore(request)).await
+}
+
+/// Forms the first cluster without some of the configured nodes.
+///
+/// Accepted by any node that waits for the others. Use this only for nodes that will never start
+/// and never belonged to a cluster. If such a node has records, the new cluster cannot reach them.
+/// Responds with 400 and changes nothing if a reachable node belongs to a cluster, if a node in
+/// `without` is reachable, or if no majority of the configured nodes takes part.
+#[utoipa::path(
+    post, path = "/admin/form", tag = "Admin", request_body = FormRequest,
+    responses((status = 200, description = "Done.", body = AdminResponse)),
+)]
+pub async fn form(admin: AdminRequest, request: FormRequest) -> Answer {
+    operate(admin, Operation::Form(request)).await
+}
+
+/// Removes a member, or makes a learner a voter.
+///
+/// Accepted by any node; followers forward the request to the leader. A removed member can never
+/// rejoin with its old data directory. Responds with 400 and changes nothing if there is no such
+/// member, if it is the leader, or if the remaining voters that respond are no majority.
+#[utoipa::path(
+    post, path = "/admin/members", tag = "Admin", request_body = MembersRequest,
+    responses((status = 200, description = "Done.", body = AdminResponse), (status = 307)),
+)]
+pub async fn members(admin: AdminRequest, request: MembersRequest) -> Answer {
+    operate(admin, Operation::Members(request)).await
+}
+
+/// Transfers leadership to another node.
+///
+/// Accepted by any node; followers forward the request to the leader. The response comes when the
+/// new leader leads. Without `to`, the best voter takes over: one that responds, has a healthy
+/// disk, and has the most current log. Responds with 400 if `to` is not a voter. Responds with 503
+/// if no voter can lead now, or if `to` cannot. In that case nothing was changed, unless the
+/// response says otherwise.
+#[utoipa::path(
+    post, path = "/admin/transfer-leader", tag = "Admin", request_body = Option<TransferRequest>,
+    responses((status = 200, description = "Done.", body = AdminResponse), (status = 307)),
+)]
+pub async fn transfer_leader(admin: AdminRequest, request: TransferRequest) -> Answer {
+    operate(admin, Operation::TransferLeader(request)).await
+}
+
+/// Passes an operation to the node.
+async fn operate(admin: AdminRequest, operation: Operation) -> Answer {
+    let node = &admin.service.parts().node;
+    match admin.service.operate(operation, admin.by).await {
         Ok(done) => Ok(reply::ok(&AdminResponse {
             node: done.by.unwrap_or_else(|| node.clone()),
             done: done.sentence,
             transfer: done.transfer,
         })),
         Err(ServiceError::Operate(OperateError::NotLeader)) => {
-            let status = call.service.status();
+            let status = admin.service.status();
             // A node that has just lost the leadership must not redirect clients to itself.
             let elsewhere = status.leader_id.as_ref() != Some(node);
             let address = status.leader_address.clone().filter(|_| elsewhere);
-            // A client behind a proxy cannot reach the leader's own address.
-            let target =
-                address.as_ref().filter(|_| !call.head.headers.contains_key("x-forwarded-for"));
+            let target = address.as_ref().zip(admin.redirect_path);
             Err(HttpError::NotLeader {
                 leader: status.leader_id.clone(),
                 // A URL without a scheme uses the scheme of the request (RFC 3986, section 4.2).
-                redirect: target.map(|address| format!("//{address}/admin/{name}")),
+                redirect: target.map(|(address, path)| format!("//{address}{}", path.as_str())),
                 address,
             })
         }
         Err(error) => Err(error.into()),
     }
-}
-
-fn decode<T: DeserializeOwned>(body: &Bytes) -> Result<T, HttpError> {
-    serde_json::from_slice(body).map_err(|error| HttpError::BadRequest(format!("body: {error}")))
 }

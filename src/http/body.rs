@@ -77,6 +77,7 @@ pub struct Upload {
     /// The client waits for `100 Continue` before it sends (RFC 9110, section 10.1.1).
     expects_continue: bool,
     declared_bytes: Option<u64>,
+    content_type: Option<http::HeaderValue>,
 }
 
 /// Why reading stopped before the end of the body.
@@ -111,7 +112,13 @@ impl Upload {
             bounds,
             expects_continue: headers.contains_key(http::header::EXPECT),
             declared_bytes,
+            content_type: headers.get(http::header::CONTENT_TYPE).cloned(),
         }
+    }
+
+    /// Returns the multipart boundary, or `None` if the body is not a form.
+    pub fn boundary(&self) -> Option<String> {
+        multer::parse_boundary(self.content_type.as_ref()?.to_str().ok()?).ok()
     }
 
     /// Returns the body in pieces, as they arrive.

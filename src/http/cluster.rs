@@ -1,43 +1,102 @@
 //! Handlers for status, health checks and metrics.
 
 use http::StatusCode;
-use serde_json::json;
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::error::HttpError;
-use super::{Answer, Call, reply};
+use super::{Answer, reply};
+use crate::api::cluster::{ClusterStatus, NodeReport};
+use crate::ident::NodeName;
+use crate::service::Service;
 
-pub async fn status(call: Call) -> Answer {
-    call.service.note_reader();
-    Ok(reply::ok(&*call.service.status()))
+#[derive(Serialize, ToSchema)]
+struct Liveness {
+    #[schema(pattern = "^ok$")]
+    status: &'static str,
+    node: NodeName,
+    version: &'static str,
 }
 
-pub async fn node(call: Call) -> Answer {
-    Ok(reply::ok(&call.service.about().await))
+#[derive(Serialize, ToSchema)]
+struct Readiness {
+    #[schema(pattern = "^ready$")]
+    status: &'static str,
+    #[schema(required)]
+    leader: Option<NodeName>,
+    /// The node reaches no quorum, and acknowledges records with the durability `local`.
+    solo: bool,
 }
 
-pub async fn healthz(call: Call) -> Answer {
-    let node = &call.service.parts().node;
-    Ok(reply::ok(&json!({ "status": "ok", "node": node, "version": env!("CARGO_PKG_VERSION") })))
+#[derive(Serialize, ToSchema)]
+struct Leadership {
+    #[schema(pattern = "^leader$")]
+    status: &'static str,
+    node: NodeName,
 }
 
-pub async fn readyz(call: Call) -> Answer {
-    let status = call.service.status();
-    let node = &call.service.parts().node;
+/// Returns the state of the cluster, as this node sees it.
+#[utoipa::path(
+    method(get, head), path = "/cluster/status", tag = "Cluster",
+    responses(
+        (status = 200, description = "At most one status interval old.", body = ClusterStatus),
+    ),
+)]
+pub async fn status(service: Service) -> Answer {
+    service.note_reader();
+    Ok(reply::ok(&*service.status()))
+}
+
+/// Returns this node's settings and the resources of its machine.
+#[utoipa::path(
+    method(get, head), path = "/cluster/node", tag = "Cluster",
+    responses((status = 200, description = "The node's report.", body = NodeReport)),
+)]
+pub async fn node(service: Service) -> Answer {
+    Ok(reply::ok(&service.about().await))
+}
+
+/// Checks that the process is alive.
+#[utoipa::path(
+    method(get, head), path = "/healthz", tag = "Health",
+    responses((status = 200, description = "The check succeeded.", body = Liveness)),
+)]
+pub async fn healthz(service: Service) -> Answer {
+    let node = service.parts().node.clone();
+    Ok(reply::ok(&Liveness { status: "ok", node, version: env!("CARGO_PKG_VERSION") }))
+}
+
+/// Checks that this node can serve, with a quorum or alone.
+#[utoipa::path(
+    method(get, head), path = "/readyz", tag = "Health",
+    responses((status = 200, description = "The node can serve.", body = Readiness)),
+)]
+pub async fn readyz(service: Service) -> Answer {
+    let status = service.status();
+    let node = &service.parts().node;
     let unhealthy = status.nodes.iter().any(|own| own.id == *node && !own.healthy);
-    if (status.quorum && !unhealthy) || call.service.serves_alone() {
-        let alone = !status.quorum;
-        let leader = &status.leader_id;
-        Ok(reply::ok(&json!({ "status": "ready", "leader": leader, "solo": alone })))
+    if (status.quorum && !unhealthy) || service.serves_alone() {
+        let leader = status.leader_id.clone();
+        Ok(reply::ok(&Readiness { status: "ready", leader, solo: !status.quorum }))
     } else {
         Err(HttpError::NotReady)
     }
 }
 
-pub async fn leaderz(call: Call) -> Answer {
-    if call.service.leads() {
-        return Ok(reply::ok(&json!({ "status": "leader", "node": call.service.parts().node })));
+/// Checks that this node is the leader.
+///
+/// For load balancers. A 503 response names the leader, if one is known. A node that serves alone
+/// also responds with 503. Otherwise a load balancer could send all requests to one side of a
+/// partition.
+#[utoipa::path(
+    method(get, head), path = "/leaderz", tag = "Health",
+    responses((status = 200, description = "The check succeeded.", body = Leadership)),
+)]
+pub async fn leaderz(service: Service) -> Answer {
+    if service.leads() {
+        return Ok(reply::ok(&Leadership { status: "leader", node: service.parts().node.clone() }));
     }
-    let status = call.service.status();
+    let status = service.status();
     Err(HttpError::NotLeader {
         leader: status.leader_id.clone(),
         address: status.leader_address.clone(),
@@ -45,8 +104,13 @@ pub async fn leaderz(call: Call) -> Answer {
     })
 }
 
-pub async fn metrics(call: Call) -> Answer {
-    let parts = call.service.parts();
+/// Returns the metrics as Prometheus text.
+#[utoipa::path(
+    method(get, head), path = "/metrics", tag = "Health",
+    responses((status = 200, description = "Text exposition format 0.0.4.", body = String)),
+)]
+pub async fn metrics(service: Service) -> Answer {
+    let parts = service.parts();
     parts.metrics.count_messages(&parts.traffic);
     let text = parts.metrics.render();
     Ok(reply::bytes(StatusCode::OK, "text/plain; version=0.0.4", text.into()))

@@ -20,6 +20,9 @@ use crate::service::operate::OperateError;
 use crate::stego::StegoError;
 use crate::trust::access::Role;
 
+/// `WWW-Authenticate` of every 401 (RFC 6750, section 3).
+pub const CHALLENGE: &str = "Bearer realm=\"stegcluster\"";
+
 /// Why a request failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum HttpError {
@@ -76,10 +79,10 @@ pub enum HttpError {
     StrangeHost { host: String },
     #[error("this node was paused by POST /admin/fail; use another node, or POST /admin/restore")]
     Faulted,
-    #[error("there is nothing at this path; GET /openapi.json lists the calls")]
+    #[error("there is nothing at this path; GET /openapi.json lists the routes")]
     NoSuchPath,
-    #[error("this path takes only {allowed}; GET /openapi.json lists the calls")]
-    WrongMethod { allowed: String },
+    #[error("this path takes only {allowed}; GET /openapi.json lists the routes")]
+    WrongMethod { allowed: &'static str },
     #[error("send the body as multipart/form-data")]
     NotMultipart,
     #[error("this node is not the leader")]
@@ -88,82 +91,71 @@ pub enum HttpError {
     NotReady,
 }
 
-/// When a client may try again: soon, after a fixed time, or when the jobs in the queue are done.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Again {
-    Soon,
-    In(Duration),
-    WhenDone,
-}
+impl warp::reject::Reject for HttpError {}
 
-/// The wait for [`Again::Soon`], in seconds.
-const SOON_S: u64 = 1;
-
-impl Again {
-    /// Returns the value of the header `Retry-After`, in whole seconds.
-    fn after_s(self, queue: Duration) -> u64 {
-        let wait = match self {
-            Self::Soon => return SOON_S,
-            Self::In(wait) => wait,
-            Self::WhenDone => queue,
-        };
-        let s = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
-        s.clamp(SOON_S, limits::RETRY_AFTER_S_MAX)
+impl HttpError {
+    /// Returns a function that turns a parser's error into a 400 that names `part` of the request.
+    pub fn invalid<E: std::fmt::Display>(part: &str) -> impl Fn(E) -> Self {
+        move |error| Self::BadRequest(format!("{part}: {error}"))
     }
 }
 
-/// Returns the status, the error code, and when the client may try again.
-fn classify(error: &HttpError) -> (StatusCode, Code, Option<Again>) {
+/// Returns `Retry-After` in seconds. `queue` is the expected wait for a codec thread.
+fn retry_after_s(error: &HttpError, code: Code, queue: Duration) -> u64 {
+    let wait = match error {
+        HttpError::Guessing { wait } => *wait,
+        HttpError::Service(ServiceError::Operate(_)) => Duration::ZERO,
+        HttpError::Service(_) if code == Code::Busy => queue,
+        _ => Duration::ZERO,
+    };
+    (wait.as_secs() + u64::from(wait.subsec_nanos() > 0)).clamp(1, limits::RETRY_AFTER_S_MAX)
+}
+
+/// Returns the status and the error code.
+fn classify(error: &HttpError) -> (StatusCode, Code) {
     use StatusCode as S;
-    let soon = Some(Again::Soon);
     match error {
         HttpError::Service(error) => classify_service(error),
-        HttpError::BadRequest(_) => (S::BAD_REQUEST, Code::BadRequest, None),
-        HttpError::BodyTooLarge => (S::PAYLOAD_TOO_LARGE, Code::TooLarge, None),
-        HttpError::BodyTooSlow => (S::REQUEST_TIMEOUT, Code::RequestTimeout, None),
-        HttpError::TargetTooLong => (S::URI_TOO_LONG, Code::TooLarge, None),
-        HttpError::Streams(Crowded::All) => (S::SERVICE_UNAVAILABLE, Code::Busy, soon),
-        HttpError::Guessing { wait } => (S::TOO_MANY_REQUESTS, Code::Busy, Some(Again::In(*wait))),
-        HttpError::Streams(Crowded::Client) => (S::TOO_MANY_REQUESTS, Code::Busy, soon),
+        HttpError::BadRequest(_) => (S::BAD_REQUEST, Code::BadRequest),
+        HttpError::BodyTooLarge => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
+        HttpError::BodyTooSlow => (S::REQUEST_TIMEOUT, Code::RequestTimeout),
+        HttpError::TargetTooLong => (S::URI_TOO_LONG, Code::TooLarge),
+        HttpError::Streams(Crowded::All) => (S::SERVICE_UNAVAILABLE, Code::Busy),
+        HttpError::Guessing { .. } => (S::TOO_MANY_REQUESTS, Code::Busy),
+        HttpError::Streams(Crowded::Client) => (S::TOO_MANY_REQUESTS, Code::Busy),
         HttpError::NotLocal
         | HttpError::ForeignOrigin
         | HttpError::StrangeHost { .. }
-        | HttpError::RoleTooSmall { .. } => (S::FORBIDDEN, Code::Forbidden, None),
+        | HttpError::RoleTooSmall { .. } => (S::FORBIDDEN, Code::Forbidden),
         HttpError::NoOwnToken { .. } | HttpError::NoToken { .. } | HttpError::UnknownToken => {
-            (S::UNAUTHORIZED, Code::Unauthorized, None)
+            (S::UNAUTHORIZED, Code::Unauthorized)
         }
-        HttpError::Faulted => (S::SERVICE_UNAVAILABLE, Code::Faulted, soon),
-        HttpError::NoSuchPath => (S::NOT_FOUND, Code::NotFound, None),
-        HttpError::WrongMethod { .. } => (S::METHOD_NOT_ALLOWED, Code::MethodNotAllowed, None),
-        HttpError::NotMultipart => (S::BAD_REQUEST, Code::BadRequest, None),
-        HttpError::NotLeader { redirect: Some(_), .. } => {
-            (S::TEMPORARY_REDIRECT, Code::NotLeader, None)
-        }
-        HttpError::NotLeader { redirect: None, .. } => {
-            (S::SERVICE_UNAVAILABLE, Code::NotLeader, soon)
-        }
-        HttpError::NotReady => (S::SERVICE_UNAVAILABLE, Code::NotReady, soon),
+        HttpError::Faulted => (S::SERVICE_UNAVAILABLE, Code::Faulted),
+        HttpError::NoSuchPath => (S::NOT_FOUND, Code::NotFound),
+        HttpError::WrongMethod { .. } => (S::METHOD_NOT_ALLOWED, Code::MethodNotAllowed),
+        HttpError::NotMultipart => (S::BAD_REQUEST, Code::BadRequest),
+        HttpError::NotLeader { redirect: Some(_), .. } => (S::TEMPORARY_REDIRECT, Code::NotLeader),
+        HttpError::NotLeader { redirect: None, .. } => (S::SERVICE_UNAVAILABLE, Code::NotLeader),
+        HttpError::NotReady => (S::SERVICE_UNAVAILABLE, Code::NotReady),
     }
 }
 
-fn classify_service(error: &ServiceError) -> (StatusCode, Code, Option<Again>) {
+fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
     use StatusCode as S;
-    let soon = Some(Again::Soon);
-    let when_done = Some(Again::WhenDone);
     match error {
         ServiceError::Late { .. } | ServiceError::Stego(StegoError::NoRoom) => {
-            (S::SERVICE_UNAVAILABLE, Code::Busy, when_done)
+            (S::SERVICE_UNAVAILABLE, Code::Busy)
         }
-        ServiceError::TooCostly { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge, None),
-        ServiceError::IdempotencyConflict { .. } => (S::CONFLICT, Code::IdempotencyConflict, None),
+        ServiceError::TooCostly { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
+        ServiceError::IdempotencyConflict { .. } => (S::CONFLICT, Code::IdempotencyConflict),
         ServiceError::RecordNotFound { .. } | ServiceError::NoSuchPicture { .. } => {
-            (S::NOT_FOUND, Code::NotFound, None)
+            (S::NOT_FOUND, Code::NotFound)
         }
         ServiceError::SealedElsewhere
         | ServiceError::MarkKey(_)
-        | ServiceError::TooManyMarkKeys { .. } => (S::BAD_REQUEST, Code::BadRequest, None),
+        | ServiceError::TooManyMarkKeys { .. } => (S::BAD_REQUEST, Code::BadRequest),
         ServiceError::Stego(error) => classify_stego(error),
-        ServiceError::Panicked => (S::INTERNAL_SERVER_ERROR, Code::Internal, None),
+        ServiceError::Panicked => (S::INTERNAL_SERVER_ERROR, Code::Internal),
         ServiceError::Stopping
         | ServiceError::Submit(
             SubmitError::NotReady
@@ -172,62 +164,60 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code, Option<Again>) {
             | SubmitError::Journal(JournalError::Closed),
         )
         | ServiceError::Operate(OperateError::Unavailable(_) | OperateError::Stopped) => {
-            (S::SERVICE_UNAVAILABLE, Code::NotReady, soon)
+            (S::SERVICE_UNAVAILABLE, Code::NotReady)
         }
         ServiceError::Submit(SubmitError::Journal(JournalError::Full { .. })) => {
-            (S::SERVICE_UNAVAILABLE, Code::JournalFull, soon)
+            (S::SERVICE_UNAVAILABLE, Code::JournalFull)
         }
         ServiceError::Submit(
             SubmitError::NoQuorum { .. } | SubmitError::Unwell { .. } | SubmitError::Solo,
-        ) => (S::SERVICE_UNAVAILABLE, Code::NoQuorum, soon),
+        ) => (S::SERVICE_UNAVAILABLE, Code::NoQuorum),
         ServiceError::Submit(SubmitError::Journal(JournalError::Store(error)))
         | ServiceError::Store(error) => classify_store(error),
-        ServiceError::Operate(OperateError::Refused(_)) => (S::BAD_REQUEST, Code::BadRequest, None),
-        ServiceError::Operate(OperateError::NotLeader) => {
-            (S::SERVICE_UNAVAILABLE, Code::NotLeader, soon)
-        }
-        ServiceError::Operate(OperateError::Busy) => (S::SERVICE_UNAVAILABLE, Code::Busy, soon),
+        ServiceError::Operate(OperateError::Refused(_)) => (S::BAD_REQUEST, Code::BadRequest),
+        ServiceError::Operate(OperateError::NotLeader) => (S::SERVICE_UNAVAILABLE, Code::NotLeader),
+        ServiceError::Operate(OperateError::Busy) => (S::SERVICE_UNAVAILABLE, Code::Busy),
     }
 }
 
-fn classify_store(error: &StoreError) -> (StatusCode, Code, Option<Again>) {
+fn classify_store(error: &StoreError) -> (StatusCode, Code) {
     match error {
         StoreError::Io(_)
         | StoreError::Full(_)
         | StoreError::Locked(_)
         | StoreError::Corrupt { .. }
-        | StoreError::Lost { .. } => (StatusCode::INTERNAL_SERVER_ERROR, Code::Internal, None),
+        | StoreError::Lost { .. } => (StatusCode::INTERNAL_SERVER_ERROR, Code::Internal),
     }
 }
 
-fn classify_stego(error: &StegoError) -> (StatusCode, Code, Option<Again>) {
+fn classify_stego(error: &StegoError) -> (StatusCode, Code) {
     use StatusCode as S;
     match error {
         StegoError::NotAPicture { .. } | StegoError::UnsuitableJpeg { .. } => {
-            (S::UNSUPPORTED_MEDIA_TYPE, Code::NotAPicture, None)
+            (S::UNSUPPORTED_MEDIA_TYPE, Code::NotAPicture)
         }
         StegoError::TooManyPixels { .. }
         | StegoError::TooLarge { .. }
-        | StegoError::SecretTooLarge { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge, None),
-        StegoError::NoRoom => (S::SERVICE_UNAVAILABLE, Code::Busy, Some(Again::WhenDone)),
-        StegoError::CoverTooSmall { .. } => (S::PAYLOAD_TOO_LARGE, Code::CoverTooSmall, None),
-        StegoError::TooSmallToMark { .. } => (S::UNPROCESSABLE_ENTITY, Code::PictureTooSmall, None),
+        | StegoError::SecretTooLarge { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
+        StegoError::NoRoom => (S::SERVICE_UNAVAILABLE, Code::Busy),
+        StegoError::CoverTooSmall { .. } => (S::PAYLOAD_TOO_LARGE, Code::CoverTooSmall),
+        StegoError::TooSmallToMark { .. } => (S::UNPROCESSABLE_ENTITY, Code::PictureTooSmall),
         StegoError::NoPayload | StegoError::UnsupportedVersion { .. } => {
-            (S::UNPROCESSABLE_ENTITY, Code::NoPayload, None)
+            (S::UNPROCESSABLE_ENTITY, Code::NoPayload)
         }
         StegoError::UnsupportedMethod
         | StegoError::CoverNotJpeg
         | StegoError::OtherFormat { .. }
         | StegoError::UnsupportedBits { .. }
         | StegoError::OneBitOnly { .. }
-        | StegoError::PassphraseLength { .. } => (S::BAD_REQUEST, Code::BadRequest, None),
+        | StegoError::PassphraseLength { .. } => (S::BAD_REQUEST, Code::BadRequest),
     }
 }
 
 /// Turns an error into a response, with details that help the client to act. `queue` is the
 /// expected wait for a codec thread.
 pub fn respond(error: &HttpError, queue: Duration) -> Response {
-    let (status, code, again) = classify(error);
+    let (status, code) = classify(error);
     if status == StatusCode::INTERNAL_SERVER_ERROR {
         tracing::error!(cause = %error, "a request failed");
     }
@@ -263,7 +253,7 @@ pub fn respond(error: &HttpError, queue: Duration) -> Response {
         }
         HttpError::WrongMethod { allowed } => header = Some((ALLOW, allowed)),
         _ if status == StatusCode::UNAUTHORIZED => {
-            header = Some((WWW_AUTHENTICATE, "Bearer realm=\"stegcluster\""));
+            header = Some((WWW_AUTHENTICATE, CHALLENGE));
         }
         _ => {}
     }
@@ -273,8 +263,8 @@ pub fn respond(error: &HttpError, queue: Duration) -> Response {
     {
         response.headers_mut().insert(name, value);
     }
-    if let Some(again) = again {
-        response.headers_mut().insert(RETRY_AFTER, again.after_s(queue).into());
+    if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
+        response.headers_mut().insert(RETRY_AFTER, retry_after_s(error, code, queue).into());
     }
     response
 }
@@ -319,7 +309,7 @@ mod tests {
             (HttpError::ForeignOrigin, 403, false),
             (HttpError::RoleTooSmall { has: Role::Read, needed: Role::Admin }, 403, false),
             (HttpError::NoSuchPath, 404, false),
-            (HttpError::WrongMethod { allowed: "GET".into() }, 405, false),
+            (HttpError::WrongMethod { allowed: "GET" }, 405, false),
             (HttpError::BodyTooSlow, 408, false),
             (HttpError::BodyTooLarge, 413, false),
             (HttpError::TargetTooLong, 414, false),

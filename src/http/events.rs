@@ -9,14 +9,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
+use http::HeaderMap;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_stream::wrappers::{BroadcastStream, errors::BroadcastStreamRecvError};
+use utoipa::IntoParams;
 
 use super::error::HttpError;
-use super::{Answer, Call, reply};
+use super::{Answer, reply};
 use crate::api::cluster::{ClusterStatus, NodeStatus, TrafficReport};
 use crate::clock;
+use crate::host::net::crowd::Place;
 use crate::ident::Term;
 use crate::limits::EVENTS_HISTORY_MAX;
 use crate::observe::events::{Change, Event, Numbered};
@@ -29,10 +32,15 @@ const CALM_INTERVAL: Duration = Duration::from_millis(100);
 /// How often to send an empty comment. Proxies would otherwise close an idle connection.
 const COMMENT_INTERVAL: Duration = Duration::from_secs(15);
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
-struct EventsQuery {
+#[into_params(parameter_in = Query)]
+pub struct EventsQuery {
+    /// How many past changes to send first, oldest first.
+    #[param(maximum = 500, default = 0)]
     history: Option<usize>,
+    /// 1 to receive `traffic` events too.
+    #[param(maximum = 1, default = 0)]
     traffic: Option<u8>,
 }
 
@@ -45,10 +53,30 @@ fn frame(name: &str, data: &impl Serialize, id: Option<String>) -> Frame {
     Ok(format!("event:{name}\ndata:{data}\n{id}\n").into())
 }
 
-pub async fn events(call: Call) -> Answer {
-    let query: EventsQuery = call.query()?;
-    let (service, place) = (&call.service, call.stream_place()?);
-    let last = call.head.headers.get("last-event-id").and_then(|last| last.to_str().ok());
+/// Subscribes to server-sent events.
+///
+/// The event `status` contains a ClusterStatus as JSON. It is sent at the start, at once after a
+/// change of the leader or of a node's health, and otherwise at most every 100 ms. The event
+/// `change` contains an Event as JSON, and has an `id`. The event `traffic` contains a
+/// TrafficReport as JSON. It is sent every 100 ms if this node sent messages to others, and at once
+/// for election messages.
+///
+/// `Last-Event-ID` is the `id` of the last change that the client received. The later changes are
+/// then sent first, and `history` is ignored.
+#[utoipa::path(
+    method(get, head), path = "/cluster/events", tag = "Cluster",
+    params(EventsQuery, ("Last-Event-ID" = Option<String>, Header, nullable = false)),
+    responses(
+        (status = 200, description = "An endless stream.", content((String = "text/event-stream"))),
+    ),
+)]
+pub async fn events(
+    service: Service,
+    headers: HeaderMap,
+    query: EventsQuery,
+    place: Place,
+) -> Answer {
+    let last = headers.get("last-event-id").and_then(|last| last.to_str().ok());
     let history = query.history.unwrap_or(0);
     if history > EVENTS_HISTORY_MAX {
         let most = format!("history must be 0 to {EVENTS_HISTORY_MAX}");
@@ -73,7 +101,7 @@ pub async fn events(call: Call) -> Answer {
     });
     // Send waiting changes before states and traffic.
     let all = stream::select_with_strategy(
-        changes(service, history, last),
+        changes(&service, history, last),
         stream::select(shown, comments),
         |(): &mut ()| stream::PollNext::Left,
     );

@@ -9,7 +9,6 @@ use http::{Method, Version};
 
 use super::Context;
 use super::error::HttpError;
-use super::guesses::TooMany;
 use super::origin::{self, Origin};
 use super::owner;
 use crate::ident::TokenName;
@@ -17,7 +16,7 @@ use crate::trust::access::{Holder, Role};
 
 /// Returns the role that a call needs, or `None` if it never needs a token. Without a tokens file,
 /// only calls with [`Role::Admin`] are checked.
-fn role_for(method: &Method, path: &str) -> Option<Role> {
+pub(super) fn role_for(method: &Method, path: &str) -> Option<Role> {
     let reads = method == Method::GET || method == Method::HEAD;
     // Skip empty parts, so that extra slashes cannot bypass the check.
     let mut parts = path.split('/').filter(|part| !part.is_empty());
@@ -105,7 +104,7 @@ pub(super) fn allow(
         Some(token) => {
             let holder = context.access.holder_of(token);
             let judged = context.guesses.judge(client.ip(), holder.as_ref());
-            judged.map_err(|TooMany { wait }| HttpError::Guessing { wait })?;
+            judged.map_err(|wait| HttpError::Guessing { wait })?;
             match holder {
                 None => Err(HttpError::UnknownToken),
                 Some(Holder { role: has, .. }) if has < needed => {
@@ -127,12 +126,9 @@ pub(super) fn allow(
 /// Returns the token from the header `Authorization: Bearer TOKEN` (RFC 6750, section 2.1).
 pub(super) fn bearer(headers: &HeaderMap) -> Result<Option<&str>, HttpError> {
     let Some(value) = headers.get(AUTHORIZATION) else { return Ok(None) };
-    let text = value.to_str().map_err(|_| HttpError::UnknownToken)?;
-    let (scheme, token) = text.split_once(' ').ok_or(HttpError::UnknownToken)?;
-    if scheme.eq_ignore_ascii_case("bearer") {
-        Ok(Some(token.trim()))
-    } else {
-        Err(HttpError::UnknownToken)
+    match value.to_str().ok().and_then(|text| text.split_once(' ')) {
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => Ok(Some(token.trim())),
+        _ => Err(HttpError::UnknownToken),
     }
 }
 

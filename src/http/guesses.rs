@@ -32,20 +32,13 @@ struct Client {
     right: BTreeSet<Option<TokenName>>,
 }
 
-/// This address sent too many wrong tokens.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TooMany {
-    /// How long the client must wait before its next token is checked.
-    pub wait: Duration,
-}
-
 impl Guesses {
     /// Decides whether a client may learn if its token is valid. `holder` is `None` for a wrong
     /// token.
     ///
     /// # Errors
-    /// Too many wrong tokens came from this address.
-    pub fn judge(&self, from: IpAddr, holder: Option<&Holder>) -> Result<(), TooMany> {
+    /// Too many wrong tokens came from this address. The error is how long it must wait.
+    pub fn judge(&self, from: IpAddr, holder: Option<&Holder>) -> Result<(), Duration> {
         let now = clock::now();
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
         let mut from = household(from);
@@ -63,7 +56,7 @@ impl Guesses {
         let most = GUESSES_PAUSE * GUESSES_MAX;
         let owed = client.forgotten.saturating_duration_since(now) + GUESSES_PAUSE;
         if owed > most {
-            return Err(TooMany { wait: owed - most });
+            return Err(owed - most);
         }
         if let Some(holder) = holder {
             client.right.insert(holder.name.clone());
@@ -99,7 +92,7 @@ mod tests {
             guesses.judge(guesser, None).unwrap();
         }
         let refused = guesses.judge(guesser, None).unwrap_err();
-        assert!(refused.wait <= GUESSES_PAUSE && !refused.wait.is_zero(), "{refused:?}");
+        assert!(refused <= GUESSES_PAUSE && !refused.is_zero(), "{refused:?}");
         assert!(guesses.judge(guesser, Some(&unknown)).is_err(), "it would tell of a right guess");
         guesses.judge(guesser, Some(&known)).unwrap();
         guesses.judge(other, None).unwrap();

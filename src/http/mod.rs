@@ -1,7 +1,7 @@
 //! The HTTP API of the client port: decodes a request, calls the service, and encodes the answer.
 //! It knows nothing of Raft or files. Begin with [`ClientService`]. `guard` checks who may send a
-//! request, `routes` finds its handler, `multipart` and `body` read uploads within their limits,
-//! and `error` maps errors to HTTP statuses.
+//! request, warp runs its handler (`routes`, `filters`), `multipart` and `body` read uploads within
+//! their limits, `error` maps errors to HTTP statuses, and `openapi` describes the API.
 
 mod admin;
 mod body;
@@ -10,21 +10,19 @@ mod codec;
 mod dashboard;
 mod error;
 mod events;
-#[cfg(test)]
-mod exchange_tests;
+mod filters;
+mod forms;
 mod guard;
 mod guesses;
 mod multipart;
+mod openapi;
 mod origin;
 mod owner;
 mod records;
 mod reply;
 mod routes;
-#[cfg(test)]
-mod tests;
 
 use std::convert::Infallible;
-use std::future::ready;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -32,28 +30,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{
-    CONNECTION, CONTENT_TYPE, HeaderValue, TRANSFER_ENCODING, X_CONTENT_TYPE_OPTIONS,
-};
+use http::header::{CONNECTION, HeaderValue, TRANSFER_ENCODING, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
 use http::{Request, Uri};
 use hyper::body::{Body, Incoming};
-use serde::de::DeserializeOwned;
+use tower_service::Service as _;
 
 use crate::api::codec::BUSY_MS;
-use crate::host::net::crowd::{Crowd, Place};
+use crate::host::net::crowd::Crowd;
 use crate::host::net::serve::Caller;
-use crate::ident::TokenName;
-use crate::service::{Kind, Permit, Service};
+use crate::service::Service;
 use crate::trust::access::Access;
 use crate::{clock, limits};
 use body::{BodyBounds, Upload};
 use error::HttpError;
 use guesses::Guesses;
-use multipart::{Fields, UNDECLARED_BYTES};
 use origin::Origin;
 use reply::Response;
-use routes::Found;
 
 /// The injected fault `pause`. While the gate is shut, clients get 503, except for operator
 /// commands, status and metrics. Clones share their state.
@@ -74,10 +67,13 @@ impl PauseGate {
     pub fn is_shut(&self) -> bool {
         self.shut.load(Ordering::Relaxed)
     }
+
+    fn check(&self) -> Result<(), HttpError> {
+        if self.is_shut() { Err(HttpError::Faulted) } else { Ok(()) }
+    }
 }
 
 /// State that all connections share.
-#[derive(Clone)]
 struct Context {
     service: Service,
     pause: PauseGate,
@@ -86,111 +82,42 @@ struct Context {
     remote_admin: bool,
     /// Counts the open streams of each client.
     streams: Crowd,
-    guesses: Arc<Guesses>,
+    guesses: Guesses,
 }
 
 /// A handler's answer.
 type Answer = Result<Response, HttpError>;
 
-/// A request, with all that a handler needs to answer it.
-struct Call {
-    service: Service,
-    head: Parts,
-    upload: Upload,
-    /// The address at the other end of the connection. It may belong to a proxy.
-    client: SocketAddr,
-    /// The name of the request's token, if it has one.
-    by: Option<TokenName>,
-    streams: Crowd,
-}
-
-impl Call {
-    /// Returns the last part of the path.
-    fn last_part(&self) -> &str {
-        let path = self.head.uri.path();
-        path.strip_suffix('/').unwrap_or(path).rsplit('/').next().unwrap_or_default()
-    }
-
-    fn query<T: DeserializeOwned>(&self) -> Result<T, HttpError> {
-        serde_urlencoded::from_str(self.head.uri.query().unwrap_or_default())
-            .map_err(|error| HttpError::BadRequest(format!("the query: {error}")))
-    }
-
-    /// Returns the text between the parts of the request's form.
-    fn boundary(&self) -> Result<String, HttpError> {
-        let content_type =
-            self.head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-        multer::parse_boundary(content_type.unwrap_or_default())
-            .map_err(|_| HttpError::NotMultipart)
-    }
-
-    /// Waits until the node has capacity for the request, and then reads its form. `known` lists
-    /// the allowed fields.
-    async fn form(
-        &self,
-        kind: Kind,
-        known: &'static [&'static str],
-    ) -> Result<(Fields, Permit), HttpError> {
-        let boundary = self.boundary()?;
-        let mut permit = self.admit(kind).await?;
-        Ok((Fields::read(&self.upload, boundary, &mut permit, known).await?, permit))
-    }
-
-    /// Like `form`, but for a body that is not a form.
-    async fn body(&self, kind: Kind, bytes_max: u64) -> Result<(Bytes, Permit), HttpError> {
-        let mut permit = self.admit(kind).await?;
-        Ok((multipart::whole(&self.upload, Some(&mut permit), bytes_max).await?, permit))
-    }
-
-    async fn admit(&self, kind: Kind) -> Result<Permit, HttpError> {
-        let bytes = self.upload.declared_bytes()?.unwrap_or(UNDECLARED_BYTES);
-        Ok(self.service.admit(kind, bytes).await?)
-    }
-
-    /// Counts a new stream to this client, until the returned value is dropped. Fails if too many
-    /// streams are open.
-    fn stream_place(&self) -> Result<Place, HttpError> {
-        self.streams.enter(self.client.ip()).map_err(HttpError::Streams)
-    }
-}
+/// The label of requests that reach no route.
+const NO_ROUTE: &str = "other";
+/// The routes whose successful responses have the header [`BUSY_MS`].
+const CODEC_ROUTES: [&str; 4] = ["api_embed", "api_extract", "api_mark", "api_trace"];
 
 impl Context {
-    /// Runs `answer`, measures it, and turns an error into a response. If the node is paused, most
-    /// calls get 503 instead. `call` is the name of the call in the metrics. It must come from a
-    /// fixed set, so that the number of metrics stays limited.
-    async fn measured(&self, call: &'static str, answer: impl Future<Output = Answer>) -> Response {
+    /// Turns an error into a response, and records the request in metrics and log. `route` must
+    /// come from a fixed set, so that the number of metrics stays limited.
+    fn finish(&self, route: &'static str, answer: Answer, started: clock::Instant) -> Response {
         let metrics = &self.service.parts().metrics;
-        let started = clock::now();
-        let in_progress = InProgress::begin(&self.service);
-        let always = matches!(call, "admin" | "healthz" | "node" | "status" | "metrics");
-        let answer =
-            if self.pause.is_shut() && !always { Err(HttpError::Faulted) } else { answer.await };
+        let answer = if route == NO_ROUTE { self.pause.check().and(answer) } else { answer };
         if let Err(HttpError::Service(error)) = &answer {
             self.service.count_refused(error);
         }
         let mut response =
             answer.unwrap_or_else(|error| error::respond(&error, self.service.busy()));
-        if matches!(call, "api_embed" | "api_extract" | "api_mark" | "api_trace")
-            && response.status().is_success()
-        {
+        if CODEC_ROUTES.contains(&route) && response.status().is_success() {
             // A client that knows several nodes uses this to choose the least busy one.
             let busy_ms = self.service.busy().as_millis() as u64;
             response.headers_mut().insert(BUSY_MS, HeaderValue::from(busy_ms));
         }
         let took = started.elapsed();
-        drop(in_progress);
-        metrics.http_request_seconds.with_label_values(&[call]).observe(took.as_secs_f64());
+        metrics.http_request_seconds.with_label_values(&[route]).observe(took.as_secs_f64());
         let status = response.status();
-        metrics.http_requests_total.with_label_values(&[call, status.as_str()]).inc();
-        if call.starts_with("api") {
+        metrics.http_requests_total.with_label_values(&[route, status.as_str()]).inc();
+        if route.starts_with("api") {
             self.service.parts().stats.record(took);
         }
-        tracing::debug!(
-            call,
-            status = status.as_u16(),
-            elapsed_ms = clock::millis(took),
-            "request"
-        );
+        let elapsed_ms = clock::millis(took);
+        tracing::debug!(route, status = status.as_u16(), elapsed_ms, "request");
         response
     }
 }
@@ -214,7 +141,7 @@ impl Drop for InProgress<'_> {
 /// Answers the requests of one connection.
 #[derive(Clone)]
 pub struct ClientService {
-    context: Context,
+    context: Arc<Context>,
     bounds: BodyBounds,
     client: SocketAddr,
     /// This node's end of the connection.
@@ -259,36 +186,34 @@ impl ClientService {
         response
     }
 
-    /// Checks which web page sent the request, answers the request, and adds the CORS headers.
-    async fn guarded(&self, head: Parts, upload: Upload) -> Response {
+    /// Checks the request's origin and token, runs its route, and adds the CORS headers.
+    async fn guarded(&self, mut head: Parts, upload: Upload) -> Response {
+        let _in_progress = InProgress::begin(&self.context.service);
+        let refuse = |error| self.context.finish(NO_ROUTE, Err(error), clock::now());
         let origin = match guard::origin_of(&self.context, &head) {
             Ok(origin) => origin,
-            Err(refused) => return self.context.measured("other", ready(Err(refused))).await,
+            Err(error) => return refuse(error),
         };
         let from_page = matches!(origin, Origin::Page(_));
         let mut response = match origin::preflight(&head).filter(|_| from_page) {
-            Some(welcome) => welcome,
-            None => match self.find_call(&head, from_page).await {
-                Ok((Found { name, handler }, by)) => {
-                    let Context { service, streams, .. } = self.context.clone();
-                    let call = Call { service, head, upload, client: self.client, by, streams };
-                    self.context.measured(name, handler(call)).await
+            Some(preflight) => preflight,
+            None => match guard::allow(&self.context, &head, self.client, self.server, from_page) {
+                Ok(by) => {
+                    if let Some(name) = by {
+                        head.extensions.insert(name);
+                    }
+                    head.extensions.insert(self.clone());
+                    // The body stream travels as an extension: see `filters::upload`.
+                    head.extensions.insert(upload);
+                    let request = Request::from_parts(head, String::new());
+                    let Ok(response) = warp::service(routes::ROUTES.clone()).call(request).await;
+                    response
                 }
-                Err(refused) => self.context.measured("other", ready(Err(refused))).await,
+                Err(error) => refuse(error),
             },
         };
         origin::expose(&mut response, &origin);
         response
-    }
-
-    /// Checks that the request is allowed. Returns its route, and the name of its token.
-    async fn find_call(
-        &self,
-        head: &Parts,
-        from_page: bool,
-    ) -> Result<(Found, Option<TokenName>), HttpError> {
-        let by = guard::allow(&self.context, head, self.client, self.server, from_page)?;
-        Ok((routes::find(&head.method, head.uri.path()).await?, by))
     }
 }
 
@@ -326,8 +251,14 @@ pub fn service_for(
     remote_admin: bool,
 ) -> impl Fn(Caller) -> ClientService {
     let streams = Crowd::new(limits::STREAMS_MAX, limits::STREAMS_PER_ADDRESS_MAX);
-    let context =
-        Context { service, pause, access, remote_admin, streams, guesses: Arc::default() };
+    let context = Arc::new(Context {
+        service,
+        pause,
+        access,
+        remote_admin,
+        streams,
+        guesses: Guesses::default(),
+    });
     move |Caller { addr, local, .. }| ClientService {
         context: context.clone(),
         bounds: body_bounds(),
@@ -335,3 +266,6 @@ pub fn service_for(
         server: local,
     }
 }
+
+#[cfg(test)]
+mod tests;

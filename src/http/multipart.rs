@@ -11,9 +11,7 @@ use tokio::time::Instant;
 
 use super::body::{Upload, UploadError};
 use super::error::HttpError;
-use crate::limits::{
-    BODY_BYTES_MAX, BODY_READ_MAX, FIELD_BYTES_MAX, FIELDS_MAX, PART_HEAD_BYTES_MAX,
-};
+use crate::limits::{BODY_BYTES_MAX, BODY_READ_MAX, FIELD_BYTES_MAX, PART_HEAD_BYTES_MAX};
 use crate::service::{Permit, ServiceError};
 
 /// Memory to reserve at first for a body without a declared length, in bytes.
@@ -72,21 +70,15 @@ struct Field {
     file_name: Option<String>,
 }
 
-/// The fields of a form. `Debug` only shows their names.
+/// The fields of a form. There is no `Debug`, which would show secrets.
 #[derive(Default)]
 pub struct Fields {
-    fields: BTreeMap<&'static str, Field>,
-}
-
-impl std::fmt::Debug for Fields {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_set().entries(self.fields.keys()).finish()
-    }
+    fields: BTreeMap<String, Field>,
 }
 
 impl Fields {
     /// Reads a form whose parts are separated by `boundary`. `permit` reserves the memory, and
-    /// `known` lists the allowed fields.
+    /// `known` lists the allowed fields, which also limits their number.
     ///
     /// # Errors
     /// A field is unknown, given twice, or too long. Or the body is too large, too slow, or not a
@@ -95,7 +87,7 @@ impl Fields {
         upload: &Upload,
         boundary: String,
         permit: &mut Permit,
-        known: &'static [&'static str],
+        known: &[&str],
     ) -> Result<Self, HttpError> {
         let mut reading = Reading { upload, intake: Intake::new(permit), known };
         let form = Multipart::new(upload.pieces(), boundary);
@@ -165,24 +157,17 @@ impl Fields {
 struct Reading<'a> {
     upload: &'a Upload,
     intake: Intake<'a>,
-    known: &'static [&'static str],
+    known: &'a [&'a str],
 }
 
 impl Reading<'_> {
     async fn all(&mut self, mut form: Multipart<'static>) -> Result<Fields, HttpError> {
         let mut fields = Fields::default();
-        let mut count = 0;
         loop {
             self.upload.is_in_head(true);
             let part = self.intake.next(form.next_field()).await.map_err(malformed)?;
             self.upload.is_in_head(false);
             let Some(part) = part else { return Ok(fields) };
-            count += 1;
-            if count > FIELDS_MAX {
-                return Err(HttpError::BadRequest(format!(
-                    "a form may have at most {FIELDS_MAX} fields"
-                )));
-            }
             let given = part.name().unwrap_or_default();
             let Some(name) = self.known.iter().find(|name| **name == given) else {
                 let unknown: String = given.chars().take(64).collect();
@@ -193,7 +178,7 @@ impl Reading<'_> {
             };
             let file_name = part.file_name().map(str::to_owned);
             let field = Field { bytes: self.part(part, name).await?, file_name };
-            if fields.fields.insert(name, field).is_some() {
+            if fields.fields.insert((*name).to_owned(), field).is_some() {
                 return Err(HttpError::BadRequest(format!("the field `{name}` was given twice")));
             }
         }
@@ -309,6 +294,12 @@ mod tests {
 
     use super::*;
     use crate::service::testing::Bench;
+
+    impl std::fmt::Debug for Fields {
+        fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.debug_set().entries(self.fields.keys()).finish()
+        }
+    }
 
     const KNOWN: &[&str] = &["file", "passphrase", "bits"];
 

@@ -7,18 +7,16 @@ use std::sync::Arc;
 use base64::prelude::BASE64_STANDARD;
 use base64::write::EncoderWriter;
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{Stream, stream};
 use http::StatusCode;
 use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full, StreamBody};
-use hyper::body::Frame;
 use serde::Serialize;
+use warp::Reply;
 
 use crate::stego::PictureFile;
 
 type Cause = Box<dyn Error + Send + Sync>;
-pub type Response = http::Response<UnsyncBoxBody<Bytes, Cause>>;
+pub type Response = warp::reply::Response;
 
 /// Returns true if the header `Accept` rates the media type `wanted` (such as `image/png`) at least
 /// as high as JSON (RFC 9110, section 12.5.1). `*/*` alone does not count.
@@ -107,8 +105,7 @@ pub fn ok<T: Serialize>(body: &T) -> Response {
 }
 
 pub fn bytes(status: StatusCode, content_type: &'static str, body: Bytes) -> Response {
-    let body = Full::new(body).map_err(|never| match never {}).boxed_unsync();
-    let mut response = Response::new(body);
+    let mut response = Response::new(body.into());
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
@@ -116,12 +113,11 @@ pub fn bytes(status: StatusCode, content_type: &'static str, body: Bytes) -> Res
 
 /// Returns a response whose body is sent piece by piece, as it is produced. An error closes the
 /// connection, so that the client notices it.
-pub fn stream<E: Into<Cause> + 'static>(
+pub fn stream<E: Into<Cause> + Send + 'static>(
     content_type: &'static str,
-    body: impl Stream<Item = Result<Bytes, E>> + Send + 'static,
+    body: impl Stream<Item = Result<Bytes, E>> + Send + Sync + 'static,
 ) -> Response {
-    let frames = body.map(|piece| piece.map(Frame::data).map_err(Into::into));
-    let mut response = Response::new(StreamBody::new(frames).boxed_unsync());
+    let mut response = warp::reply::stream(body).into_response();
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }

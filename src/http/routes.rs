@@ -1,126 +1,122 @@
-//! The table of all calls, as warp filters: which handler answers which method and path.
-//!
-//! The filters only find a call and do not run it. So they can also tell which methods a path
-//! allows.
+//! The routes of the client port, as warp filters. Each one matches a path and its methods,
+//! extracts the handler's arguments from left to right (see `filters`), and runs the handler.
 
-use std::pin::Pin;
+use std::future::ready;
 use std::sync::LazyLock;
 
-use http::{Method, Request, StatusCode};
-use tower_service::Service as _;
 use warp::filters::BoxedFilter;
-use warp::{Filter, Reply, get, head, path, post};
+use warp::{Filter, Rejection, path};
 
+use super::codec::{capacity, commit, compare, embed, extract, mark, own_capacity, trace};
 use super::error::HttpError;
-use super::{Answer, Call, admin, cluster, codec, dashboard, events, records};
+use super::filters::{
+    admin_request, allow, connection, form, headers, json, optional_json, query, service,
+    stream_place, unpaused_service, upload, write_options,
+};
+use super::forms::{CapacityForm, CompareForm, EmbedForm, ExtractForm, MarkForm};
+use super::reply::Response;
+use super::{
+    Answer, ClientService, NO_ROUTE, admin, cluster, codec, dashboard, events, openapi, records,
+};
+use crate::clock;
 
-/// Answers one kind of call.
-type Handler = fn(Call) -> Pin<Box<dyn Future<Output = Answer> + Send>>;
+/// Yields the route's label in metrics and logs, and its result. Rejects only other paths.
+type Route = BoxedFilter<((&'static str, Answer),)>;
 
-/// The route of a known call.
-#[derive(Clone, Copy)]
-pub struct Found {
-    /// The call's name in the metrics.
-    pub name: &'static str,
-    pub handler: Handler,
-}
-
-impl Reply for Found {
-    fn into_response(self) -> warp::reply::Response {
-        let mut response = warp::reply::Response::default();
-        response.extensions_mut().insert(self);
-        response
-    }
-}
-
-type Route = BoxedFilter<(Found,)>;
-
-/// Makes a route of each line: methods, path, name in the metrics, handler.
-macro_rules! routes {
-    ($($methods:ident($path:expr) => $name:literal, $handler:path;)*) => {[$(
-        $path
-            .and($methods())
-            .map(|| Found { name: $name, handler: |call| Box::pin($handler(call)) })
-            .boxed(),
-    )*]};
-}
-
-/// Accepts GET, and HEAD for the headers alone.
-fn read() -> BoxedFilter<()> {
-    get().or(head()).unify().boxed()
-}
-
-static ROUTES: LazyLock<Route> = LazyLock::new(|| {
-    let routes: [Route; _] = routes! {
-        post(path!("api" / "embed")) => "api_embed", codec::embed;
-        post(path!("api" / "extract")) => "api_extract", codec::extract;
-        post(path!("api" / "mark")) => "api_mark", codec::mark;
-        post(path!("api" / "trace")) => "api_trace", codec::trace;
-        get(path!("api" / "capacity")) => "api_capacity", codec::own_capacity;
-        post(path!("api" / "capacity")) => "api_capacity", codec::capacity;
-        post(path!("api" / "compare")) => "api_compare", codec::compare;
-        post(path!("api" / "commit")) => "api_commit", codec::commit;
-        get(path!("api" / "cover")) => "api_cover", codec::cover;
-        get(below(path!("api" / "dataset" / String))) => "api_dataset", codec::dataset;
-        get(path!("api" / "records")) => "api_records", records::page;
-        get(below(path!("api" / "records" / String))) => "api_record", records::record;
-        get(path!("api" / "ledger")) => "ledger", records::export;
-        read(path!("cluster" / "events")) => "events", events::events;
-        read(path!("cluster" / "node")) => "node", cluster::node;
-        read(path!("cluster" / "status")) => "status", cluster::status;
-        read(path!("healthz")) => "healthz", cluster::healthz;
-        read(path!("readyz")) => "readyz", cluster::readyz;
-        read(path!("leaderz")) => "leaderz", cluster::leaderz;
-        read(path!("metrics")) => "metrics", cluster::metrics;
-        post(path!("admin" / "records")) => "admin", admin::records;
-        post(path!("admin" / "fail")) => "admin", admin::operate;
-        post(path!("admin" / "form")) => "admin", admin::operate;
-        post(path!("admin" / "mark-keys")) => "admin", admin::mark_keys;
-        post(path!("admin" / "members")) => "admin", admin::operate;
-        post(path!("admin" / "restore")) => "admin", admin::operate;
-        post(path!("admin" / "transfer-leader")) => "admin", admin::operate;
-        read(path::end()) => "dashboard", dashboard::file;
-        read(path!("openapi.json")) => "dashboard", dashboard::file;
-        read(below(path!("page" / String))) => "dashboard", dashboard::file;
+/// Responds to every request that `guard` has allowed.
+pub static ROUTES: LazyLock<BoxedFilter<(Response,)>> = LazyLock::new(|| {
+    let not_found = warp::any().map(|| (NO_ROUTE, Err(HttpError::NoSuchPath))).boxed();
+    let routes = all().rfold(not_found, |later, route| route.or(later).unify().boxed());
+    let finish = |started, connection: ClientService, (route, result)| {
+        connection.context.finish(route, result, started)
     };
-    // Warp tries the routes in order, so those at the top of the table are found fastest.
-    let all = routes.into_iter().rev().reduce(|later, route| route.or(later).unify().boxed());
-    all.expect("the table has calls")
+    warp::any().map(clock::now).and(connection()).and(routes).map(finish).boxed()
 });
 
-/// Ignores the last part of a path. The handler reads that part itself.
-fn below<F>(path: F) -> BoxedFilter<()>
+/// Returns one route for each path, in the order in which warp tries them.
+pub fn all() -> impl DoubleEndedIterator<Item = Route> {
+    api_routes().into_iter().chain(node_routes()).chain(admin_routes())
+}
+
+fn api_routes() -> Vec<Route> {
+    let get = || allow("GET").and(unpaused_service()).boxed();
+    let post = || allow("POST").and(unpaused_service()).boxed();
+    let write = || post().and(write_options()).boxed();
+    let embed = write().and(headers()).and(form::<EmbedForm>()).then(embed);
+    let extract = post().and(headers()).and(form::<ExtractForm>()).then(extract);
+    let mark = write().and(headers()).and(form::<MarkForm>()).then(mark);
+    let trace = post().and(query()).and(upload()).then(trace);
+    let compare = post().and(form::<CompareForm>()).then(compare);
+    let own_capacity = warp::get().and(unpaused_service()).and(query()).then(own_capacity);
+    let capacity = warp::post().and(unpaused_service()).and(form::<CapacityForm>()).then(capacity);
+    let capacity = allow("GET, POST").and(own_capacity.or(capacity).unify());
+    let record = path!("api" / "records" / String).and(get()).and(query());
+    let export = get().and(query()).and(stream_place()).then(records::export);
+    vec![
+        route("api_commit", path!("api" / "commit").and(write()).then(commit)),
+        route("api_embed", path!("api" / "embed").and(embed)),
+        route("api_extract", path!("api" / "extract").and(extract)),
+        route("api_mark", path!("api" / "mark").and(mark)),
+        route("api_trace", path!("api" / "trace").and(trace)),
+        route("api_capacity", path!("api" / "capacity").and(capacity)),
+        route("api_compare", path!("api" / "compare").and(compare)),
+        route("api_cover", path!("api" / "cover").and(get()).then(codec::cover)),
+        route("api_dataset", path!("api" / "dataset" / String).and(get()).then(codec::dataset)),
+        route("api_records", path!("api" / "records").and(get()).and(query()).then(records::page)),
+        route("api_record", record.then(records::record)),
+        route("ledger", path!("api" / "ledger").and(export)),
+    ]
+}
+
+fn node_routes() -> Vec<Route> {
+    let get = || allow("GET, HEAD").and(unpaused_service()).boxed();
+    let even_if_paused = || allow("GET, HEAD").and(service()).boxed();
+    let with_headers = || get().and(headers()).boxed();
+    let events = with_headers().and(query()).and(stream_place()).then(events::events);
+    vec![
+        route("events", path!("cluster" / "events").and(events)),
+        route("node", path!("cluster" / "node").and(even_if_paused()).then(cluster::node)),
+        route("status", path!("cluster" / "status").and(even_if_paused()).then(cluster::status)),
+        route("healthz", path!("healthz").and(even_if_paused()).then(cluster::healthz)),
+        route("readyz", path!("readyz").and(get()).then(cluster::readyz)),
+        route("leaderz", path!("leaderz").and(get()).then(cluster::leaderz)),
+        route("metrics", path!("metrics").and(even_if_paused()).then(cluster::metrics)),
+        route("dashboard", path::end().and(with_headers()).then(dashboard::index)),
+        route("dashboard", path!("page" / String).and(with_headers()).then(dashboard::file)),
+        route("dashboard", path!("openapi.json").and(with_headers()).then(openapi::openapi)),
+    ]
+}
+
+fn admin_routes() -> Vec<Route> {
+    let post = |name: &'static str| {
+        let path = path("admin").and(path(name)).and(path::end());
+        path.and(allow("POST")).and(admin_request()).boxed()
+    };
+    vec![
+        route("admin", post("fail").and(json()).then(admin::fail)),
+        route("admin", post("form").and(json()).then(admin::form)),
+        route("admin", post("mark-keys").and(json()).then(admin::mark_keys)),
+        route("admin", post("members").and(json()).then(admin::members)),
+        route("admin", post("records").and(upload()).then(admin::records)),
+        route("admin", post("restore").and(optional_json()).then(admin::restore)),
+        route("admin", post("transfer-leader").and(optional_json()).then(admin::transfer_leader)),
+    ]
+}
+
+/// Labels the result of `filter`. An [`HttpError`] of an extractor is a result too, so that warp
+/// tries no other route after the path has matched.
+fn route<F>(label: &'static str, filter: F) -> Route
 where
-    F: Filter<Extract = (String,), Error = warp::Rejection> + Clone + Send + Sync + 'static,
+    F: Filter<Extract = (Answer,), Error = Rejection> + Send + Sync + 'static,
 {
-    path.map(|_| ()).untuple_one().boxed()
-}
-
-/// Returns the call with this method and path. Otherwise, returns 404 if no call has this path, or
-/// 405 if the path allows only other methods.
-async fn look_up(method: &Method, path: &str) -> Result<Found, StatusCode> {
-    let request = Request::builder().method(method).uri(path).body(String::new());
-    let Ok(request) = request else { return Err(StatusCode::NOT_FOUND) };
-    let Ok(response) = warp::service(ROUTES.clone()).call(request).await;
-    response.extensions().get().copied().ok_or(response.status())
-}
-
-/// Finds the call with this method and path.
-///
-/// # Errors
-/// [`HttpError::NoSuchPath`], or [`HttpError::WrongMethod`] with the methods that the path allows,
-/// for the header `Allow` (RFC 9110, section 10.2.1).
-pub async fn find(method: &Method, path: &str) -> Result<Found, HttpError> {
-    match look_up(method, path).await {
-        Ok(found) => return Ok(found),
-        Err(StatusCode::NOT_FOUND) => return Err(HttpError::NoSuchPath),
-        Err(_) => {}
-    }
-    let mut allowed = Vec::new();
-    for method in [Method::GET, Method::HEAD, Method::POST] {
-        if look_up(&method, path).await.is_ok() {
-            allowed.push(method.to_string());
-        }
-    }
-    Err(HttpError::WrongMethod { allowed: allowed.join(", ") })
+    filter
+        .map(move |result| (label, result))
+        .or_else(move |rejection: Rejection| {
+            ready(match rejection.find::<HttpError>().cloned() {
+                Some(error @ HttpError::WrongMethod { .. }) => Ok(((NO_ROUTE, Err(error)),)),
+                Some(error) => Ok(((label, Err(error)),)),
+                None => Err(rejection),
+            })
+        })
+        .boxed()
 }

@@ -6,16 +6,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
+use utoipa::ToSchema;
 
 use crate::clock;
 use crate::ident::{NodeName, RecordId, Term};
 use crate::limits::{EVENTS_HISTORY_MAX, EVENTS_MAX};
 
 /// A change in the cluster or on one node. `/cluster/events` shows the variant's name as `kind`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Change {
     LeaderChanged {
+        #[schema(required)]
         leader: Option<NodeName>,
     },
     HealthChanged {
@@ -102,12 +104,13 @@ pub enum Change {
 }
 
 /// A change, with the time and the node that reports it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Event {
     /// Milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// The node that reports the change.
     pub reporter: NodeName,
+    #[schema(value_type = u64)]
     pub term: Term,
     #[serde(flatten)]
     pub change: Change,

@@ -66,8 +66,8 @@ macro_rules! metrics {
 }
 
 metrics! {
-    http_requests_total: IntCounterVec::new(["call", "status"]), "Requests on the client port.";
-    http_request_seconds: HistogramVec::new(["call"]), "Seconds from request head to response head.";
+    http_requests_total: IntCounterVec::new(["route", "status"]), "Requests on the client port.";
+    http_request_seconds: HistogramVec::new(["route"]), "Seconds from request head to response head.";
     http_in_progress: IntGauge::with_opts(), "Client requests in progress.";
     requests_held_bytes: IntGauge::with_opts(), "Memory that the bodies of requests hold.";
     requests_refused_total: IntCounterVec::new(["reason"]), "Requests refused for lack of time (late) or memory (size).";

@@ -10,12 +10,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use utoipa::ToSchema;
 
 use crate::ident::NodeName;
 use crate::limits::TRAFFIC_PEERS_MAX;
 
 /// Kinds of messages between nodes, as watchers see them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
     /// A leader's heartbeat, without entries.
@@ -185,7 +186,7 @@ impl Traffic {
 }
 
 /// Messages of one kind to one peer, since the previous `traffic` event of the same stream.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Sent {
     /// The peer's name, or its address if the name is not known.
     pub to: String,

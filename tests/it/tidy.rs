@@ -60,6 +60,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("tokio_rustls", &["src/host/net/secured.rs"]),
     ("tracing_subscriber", &["src/observe/log.rs"]),
     ("ureq", &["src/tools/client/"]),
+    ("warp", &["src/http/"]),
     ("x509_parser", &["src/trust/certificates.rs"]),
 ];
 

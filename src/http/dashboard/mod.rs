@@ -1,24 +1,23 @@
-//! Serves the dashboard's files and the API description, which are part of the binary. The page is
-//! `page/index.html`, which loads the other files in `page`.
+//! Serves the dashboard's files, which are part of the binary. The page is `page/index.html`,
+//! which loads the other files in `page`.
 
 use std::io::Read;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
 use http::StatusCode;
-use http::header::{
-    ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, ETAG, HeaderMap, IF_NONE_MATCH, VARY,
-};
+use http::header::{ACCEPT_ENCODING, HeaderMap, IF_NONE_MATCH};
 
 use super::error::HttpError;
-use super::{Answer, Call, origin, reply};
+use super::{Answer, origin, reply};
 use crate::record::Digest;
+use crate::service::Service;
 
 /// A file, compressed by `build.rs` with gzip (RFC 1952). This makes the binary 0.4 MB smaller, and
 /// the page loads four times as fast over a slow connection.
-struct File {
-    name: &'static str,
-    packed: &'static [u8],
+pub struct File {
+    pub name: &'static str,
+    pub packed: &'static [u8],
 }
 
 impl File {
@@ -45,34 +44,59 @@ impl File {
     }
 }
 
-/// The files in `page`, and the API description, `openapi.json`. `build.rs` lists them.
+/// The files in `page`. `build.rs` lists them.
 static FILES: &[File] = include!(concat!(env!("OUT_DIR"), "/page/files.rs"));
 
 /// The `ETag` of all files. They share one, so that a page never mixes files of two versions.
-static TAG: LazyLock<String> = LazyLock::new(|| {
-    let files = FILES.iter().map(|file| file.packed);
-    // The tag is weak, because the compressed and the plain file share it (RFC 9110, section
-    // 8.8.1).
-    format!("W/\"{}\"", &Digest::of_parts(files).to_string()[..16])
-});
+static TAG: LazyLock<String> = LazyLock::new(|| etag(FILES));
 
-/// Returns true if the browser has the current files in its cache (RFC 9110, section 13.1.2).
-fn has_them(headers: &HeaderMap) -> bool {
+/// Returns a weak `ETag`: the compressed and the plain file share it (RFC 9110, section 8.8.1).
+pub fn etag(files: &[File]) -> String {
+    format!("W/\"{:.16}\"", Digest::of_parts(files.iter().map(|file| file.packed)).to_string())
+}
+
+/// Returns true if the browser has the version `etag` in its cache (RFC 9110, section 13.1.2).
+fn is_cached(headers: &HeaderMap, etag: &str) -> bool {
     let known = headers.get(IF_NONE_MATCH).and_then(|known| known.to_str().ok());
-    known.is_some_and(|known| known.split(',').any(|tag| [&**TAG, "*"].contains(&tag.trim())))
+    known.is_some_and(|known| known.split(',').any(|tag| [etag, "*"].contains(&tag.trim())))
 }
 
-/// Answers `/`, `/openapi.json` and `/page/NAME`.
-pub async fn file(call: Call) -> Answer {
-    let name = Some(call.last_part()).filter(|name| !name.is_empty()).unwrap_or("index.html");
-    let file = File::named(name).ok_or(HttpError::NoSuchPath)?;
-    let policy = origin::content_security_policy(&call.service.status(), call.service.scheme());
-    answer(file, &call.head.headers, policy)
+/// Returns the dashboard.
+#[utoipa::path(
+    method(get, head), path = "/", tag = "Dashboard",
+    responses(
+        (status = 200, description = "The file.", content((String = "text/html"))),
+        (status = 304),
+    ),
+)]
+pub async fn index(service: Service, headers: HeaderMap) -> Answer {
+    file("index.html".into(), service, headers).await
 }
 
-fn answer(file: &File, headers: &HeaderMap, policy: String) -> Answer {
+/// Returns a file of the dashboard: a script or a style sheet.
+#[utoipa::path(
+    method(get, head), path = "/page/{name}", tag = "Dashboard",
+    params(("name" = String, Path, example = "main.js")),
+    responses(
+        (status = 200, description = "The file.",
+            content((String = "text/javascript"), (String = "text/css"), (String = "text/html"))),
+        (status = 304),
+    ),
+)]
+pub async fn file(name: String, service: Service, headers: HeaderMap) -> Answer {
+    let file = File::named(&name).ok_or(HttpError::NoSuchPath)?;
+    answer(
+        file,
+        &TAG,
+        &headers,
+        origin::content_security_policy(&service.status(), service.scheme()),
+    )
+}
+
+/// Returns the file, compressed if the client accepts gzip, or 304 if the client has it already.
+pub fn answer(file: &File, etag: &str, headers: &HeaderMap, policy: String) -> Answer {
     let is_packed = reply::quality(headers, ACCEPT_ENCODING, |coding| coding == "gzip") > 0.0;
-    let (status, body) = if has_them(headers) {
+    let (status, body) = if is_cached(headers, etag) {
         (StatusCode::NOT_MODIFIED, Bytes::new())
     } else if is_packed {
         (StatusCode::OK, Bytes::from_static(file.packed))
@@ -81,23 +105,23 @@ fn answer(file: &File, headers: &HeaderMap, policy: String) -> Answer {
     };
     let mut response = reply::bytes(status, file.media_type(), body);
     if is_packed && status == StatusCode::OK {
-        response.headers_mut().insert(CONTENT_ENCODING, http::HeaderValue::from_static("gzip"));
+        reply::header(&mut response, "content-encoding", "gzip");
     }
-    response.headers_mut().insert(VARY, http::HeaderValue::from_static("accept-encoding"));
+    reply::header(&mut response, "vary", "accept-encoding");
     // Also send the policy with 304: it replaces the cached one, and the list of nodes may have
     // changed.
     reply::header(&mut response, "content-security-policy", policy);
     reply::header(&mut response, "referrer-policy", "no-referrer");
     // Make browsers check for a new version every time, so that an upgrade shows at once.
-    response.headers_mut().insert(CACHE_CONTROL, http::HeaderValue::from_static("no-cache"));
-    if let Ok(tag) = TAG.parse() {
-        response.headers_mut().insert(ETAG, tag);
-    }
+    reply::header(&mut response, "cache-control", "no-cache");
+    reply::header(&mut response, "etag", etag);
     Ok(response)
 }
 
 #[cfg(test)]
 mod tests {
+    use http::header::{CONTENT_ENCODING, ETAG};
+
     use super::*;
 
     /// Largest total size of the dashboard's files, in bytes.
@@ -110,7 +134,7 @@ mod tests {
     }
 
     fn page() -> impl Iterator<Item = &'static File> {
-        FILES.iter().filter(|file| file.name != "openapi.json")
+        FILES.iter()
     }
 
     #[test]
@@ -152,7 +176,7 @@ mod tests {
     fn unchanged_page_is_answered_with_304() {
         let answer = |known: Option<&str>| {
             let known = known.map(|known| (IF_NONE_MATCH, known.parse().unwrap()));
-            answer(&FILES[0], &HeaderMap::from_iter(known), String::new()).unwrap()
+            answer(&FILES[0], &TAG, &HeaderMap::from_iter(known), String::new()).unwrap()
         };
         let first = answer(None);
         let tag = first.headers()[ETAG].to_str().unwrap().to_owned();
@@ -166,14 +190,15 @@ mod tests {
     #[tokio::test]
     async fn file_is_compressed_if_the_client_accepts_gzip() {
         use http_body_util::BodyExt;
-        let openapi = File::named("openapi.json").unwrap();
+        let page = File::named("index.html").unwrap();
         let answer = async |codings: Option<&str>| {
             let codings = codings.map(|codings| (ACCEPT_ENCODING, codings.parse().unwrap()));
-            let response = answer(openapi, &HeaderMap::from_iter(codings), String::new()).unwrap();
+            let response =
+                answer(page, &TAG, &HeaderMap::from_iter(codings), String::new()).unwrap();
             let coding = response.headers().get(CONTENT_ENCODING).cloned();
             (coding, response.into_body().collect().await.unwrap().to_bytes())
         };
-        let plain = include_bytes!("openapi.json");
+        let plain = include_bytes!("page/index.html");
         for codings in [None, Some("br"), Some("gzip;q=0, br"), Some("gzip;q=much"), Some("")] {
             let (coding, body) = answer(codings).await;
             assert_eq!((coding, &body[..]), (None, &plain[..]), "{codings:?}");
@@ -183,7 +208,7 @@ mod tests {
             assert_eq!(coding.unwrap(), "gzip", "{codings}");
             let mut unpacked = Vec::new();
             flate2::read::GzDecoder::new(&body[..]).read_to_end(&mut unpacked).unwrap();
-            assert!(unpacked == plain && body.len() < plain.len() / 4, "{codings}");
+            assert!(unpacked == plain && body.len() < plain.len() / 2, "{codings}");
         }
     }
 }

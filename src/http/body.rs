@@ -22,6 +22,7 @@ use hyper::body::Body;
 use crate::host::net;
 use crate::limits::{PART_HEAD_BYTES_MAX, Pace};
 
+type PollChunk = Poll<Option<Result<Bytes, UploadError>>>;
 type Cause = Box<dyn Error + Send + Sync>;
 
 /// Limits for reading a body.
@@ -42,9 +43,7 @@ enum Progress {
     Untouched,
     Reading,
     Whole,
-    TooLarge,
-    /// The client sent invalid data, sent too slowly, or disconnected.
-    Broken,
+    Failed(UploadError),
 }
 
 struct Source {
@@ -151,11 +150,13 @@ impl Upload {
             let mut source = self.lock();
             match source.progress {
                 Progress::Whole => return true,
-                Progress::Broken => return false,
                 // The client waits for `100 Continue`, which it will not get, so it will not send
                 // the body.
                 Progress::Untouched if self.expects_continue => return false,
-                Progress::Untouched | Progress::Reading | Progress::TooLarge => {}
+                Progress::Untouched
+                | Progress::Reading
+                | Progress::Failed(UploadError::TooLarge) => {}
+                Progress::Failed(_) => return false,
             }
             source.progress = Progress::Reading;
             source.left_bytes = self.bounds.bytes_max;
@@ -172,17 +173,16 @@ impl Upload {
 }
 
 impl Source {
-    fn poll_piece(
-        &mut self,
-        bounds: &BodyBounds,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Bytes, UploadError>>> {
+    fn fail(&mut self, error: UploadError) -> PollChunk {
+        self.progress = Progress::Failed(error);
+        Poll::Ready(Some(Err(error)))
+    }
+
+    fn poll_piece(&mut self, bounds: &BodyBounds, cx: &mut Context<'_>) -> PollChunk {
         match self.progress {
-            Progress::Untouched => self.progress = Progress::Reading,
-            Progress::Reading => {}
+            Progress::Untouched | Progress::Reading => self.progress = Progress::Reading,
             Progress::Whole => return Poll::Ready(None),
-            Progress::TooLarge => return Poll::Ready(Some(Err(UploadError::TooLarge))),
-            Progress::Broken => return Poll::Ready(Some(Err(UploadError::Broken))),
+            Progress::Failed(error) => return self.fail(error),
         }
         if let Some(head) = self.head.as_mut().filter(|head| head.left_bytes == 0) {
             if head.looked {
@@ -195,25 +195,20 @@ impl Source {
         let piece = match Pin::new(&mut self.body).poll_frame(cx) {
             // Trailers count as an empty piece.
             Poll::Ready(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
-            Poll::Ready(Some(Err(_))) => {
-                self.progress = Progress::Broken;
-                return Poll::Ready(Some(Err(UploadError::Broken)));
-            }
+            Poll::Ready(Some(Err(_))) => return self.fail(UploadError::Broken),
             Poll::Ready(None) => {
                 self.progress = Progress::Whole;
                 return Poll::Ready(None);
             }
             Poll::Pending => {
                 std::task::ready!(self.sent.poll_too_slow(&bounds.pace, cx));
-                self.progress = Progress::Broken;
-                return Poll::Ready(Some(Err(UploadError::TooSlow)));
+                return self.fail(UploadError::TooSlow);
             }
         };
         let bytes = piece.len() as u64;
         self.sent.passed(bytes);
         let Some(left_bytes) = self.left_bytes.checked_sub(bytes) else {
-            self.progress = Progress::TooLarge;
-            return Poll::Ready(Some(Err(UploadError::TooLarge)));
+            return self.fail(UploadError::TooLarge);
         };
         self.left_bytes = left_bytes;
         if let Some(head) = &mut self.head {

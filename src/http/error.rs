@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use http::StatusCode;
-use http::header::{ALLOW, HeaderValue, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE};
 
 use super::reply::{self, Response};
 use crate::api::problem::{Code, CoverSize, Problem};
@@ -249,28 +248,26 @@ pub fn respond(error: &HttpError, queue: Duration) -> Response {
         HttpError::NotLeader { leader, address, redirect } => {
             problem.current_leader.clone_from(leader);
             problem.leader_address.clone_from(address);
-            header = redirect.as_ref().map(|target| (LOCATION, target.as_str()));
+            header = redirect.as_ref().map(|target| ("location", target.as_str()));
         }
-        HttpError::WrongMethod { allowed } => header = Some((ALLOW, allowed)),
-        _ if status == StatusCode::UNAUTHORIZED => {
-            header = Some((WWW_AUTHENTICATE, CHALLENGE));
-        }
+        HttpError::WrongMethod { allowed } => header = Some(("allow", allowed)),
+        _ if status == StatusCode::UNAUTHORIZED => header = Some(("www-authenticate", CHALLENGE)),
         _ => {}
     }
     let mut response = reply::json(status, &problem);
-    if let Some((name, value)) = header
-        && let Ok(value) = HeaderValue::from_str(value)
-    {
-        response.headers_mut().insert(name, value);
+    if let Some((name, value)) = header {
+        reply::header(&mut response, name, value);
     }
     if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
-        response.headers_mut().insert(RETRY_AFTER, retry_after_s(error, code, queue).into());
+        reply::header(&mut response, "retry-after", retry_after_s(error, code, queue));
     }
     response
 }
 
 #[cfg(test)]
 mod tests {
+    use http::header::{LOCATION, RETRY_AFTER};
+
     use super::*;
     use crate::api::cluster::Condition;
     use crate::api::codec::MethodCapacity;

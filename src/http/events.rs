@@ -84,17 +84,13 @@ pub async fn events(
     }
     let traffic = match query.traffic {
         None | Some(0) => None,
-        Some(1) => Some(service.parts().traffic.watch()),
+        Some(1) => Some(traffic_events(service.clone(), service.parts().traffic.watch())),
         Some(_) => return Err(HttpError::BadRequest("traffic must be 0 or 1".into())),
     };
-    let traffic = stream::iter(traffic).flat_map({
-        let service = service.clone();
-        move |watch| traffic_events(service.clone(), watch)
-    });
     service.note_reader();
     let reader = service.clone();
     let states = statuses(service.parts().status.clone()).inspect(move |_| reader.note_reader());
-    let shown = stream::select(states, traffic);
+    let shown = stream::select(states, stream::iter(traffic).flatten());
     let comments = stream::repeat(()).then(|()| async {
         tokio::time::sleep(COMMENT_INTERVAL).await;
         Ok(Bytes::from_static(b":\n\n"))
@@ -157,25 +153,21 @@ fn changes(
 /// The watch channel only keeps the newest state, so a slow client gets fewer states, but never old
 /// ones.
 fn statuses(statuses: watch::Receiver<Arc<ClusterStatus>>) -> impl Stream<Item = Frame> {
-    struct Sent {
-        statuses: watch::Receiver<Arc<ClusterStatus>>,
-        last: Option<(Arc<ClusterStatus>, clock::Instant)>,
-    }
-    stream::unfold(Sent { statuses, last: None }, |mut sent| async move {
-        if let Some((last, at)) = &sent.last {
+    let last: Option<(Arc<ClusterStatus>, clock::Instant)> = None;
+    stream::unfold((statuses, last), |(mut statuses, last)| async move {
+        if let Some((last, at)) = &last {
             let due = *at + CALM_INTERVAL;
-            sent.statuses.changed().await.ok()?;
-            while !is_news(last, &sent.statuses.borrow_and_update()) && clock::now() < due {
+            statuses.changed().await.ok()?;
+            while !is_news(last, &statuses.borrow_and_update()) && clock::now() < due {
                 tokio::select! {
                     () = tokio::time::sleep_until(due) => {}
-                    changed = sent.statuses.changed() => changed.ok()?,
+                    changed = statuses.changed() => changed.ok()?,
                 }
             }
         }
-        let status = Arc::clone(&sent.statuses.borrow_and_update());
+        let status = Arc::clone(&statuses.borrow_and_update());
         let frame = frame("status", &*status, None);
-        sent.last = Some((status, clock::now()));
-        Some((frame, sent))
+        Some((frame, (statuses, Some((status, clock::now())))))
     })
 }
 

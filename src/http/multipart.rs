@@ -20,8 +20,9 @@ pub const UNDECLARED_BYTES: u64 = 64 * 1024;
 /// memory for the data that have arrived, so that slow senders cannot block memory.
 const QUICK_MAX: Duration = Duration::from_millis(250);
 
-/// Reserves memory for a body while it arrives.
+/// Reads a body, and reserves memory for it while it arrives.
 struct Intake<'a> {
+    upload: &'a Upload,
     permit: &'a mut Permit,
     /// Until this time, memory for the whole declared length is reserved.
     quick_until: Option<Instant>,
@@ -29,8 +30,8 @@ struct Intake<'a> {
 }
 
 impl<'a> Intake<'a> {
-    fn new(permit: &'a mut Permit) -> Self {
-        Self { permit, quick_until: Some(Instant::now() + QUICK_MAX), read_bytes: 0 }
+    fn new(upload: &'a Upload, permit: &'a mut Permit) -> Self {
+        Self { upload, permit, quick_until: Some(Instant::now() + QUICK_MAX), read_bytes: 0 }
     }
 
     /// Waits for the next piece of the body.
@@ -89,14 +90,10 @@ impl Fields {
         permit: &mut Permit,
         known: &[&str],
     ) -> Result<Self, HttpError> {
-        let mut reading = Reading { upload, intake: Intake::new(permit), known };
         let form = Multipart::new(upload.pieces(), boundary);
-        let reading = tokio::time::timeout(BODY_READ_MAX, reading.all(form));
+        let reading =
+            tokio::time::timeout(BODY_READ_MAX, Intake::new(upload, permit).form(form, known));
         reading.await.map_err(|_| HttpError::BodyTooSlow)?
-    }
-
-    fn take(&mut self, name: &str) -> Option<Bytes> {
-        Some(self.fields.remove(name)?.bytes)
     }
 
     /// Returns the file name that the client sent with a field. Call this before the methods below,
@@ -111,28 +108,23 @@ impl Fields {
     /// The file has a name but no content, so the client meant to send one.
     pub fn file(&mut self, name: &str) -> Result<Option<Bytes>, HttpError> {
         let Some(field) = self.fields.remove(name) else { return Ok(None) };
-        if !field.bytes.is_empty() {
-            return Ok(Some(field.bytes));
+        if field.bytes.is_empty() && field.file_name.is_some_and(|name| !name.is_empty()) {
+            return Err(HttpError::BadRequest(format!("the file in the field `{name}` is empty")));
         }
-        match field.file_name.filter(|file_name| !file_name.is_empty()) {
-            Some(_) => {
-                Err(HttpError::BadRequest(format!("the file in the field `{name}` is empty")))
-            }
-            None => Ok(None),
-        }
+        Ok(Some(field.bytes).filter(|bytes| !bytes.is_empty()))
     }
 
     /// # Errors
     /// The field is missing.
     pub fn required(&mut self, name: &str) -> Result<Bytes, HttpError> {
-        self.take(name)
-            .ok_or_else(|| HttpError::BadRequest(format!("the field `{name}` is missing")))
+        let bytes = self.fields.remove(name).map(|field| field.bytes);
+        bytes.ok_or_else(|| HttpError::BadRequest(format!("the field `{name}` is missing")))
     }
 
     /// # Errors
     /// The field is not valid UTF-8.
     pub fn text(&mut self, name: &str) -> Result<Option<String>, HttpError> {
-        let Some(bytes) = self.take(name) else { return Ok(None) };
+        let Some(Field { bytes, .. }) = self.fields.remove(name) else { return Ok(None) };
         String::from_utf8(bytes.into())
             .map(Some)
             .map_err(|_| HttpError::BadRequest(format!("the field `{name}` is no UTF-8 text")))
@@ -153,27 +145,20 @@ impl Fields {
     }
 }
 
-/// Reads one form.
-struct Reading<'a> {
-    upload: &'a Upload,
-    intake: Intake<'a>,
-    known: &'a [&'a str],
-}
-
-impl Reading<'_> {
-    async fn all(&mut self, mut form: Multipart<'static>) -> Result<Fields, HttpError> {
+impl Intake<'_> {
+    async fn form(mut self, mut form: Multipart<'_>, known: &[&str]) -> Result<Fields, HttpError> {
         let mut fields = Fields::default();
         loop {
             self.upload.is_in_head(true);
-            let part = self.intake.next(form.next_field()).await.map_err(malformed)?;
+            let part = self.next(form.next_field()).await.map_err(malformed)?;
             self.upload.is_in_head(false);
             let Some(part) = part else { return Ok(fields) };
             let given = part.name().unwrap_or_default();
-            let Some(name) = self.known.iter().find(|name| **name == given) else {
+            let Some(name) = known.iter().find(|name| **name == given) else {
                 let unknown: String = given.chars().take(64).collect();
                 return Err(HttpError::BadRequest(format!(
                     "there is no field {unknown:?} here; known: {}",
-                    self.known.join(", ")
+                    known.join(", ")
                 )));
             };
             let file_name = part.file_name().map(str::to_owned);
@@ -184,11 +169,7 @@ impl Reading<'_> {
         }
     }
 
-    async fn part(
-        &mut self,
-        mut part: multer::Field<'static>,
-        name: &str,
-    ) -> Result<Bytes, HttpError> {
+    async fn part(&mut self, mut part: multer::Field<'_>, name: &str) -> Result<Bytes, HttpError> {
         let is_file = FILES.contains(&name);
         let mut value = if is_file {
             // The file cannot be longer than the rest of the body. Reserving too much is harmless,
@@ -199,9 +180,9 @@ impl Reading<'_> {
             // in memory that nobody wipes.
             BytesMut::with_capacity(FIELD_BYTES_MAX)
         };
-        while let Some(piece) = self.intake.next(part.chunk()).await.map_err(malformed)? {
+        while let Some(piece) = self.next(part.chunk()).await.map_err(malformed)? {
             let length = piece.len();
-            if self.intake.read_bytes + length as u64 > BODY_BYTES_MAX {
+            if self.read_bytes + length as u64 > BODY_BYTES_MAX {
                 return Err(HttpError::BodyTooLarge);
             }
             if !is_file && value.len() + length > FIELD_BYTES_MAX {
@@ -209,7 +190,7 @@ impl Reading<'_> {
                     "the field `{name}` is longer than {FIELD_BYTES_MAX} bytes"
                 )));
             }
-            self.intake.take(length as u64).await?;
+            self.take(length as u64).await?;
             value.extend_from_slice(&piece);
         }
         Ok(value.freeze())
@@ -217,7 +198,7 @@ impl Reading<'_> {
 
     fn to_come(&self) -> Result<usize, HttpError> {
         let declared = self.upload.declared_bytes()?.unwrap_or_default();
-        Ok(usize::try_from(declared.saturating_sub(self.intake.read_bytes)).unwrap_or_default())
+        Ok(usize::try_from(declared.saturating_sub(self.read_bytes)).unwrap_or_default())
     }
 }
 
@@ -230,7 +211,7 @@ pub async fn whole(
     permit: Option<&mut Permit>,
     bytes_max: u64,
 ) -> Result<Bytes, HttpError> {
-    let mut intake = permit.map(Intake::new);
+    let mut intake = permit.map(|permit| Intake::new(upload, permit));
     let declared = upload.declared_bytes()?.unwrap_or_default();
     if declared > bytes_max {
         return Err(HttpError::BodyTooLarge);

@@ -6,15 +6,11 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use http::header::{
-    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
-    ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_METHOD, HOST,
-    HeaderMap, HeaderValue, ORIGIN, VARY,
-};
+use http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, HOST, HeaderMap, HeaderValue, ORIGIN, VARY};
 use http::request::Parts;
 use http::{Method, StatusCode, Uri};
 
-use super::reply::Response;
+use super::reply::{self, Response};
 use crate::api::cluster::{ClusterStatus, NodeStatus};
 
 /// Request headers that a page may set.
@@ -125,15 +121,14 @@ pub fn strange_host(headers: &HeaderMap, status: &ClusterStatus) -> Option<Strin
 /// Answers a CORS preflight request, in which a browser asks whether a page may send its actual
 /// request. Returns `None` for other requests.
 pub fn preflight(head: &Parts) -> Option<Response> {
-    let asks =
-        head.method == Method::OPTIONS && head.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD);
+    let asks = head.method == Method::OPTIONS
+        && head.headers.contains_key("access-control-request-method");
     asks.then(|| {
         let mut response = Response::default();
         *response.status_mut() = StatusCode::NO_CONTENT;
-        let headers = response.headers_mut();
-        headers.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(ALLOWED_METHODS));
-        headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static(ALLOWED_HEADERS));
-        headers.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static(REMEMBERED_S));
+        reply::header(&mut response, "access-control-allow-methods", ALLOWED_METHODS);
+        reply::header(&mut response, "access-control-allow-headers", ALLOWED_HEADERS);
+        reply::header(&mut response, "access-control-max-age", REMEMBERED_S);
         response
     })
 }
@@ -145,7 +140,7 @@ pub fn expose(response: &mut Response, origin: &Origin) {
     headers.append(VARY, HeaderValue::from_static("origin"));
     let Origin::Page(origin) = origin else { return };
     headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
-    headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED_HEADERS));
+    reply::header(response, "access-control-expose-headers", EXPOSED_HEADERS);
 }
 
 /// Returns the dashboard's Content Security Policy. The page may only load files from this server,

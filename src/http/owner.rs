@@ -1,6 +1,6 @@
 //! Finds the user of the process at the other end of a connection on this machine.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 
 /// A socket's user id and inode.
 type Socket = (u32, u64);
@@ -44,20 +44,17 @@ fn parse(text: &str) -> Option<SocketAddr> {
         let word = u32::from_str_radix(words.get(at * 8..at * 8 + 8)?, 16).ok()?;
         Some(word.to_ne_bytes())
     };
-    let ip = if words.len() == 8 {
-        IpAddr::from(Ipv4Addr::from(word(0)?))
-    } else {
-        let words = [word(0)?, word(1)?, word(2)?, word(3)?];
-        let mut bytes = [0; 16];
-        bytes.copy_from_slice(words.as_flattened());
-        IpAddr::from(Ipv6Addr::from(bytes)).to_canonical()
+    let bytes = (0..words.len() / 8).map(word).collect::<Option<Vec<_>>>()?.concat();
+    let ip = match <[u8; 4]>::try_from(bytes) {
+        Ok(v4) => IpAddr::from(v4),
+        Err(v6) => IpAddr::from(<[u8; 16]>::try_from(v6).ok()?).to_canonical(),
     };
     Some(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?))
 }
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use std::net::{Shutdown, TcpListener, TcpStream};
+    use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 
     use super::*;
 

@@ -141,10 +141,9 @@ impl Tls {
             Ok(digest) if digest == self.current().digest => Refreshed::Same,
             Ok(digest) => match load(&self.node, &self.files) {
                 Ok(loaded) => {
-                    let facts = loaded.facts.first().map(|(_, facts)| facts.clone());
+                    let (_, facts) = loaded.facts[0].clone();
                     let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
                     *current = Arc::new(loaded);
-                    let facts = facts.expect("the node's own certificate is the first");
                     Refreshed::Renewed(Box::new(facts))
                 }
                 Err(error) => self.refuse(digest, error),

@@ -18,21 +18,14 @@ pub fn is_certificate_missing(error: &(dyn StdError + 'static)) -> bool {
 }
 
 fn find<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Error> {
-    let mut next = Some(error);
-    while let Some(error) = next {
-        if let Some(tls) = error.downcast_ref::<Error>() {
-            return Some(tls);
-        }
-        // `source()` of an `io::Error` skips the error that it wraps, so look at that first.
-        if let Some(io) = error.downcast_ref::<std::io::Error>()
-            && let Some(inner) = io.get_ref()
-        {
-            next = Some(inner);
-            continue;
-        }
-        next = error.source();
+    if let Some(tls) = error.downcast_ref() {
+        return Some(tls);
     }
-    None
+    // `source()` of an `io::Error` skips the error that it wraps, so look at that first.
+    match error.downcast_ref().and_then(std::io::Error::get_ref) {
+        Some(inner) => find(inner),
+        None => find(error.source()?),
+    }
 }
 
 /// Explains `error` in a few words.

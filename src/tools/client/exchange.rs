@@ -91,19 +91,19 @@ pub(crate) fn agent(connect_max: Duration, servers: &Servers, stop: &Stop) -> Ag
         .max_redirects_will_error(false)
         // Nodes are on the local network, which a proxy for the Internet cannot reach.
         .proxy(None)
-        .tls_config(tls_config(servers.roots()))
+        .tls_config(tls_config(servers.roots.as_ref()))
         .timeout_connect(Some(connect_max))
         .middleware(ResolveFirst::new(connect_max, servers, stop))
         .max_idle_connections(IDLE_MAX)
         .max_idle_connections_per_host(IDLE_MAX)
         .user_agent(concat!("stegcluster/", env!("CARGO_PKG_VERSION")));
-    let config = match servers.token() {
+    let config = match &servers.token {
         Some(token) => config.middleware(token.clone()),
         None => config,
     };
     let connector = HandshakeErrors {
         connector: DefaultConnector::default(),
-        has_roots: servers.roots().is_some(),
+        has_roots: servers.roots.is_some(),
     };
     let agent = Agent::with_parts(config.build(), connector, CachedResolver);
     let stopping = agent.clone();

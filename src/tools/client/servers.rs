@@ -114,9 +114,9 @@ pub struct Relay {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Servers {
     list: Vec<Server>,
-    token: Option<Token>,
+    pub(super) token: Option<Token>,
     /// The CAs that `https://` servers are checked against.
-    roots: Option<Roots>,
+    pub(super) roots: Option<Roots>,
     pub(super) relays: Vec<Relay>,
 }
 
@@ -154,19 +154,11 @@ impl Servers {
         Self { token, ..self }
     }
 
-    pub fn token(&self) -> Option<&Token> {
-        self.token.as_ref()
-    }
-
     /// Accepts `https://` servers only if their certificate is signed by one of `roots`. Servers
     /// that were written without a scheme now use `https://`.
     pub fn trusting(self, roots: Roots) -> Self {
         let list = distinct(self.list.into_iter().map(Server::securely));
         Self { list, roots: Some(roots), ..self }
-    }
-
-    pub fn roots(&self) -> Option<&Roots> {
-        self.roots.as_ref()
     }
 
     /// Returns `other`, a node of the same cluster, with `https://` if these servers have a CA. If

@@ -105,6 +105,12 @@ fn complete(operation: &mut Value, method: &Method, path: &str) {
     if let Some(form) = form {
         form["additionalProperties"] = false.into();
     }
+    // An optional body may be absent, but not null.
+    if let Some(body) = operation.pointer_mut("/requestBody/content/application~1json/schema")
+        && body["oneOf"][1]["type"] == "null"
+    {
+        *body = body["oneOf"][0].take();
+    }
     let rules: [(bool, &[u16]); _] = [
         (role.is_some(), &[401, 403, 429]),
         (operation.get("parameters").is_some(), &[400, 414]),

@@ -13,12 +13,16 @@ use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group};
 use image::{ImageFormat, RgbImage, imageops};
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
 use stegcluster::api::codec::WantedFormat;
 use stegcluster::clock;
+use stegcluster::imaging::cache::Covers;
+use stegcluster::imaging::decode::CoverFile;
+use stegcluster::imaging::metadata::Metadata;
+use stegcluster::imaging::synthetic::dataset;
 use stegcluster::record::Method;
-use stegcluster::stego::{
-    Codec, CoverFile, Covers, EmbedParams, Metadata, Passphrase, capacity, dataset,
-};
+use stegcluster::stego::{Codec, EmbedParams, Passphrase, capacity};
 
 /// The same allocator as in the product, because it affects the results.
 #[global_allocator]
@@ -28,17 +32,9 @@ const SECRET_BYTES: usize = 50_000;
 /// Enough for all covers in this benchmark.
 const CACHE_BYTES: u64 = 4 << 30;
 
-/// Returns random bytes, which do not compress: xorshift64 (Marsaglia 2003).
+/// Returns random bytes, which do not compress.
 fn secret(bytes: usize) -> Vec<u8> {
-    let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-    (0..bytes)
-        .map(|_| {
-            state ^= state << 13;
-            state ^= state >> 7;
-            state ^= state << 17;
-            (state >> 32) as u8
-        })
-        .collect()
+    Xoshiro256PlusPlus::seed_from_u64(1).random_iter().take(bytes).collect()
 }
 
 /// The pixels of a JPEG in the repository. assets/SOURCES.md names its origin.
@@ -90,7 +86,7 @@ fn whole(c: &mut Criterion) {
     let cover = CoverFile::new(&COVER);
     let given = params(cover, &secret);
     let (none, codec) = (Codec::new(Covers::new(0)), Codec::new(Covers::new(CACHE_BYTES)));
-    let stego = codec.embed(&given).expect("50 kB fit in the photograph").file.to_bytes();
+    let stego = codec.embed(&given).expect("50 kB fit in the photograph").file;
     let mut group = c.benchmark_group("1080p, 50 kB");
     group.bench_function("embed plain", |b| b.iter(|| plain_embed(black_box(&COVER), &secret)));
     group.bench_function("embed new", |b| b.iter(|| none.embed(black_box(&given))));
@@ -139,7 +135,7 @@ fn methods(c: &mut Criterion) {
         let secret = secret(bytes);
         let passphrase = Some(&passphrase);
         let given = EmbedParams { passphrase, method: Some(method), ..params(cover, &secret) };
-        let stego = codec.embed(&given).expect("it fits").file.to_bytes();
+        let stego = codec.embed(&given).expect("it fits").file;
         group.bench_function(format!("embed {method}, {bytes} B, cached"), |b| {
             b.iter(|| codec.embed(black_box(&given)));
         });
@@ -181,7 +177,7 @@ fn growth(c: &mut Criterion) {
         group.bench_function(BenchmarkId::new("new", format!("{width}x{height}")), |b| {
             b.iter(|| none.embed(black_box(&given)));
         });
-        let stego = codec.embed(&given).expect("50 kB fit").file.to_bytes();
+        let stego = codec.embed(&given).expect("50 kB fit").file;
         group.bench_function(BenchmarkId::new("extract", format!("{width}x{height}")), |b| {
             b.iter(|| codec.extract(black_box(&stego), None));
         });
@@ -223,7 +219,7 @@ fn encode_fast(raster: &[u8]) -> Vec<u8> {
 fn sizes() {
     let secret = secret(SECRET_BYTES);
     let given = params(CoverFile::new(&COVER), &secret);
-    let stego = Codec::new(Covers::new(0)).embed(&given).expect("50 kB fit").file.to_bytes();
+    let stego = Codec::new(Covers::new(0)).embed(&given).expect("50 kB fit").file;
     let fast = encode_fast(&decode(&stego)).len();
     let ratio = stego.len() as f64 / fast as f64;
     println!("size: {} bytes; png Fast of the same samples: {fast}; ratio {ratio:.3}", stego.len());

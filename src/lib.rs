@@ -16,13 +16,15 @@ pub mod record;
 pub mod sim;
 
 // Independent building blocks that know nothing of clusters.
-pub mod mark;
+pub mod imaging;
 pub mod pool;
 pub mod trust;
 
 pub mod config;
 pub mod host;
+pub mod steganalysis;
 pub mod stego;
+pub mod watermark;
 
 pub mod consensus;
 pub mod tools;

@@ -193,9 +193,6 @@ pub const SEARCH_BYTES_MAX: usize = 256;
 pub const CODEC_THREADS_MAX: usize = 1024;
 /// Largest configurable cover cache, in MiB: 1 TiB. Beyond it: a configuration error.
 pub const COVER_CACHE_MIB_MAX: u64 = 1024 * 1024;
-/// Most covers in the cache, whatever their size. Beyond it: the least recently used cover is
-/// dropped.
-pub const COVERS_MAX: usize = 1024;
 /// Longest configurable interval of Raft or the detector, in milliseconds: an hour. Beyond it: a
 /// configuration error. So sums of intervals cannot overflow.
 pub const TIMING_MS_MAX: u64 = 3_600_000;

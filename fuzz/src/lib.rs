@@ -12,8 +12,8 @@ pub mod config;
 pub mod ident;
 #[path = "../../src/limits.rs"]
 pub mod limits;
-#[path = "../../src/mark/mod.rs"]
-pub mod mark;
+#[path = "../../src/imaging/mod.rs"]
+pub mod imaging;
 #[path = "../../src/record.rs"]
 pub mod record;
 #[path = "../../src/stego/mod.rs"]

@@ -1,15 +1,16 @@
 //! Fuzzes payloads that an attacker with the key may forge.
 
+use crate::imaging::cache::Covers;
+use crate::imaging::decode::{Picture, Shape};
+use crate::imaging::png;
 use crate::record::Method;
-use crate::stego::cover::{Picture, Shape};
-use crate::stego::envelope::{self, Facts, HEAD_BYTES, TAG_BYTES};
-use crate::stego::hide;
-use crate::stego::keys::Master;
-use crate::stego::lsb::Bits;
-use crate::stego::pack::How;
-use crate::stego::plain_header::Header;
-use crate::stego::room::{Plan, Room};
-use crate::stego::{Codec, Covers, StegoError, png};
+use crate::stego::capacity::{Plan, Room};
+use crate::stego::method::lsb::{Bits, Lattice};
+use crate::stego::payload::compress::How;
+use crate::stego::payload::envelope::{self, Facts, HEAD_BYTES, TAG_BYTES};
+use crate::stego::payload::header::Header;
+use crate::stego::payload::keys::Master;
+use crate::stego::{Codec, StegoError, embed};
 
 /// Writes any payload into any samples. The head may be wrong about the body. The payload must be
 /// read as it was written, or be refused.
@@ -42,7 +43,7 @@ pub fn payload(input: &[u8]) {
         let carriers = shape.carriers() as usize;
         let mut cover = cover;
         let fitting = &bytes[..bytes.len().min(carriers / 8)];
-        shape.lattice().write(&mut cover.raster, 0, Bits::ONE, fitting);
+        Lattice::of(&shape).write(&mut cover.raster, 0, Bits::ONE, fitting);
         cover
     } else {
         let plan = Plan { method, bits, encrypted: true };
@@ -53,11 +54,11 @@ pub fn payload(input: &[u8]) {
         let body_bytes = if honest { (plain.len() + TAG_BYTES) as u32 } else { said };
         let facts = Facts { how: packed, method, bits, body_bytes };
         let sealed = envelope::seal(&Master::open(), b"seed", &facts, plain);
-        let costs = || std::sync::Arc::new(crate::stego::adaptive::costs(&cover));
-        let patch = hide::place(&cover, costs, &plan, &Master::open(), &sealed);
+        let costs = || std::sync::Arc::new(crate::stego::method::adaptive::costs(&cover));
+        let rows = embed::place(&cover, costs, &plan, &Master::open(), &sealed);
         let mut stego = cover.clone();
-        stego.raster[..patch.rows.len()].copy_from_slice(&patch.rows);
-        if honest && packed == How::default() && hide::without_plain_payload(&stego).is_none() {
+        stego.raster[..rows.len()].copy_from_slice(&rows);
+        if honest && packed == How::default() && embed::without_plain_payload(&stego).is_none() {
             let found = extract(&stego);
             assert_eq!(found.as_deref(), Ok(plain));
         }
@@ -67,6 +68,6 @@ pub fn payload(input: &[u8]) {
 }
 
 fn extract(picture: &Picture) -> Result<Vec<u8>, StegoError> {
-    let file = png::encode(picture.clone()).to_bytes();
+    let file = png::encode(picture);
     Codec::new(Covers::new(0)).extract(&file, None).map(|secret| secret.bytes)
 }

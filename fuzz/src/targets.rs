@@ -1,13 +1,12 @@
 //! Fuzzes pictures and their compression.
 
 use crate::api::codec::WantedFormat;
+use crate::imaging::cache::Covers;
+use crate::imaging::decode::{CoverFile, Picture, RowReader, Shape, Source};
+use crate::imaging::metadata::Metadata;
+use crate::imaging::png::Tail;
 use crate::record::Method;
-use crate::stego::chunks::Ancillary;
-use crate::stego::cover::{Picture, Shape, Source};
-use crate::stego::patch::Patch;
-use crate::stego::png::Prepared;
-use crate::stego::rows::RowReader;
-use crate::stego::{Codec, CoverFile, Covers, EmbedParams, Metadata};
+use crate::stego::{Codec, EmbedParams};
 
 /// Larger pictures are not decoded, because that takes long and finds no further bugs.
 const PIXELS_MAX: u32 = 1 << 18;
@@ -47,22 +46,21 @@ pub fn decode(file: &[u8]) {
     };
     let in_jpeg = EmbedParams { method: Some(Method::Jpeg), bits: None, ..params };
     if let Ok(stego) = Codec::new(Covers::new(0)).embed(&in_jpeg) {
-        let stego = stego.file.to_bytes();
+        let stego = stego.file;
         assert_eq!(Codec::new(Covers::new(0)).extract(&stego, None).unwrap().bytes, secret);
     }
     let Ok(stego) = Codec::new(Covers::new(0)).embed(&params) else { return };
     assert!(whole.is_ok());
-    let stego = stego.file.to_bytes();
+    let stego = stego.file;
     assert_eq!(Codec::new(Covers::new(0)).extract(&stego, None).unwrap().bytes, secret);
     // Metadata that was kept must not turn the picture again.
     let again = Source::open(&stego).expect("we wrote it");
     assert_eq!((again.shape(), again.upright_shape()), (upright, upright));
 }
 
-/// Writes any patch into any samples. A reader must find exactly these samples, and a second
-/// encoding must give the same file.
-pub fn strips(input: &[u8]) {
-    let Some((&[width, height, kind, first, count], samples)) = input.split_first_chunk() else {
+/// Puts any rows above the compressed tail of any image. A reader must find exactly these samples.
+pub fn png_tail(input: &[u8]) {
+    let Some((&[width, height, kind, count], samples)) = input.split_first_chunk() else {
         return;
     };
     let wide = kind & 8 != 0;
@@ -74,24 +72,18 @@ pub fn strips(input: &[u8]) {
         sample_bytes: if kind & 4 == 0 { 1 } else { 2 },
     };
     let row_bytes = shape.row_bytes();
-    // The second half of the input is for the patch. Both halves are repeated as needed.
+    // The second half of the input is for the top rows. Both halves are repeated as needed.
     let (own, other) = samples.split_at(samples.len() / 2);
     let filled = |from: &[u8], bytes: usize| -> Vec<u8> {
         let from = if from.is_empty() { &[0] } else { from };
         from.iter().copied().cycle().take(bytes).collect()
     };
     let raster = filled(own, row_bytes * shape.height as usize);
-    let first_row = u32::from(first) % shape.height;
-    let rows = u32::from(count) % (shape.height - first_row + 1);
-    let patch = Patch { first_row, rows: filled(other, rows as usize * row_bytes) };
+    let rows = u32::from(count) % shape.height;
+    let top = filled(other, rows as usize * row_bytes);
 
-    let mut expected = raster.clone();
-    let start = first_row as usize * row_bytes;
-    expected[start..start + patch.rows.len()].copy_from_slice(&patch.rows);
-
-    let prepared = Prepared::new(Picture { shape, raster }, Ancillary::default());
-    let file = prepared.encode(&patch, Metadata::Drop);
-    let decoded = Source::open(&file.to_bytes()).and_then(Source::decode);
-    assert_eq!(decoded, Ok(Picture { shape, raster: expected }));
-    assert_eq!(prepared.encode(&patch, Metadata::Drop), file);
+    let mut image = Picture { shape, raster };
+    let file = Tail::new(&image, rows).encode(&top, []);
+    image.raster[..top.len()].copy_from_slice(&top);
+    assert_eq!(Source::open(&file).and_then(Source::decode), Ok(image));
 }

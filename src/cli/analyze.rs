@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::{exit, files, output};
 use crate::api::analysis::{Analysis, Estimates, Verdict};
-use crate::stego;
+use crate::steganalysis;
 
 /// Estimate how much is hidden in the lowest bits of pictures, as a steganalyst would
 ///
@@ -70,7 +70,7 @@ pub fn run(args: &AnalyzeArgs) -> anyhow::Result<ExitCode> {
 fn analyze(file: &Path) -> anyhow::Result<Analysis> {
     use anyhow::Context as _;
     let bytes = files::read(file)?;
-    stego::analyze(&bytes).with_context(|| file.display().to_string())
+    steganalysis::analyze(&bytes).with_context(|| file.display().to_string())
 }
 
 /// The headings of the cells that [`estimates_row`] adds.

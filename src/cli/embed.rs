@@ -12,6 +12,7 @@ use crate::api::analysis::Quality;
 use crate::api::codec::WantedFormat;
 use crate::clock;
 use crate::ident::RecordId;
+use crate::imaging::decode::is_jpeg;
 use crate::record::Method;
 use crate::stego;
 use crate::tools::client::{CallError, EmbedRequest};
@@ -82,7 +83,7 @@ pub fn run(args: EmbedArgs) -> anyhow::Result<ExitCode> {
     let secrets = expand(&args.secrets)?;
     let cover = args.cover.as_deref().map(read).transpose()?;
     let format = args.format.unwrap_or(format_of(&args.out));
-    let is_jpeg = cover.as_deref().is_some_and(stego::is_jpeg);
+    let is_jpeg = cover.as_deref().is_some_and(is_jpeg);
     let encrypted = args.passphrase_file.is_some();
     let method = stego::method_for(is_jpeg, args.method, args.bits, format, encrypted);
     let ending = if method == Ok(Method::Jpeg) { "jpg" } else { "png" };

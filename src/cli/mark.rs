@@ -14,9 +14,10 @@ use super::worker::{complain, decoded};
 use super::{exit, output};
 use crate::api::codec::MarkResponse;
 use crate::clock;
+use crate::imaging::decode::is_jpeg;
 use crate::record::{Durability, Recipient};
-use crate::stego::{copy_name, is_jpeg};
 use crate::tools::client::Client;
+use crate::watermark::copy_name;
 
 /// Make a copy of a picture for each recipient, to trace it later
 ///

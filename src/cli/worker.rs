@@ -13,8 +13,12 @@ use super::{exit, output};
 use crate::api::analysis::Quality;
 use crate::api::codec::{CapacityResponse, Format, WantedFormat};
 use crate::ident::RecordId;
+use crate::imaging::cache::Covers;
+use crate::imaging::decode::CoverFile;
+use crate::imaging::metadata::Metadata;
 use crate::record::{Digest, Durability, Method};
-use crate::stego::{self, Codec, CoverFile, Covers, EmbedParams, Metadata, Passphrase, StegoError};
+use crate::steganalysis;
+use crate::stego::{self, Codec, EmbedParams, Passphrase, StegoError};
 use crate::tools::client::{Client, EmbedRequest};
 
 /// Flags that decide whether the cluster or this process does the work.
@@ -198,10 +202,10 @@ fn offline(codec: &Codec, id: &RecordId, request: &EmbedRequest<'_>) -> anyhow::
         name: request.name,
     };
     let made = codec.embed(&params)?;
-    let picture = made.file.to_bytes().to_vec();
+    let picture = Vec::from(made.file);
     let note = made.note.map(|note| note.to_string());
     let payload_bits = request.secret.len() as u64 * 8;
-    let report = || stego::compare(cover, &picture, payload_bits);
+    let report = || steganalysis::compare(cover, &picture, payload_bits);
     let quality = request.report.then(report).transpose()?;
     let json = json!({
         "request_id": null,

@@ -27,7 +27,7 @@ const DATA_DIR_DEFAULT: &str = "./data/{id}";
 /// users need.
 const USUAL_MEMORY_MIB: RangeInclusive<u64> = 512..=2048;
 /// The default of `cover_cache_mib`, or a quarter of `memory_mib` if that is less. Enough for about
-/// 25 photographs of 1920x1080, which take 10 MB each.
+/// 30 photographs of 1920x1080, which take 9 MB each.
 const COVER_CACHE_MIB_DEFAULT: u64 = 256;
 /// At least this much of the node's memory must be left for requests.
 const REQUESTS_MIB_MIN: u64 = 64;

@@ -25,10 +25,12 @@ use crate::api::percent_encode;
 use crate::clock;
 use crate::consensus::submit::Submitted;
 use crate::ident::{NodeName, RecordId};
+use crate::imaging::metadata::Metadata;
 use crate::limits::BODY_BYTES_MAX;
 use crate::record::{Digest, Durability, Method, Record};
 use crate::service::{EmbedRequest, Embedded, Kind, MarkRequest, Marked, Service, ServiceError};
-use crate::stego::{Metadata, Passphrase, copy_name, sniff_mime};
+use crate::stego::{Passphrase, sniff_mime};
+use crate::watermark::copy_name;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -170,15 +172,15 @@ pub async fn embed(
         replayed,
         quality,
     };
-    let body = service
-        .blocking(move || reply::json_with_base64(&answer, "stego_image_b64", file.slices()));
+    let body = service.blocking(move || reply::json_with_base64(&answer, "stego_image_b64", &file));
     Ok(reply::held_json(body.await, &memory))
 }
 
 fn embedded_picture(service: &Service, embedded: Embedded) -> Response {
     let Embedded { record, file, note, cover_info, quality: _, replayed, durability, memory } =
         embedded;
-    let mut response = reply::picture(Format::of(record.method).media_type(), file, &memory);
+    let media_type = Format::of(record.method).media_type();
+    let mut response = reply::bytes(StatusCode::OK, media_type, reply::held(file, &memory));
     if let Some(note) = note {
         reply::header(&mut response, "x-note", note);
     }
@@ -239,8 +241,7 @@ pub async fn extract(service: Service, headers: HeaderMap, (mut fields, permit):
         recovered_name: found.name,
         recovered_b64: String::new(),
     };
-    let body = service
-        .blocking(move || reply::json_with_base64(&answer, "recovered_b64", [secret].iter()));
+    let body = service.blocking(move || reply::json_with_base64(&answer, "recovered_b64", &secret));
     Ok(reply::held_json(body.await, &memory))
 }
 
@@ -305,7 +306,7 @@ pub async fn mark(
             warnings,
             picture_b64: String::new(),
         };
-        let json = move || reply::json_with_base64(&answer, "picture_b64", [file].iter());
+        let json = move || reply::json_with_base64(&answer, "picture_b64", &file);
         return Ok(reply::held_json(service.blocking(json).await, &memory));
     }
     let mut response = reply::bytes(StatusCode::OK, media_type, reply::held(file, &memory));
@@ -398,7 +399,8 @@ pub async fn compare(service: Service, (mut fields, permit): Form) -> Answer {
         let cause = "the picture and the cover differ in size or channels";
         return Err(HttpError::BadRequest(cause.into()));
     };
-    let mut response = reply::picture("image/png", changes.map, &Arc::new(memory));
+    let map = reply::held(changes.map, &Arc::new(memory));
+    let mut response = reply::bytes(StatusCode::OK, "image/png", map);
     reply::header(&mut response, "x-changed-samples", changes.samples);
     if let Some(psnr_db) = changes.psnr_db {
         reply::header(&mut response, "x-psnr-db", format!("{psnr_db:.3}"));

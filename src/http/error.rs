@@ -13,11 +13,13 @@ use crate::consensus::submit::SubmitError;
 use crate::host::net::crowd::Crowded;
 use crate::host::store::StoreError;
 use crate::ident::NodeName;
+use crate::imaging::ImageError;
 use crate::limits;
 use crate::service::ServiceError;
 use crate::service::operate::OperateError;
 use crate::stego::StegoError;
 use crate::trust::access::Role;
+use crate::watermark::MarkError;
 
 /// `WWW-Authenticate` of every 401 (RFC 6750, section 3).
 pub const CHALLENGE: &str = "Bearer realm=\"stegcluster\"";
@@ -154,6 +156,12 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
         | ServiceError::MarkKey(_)
         | ServiceError::TooManyMarkKeys { .. } => (S::BAD_REQUEST, Code::BadRequest),
         ServiceError::Stego(error) => classify_stego(error),
+        ServiceError::Image(error) | ServiceError::Watermark(MarkError::Image(error)) => {
+            classify_image(error)
+        }
+        ServiceError::Watermark(MarkError::TooSmall { .. }) => {
+            (S::UNPROCESSABLE_ENTITY, Code::PictureTooSmall)
+        }
         ServiceError::Panicked => (S::INTERNAL_SERVER_ERROR, Code::Internal),
         ServiceError::Stopping
         | ServiceError::Submit(
@@ -189,18 +197,24 @@ fn classify_store(error: &StoreError) -> (StatusCode, Code) {
     }
 }
 
+fn classify_image(error: &ImageError) -> (StatusCode, Code) {
+    use StatusCode as S;
+    match error {
+        ImageError::NotAPicture { .. } => (S::UNSUPPORTED_MEDIA_TYPE, Code::NotAPicture),
+        ImageError::TooManyPixels { .. } | ImageError::TooLarge { .. } => {
+            (S::PAYLOAD_TOO_LARGE, Code::TooLarge)
+        }
+    }
+}
+
 fn classify_stego(error: &StegoError) -> (StatusCode, Code) {
     use StatusCode as S;
     match error {
-        StegoError::NotAPicture { .. } | StegoError::UnsuitableJpeg { .. } => {
-            (S::UNSUPPORTED_MEDIA_TYPE, Code::NotAPicture)
-        }
-        StegoError::TooManyPixels { .. }
-        | StegoError::TooLarge { .. }
-        | StegoError::SecretTooLarge { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
+        StegoError::Image(error) => classify_image(error),
+        StegoError::UnsuitableJpeg { .. } => (S::UNSUPPORTED_MEDIA_TYPE, Code::NotAPicture),
+        StegoError::SecretTooLarge { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
         StegoError::NoRoom => (S::SERVICE_UNAVAILABLE, Code::Busy),
         StegoError::CoverTooSmall { .. } => (S::PAYLOAD_TOO_LARGE, Code::CoverTooSmall),
-        StegoError::TooSmallToMark { .. } => (S::UNPROCESSABLE_ENTITY, Code::PictureTooSmall),
         StegoError::NoPayload | StegoError::UnsupportedVersion { .. } => {
             (S::UNPROCESSABLE_ENTITY, Code::NoPayload)
         }
@@ -329,6 +343,8 @@ mod tests {
             (ServiceError::Late { patience: waited }, 503, true),
             (ServiceError::TooCostly { bytes: 2, max_bytes: 1 }, 413, false),
             (StegoError::NoRoom.into(), 503, true),
+            (MarkError::TooSmall { width: 1, height: 1 }.into(), 422, false),
+            (MarkError::Image(ImageError::TooLarge { max_bytes: 1 }).into(), 413, false),
             (ServiceError::IdempotencyConflict { id: id.clone() }, 409, false),
             (ServiceError::RecordNotFound { id }, 404, false),
             (ServiceError::NoSuchPicture { index: "50".into(), count: 50 }, 404, false),
@@ -356,9 +372,9 @@ mod tests {
     #[test]
     fn errors_of_the_codec_have_their_status() {
         for (error, status) in [
-            (StegoError::NotAPicture { cause: "x".into() }, 415),
-            (StegoError::TooManyPixels { pixels: 2, max: 1 }, 413),
-            (StegoError::TooLarge { max_bytes: 1 }, 413),
+            (ImageError::NotAPicture { cause: "x".into() }.into(), 415),
+            (ImageError::TooManyPixels { pixels: 2, max: 1 }.into(), 413),
+            (ImageError::TooLarge { max_bytes: 1 }.into(), 413),
             (StegoError::SecretTooLarge { bytes: 2, max_bytes: 1 }, 413),
             (too_small(), 413),
             (StegoError::NoPayload, 422),

@@ -7,13 +7,11 @@ use std::sync::Arc;
 use base64::prelude::BASE64_STANDARD;
 use base64::write::EncoderWriter;
 use bytes::Bytes;
-use futures_util::{Stream, stream};
+use futures_util::Stream;
 use http::StatusCode;
-use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use http::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use serde::Serialize;
 use warp::Reply;
-
-use crate::stego::PictureFile;
 
 type Cause = Box<dyn Error + Send + Sync>;
 pub type Response = warp::reply::Response;
@@ -57,24 +55,19 @@ pub fn to_json<T: Serialize>(body: &T) -> Vec<u8> {
     serde_json::to_vec(body).expect("answers are plain data, which always fit into JSON")
 }
 
-/// Returns `body` as JSON with one more field, which contains all `slices` as a single base64 text.
+/// Returns `body` as JSON with one more field, which contains `data` in base64.
 /// This avoids extra copies of large data. `body` must be a struct with at least one field, and
 /// without a field of that name.
-pub fn json_with_base64<'a, T: Serialize>(
-    body: &T,
-    field: &str,
-    mut slices: impl ExactSizeIterator<Item = &'a Bytes> + Clone,
-) -> Vec<u8> {
-    let size: usize = slices.clone().map(Bytes::len).sum();
+pub fn json_with_base64<T: Serialize>(body: &T, field: &str, data: &[u8]) -> Vec<u8> {
     let mut json = to_json(body);
-    json.reserve_exact(size.div_ceil(3) * 4 + field.len() + 8);
+    json.reserve_exact(data.len().div_ceil(3) * 4 + field.len() + 8);
     // Remove the closing brace, which must come after the new field.
     json.pop();
     json.extend_from_slice(b",\"");
     json.extend_from_slice(field.as_bytes());
     json.extend_from_slice(b"\":\"");
     let mut encoder = EncoderWriter::new(json, &BASE64_STANDARD);
-    let written = slices.try_for_each(|slice| encoder.write_all(slice));
+    let written = encoder.write_all(data);
     let mut json = written.and_then(|()| encoder.finish()).expect("memory takes every write");
     json.extend_from_slice(b"\"}");
     json
@@ -122,22 +115,6 @@ pub fn stream<E: Into<Cause> + Send + 'static>(
     response
 }
 
-/// Returns a picture that consists of several pieces, which are sent without being joined. `memory`
-/// stays reserved until they are sent.
-pub fn picture<T: Send + Sync + 'static>(
-    content_type: &'static str,
-    file: PictureFile,
-    memory: &Arc<T>,
-) -> Response {
-    let size = file.len();
-    let slices: Vec<_> = file.slices().map(|slice| held(slice.clone(), memory)).collect();
-    let body = stream::iter(slices.into_iter().map(Ok::<_, Cause>));
-    let mut response = self::stream(content_type, body);
-    // Without this header, the response would be chunked, and a client could not show its progress.
-    response.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(size));
-    response
-}
-
 /// Adds a header. A value with characters that are not allowed in headers is silently left out;
 /// callers only pass plain ASCII.
 pub fn header(response: &mut Response, name: &'static str, value: impl ToString) {
@@ -151,23 +128,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slices_are_one_text_in_base64() {
+    fn data_becomes_a_field_in_base64() {
         #[derive(Serialize)]
         struct Answer {
             name: &'static str,
         }
         let whole: Vec<u8> = (0..=255).collect();
-        for cuts in [[0, 0], [1, 2], [4, 200], [3, 256]] {
-            let slices = [&whole[..cuts[0]], &whole[cuts[0]..cuts[1]], &whole[cuts[1]..]];
-            let slices = slices.map(Bytes::copy_from_slice);
+        for length in [0, 1, 2, 256] {
             let answer = Answer { name: "a\"b" };
-            let body = json_with_base64(&answer, "picture", slices.iter());
+            let body = json_with_base64(&answer, "picture", &whole[..length]);
             let expected = serde_json::json!({
                 "name": "a\"b",
-                "picture": base64::Engine::encode(&BASE64_STANDARD, &whole),
+                "picture": base64::Engine::encode(&BASE64_STANDARD, &whole[..length]),
             });
             let body: serde_json::Value = serde_json::from_slice(&body).unwrap();
-            assert_eq!(body, expected, "{cuts:?}");
+            assert_eq!(body, expected, "{length}");
         }
     }
 

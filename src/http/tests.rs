@@ -27,6 +27,7 @@ use crate::consensus::solo::Journal;
 use crate::consensus::submit::{LedgerAccess, LedgerFuture, Submitted};
 use crate::host::rt::ClientRt;
 use crate::ident::Term;
+use crate::imaging::cache::Covers;
 use crate::limits::PAGES_AT_ONCE_MAX;
 use crate::observe::events::{Change, Events};
 use crate::observe::metrics::Metrics;
@@ -89,8 +90,7 @@ fn mounted_for(pause: &PauseGate, access: Access, remote_admin: bool) -> ClientS
         ledger: Arc::new(Forgetful),
         pool: Pool::new(1, 64 << 20, Arc::clone(&metrics)),
         default_cover: Bytes::from_static(crate::stego::default_cover()),
-        covers: crate::stego::Covers::new(1024 * 1024),
-        mark_covers_bytes: 1024 * 1024,
+        covers: Covers::new(1024 * 1024),
         body_bytes: 64 * 1024 * 1024,
         patience: std::time::Duration::from_secs(10),
         metrics,

@@ -39,6 +39,7 @@ use crate::host::net::{self, ListenError, Reserved, TcpListener};
 use crate::host::rt::{self, ClientRt};
 use crate::host::store::{Disk, Store, WatchedStore};
 use crate::http::PauseGate;
+use crate::imaging::cache::Covers;
 use crate::limits;
 use crate::observe::recent::Recent;
 use crate::observe::warnings::Warnings;
@@ -310,16 +311,13 @@ impl Node {
         self.core.start(self.raft_listener, routes);
         let client_rt = self.runtimes.client.clone();
         let hurry = self.pool.short_of_memory();
-        let covers_bytes = config.cover_cache_mib << 20;
-        let mark_covers_bytes = covers_bytes / 4;
         let service = Service::new(ServiceParts {
             rt: client_rt.clone(),
             node: config.id.clone(),
             ledger: Arc::new(self.core.ledger()),
             pool: self.pool,
             default_cover: self.cover,
-            covers: stego::Covers::new(covers_bytes - mark_covers_bytes),
-            mark_covers_bytes,
+            covers: Covers::new(config.cover_cache_mib << 20),
             body_bytes: body_share(config.request_bytes()),
             patience: config.patience,
             metrics: self.core.metrics,

@@ -75,8 +75,8 @@ metrics! {
     codec_seconds: Histogram::with_opts(), "Seconds of one codec job, without waiting.";
     codec_queue: IntGauge::with_opts(), "Codec jobs that wait for a thread.";
     cover_lookups_total: IntCounterVec::new(["outcome"]), "Lookups in the cover cache: hit or miss.";
-    covers_evicted_total: IntCounter::with_opts(), "Covers evicted from the cache.";
-    covers: IntGauge::with_opts(), "Covers in the cache.";
+    covers_evicted_total: IntCounter::with_opts(), "Entries evicted from the cover cache.";
+    covers: IntGauge::with_opts(), "Entries in the cover cache. A cover can have several.";
     covers_bytes: IntGauge::with_opts(), "Memory that the cover cache uses.";
     cluster_healthy: IntGauge::with_opts(), "1 if writes commit and every node replicates.";
     cluster_quorum: IntGauge::with_opts(), "1 if this node reaches a leader that commits writes.";

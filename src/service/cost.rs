@@ -3,13 +3,13 @@
 //! header.
 //!
 //! Measured growth of a process's peak memory, in bytes per pixel, with RGB pictures of 3000x2000:
-//! embed by `lsb` into a PNG 5.2 (6.2 if the picture does not compress), into JPEG and WebP 4.8; by
-//! `spread` 7; by `adaptive` 13; a report adds 3.6. Extract from a PNG 3.5, from a JPEG 6.5. The
-//! estimates are higher, because some files take more than these.
+//! embed into a PNG by `lsb` 9, by `spread` 11, by `adaptive` 20; a report adds 3.6. Extract from a
+//! PNG 3.5, from a JPEG 6.5. Embeds into pure noise take 5 to 6 more. These peaks include freed
+//! pages that the allocator keeps for reuse, which the estimates do not count.
 
+use crate::imaging::decode::Appraisal;
 use crate::pool::Need;
 use crate::record::Method;
-use crate::stego::Appraisal;
 
 /// The work of a job that does not depend on its picture: digests, keys, the ledger's record.
 const BASE: u64 = 20_000;
@@ -30,42 +30,25 @@ pub(super) fn of_embed(
         return of_jpeg_embed(cover, secret_bytes, encrypted, report);
     }
     let raster = cover.raster_bytes;
-    let decoding = decoding_bytes(cover);
-    // The cache also holds the cover as compressed strips. If the cover does not compress, they are
-    // a little larger than its samples.
-    let strips = raster + raster / 8;
-    let preparing = if cover.is_held { 0 } else { decoding + strips };
-    // The size of the rows that change. `lsb` writes from the top and changes only as many rows as
-    // it needs; the other methods may change all rows.
-    let in_order = secret_bytes.saturating_mul(8) / u64::from(bits.max(1));
-    let changed = match method {
-        Method::Lsb | Method::Jpeg | Method::Mark | Method::None => {
-            let share = in_order.saturating_add(1024).min(cover.carriers);
-            share * raster / cover.carriers.max(1)
-        }
-        Method::Spread | Method::Adaptive => raster,
+    // Work is counted in sixteenths of the cover's pixels.
+    let (decoding, decoding_work) =
+        if cover.is_held { (0, 0) } else { (decoding_bytes(cover), 16) };
+    // A plain payload in the top 1/64 of the rows needs no copy of the raster, and reuses the
+    // compressed rows below it. Those may not be cached, so the encoder's memory is always counted.
+    let carriers = secret_bytes.saturating_mul(8) / u64::from(bits.max(1));
+    let is_at_top = !encrypted && carriers < cover.carriers / 64;
+    let encoding = encoding_bytes(raster);
+    // A method frees its own buffers before the encoder starts. Only the cost map stays.
+    let (embedding, embedding_work) = match method {
+        Method::Spread => (raster + encoding, 32),
+        Method::Adaptive => (raster + encoding + 2 * cover.carriers, 112),
+        _ if is_at_top => (encoding, if cover.is_held { 1 } else { 12 }),
+        _ => (raster + encoding, 12),
     };
-    let embedding = 2 * changed
-        + changed / 8
-        + match method {
-            Method::Lsb | Method::Jpeg | Method::Mark | Method::None => 0,
-            Method::Spread => 2 * cover.carriers,
-            // The map of costs, and the order of all samples while they are shuffled.
-            Method::Adaptive => 4 * cover.carriers,
-        };
-    let reporting = if report { 4 * raster } else { 0 };
-    let pixels = |share: u64| cover.pixels * share / 16;
-    let work = pixels(if cover.is_held { 0 } else { 16 })
-        + cover.pixels * changed / raster.max(1)
-        + match method {
-            Method::Lsb | Method::Jpeg | Method::Mark | Method::None => 0,
-            Method::Spread => pixels(16),
-            Method::Adaptive => pixels(96),
-        }
-        + pixels(if report { 128 } else { 0 });
+    let (reporting, reporting_work) = if report { (4 * raster, 128) } else { (0, 0) };
     Need {
-        bytes: preparing + embedding + reporting + secret_bytes + key_bytes(encrypted),
-        cost: BASE + work,
+        bytes: decoding + embedding + reporting + secret_bytes + key_bytes(encrypted),
+        cost: BASE + cover.pixels * (decoding_work + embedding_work + reporting_work) / 16,
     }
 }
 
@@ -109,7 +92,10 @@ pub(super) fn of_extract(picture: &Appraisal, encrypted: bool) -> Need {
 /// JPEG or a PNG.
 pub(super) fn of_mark(cover: &Appraisal, is_ready: bool) -> Need {
     let (bytes, cost) = if is_ready { (12, 1) } else { (24, 4) };
-    Need { bytes: cover.pixels * bytes, cost: BASE + cover.pixels * cost }
+    // With alpha or 16 bits per sample, writing the PNG takes more than that.
+    let rasters = if is_ready { 1 } else { 2 };
+    let png_bytes = rasters * cover.raster_bytes + encoding_bytes(cover.raster_bytes);
+    Need { bytes: png_bytes.max(cover.pixels * bytes), cost: BASE + cover.pixels * cost }
 }
 
 /// Estimates a search for marks of several keys. The picture is scaled down first, so most of the
@@ -122,13 +108,11 @@ pub(super) fn of_trace(picture: &Appraisal, keys: u64) -> Need {
 }
 
 /// Estimates a comparison of two pictures: both are decoded, and the map of changes has one byte
-/// per pixel, before and after it is encoded.
+/// per pixel.
 pub(super) fn of_compare(cover: &Appraisal, picture: &Appraisal) -> Need {
     let pixels = cover.pixels + picture.pixels;
-    Need {
-        bytes: decoding_bytes(cover) + decoding_bytes(picture) + 2 * picture.pixels,
-        cost: BASE + pixels,
-    }
+    let map_bytes = picture.pixels + encoding_bytes(picture.pixels);
+    Need { bytes: decoding_bytes(cover) + decoding_bytes(picture) + map_bytes, cost: BASE + pixels }
 }
 
 /// Returns the memory for turning a passphrase into a key (Argon2id uses 19 MiB).
@@ -140,6 +124,12 @@ fn key_bytes(encrypted: bool) -> u64 {
 /// sample, or a second copy of the samples while they rotate the picture.
 fn decoding_bytes(picture: &Appraisal) -> u64 {
     picture.raster_bytes * if picture.is_by_rows { 1 } else { 3 }
+}
+
+/// Returns the memory for encoding a PNG, beside its raster. If the samples do not compress, the
+/// `png` crate holds an attempt with up to 12 bits per byte, and an uncompressed stream.
+pub(super) fn encoding_bytes(raster_bytes: u64) -> u64 {
+    raster_bytes * 5 / 2
 }
 
 /// Returns the memory for an answer with a file of `file_bytes`. A JSON answer also holds the file
@@ -175,11 +165,11 @@ mod tests {
     fn cached_cover_costs_less_and_adaptive_costs_more() {
         let of = |held, method| of_embed(&photograph(held), 1000, method, 1, false, false);
         let (new, held) = (of(false, Method::Lsb), of(true, Method::Lsb));
-        assert!(held.cost * 20 < new.cost && held.bytes * 20 < new.bytes);
+        assert!(held.cost * 20 < new.cost && held.bytes < new.bytes);
         let adaptive = of(true, Method::Adaptive);
         assert!(adaptive.cost > new.cost && adaptive.bytes > 15 * 2_000_000);
         let large = of_embed(&photograph(true), 700_000, Method::Lsb, 1, false, false);
-        assert!(large.bytes > 10 * held.bytes);
+        assert!(large.cost > 10 * held.cost && large.bytes > held.bytes + 6_000_000);
         let report = of_embed(&photograph(true), 1000, Method::Lsb, 1, false, true);
         assert!(report.cost > new.cost);
     }

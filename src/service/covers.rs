@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Service, ServiceError};
+use super::{Service, ServiceError, cost};
+use crate::imaging::synthetic;
 use crate::pool::Need;
 use crate::record::Digest;
 use crate::stego::{self, StegoError};
@@ -40,11 +41,10 @@ impl Service {
             return Ok(found.clone());
         }
         let appraisal = self.appraise(&cover).await?;
-        // Memory holds the cover as samples and as a file, and briefly a second copy of one of
-        // them.
+        let raster_bytes = appraisal.raster_bytes << doublings;
         let need = Need {
             cost: appraisal.pixels << doublings,
-            bytes: (appraisal.raster_bytes << doublings) * 3,
+            bytes: raster_bytes + cost::encoding_bytes(raster_bytes),
         };
         let make = move |_| {
             let cover = stego::enlarged(&cover, doublings)?;
@@ -73,7 +73,7 @@ impl Service {
             return Ok(picture.clone());
         }
         // Two requests at once may both make the picture, with the same result.
-        let make = move |_| stego::dataset(number);
+        let make = move |_| synthetic::dataset(number);
         let made = self.on_codec(TEST_PICTURE, self.parts().patience, make).await?;
         let picture = made.ok_or_else(missing)?;
         Ok(place.get_or_init(|| picture).clone())

@@ -12,11 +12,15 @@ use crate::api::codec::{CoverInfo, WantedFormat};
 use crate::clock;
 use crate::consensus::submit::Submitted;
 use crate::ident::{RecordId, TokenName};
+use crate::imaging::decode::CoverFile;
+use crate::imaging::metadata::Metadata;
 use crate::pool::Memory;
 use crate::record::{Digest, Durability, Method, Record};
-use crate::stego::{
-    self, Codec, CoverFile, EmbedParams, Fit, Metadata, Note, Passphrase, PictureFile, Stego,
-};
+use crate::steganalysis;
+use crate::stego::{self, Codec, EmbedParams, Fit, Note, Passphrase, Stego};
+
+/// Larger files are hashed each time: comparing them would block an async thread for too long.
+const CACHED_FILE_BYTES_MAX: usize = 1 << 20;
 
 /// A request to hide a file.
 pub struct EmbedRequest {
@@ -53,7 +57,7 @@ pub struct EmbedRequest {
 pub struct Embedded {
     pub record: Record,
     /// The stego image.
-    pub file: PictureFile,
+    pub file: Bytes,
     pub note: Option<Note>,
     pub cover_info: CoverInfo,
     /// Present if a report was requested.
@@ -134,14 +138,14 @@ impl Service {
     }
 
     /// Updates the metrics of the cover cache.
-    fn report_covers(&self) {
+    pub(super) fn report_covers(&self) {
         let metrics = &self.parts().metrics;
-        let stats = self.inner.codec.covers().report();
+        let stats = self.parts().covers.report();
         let lookups = |outcome| metrics.cover_lookups_total.with_label_values(&[outcome]);
         lookups("hit").inc_by(stats.hits);
         lookups("miss").inc_by(stats.misses);
         metrics.covers_evicted_total.inc_by(stats.evictions);
-        metrics.covers.set(stats.covers as i64);
+        metrics.covers.set(stats.entries as i64);
         metrics.covers_bytes.set(stats.bytes as i64);
     }
 
@@ -182,14 +186,19 @@ impl Service {
         })
     }
 
-    /// Returns the digest of a picture that a client sent.
+    /// Returns the digest of an image that a client sent. Covers are often sent again, and
+    /// comparing a file takes a tenth of the time of hashing it.
     pub(super) async fn digest_of(&self, picture: &Bytes) -> Digest {
-        if let Some(known) = self.inner.digests.find(picture) {
-            return known;
+        let cached = self.inner.digests.get(&picture.len());
+        if let Some((_, sha256)) = cached.filter(|(file, _)| file == picture) {
+            return sha256;
         }
         let file = picture.clone();
         let sha256 = self.look(picture.len(), move || Digest::of(&file)).await;
-        self.inner.digests.learn(picture, sha256);
+        if picture.len() <= CACHED_FILE_BYTES_MAX {
+            // Copy the file, because it may be a slice of a much larger body.
+            self.inner.digests.insert(picture.len(), (Bytes::copy_from_slice(picture), sha256));
+        }
         sha256
     }
 
@@ -201,12 +210,11 @@ impl Service {
         id: RecordId,
         patience: Duration,
     ) -> Result<Made, ServiceError> {
-        let codec = Arc::clone(&self.inner.codec);
-        let (looked_at, sha256) = (chosen.cover.clone(), chosen.sha256);
-        let look = move || codec.appraise(&CoverFile { bytes: &looked_at, sha256 });
-        let known = self.inner.codec.covers().holds(&sha256);
-        let unread = if known { 0 } else { chosen.cover.len() };
-        let appraisal = self.look(unread, look).await?;
+        let cover = CoverFile { bytes: &chosen.cover, sha256: chosen.sha256 };
+        let appraisal = match self.inner.codec.appraise_cached(&cover) {
+            Some(appraisal) => appraisal,
+            None => self.appraise(&chosen.cover).await?,
+        };
         let (encrypted, as_json) = (request.passphrase.is_some(), request.as_json);
         let Chosen { method, bits, .. } = chosen;
         let method = stego::method_for(appraisal.is_jpeg, method, bits, request.format, encrypted)?;
@@ -247,12 +255,12 @@ fn hide(
         is_common: chosen.is_common,
     };
     let stego = codec.embed(&params)?;
-    let stego_sha256 = Digest::of_parts(stego.file.slices());
+    let stego_sha256 = Digest::of(&stego.file);
     // Compare the two files instead of trusting the embed's own numbers: the report must describe
     // the file that is sent.
     let quality = if request.report {
         let payload_bits = request.secret.len() as u64 * 8;
-        Some(stego::compare(&chosen.cover, &stego.file.to_bytes(), payload_bits)?)
+        Some(steganalysis::compare(&chosen.cover, &stego.file, payload_bits)?)
     } else {
         None
     };

@@ -6,8 +6,10 @@ use super::operate::OperateError;
 use crate::consensus::submit::SubmitError;
 use crate::host::store::StoreError;
 use crate::ident::RecordId;
+use crate::imaging::ImageError;
 use crate::stego::StegoError;
 use crate::trust::MarkKeyError;
+use crate::watermark::MarkError;
 
 fn mib(bytes: u64) -> u64 {
     bytes.div_ceil(1 << 20)
@@ -41,7 +43,11 @@ pub enum ServiceError {
     #[error("there are {count} built-in pictures, numbered from 0; there is no {index}")]
     NoSuchPicture { index: String, count: u8 },
     #[error(transparent)]
+    Image(#[from] ImageError),
+    #[error(transparent)]
     Stego(#[from] StegoError),
+    #[error(transparent)]
+    Watermark(#[from] MarkError),
     /// If a record was submitted, its outcome is unknown. A retry under the same id is safe.
     #[error(transparent)]
     Submit(#[from] SubmitError),

@@ -7,7 +7,8 @@ use bytes::Bytes;
 
 use super::{Permit, Service, ServiceError, cost};
 use crate::pool::Memory;
-use crate::stego::{self, Changes, Passphrase, Secret};
+use crate::steganalysis::{self, Changes};
+use crate::stego::{self, Passphrase, Secret};
 
 /// A secret that was found. `Debug` does not show it.
 pub struct Extracted {
@@ -78,7 +79,7 @@ impl Service {
         };
         let (before, after) = (self.appraise(&cover).await?, self.appraise(&picture).await?);
         let need = cost::of_compare(&before, &after);
-        let compare = move |memory| Ok((stego::changes(&cover, &picture)?, memory));
+        let compare = move |memory| Ok((steganalysis::changes(&cover, &picture)?, memory));
         self.on_codec(need, permit.patience(), compare).await?
     }
 }

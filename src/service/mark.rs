@@ -15,11 +15,10 @@ use crate::consensus::ledger::apply::MARK_KEYS_MAX;
 use crate::consensus::submit::{SubmitError, Submitted};
 use crate::ident::{RecordId, TokenName};
 use crate::limits::SUBMIT_MAX;
-use crate::mark::{Key, Marker, Reader};
 use crate::pool::Memory;
 use crate::record::{Digest, Durability, Mark, MarkId, Method, Recipient, Record};
-use crate::stego::{CoverFile, MarkCovers, StegoError};
 use crate::trust::MarkKey;
+use crate::watermark::{Key, MarkCover, MarkError, Marker, Reader};
 
 /// A request to mark a picture.
 pub struct MarkRequest {
@@ -53,43 +52,26 @@ pub struct Marked {
 }
 
 /// State that marking and tracing keep between requests.
+#[derive(Default)]
 pub(super) struct Marks {
-    covers_bytes: u64,
     tools: Mutex<Vec<(MarkKey, Arc<Tools>)>>,
 }
 
 /// The tools for one key. Marker and reader are made when first needed, which takes some
 /// milliseconds.
+#[derive(Default)]
 pub(super) struct Tools {
-    /// Recently marked covers. Only the key that made the latest mark has any.
-    covers: MarkCovers,
     marker: OnceLock<Marker>,
     reader: OnceLock<Reader>,
 }
 
 impl Marks {
-    pub fn new(covers_bytes: u64) -> Self {
-        Self { covers_bytes, tools: Mutex::default() }
-    }
-
-    /// Returns the tools for a new mark. Drops the covers of other keys, which share one budget.
-    fn tools_to_mark(&self, key: &MarkKey) -> Arc<Tools> {
-        let mut all = self.tools.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|(known, tools)| known == key || tools.marker.get().is_none());
-        drop(all);
-        self.tools(key)
-    }
-
     pub fn tools(&self, key: &MarkKey) -> Arc<Tools> {
         let mut tools = self.tools.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, found)) = tools.iter().find(|(known, _)| known == key) {
             return Arc::clone(found);
         }
-        let new = Arc::new(Tools {
-            covers: MarkCovers::new(self.covers_bytes),
-            marker: OnceLock::new(),
-            reader: OnceLock::new(),
-        });
+        let new = Arc::new(Tools::default());
         tools.push((key.clone(), Arc::clone(&new)));
         new
     }
@@ -274,19 +256,22 @@ impl Service {
         permit: &Permit,
     ) -> Result<Made, ServiceError> {
         let CopyInput { picture, sha256, mark_id, recipient, as_json } = input;
-        let tools = self.inner.marks.tools_to_mark(&key);
+        let tools = self.inner.marks.tools(&key);
+        let covers = self.parts().covers.clone();
+        // The strength of a watermark depends on its key, so each key has its own entry.
+        let cache_key = Digest::of_parts([&sha256.0, key.as_bytes()]);
         let appraisal = self.appraise(&picture).await?;
-        let need = cost::of_mark(&appraisal, tools.covers.holds(&sha256));
+        let need = cost::of_mark(&appraisal, covers.peek::<MarkCover>(cache_key).is_some());
         let need = cost::with_answer(need, &appraisal, as_json);
         let job = move |mut memory: Memory| {
             let marker = tools.marker(&key);
-            let cover = tools.covers.open(&CoverFile { bytes: &picture, sha256 }, marker)?;
-            let file: Bytes = cover.marked(marker, mark_id)?.into();
+            let cover = covers.get_or_load(cache_key, || MarkCover::open(&picture, marker))?;
+            let file = cover.marked(marker, mark_id)?;
             drop(picture);
             memory.shrink(cost::answer_bytes(file.len() as u64, as_json));
             let (width, height) = (cover.width, cover.height);
             let sketch = STANDARD.encode(&cover.sketch);
-            Ok::<_, StegoError>(Made {
+            Ok::<_, MarkError>(Made {
                 sha256: Digest::of(&file),
                 file,
                 mark: Mark { id: mark_id, recipient, width, height, sketch },
@@ -295,7 +280,9 @@ impl Service {
                 memory,
             })
         };
-        Ok(self.on_codec(need, permit.patience(), job).await??)
+        let made = self.on_codec(need, permit.patience(), job).await;
+        self.report_covers();
+        Ok(made??)
     }
 }
 
@@ -333,6 +320,8 @@ mod tests {
         let press = mark(&bench, "a", &picture, "press").await.unwrap();
         let legal = mark(&bench, "b", &picture, "legal").await.unwrap();
         assert!(press.warnings.is_empty() && press.file != legal.file);
+        let lookups = &bench.service.parts().metrics.cover_lookups_total;
+        assert_eq!(lookups.with_label_values(&["hit"]).get(), 1, "the cover was cached");
         let again = mark(&bench, "a", &picture, "press").await.unwrap();
         assert!(again.replayed && again.file == press.file && again.record == press.record);
         let other = mark(&bench, "a", &picture, "legal").await;

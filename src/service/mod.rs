@@ -7,7 +7,6 @@
 mod admission;
 mod cost;
 mod covers;
-mod digests;
 mod embed;
 mod error;
 mod extract;
@@ -38,7 +37,6 @@ pub use self::records::RecordsPage;
 pub use self::stats::{About, RequestStats};
 
 use self::admission::Admission;
-use self::digests::Digests;
 use self::mark::Marks;
 use self::operate::{Done, Operation, Operator};
 use crate::api::cluster::{ClusterStatus, Mode};
@@ -46,18 +44,22 @@ use crate::api::codec::CapacityResponse;
 use crate::consensus::submit::LedgerAccess;
 use crate::host::rt::ClientRt;
 use crate::ident::{NodeName, TokenName};
+use crate::imaging::cache::Covers;
+use crate::imaging::decode::{self, Appraisal};
 use crate::observe::events::Events;
 use crate::observe::metrics::Metrics;
 use crate::observe::recent::Recent;
 use crate::observe::traffic::Traffic;
 use crate::pool::{Memory, Need, Pool, PoolError};
 use crate::record::{Digest, Method};
-use crate::stego::{Appraisal, Codec};
+use crate::stego::Codec;
 use crate::trust::Keyring;
 use crate::{limits, stego};
 
 /// Files up to this size are hashed and inspected on the async thread, which takes some 20 µs.
 const LOOK_BYTES_MAX: usize = 32 * 1024;
+/// Most files whose digests are cached.
+const DIGESTS_MAX: usize = 8;
 
 /// Everything that [`Service::new`] needs. The module `node` builds it.
 pub struct ServiceParts {
@@ -69,10 +71,8 @@ pub struct ServiceParts {
     pub pool: Pool,
     /// The cover for requests without one.
     pub default_cover: Bytes,
-    /// A cache of covers from earlier requests.
-    pub covers: stego::Covers,
-    /// Memory for recently marked covers.
-    pub mark_covers_bytes: u64,
+    /// The cover cache, which embeds and watermarks share.
+    pub covers: Covers,
     /// Memory for the bodies of all requests together. The pool has its own memory.
     pub body_bytes: u64,
     /// How long a request may wait before its work begins. Beyond it: [`ServiceError::Late`].
@@ -107,7 +107,8 @@ struct Inner {
     reading: Arc<Semaphore>,
     /// Enlarged copies of the default cover and their digests. The key is the number of doublings.
     own_covers: Mutex<HashMap<u32, (Bytes, Digest)>>,
-    digests: Digests,
+    /// Recently received images and their digests. The key is the length of the file.
+    digests: quick_cache::sync::Cache<usize, (Bytes, Digest)>,
     codec: Arc<Codec>,
     marks: Arc<Marks>,
 }
@@ -120,9 +121,9 @@ impl Service {
             admission: Admission::new(parts.body_bytes, parts.patience),
             reading: Arc::new(Semaphore::new(limits::PAGES_AT_ONCE_MAX)),
             own_covers: Mutex::default(),
-            digests: Digests::default(),
+            digests: quick_cache::sync::Cache::new(DIGESTS_MAX),
             codec: Arc::new(Codec::new(parts.covers.clone())),
-            marks: Arc::new(Marks::new(parts.mark_covers_bytes)),
+            marks: Arc::default(),
             parts,
         };
         Self { inner: Arc::new(inner) }
@@ -197,7 +198,7 @@ impl Service {
     /// Reads a picture's header, which decides the cost of work on the picture.
     async fn appraise(&self, picture: &Bytes) -> Result<Appraisal, ServiceError> {
         let picture = picture.clone();
-        Ok(self.look(picture.len(), move || stego::appraise(&picture)).await?)
+        Ok(self.look(picture.len(), move || decode::appraise(&picture)).await?)
     }
 
     /// Returns how much the node's own cover can carry with each method. An embed can carry more,

@@ -17,13 +17,13 @@ use crate::consensus::solo::Journal;
 use crate::consensus::submit::{LedgerAccess, LedgerFuture, SubmitError, Submitted};
 use crate::host::rt::ClientRt;
 use crate::host::store::{Durability, MemoryStore, Store};
+use crate::imaging::cache::Covers;
 use crate::observe::events::Events;
 use crate::observe::metrics::Metrics;
 use crate::observe::recent::Recent;
 use crate::observe::traffic::Traffic;
 use crate::pool::Pool;
 use crate::record::{Durability as Recorded, Record};
-use crate::stego;
 use crate::trust::{Keyring, MarkKey};
 
 /// A cluster of one node that commits at once. It uses the real `apply` on a store in memory.
@@ -134,8 +134,7 @@ impl Bench {
             ledger: ledger.clone(),
             pool: pool.clone(),
             default_cover: default_cover(),
-            covers: stego::Covers::new(64 * 1024 * 1024),
-            mark_covers_bytes: 64 * 1024 * 1024,
+            covers: Covers::new(64 * 1024 * 1024),
             body_bytes: 64 * 1024 * 1024,
             patience: Duration::from_secs(10),
             metrics,
@@ -166,5 +165,5 @@ impl Bench {
 
 /// Small, so that tests are quick.
 pub(crate) fn default_cover() -> Bytes {
-    stego::dataset(0).unwrap()
+    crate::imaging::synthetic::dataset(0).unwrap()
 }

@@ -3,16 +3,17 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use rand::rngs::SmallRng;
-use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::Semaphore;
 
 use super::testing::{Bench, MemoryLedger};
 use super::{EmbedRequest, Kind, Permit, Service, ServiceError};
 use crate::api::codec::{Consistency, Match, WantedFormat};
 use crate::consensus::submit::SubmitError;
+use crate::imaging::ImageError;
+use crate::imaging::metadata::Metadata;
+use crate::imaging::testing::noise;
 use crate::record::{Digest, Durability, Method};
-use crate::stego::{Metadata, Passphrase, StegoError};
+use crate::stego::{Passphrase, StegoError};
 
 async fn admitted(service: &Service) -> Permit {
     service.admit(Kind::Codec, 0).await.unwrap()
@@ -44,7 +45,7 @@ async fn an_embed_is_in_the_ledger_and_comes_back_out_of_the_picture() {
     with_passphrase.passphrase = Some(Passphrase::new("open".into()).unwrap());
     let embedded = service.embed(with_passphrase, admitted(service).await).await.unwrap();
     assert_eq!(embedded.record.durability, Durability::Quorum);
-    let png = embedded.file.to_bytes();
+    let png = embedded.file.clone();
     assert_eq!(embedded.record.stego_sha256, Digest::of(&png));
     assert_eq!(bench.ledger.records(), std::slice::from_ref(&embedded.record));
 
@@ -89,10 +90,10 @@ async fn the_same_id_gives_one_record_and_the_same_picture() {
     let again = embed(b"secret").await.unwrap();
     assert_eq!((first.replayed, again.replayed), (false, true));
     assert_eq!((&first.file, &first.record), (&again.file, &again.record));
-    // The second embed found the cover in the cache.
+    // The second embed found the cover and its compressed rows in the cache.
     let lookups = &service.parts().metrics.cover_lookups_total;
     let counted = ["miss", "hit"].map(|outcome| lookups.with_label_values(&[outcome]).get());
-    assert_eq!(counted, [1, 1]);
+    assert_eq!(counted, [2, 2]);
     assert!(service.parts().metrics.covers_bytes.get() > 0);
     let other = embed(b"another secret").await;
     assert!(matches!(other, Err(ServiceError::IdempotencyConflict { .. })));
@@ -108,7 +109,7 @@ async fn empty_picture_matches_no_record() {
     service.commit(None, Durability::Local, None).await.unwrap();
     let permit = admitted(service).await;
     let traced = service.trace(Bytes::new(), Consistency::Linearizable, permit).await;
-    assert!(matches!(traced, Err(ServiceError::Stego(StegoError::NotAPicture { .. }))));
+    assert!(matches!(traced, Err(ServiceError::Image(ImageError::NotAPicture { .. }))));
 }
 
 #[tokio::test]
@@ -182,8 +183,7 @@ async fn a_secret_too_large_for_the_clients_cover_is_refused_and_the_nodes_own_g
     let service = &bench.service;
     let available = service.own_capacity(None, None, false).await.unwrap().cover.capacity_bytes;
     // Random bytes, because compression cannot make them smaller.
-    let mut secret = vec![0_u8; available as usize * 3 + 1];
-    SmallRng::seed_from_u64(1).fill(&mut secret[..]);
+    let secret = noise(1, available as usize * 3 + 1);
     let mut large = request(None, b"");
     (large.secret, large.bits, large.method) = (secret.clone().into(), None, None);
     large.cover = Some(service.parts().default_cover.clone());
@@ -200,9 +200,24 @@ async fn a_secret_too_large_for_the_clients_cover_is_refused_and_the_nodes_own_g
     let mut large = request(None, b"");
     (large.secret, large.bits, large.method) = (secret.clone().into(), None, None);
     let embedded = service.embed(large, admitted(service).await).await.unwrap();
-    let (picture, permit) = (embedded.file.to_bytes(), admitted(service).await);
+    let (picture, permit) = (embedded.file, admitted(service).await);
     let changes = service.compare(None, picture.clone(), permit).await.unwrap().0;
     assert!(changes.is_some(), "the enlarged cover is found again");
     let found = service.extract(picture, None, admitted(service).await).await.unwrap();
     assert!(found.secret == secret);
+}
+
+#[tokio::test]
+async fn digest_cache_compares_every_byte_and_is_bounded() {
+    let bench = Bench::new();
+    for length in (5000..5030).chain([2 << 20]) {
+        for changed in [0, 0, 2500, length - 1] {
+            let mut file = vec![0; length];
+            file[changed] = 1;
+            assert_eq!(Digest::of(&file), bench.service.digest_of(&file.clone().into()).await);
+        }
+        let digests = &bench.service.inner.digests;
+        assert_eq!(digests.contains_key(&length), length < 1 << 20);
+        assert!(digests.len() <= super::DIGESTS_MAX);
+    }
 }

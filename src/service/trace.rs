@@ -10,11 +10,10 @@ use super::mark::Marks;
 use super::{Permit, Service, ServiceError, cost};
 use crate::api::codec::{Consistency, Match, RecordView, TraceResponse, TraceView};
 use crate::consensus::solo::KnownRecords;
-use crate::mark::{Found, Thumbnail};
 use crate::pool::Memory;
 use crate::record::{Digest, Mark, MarkId};
-use crate::stego::Suspect;
 use crate::trust::MarkKey;
+use crate::watermark::{Found, Suspect, Thumbnail};
 
 /// Most records in an answer that only lists similar pictures.
 const ALIKE_MAX: usize = 10;

@@ -3,10 +3,10 @@
 
 use bytes::Bytes;
 
-use super::cover::{Picture, Source};
+use super::capacity::{Plan, Room};
 use super::error::StegoError;
-use super::png;
-use super::room::{Plan, Room};
+use crate::imaging::decode::{Picture, Source};
+use crate::imaging::png;
 use crate::limits::COVER_PIXELS_MAX;
 use crate::record::Method;
 
@@ -105,7 +105,7 @@ pub fn enlarged(cover: &[u8], doublings: u32) -> Result<Bytes, StegoError> {
             below(picture)
         };
     }
-    Ok(png::encode(picture).to_bytes())
+    Ok(png::encode(&picture))
 }
 
 /// Returns the picture with its mirror image to the right.
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_cover_grows_by_its_mirror_image() {
-        let cover = super::super::dataset(0).unwrap();
+        let cover = crate::imaging::synthetic::dataset(0).unwrap();
         for doublings in 0..4 {
             let larger = enlarged(&cover, doublings).unwrap();
             assert_eq!(doublings_between(&cover, &larger).unwrap(), Some(doublings));
@@ -181,6 +181,9 @@ mod tests {
         let twice = Source::open(&enlarged(&cover, 2).unwrap()).unwrap().decode().unwrap();
         let pixel = |x: usize, y: usize| &twice.raster[(y * 640 + x) * 3..][..3];
         assert_eq!(pixel(3, 5), pixel(636, 474));
-        assert_eq!(doublings_between(&cover, &super::super::dataset(1).unwrap()).unwrap(), None);
+        assert_eq!(
+            doublings_between(&cover, &crate::imaging::synthetic::dataset(1).unwrap()).unwrap(),
+            None
+        );
     }
 }

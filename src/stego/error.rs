@@ -1,30 +1,19 @@
 //! The codec's errors. Each variant is a situation that a caller can act on.
 
 use crate::api::codec::{Format, MethodCapacity};
+use crate::imaging::ImageError;
 use crate::record::Method;
 
 /// Why a secret could not be hidden or found. Each message says what to do.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StegoError {
-    /// The bytes are not a picture, or the picture is damaged.
-    #[error("this is not a readable picture ({cause}); send a whole PNG, JPEG, WebP or BMP file")]
-    NotAPicture { cause: String },
-    /// The header alone shows this: nothing was decoded.
-    #[error("the picture has {pixels} pixels, more than the {max} allowed; scale it down")]
-    TooManyPixels { pixels: u64, max: u64 },
-    /// The decoder would need more memory than the limit.
-    #[error("decoding the picture takes more than the {max_bytes} bytes allowed; scale it down")]
-    TooLarge { max_bytes: u64 },
-    #[error(
-        "a picture of {width}x{height} pixels cannot hold a mark; send one with at least 256 pixels \
-         on the long side and 64 on the short one, and at most 400 times as long as wide"
-    )]
-    TooSmallToMark { width: u32, height: u32 },
+    #[error(transparent)]
+    Image(#[from] ImageError),
     #[error("the secret has {bytes} bytes, more than the {max_bytes} allowed; split it")]
     SecretTooLarge { bytes: u64, max_bytes: u64 },
     /// `needed_bytes` is the size of the secret after compression. If the cover is too small even
     /// for the payload's header, the missing bytes are added. `available_bytes` is the capacity
-    /// that [`crate::stego::capacity`] reports.
+    /// that [`crate::stego::capacity()`] reports.
     #[error(
         "the cover holds {available_bytes} bytes, the secret needs {needed_bytes}, {} more; {}",
         needed_bytes - available_bytes,

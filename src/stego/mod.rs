@@ -1,72 +1,68 @@
-//! Hides bytes in pictures and finds them again.
+//! Steganography: hides bytes in images and extracts them again.
 //!
 //! The input and output are bytes in memory: no async, no files, no network. Callers run this code
 //! on a codec thread (`pool`). Begin reading with [`Codec`]. `docs/FORMAT.md` describes the layout
 //! of a payload.
+//!
+//! # Example
+//! ```
+//! use stegcluster::api::codec::WantedFormat;
+//! use stegcluster::imaging::{cache::Covers, decode::CoverFile, metadata::Metadata};
+//! use stegcluster::stego::{Codec, EmbedParams, Passphrase, StegoError, default_cover};
+//!
+//! let codec = Codec::new(Covers::new(16 << 20));
+//! let passphrase = Passphrase::new("correct horse".to_owned())?;
+//! let stego = codec.embed(&EmbedParams {
+//!     cover: CoverFile::new(default_cover()),
+//!     secret: b"Meet at noon.",
+//!     name: None,
+//!     passphrase: Some(&passphrase),
+//!     method: None,
+//!     format: WantedFormat::Auto,
+//!     bits: None,
+//!     seed: b"the id of the record",
+//!     metadata: Metadata::Usual,
+//!     is_common: true,
+//! })?;
+//!
+//! assert_eq!(codec.extract(&stego.file, Some(&passphrase))?.bytes, b"Meet at noon.");
+//! assert_eq!(codec.extract(&stego.file, None), Err(StegoError::NoPayload));
+//! # Ok::<(), StegoError>(())
+//! ```
 
-pub(crate) mod adaptive;
-mod analysis;
-pub(crate) mod chunks;
-pub(crate) mod coefficients;
-pub(crate) mod cover;
-mod covers;
-mod dataset;
+mod cache;
+pub(crate) mod capacity;
+pub(crate) mod embed;
 mod enlarge;
-pub(crate) mod envelope;
 mod error;
-mod field;
-mod filter;
-mod find;
-pub(crate) mod hide;
-mod history;
-#[cfg(test)]
-mod hostile_tests;
-mod huffman;
-pub(crate) mod jpeg;
-#[cfg(test)]
-mod jpeg_tests;
-pub(crate) mod keys;
-mod looks;
-pub(crate) mod lsb;
-mod marking;
-pub(crate) mod pack;
-mod passphrase;
-pub(crate) mod patch;
-pub(crate) mod plain_header;
-pub(crate) mod png;
-pub(crate) mod room;
-pub(crate) mod rows;
-mod scans;
-mod sniff;
-mod spread;
-#[cfg(test)]
-mod strip_tests;
-pub(crate) mod strips;
-#[cfg(test)]
-mod suite_tests;
+mod extract;
+pub(crate) mod method;
+pub(crate) mod payload;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
-use std::sync::Arc;
 
-pub use self::analysis::{Changes, analyze, changes, compare};
-pub use self::covers::{CoverFile, Covers, CoversReport};
-pub use self::dataset::dataset;
+use bytes::Bytes;
+
 pub use self::enlarge::{Fit, doublings_between, enlarged, fit};
 pub use self::error::StegoError;
-pub use self::marking::{MarkCover, MarkCovers, Suspect, copy_name};
-pub use self::pack::{Secret, plain_name};
-pub use self::passphrase::Passphrase;
-pub use self::png::{Metadata, PictureFile};
-pub use self::sniff::sniff_mime;
+pub use self::payload::compress::{Secret, plain_name};
+pub use self::payload::keys::Passphrase;
+pub use self::payload::mime::sniff_mime;
 
-use self::coefficients::{JpegCover, JpegParams};
-use self::cover::{Shape, Source};
-use self::keys::Master;
-use self::room::{Plan, Room};
-use self::rows::RowReader;
+use self::cache::Prepared;
+use self::capacity::{Plan, Room};
+use self::method::jpeg::{self, JpegCover, JpegParams};
+use self::method::lsb;
+use self::payload::compress;
+use self::payload::keys::Master;
 use crate::api::codec::{CapacityResponse, CoverInfo, MethodCapacity, WantedFormat};
+use crate::imaging::cache::Covers;
+use crate::imaging::decode::{Appraisal, CoverFile, RowReader, Shape, Source, is_jpeg};
+use crate::imaging::jpeg::segments;
+use crate::imaging::jpeg_artifacts;
+use crate::imaging::metadata::Metadata;
 use crate::limits;
 use crate::record::{Fingerprint, Method};
 
@@ -102,7 +98,7 @@ pub struct EmbedParams<'a> {
 pub struct Stego {
     /// The stego image. With the method `jpeg` it is a JPEG like the cover, otherwise a PNG of the
     /// cover's depth and channels.
-    pub file: PictureFile,
+    pub file: Bytes,
     /// The method that was used.
     pub method: Method,
     pub note: Option<Note>,
@@ -159,10 +155,6 @@ impl Codec {
         Self { covers }
     }
 
-    pub fn covers(&self) -> &Covers {
-        &self.covers
-    }
-
     /// Hides `params.secret` in `params.cover`. Alpha samples do not change. A cached cover is not
     /// decoded again; the result is the same, byte for byte.
     ///
@@ -198,10 +190,11 @@ impl Codec {
 
     fn embed_in_jpeg(&self, params: &EmbedParams<'_>, plan: &Plan) -> Result<Stego, StegoError> {
         let EmbedParams { secret, name, passphrase, seed, is_common, .. } = *params;
-        let cover = self.covers.jpeg(&params.cover)?;
+        let CoverFile { bytes, sha256 } = params.cover;
+        let cover = self.covers.get_or_load(sha256, || JpegCover::open(bytes))?;
         let made = cover.embed(&JpegParams { secret, name, passphrase, seed, is_common })?;
         let file = match params.metadata {
-            Metadata::Drop => scans::without_metadata(&made.file),
+            Metadata::Drop => segments::without_metadata(&made.file),
             Metadata::Usual | Metadata::Keep => made.file,
         };
         let (packed_bytes, safe_bytes) = (made.packed_bytes, cover.safe_bytes());
@@ -217,46 +210,47 @@ impl Codec {
     }
 
     fn embed_in_pixels(&self, params: &EmbedParams<'_>, plan: &Plan) -> Result<Stego, StegoError> {
-        let shape = self.covers.shape(&params.cover)?;
+        let shape = match self.covers.peek::<Prepared>(params.cover.sha256) {
+            Some(cover) => cover.picture.shape,
+            None => Source::open(params.cover.bytes)?.upright_shape(),
+        };
         let room = Room::new(&shape, plan);
-        let packed = pack::pack(params.secret, params.name, room.capacity_bytes());
+        let packed = compress::pack(params.secret, params.name, room.capacity_bytes());
         room.check(packed.bytes.len(), &shape, plan)?;
-        let cover = self.covers.prepared(&params.cover)?;
-        let patch = if plan.is_plain() {
-            hide::plainly(cover.picture(), plan.bits, &packed)
+        let cover =
+            self.covers.get_or_load(params.cover.sha256, || Prepared::open(&params.cover))?;
+        let file = if plan.is_plain() {
+            let rows = embed::plainly(&cover.picture, plan.bits, &packed);
+            cover.encode_plain(rows, params.metadata, &self.covers)
         } else {
-            let cleared = hide::without_plain_payload(cover.picture());
-            let picture = cleared.as_ref().unwrap_or(cover.picture());
+            let cleared = embed::without_plain_payload(&cover.picture);
+            let picture = cleared.as_ref().unwrap_or(&cover.picture);
             let is_fresh = params.is_common && params.passphrase.is_some();
             let mut first_rows = Vec::new();
             if is_fresh {
-                let rows = hide::salt_rows(&shape) as usize;
+                let rows = embed::salt_rows(&shape) as usize;
                 first_rows.extend_from_slice(&picture.raster[..rows * shape.row_bytes()]);
-                hide::freshen_salt(&shape, &mut first_rows, params.seed);
+                embed::freshen_salt(&shape, &mut first_rows, params.seed);
             }
             let salted = if is_fresh { &first_rows } else { &picture.raster };
-            let master = self.master(&shape, salted, params.passphrase);
+            let master = Master::new(params.passphrase, &embed::salt(&shape, salted));
             // Compute the costs from the original cover. `without_plain_payload` changes at most
             // one low bit, which makes no difference to them.
-            let costs = || {
-                let made = || Arc::new(adaptive::costs(cover.picture()));
-                Arc::clone(cover.costs().get_or_init(made))
-            };
-            let key = hide::Key { master: &master, seed: params.seed };
-            let mut patch = hide::keyed(picture, costs, plan, &key, &packed);
-            self.covers.remeasure(&params.cover.sha256);
+            let costs = || cover.costs(&self.covers);
+            let mut rows = embed::keyed(picture, costs, plan, &master, params.seed, &packed);
             if is_fresh {
-                hide::freshen_salt(&shape, &mut patch.rows, params.seed);
+                embed::freshen_salt(&shape, &mut rows, params.seed);
             }
-            patch
+            drop(cleared);
+            cover.encode(rows, params.metadata)
         };
         let reveals = plan.encrypted && (is_jpeg(params.cover.bytes) || cover.was_jpeg());
         Ok(Stego {
-            file: cover.encode(&patch, params.metadata),
+            file,
             method: plan.method,
             note: reveals.then_some(Note::PixelsOfJpeg),
             cover_info: cover_info(&shape, plan, &room),
-            looks: cover.looks(),
+            looks: cover.looks,
         })
     }
 
@@ -290,47 +284,28 @@ impl Codec {
         grant: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Secret, StegoError> {
         if is_jpeg(picture) {
-            return coefficients::find(picture, passphrase, grant);
+            return jpeg::find(picture, passphrase, grant);
         }
-        find::payload(&mut RowReader::open(picture)?, passphrase, grant)
+        extract::payload(&mut RowReader::open(picture)?, passphrase, grant)
     }
 
-    /// Returns the properties that decide the cost of an embed into `cover`. Reads only the header.
-    ///
-    /// # Errors
-    /// If the header is not valid.
-    pub fn appraise(&self, cover: &CoverFile<'_>) -> Result<Appraisal, StegoError> {
-        match self.covers.held(&cover.sha256) {
-            Some(held) => Ok(Appraisal {
-                is_held: held.pixels,
-                is_read: held.coefficients,
-                is_jpeg: is_jpeg(cover.bytes),
-                ..Appraisal::new(&held.shape, held.pixels)
-            }),
-            None => appraise(cover.bytes),
-        }
-    }
-
-    pub(crate) fn master(
-        &self,
-        shape: &Shape,
-        raster: &[u8],
-        passphrase: Option<&Passphrase>,
-    ) -> Master {
-        match passphrase {
-            Some(passphrase) => Master::derive(passphrase, &hide::salt(shape, raster)),
-            None => Master::open(),
-        }
+    /// Returns the properties that decide the cost of an embed into a cached cover, or `None` if
+    /// the cache has neither its pixels nor its DCT coefficients. Does not parse the file.
+    pub fn appraise_cached(&self, cover: &CoverFile<'_>) -> Option<Appraisal> {
+        let pixels = self.covers.peek::<Prepared>(cover.sha256).map(|cover| cover.picture.shape);
+        let coefficients = self.covers.peek::<JpegCover>(cover.sha256).map(|cover| cover.shape());
+        Some(Appraisal {
+            is_held: pixels.is_some(),
+            is_read: coefficients.is_some(),
+            is_jpeg: is_jpeg(cover.bytes),
+            ..Appraisal::new(&pixels.or(coefficients)?, pixels.is_some())
+        })
     }
 }
 
 /// Returns the default method for hiding in pixels.
 pub fn usual_method(encrypted: bool) -> Method {
     if encrypted { Method::Adaptive } else { Method::Lsb }
-}
-
-pub fn is_jpeg(file: &[u8]) -> bool {
-    file.starts_with(b"\xff\xd8\xff")
 }
 
 /// Returns the method that an embed uses. Without a passphrase, an embed into a JPEG may still give
@@ -366,42 +341,6 @@ pub fn method_for(
     Ok(method)
 }
 
-/// The properties of a picture that decide how much time and memory it takes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Appraisal {
-    pub pixels: u64,
-    /// Size of the decoded samples.
-    pub raster_bytes: u64,
-    /// Number of colour samples.
-    pub carriers: u64,
-    /// True if the decoder works row by row and needs no second copy of the picture.
-    pub is_by_rows: bool,
-    /// True if the cover cache holds the pixels of this picture.
-    pub is_held: bool,
-    pub is_jpeg: bool,
-    /// True if the cover cache holds the coefficients of this JPEG.
-    pub is_read: bool,
-}
-
-impl Appraisal {
-    fn new(shape: &Shape, is_by_rows: bool) -> Self {
-        let raster_bytes = shape.pixels() * shape.pixel_bytes() as u64;
-        let (pixels, carriers) = (shape.pixels(), shape.carriers());
-        let (is_held, is_jpeg, is_read) = (false, false, false);
-        Self { pixels, raster_bytes, carriers, is_by_rows, is_held, is_jpeg, is_read }
-    }
-}
-
-/// Returns the properties that decide the cost of work on `picture`. Reads only the header.
-///
-/// # Errors
-/// If the header is not valid.
-pub fn appraise(picture: &[u8]) -> Result<Appraisal, StegoError> {
-    let source = Source::open(picture)?;
-    let appraisal = Appraisal::new(&source.shape(), source.is_by_rows());
-    Ok(Appraisal { is_jpeg: is_jpeg(picture), ..appraisal })
-}
-
 /// Returns how much `cover` can carry: with the requested method, and with every other one. Reads
 /// only the header, so damage after it is found only by [`Codec::embed`].
 ///
@@ -427,16 +366,16 @@ pub fn capacity(
         cover: cover_info(&shape, &plan, &Room::new(&shape, &plan)),
         method: plan.method,
         encrypted,
-        methods: jpeg.into_iter().chain(room::capacities(&shape, encrypted)).collect(),
+        methods: jpeg.into_iter().chain(capacity::capacities(&shape, encrypted)).collect(),
         was_jpeg: false,
     })
 }
 
-/// Like [`capacity`], but decodes the cover, and also fills in `safe_bytes` (for a JPEG) and
+/// Like [`capacity()`], but decodes the cover, and also fills in `safe_bytes` (for a JPEG) and
 /// `was_jpeg` (for other pictures).
 ///
 /// # Errors
-/// See [`capacity`]. Also if the cover is damaged, or if `method` is `jpeg` and nothing can be
+/// See [`capacity()`]. Also if the cover is damaged, or if `method` is `jpeg` and nothing can be
 /// hidden in this JPEG.
 pub fn safe_capacity(
     cover: &[u8],
@@ -446,7 +385,7 @@ pub fn safe_capacity(
 ) -> Result<CapacityResponse, StegoError> {
     let mut answer = capacity(cover, method, bits, encrypted)?;
     if !is_jpeg(cover) {
-        answer.was_jpeg = history::was_jpeg(&Source::open(cover)?.decode()?);
+        answer.was_jpeg = jpeg_artifacts::was_jpeg(&Source::open(cover)?.decode()?);
         return Ok(answer);
     }
     match JpegCover::open(cover) {

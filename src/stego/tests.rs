@@ -6,10 +6,14 @@ use bytes::Bytes;
 use image::{DynamicImage, ImageFormat};
 use proptest::prelude::*;
 
-use super::cover::{Picture, Source};
-use super::lsb::Bits;
-use super::plain_header::HEADER_CARRIERS;
+use super::method::lsb::{Bits, Lattice};
+use super::payload::envelope;
+use super::payload::header::HEADER_CARRIERS;
 use super::*;
+use crate::imaging::cache::Cached;
+use crate::imaging::decode::{Picture, Source};
+use crate::imaging::testing::noise;
+use crate::imaging::{ImageError, png};
 
 /// Shared by all tests. Caches no covers.
 static CODEC: std::sync::LazyLock<Codec> = std::sync::LazyLock::new(|| Codec::new(Covers::new(0)));
@@ -24,7 +28,7 @@ struct Made {
 
 fn embed(params: &EmbedParams<'_>) -> Result<Made, StegoError> {
     let Stego { file, method, cover_info, .. } = CODEC.embed(params)?;
-    Ok(Made { png: file.to_bytes(), method, cover_info })
+    Ok(Made { png: file, method, cover_info })
 }
 
 fn extract(picture: &[u8], passphrase: Option<&Passphrase>) -> Result<Vec<u8>, StegoError> {
@@ -44,20 +48,6 @@ fn shortage(outcome: Result<Made, StegoError>) -> (u64, u64) {
         }
         other => panic!("{other:?}"),
     }
-}
-
-/// Returns random bytes, which cannot be compressed: SplitMix64 (Steele, Lea, Flood 2014).
-fn noise(seed: u64, count: usize) -> Vec<u8> {
-    let mut state = seed;
-    let mut bytes = Vec::with_capacity(count + 8);
-    while bytes.len() < count {
-        state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = (state ^ state >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ z >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        bytes.extend_from_slice(&(z ^ z >> 31).to_le_bytes());
-    }
-    bytes.truncate(count);
-    bytes
 }
 
 /// Returns a picture of random samples.
@@ -87,7 +77,7 @@ fn params<'a>(cover: &'a [u8], secret: &'a [u8], bits: u8) -> EmbedParams<'a> {
 }
 
 fn file(picture: &Picture) -> Bytes {
-    png::encode(picture.clone()).to_bytes()
+    png::encode(picture)
 }
 
 fn phrase(text: &str) -> Passphrase {
@@ -332,7 +322,7 @@ fn stego_images_with_one_passphrase_have_nothing_in_common() {
             let sealed =
                 EmbedParams { passphrase: Some(&passphrase), seed, ..params(&cover, b"x", 1) };
             let stego = decoded(&embed(&sealed).unwrap().png);
-            (index, stego.shape.lattice().read(&stego.raster, begin, Bits::ONE, 48))
+            (index, Lattice::of(&stego.shape).read(&stego.raster, begin, Bits::ONE, 48))
         })
         .collect();
     for (index, head) in &heads {
@@ -382,10 +372,10 @@ fn a_common_cover_has_another_salt_each_time() {
             let stego = embed(&common).unwrap().png;
             assert_eq!(extract(&stego, Some(&passphrase)).unwrap(), b"x");
             let stego = decoded(&stego);
-            hide::salt(&stego.shape, &stego.raster)
+            embed::salt(&stego.shape, &stego.raster)
         };
         let salts =
-            [salt(b"1"), salt(b"2"), hide::salt(&decoded(cover).shape, &decoded(cover).raster)];
+            [salt(b"1"), salt(b"2"), embed::salt(&decoded(cover).shape, &decoded(cover).raster)];
         assert!(salts[0] != salts[1] && salts[1] != salts[2], "{method}");
     }
 }
@@ -564,7 +554,10 @@ fn other_formats_serve_as_covers() {
     }
     for foreign in [b"GIF89a".as_slice(), b"", b"hello", b"\x89PNG\r\n\x1a\n"] {
         let refused = embed(&params(foreign, b"", 1));
-        assert!(matches!(refused, Err(StegoError::NotAPicture { .. })), "{refused:?}");
+        assert!(
+            matches!(refused, Err(StegoError::Image(ImageError::NotAPicture { .. }))),
+            "{refused:?}"
+        );
     }
 }
 
@@ -593,10 +586,55 @@ fn a_cost_map_counts_as_soon_as_it_is_in_the_cache() {
     let cover = file(&picture(60, 40, 3, false, 1));
     let adaptive = EmbedParams { method: Some(Method::Adaptive), ..params(&cover, b"x", 1) };
     codec.embed(&adaptive).unwrap();
-    let counted = codec.covers().report().bytes;
-    let held = codec.covers().prepared(&CoverFile::new(&cover)).unwrap();
-    assert!(held.costs().get().is_some());
-    assert_eq!(counted, held.bytes() as u64);
+    // One byte for each sample, and two for its cost.
+    assert!(codec.covers.report().bytes >= 60 * 40 * 3 * (1 + 2));
+}
+
+#[test]
+fn cached_cover_gives_the_same_file_and_is_not_parsed_again() {
+    let codec = Codec::new(Covers::new(100 << 20));
+    for (seed, bytes) in [(1, 10), (2, 1000), (3, 1001), (4, 10), (5, 9000), (6, 50_000)] {
+        let secret = noise(seed, bytes);
+        let mut request = params(default_cover(), &secret, 1);
+        let uncached = embed(&request).unwrap().png;
+        assert_eq!(extract(&uncached, None).unwrap(), secret);
+        assert!(codec.embed(&request).unwrap().file == uncached, "{bytes}");
+        request.cover.bytes = b"";
+        assert!(codec.embed(&request).unwrap().file == uncached, "{bytes}");
+    }
+}
+
+/// Neither chunks, zlib header, deflate blocks nor filters may reveal this program or a payload.
+#[test]
+fn png_with_a_passphrase_is_what_the_image_crate_writes_for_its_pixels() {
+    use image::ImageEncoder;
+    use image::codecs::jpeg::JpegEncoder;
+    use image::codecs::png::PngEncoder;
+
+    let profile = [&[0; 16][..], b"RGB ", &[0; 180]].concat();
+    let mut jpeg = Vec::new();
+    let mut encoder = JpegEncoder::new(&mut jpeg);
+    encoder.set_icc_profile(profile.clone()).unwrap();
+    image::load_from_memory(default_cover()).unwrap().write_with_encoder(encoder).unwrap();
+    let mut covers = vec![(Bytes::from(jpeg), profile)];
+    for (colours, alpha, depth) in shapes() {
+        let mut cover = picture(64, 200, colours, alpha, depth);
+        cover.raster.iter_mut().for_each(|sample| *sample /= 32);
+        covers.push((file(&cover), Vec::new()));
+    }
+    let passphrase = phrase("correct horse");
+    for (index, (cover, profile)) in covers.iter().enumerate() {
+        for method in [Method::Lsb, Method::Spread, Method::Adaptive] {
+            let (method, passphrase) = (Some(method), Some(&passphrase));
+            let request = EmbedParams { method, passphrase, ..params(cover, b"x", 1) };
+            let ours = embed(&request).unwrap().png;
+            let mut theirs = Vec::new();
+            let mut encoder = PngEncoder::new(&mut theirs);
+            encoder.set_icc_profile(profile.clone()).unwrap();
+            image::load_from_memory(&ours).unwrap().write_with_encoder(encoder).unwrap();
+            assert!(ours == theirs, "cover {index}, {method:?}");
+        }
+    }
 }
 
 #[test]
@@ -609,11 +647,17 @@ fn a_picture_cut_short_at_any_byte_is_refused() {
         match extract(&stego[..end], None) {
             Ok(found) => assert_eq!(found, secret, "{end}"),
             Err(refused) => {
-                assert!(matches!(refused, StegoError::NotAPicture { .. }), "{end}: {refused:?}");
+                assert!(
+                    matches!(refused, StegoError::Image(ImageError::NotAPicture { .. })),
+                    "{end}: {refused:?}"
+                );
             }
         }
         let refused = embed(&params(&stego[..end], b"x", 1));
-        assert!(matches!(refused, Err(StegoError::NotAPicture { .. })), "{end}: {refused:?}");
+        assert!(
+            matches!(refused, Err(StegoError::Image(ImageError::NotAPicture { .. }))),
+            "{end}: {refused:?}"
+        );
     }
 }
 
@@ -714,7 +758,7 @@ fn the_documented_plain_vectors_hold() {
         let frame = [unhex(vector["header"]), unhex(vector["body"])].concat();
 
         let mut written = raster.clone();
-        let lattice = shape.lattice();
+        let lattice = Lattice::of(&shape);
         lattice.write(&mut written, 0, Bits::ONE, &frame[..16]);
         lattice.write(&mut written, 128, Bits::new(bits).unwrap(), &frame[16..]);
         let by_hand = file(&Picture { shape, raster: written });
@@ -724,7 +768,7 @@ fn the_documented_plain_vectors_hold() {
         let compressed = frame[5] & 1 != 0;
         if !compressed {
             let stego = embed(&params(&cover, &secret, bits)).unwrap().png;
-            // Compare samples, not files: the files are compressed with different code tables.
+            // Compare samples, not files: the files are filtered differently.
             assert_eq!(decoded(&stego), decoded(&by_hand));
         }
     }
@@ -782,8 +826,8 @@ fn the_documented_keyed_vectors_hold() {
         assert_eq!(extract(&kept, passphrase), Ok(secret.to_vec()), "{name}");
         assert!(decoded(&kept) == decoded(&made), "{name}: another picture");
 
-        let salt = hide::salt(&cover.shape, &cover.raster);
-        let master = CODEC.master(&cover.shape, &cover.raster, passphrase);
+        let salt = embed::salt(&cover.shape, &cover.raster);
+        let master = Master::new(passphrase, &salt);
         let facts = envelope::Facts {
             how: Default::default(),
             method,
@@ -806,4 +850,790 @@ fn the_documented_keyed_vectors_hold() {
         }
     }
     assert!(missing.is_empty(), "docs/FORMAT.md should say:\n\n{missing}");
+}
+
+/// Files that are made to break a decoder. Each must be refused with a clear error, quickly, and
+/// before memory is allocated for sizes that the file only claims.
+mod hostile {
+    use std::io::Write;
+
+    use flate2::Compression;
+    use flate2::write::ZlibEncoder;
+
+    use super::*;
+    use crate::imaging::metadata::{SIGNATURE, write};
+
+    type Chunk<'a> = ([u8; 4], &'a [u8]);
+
+    fn png_of(chunks: &[Chunk<'_>]) -> Vec<u8> {
+        let mut file = SIGNATURE.to_vec();
+        for (kind, content) in chunks {
+            write(*kind, &mut file, |out| out.extend_from_slice(content));
+        }
+        file
+    }
+
+    fn header(width: u32, height: u32, rest: [u8; 5]) -> Vec<u8> {
+        [&width.to_be_bytes()[..], &height.to_be_bytes(), &rest].concat()
+    }
+
+    fn zlib(bytes: &[u8]) -> Vec<u8> {
+        let mut encoder = ZlibEncoder::new(Vec::new(), Compression::best());
+        encoder.write_all(bytes).unwrap();
+        encoder.finish().unwrap()
+    }
+
+    /// 8-bit grey, not interlaced.
+    const GREY: [u8; 5] = [8, 0, 0, 0, 0];
+
+    /// Returns the results of every function that reads files: embed, extract, decode the whole
+    /// picture, and read it row by row.
+    pub(super) fn verdicts(file: &[u8]) -> [Result<(), StegoError>; 4] {
+        let params = EmbedParams {
+            cover: CoverFile::new(file),
+            secret: b"",
+            passphrase: None,
+            method: Some(Method::Lsb),
+            format: WantedFormat::Auto,
+            bits: Some(1),
+            seed: b"seed",
+            metadata: Metadata::Keep,
+            is_common: false,
+            name: None,
+        };
+        [
+            Codec::new(Covers::new(0)).embed(&params).map(drop),
+            Codec::new(Covers::new(0)).extract(file, None).map(drop),
+            Source::open(file).and_then(Source::decode).map(drop).map_err(Into::into),
+            RowReader::open(file)
+                .and_then(|mut reader| reader.rows(u32::MAX).map(drop))
+                .map_err(Into::into),
+        ]
+    }
+
+    #[test]
+    fn broken_pngs_are_refused() {
+        let good = header(16, 16, GREY);
+        let rows = zlib(&[0; 16 * 17]);
+        let end: Chunk<'_> = (*b"IEND", b"");
+        let broken_header = |rest| header(16, 16, rest);
+        let headers = [
+            ("width 0", header(0, 16, GREY)),
+            ("height 0", header(16, 0, GREY)),
+            ("width over 2^31", header(1 << 31, 1, GREY)),
+            ("3 bits", broken_header([3, 0, 0, 0, 0])),
+            ("colour type 1", broken_header([8, 1, 0, 0, 0])),
+            ("colour type 7", broken_header([8, 7, 0, 0, 0])),
+            ("4 bits of RGB", broken_header([4, 2, 0, 0, 0])),
+            ("16 bits of palette", broken_header([16, 3, 0, 0, 0])),
+            ("compression 1", broken_header([8, 0, 1, 0, 0])),
+            ("filter set 1", broken_header([8, 0, 0, 1, 0])),
+            ("interlace 2", broken_header([8, 0, 0, 0, 2])),
+            ("a palette that is missing", broken_header([8, 3, 0, 0, 0])),
+            ("too short a header", good[..12].to_vec()),
+        ];
+        for (name, header) in &headers {
+            let file = png_of(&[(*b"IHDR", header), (*b"IDAT", &rows), end]);
+            for verdict in verdicts(&file) {
+                let refused = matches!(
+                    verdict,
+                    Err(StegoError::Image(ImageError::NotAPicture { .. })
+                        | StegoError::Image(ImageError::TooManyPixels { .. }))
+                );
+                assert!(refused, "{name}: {verdict:?}");
+            }
+        }
+        let mut other_filter = [0; 16 * 17];
+        other_filter[17] = 5;
+        let other_filter = zlib(&other_filter);
+        let mut not_zlib = rows.clone();
+        not_zlib[0] = 0x79;
+        let head: Chunk<'_> = (*b"IHDR", &good);
+        let bodies: [(&str, &[Chunk<'_>]); 8] = [
+            ("nothing", &[]),
+            ("no header", &[(*b"IDAT", &rows), end]),
+            ("no samples", &[head, end]),
+            ("an unknown filter", &[head, (*b"IDAT", &other_filter), end]),
+            ("too few rows", &[head, (*b"IDAT", &rows[..6]), end]),
+            ("no zlib stream", &[head, (*b"IDAT", &not_zlib), end]),
+            ("an unknown critical chunk", &[head, (*b"WHAT", b""), end]),
+            ("a header that comes twice", &[head, head, end]),
+        ];
+        for (name, chunks) in bodies {
+            for verdict in verdicts(&png_of(chunks)) {
+                assert!(
+                    matches!(verdict, Err(StegoError::Image(ImageError::NotAPicture { .. }))),
+                    "{name}: {verdict:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn wrong_sample_checksum_is_refused_if_all_samples_are_read() {
+        let rows = zlib(&[0; 16 * 17]);
+        let mut file =
+            png_of(&[(*b"IHDR", &header(16, 16, GREY)), (*b"IDAT", &rows), (*b"IEND", b"")]);
+        assert!(Source::open(&file).unwrap().decode().is_ok());
+        let last_of_samples = file.len() - 12 - 1;
+        file[last_of_samples] ^= 1;
+        assert!(matches!(
+            verdicts(&file)[0],
+            Err(StegoError::Image(ImageError::NotAPicture { .. }))
+        ));
+    }
+
+    /// The samples inflate to a thousand times the file size, but the header promises only a few rows.
+    #[test]
+    fn a_bomb_in_the_samples_is_not_inflated() {
+        let bomb = zlib(&vec![0; 64 << 20]);
+        let file = png_of(&[(*b"IHDR", &header(16, 16, GREY)), (*b"IDAT", &bomb), (*b"IEND", b"")]);
+        // The decoder may or may not treat data after the last row as an error.
+        let mut reader = RowReader::open(&file).unwrap();
+        assert_eq!(reader.rows(16).map(<[u8]>::len), Ok(256));
+        for verdict in verdicts(&file) {
+            let small = matches!(
+                verdict,
+                Ok(())
+                    | Err(StegoError::Image(ImageError::NotAPicture { .. }) | StegoError::NoPayload)
+            );
+            assert!(small, "{verdict:?}");
+        }
+    }
+
+    /// The header promises a large picture, but the file is almost empty.
+    #[test]
+    fn a_header_alone_takes_no_memory() {
+        for rest in [[16, 6, 0, 0, 0], [1, 0, 0, 0, 0], [8, 3, 0, 0, 1]] {
+            let side = 8192;
+            let file = png_of(&[(*b"IHDR", &header(side, side, rest)), (*b"IDAT", &zlib(b"\0"))]);
+            for verdict in verdicts(&file) {
+                assert!(
+                    matches!(verdict, Err(StegoError::Image(ImageError::NotAPicture { .. }))),
+                    "{verdict:?}"
+                );
+            }
+        }
+        let file = png_of(&[(*b"IHDR", &header(1 << 20, 1 << 20, GREY)), (*b"IEND", b"")]);
+        for verdict in verdicts(&file) {
+            assert!(
+                matches!(verdict, Err(StegoError::Image(ImageError::TooManyPixels { .. }))),
+                "{verdict:?}"
+            );
+        }
+    }
+
+    /// Texts and colour profiles are copied and never inflated, however many there are.
+    #[test]
+    fn compressed_metadata_is_not_inflated() {
+        let rows = zlib(&[0; 20 * 21]);
+        let bomb = zlib(&vec![0; 64 << 20]);
+        let text = [b"Comment\0\0".as_slice(), &bomb].concat();
+        let profile = [b"profile\0\0".as_slice(), &bomb].concat();
+        let good = header(20, 20, GREY);
+        let mut chunks: Vec<Chunk<'_>> = vec![(*b"IHDR", &good), (*b"iCCP", &profile)];
+        chunks.extend([(*b"zTXt", text.as_slice()); 20]);
+        chunks.extend(std::iter::repeat_n((*b"quit", b"".as_slice()), 100_000));
+        chunks.extend([(*b"IDAT", rows.as_slice()), (*b"IEND", b"")]);
+        let file = png_of(&chunks);
+        let [embedded, ..] = verdicts(&file);
+        assert_eq!(embedded, Ok(()));
+        let cover = Prepared::open(&CoverFile::new(&file)).unwrap();
+        assert!(cover.bytes() < 22 * text.len() + (1 << 20));
+        // The colour profile stays; the texts are removed.
+        let kept = cover.encode(Vec::new(), Metadata::Drop).len();
+        assert!(kept < profile.len() + 2048, "{kept}");
+    }
+
+    #[test]
+    fn a_chunk_longer_than_its_file_is_refused() {
+        let mut file = png_of(&[(*b"IHDR", &header(16, 16, GREY))]);
+        file.extend_from_slice(&0x7fff_ffff_u32.to_be_bytes());
+        file.extend_from_slice(b"IDAT");
+        for kind in [b"IDAT", b"tEXt", b"eXIf", b"iCCP"] {
+            let at = file.len() - 4;
+            file[at..].copy_from_slice(kind);
+            for verdict in verdicts(&file) {
+                assert!(
+                    matches!(verdict, Err(StegoError::Image(ImageError::NotAPicture { .. }))),
+                    "{verdict:?}"
+                );
+            }
+        }
+    }
+
+    /// Flips single bits and then corrects the checksums. There must be no panic and no hang, and a
+    /// secret that is still found must be the right one.
+    #[test]
+    fn flipped_bits_with_correct_checksums_do_no_harm() {
+        let rows: Vec<u8> =
+            (0..40 * 41_u32).map(|at| if at % 41 == 0 { 4 } else { at as u8 }).collect();
+        let packed = zlib(&rows);
+        let palette: Vec<u8> = (0..=255).cycle().take(768).collect();
+        for rest in [[8, 0, 0, 0, 0], [8, 3, 0, 0, 0], [8, 0, 0, 0, 1]] {
+            let good = header(40, 40, rest);
+            for bit in (0..packed.len() * 8).step_by(3) {
+                let mut damaged = packed.clone();
+                damaged[bit / 8] ^= 1 << (bit % 8);
+                let chunks: [Chunk<'_>; 4] = [
+                    (*b"IHDR", &good),
+                    (*b"PLTE", &palette),
+                    (*b"IDAT", &damaged),
+                    (*b"IEND", b""),
+                ];
+                for verdict in verdicts(&png_of(&chunks)) {
+                    let fair = matches!(
+                        verdict,
+                        Ok(())
+                            | Err(StegoError::Image(ImageError::NotAPicture { .. })
+                                | StegoError::NoPayload)
+                    );
+                    assert!(fair, "{verdict:?}");
+                }
+            }
+        }
+    }
+
+    /// Files that begin like each format and then end, or continue with a single repeated byte.
+    #[test]
+    fn incomplete_files_of_other_formats_are_refused() {
+        let beginnings: [&[u8]; 6] = [
+            b"\xff\xd8\xff\xe0\0\x10JFIF\0",
+            b"\xff\xd8\xff\xda",
+            b"RIFF\xff\xff\xff\x7fWEBPVP8 \xff\xff\xff\x7f",
+            b"RIFF\x20\0\0\0WEBPVP8L\x08\0\0\0\x2f\xff\xff\xff\xff",
+            b"BM\xff\xff\xff\x7f\0\0\0\0\x36\0\0\0\x28\0\0\0\xff\xff\0\0\xff\xff\0\0\x01\0\x18\0",
+            b"BM",
+        ];
+        for beginning in beginnings {
+            for filler in [&[][..], &[0; 4096], &[0xff; 4096]] {
+                for verdict in verdicts(&[beginning, filler].concat()) {
+                    assert!(verdict.is_err(), "{beginning:?}");
+                }
+            }
+        }
+    }
+}
+
+/// Tests of the codec with JPEG covers: which format comes back, and what the user is told.
+mod jpeg {
+    use image::codecs::jpeg::JpegEncoder;
+
+    use super::*;
+    use crate::api::codec::Format;
+
+    /// Returns the built-in cover, or its upper left part, as a JPEG.
+    fn photograph(side: u32) -> Vec<u8> {
+        let picture = image::load_from_memory(default_cover()).unwrap().crop_imm(0, 0, side, side);
+        let mut file = Vec::new();
+        picture.write_with_encoder(JpegEncoder::new_with_quality(&mut file, 85)).unwrap();
+        file
+    }
+
+    fn params<'a>(cover: &'a [u8], secret: &'a [u8]) -> EmbedParams<'a> {
+        EmbedParams {
+            cover: CoverFile::new(cover),
+            secret,
+            name: None,
+            passphrase: None,
+            method: None,
+            format: WantedFormat::Auto,
+            bits: None,
+            seed: b"seed",
+            metadata: Metadata::Usual,
+            is_common: false,
+        }
+    }
+
+    fn codec() -> Codec {
+        Codec::new(Covers::new(64 << 20))
+    }
+
+    #[test]
+    fn the_result_has_the_covers_format_unless_asked_otherwise() {
+        use WantedFormat::{Auto, Jpeg, Png};
+        let (photograph, codec) = (photograph(256), codec());
+        let passphrase = Passphrase::new("open".into()).unwrap();
+        for (method, bits, format, sealed, expected) in [
+            (None, None, Auto, false, Ok(Method::Jpeg)),
+            (None, Some(1), Auto, true, Ok(Method::Jpeg)),
+            (None, None, Jpeg, true, Ok(Method::Jpeg)),
+            (Some(Method::Jpeg), None, Auto, true, Ok(Method::Jpeg)),
+            (None, None, Png, false, Ok(Method::Lsb)),
+            (None, None, Png, true, Ok(Method::Adaptive)),
+            (None, Some(2), Auto, false, Ok(Method::Lsb)),
+            (Some(Method::Spread), None, Auto, true, Ok(Method::Spread)),
+            (
+                Some(Method::Lsb),
+                None,
+                Jpeg,
+                false,
+                Err(StegoError::OtherFormat { method: Method::Lsb }),
+            ),
+            (
+                Some(Method::Jpeg),
+                None,
+                Png,
+                true,
+                Err(StegoError::OtherFormat { method: Method::Jpeg }),
+            ),
+        ] {
+            let case = format!("{method:?} {bits:?} {format:?} {sealed}");
+            let passphrase = sealed.then_some(&passphrase);
+            let asked =
+                EmbedParams { method, bits, format, passphrase, ..params(&photograph, b"secret") };
+            let made = codec.embed(&asked);
+            assert_eq!(
+                made.as_ref().map(|made| made.method).map_err(Clone::clone),
+                expected,
+                "{case}"
+            );
+            let Ok(Stego { file, method, note, cover_info, .. }) = made else { continue };
+            assert_eq!(sniff_mime(&file), Format::of(method).media_type(), "{case}");
+            assert_eq!(codec.extract(&file, passphrase).unwrap().bytes, b"secret", "{case}");
+            assert_eq!((cover_info.width, cover_info.height), (256, 256));
+            let reveals = sealed && method != Method::Jpeg;
+            assert_eq!(note, reveals.then_some(Note::PixelsOfJpeg), "{case}");
+        }
+        for (method, format) in [(None, Jpeg), (Some(Method::Jpeg), Auto)] {
+            let asked = EmbedParams { method, format, ..params(default_cover(), b"secret") };
+            assert_eq!(codec.embed(&asked), Err(StegoError::CoverNotJpeg));
+        }
+    }
+
+    #[test]
+    fn secret_too_large_for_a_jpeg_becomes_a_png_only_without_passphrase() {
+        let (photograph, codec) = (photograph(128), codec());
+        let secret = noise(1, 2000);
+        let made = codec.embed(&params(&photograph, &secret)).unwrap();
+        assert_eq!(made.method, Method::Lsb);
+        assert!(matches!(made.note, Some(Note::PngForRoom { available_bytes: 100..400 })));
+        assert_eq!(codec.extract(&made.file, None).unwrap().bytes, secret);
+
+        let passphrase = Passphrase::new("open".into()).unwrap();
+        let sealed = EmbedParams { passphrase: Some(&passphrase), ..params(&photograph, &secret) };
+        let refused = codec.embed(&sealed).unwrap_err();
+        let StegoError::CoverTooSmall { method, available_bytes, ref fits, larger, .. } = refused
+        else {
+            panic!("{refused:?}");
+        };
+        assert_eq!((method, fits[0].method), (Method::Jpeg, Method::Adaptive));
+        assert!(refused.to_string().contains("reveals that it was changed"), "{refused}");
+        let (width, height) = larger.unwrap();
+        assert!((300..400).contains(&width) && (300..400).contains(&height), "{width}x{height}");
+
+        let most = EmbedParams { secret: &secret[..available_bytes as usize], ..sealed };
+        let note = codec.embed(&most).unwrap().note;
+        assert!(matches!(note, Some(Note::AboveSafe { packed_bytes, .. }) if packed_bytes > 100));
+    }
+
+    #[test]
+    fn pixels_that_were_a_jpeg_are_recognised() {
+        let photograph = photograph(256);
+        let passphrase = Passphrase::new("open".into()).unwrap();
+        let decoded = png::encode(&Source::open(&photograph).unwrap().decode().unwrap());
+        for (cover, was_jpeg) in [(&decoded[..], true), (default_cover(), false)] {
+            let sealed = EmbedParams { passphrase: Some(&passphrase), ..params(cover, b"secret") };
+            let made = codec().embed(&sealed).unwrap();
+            assert_eq!(made.note, was_jpeg.then_some(Note::PixelsOfJpeg));
+            assert_eq!(safe_capacity(cover, None, None, true).unwrap().was_jpeg, was_jpeg);
+        }
+    }
+
+    #[test]
+    fn capacity_of_a_jpeg_says_what_is_safe() {
+        let photograph = photograph(512);
+        let answer = safe_capacity(&photograph, None, None, true).unwrap();
+        let jpeg = answer.methods[0];
+        assert_eq!((answer.method, jpeg.method), (Method::Jpeg, Method::Jpeg));
+        assert_eq!(answer.cover.capacity_bytes, jpeg.capacity_bytes);
+        assert!((50..500).contains(&jpeg.safe_bytes.unwrap()), "{jpeg:?}");
+        assert_eq!(answer.methods.len(), 7);
+    }
+
+    #[test]
+    fn a_second_embed_finds_the_coefficients_in_the_cache() {
+        let (photograph, codec) = (photograph(256), codec());
+        let cover = CoverFile::new(&photograph);
+        assert!(codec.appraise_cached(&cover).is_none());
+        let first = codec.embed(&params(&photograph, b"secret")).unwrap();
+        let appraisal = codec.appraise_cached(&cover).unwrap();
+        assert!(appraisal.is_read && !appraisal.is_held);
+        codec.covers.report();
+        assert_eq!(codec.embed(&params(&photograph, b"secret")).unwrap(), first);
+        let report = codec.covers.report();
+        assert_eq!((report.hits, report.misses, report.entries), (1, 0, 1));
+        assert_eq!(
+            Codec::new(Covers::new(0)).embed(&params(&photograph, b"secret")).unwrap(),
+            first
+        );
+        // The same file can be in the cache as pixels, too.
+        codec
+            .embed(&EmbedParams { format: WantedFormat::Png, ..params(&photograph, b"x") })
+            .unwrap();
+        let appraisal = codec.appraise_cached(&cover).unwrap();
+        assert!(appraisal.is_read && appraisal.is_held);
+    }
+
+    #[test]
+    fn a_jpeg_keeps_its_metadata_unless_asked_otherwise() {
+        let plain = photograph(128);
+        let comment = b"\xff\xfe\0\x0fmade in Paris";
+        let file = [&plain[..2], comment, &plain[2..]].concat();
+        for (metadata, kept) in
+            [(Metadata::Usual, true), (Metadata::Keep, true), (Metadata::Drop, false)]
+        {
+            let made =
+                codec().embed(&EmbedParams { metadata, ..params(&file, b"secret") }).unwrap();
+            let made = made.file;
+            assert_eq!(
+                made.windows(13).any(|bytes| bytes == b"made in Paris"),
+                kept,
+                "{metadata:?}"
+            );
+            assert_eq!(codec().extract(&made, None).unwrap().bytes, b"secret");
+        }
+    }
+
+    #[test]
+    fn damaged_jpegs_are_refused_or_read() {
+        let photograph = photograph(64);
+        for end in (0..photograph.len()).step_by(97) {
+            hostile::verdicts(&photograph[..end]).into_iter().for_each(drop);
+            let cover = &photograph[..end];
+            let made = codec().embed(&params(cover, b""));
+            assert!(
+                matches!(made, Err(StegoError::Image(ImageError::NotAPicture { .. }))),
+                "{end}: {made:?}"
+            );
+        }
+        for at in (2..photograph.len()).step_by(41) {
+            let mut cover = photograph.clone();
+            cover[at] ^= 0x55;
+            if let Ok(made) = codec().embed(&params(&cover, b"secret")) {
+                assert_eq!(codec().extract(&made.file, None).unwrap().bytes, b"secret");
+            }
+        }
+    }
+
+    #[test]
+    fn the_documented_jpegs_hold_their_secret() {
+        let codec = Codec::new(Covers::new(0));
+        let passphrase = Passphrase::new("correct horse".to_owned()).unwrap();
+        let sealed = include_bytes!("../../docs/vectors/jpeg-sealed.jpg");
+        let open = include_bytes!("../../docs/vectors/jpeg-open.jpg");
+        let secret = b"Meet at the old mill.";
+        assert_eq!(codec.extract(sealed, Some(&passphrase)).unwrap().bytes, secret);
+        assert_eq!(codec.extract(open, None).unwrap().bytes, secret);
+        assert_eq!(codec.extract(sealed, None), Err(StegoError::NoPayload));
+    }
+}
+
+/// Feeds pictures of every kind into every function that reads files: all colour types, depths and
+/// row orders of PNG (like Willem van Schaik's PngSuite), and other formats. Each picture is tried
+/// intact and damaged in every place. It must be read, or refused with the right error.
+mod suite {
+    use std::io::Write;
+    use std::path::Path;
+
+    use flate2::Compression;
+    use flate2::write::ZlibEncoder;
+
+    use super::hostile::verdicts;
+    use crate::imaging::ImageError;
+    use crate::imaging::metadata::{SIGNATURE, write};
+    use crate::stego::StegoError;
+
+    const SIDE: u32 = 13;
+    /// First column, first row, and the distances between columns and between rows, for each pass of an
+    /// interlaced PNG (PNG specification, section 8.2).
+    const ADAM7: [(u32, u32, u32, u32); 7] = [
+        (0, 0, 8, 8),
+        (4, 0, 8, 8),
+        (0, 4, 4, 8),
+        (2, 0, 4, 4),
+        (0, 2, 2, 4),
+        (1, 0, 2, 2),
+        (0, 1, 1, 2),
+    ];
+
+    /// The chunks of a PNG, in order.
+    type Chunks = Vec<([u8; 4], Vec<u8>)>;
+
+    /// Colour type, depth, and samples per pixel.
+    const KINDS: [(u8, u8, u32); 15] = [
+        (0, 1, 1),
+        (0, 2, 1),
+        (0, 4, 1),
+        (0, 8, 1),
+        (0, 16, 1),
+        (2, 8, 3),
+        (2, 16, 3),
+        (3, 1, 1),
+        (3, 2, 1),
+        (3, 4, 1),
+        (3, 8, 1),
+        (4, 8, 2),
+        (4, 16, 2),
+        (6, 8, 4),
+        (6, 16, 4),
+    ];
+
+    fn chunks((colour, depth, samples): (u8, u8, u32), interlaced: bool) -> Chunks {
+        let header = [
+            &SIDE.to_be_bytes()[..],
+            &SIDE.to_be_bytes(),
+            &[depth, colour, 0, 0, u8::from(interlaced)],
+        ];
+        let mut chunks: Chunks =
+            vec![(*b"IHDR", header.concat()), (*b"gAMA", 45455_u32.to_be_bytes().to_vec())];
+        if colour == 3 {
+            let entries = 1_usize << depth;
+            chunks.push((*b"PLTE", (0..entries * 3).map(|at| at as u8).collect()));
+            chunks.push((*b"tRNS", vec![7; entries / 2]));
+        }
+        chunks.push((*b"tEXt", b"Comment\0of no use".to_vec()));
+        let passes: &[_] = if interlaced { &ADAM7 } else { &[(0, 0, 1, 1)] };
+        let mut rows = Vec::new();
+        for (x, y, step_x, step_y) in passes {
+            let (columns, lines) = ((SIDE - x).div_ceil(*step_x), (SIDE - y).div_ceil(*step_y));
+            let bytes = (columns * samples * u32::from(depth)).div_ceil(8);
+            for line in 0..lines {
+                rows.push((line % 5) as u8);
+                rows.extend((0..bytes).map(|at| (at * 37 + line * 11) as u8));
+            }
+        }
+        let mut encoder = ZlibEncoder::new(Vec::new(), Compression::default());
+        encoder.write_all(&rows).unwrap();
+        let packed = encoder.finish().unwrap();
+        // The samples may be divided into several chunks, and some of them may be empty.
+        let (first, second) = packed.split_at(packed.len() / 2);
+        chunks.extend([first, &[], second].map(|piece| (*b"IDAT", piece.to_vec())));
+        chunks.push((*b"tIME", vec![7, 234, 1, 1, 0, 0, 0]));
+        chunks.push((*b"IEND", Vec::new()));
+        chunks
+    }
+
+    /// Returns the file, and the position where each chunk begins.
+    fn file_of(chunks: &Chunks) -> (Vec<u8>, Vec<usize>) {
+        let (mut file, mut starts) = (SIGNATURE.to_vec(), Vec::new());
+        for (kind, content) in chunks {
+            starts.push(file.len());
+            write(*kind, &mut file, |out| out.extend_from_slice(content));
+        }
+        (file, starts)
+    }
+
+    fn all_kinds() -> impl Iterator<Item = (String, Chunks)> {
+        [false, true].into_iter().flat_map(|interlaced| {
+            KINDS.map(|kind| {
+                let (colour, depth, _) = kind;
+                (
+                    format!("colour {colour}, {depth} bits, interlaced: {interlaced}"),
+                    chunks(kind, interlaced),
+                )
+            })
+        })
+    }
+
+    /// Checks that every function reads the file, or refuses it with an error that blames the file
+    /// (HTTP 413, 415 or 422).
+    #[track_caller]
+    fn fair(name: &str, file: &[u8]) {
+        for verdict in verdicts(file) {
+            let fair = matches!(
+                verdict,
+                Ok(())
+                    | Err(StegoError::Image(ImageError::NotAPicture { .. })
+                        | StegoError::Image(ImageError::TooManyPixels { .. })
+                        | StegoError::Image(ImageError::TooLarge { .. })
+                        | StegoError::CoverTooSmall { .. }
+                        | StegoError::NoPayload)
+            );
+            assert!(fair, "{name}: {verdict:?}");
+        }
+    }
+
+    #[test]
+    fn every_kind_of_png_is_read() {
+        for (name, chunks) in all_kinds() {
+            let (file, _) = file_of(&chunks);
+            let [embedded, extracted, decoded, by_rows] = verdicts(&file);
+            assert_eq!((embedded, decoded, by_rows), (Ok(()), Ok(()), Ok(())), "{name}");
+            assert_eq!(extracted, Err(StegoError::NoPayload), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_png_cut_off_anywhere_is_no_picture() {
+        for (name, chunks) in all_kinds() {
+            let (file, starts) = file_of(&chunks);
+            let boundaries = starts.iter().flat_map(|start| [*start, start + 4, start + 8]);
+            let places = boundaries.chain((0..file.len()).step_by(5)).chain([file.len() - 1]);
+            for end in places.filter(|end| *end < file.len()) {
+                let [embedded, _, decoded, _] = verdicts(&file[..end]);
+                for verdict in [embedded, decoded] {
+                    let refused =
+                        matches!(verdict, Err(StegoError::Image(ImageError::NotAPicture { .. })));
+                    assert!(refused, "{name}, cut at {end}: {verdict:?}");
+                }
+                fair(&name, &file[..end]);
+            }
+        }
+    }
+
+    #[test]
+    fn a_png_with_a_wrong_checksum_or_a_turned_byte_does_no_harm() {
+        for (name, chunks) in all_kinds() {
+            let (file, starts) = file_of(&chunks);
+            let mut ends = starts[1..].to_vec();
+            ends.push(file.len());
+            for (end, (kind, _)) in ends.iter().zip(&chunks) {
+                let mut damaged = file.clone();
+                damaged[end - 1] ^= 1;
+                fair(&name, &damaged);
+                if matches!(kind, b"IHDR" | b"PLTE") {
+                    let [_, _, decoded, _] = verdicts(&damaged);
+                    assert!(
+                        matches!(decoded, Err(StegoError::Image(ImageError::NotAPicture { .. }))),
+                        "{name}: {kind:?}"
+                    );
+                }
+            }
+            for at in 0..file.len() {
+                let mut damaged = file.clone();
+                damaged[at] ^= 0x55;
+                fair(&name, &damaged);
+            }
+        }
+    }
+
+    /// The header names a wrong size, and its checksum is correct.
+    #[test]
+    fn a_png_of_another_size_than_it_says_does_no_harm() {
+        for (name, chunks) in all_kinds() {
+            for (width, height) in [
+                (SIDE + 1, SIDE),
+                (SIDE, SIDE + 1),
+                (SIDE - 1, SIDE),
+                (SIDE, 1),
+                (1, SIDE),
+                (1, 1),
+                (0, 0),
+                (u32::MAX, 1),
+                (1, i32::MAX as u32),
+                (8191, 8191),
+                (1 << 26, 1),
+            ] {
+                let mut chunks = chunks.clone();
+                chunks[0].1[..4].copy_from_slice(&width.to_be_bytes());
+                chunks[0].1[4..8].copy_from_slice(&height.to_be_bytes());
+                fair(&format!("{name}, {width}x{height}"), &file_of(&chunks).0);
+            }
+        }
+    }
+
+    /// Chunks are missing, repeated, out of order, too long or too short.
+    #[test]
+    fn a_png_of_disordered_chunks_does_no_harm() {
+        for (name, chunks) in all_kinds() {
+            for at in 0..chunks.len() {
+                let mut missing = chunks.clone();
+                missing.remove(at);
+                fair(&name, &file_of(&missing).0);
+                let mut twice = chunks.clone();
+                twice.insert(at, chunks[at].clone());
+                fair(&name, &file_of(&twice).0);
+                let mut swapped = chunks.clone();
+                swapped.swap(at, (at + 1) % chunks.len());
+                fair(&name, &file_of(&swapped).0);
+                for bytes in [0, 1, 100_000] {
+                    let mut resized = chunks.clone();
+                    resized[at].1.resize(bytes, 0xa5);
+                    fair(&name, &file_of(&resized).0);
+                }
+            }
+        }
+    }
+
+    /// The first frame of an animation has various sizes and positions, most of them wrong.
+    #[test]
+    fn an_animated_png_does_no_harm() {
+        let still = chunks((6, 8, 4), false);
+        for frame in [
+            (SIDE, SIDE, 0, 0),
+            (1, 1, 5, 5),
+            (SIDE, SIDE, 1, 1),
+            (u32::MAX, 1, 0, 0),
+            (0, 0, 0, 0),
+        ] {
+            for plays in [0_u32, 1, u32::MAX] {
+                let (width, height, x, y) = frame;
+                let control = [0, width, height, x, y].map(u32::to_be_bytes).concat();
+                let control = [&control[..], &[0, 1, 0, 100, 0, 0]].concat();
+                let mut chunks = still.clone();
+                chunks.insert(
+                    1,
+                    (*b"acTL", [plays.max(1).to_be_bytes(), plays.to_be_bytes()].concat()),
+                );
+                let samples = chunks.iter().position(|(kind, _)| kind == b"IDAT").unwrap();
+                chunks.insert(samples, (*b"fcTL", control));
+                fair(&format!("{frame:?}"), &file_of(&chunks).0);
+            }
+        }
+    }
+
+    /// Returns the seed files of the fuzz targets: small files of every format.
+    fn others() -> Vec<(String, Vec<u8>)> {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/seeds/decode");
+        let mut files: Vec<_> = std::fs::read_dir(folder)
+            .unwrap()
+            .map(|entry| entry.unwrap().path())
+            .filter(|path| path.extension().is_none_or(|extension| extension != "png"))
+            .map(|path| (path.display().to_string(), std::fs::read(&path).unwrap()))
+            .collect();
+        files.sort();
+        assert!(files.len() > 6);
+        files
+    }
+
+    #[test]
+    fn other_formats_cut_off_or_damaged_do_no_harm() {
+        for (name, file) in others() {
+            fair(&name, &file);
+            for at in (0..file.len()).step_by(3) {
+                fair(&name, &file[..at]);
+                let mut damaged = file.clone();
+                damaged[at] ^= 0xff;
+                fair(&name, &damaged);
+                damaged[at] = 0xff;
+                fair(&name, &damaged);
+            }
+        }
+    }
+
+    /// Tries unusual and invalid sampling factors and picture sizes.
+    #[test]
+    fn a_jpeg_of_absurd_sampling_does_no_harm() {
+        for (name, file) in others().into_iter().filter(|(name, _)| name.ends_with("jpg")) {
+            let frame =
+                file.windows(2).position(|pair| matches!(pair, [0xff, 0xc0..=0xc2])).unwrap();
+            let components = usize::from(file[frame + 9]);
+            for factors in [0x00, 0x01, 0x10, 0x14, 0x33, 0x41, 0x44, 0x4f, 0xff] {
+                for component in 0..components {
+                    let mut odd = file.clone();
+                    odd[frame + 11 + component * 3] = factors;
+                    fair(&name, &odd);
+                }
+            }
+            for (width, height) in
+                [(0_u16, 1_u16), (1, 0), (65535, 65535), (65535, 1), (2500, 2500)]
+            {
+                let mut odd = file.clone();
+                odd[frame + 5..frame + 7].copy_from_slice(&height.to_be_bytes());
+                odd[frame + 7..frame + 9].copy_from_slice(&width.to_be_bytes());
+                fair(&name, &odd);
+            }
+        }
+    }
 }

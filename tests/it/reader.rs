@@ -10,8 +10,12 @@ use std::process::Command;
 use std::{env, fs};
 
 use stegcluster::api::codec::WantedFormat;
+use stegcluster::imaging::cache::Covers;
+use stegcluster::imaging::decode::CoverFile;
+use stegcluster::imaging::metadata::Metadata;
+use stegcluster::imaging::synthetic::dataset;
 use stegcluster::record::Method;
-use stegcluster::stego::{Codec, CoverFile, Covers, EmbedParams, Metadata, Passphrase, dataset};
+use stegcluster::stego::{Codec, EmbedParams, Passphrase};
 
 const PROBE: &str = "import numpy, png, Crypto.Cipher.ChaCha20_Poly1305, argon2";
 
@@ -67,7 +71,7 @@ fn the_independent_reader_finds_what_was_hidden() {
                     is_common: false,
                     name: None,
                 });
-                fs::write(&picture, stego.unwrap().file.to_bytes()).unwrap();
+                fs::write(&picture, stego.unwrap().file).unwrap();
                 let found = read(&picture, passphrase.is_some());
                 let said = String::from_utf8_lossy(&found.stderr);
                 let case = format!("{method} {bits} sealed {}: {said}", passphrase.is_some());

@@ -11,8 +11,8 @@ use crate::lexer::{Kind, Token, tokens, without_tests};
 /// first layer may import each other.
 const LAYERS: &[&[&str]] = &[
     &["api", "clock", "ident", "limits", "observe", "record", "sim", "view"],
-    &["mark", "rt", "trust"],
-    &["config", "datadir", "net", "plot", "pool", "stego", "store"],
+    &["imaging", "rt", "trust"],
+    &["config", "datadir", "net", "plot", "pool", "steganalysis", "stego", "store", "watermark"],
     &["client", "ledger", "peer"],
     &["detector", "fleet", "load", "solo"],
     &["drill", "raft"],
@@ -40,20 +40,20 @@ const CRATES: &[(&str, &[&str])] = &[
     ("clap", &["src/cli/"]),
     ("clap_complete", &["src/cli/reference.rs"]),
     ("clap_mangen", &["src/cli/reference.rs"]),
-    ("image", &["src/stego/"]),
+    ("image", &["src/imaging/"]),
     ("indicatif", &["src/cli/"]),
     ("multer", &["src/http/"]),
     ("openraft", &["src/consensus/raft/"]),
     ("openraft_rt_tokio", &["src/consensus/raft/"]),
     ("plotters", &["src/tools/plot.rs"]),
-    ("pulp", &["src/mark/", "src/stego/"]),
+    ("pulp", &["src/watermark/", "src/stego/"]),
     ("prometheus", &["src/node/status.rs", "src/observe/"]),
     // Simulated code must draw its random numbers from the seed.
     ("rand", &["src/consensus/raft/sim_runtime.rs", "src/tools/"]),
     ("rcgen", &["src/trust/"]),
-    ("realfft", &["src/mark/"]),
+    ("realfft", &["src/watermark/"]),
     ("rocksdb", &["src/host/store/rocks.rs"]),
-    ("rustfft", &["src/mark/"]),
+    ("rustfft", &["src/watermark/"]),
     ("rustls", &["src/host/net/secured.rs", "src/trust/"]),
     ("serde_yaml", &["src/config/"]),
     ("snow", &["src/trust/secret.rs"]),
@@ -174,8 +174,12 @@ fn imports(file: &str, tokens: &[Token]) -> Vec<String> {
         return vec![format!("{file}: module {module} is not in the table of layers")];
     };
     let mut problems = Vec::new();
+    // This many `super` in a row also lead to the root of the crate.
+    let depth = file.trim_end_matches("/mod.rs").matches('/').count();
     for (at, token) in tokens.iter().enumerate() {
-        let is_root = token.word() == Some("crate")
+        let path = tokens[..=at].iter().rev().step_by(2);
+        let supers = path.take_while(|token| token.word() == Some("super")).count();
+        let is_root = (token.word() == Some("crate") || supers == depth)
             && tokens.get(at + 1).is_some_and(|next| next.kind == Kind::PathSep);
         if !is_root {
             continue;
@@ -188,7 +192,8 @@ fn imports(file: &str, tokens: &[Token]) -> Vec<String> {
                 _ if named == module => true,
                 Some(0) if layer == 0 => true,
                 Some(other) => other < layer,
-                None => false,
+                // In an inline module, `super` may lead to an item of the same file.
+                None => supers > 0,
             };
             if !allowed {
                 let line = token.line;
@@ -377,6 +382,21 @@ fn each_rule_finds_a_violation() {
     assert!(headless[0].contains("must begin with a //!"), "{headless:?}");
     let long = format!("{head}{}", "fn a() {}\n".repeat(LINES_MAX));
     assert!(problems_of("src/pool.rs", &long)[0].contains("601 lines"));
+}
+
+#[test]
+fn image_modules_build_on_imaging_and_never_import_each_other() {
+    let modules = ["imaging", "steganalysis", "stego", "watermark"];
+    for module in modules {
+        for other in modules {
+            for root in ["crate", "super::super"] {
+                let source = format!("//! A head.\nuse {root}::{other}::X;\n");
+                let problems = problems_of(&format!("src/{module}/a.rs"), &source);
+                let is_allowed = other == module || other == "imaging";
+                assert_eq!(problems.is_empty(), is_allowed, "{module}: {source}");
+            }
+        }
+    }
 }
 
 #[test]

@@ -1,0 +1,236 @@
+//! Caches decoded covers, and what is computed from them, within one memory budget.
+//!
+//! `quick_cache` evicts by a variant of CLOCK-Pro: covers that were used only once go first.
+
+use std::any::{Any, TypeId};
+use std::convert::Infallible;
+use std::hash::RandomState;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+
+use quick_cache::sync::Cache;
+use quick_cache::{Lifecycle, OptionsBuilder, Weighter};
+
+use crate::record::Digest;
+
+/// Added to the size of each entry, so that the budget also bounds the number of tiny entries.
+const ENTRY_OVERHEAD_BYTES: u64 = 1024;
+/// Decides how many keys of evicted entries the cache remembers.
+const ENTRIES_EXPECTED: usize = 1024;
+
+/// A value that [`Covers`] can hold.
+pub(crate) trait Cached: Any + Send + Sync {
+    /// Returns the heap memory of the value, in bytes. The result must never change.
+    fn bytes(&self) -> usize;
+}
+
+/// One digest can have an entry of each type, such as a JPEG's pixels and its coefficients.
+type Key = (TypeId, Digest);
+type Value = Arc<dyn Cached>;
+
+/// The cover cache of embeds and watermarks. Clones share one cache.
+#[derive(Debug, Clone)]
+pub struct Covers {
+    entries: Arc<Cache<Key, Value, Accounting, RandomState, Accounting>>,
+    accounting: Accounting,
+}
+
+/// Hits, misses and evictions since the last report, and what the cache holds now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CoversReport {
+    pub hits: u64,
+    pub misses: u64,
+    /// Includes values that were too large for the cache.
+    pub evictions: u64,
+    pub entries: usize,
+    pub bytes: u64,
+}
+
+/// Weighs entries and counts events.
+#[derive(Debug, Clone, Default)]
+struct Accounting {
+    hits: Arc<AtomicU64>,
+    misses: Arc<AtomicU64>,
+    evictions: Arc<AtomicU64>,
+    /// The address of the value that was loaded last, or 0 if it exceeds the budget.
+    newest: Arc<AtomicUsize>,
+}
+
+impl Weighter<Key, Value> for Accounting {
+    fn weight(&self, _: &Key, value: &Value) -> u64 {
+        value.bytes() as u64 + ENTRY_OVERHEAD_BYTES
+    }
+}
+
+impl Lifecycle<Key, Value> for Accounting {
+    /// The evicted values. They are freed after the cache has released its lock.
+    type RequestState = Vec<Value>;
+
+    /// Protects the newest value. A full cache would otherwise evict a large one at once, every
+    /// time, and keep covers that nobody uses any more.
+    fn is_pinned(&self, _: &Key, value: &Value) -> bool {
+        Arc::as_ptr(value).addr() == self.newest.load(Relaxed)
+    }
+
+    fn on_evict(&self, evicted: &mut Vec<Value>, _: Key, value: Value) {
+        self.evictions.fetch_add(1, Relaxed);
+        evicted.push(value);
+    }
+}
+
+impl Covers {
+    /// Creates a cache of at most `limit_bytes`. With 0 it holds nothing. A value above the
+    /// limit is loaded again for each request.
+    pub fn new(limit_bytes: u64) -> Self {
+        // Shards divide the budget, and a large cover would fit into none of them.
+        let options = OptionsBuilder::new()
+            .shards(1)
+            .weight_capacity(limit_bytes)
+            .estimated_items_capacity(ENTRIES_EXPECTED)
+            .build()
+            .expect("all required options are set");
+        let (accounting, hasher) = (Accounting::default(), RandomState::new());
+        let entries = Cache::with_options(options, accounting.clone(), hasher, accounting.clone());
+        Self { entries: Arc::new(entries), accounting }
+    }
+
+    /// Returns the counts since the last report, and resets them.
+    pub fn report(&self) -> CoversReport {
+        CoversReport {
+            hits: self.accounting.hits.swap(0, Relaxed),
+            misses: self.accounting.misses.swap(0, Relaxed),
+            evictions: self.accounting.evictions.swap(0, Relaxed),
+            entries: self.entries.len(),
+            bytes: self.entries.weight(),
+        }
+    }
+
+    /// Returns the cached value, if any. Does not wait for a load, and does not count as a use.
+    pub(crate) fn peek<T: Cached>(&self, key: Digest) -> Option<Arc<T>> {
+        self.entries.peek(&(TypeId::of::<T>(), key)).map(downcast)
+    }
+
+    /// Returns the cached value, or loads it. If several threads need the same value, one loads it
+    /// and the others block.
+    ///
+    /// # Errors
+    /// The error of `load`, which is not cached.
+    pub(crate) fn get_or_load<T: Cached, E>(
+        &self,
+        key: Digest,
+        load: impl FnOnce() -> Result<T, E>,
+    ) -> Result<Arc<T>, E> {
+        let mut outcome = &self.accounting.hits;
+        let value = self.entries.get_or_insert_with(&(TypeId::of::<T>(), key), || {
+            outcome = &self.accounting.misses;
+            let value = Arc::new(load()?);
+            let fits = value.bytes() as u64 + ENTRY_OVERHEAD_BYTES <= self.entries.capacity();
+            let address = if fits { Arc::as_ptr(&value).addr() } else { 0 };
+            self.accounting.newest.store(address, Relaxed);
+            Ok(value)
+        });
+        outcome.fetch_add(1, Relaxed);
+        value.map(downcast)
+    }
+
+    /// Like [`Self::get_or_load`], for a computation that cannot fail.
+    pub(crate) fn get_or_compute<T: Cached>(&self, key: Digest, f: impl FnOnce() -> T) -> Arc<T> {
+        let Ok(value) = self.get_or_load(key, || Ok::<_, Infallible>(f()));
+        value
+    }
+}
+
+fn downcast<T: Cached>(value: Value) -> Arc<T> {
+    Arc::<dyn Any + Send + Sync>::downcast(value).expect("the key contains the value's type")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+
+    use super::*;
+
+    /// A value that claims this many MiB.
+    struct Mib(usize);
+
+    impl Cached for Mib {
+        fn bytes(&self) -> usize {
+            self.0 << 20
+        }
+    }
+
+    fn is_hit(covers: &Covers, number: u8, mib: usize) -> bool {
+        let mut is_hit = true;
+        covers.get_or_compute(Digest([number; 32]), || {
+            is_hit = false;
+            Mib(mib)
+        });
+        is_hit
+    }
+
+    #[test]
+    fn cover_of_nearly_the_whole_budget_is_cached_after_its_first_use() {
+        let covers = Covers::new(256 << 20);
+        assert!(!is_hit(&covers, 1, 240));
+        assert!(is_hit(&covers, 1, 240));
+        let bytes = (240 << 20) + ENTRY_OVERHEAD_BYTES;
+        let expected = CoversReport { hits: 1, misses: 1, evictions: 0, entries: 1, bytes };
+        assert_eq!(covers.report(), expected);
+        assert_eq!(covers.report(), CoversReport { hits: 0, misses: 0, ..expected });
+    }
+
+    #[test]
+    fn cache_without_capacity_still_serves() {
+        let covers = Covers::new(0);
+        assert!(!is_hit(&covers, 1, 0));
+        assert!(!is_hit(&covers, 1, 0));
+        assert_eq!(covers.report().bytes, 0);
+    }
+
+    #[test]
+    fn full_cache_evicts_old_covers_for_new_ones() {
+        let covers = Covers::new(256 << 20);
+        for number in 0..20 {
+            let hits = [(); 3].map(|()| is_hit(&covers, number, 90));
+            assert_eq!(hits, [false, true, true], "{number}");
+            let report = covers.report();
+            assert!(report.bytes <= 256 << 20);
+            assert_eq!(report.evictions > 0, number >= 2);
+        }
+        let alternating = [(); 8].map(|()| [30, 31].map(|number| is_hit(&covers, number, 90)));
+        assert_eq!(alternating[7], [true, true], "{alternating:?}");
+    }
+
+    #[test]
+    fn oversized_cover_evicts_no_others() {
+        let covers = Covers::new(256 << 20);
+        for expected in [false, true, true] {
+            assert_eq!(is_hit(&covers, 1, 10), expected);
+            assert!(!is_hit(&covers, 2, 300));
+        }
+    }
+
+    #[test]
+    fn failed_load_is_not_cached() {
+        let covers = Covers::new(256 << 20);
+        assert!(covers.get_or_load::<Mib, _>(Digest([1; 32]), || Err(())).is_err());
+        assert_eq!(covers.report().entries, 0);
+        assert!(!is_hit(&covers, 1, 1));
+    }
+
+    #[test]
+    fn concurrent_requests_load_a_cover_once() {
+        let (covers, barrier) = (Covers::new(256 << 20), Barrier::new(4));
+        let slow_load = || Mib(crate::imaging::synthetic::dataset(0).unwrap().len() >> 20);
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| {
+                    barrier.wait();
+                    covers.get_or_compute(Digest([1; 32]), slow_load)
+                });
+            }
+        });
+        assert_eq!(covers.report().misses, 1);
+    }
+}

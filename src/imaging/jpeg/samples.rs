@@ -1,0 +1,86 @@
+//! Decodes the brightness of pixels, and changes it.
+//!
+//! All sums have a fixed order, so the results do not depend on the processor.
+
+use super::{Jpeg, JpegError};
+use crate::imaging::dct::{decode_block, forward_dct};
+
+/// Rounds to the nearest whole number. Only its lowest 22 bits are right.
+#[inline(always)]
+fn nearest(value: f32) -> i32 {
+    const SHIFT: f32 = 12_582_912.0;
+    (value + SHIFT).to_bits() as i32 - SHIFT.to_bits() as i32
+}
+
+impl Jpeg {
+    /// Returns the brightness of each pixel, row by row.
+    ///
+    /// Fails if the first component is not brightness, or has a lower resolution than the picture.
+    pub fn luma_samples(&self) -> Result<Vec<u8>, JpegError> {
+        self.file.frame.check_brightness(self.file.marked_brightness)?;
+        let (width, height) = (usize::from(self.width()), usize::from(self.height()));
+        let blocks_wide = self.luma.blocks_wide;
+        let steps = self.luma.steps.map(f32::from);
+        let mut samples = vec![0; width * height];
+        // 8 rows of the picture, padding included.
+        let mut band = vec![[0; 8]; 8 * blocks_wide];
+        let blocks = self.luma.values.as_chunks::<64>().0.chunks_exact(blocks_wide);
+        for (blocks, rows) in blocks.zip(samples.chunks_mut(8 * width)) {
+            for (x, block) in blocks.iter().enumerate() {
+                let decoded = decode_block(block, &steps);
+                for (y, row) in decoded.into_iter().enumerate() {
+                    band[y * blocks_wide + x] =
+                        row.map(|value| nearest((value + 128.0).clamp(0.0, 255.0)) as u8);
+                }
+            }
+            for (row, decoded) in rows.chunks_exact_mut(width).zip(band.chunks_exact(blocks_wide)) {
+                row.copy_from_slice(&decoded.as_flattened()[..width]);
+            }
+        }
+        Ok(samples)
+    }
+
+    /// Changes the brightness of pixels and returns the new file. `change` receives the number of a
+    /// row, and a slice with a zero for each pixel. It replaces the zeros by the number of grey
+    /// levels by which the pixels become brighter.
+    ///
+    /// Each coefficient changes by a whole number of steps, so small changes can get lost. Fails
+    /// like `luma_samples`.
+    pub fn with_changes(
+        &self,
+        mut change: impl FnMut(usize, &mut [f32]),
+    ) -> Result<Vec<u8>, JpegError> {
+        self.file.frame.check_brightness(self.file.marked_brightness)?;
+        let (width, height) = (usize::from(self.width()), usize::from(self.height()));
+        let blocks_wide = self.luma.blocks_wide;
+        let factors = self.luma.steps.map(|step| 1.0 / f32::from(step));
+        let mut luma = self.luma.values.clone();
+        let mut band = vec![[0.0; 8]; 8 * blocks_wide];
+        let blocks = luma.as_chunks_mut::<64>().0.chunks_exact_mut(blocks_wide);
+        for (blocks, first_row) in blocks.zip((0..height).step_by(8)) {
+            for y in 0..8 {
+                let (above, row) = band.split_at_mut(y * blocks_wide);
+                let row = row[..blocks_wide].as_flattened_mut();
+                if first_row + y < height {
+                    row.fill(0.0);
+                    change(first_row + y, &mut row[..width]);
+                    // Changes continue beyond the edges, because a jump would disturb the block.
+                    let last = row[width - 1];
+                    row[width..].fill(last);
+                } else {
+                    row.copy_from_slice(above[(y - 1) * blocks_wide..].as_flattened());
+                }
+            }
+            for (x, block) in blocks.iter_mut().enumerate() {
+                let changes = std::array::from_fn(|y| band[y * blocks_wide + x]);
+                let changes = forward_dct(&changes);
+                let changes = changes.as_flattened().iter().zip(&factors);
+                for (value, (change, factor)) in block.iter_mut().zip(changes) {
+                    let change = nearest((change * factor).clamp(-2047.0, 2047.0));
+                    *value = value.saturating_add(change as i16);
+                }
+            }
+        }
+        Ok(self.rewrite(luma))
+    }
+}

@@ -1,0 +1,201 @@
+//! Finds the segments of a JPEG without decoding it, refuses JPEGs with too many scans, and removes
+//! metadata.
+//!
+//! A progressive JPEG may have any number of scans (ITU T.81, section B.2.1). A scan without
+//! changes takes only a few bytes of the file, but the decoder must still walk over the whole
+//! picture.
+
+use std::ops::Range;
+
+use image::metadata::Orientation;
+
+use crate::limits::JPEG_SCANS_MAX;
+
+const MARKER: u8 = 0xff;
+/// Start of scan.
+const SOS: u8 = 0xda;
+/// End of the picture.
+const EOI: u8 = 0xd9;
+/// JFIF.
+const APP0: u8 = 0xe0;
+/// EXIF and XMP.
+const APP1: u8 = 0xe1;
+/// Colour profiles.
+const APP2: u8 = 0xe2;
+/// Adobe's colour transforms.
+const APP14: u8 = 0xee;
+const APP15: u8 = 0xef;
+const COMMENT: u8 = 0xfe;
+
+/// The size of a JFIF segment's content, without the thumbnail that may follow.
+const JFIF_BYTES: usize = 14;
+
+/// A marker of a JPEG, with its segment if it has one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Segment {
+    /// The second byte of the marker.
+    pub kind: u8,
+    /// Where marker and segment are in the file. If the file is truncated, the range may exceed it.
+    pub bytes: Range<usize>,
+}
+
+/// Returns false if the file has more than [`JPEG_SCANS_MAX`] scans. Ignores all other errors: the
+/// decoder reports them.
+pub(crate) fn are_few(file: &[u8]) -> bool {
+    segments(file).filter(|segment| segment.kind == SOS).count() <= JPEG_SCANS_MAX
+}
+
+/// Returns the segments of a JPEG after its first marker, up to the end of the picture or the first
+/// place that cannot be parsed. The compressed samples lie between segments.
+fn segments(file: &[u8]) -> impl Iterator<Item = Segment> {
+    std::iter::successors(next_segment(file, 2), |last| match last.kind {
+        EOI => None,
+        _ => next_segment(file, last.bytes.end),
+    })
+}
+
+/// Returns the first marker at or after the offset `from` (ITU-T T.81, B.1.1), or `None` if the
+/// file ends before it. Skips entropy-coded data, stuffed bytes and fill bytes.
+pub(super) fn next_segment(file: &[u8], from: usize) -> Option<Segment> {
+    let is_marker = |pair: &[u8]| pair[0] == MARKER && !matches!(pair[1], 0x00 | MARKER);
+    let start = from + file.get(from..)?.windows(2).position(is_marker)?;
+    let kind = file[start + 1];
+    // A few markers stand alone. All others are followed by the length of their segment.
+    let length = match kind {
+        0x01 | 0xd0..=EOI => 0,
+        _ => usize::from(u16::from_be_bytes(*file[start + 2..].first_chunk()?)),
+    };
+    Some(Segment { kind, bytes: start..start + 2 + length })
+}
+
+/// Returns the JPEG without everything that could reveal where it comes from: texts, camera data,
+/// thumbnails, and any data after the picture. Keeps its colours and its orientation.
+pub(crate) fn without_metadata(file: &[u8]) -> Vec<u8> {
+    let mut kept = Vec::with_capacity(file.len());
+    let mut copied = 0;
+    for Segment { kind, bytes } in segments(file) {
+        if kind == EOI {
+            kept.extend_from_slice(&file[copied..bytes.end]);
+            return kept;
+        }
+        let content = file.get(bytes.start + 4..bytes.end).unwrap_or_default();
+        let stays = match kind {
+            APP0 => content.starts_with(b"JFIF\0") && content.len() <= JFIF_BYTES,
+            APP2 => content.starts_with(b"ICC_PROFILE\0"),
+            APP14 => content.starts_with(b"Adobe"),
+            APP1..=APP15 | COMMENT => false,
+            _ => true,
+        };
+        if !stays {
+            kept.extend_from_slice(&file[copied..bytes.start]);
+            copied = bytes.end.min(file.len());
+            if kind == APP0 && content.starts_with(b"JFIF\0") {
+                // The last two bytes are the width and height of the thumbnail.
+                kept.extend_from_slice(b"\xff\xe0\0\x10");
+                kept.extend_from_slice(&content[..JFIF_BYTES - 2]);
+                kept.extend_from_slice(&[0, 0]);
+            }
+            if let Some(exif) = content.strip_prefix(b"Exif\0\0")
+                && let Some(orientation) = Orientation::from_exif_chunk(exif)
+                && orientation != Orientation::NoTransforms
+            {
+                kept.extend_from_slice(&exif_with(orientation));
+            }
+        }
+    }
+    kept.extend_from_slice(&file[copied..]);
+    kept
+}
+
+/// Returns an EXIF segment with an orientation and nothing else.
+fn exif_with(orientation: Orientation) -> Vec<u8> {
+    // The length, the name, and the header of a big-endian TIFF file with one entry: tag 0x112, one
+    // 16-bit number. No other entries follow.
+    let mut segment =
+        b"\xff\xe1\0\x22Exif\0\0MM\0*\0\0\0\x08\0\x01\x01\x12\0\x03\0\0\0\x01".to_vec();
+    segment.extend_from_slice(&[0, orientation.to_exif(), 0, 0, 0, 0, 0, 0]);
+    segment
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::imaging::ImageError;
+    use crate::imaging::decode::Source;
+
+    /// Returns the markers of a JPEG with `scans` scans, and a thumbnail that contains more of
+    /// them.
+    fn jpeg(scans: usize) -> Vec<u8> {
+        let mut file = b"\xff\xd8".to_vec();
+        let thumbnail = [b"\xff\xda".repeat(500), vec![0; 4]].concat();
+        file.extend_from_slice(b"\xff\xe1");
+        file.extend_from_slice(&(thumbnail.len() as u16 + 2).to_be_bytes());
+        file.extend_from_slice(&thumbnail);
+        for _ in 0..scans {
+            file.extend_from_slice(b"\xff\xda\0\x08\x01\x01\0\0\x3f\0");
+            // Samples with an escaped byte and a restart marker.
+            file.extend_from_slice(b"\x12\x34\xff\0\x56\xff\xd0\x78");
+        }
+        file.extend_from_slice(b"\xff\xd9");
+        // Anything may follow the end of the picture.
+        file.extend_from_slice(&b"\xff\xda\0\x02".repeat(1000));
+        file
+    }
+
+    #[test]
+    fn only_real_scans_are_counted() {
+        for (scans, few) in
+            [(0, true), (1, true), (JPEG_SCANS_MAX, true), (JPEG_SCANS_MAX + 1, false)]
+        {
+            assert_eq!(are_few(&jpeg(scans)), few, "{scans}");
+        }
+        let cut = jpeg(JPEG_SCANS_MAX);
+        for end in 0..cut.len() {
+            assert!(are_few(&cut[..end]));
+        }
+    }
+
+    #[test]
+    fn metadata_goes_and_the_orientation_stays() {
+        let segment = |kind: u8, content: &[u8]| {
+            let length = (content.len() as u16 + 2).to_be_bytes();
+            [&[0xff, kind], &length[..], content].concat()
+        };
+        let turned = exif_with(Orientation::Rotate90);
+        let camera = [&turned[4..], b"made in Paris"].concat();
+        let jfif = segment(APP0, b"JFIF\0\x01\x02\x01\0\x48\0\x48\0\0");
+        let thumbnail = segment(APP0, b"JFIF\0\x01\x02\x01\0\x48\0\x48\x01\x01rgb");
+        let icc = segment(APP2, b"ICC_PROFILE\0colours");
+        let samples =
+            [segment(SOS, b"\x01\x01\0\0\x3f\0"), b"\x12\xff\0\xff\xd9".to_vec()].concat();
+        let start = b"\xff\xd8".to_vec();
+        let file = [
+            start.clone(),
+            thumbnail,
+            segment(APP1, &camera),
+            icc.clone(),
+            segment(COMMENT, b"JFIF\0 in a comment"),
+            samples.clone(),
+            b"a film".to_vec(),
+        ]
+        .concat();
+        let expected = [start, jfif, turned, icc, samples].concat();
+        assert_eq!(without_metadata(&file), expected);
+        assert_eq!(without_metadata(&expected), expected);
+        for end in 0..file.len() {
+            assert!(without_metadata(&file[..end]).len() <= end.max(40));
+        }
+    }
+
+    /// A large picture with far more scans than allowed.
+    #[test]
+    fn a_bomb_of_scans_is_refused_before_it_is_decoded() {
+        let mut bomb = b"\xff\xd8".to_vec();
+        bomb.extend_from_slice(b"\xff\xc2\0\x0b\x08\x1f\xff\x1f\xff\x01\x01\x11\0");
+        bomb.extend_from_slice(&b"\xff\xda\0\x08\x01\x01\0\x01\x01\0\0".repeat(100_000));
+        let verdict = Source::open(&bomb).map(drop);
+        assert!(
+            matches!(verdict, Err(ImageError::NotAPicture { cause }) if cause.contains("scans"))
+        );
+    }
+}

@@ -1,0 +1,119 @@
+//! Writes PNG files with the `png` crate. The same input always gives the same bytes.
+//!
+//! With [`Filter::Adaptive`], a file is byte for byte what the `image` crate writes by default, so
+//! its structure does not point to this program. [`Tail`] gives that up for speed.
+
+use bytes::Bytes;
+use png::chunk::{ChunkType, IDAT};
+use png::{BitDepth, ColorType, Compression, Encoder, EncodingError, Filter, Writer};
+
+use super::cache::Cached;
+use super::decode::{Picture, Shape};
+use super::metadata::Chunk;
+
+/// Encodes an image with its own depth and channels, and without metadata.
+pub(crate) fn encode(image: &Picture) -> Bytes {
+    encode_with(image, Filter::Adaptive, [])
+}
+
+/// Like [`encode`], with another row filter, and with `chunks` before the samples. Needs memory for
+/// up to 2.5 times the raster.
+pub(crate) fn encode_with<'a>(
+    image: &Picture,
+    filter: Filter,
+    chunks: impl IntoIterator<Item = Chunk<'a>>,
+) -> Bytes {
+    write(image.shape, filter, chunks, |writer| writer.write_image_data(&image.raster))
+}
+
+fn write<'a>(
+    shape: Shape,
+    filter: Filter,
+    chunks: impl IntoIterator<Item = Chunk<'a>>,
+    write_samples: impl FnOnce(&mut Writer<&mut Vec<u8>>) -> Result<(), EncodingError>,
+) -> Bytes {
+    // Enough for samples that do not compress, so that the file is not copied while it grows.
+    let scanlines_bytes = (shape.row_bytes() + 1) * shape.height as usize;
+    let mut file = Vec::with_capacity(scanlines_bytes + scanlines_bytes / 64);
+    let mut encoder = Encoder::new(&mut file, shape.width, shape.height);
+    encoder.set_color(match (shape.colours, shape.alpha) {
+        (1, false) => ColorType::Grayscale,
+        (1, true) => ColorType::GrayscaleAlpha,
+        (_, false) => ColorType::Rgb,
+        (_, true) => ColorType::Rgba,
+    });
+    encoder.set_depth(if shape.sample_bytes == 2 { BitDepth::Sixteen } else { BitDepth::Eight });
+    encoder.set_compression(Compression::Fast);
+    encoder.set_filter(filter);
+    let written = encoder.write_header().and_then(|mut writer| {
+        for chunk in chunks {
+            writer.write_chunk(ChunkType(chunk.kind), chunk.content)?;
+        }
+        write_samples(&mut writer)?;
+        writer.finish()
+    });
+    written.expect("the raster matches its shape, and each chunk is smaller than 2 GiB");
+    file.into_boxed_slice().into()
+}
+
+/// The lower rows of an image, compressed once for many files that differ only in their top rows.
+/// No common encoder writes such files, so never use this for a payload that must stay undetected.
+pub(crate) struct Tail {
+    /// The shape of the whole image.
+    shape: Shape,
+    /// The rows as a zlib stream (RFC 1950).
+    zlib: Bytes,
+}
+
+impl Tail {
+    /// Compresses all rows below the first `top_rows`. At least one row must remain.
+    pub fn new(image: &Picture, top_rows: u32) -> Self {
+        let shape = Shape { height: image.shape.height - top_rows, ..image.shape };
+        let rows = &image.raster[top_rows as usize * shape.row_bytes()..];
+        // `Sub` does not refer to the row above.
+        let file = write(shape, Filter::Sub, [], |writer| writer.write_image_data(rows));
+        // Cut off the signature, `IHDR`, the framing of the only `IDAT`, and `IEND`.
+        Self { shape: image.shape, zlib: file.slice(41..file.len() - 16) }
+    }
+
+    /// Returns a PNG of the samples in `top`, which stay uncompressed, and of the tail below them.
+    /// `top` must have as many rows as [`Self::new`] left out.
+    pub fn encode<'a>(&self, top: &[u8], chunks: impl IntoIterator<Item = Chunk<'a>>) -> Bytes {
+        let row_bytes = self.shape.row_bytes();
+        let mut scanlines = Vec::new();
+        for row in top.chunks_exact(row_bytes) {
+            // Filter type 0: none.
+            scanlines.push(0);
+            scanlines.extend_from_slice(row);
+        }
+        let (header, rest) = self.zlib.split_at(2);
+        let (blocks, tail_sum) = rest.split_last_chunk().expect("zlib ends with a checksum");
+        let mut start = header.to_vec();
+        // Stored deflate blocks (RFC 1951, section 3.2.4).
+        for block in scanlines.chunks(u16::MAX.into()) {
+            let [low, high] = (block.len() as u16).to_le_bytes();
+            start.extend([0, low, high, !low, !high].iter().chain(block));
+        }
+        let tail_bytes = (row_bytes + 1) * self.shape.height as usize - scanlines.len();
+        let sums = [simd_adler32::adler32(&&scanlines[..]), u32::from_be_bytes(*tail_sum)];
+        let sum = combine_adler32(sums, tail_bytes as u64).to_be_bytes();
+        write(self.shape, Filter::Sub, chunks, |writer| {
+            [&start, blocks, &sum].iter().try_for_each(|part| writer.write_chunk(IDAT, part))
+        })
+    }
+}
+
+impl Cached for Tail {
+    fn bytes(&self) -> usize {
+        self.zlib.len()
+    }
+}
+
+/// Returns the Adler-32 (RFC 1950, section 8.2) of two concatenated parts from the sum of each.
+fn combine_adler32(sums: [u32; 2], second_bytes: u64) -> u32 {
+    const BASE: u64 = 65_521;
+    let [(a1, b1), (a2, b2)] = sums.map(|sum| (u64::from(sum & 0xffff), u64::from(sum >> 16)));
+    // The second sum began at 1 instead of `a1`.
+    let offset = a1 + BASE - 1;
+    ((((b1 + b2 + second_bytes * offset) % BASE) << 16) | ((a2 + offset) % BASE)) as u32
+}

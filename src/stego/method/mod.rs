@@ -1,0 +1,7 @@
+//! The embedding methods. Each decides which samples or DCT coefficients carry the payload's bits.
+//! Begin with `lsb`, the simplest.
+
+pub(crate) mod adaptive;
+pub(crate) mod jpeg;
+pub(crate) mod lsb;
+pub(crate) mod spread;

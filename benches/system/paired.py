@@ -1,0 +1,99 @@
+#!/usr/bin/env python3
+"""Compares two builds. They take turns, each run on a new cluster of three nodes.
+
+Prints the medians of requests per second, of the nodes' CPU time per request, and of the failover
+time. Each build runs its own `bench` and `failover-drill`. Needs Linux.
+
+    benches/system/paired.py old/stegcluster new/stegcluster
+    benches/system/paired.py old/stegcluster new/stegcluster --only commit,guide --rounds 5
+"""
+
+import argparse
+import json
+import os
+import pathlib
+import statistics
+import subprocess
+import tempfile
+
+from nodes import Cluster, fetch
+
+ASSETS = pathlib.Path(__file__).resolve().parents[2] / "assets"
+DATASET_IMAGES = 20
+# The arguments of `bench`. Relative paths are in the directory of the run.
+WORKLOADS = {
+    "commit": ["--mode", "commit", "--reqs", "1500"],
+    "default": [],
+    "guide": ["--secret", "dataset", "--reqs", "20"],
+    "png-passphrase": ["--cover", ASSETS / "astronaut.png", "--passphrase-file", "passphrase", "--reqs", "20"],
+    "jpeg": ["--cover", ASSETS / "dandelions.jpg", "--reqs", "20"],
+}
+
+
+def report(binary, arguments, directory):
+    """Runs a command that must succeed, and returns its JSON report."""
+    command = [binary, *arguments, "--json", "-"]
+    result = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=300)
+    if result.returncode:
+        raise SystemExit(f"{binary} {arguments[0]} failed:\n{result.stderr}")
+    return json.loads(result.stdout)
+
+
+def cpu_ms(cluster):
+    """Returns the user and system time of all nodes."""
+    ticks = 0
+    for node in cluster.nodes:
+        fields = pathlib.Path(f"/proc/{node.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
+        ticks += int(fields[11]) + int(fields[12])
+    return 1000 * ticks / os.sysconf("SC_CLK_TCK")
+
+
+def download_dataset(node, directory):
+    directory.mkdir()
+    for index in range(DATASET_IMAGES):
+        status, image = fetch(f"{node.url}/api/dataset/{index}")
+        if status != 200:
+            raise SystemExit(f"{node.name}: dataset image {index}: HTTP {status}")
+        (directory / f"{index}.png").write_bytes(image)
+
+
+def measure(binary, workload, directory):
+    """Returns the figures of one run, by their units."""
+    if workload == "failover":
+        drill = report(binary, ["failover-drill", "--local", "3", "--iterations", "15", "--load", "0"], directory)
+        return {"ms to the first commit": statistics.median(i["first_commit_ms"] for i in drill["iterations"])}
+    cluster = Cluster(directory, 3)
+    try:
+        for node in cluster.nodes:
+            cluster.start(node, binary)
+        leader = cluster.whole()
+        (directory / "passphrase").write_text("a passphrase for the benchmark\n")
+        if workload == "guide":
+            download_dataset(leader, directory / "dataset")
+        before_ms = cpu_ms(cluster)
+        bench = report(binary, ["bench", "--servers", cluster.servers(), *WORKLOADS[workload]], directory)
+        return {"requests/s": bench["throughput_rps"], "CPU ms/request": (cpu_ms(cluster) - before_ms) / bench["ok"]}
+    finally:
+        cluster.stop()
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("binaries", nargs=2, type=os.path.abspath, metavar="BINARY")
+    parser.add_argument("--only", default=",".join(["failover", *WORKLOADS]), help="default: %(default)s")
+    parser.add_argument("--rounds", type=int, default=3)
+    args = parser.parse_args()
+    print("| workload | unit | old | new | ratio |\n|---|---|---|---|---|")
+    for workload in args.only.split(","):
+        runs = [], []
+        for number in range(args.rounds):
+            for build in (0, 1) if number % 2 else (1, 0):
+                with tempfile.TemporaryDirectory() as directory:
+                    runs[build].append(measure(args.binaries[build], workload, pathlib.Path(directory)))
+        for unit in runs[0][0]:
+            old, new = (statistics.median(run[unit] for run in build) for build in runs)
+            print(f"| `{workload}` | {unit} | {old:.2f} | {new:.2f} | {new / old:.2f} |", flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -50,7 +50,7 @@ $(TARGET_DIR)/release/stegcluster:
 	$(MAKE) build
 
 # The modules of tests/cluster that `make test` runs. `make test-slow` runs all others.
-MAIN_CLUSTER_TESTS := failover:: formation:: hand_over:: marks:: pictures:: single_node:: solo:: tokens::
+MAIN_CLUSTER_TESTS := failover:: bootstrap:: leader_transfer:: watermarks:: stego:: single_node:: solo:: tokens::
 
 test: setup ## Run the everyday tests: units, commands, real clusters, 50 simulated clusters
 	@./tests/python.sh $(TARGET_DIR)/tmp/reader tests/it/reader.txt || echo 'docs/read_stego.py will not be tested'

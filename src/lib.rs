@@ -16,9 +16,9 @@ pub mod record;
 pub mod sim;
 
 // Independent building blocks that know nothing of clusters.
+pub mod auth;
 pub mod imaging;
 pub mod pool;
-pub mod trust;
 
 pub mod config;
 pub mod host;

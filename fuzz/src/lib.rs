@@ -23,7 +23,7 @@ pub mod view;
 
 pub mod api;
 pub mod form;
-pub mod formation;
+pub mod bootstrap;
 pub mod http;
 pub mod ledger;
 pub mod net;
@@ -33,13 +33,13 @@ pub mod peer;
 pub mod raft;
 pub mod service;
 pub mod targets;
-pub mod trust;
+pub mod auth;
 
 pub mod yaml;
 
 /// The included files refer to other modules by these paths.
 pub mod consensus {
-    pub use crate::{formation, ledger, peer, raft, view};
+    pub use crate::{bootstrap, ledger, peer, raft, view};
 }
 pub mod host {
     pub use crate::net;

@@ -1,4 +1,4 @@
 //! The part of the network code that reads a body.
 
-#[path = "../../src/host/net/pace.rs"]
-pub mod pace;
+#[path = "../../src/host/net/min_rate.rs"]
+pub mod min_rate;

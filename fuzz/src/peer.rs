@@ -6,12 +6,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::api::cluster::{MembersRequest, TransferRequest};
-use crate::consensus::formation::message::{Accept, Ballot, Charter, Hello, Join, Joined, Vote};
+use crate::consensus::bootstrap::message::{Accept, Ballot, Charter, Hello, Join, Joined, Vote};
 use crate::consensus::ledger::{Command, Outcome};
 use crate::consensus::raft::types::{SnapshotHead, TypeConfig};
 use crate::ident::{ClusterUuid, RaftId};
 use crate::record::Record;
-use crate::trust::Proven;
+use crate::auth::Proven;
 use envelope::Sender;
 
 #[path = "../../src/consensus/peer/envelope.rs"]

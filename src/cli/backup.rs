@@ -14,10 +14,10 @@ use super::servers::{ServersArgs, require_quorum};
 use super::{exit, files, output};
 use crate::api::cluster::{MarkKeysRequest, RestoreResponse};
 use crate::api::codec::Consistency;
+use crate::auth::{ClusterSecret, MarkKey};
 use crate::consensus::ledger::backup::{self, Backup};
 use crate::limits::RECORDS_PAGE_MAX;
 use crate::tools::client::ClientError;
-use crate::trust::{ClusterSecret, MarkKey};
 
 /// Write a copy of the whole ledger to a file
 ///

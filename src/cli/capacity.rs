@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use super::backend::{WorkerArgs, complain};
 use super::files::{expand, read};
-use super::worker::{WorkerArgs, complain};
 use super::{exit, output};
 use crate::api::codec::CapacityResponse;
 

@@ -6,9 +6,9 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 
 use super::output;
+use crate::auth::certificates::{Facts, read_chain};
+use crate::auth::issue::{self, Authority, CA_CERT, CA_KEY, Issued, MakeError};
 use crate::ident::NodeName;
-use crate::trust::certificates::{Facts, read_chain};
-use crate::trust::make::{self, Authority, CA_CERT, CA_KEY, Issued, MakeError};
 
 /// Default folder for the CA and the certificates.
 const FOLDER: &str = "certs";
@@ -120,9 +120,9 @@ fn init(dir: &Path, name: &str, days: u32) -> anyhow::Result<String> {
         return Err(MakeError::Exists(there.clone()).into());
     }
     let (_, issued) = Authority::new(name, days)?;
-    make::make_folder(dir)?;
-    make::write_new(&key, issued.key.as_bytes(), 0o600)?;
-    make::write_new(&cert, issued.cert.as_bytes(), 0o644)?;
+    issue::make_folder(dir)?;
+    issue::write_new(&key, issued.key.as_bytes(), 0o600)?;
+    issue::write_new(&cert, issued.cert.as_bytes(), 0o644)?;
     let (cert, key) = (cert.display(), key.display());
     let again =
         if dir == Path::new(FOLDER) { String::new() } else { format!(" --dir {}", dir.display()) };
@@ -176,8 +176,8 @@ fn issue(
     let ca = Authority::open(&args.dir)
         .with_context(|| format!("no CA in {}; run stegcluster certs init", args.dir.display()))?;
     let folder = args.out.clone().unwrap_or_else(|| args.dir.join(name));
-    make::write_node(&folder, ca.cert(), &make(&ca)?)?;
-    let facts = facts(&folder.join(make::NODE_CERT))?;
+    issue::write_node(&folder, ca.cert(), &make(&ca)?)?;
+    let facts = facts(&folder.join(issue::NODE_CERT))?;
     let facts = facts.first().context("the new file contains no certificate")?;
     let until = humantime::format_rfc3339_seconds(facts.not_after);
     Ok(Issue { folder: folder.display().to_string(), until, hosts: facts.hosts.join(", ") })

@@ -8,12 +8,12 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use itertools::Itertools as _;
 
-use super::judge;
+use super::health;
 use super::local_node::{self, LocalNode};
 use crate::api::cluster::{ClusterStatus, NodeStatus};
+use crate::auth::Roots;
 use crate::host::rt::pause_thread;
 use crate::tools::client::{Client, ClientError, Patience, Relay, Server, Servers, Stop, Token};
-use crate::trust::Roots;
 
 /// The last resort: the usual ports, for nodes in containers and for systems other than Linux.
 const GUESSES: &str = "127.0.0.1:8081,127.0.0.1:8082,127.0.0.1:8083";
@@ -140,11 +140,11 @@ impl Seeds {
 
 /// Returns true if the member list of `status` has the address of `local`.
 fn lists(status: &ClusterStatus, local: &LocalNode) -> bool {
-    status.nodes.iter().any(|node| judge::address(node, node.http_port) == local.advertise)
+    status.nodes.iter().any(|node| health::address(node, node.http_port) == local.advertise)
 }
 
 /// Asks all `servers` for their status at the same time.
-fn statuses(servers: Option<Servers>, timeout: Duration) -> Vec<(Server, judge::Asked)> {
+fn statuses(servers: Option<Servers>, timeout: Duration) -> Vec<(Server, health::Asked)> {
     let Some(servers) = servers else { return Vec::new() };
     let patience = Patience { connect_max: timeout / 2, ..Patience::default() };
     let client = Client::new(servers, patience, Stop::new());
@@ -179,7 +179,7 @@ impl Cluster {
         cluster
     }
 
-    fn add(&mut self, server: Server, response: judge::Asked) {
+    fn add(&mut self, server: Server, response: health::Asked) {
         match response {
             Ok(status) if self.statuses().any(|known| is_same_node(known, &status)) => {}
             Ok(status) => self.nodes.push((server, status)),
@@ -211,7 +211,7 @@ impl Cluster {
 
     /// Returns the status of the best informed node.
     pub fn best(&self) -> Option<&ClusterStatus> {
-        judge::judge_seen(&self.statuses().collect::<Vec<_>>()).map(|(_, best)| best)
+        health::judge_seen(&self.statuses().collect::<Vec<_>>()).map(|(_, best)| best)
     }
 
     /// Returns true if the node that sent `status` belongs to this cluster, or wants to join it.
@@ -236,7 +236,7 @@ impl Cluster {
 
     /// Returns a member's own address.
     fn address(&self, node: &NodeStatus) -> Option<Server> {
-        self.server_at(&judge::address(node, node.http_port))
+        self.server_at(&health::address(node, node.http_port))
     }
 
     /// Uses the scheme of the seed, so that a token that was meant for TLS is never sent without.
@@ -322,7 +322,7 @@ impl Cluster {
         // Wait longer than usual: without a relay, the admin request is refused.
         let mut responses = statuses(servers.map(|it| it.with_token(None)), STATUS_TIMEOUT * 3);
         responses.sort_by_key(|(_, status)| !status.as_ref().is_ok_and(|status| status.quorum));
-        let relay = |(server, status): (Server, judge::Asked)| {
+        let relay = |(server, status): (Server, health::Asked)| {
             let node = status.ok().filter(|status| self.includes(status))?.node?;
             let (_, token) = candidates.iter().find(|(known, _)| *known == server)?;
             Some(Relay { node, server, token: token.clone() })
@@ -364,7 +364,7 @@ impl Cluster {
                 "this command must watch every node, and cannot reach {} at {}{cause}; run it on \
                  a host that can",
                 node.id,
-                judge::address(node, node.http_port)
+                health::address(node, node.http_port)
             );
             servers.extend(server.map(|(server, _)| server.clone()));
         }

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use zeroize::Zeroizing;
 
+use super::backend::{Embedded, WorkerArgs, complain};
 use super::files::{self, check_free, expand, is_std, read, targets};
-use super::worker::{Embedded, WorkerArgs, complain};
 use super::{analyze, exit, output, process};
 use crate::api::analysis::Quality;
 use crate::api::codec::WantedFormat;

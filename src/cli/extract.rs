@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use super::backend::{Found, WorkerArgs, complain};
 use super::embed::passphrase;
 use super::files::{self, check_free, expand, name_of, read};
-use super::worker::{Found, WorkerArgs, complain};
 use super::{exit, output, process};
 use crate::stego;
 

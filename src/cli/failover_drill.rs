@@ -9,15 +9,14 @@ use anyhow::ensure;
 
 use super::discovery::STATUS_TIMEOUT;
 use super::files::is_std;
-use super::judge::address;
+use super::health::address;
 use super::servers::{GroundArgs, interrupt, ready_for_faults};
 use super::{exit, output, term};
 use crate::api::cluster::NodeStatus;
 use crate::tools::client::Interrupt;
 use crate::tools::drill::timeline::{IterationReport, Moment, Spread, Times};
 use crate::tools::drill::{
-    self, DrillPlan, DrillReport, FaultKind, Ground, RestartCommand, Slo, Telling, evidence,
-    picture,
+    self, DrillPlan, DrillReport, FaultKind, Ground, RestartCommand, Slo, Telling, artifacts, chart,
 };
 
 /// The smallest cluster that survives the loss of a node.
@@ -154,7 +153,7 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<ExitCode> {
         (true, true) => exit::OK,
     };
     if !report.is_sound() || report.summary.unfinished.is_some() {
-        match evidence::keep(&args.evidence, &drilled, &mut ground) {
+        match artifacts::keep(&args.evidence, &drilled, &mut ground) {
             Ok(folder) => output::say(&format!("the evidence is in {}", folder.display())),
             Err(error) => {
                 output::complain(&format!("the evidence could not be kept: {error}"));
@@ -270,7 +269,7 @@ impl FailoverDrillArgs {
             output::write_json(path, report)?;
         }
         if let Some(path) = &self.plot {
-            output::write(path, picture::gaps(report).svg())?;
+            output::write(path, chart::gaps(report).svg())?;
         }
         if let Some(path) = &self.html {
             output::write(path, page(report, table))?;
@@ -344,7 +343,7 @@ fn page(report: &DrillReport, table: &Table) -> String {
     format!(
         "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\">\
          <title>Failover drill</title>\n<body>\n{}\n<pre>{text}</pre>\n</body></html>\n",
-        picture::gaps(report).svg()
+        chart::gaps(report).svg()
     )
 }
 

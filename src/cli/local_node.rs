@@ -20,10 +20,10 @@ use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use crate::api::cluster::split_addr;
+use crate::auth::access::OWN_FILE;
 use crate::clock;
 use crate::config::ServeConfig;
 use crate::config::nodes::can_bind;
-use crate::trust::access::OWN_FILE;
 
 /// A socket's name is this prefix, a random id, a slash, and the node's client address.
 const PREFIX: &str = "stegcluster/";

@@ -8,9 +8,9 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use serde::Serialize;
 
+use super::backend::{complain, decoded};
 use super::files::{self, expand, is_std, read};
 use super::servers::ServersArgs;
-use super::worker::{complain, decoded};
 use super::{exit, output};
 use crate::api::codec::MarkResponse;
 use crate::clock;

@@ -8,7 +8,7 @@ use anyhow::{bail, ensure};
 use itertools::Itertools as _;
 
 use super::servers::{ServersArgs, require_quorum};
-use super::{exit, judge, output, status_table};
+use super::{exit, health, output, status_table};
 use crate::api::cluster::{
     ClusterStatus, FormRequest, MembersAction, MembersRequest, Mode, NodeStatus, Role,
     TransferRequest,
@@ -170,7 +170,7 @@ fn table(status: &ClusterStatus) -> String {
             node.id.to_string(),
             node.raft_id.map_or("-".to_owned(), |id| id.to_string()),
             part.to_owned(),
-            judge::address(node, node.http_port),
+            health::address(node, node.http_port),
             node.raft_port.to_string(),
             status_table::state(node),
         ]
@@ -202,7 +202,7 @@ impl Change {
 
     fn status(&self) -> Result<ClusterStatus, ClientError> {
         let responses = self.client.statuses(STATUS_WITHIN);
-        match judge::judge_seen(&responses.iter().flatten().collect_vec()) {
+        match health::judge_seen(&responses.iter().flatten().collect_vec()) {
             Some((_, best)) => Ok(best.clone()),
             None => {
                 Err(responses.into_iter().find_map(Result::err).unwrap_or(ClientError::Stopped))
@@ -366,7 +366,7 @@ fn start(new: &NewNode, status: &ClusterStatus) -> String {
     let members = status.nodes.iter().filter(is_other_member);
     let mut peers: Vec<String> = members
         .map(|node| {
-            format!("{}={}/{}", node.id, judge::address(node, node.http_port), node.raft_port)
+            format!("{}={}/{}", node.id, health::address(node, node.http_port), node.raft_port)
         })
         .collect();
     peers.push(format!("{}={}", new.name, new.server.address()));

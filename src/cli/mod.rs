@@ -2,6 +2,7 @@
 //! uses `anyhow`, and only `exit` defines exit codes.
 
 mod analyze;
+mod backend;
 mod backup;
 mod bench;
 mod capacity;
@@ -13,8 +14,8 @@ pub mod exit;
 mod extract;
 mod failover_drill;
 mod files;
+mod health;
 mod healthcheck;
-mod judge;
 mod kill_leader;
 mod local_node;
 mod mark;
@@ -32,7 +33,6 @@ mod term;
 mod trace;
 mod transfer_leader;
 mod verify;
-mod worker;
 
 use std::process::ExitCode;
 

@@ -12,6 +12,8 @@ use super::discovery::{Cluster, STATUS_TIMEOUT, Seeds};
 use super::files::first_line;
 use super::output;
 use crate::api::codec::Consistency;
+use crate::auth::Roots;
+use crate::auth::issue::CA_CERT;
 use crate::clock;
 use crate::config::raw::{Partial, key};
 use crate::config::resolve::CONFIG_VARIABLE;
@@ -22,8 +24,6 @@ use crate::tools::client::{
 };
 use crate::tools::drill::Ground;
 use crate::tools::fleet::{Fleet, FleetPlan};
-use crate::trust::Roots;
-use crate::trust::make::CA_CERT;
 
 /// How long a command keeps trying while no server accepts its connection or has a quorum. This is
 /// longer than an election, a restart, and the default wait before a node serves alone.

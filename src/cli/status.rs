@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use super::discovery::{Cluster, NOT_FOUND};
-use super::judge::{Asked, Health, Report, judge};
+use super::health::{Asked, Health, Report, judge};
 use super::servers::{ServersArgs, interrupt};
 use super::status_table::{Line, render};
 use super::term::{Screen, Style};

@@ -3,7 +3,7 @@
 
 use itertools::Itertools as _;
 
-use super::judge::{Health, Report, address};
+use super::health::{Health, Report, address};
 use super::output::span;
 use super::term::{Style, wrapped};
 use crate::api::cluster::{ClusterStatus, Condition, Mode, NodeStatus};

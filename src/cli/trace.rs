@@ -5,9 +5,9 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 
+use super::backend::complain;
 use super::files::{expand, is_picture, list, read};
 use super::servers::ServersArgs;
-use super::worker::complain;
 use super::{exit, output};
 use crate::api::codec::{Consistency, Match, RecordView, TraceResponse, TraceView};
 

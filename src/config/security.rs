@@ -6,8 +6,8 @@ use serde::Serialize;
 
 use super::merge::{Merge, yes_or_no};
 use super::raw::{ConfigError, key};
-use crate::trust::TlsFiles;
-use crate::trust::make::{CA_CERT, NODE_CERT, NODE_KEY};
+use crate::auth::TlsFiles;
+use crate::auth::issue::{CA_CERT, NODE_CERT, NODE_KEY};
 
 /// The security settings. The files have not been read yet, so they may be unusable.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]

@@ -4,8 +4,8 @@
 //! cluster, `solo` serves clients without a quorum, and `peer` carries the messages between nodes.
 //! `submit` is the entry point for clients' records.
 
+pub mod bootstrap;
 pub mod detector;
-pub mod formation;
 pub mod ledger;
 pub mod peer;
 pub mod raft;

@@ -17,9 +17,9 @@
 //! and sorted by name. A new folder has the oldest format that this version can write. It gets the
 //! newest one when all members can read it (`node::version`).
 
-mod damage;
 #[cfg_attr(sim, path = "datadir/files_sim.rs")]
 mod files;
+mod quarantine;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -40,7 +40,7 @@ pub const STORE_FOLDER: &str = "store";
 pub const GUARD_FILE: &str = "store.guard";
 pub const MARK_FILE: &str = "damaged.json";
 
-pub use damage::Ward;
+pub use quarantine::Ward;
 
 /// The JSON member that contains the checksum.
 const CRC: &str = "crc32";
@@ -112,7 +112,7 @@ pub struct DataDir {
     /// Keeps the folder locked.
     _lock: files::Lock,
     /// The damage mark. It stays until [`Self::healed`] is called.
-    remains: Mutex<Option<damage::Mark>>,
+    remains: Mutex<Option<quarantine::Mark>>,
     /// The contents of `identity.json`. This mutex also prevents two writers from using the same
     /// temporary file.
     identity: Mutex<Identity>,
@@ -161,11 +161,11 @@ impl DataDir {
             let (owner, node) = (identity.node, node.clone());
             return Err(DataDirError::OtherNode { path: path.to_owned(), owner, node });
         }
-        let remains = Mutex::new(damage::load(path)?);
+        let remains = Mutex::new(quarantine::load(path)?);
         Ok(Self { path: path.to_owned(), _lock: lock, remains, identity: Mutex::new(identity) })
     }
 
-    fn mark(&self) -> Option<damage::Mark> {
+    fn mark(&self) -> Option<quarantine::Mark> {
         self.remains.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -174,7 +174,7 @@ impl DataDir {
     /// # Errors
     /// The disk failed.
     pub fn mark_damaged(path: &Path, cause: &str) -> Result<(), DataDirError> {
-        damage::mark(path, cause)
+        quarantine::mark(path, cause)
     }
 
     /// Returns the folder with the damaged data from which records must still be copied to the new
@@ -201,7 +201,7 @@ impl DataDir {
     pub fn set_aside(&self) -> Vec<PathBuf> {
         // Ignore errors: these folders only cost space, and an unreadable disk causes worse errors
         // elsewhere.
-        damage::asides(&self.path).unwrap_or_default()
+        quarantine::asides(&self.path).unwrap_or_default()
     }
 
     /// Reads the folder's `identity.json` without locking or changing anything. Returns `None` if

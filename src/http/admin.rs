@@ -12,7 +12,7 @@ use crate::api::cluster::{
 use crate::ident::TokenName;
 use crate::limits::RECORDS_PAGE_MAX;
 use crate::record::Record;
-use crate::service::operate::{OperateError, Operation};
+use crate::service::admin::{OperateError, Operation};
 use crate::service::{Kind, ServiceError};
 
 /// Largest body of a request to restore records, in bytes. A record takes about 500 bytes.

@@ -51,7 +51,7 @@ struct Source {
     left_bytes: u64,
     progress: Progress,
     /// Measures how fast the client sends.
-    sent: net::pace::Progress,
+    sent: net::min_rate::Progress,
     /// Set while the header of a form part is read.
     head: Option<Head>,
 }
@@ -103,7 +103,7 @@ impl Upload {
             left_bytes: bounds.bytes_max,
             progress: if body.is_end_stream() { Progress::Whole } else { Progress::Untouched },
             body: body.map_err(Into::into).boxed_unsync(),
-            sent: net::pace::Progress::default(),
+            sent: net::min_rate::Progress::default(),
             head: None,
         };
         Self {

@@ -8,17 +8,17 @@ use http::StatusCode;
 
 use super::reply::{self, Response};
 use crate::api::problem::{Code, CoverSize, Problem};
+use crate::auth::access::Role;
 use crate::consensus::solo::JournalError;
 use crate::consensus::submit::SubmitError;
-use crate::host::net::crowd::Crowded;
+use crate::host::net::conn_limit::Crowded;
 use crate::host::store::StoreError;
 use crate::ident::NodeName;
 use crate::imaging::ImageError;
 use crate::limits;
 use crate::service::ServiceError;
-use crate::service::operate::OperateError;
+use crate::service::admin::OperateError;
 use crate::stego::StegoError;
-use crate::trust::access::Role;
 use crate::watermark::MarkError;
 
 /// `WWW-Authenticate` of every 401 (RFC 6750, section 3).

@@ -19,7 +19,7 @@ use super::error::HttpError;
 use super::{Answer, reply};
 use crate::api::cluster::{ClusterStatus, NodeStatus, TrafficReport};
 use crate::clock;
-use crate::host::net::crowd::Place;
+use crate::host::net::conn_limit::Place;
 use crate::ident::Term;
 use crate::limits::EVENTS_HISTORY_MAX;
 use crate::observe::events::{Change, Event, Numbered};

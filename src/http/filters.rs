@@ -19,7 +19,7 @@ use super::error::HttpError;
 use super::forms::{FieldNames, field_names};
 use super::multipart::{self, Fields, UNDECLARED_BYTES};
 use crate::api::codec::{DURABILITY, IDEMPOTENCY_KEY};
-use crate::host::net::crowd::Place;
+use crate::host::net::conn_limit::Place;
 use crate::ident::{RecordId, TokenName};
 use crate::record::Durability;
 use crate::service::{Kind, Permit, Service};

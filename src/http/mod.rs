@@ -4,23 +4,23 @@
 //! their limits, `error` maps errors to HTTP statuses, and `openapi` describes the API.
 
 mod admin;
+mod auth;
+mod auth_limit;
 mod body;
 mod cluster;
-mod codec;
 mod dashboard;
 mod error;
 mod events;
 mod filters;
 mod forms;
-mod guard;
-mod guesses;
+mod images;
 mod multipart;
 mod openapi;
 mod origin;
-mod owner;
 mod records;
 mod reply;
 mod routes;
+mod socket_owner;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -37,14 +37,14 @@ use hyper::body::{Body, Incoming};
 use tower_service::Service as _;
 
 use crate::api::codec::BUSY_MS;
-use crate::host::net::crowd::Crowd;
+use crate::auth::access::Access;
+use crate::host::net::conn_limit::Crowd;
 use crate::host::net::serve::Caller;
 use crate::service::Service;
-use crate::trust::access::Access;
 use crate::{clock, limits};
+use auth_limit::Guesses;
 use body::{BodyBounds, Upload};
 use error::HttpError;
-use guesses::Guesses;
 use origin::Origin;
 use reply::Response;
 
@@ -190,14 +190,14 @@ impl ClientService {
     async fn guarded(&self, mut head: Parts, upload: Upload) -> Response {
         let _in_progress = InProgress::begin(&self.context.service);
         let refuse = |error| self.context.finish(NO_ROUTE, Err(error), clock::now());
-        let origin = match guard::origin_of(&self.context, &head) {
+        let origin = match auth::origin_of(&self.context, &head) {
             Ok(origin) => origin,
             Err(error) => return refuse(error),
         };
         let from_page = matches!(origin, Origin::Page(_));
         let mut response = match origin::preflight(&head).filter(|_| from_page) {
             Some(preflight) => preflight,
-            None => match guard::allow(&self.context, &head, self.client, self.server, from_page) {
+            None => match auth::allow(&self.context, &head, self.client, self.server, from_page) {
                 Ok(by) => {
                     if let Some(name) = by {
                         head.extensions.insert(name);

@@ -10,7 +10,7 @@ use utoipa::{OpenApi, ToSchema};
 
 use super::dashboard::{self, File};
 use super::error::{CHALLENGE, HttpError};
-use super::{Answer, CODEC_ROUTES, admin, cluster, codec, events, guard, origin, records};
+use super::{Answer, CODEC_ROUTES, admin, auth, cluster, events, images, origin, records};
 use crate::api::cluster::TrafficReport;
 use crate::api::codec::BUSY_MS;
 use crate::api::problem::{Code, Problem};
@@ -37,8 +37,8 @@ use crate::service::Service;
         (name = "Dashboard", description = "The dashboard and this description."),
     ),
     paths(
-        codec::embed, codec::extract, codec::mark, codec::trace, codec::own_capacity,
-        codec::capacity, codec::compare, codec::commit, codec::cover, codec::dataset,
+        images::embed, images::extract, images::mark, images::trace, images::own_capacity,
+        images::capacity, images::compare, images::commit, images::cover, images::dataset,
         records::page, records::record, records::export, events::events,
         cluster::status, cluster::node, cluster::healthz, cluster::readyz, cluster::leaderz,
         cluster::metrics, admin::fail, admin::restore, admin::form, admin::members,
@@ -95,7 +95,7 @@ fn entries(object: &mut Value) -> impl Iterator<Item = (&String, &mut Value)> {
 /// Adds the security and the errors that follow from an operation's path and inputs. Every status
 /// but 200 refers to [`shared_responses`], so annotations only name it.
 fn complete(operation: &mut Value, method: &Method, path: &str) {
-    let role = guard::role_for(method, path);
+    let role = auth::role_for(method, path);
     if let Some(role) = role {
         operation["security"] = json!([{}, { "token": [] }]);
         operation["x-role"] = json!(role);

@@ -10,7 +10,7 @@ use utoipa::IntoParams;
 use super::error::HttpError;
 use super::{Answer, reply};
 use crate::api::codec::{Consistency, RecordView, RecordsResponse};
-use crate::host::net::crowd::Place;
+use crate::host::net::conn_limit::Place;
 use crate::ident::RecordId;
 use crate::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX, SEARCH_BYTES_MAX};
 use crate::service::Service;

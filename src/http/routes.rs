@@ -7,16 +7,16 @@ use std::sync::LazyLock;
 use warp::filters::BoxedFilter;
 use warp::{Filter, Rejection, path};
 
-use super::codec::{capacity, commit, compare, embed, extract, mark, own_capacity, trace};
 use super::error::HttpError;
 use super::filters::{
     admin_request, allow, connection, form, headers, json, optional_json, query, service,
     stream_place, unpaused_service, upload, write_options,
 };
 use super::forms::{CapacityForm, CompareForm, EmbedForm, ExtractForm, MarkForm};
+use super::images::{capacity, commit, compare, embed, extract, mark, own_capacity, trace};
 use super::reply::Response;
 use super::{
-    Answer, ClientService, NO_ROUTE, admin, cluster, codec, dashboard, events, openapi, records,
+    Answer, ClientService, NO_ROUTE, admin, cluster, dashboard, events, images, openapi, records,
 };
 use crate::clock;
 
@@ -60,8 +60,8 @@ fn api_routes() -> Vec<Route> {
         route("api_trace", path!("api" / "trace").and(trace)),
         route("api_capacity", path!("api" / "capacity").and(capacity)),
         route("api_compare", path!("api" / "compare").and(compare)),
-        route("api_cover", path!("api" / "cover").and(get()).then(codec::cover)),
-        route("api_dataset", path!("api" / "dataset" / String).and(get()).then(codec::dataset)),
+        route("api_cover", path!("api" / "cover").and(get()).then(images::cover)),
+        route("api_dataset", path!("api" / "dataset" / String).and(get()).then(images::dataset)),
         route("api_records", path!("api" / "records").and(get()).and(query()).then(records::page)),
         route("api_record", record.then(records::record)),
         route("ledger", path!("api" / "ledger").and(export)),

@@ -22,6 +22,7 @@ use warp::Filter;
 use super::openapi::description;
 use super::*;
 use crate::api::cluster::{ClusterStatus, NodeStatus};
+use crate::auth::{Keyring, MarkKey};
 use crate::consensus::ledger::query::Ledger;
 use crate::consensus::solo::Journal;
 use crate::consensus::submit::{LedgerAccess, LedgerFuture, Submitted};
@@ -29,16 +30,15 @@ use crate::host::rt::ClientRt;
 use crate::ident::Term;
 use crate::imaging::cache::Covers;
 use crate::limits::PAGES_AT_ONCE_MAX;
+use crate::observe::activity::Recent;
 use crate::observe::events::{Change, Events};
 use crate::observe::metrics::Metrics;
-use crate::observe::recent::Recent;
 use crate::observe::traffic::Traffic;
 use crate::pool::Pool;
 use crate::record::{Durability, Record};
-use crate::service::operate::Operator;
+use crate::service::admin::Operator;
 use crate::service::testing::Bench;
 use crate::service::{Kind, RequestStats, ServiceParts};
-use crate::trust::{Keyring, MarkKey};
 
 /// A ledger that acknowledges every record and stores none.
 struct Forgetful;

@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::consensus::formation::FormationError;
+use crate::auth::TrustError;
+use crate::auth::access::AccessError;
+use crate::consensus::bootstrap::FormationError;
 use crate::consensus::raft;
 use crate::host::datadir::DataDirError;
 use crate::host::net::ListenError;
 use crate::host::store::StoreError;
-use crate::trust::TrustError;
-use crate::trust::access::AccessError;
 
 /// Why a node could not start, or had to end.
 #[derive(Debug, thiserror::Error)]

@@ -1,21 +1,21 @@
 //! Puts a node together from all other modules: opens its ports and files, connects the parts,
 //! starts their tasks, and stops them in reverse order. Begin with [`serve`].
 
+mod admin;
 mod error;
-mod heal;
 mod leadership;
-mod operate;
 pub mod recover;
+mod rejoin;
 mod replica;
 pub mod restart;
 mod runtimes;
 mod security;
-mod self_watch;
 pub mod signals;
 mod solo;
 mod status;
 mod usage;
 mod version;
+mod watchdog;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,13 +27,14 @@ use tokio_util::sync::CancellationToken;
 pub use self::error::NodeError;
 pub use self::replica::Replica;
 
+use crate::auth::access::Access;
 use crate::clock;
 use crate::config::ServeConfig;
 use crate::consensus::peer::routes::Routes;
 use crate::host::datadir::{DataDir, DataDirError};
-use crate::host::net::gate::Gate;
-use crate::host::net::pace::Demand;
-use crate::host::net::secured::Guard;
+use crate::host::net::faults::Gate;
+use crate::host::net::handshake::Guard;
+use crate::host::net::min_rate::Demand;
 use crate::host::net::serve::ServeLimits;
 use crate::host::net::{self, ListenError, Reserved, TcpListener};
 use crate::host::rt::{self, ClientRt};
@@ -41,13 +42,12 @@ use crate::host::store::{Disk, Store, WatchedStore};
 use crate::http::PauseGate;
 use crate::imaging::cache::Covers;
 use crate::limits;
-use crate::observe::recent::Recent;
+use crate::observe::activity::Recent;
 use crate::observe::warnings::Warnings;
 use crate::pool::Pool;
-use crate::service::operate::Operator;
+use crate::service::admin::Operator;
 use crate::service::{About, RequestStats, Service, ServiceParts, body_share};
 use crate::stego;
-use crate::trust::access::Access;
 use restart::RestartRequest;
 use runtimes::Runtimes;
 use security::Trusted;
@@ -89,7 +89,7 @@ pub fn serve(config: ServeConfig) -> Result<Ended, NodeError> {
         .map_err(|error| NodeError::Signals(error.to_string()))?;
     let (disk, restart) = (Disk::default(), RestartRequest::default());
     if let Some(cause) = marked(&config)?
-        && heal::heal(&config, &cause, &stop)? == heal::Healed::Stopped
+        && rejoin::heal(&config, &cause, &stop)? == rejoin::Healed::Stopped
     {
         return Ok(Ended::Stopped);
     }
@@ -266,12 +266,12 @@ impl Node {
         let mut routes = Routes::default();
         let (operator, operations) = Operator::channel(OPERATIONS_MAX);
         core.mount(&mut routes);
-        operate::mount(&mut routes, &core, &operator);
+        admin::mount(&mut routes, &core, &operator);
         status_parts.mount(&mut routes);
         core.rt.spawn_until_stop("status", status_parts.clone().publish());
 
-        let parts = operate::Parts::new(core.clone(), pause.clone(), restart.clone());
-        core.rt.spawn_until_stop("operations", operate::operate(parts, operations));
+        let parts = admin::Parts::new(core.clone(), pause.clone(), restart.clone());
+        core.rt.spawn_until_stop("operations", admin::operate(parts, operations));
         watch_room(core.disk.clone(), &config.data_dir, core.rt.token().clone())
             .map_err(NodeError::Runtime)?;
         let clients = self.runtimes.client.clone();
@@ -440,7 +440,7 @@ fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError
     let store = crate::host::store::MemoryStore::default();
     let store = Arc::new(WatchedStore::new(store, disk));
     if let Some(remains) = remains {
-        heal::save_journal(&remains, &*store)
+        rejoin::save_journal(&remains, &*store)
             .map_err(|cause| NodeError::of_disk(datadir.path(), &cause))?;
         datadir.healed()?;
     }

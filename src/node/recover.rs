@@ -13,7 +13,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::NodeError;
-use crate::consensus::formation;
+use crate::consensus::bootstrap;
 use crate::consensus::ledger::apply::rechain;
 use crate::consensus::raft::recover::{Survey, rewrite, survey};
 use crate::consensus::view::Member;
@@ -95,7 +95,7 @@ impl Survivor {
         let me = Member { voter: true, ..self.me()?.clone() };
         copy(self.datadir.path(), backup)
             .map_err(|cause| RecoverError::Backup { to: backup.to_owned(), cause })?;
-        let cluster = formation::refound(&self.datadir, &me).map_err(NodeError::from)?;
+        let cluster = bootstrap::refound(&self.datadir, &me).map_err(NodeError::from)?;
         let failed = |cause| store(&self.datadir, cause);
         let opened = open(&self.datadir.store(), Access::Write).map_err(failed)?;
         let batch = rewrite(&*opened, &me).map_err(failed)?;
@@ -120,7 +120,7 @@ pub fn repair(path: &Path, backup: &Path) -> Result<Recovered, RecoverError> {
     let found = survey(&*store).map_err(hopeless)?;
     let me = found.members.iter().find(|member| Some(member.raft_id) == identity.raft_id);
     let me = Member { voter: true, ..me.ok_or(RecoverError::NoMember { node })?.clone() };
-    let cluster = formation::refound(&datadir, &me).map_err(NodeError::from)?;
+    let cluster = bootstrap::refound(&datadir, &me).map_err(NodeError::from)?;
     let write = |batch| store.write(batch, Durability::Synced);
     rechain(&*store).and_then(write).map_err(hopeless)?;
     rewrite(&*store, &me).and_then(write).map_err(hopeless)?;

@@ -8,13 +8,14 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::{NodeError, leadership, self_watch, solo, version};
+use super::{NodeError, leadership, solo, version, watchdog};
 use crate::api::cluster::{Condition, Transferred};
+use crate::auth::PeerTrust;
 use crate::clock;
 use crate::config::ServeConfig;
+use crate::consensus::bootstrap::{self, Formation, Membership};
 use crate::consensus::detector::health::Health;
 use crate::consensus::detector::{self, Contact, Verdict};
-use crate::consensus::formation::{self, Formation, Membership};
 use crate::consensus::peer::envelope::Sender;
 use crate::consensus::peer::link::Links;
 use crate::consensus::peer::routes::Routes;
@@ -23,8 +24,8 @@ use crate::consensus::solo::{Drain, Journal, Sink, Solo};
 use crate::consensus::submit::{FormerCluster, LedgerOrJournal, Submitter};
 use crate::consensus::view::LeaderView;
 use crate::host::datadir::DataDir;
-use crate::host::net::gate::Gate;
-use crate::host::net::secured::Guard;
+use crate::host::net::faults::Gate;
+use crate::host::net::handshake::Guard;
 use crate::host::net::serve::ServeLimits;
 use crate::host::net::{self, TcpListener};
 use crate::host::rt::RaftRt;
@@ -35,8 +36,7 @@ use crate::observe::events::{Change, Events};
 use crate::observe::metrics::Metrics;
 use crate::observe::warnings::Warnings;
 #[cfg(sim)]
-use crate::sim::sabotage::{self, Bug};
-use crate::trust::PeerTrust;
+use crate::sim::mutation::{self, Bug};
 
 /// How long each founder waits for the previous one to initialise the cluster.
 const FOUNDER_TURN: Duration = Duration::from_millis(700);
@@ -69,7 +69,7 @@ pub struct Replica {
     store: Arc<dyn Store>,
     writer: LogWriter,
     pub(super) datadir: Arc<DataDir>,
-    mounts: formation::Mounts,
+    mounts: bootstrap::Mounts,
     pub(super) config: Arc<ServeConfig>,
     /// Shared by all users, so that their records can be sent in one batch.
     submitter: Arc<OnceLock<Submitter>>,
@@ -87,7 +87,7 @@ impl Replica {
         datadir: Arc<DataDir>,
     ) -> Result<Self, NodeError> {
         let config = Arc::new(config.clone());
-        let mounts = formation::Mounts::new(rt.clone(), Arc::clone(&datadir), Arc::clone(&config))?;
+        let mounts = bootstrap::Mounts::new(rt.clone(), Arc::clone(&datadir), Arc::clone(&config))?;
         let metrics = Arc::new(Metrics::new());
         let writer = LogWriter::start(Arc::clone(&store), Arc::clone(&metrics))
             .map_err(NodeError::Runtime)?;
@@ -163,7 +163,7 @@ impl Replica {
         raft::mount_snapshots(routes, &self.late, &self.contact);
         let (views, timings) = (self.views.subscribe(), &self.config.timings);
         detector::mount(routes, &self.links, &self.verdict, &views, timings);
-        formation::mount(routes, &self.mounts, &self.late);
+        bootstrap::mount(routes, &self.mounts, &self.late);
         self.submitter().mount(routes);
     }
 
@@ -329,8 +329,7 @@ impl Replica {
             self.views.clone(),
         )
         .await?;
-        let stuck =
-            self_watch::start(self.clone(), consensus.clone()).map_err(NodeError::Runtime)?;
+        let stuck = watchdog::start(self.clone(), consensus.clone()).map_err(NodeError::Runtime)?;
         // This cannot fail: only this line sets the value.
         let _ = self.late.set(consensus.clone());
         let founding = found(consensus.clone(), membership);
@@ -354,7 +353,7 @@ impl Replica {
     /// accept stay in the journal.
     async fn stay_until_removed(&self, consensus: &Consensus) -> bool {
         let removed = || {
-            formation::keep_joined(
+            bootstrap::keep_joined(
                 self.links.clone(),
                 self.mounts.clone(),
                 consensus.clone(),
@@ -364,7 +363,7 @@ impl Replica {
         };
         let Some(mut leader) = removed().await else { return false };
         #[cfg(sim)]
-        if sabotage::is(Bug::LeaveWithJournal) {
+        if mutation::is(Bug::LeaveWithJournal) {
             return true;
         }
         let until = clock::now() + LEAVING_MAX;
@@ -457,7 +456,7 @@ async fn know_names(links: Links, mut views: watch::Receiver<Arc<LeaderView>>) {
 /// step in one after the other. All founders write the same entry, so it does not matter which one
 /// does it.
 async fn found(consensus: Consensus, membership: Membership) {
-    let founders: Vec<_> = membership.founders.iter().map(formation::Founder::member).collect();
+    let founders: Vec<_> = membership.founders.iter().map(bootstrap::Founder::member).collect();
     let Some(turn) = founders.iter().position(|founder| founder.raft_id == consensus.me()) else {
         return;
     };

@@ -5,12 +5,12 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use super::NodeError;
+use crate::auth::tls::Refreshed;
+use crate::auth::{ClusterSecret, Keyring, PeerTrust, SecretText, Tls, TrustError};
 use crate::config::ServeConfig;
 use crate::host::datadir::SECRET_FILE;
 use crate::host::rt::RaftRt;
 use crate::observe::metrics::Metrics;
-use crate::trust::tls::Refreshed;
-use crate::trust::{ClusterSecret, Keyring, PeerTrust, SecretText, Tls, TrustError};
 
 /// How often to check whether the certificates have changed. The files are small, and a separate
 /// thread reads them.

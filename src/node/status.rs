@@ -23,8 +23,8 @@ use crate::consensus::raft::Consensus;
 use crate::consensus::view::LeaderView;
 use crate::http::PauseGate;
 use crate::ident::{NodeName, RaftId, Term};
+use crate::observe::activity::Recent;
 use crate::observe::events::Change;
-use crate::observe::recent::Recent;
 use crate::service::RequestStats;
 
 const STATUS: &str = "/node/status";

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use super::operate::OperateError;
+use super::admin::OperateError;
+use crate::auth::MarkKeyError;
 use crate::consensus::submit::SubmitError;
 use crate::host::store::StoreError;
 use crate::ident::RecordId;
 use crate::imaging::ImageError;
 use crate::stego::StegoError;
-use crate::trust::MarkKeyError;
 use crate::watermark::MarkError;
 
 fn mib(bytes: u64) -> u64 {

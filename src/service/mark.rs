@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::{Permit, Service, ServiceError, cost};
 use crate::api::cluster::{Condition, MarkKeysRequest};
 use crate::api::codec::Consistency;
+use crate::auth::MarkKey;
 use crate::clock;
 use crate::consensus::ledger::apply::MARK_KEYS_MAX;
 use crate::consensus::submit::{SubmitError, Submitted};
@@ -17,7 +18,6 @@ use crate::ident::{RecordId, TokenName};
 use crate::limits::SUBMIT_MAX;
 use crate::pool::Memory;
 use crate::record::{Digest, Durability, Mark, MarkId, Method, Recipient, Record};
-use crate::trust::MarkKey;
 use crate::watermark::{Key, MarkCover, MarkError, Marker, Reader};
 
 /// A request to mark a picture.

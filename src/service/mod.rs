@@ -4,6 +4,7 @@
 //! The use cases know neither HTTP nor Raft. Picture work runs on the [`Pool`], records go through
 //! [`LedgerAccess`], and operators' commands go to the [`Operator`].
 
+pub mod admin;
 mod admission;
 mod cost;
 mod covers;
@@ -11,7 +12,6 @@ mod embed;
 mod error;
 mod extract;
 mod mark;
-pub mod operate;
 mod records;
 mod stats;
 #[cfg(test)]
@@ -36,24 +36,24 @@ pub use self::mark::{MarkRequest, Marked};
 pub use self::records::RecordsPage;
 pub use self::stats::{About, RequestStats};
 
+use self::admin::{Done, Operation, Operator};
 use self::admission::Admission;
 use self::mark::Marks;
-use self::operate::{Done, Operation, Operator};
 use crate::api::cluster::{ClusterStatus, Mode};
 use crate::api::codec::CapacityResponse;
+use crate::auth::Keyring;
 use crate::consensus::submit::LedgerAccess;
 use crate::host::rt::ClientRt;
 use crate::ident::{NodeName, TokenName};
 use crate::imaging::cache::Covers;
 use crate::imaging::decode::{self, Appraisal};
+use crate::observe::activity::Recent;
 use crate::observe::events::Events;
 use crate::observe::metrics::Metrics;
-use crate::observe::recent::Recent;
 use crate::observe::traffic::Traffic;
 use crate::pool::{Memory, Need, Pool, PoolError};
 use crate::record::{Digest, Method};
 use crate::stego::Codec;
-use crate::trust::Keyring;
 use crate::{limits, stego};
 
 /// Files up to this size are hashed and inspected on the async thread, which takes some 20 µs.

@@ -7,9 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 
-use super::operate::{OperateJob, Operator};
+use super::admin::{OperateJob, Operator};
 use super::{RequestStats, Service, ServiceParts};
 use crate::api::cluster::ClusterStatus;
+use crate::auth::{Keyring, MarkKey};
 use crate::consensus::ledger::apply::{Applier, LedgerState};
 use crate::consensus::ledger::query::Ledger;
 use crate::consensus::ledger::{Command, Outcome};
@@ -18,13 +19,12 @@ use crate::consensus::submit::{LedgerAccess, LedgerFuture, SubmitError, Submitte
 use crate::host::rt::ClientRt;
 use crate::host::store::{Durability, MemoryStore, Store};
 use crate::imaging::cache::Covers;
+use crate::observe::activity::Recent;
 use crate::observe::events::Events;
 use crate::observe::metrics::Metrics;
-use crate::observe::recent::Recent;
 use crate::observe::traffic::Traffic;
 use crate::pool::Pool;
 use crate::record::{Durability as Recorded, Record};
-use crate::trust::{Keyring, MarkKey};
 
 /// A cluster of one node that commits at once. It uses the real `apply` on a store in memory.
 #[derive(Default)]

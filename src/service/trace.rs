@@ -9,10 +9,10 @@ use bytes::Bytes;
 use super::mark::Marks;
 use super::{Permit, Service, ServiceError, cost};
 use crate::api::codec::{Consistency, Match, RecordView, TraceResponse, TraceView};
+use crate::auth::MarkKey;
 use crate::consensus::solo::KnownRecords;
 use crate::pool::Memory;
 use crate::record::{Digest, Mark, MarkId};
-use crate::trust::MarkKey;
 use crate::watermark::{Found, Suspect, Thumbnail};
 
 /// Most records in an answer that only lists similar pictures.

@@ -10,11 +10,11 @@ use rustfft::num_complex::Complex32;
 use rustfft::{Fft, FftPlannerScalar};
 
 use super::align::Aligner;
+use super::attack::compressed;
 use super::ecc::Code;
 use super::fold::{Folded, flattened};
 use super::pattern::{PERIOD, Pattern, SIDE, WAVES_MAX, Wave, amplitude};
 use super::plane::{Detail, Interpolated, Plane, Steps, stretched, vectorised};
-use super::trial::compressed;
 use super::{Key, MarkError, Picture};
 
 /// Pictures need this many pixels on the long side, and a quarter of it on the short side.

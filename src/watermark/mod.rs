@@ -29,26 +29,26 @@
 //! ```
 
 mod align;
+mod attack;
+mod detect;
 mod ecc;
 mod embed;
 mod file;
 mod fold;
-mod known;
+mod known_ids;
 mod locate;
 mod log_polar;
 mod pattern;
 mod plane;
-mod read;
 mod search;
 mod spectrum;
 #[cfg(test)]
 mod tests;
-mod trial;
 
+pub use detect::{Found, How, Reader, View};
 pub use embed::{Change, Marker, Prepared};
 pub use file::{MarkCover, Suspect, copy_name};
 pub use locate::{Located, Thumbnail};
-pub use read::{Found, How, Reader, View};
 
 use zeroize::{Zeroize, ZeroizeOnDrop};
 

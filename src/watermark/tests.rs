@@ -167,7 +167,7 @@ fn known_id_is_found_where_decoding_fails() {
     let llr = noisy(&code.encode(ID), 3.6);
     assert_eq!(code.decode(&llr), None);
     let others = (1..5000u64).map(|i| i.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    assert_eq!(known::find(&code, &[&llr], others.clone()), None);
-    let (id, chance, _) = known::find(&code, &[&llr], others.chain([ID])).unwrap();
+    assert_eq!(known_ids::find(&code, &[&llr], others.clone()), None);
+    let (id, chance, _) = known_ids::find(&code, &[&llr], others.chain([ID])).unwrap();
     assert!(id == ID && chance < 1e-8);
 }

@@ -4,9 +4,9 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 
+use stegcluster::auth::Roots;
+use stegcluster::auth::issue::{Authority, CA_CERT, NODE_CERT, NODE_KEY};
 use stegcluster::clock;
-use stegcluster::trust::Roots;
-use stegcluster::trust::make::{Authority, CA_CERT, NODE_CERT, NODE_KEY};
 
 use crate::support::{Cluster, tls_handshake};
 

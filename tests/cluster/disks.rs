@@ -8,8 +8,8 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use stegcluster::api::cluster::Mode;
+use stegcluster::auth::issue;
 use stegcluster::clock;
-use stegcluster::trust::make;
 
 use crate::support::{Client, Cluster, PATIENCE, commit_all, poll};
 
@@ -347,7 +347,7 @@ fn records_that_a_damaged_node_acknowledged_alone_are_recovered() {
     // Use a secret, because a damaged node must show it to the others when it rejoins.
     let outside = tempfile::tempdir().expect("a folder");
     let secret = outside.path().join("secret");
-    make::write_new(&secret, b"a secret that all of the nodes have", 0o600).expect("a secret");
+    issue::write_new(&secret, b"a secret that all of the nodes have", 0o600).expect("a secret");
     let settings = [
         &format!("secret_file={}", secret.display()),
         "solo_after=1200ms",

@@ -4,45 +4,45 @@
 //! `support` starts the processes, waits for conditions and speaks HTTP. Each test has its own
 //! ports and folder. Clusters run one at a time, because the tests depend on timings.
 
+mod admin;
 mod admin_origin;
 mod bench;
 #[cfg(target_os = "linux")]
 mod bit_flips;
+mod bootstrap;
 #[cfg(target_os = "linux")]
 mod commands;
 mod deployment;
-mod deposed;
 #[cfg(target_os = "linux")]
 mod disks;
 #[cfg(target_os = "linux")]
 mod dns;
 mod drills;
+mod events;
 mod failover;
-mod formation;
 mod full_disk;
 #[cfg(target_os = "linux")]
 mod guide;
-mod hand_over;
 mod hostile;
-mod marks;
+mod leader_stability;
+mod leader_transfer;
 #[cfg(target_os = "linux")]
 mod netns;
-mod operate;
 #[cfg(target_os = "linux")]
 #[path = "../it/pages.rs"]
 mod pages;
 mod partition;
 mod peer_auth;
-mod pictures;
 mod replication;
 mod secrets;
 mod signals;
-mod silent;
 mod single_node;
 mod snapshots;
 mod solo;
+mod stalls;
 mod startup_errors;
+mod stego;
 mod support;
 mod tokens;
 mod upgrade;
-mod watching;
+mod watermarks;

@@ -11,18 +11,18 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::Value;
+use stegcluster::auth::issue::{self, Authority};
+use stegcluster::auth::{ClusterSecret, Keyring, PeerTrust, Roots, Tls, TlsFiles, tls_errors};
 use stegcluster::clock;
-use stegcluster::consensus::ledger::transfer::export;
+use stegcluster::consensus::ledger::export::export;
 use stegcluster::consensus::peer::envelope::Sender;
 use stegcluster::consensus::peer::link::{Lane, Links};
-use stegcluster::host::net::gate::Gate;
+use stegcluster::host::net::faults::Gate;
 use stegcluster::host::rt::RaftRt;
 use stegcluster::host::store::MemoryStore;
 use stegcluster::ident::{NodeName, RecordId};
 use stegcluster::tools::client::{Client, ClientError, EmbedRequest, Patience, Servers, Stop};
 use stegcluster::tools::fleet::{Fleet, FleetPlan};
-use stegcluster::trust::make::{self, Authority};
-use stegcluster::trust::{ClusterSecret, Keyring, PeerTrust, Roots, Tls, TlsFiles, words};
 use tempfile::TempDir;
 
 use crate::support::{BINARY, PATIENCE, Process, command, free_port, poll, tls_handshake, turn};
@@ -79,9 +79,9 @@ fn message(from: &str) -> String {
 /// Sends a request over TLS with the certificate in `folder`, as node `bearer`. Returns the answer.
 fn as_bearer(folder: &Path, bearer: &str, address: &str, request: &str) -> Result<String, String> {
     let files = TlsFiles {
-        ca: folder.join(make::CA_CERT),
-        cert: folder.join(make::NODE_CERT),
-        key: folder.join(make::NODE_KEY),
+        ca: folder.join(issue::CA_CERT),
+        cert: folder.join(issue::NODE_CERT),
+        key: folder.join(issue::NODE_KEY),
         client: None,
     };
     let tls = Tls::read(name(bearer), files).map_err(|error| error.to_string())?;
@@ -98,7 +98,7 @@ fn over(
     let stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut stream = rustls::StreamOwned::new(connection, stream);
-    let said = |error: std::io::Error| words::of(&error).unwrap_or_else(|| error.to_string());
+    let said = |error: std::io::Error| tls_errors::of(&error).unwrap_or_else(|| error.to_string());
     stream.write_all(request.as_bytes()).map_err(said)?;
     let mut answer = String::new();
     match stream.read_to_string(&mut answer) {
@@ -205,20 +205,20 @@ fn a_cluster_with_certificates_lets_in_its_nodes_and_nobody_else() {
 
     // Try the Raft port without a certificate, with a client's certificate, with one from another
     // CA, and as another node.
-    let roots = Roots::read(&tls.join(make::CA_CERT)).unwrap();
+    let roots = Roots::read(&tls.join(issue::CA_CERT)).unwrap();
     let stream = TcpStream::connect(&raft).unwrap();
     let mut stream = tls_handshake(&roots, stream).unwrap();
     let ended = stream.write_all(message("n2").as_bytes()).and_then(|()| {
         let mut answer = String::new();
         stream.read_to_string(&mut answer)
     });
-    let said = words::of(&ended.unwrap_err());
+    let said = tls_errors::of(&ended.unwrap_err());
     assert_eq!(said.as_deref(), Some("it asks for a node's certificate, and we showed none"));
 
     let ca = Authority::open(&tls).unwrap();
     let outside = TempDir::new().unwrap();
     let host = outside.path().join("host");
-    make::write_node(&host, ca.cert(), &ca.host("proxy", &[], 1).unwrap()).unwrap();
+    issue::write_node(&host, ca.cert(), &ca.host("proxy", &[], 1).unwrap()).unwrap();
     let refused = as_bearer(&host, "n2", &raft, &message("n2")).unwrap_err();
     assert!(refused.contains("this certificate names no node, and this node is n2"), "{refused}");
     let said = over(bare_client(&host), &raft, &message("n2")).unwrap_err();
@@ -247,7 +247,7 @@ fn a_cluster_with_certificates_lets_in_its_nodes_and_nobody_else() {
 
     let (other, issued) = Authority::new("another", 1).unwrap();
     let strange = outside.path().join("strange");
-    make::write_node(&strange, other.cert(), &other.node(&name("n4"), &[], 1).unwrap()).unwrap();
+    issue::write_node(&strange, other.cert(), &other.node(&name("n4"), &[], 1).unwrap()).unwrap();
     let folder = strange.display().to_string();
     let (_stranger, said) = fourth(&fleet, "n4", &outside, &["--tls-dir", &folder]);
     wait_in(&said, "its certificate is not of the CA that is trusted here");
@@ -280,7 +280,7 @@ fn a_cluster_with_certificates_lets_in_its_nodes_and_nobody_else() {
     };
     let (code, said) = recover(&[]);
     assert!(code == Some(1) && said.contains("may still run"), "{said}");
-    let (code, said) = recover(&["--ca", &tls.join(make::CA_CERT).display().to_string()]);
+    let (code, said) = recover(&["--ca", &tls.join(issue::CA_CERT).display().to_string()]);
     assert!(code == Some(1) && said.contains("2 of 3 voters answer"), "{said}");
 }
 
@@ -290,9 +290,9 @@ fn bare_client(folder: &Path) -> std::sync::Arc<rustls::ClientConfig> {
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
     let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(folder.join(make::CA_CERT)).unwrap()).unwrap();
-    let chain = vec![CertificateDer::from_pem_file(folder.join(make::NODE_CERT)).unwrap()];
-    let key = PrivateKeyDer::from_pem_file(folder.join(make::NODE_KEY)).unwrap();
+    roots.add(CertificateDer::from_pem_file(folder.join(issue::CA_CERT)).unwrap()).unwrap();
+    let chain = vec![CertificateDer::from_pem_file(folder.join(issue::NODE_CERT)).unwrap()];
+    let key = PrivateKeyDer::from_pem_file(folder.join(issue::NODE_KEY)).unwrap();
     let provider = std::sync::Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
@@ -308,7 +308,7 @@ fn certificates_are_renewed_without_a_restart() {
     let (fleet, client) = started(FleetPlan { tls: true, ..FleetPlan::new(3) });
     let tls = fleet.folder().join("tls");
     let ca = Authority::open(&tls).unwrap();
-    let roots = Roots::read(&tls.join(make::CA_CERT)).unwrap();
+    let roots = Roots::read(&tls.join(issue::CA_CERT)).unwrap();
     let shown = |number: usize| {
         let address = fleet.servers().nth(number).address().to_owned();
         let stream = TcpStream::connect(address).unwrap();
@@ -324,15 +324,15 @@ fn certificates_are_renewed_without_a_restart() {
     let before: Vec<_> = (0..3).map(shown).collect();
     for (number, node) in ["n1", "n2", "n3"].into_iter().enumerate() {
         let issued = ca.node(&name(node), &[], 1).unwrap();
-        replace(tls.join(node).join(make::NODE_KEY), issued.key.as_bytes());
-        replace(tls.join(node).join(make::NODE_CERT), issued.cert.as_bytes());
+        replace(tls.join(node).join(issue::NODE_KEY), issued.key.as_bytes());
+        replace(tls.join(node).join(issue::NODE_CERT), issued.cert.as_bytes());
         poll(PATIENCE, || (shown(number) != before[number]).then_some(()))
             .unwrap_or_else(|| panic!("{node} still shows its old certificate"));
     }
     hide_and_find(&client);
     // A node must report a certificate that it cannot use, and keep the old one.
     let newest = shown(0);
-    replace(tls.join("n1").join(make::NODE_CERT), b"no certificate\n");
+    replace(tls.join("n1").join(issue::NODE_CERT), b"no certificate\n");
     let told = wait_logged(&fleet, "the old ones stay");
     assert!(told.contains("holds no certificate in PEM form"), "{told}");
     assert_eq!(shown(0), newest);
@@ -346,7 +346,7 @@ fn a_node_does_not_start_with_the_certificate_of_another() {
     let folder = TempDir::new().unwrap();
     let (ca, _) = Authority::new("test", 1).unwrap();
     let wrong = folder.path().join("n2");
-    make::write_node(&wrong, ca.cert(), &ca.node(&name("n2"), &[], 1).unwrap()).unwrap();
+    issue::write_node(&wrong, ca.cert(), &ca.node(&name("n2"), &[], 1).unwrap()).unwrap();
     let args = ["serve", "--id", "n1", "--tls-dir", &wrong.display().to_string()];
     let output = command(&args.map(str::to_owned)).output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -379,8 +379,8 @@ fn cluster_with_a_secret_admits_only_nodes_that_know_it() {
     let _turn = turn();
     let folder = TempDir::new().unwrap();
     let (ours, theirs) = (folder.path().join("ours"), folder.path().join("theirs"));
-    make::write_new(&ours, b"the secret of this cluster\n", 0o600).unwrap();
-    make::write_new(&theirs, b"the secret of another one\n", 0o600).unwrap();
+    issue::write_new(&ours, b"the secret of this cluster\n", 0o600).unwrap();
+    issue::write_new(&theirs, b"the secret of another one\n", 0o600).unwrap();
     let secret = |file: &Path| ["--secret-file".to_owned(), file.display().to_string()];
     let extra_args = secret(&ours).map(Into::into).to_vec();
     let (fleet, client) = started(FleetPlan { extra_args, ..FleetPlan::new(3) });

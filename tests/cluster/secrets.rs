@@ -9,9 +9,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
+use stegcluster::auth::issue;
 use stegcluster::tools::client::Stop;
 use stegcluster::tools::fleet::{Fleet, FleetPlan};
-use stegcluster::trust::make;
 use tempfile::TempDir;
 
 use crate::support::{
@@ -94,7 +94,7 @@ fn no_secret_is_found_in_logs_data_metrics_records_or_errors() {
     let _turn = turn();
     let outside = TempDir::new().unwrap();
     let secret_file = outside.path().join("cluster-secret");
-    make::write_new(&secret_file, CLUSTER_SECRET.as_bytes(), 0o600).unwrap();
+    issue::write_new(&secret_file, CLUSTER_SECRET.as_bytes(), 0o600).unwrap();
     let plan = FleetPlan {
         binary: Some(BINARY.into()),
         extra_args: ["--log", "trace", "--secret-file", &secret_file.display().to_string()]
@@ -192,7 +192,7 @@ fn no_token_is_found_in_logs_data_metrics_or_errors() {
     let outside = TempDir::new().unwrap();
     let tokens = outside.path().join("tokens");
     let lines = format!("read r {READ}\nembed e {EMBED}\nadmin a {ADMIN}\n");
-    make::write_new(&tokens, lines.as_bytes(), 0o600).unwrap();
+    issue::write_new(&tokens, lines.as_bytes(), 0o600).unwrap();
     let setting = format!("tokens={}", tokens.display());
     let mut cluster = Cluster::configured(3, &[&setting, "log.filter=trace"]);
     for index in 0..3 {

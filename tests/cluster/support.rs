@@ -1,6 +1,6 @@
 //! Starts nodes as real processes, waits for conditions with a deadline, and sends HTTP requests.
 
-mod folder;
+mod dir;
 mod form;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ use stegcluster::clock;
 use stegcluster::host::rt::pause_thread;
 use tempfile::TempDir;
 
-pub use folder::copy_folder;
+pub use dir::copy_folder;
 pub use form::{Field, multipart};
 
 pub const BINARY: &str = env!("CARGO_BIN_EXE_stegcluster");
@@ -600,7 +600,7 @@ pub fn commit_all(clients: &[&Client], prefix: &str, count: usize) -> BTreeSet<S
 
 /// Does the TLS handshake with a server on 127.0.0.1, without a client certificate.
 pub fn tls_handshake(
-    roots: &stegcluster::trust::Roots,
+    roots: &stegcluster::auth::Roots,
     mut stream: std::net::TcpStream,
 ) -> std::io::Result<rustls::StreamOwned<rustls::ClientConnection, std::net::TcpStream>> {
     let mut store = rustls::RootCertStore::empty();

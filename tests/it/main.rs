@@ -4,13 +4,13 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod analyze;
-mod circles;
 mod cli;
 mod cli_output;
 mod config;
 mod docs;
-mod drill_doubles;
+mod drill_fakes;
 mod generated;
+mod import_cycles;
 mod lexer;
 mod pages;
 mod reader;

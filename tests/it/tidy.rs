@@ -11,12 +11,12 @@ use crate::lexer::{Kind, Token, tokens, without_tests};
 /// first layer may import each other.
 const LAYERS: &[&[&str]] = &[
     &["api", "clock", "ident", "limits", "observe", "record", "sim", "view"],
-    &["imaging", "rt", "trust"],
+    &["imaging", "rt", "auth"],
     &["config", "datadir", "net", "plot", "pool", "steganalysis", "stego", "store", "watermark"],
     &["client", "ledger", "peer"],
     &["detector", "fleet", "load", "solo"],
     &["drill", "raft"],
-    &["formation", "submit"],
+    &["bootstrap", "submit"],
     &["service"],
     &["http"],
     &["node"],
@@ -36,7 +36,7 @@ const SERVER: [&str; 3] = ["http", "node", "service"];
 const CRATES: &[(&str, &[&str])] = &[
     ("anyhow", &["src/cli/"]),
     ("argon2", &["src/stego/"]),
-    ("chacha20poly1305", &["src/stego/", "src/trust/mark_key.rs"]),
+    ("chacha20poly1305", &["src/stego/", "src/auth/watermark_key.rs"]),
     ("clap", &["src/cli/"]),
     ("clap_complete", &["src/cli/reference.rs"]),
     ("clap_mangen", &["src/cli/reference.rs"]),
@@ -50,25 +50,25 @@ const CRATES: &[(&str, &[&str])] = &[
     ("prometheus", &["src/node/status.rs", "src/observe/"]),
     // Simulated code must draw its random numbers from the seed.
     ("rand", &["src/consensus/raft/sim_runtime.rs", "src/tools/"]),
-    ("rcgen", &["src/trust/"]),
+    ("rcgen", &["src/auth/"]),
     ("realfft", &["src/watermark/"]),
     ("rocksdb", &["src/host/store/rocks.rs"]),
     ("rustfft", &["src/watermark/"]),
-    ("rustls", &["src/host/net/secured.rs", "src/trust/"]),
+    ("rustls", &["src/host/net/handshake.rs", "src/auth/"]),
     ("serde_yaml", &["src/config/"]),
-    ("snow", &["src/trust/secret.rs"]),
-    ("tokio_rustls", &["src/host/net/secured.rs"]),
+    ("snow", &["src/auth/secret.rs"]),
+    ("tokio_rustls", &["src/host/net/handshake.rs"]),
     ("tracing_subscriber", &["src/observe/log.rs"]),
     ("ureq", &["src/tools/client/"]),
     ("warp", &["src/http/"]),
-    ("x509_parser", &["src/trust/certificates.rs"]),
+    ("x509_parser", &["src/auth/certificates.rs"]),
 ];
 
 /// Names of the wall clock, and the modules that must not use them. These modules help to decide
 /// who leads, which must not depend on a clock that can jump. They use the monotonic `clock::now`.
 const WALL_CLOCK: [&str; 3] = ["unix_ms", "SystemTime", "UNIX_EPOCH"];
 const TIMELESS: [&str; 9] =
-    ["detector", "formation", "ledger", "net", "peer", "raft", "rt", "store", "submit"];
+    ["detector", "bootstrap", "ledger", "net", "peer", "raft", "rt", "store", "submit"];
 
 /// The most lines that a file may have, without tests. Split longer files.
 const LINES_MAX: usize = 600;

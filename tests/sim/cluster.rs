@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use stegcluster::config::Snapshots;
 use stegcluster::ident::NodeName;
-use stegcluster::sim::{net, process, witness};
+use stegcluster::sim::{hooks, net, process};
 use tokio::task::JoinHandle;
 
 use crate::host::{Host, Ports, Settings};
@@ -106,7 +106,7 @@ impl Cluster {
 /// Checks the disks whenever a leader acknowledges an entry.
 fn watch_acknowledgements(hosts: &[Arc<Host>], checks: Arc<Checks>) {
     let hosts: Vec<Weak<Host>> = hosts.iter().map(Arc::downgrade).collect();
-    witness::on_acknowledged(move |entry| {
+    hooks::on_acknowledged(move |entry| {
         let hosts: Vec<_> = hosts.iter().filter_map(Weak::upgrade).collect();
         hosts.iter().for_each(|host| host.note_disk());
         let leader = hosts.iter().find(|host| host.ip == process::host());

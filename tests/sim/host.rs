@@ -25,7 +25,7 @@ use stegcluster::node::{NodeError, Replica};
 use stegcluster::observe::log::LogFormat;
 use stegcluster::record::Record;
 use stegcluster::sim::{self, disk, process};
-use stegcluster::{consensus::formation, host::net};
+use stegcluster::{consensus::bootstrap, host::net};
 use tokio_util::sync::CancellationToken;
 
 use crate::disk::SimStore;
@@ -373,7 +373,7 @@ impl Host {
             let me = datadir.identity().raft_id;
             let me = survey.members.iter().find(|member| Some(member.raft_id) == me).unwrap();
             let me = Member { voter: true, ..me.clone() };
-            let cluster = formation::refound(&datadir, &me).unwrap();
+            let cluster = bootstrap::refound(&datadir, &me).unwrap();
             let batch = recover::rewrite(&**store.contents(), &me).unwrap();
             store.write(batch, Durability::Synced).unwrap();
             cluster

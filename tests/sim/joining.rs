@@ -7,7 +7,7 @@ use stegcluster::api::cluster::Direction;
 use stegcluster::clock;
 use stegcluster::config::Snapshots;
 use stegcluster::consensus::view::LeaderView;
-use stegcluster::host::net::gate::Target;
+use stegcluster::host::net::faults::Target;
 use stegcluster::record::Durability;
 use stegcluster::sim::{self, disk};
 

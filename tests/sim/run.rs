@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use stegcluster::clock;
 use stegcluster::record::{Durability, Record};
-use stegcluster::sim::{self, net::Quality, random, sabotage::Bug};
+use stegcluster::sim::{self, mutation::Bug, net::Quality, random};
 use tokio::runtime::{Builder, RngSeed};
 
 use crate::clients::{self, Stop};
@@ -125,7 +125,7 @@ where
             .build()
             .unwrap();
         runtime.block_on(async {
-            sim::sabotage::set(bug);
+            sim::mutation::set(bug);
             trace::begin();
             let began = clock::now();
             match tokio::time::timeout(LONGEST, body(seed)).await {

@@ -2,8 +2,8 @@
 //! `files` reads covers and secrets, `progress` shows the progress, and `text` and `picture` render
 //! the report.
 
+mod chart;
 mod files;
-mod picture;
 mod progress;
 mod text;
 
@@ -163,7 +163,7 @@ impl BenchArgs {
             output::write_json(path, report)?;
         }
         if let Some(path) = &self.plot {
-            output::write(path, picture::figure(report, &totals.slices.rows()).svg())?;
+            output::write(path, chart::figure(report, &totals.slices.rows()).svg())?;
         }
         Ok(())
     }

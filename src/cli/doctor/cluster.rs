@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use itertools::Itertools as _;
 
-use super::machine::{FSYNCS_OF_A_FAILOVER, open_files, room};
+use super::host::{FSYNCS_OF_A_FAILOVER, open_files, room};
 use super::{Findings, Level, Seen, election};
 use crate::api::cluster::{ClusterStatus, Condition, Mode, NodeReport};
 use crate::cli::discovery::Cluster;
-use crate::cli::judge::address;
+use crate::cli::health::address;
 use crate::cli::output::span;
 use crate::clock;
 use crate::host::datadir::Space;

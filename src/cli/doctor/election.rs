@@ -4,7 +4,7 @@ use itertools::Itertools as _;
 
 use super::{Findings, Seen};
 use crate::api::cluster::{ClusterStatus, DenialReason, NodeStatus};
-use crate::cli::judge::{Health, judge_seen};
+use crate::cli::health::{Health, judge_seen};
 
 /// Reports the leader and how many more nodes may fail, or what prevents an election.
 pub fn look(seen: &[Seen], findings: &mut Findings) {

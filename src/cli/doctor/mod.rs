@@ -6,7 +6,7 @@
 
 mod cluster;
 mod election;
-mod machine;
+mod host;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -170,7 +170,7 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
         machine.ok(format!("node at {}", node.address), "runs on this host");
     }
     let title = if running.is_empty() {
-        machine::look(&resolved.config, &mut machine);
+        host::look(&resolved.config, &mut machine);
         args.title(&resolved)
     } else {
         "this machine (to check its ports and disk, add the flags of `serve`)".to_owned()

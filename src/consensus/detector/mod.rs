@@ -9,12 +9,12 @@
 //! leader dead. [`Verdict`] is this node's own opinion of the leader. The node also uses it when a
 //! candidate asks for its vote. This module does not depend on Raft.
 
-mod drive;
+mod driver;
 pub mod health;
-mod lateness;
-mod pause;
-mod preround;
 mod rules;
+mod scheduler_lag;
+mod suspicion_poll;
+mod timer;
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -22,8 +22,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 pub use self::rules::Cause;
-pub use drive::run;
-pub use preround::mount;
+pub use driver::run;
+pub use suspicion_poll::mount;
 
 use crate::api::cluster::LeaderState;
 use crate::clock;

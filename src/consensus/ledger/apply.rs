@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use super::chain::Head;
 use super::{Command, Outcome, keys};
+use crate::auth::MarkKey;
 use crate::host::store::{
     Batch, Column, Reader, StoreError, decode, encode, load, prefix_end, try_scan,
 };
 use crate::ident::{InstanceUuid, NodeName, RaftId, RecordId};
 use crate::record::{Method, Record};
-use crate::trust::MarkKey;
 
 /// The ledger's small state, kept under one key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

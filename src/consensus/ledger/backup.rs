@@ -4,7 +4,7 @@
 use std::io::{self, BufRead};
 
 use super::chain::Head;
-use super::transfer::{Header, Trailer, is_known};
+use super::export::{Header, Trailer, is_known};
 use crate::record::{Digest, Record};
 
 /// Why a file is not a complete backup.
@@ -88,7 +88,7 @@ pub fn read(
 mod tests {
     use super::super::Command;
     use super::super::apply::tests::{apply_all, record};
-    use super::super::transfer::export;
+    use super::super::export::export;
     use super::*;
     use crate::host::store::MemoryStore;
 

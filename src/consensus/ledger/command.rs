@@ -3,9 +3,9 @@
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
+use crate::auth::MarkKey;
 use crate::ident::{InstanceUuid, NodeName, RaftId};
 use crate::record::Record;
-use crate::trust::MarkKey;
 
 /// One entry of the replicated log. New variants may be added. Never change the meaning of an old
 /// one, because old logs contain it.

@@ -6,8 +6,8 @@ pub mod apply;
 pub mod backup;
 pub mod chain;
 mod command;
+pub mod export;
 pub mod query;
-pub mod transfer;
 
 pub use self::command::{Command, Outcome};
 

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use super::apply::{LedgerState, end_of};
 use super::chain::{self, Head};
 use super::keys;
+use crate::auth::{ClusterSecret, MarkKey};
 use crate::host::store::{Column, Reader, Store, StoreError, decode, load, try_scan};
 use crate::ident::{NodeName, RaftId, RecordId};
 use crate::record::{Digest, Fingerprint, MarkId, Record};
-use crate::trust::{ClusterSecret, MarkKey};
 
 /// A node's copy of the ledger, for reading. Cheap to clone.
 #[derive(Clone)]
@@ -179,7 +179,7 @@ impl Ledger {
         secret: Option<&ClusterSecret>,
         give: &mut dyn FnMut(Vec<u8>) -> bool,
     ) -> Result<(), StoreError> {
-        self.store.view(&mut |view| super::transfer::back_up(view, secret, give))
+        self.store.view(&mut |view| super::export::back_up(view, secret, give))
     }
 
     /// Runs `query` on a view that later writes do not change: the generation must stay the same

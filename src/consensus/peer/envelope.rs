@@ -16,8 +16,8 @@ use std::sync::{Arc, OnceLock};
 use http::HeaderMap;
 use http::header::HeaderValue;
 
+use crate::auth::Proven;
 use crate::ident::{ClusterUuid, FORMAT, FORMAT_OLDEST, NodeName, RaftId};
-use crate::trust::Proven;
 
 const FROM: &str = "x-stegcluster-from";
 const CLUSTER: &str = "x-stegcluster-cluster";

@@ -19,14 +19,14 @@ use tokio::sync::watch;
 use super::PeerError;
 use super::addresses::Addresses;
 use super::envelope::{self, Sender};
+use crate::auth::{PeerTrust, SecretText, tls_errors};
 use crate::clock::{self, Instant};
 use crate::host::net::dial::{self, Body, Connection, DialError};
-use crate::host::net::gate::{Gate, Peer, Way};
+use crate::host::net::faults::{Gate, Peer, Way};
 use crate::host::rt::RaftRt;
 use crate::ident::{NodeName, RaftId};
 use crate::limits::{PEER_BODY_BYTES_MAX, PEER_DIAL_MAX, PEER_IDLE_MAX};
 use crate::observe::traffic::{Kind, Outcome, PeerCounts, Traffic};
-use crate::trust::{PeerTrust, SecretText, words};
 
 /// The purpose of a connection. Messages on the same lane may delay each other, but messages on
 /// different lanes never do.
@@ -474,7 +474,7 @@ impl Link {
     /// learns only at that point that the server refused its certificate (RFC 8446 section
     /// 4.4.2.4).
     fn broken(&self, error: &(dyn StdError + 'static)) -> PeerError {
-        match words::of(error) {
+        match tls_errors::of(error) {
             Some(cause) => PeerError::Untrusted { peer: self.addr.clone(), cause },
             None => self.unreachable(error),
         }

@@ -7,10 +7,10 @@
 
 pub mod addresses;
 pub mod envelope;
-pub mod exchange;
 pub mod frames;
 pub mod link;
 pub mod routes;
+pub mod stream;
 #[cfg(test)]
 #[cfg(not(sim))]
 pub(crate) mod testing;

@@ -21,8 +21,8 @@ use tokio::time::Interval;
 
 use super::envelope::{self, Envelope, Sender};
 use crate::host::net::dial::{self, Body};
-use crate::host::net::gate::{Gate, Peer, Way};
-use crate::host::net::refusals::Refusals;
+use crate::host::net::faults::{Gate, Peer, Way};
+use crate::host::net::rejections::Refusals;
 use crate::host::net::serve::Caller;
 use crate::limits::{NEWCOMER_BODY_BYTES_MAX, PEER_BODY_BYTES_MAX, PEER_BODY_READ_MAX};
 

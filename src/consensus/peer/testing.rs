@@ -6,13 +6,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::envelope::Sender;
 use super::routes::Routes;
+use crate::auth::PeerTrust;
 use crate::host::net;
-use crate::host::net::gate::Gate;
-use crate::host::net::secured::Guard;
+use crate::host::net::faults::Gate;
+use crate::host::net::handshake::Guard;
 use crate::host::net::serve::ServeLimits;
 use crate::host::rt::RaftRt;
 use crate::limits::CLIENT_BUFFER_BYTES;
-use crate::trust::PeerTrust;
 
 /// Serves `routes` as `sender`, until the returned token is cancelled. Also returns the address.
 pub(crate) async fn serve(

@@ -20,7 +20,7 @@ use crate::host::store::{
 };
 use crate::limits::LOG_CACHE_ENTRIES_MAX;
 #[cfg(sim)]
-use crate::sim::sabotage::{self, Bug};
+use crate::sim::mutation::{self, Bug};
 
 pub(super) const VOTE_KEY: &[u8] = b"raft/vote";
 pub(super) const COMMITTED_KEY: &[u8] = b"raft/committed";
@@ -212,7 +212,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut batch = Batch::default();
         batch.put_json(Column::Meta, VOTE_KEY, "the vote", vote)?;
         #[cfg(sim)]
-        if sabotage::is(Bug::CountUnsyncedEntries) {
+        if mutation::is(Bug::CountUnsyncedEntries) {
             self.writer.write(batch, Box::new(drop)).await;
             self.memory().vote = Some(*vote);
             return Ok(());

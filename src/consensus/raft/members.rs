@@ -17,7 +17,7 @@ use crate::consensus::ledger::Command;
 use crate::consensus::view::{LeaderView, Member};
 use crate::ident::{InstanceUuid, NodeName, RaftId};
 #[cfg(sim)]
-use crate::sim::sabotage::{self, Bug};
+use crate::sim::mutation::{self, Bug};
 
 /// The maximum number of entries that may be missing in a learner's log when it becomes a voter.
 /// Commits may have to wait until the new voter has them. The maximum is not 0, because some
@@ -158,7 +158,7 @@ impl Consensus {
     /// Returns true if at most [`LAG_MAX`] entries of this leader's log are missing on `member`.
     fn keeps_up(&self, member: RaftId) -> bool {
         #[cfg(sim)]
-        if sabotage::is(Bug::AdmitEarly) {
+        if mutation::is(Bug::AdmitEarly) {
             return true;
         }
         let metrics = self.raft.metrics();

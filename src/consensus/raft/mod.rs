@@ -7,7 +7,7 @@
 
 mod campaign;
 mod denials;
-mod hand_over;
+mod leader_transfer;
 mod log_store;
 mod members;
 mod monitor;
@@ -44,7 +44,7 @@ use openraft::{Instant as _, ServerState};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 pub use campaign::run_campaigns;
-pub use hand_over::HandOverError;
+pub use leader_transfer::HandOverError;
 pub use members::MembersError;
 pub use rpc::{LateConsensus, mount};
 pub use snapshot::mount as mount_snapshots;
@@ -55,8 +55,8 @@ use crate::api::cluster::{Denial, Role};
 use crate::clock;
 use crate::config::{PeerConfig, Snapshots, Timings};
 use crate::consensus::ledger::chain::Head;
+use crate::consensus::ledger::export::discard_unfinished;
 use crate::consensus::ledger::query::Ledger;
-use crate::consensus::ledger::transfer::discard_unfinished;
 use crate::consensus::ledger::{Command, Outcome};
 use crate::consensus::peer::link::Links;
 use crate::consensus::view::{LeaderView, Member};
@@ -66,7 +66,7 @@ use crate::ident::{ClusterUuid, NodeName, RaftId};
 use crate::limits::READS_PER_ROUND_MAX;
 use crate::observe::metrics::Metrics;
 #[cfg(sim)]
-use crate::sim::sabotage::{self, Bug};
+use crate::sim::mutation::{self, Bug};
 
 type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
@@ -347,11 +347,11 @@ impl Consensus {
     /// See [`ProposeError`].
     pub async fn read_index(&self) -> Result<u64, ProposeError> {
         #[cfg(sim)]
-        if sabotage::is(Bug::ReadWithoutIndex) && self.view().i_lead() {
+        if mutation::is(Bug::ReadWithoutIndex) && self.view().i_lead() {
             return Ok(self.view().committed);
         }
         #[cfg(sim)]
-        if sabotage::is(Bug::TrustOldAnswers) {
+        if mutation::is(Bug::TrustOldAnswers) {
             let read = self.raft.get_read_log_id(openraft::ReadPolicy::ReadIndex).await;
             return match read {
                 Ok((index, _)) => Ok(index.index()),

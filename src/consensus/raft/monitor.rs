@@ -18,7 +18,7 @@ use crate::consensus::peer::link::Lane;
 use crate::consensus::view::{LeaderView, Member, Replication, publish};
 use crate::ident::{RaftId, Term};
 #[cfg(sim)]
-use crate::sim::sabotage::{self, Bug};
+use crate::sim::mutation::{self, Bug};
 
 /// How often a new leader looks for its first commit and acknowledgements.
 const NEW_LEADER_TICK: Duration = Duration::from_millis(10);
@@ -92,7 +92,7 @@ impl Consensus {
             let responsive = disk_ok && (acked || id == metrics.id);
             let matched = matched.get(&id).copied().flatten().map(|entry| entry.index());
             #[cfg(sim)]
-            if sabotage::is(Bug::HealthFromHeartbeats) {
+            if mutation::is(Bug::HealthFromHeartbeats) {
                 let reaches = heartbeats.keys().copied().map(RaftId).collect();
                 return (
                     RaftId(id),

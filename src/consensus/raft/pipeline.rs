@@ -19,8 +19,8 @@ use tokio::sync::mpsc;
 
 use super::types::{Entry, LogId, TypeConfig, position};
 use crate::consensus::peer::PeerError;
-use crate::consensus::peer::exchange::{Listener, Speaker};
 use crate::consensus::peer::link::Link;
+use crate::consensus::peer::stream::{Listener, Speaker};
 
 pub const APPEND: &str = "/raft/append";
 /// Like [`APPEND`], but for many messages in one exchange.
@@ -263,7 +263,7 @@ mod tests {
     use crate::consensus::peer::routes::{Admit, Refusal, Routes, streamed};
     use crate::consensus::peer::testing;
     use crate::consensus::raft::types::Vote;
-    use crate::host::net::gate::Gate;
+    use crate::host::net::faults::Gate;
     use crate::host::rt::RaftRt;
 
     /// A timeout so long that no test reaches it.

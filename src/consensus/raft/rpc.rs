@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
 use super::Consensus;
-use super::hand_over::FITNESS;
+use super::leader_transfer::FITNESS;
 use super::peer_check::CHECK;
 use super::pipeline::{APPEND, APPEND_ALL, UNANSWERED_MAX};
 use super::reads::FOLLOWS;
@@ -24,13 +24,13 @@ use crate::consensus::detector::{Contact, Verdict};
 use crate::consensus::peer::envelope::Envelope;
 use crate::consensus::peer::frames::{Frames, frame};
 use crate::consensus::peer::routes::{Admit, PeerResponse, Refusal, Routes, streamed};
-use crate::host::net::gate::{Gate, Peer, Way};
+use crate::host::net::faults::{Gate, Peer, Way};
 use crate::ident::{RaftId, Term};
 use crate::observe::events::{Change, Events};
 #[cfg(sim)]
 use crate::sim::{
-    sabotage::{self, Bug},
-    witness,
+    hooks,
+    mutation::{self, Bug},
 };
 
 /// This node's consensus; empty until the node belongs to a cluster.
@@ -130,7 +130,7 @@ fn mount_votes(
                 rpc.leadership_transfer |= verdict.holds_dead(leader, view.term);
             }
             #[cfg(sim)]
-            let witness = witness::VoteAsked {
+            let witness = hooks::VoteAsked {
                 voter: view.me,
                 leader: view.leader,
                 term: view.term,
@@ -141,7 +141,7 @@ fn mount_votes(
             };
             #[cfg(sim)]
             {
-                rpc.leadership_transfer |= sabotage::is(Bug::VoteWithoutEvidence);
+                rpc.leadership_transfer |= mutation::is(Bug::VoteWithoutEvidence);
             }
             let term = rpc.vote.leader_id.term;
             let answer = consensus.raft.vote(rpc).await.map_err(failed)?;

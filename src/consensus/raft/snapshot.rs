@@ -23,14 +23,14 @@ use super::rpc::{LateConsensus, for_itself, leader_of, ready, term_of};
 use super::state_machine::{Chunk, IDLE_MAX, Sending, SnapshotData, receive};
 use super::types::{Snapshot, SnapshotHead, TypeConfig};
 use crate::consensus::detector::Contact;
-use crate::consensus::ledger::transfer::discard;
+use crate::consensus::ledger::export::discard;
 use crate::consensus::peer::link::Link;
 use crate::consensus::peer::routes::{Admit, Refusal, Routes, streamed};
 use crate::host::net::dial::{self, Body};
 use crate::ident::NodeName;
 use crate::limits::PEER_BODY_READ_MAX;
 #[cfg(sim)]
-use crate::sim::sabotage::{self, Bug};
+use crate::sim::mutation::{self, Bug};
 
 const SNAPSHOT: &str = "/raft/snapshot";
 
@@ -107,7 +107,7 @@ pub fn mount(routes: &mut Routes, late: &LateConsensus, contact: &Contact) {
                 // the ledger.
                 let slots = Arc::clone(&consensus.snapshot_slot);
                 #[cfg(sim)]
-                let slots = if sabotage::is(Bug::ReuseGeneration) { Arc::default() } else { slots };
+                let slots = if mutation::is(Bug::ReuseGeneration) { Arc::default() } else { slots };
                 let slot = slots.lock_owned().await;
                 let rt = consensus.rt().clone();
                 let task = rt.spawn("snapshot", async move {

@@ -18,7 +18,7 @@ use crate::clock::{self, Instant};
 use crate::consensus::ledger::Outcome;
 use crate::consensus::ledger::apply::{Applier, LedgerState};
 use crate::consensus::ledger::chain::Head;
-use crate::consensus::ledger::transfer::{Imported, Importer, discard, export};
+use crate::consensus::ledger::export::{Imported, Importer, discard, export};
 use crate::host::rt::RaftRt;
 use crate::host::store::{Batch, Column, Durability, Reader, Store, StoreError, load};
 use crate::observe::metrics::Metrics;
@@ -186,7 +186,7 @@ fn apply_entries(
                 Outcome::Put { record, .. } => Some(record.id.clone()),
                 _ => None,
             };
-            crate::sim::witness::acknowledged(log_id.leader_id.term, log_id.index(), record);
+            crate::sim::hooks::acknowledged(log_id.leader_id.term, log_id.index(), record);
         }
         answers.extend(responder.map(|responder| (responder, outcome)));
     }

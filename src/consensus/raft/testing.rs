@@ -11,7 +11,7 @@ use crate::config::{Snapshots, Timings};
 use crate::consensus::peer::envelope::Sender;
 use crate::consensus::peer::link::Links;
 use crate::consensus::view::Member;
-use crate::host::net::gate::Gate;
+use crate::host::net::faults::Gate;
 use crate::host::rt::RaftRt;
 use crate::host::store::{Disk, LogWriter, Store};
 use crate::ident::ClusterUuid;

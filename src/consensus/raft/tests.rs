@@ -20,7 +20,7 @@ use crate::consensus::peer::envelope::Sender;
 use crate::consensus::peer::link::{Lane, Links};
 use crate::consensus::peer::routes::Routes;
 use crate::consensus::peer::testing::serve;
-use crate::host::net::gate::Gate;
+use crate::host::net::faults::Gate;
 use crate::host::rt::RaftRt;
 use crate::host::store::{LogWriter, MemoryStore, RocksStore, Store};
 use crate::ident::RaftId;

@@ -19,6 +19,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::Solo;
 use super::journal::{Journal, JournalError};
+use crate::auth::MarkKey;
 use crate::consensus::ledger::query::Ledger;
 use crate::host::rt::RaftRt;
 use crate::host::store::StoreError;
@@ -26,7 +27,6 @@ use crate::ident::{RecordId, Term};
 use crate::observe::events::{Change, Events};
 use crate::observe::metrics::Metrics;
 use crate::record::{Digest, Record};
-use crate::trust::MarkKey;
 
 /// How many entries are moved before they are deleted from the journal together.
 const BATCH: usize = 256;
@@ -207,8 +207,8 @@ impl Drain {
 /// Returns the record, but under a new id if the simulation has planted this bug.
 #[cfg(sim)]
 fn renamed(record: Record) -> Record {
-    use crate::sim::sabotage::{self, Bug};
-    if !sabotage::is(Bug::DrainUnderNewIds) {
+    use crate::sim::mutation::{self, Bug};
+    if !mutation::is(Bug::DrainUnderNewIds) {
         return record;
     }
     Record { id: crate::clock::fresh_uuid().into(), ..record }
@@ -311,7 +311,7 @@ mod tests {
             })
         }
 
-        fn add_mark_key(&self, _key: crate::trust::MarkKey) -> SinkFuture<'_, ()> {
+        fn add_mark_key(&self, _key: crate::auth::MarkKey) -> SinkFuture<'_, ()> {
             Box::pin(async { Err(SinkError("this ledger refuses keys".into())) })
         }
 

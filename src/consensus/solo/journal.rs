@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OnceCell, oneshot, watch};
 
+use crate::auth::MarkKey;
 use crate::consensus::ledger::query::Ledger;
 use crate::host::rt::RaftRt;
 use crate::host::store::{
@@ -25,7 +26,6 @@ use crate::ident::RecordId;
 use crate::limits::{JOURNAL_BYTES_MAX, JOURNAL_RECORDS_MAX};
 use crate::observe::metrics::Metrics;
 use crate::record::{Digest, Durability, Method, Record};
-use crate::trust::MarkKey;
 
 /// Why the journal did not accept a record or could not be read.
 #[derive(Debug, Clone, thiserror::Error)]

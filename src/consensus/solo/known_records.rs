@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::journal::Journal;
+use crate::auth::MarkKey;
 use crate::consensus::ledger::query::Ledger;
 use crate::host::store::StoreError;
 use crate::ident::RecordId;
 use crate::record::{Digest, Fingerprint, MarkId, Record};
-use crate::trust::MarkKey;
 
 /// How many journal entries are copied at a time. A full journal is large, and the log's writer may
 /// have to wait while entries are copied.

@@ -370,7 +370,7 @@ mod tests {
     use crate::consensus::peer::link::{Lane, Links};
     use crate::consensus::peer::routes::{Admit, Routes};
     use crate::consensus::peer::testing;
-    use crate::host::net::gate::Gate;
+    use crate::host::net::faults::Gate;
 
     /// Records with this in their ids are never answered.
     const STUCK: &str = "stuck";

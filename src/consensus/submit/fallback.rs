@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use super::{KEEP_MARK_KEY, Leader, SubmitError, Submitted, Submitter};
 use crate::api::cluster::Condition;
+use crate::auth::MarkKey;
 use crate::consensus::ledger::Outcome;
 use crate::consensus::ledger::query::Ledger;
 use crate::consensus::peer::link::Lane;
@@ -20,7 +21,6 @@ use crate::consensus::solo::{Journal, Sink, SinkError, SinkFuture, Solo};
 use crate::host::store::Store;
 use crate::limits::{READ_MAX, SUBMIT_MAX};
 use crate::record::{Durability, Record};
-use crate::trust::MarkKey;
 
 /// The answer of a call of [`LedgerAccess`].
 pub type LedgerFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, SubmitError>> + Send + 'a>>;
@@ -229,7 +229,7 @@ mod tests {
     use crate::consensus::peer::link::Links;
     use crate::consensus::solo::KnownRecords;
     use crate::consensus::view::LeaderView;
-    use crate::host::net::gate::Gate;
+    use crate::host::net::faults::Gate;
     use crate::host::rt::RaftRt;
     use crate::host::store::{LogWriter, MemoryStore};
     use crate::observe::metrics::Metrics;

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use self::batch::{Attempt, Entered, Groups, Leader, NO_QUORUM, PUT_ALL};
 pub use self::fallback::{FormerCluster, LedgerAccess, LedgerFuture, LedgerOrJournal};
 use crate::api::cluster::Condition;
+use crate::auth::MarkKey;
 use crate::clock;
 use crate::consensus::detector::health::Health;
 use crate::consensus::ledger::query::Ledger;
@@ -32,7 +33,6 @@ use crate::ident::NodeName;
 use crate::limits::{READ_MAX, SUBMIT_MAX};
 use crate::observe::metrics::Metrics;
 use crate::record::Record;
-use crate::trust::MarkKey;
 
 const READ_INDEX: &str = "/service/read-index";
 const KEEP_MARK_KEY: &str = "/service/keep-mark-key";

@@ -16,12 +16,12 @@ use hyper_util::rt::TokioIo;
 
 use super::TcpStream;
 use super::dns::{self, DnsError};
-use super::sealed::Untrusted;
-use super::secured;
+use super::handshake;
+use super::noise::Untrusted;
+use crate::auth::PeerTrust;
 use crate::clock;
 use crate::host::rt::RaftRt;
 use crate::ident::NodeName;
-use crate::trust::PeerTrust;
 
 /// How long a connection waits for the first lookup of a name. Shorter than the timeouts of most
 /// messages, so that their errors blame DNS and not the peer.
@@ -149,7 +149,7 @@ pub async fn http(
     let segment_bytes = socket2::SockRef::from(&stream).tcp_mss().ok();
     #[cfg(sim)]
     let segment_bytes = None;
-    let shaking = secured::outgoing(stream, trust, expected);
+    let shaking = handshake::outgoing(stream, trust, expected);
     let shaken = tokio::time::timeout(within, shaking).await;
     let stream = shaken.map_err(|_| DialError::Timeout(within))??;
     let (sender, connection) = handshake(TokioIo::new(stream))

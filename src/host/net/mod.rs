@@ -4,14 +4,14 @@
 //! This module knows nothing of the messages' contents. Begin with `serve` and `dial`; `secured`
 //! has the handshakes and the encryption between a socket and HTTP.
 
-pub mod crowd;
+pub mod conn_limit;
 pub mod dial;
 pub mod dns;
-pub mod gate;
-pub mod pace;
-pub mod refusals;
-mod sealed;
-pub mod secured;
+pub mod faults;
+pub mod handshake;
+pub mod min_rate;
+mod noise;
+pub mod rejections;
 pub mod serve;
 
 #[cfg(sim)]

@@ -18,14 +18,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::TcpListener;
-use super::crowd::{Crowd, Crowded};
-use super::gate::Gate;
-use super::pace::{Demand, Paced};
-use super::refusals::Refusals;
-use super::sealed::Untrusted;
-use super::secured::{self, Guard, Shaken};
+use super::conn_limit::{Crowd, Crowded};
+use super::faults::Gate;
+use super::handshake::{self, Guard, Shaken};
+use super::min_rate::{Demand, Paced};
+use super::noise::Untrusted;
+use super::rejections::Refusals;
+use crate::auth::{PeerTrust, Proven};
 use crate::limits::{self, HANDSHAKE_MAX};
-use crate::trust::{PeerTrust, Proven};
 
 /// Limits of one port.
 #[derive(Debug, Clone)]
@@ -188,7 +188,7 @@ fn turn_away(connections: &TaskTracker, (stream, client, slot): Accepted, crowde
     let body = format!("{{\"error\":\"{error}; try again shortly\",\"code\":\"busy\"}}");
     let telling = async move {
         let _slot = slot;
-        let _ = tokio::time::timeout(REFUSAL_MAX, secured::answer(stream, &head, &body)).await;
+        let _ = tokio::time::timeout(REFUSAL_MAX, handshake::answer(stream, &head, &body)).await;
     };
     #[cfg(sim)]
     let telling = crate::sim::process::hosted(telling);
@@ -220,7 +220,7 @@ impl Door {
         client: SocketAddr,
         closing: &CancellationToken,
     ) -> Option<Shaken> {
-        let shaking = tokio::time::timeout(HANDSHAKE_MAX, secured::incoming(stream, &self.guard));
+        let shaking = tokio::time::timeout(HANDSHAKE_MAX, handshake::incoming(stream, &self.guard));
         let shaken = tokio::select! {
             biased;
             shaken = shaking => shaken,

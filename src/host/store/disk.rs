@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::sealed::{seal, unseal};
+use super::checksum::{seal, unseal};
 use super::{Batch, Column, Durability, Reader, Store, StoreError, Visit, try_scan};
 use crate::clock::{self, Instant};
 use crate::limits::{DISK_ENOUGH_BYTES, DISK_LOW_BYTES};

@@ -13,7 +13,7 @@ use crate::host::rt::{start_thread, take_next};
 use crate::limits::LOG_WRITER_QUEUE_MAX;
 use crate::observe::metrics::Metrics;
 #[cfg(sim)]
-use crate::sim::sabotage::{self, Bug};
+use crate::sim::mutation::{self, Bug};
 
 /// Called from the writer's thread when a write is durable, or failed.
 pub type Done = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
@@ -205,7 +205,7 @@ impl Writer {
         self.note(|progress| progress.writing_since = Some(started));
         let is_awaited = !done.is_empty();
         #[cfg(sim)]
-        let done = if sabotage::is(Bug::AcknowledgeBeforeFsync) {
+        let done = if mutation::is(Bug::AcknowledgeBeforeFsync) {
             acknowledge(&Ok(()), done);
             Vec::new()
         } else {

@@ -5,14 +5,14 @@
 //! real nodes, and memory for tests and simulations, where a crash loses everything that was not
 //! synced. Begin with the traits [`Reader`] and [`Store`].
 
+mod checksum;
 mod disk;
 #[cfg(not(sim))]
-mod guard;
+mod durable_seq;
 mod log_writer;
 mod memory;
 #[cfg(not(sim))]
 mod rocks;
-mod sealed;
 #[cfg(not(sim))]
 mod wal;
 
@@ -368,7 +368,7 @@ mod tests {
             let path = entry.unwrap().path();
             std::fs::copy(&path, copy.join(path.file_name().unwrap())).unwrap();
         }
-        std::fs::copy(guard::path_of(&running), guard::path_of(&copy)).unwrap();
+        std::fs::copy(durable_seq::path_of(&running), durable_seq::path_of(&copy)).unwrap();
         copy
     }
 
@@ -400,7 +400,7 @@ mod tests {
     fn no_flipped_bit_in_the_log_goes_unseen() {
         let folder = tempfile::tempdir().unwrap();
         let copy = killed(folder.path(), Durability::Synced);
-        let (log, guard) = (log_of(&copy), guard::path_of(&copy));
+        let (log, guard) = (log_of(&copy), durable_seq::path_of(&copy));
         let names: Vec<_> =
             std::fs::read_dir(&copy).unwrap().map(|entry| entry.unwrap().path()).collect();
         let bytes = std::fs::read(&log).unwrap();
@@ -438,7 +438,7 @@ mod tests {
             let refused = RocksStore::open_expected(&path, expected).err().unwrap();
             assert!(refused.is_damage(), "{refused}");
         }
-        std::fs::remove_file(guard::path_of(&path)).unwrap();
+        std::fs::remove_file(durable_seq::path_of(&path)).unwrap();
         let expected = Expected { store: true, guard: true };
         let refused = RocksStore::open_expected(&path, expected).err().unwrap();
         assert!(refused.to_string().contains("store.guard is missing"), "{refused}");

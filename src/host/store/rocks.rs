@@ -27,7 +27,7 @@ use rocksdb::{
     IteratorMode, Options, ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions,
 };
 
-use super::guard::{self, Guard};
+use super::durable_seq::{self, Guard};
 use super::{Batch, Column, Durability, Reader, Store, StoreError, Visit, Write, wal};
 
 /// Size of the block cache, which all columns share. It can be small, because records are small and
@@ -95,8 +95,8 @@ impl RocksStore {
     /// # Errors
     /// Those of [`Self::open`], or something expected is missing.
     pub fn open_expected(folder: &Path, expected: Expected) -> Result<Self, StoreError> {
-        let guard_path = guard::path_of(folder);
-        let promise = guard::read(&guard_path)?;
+        let guard_path = durable_seq::path_of(folder);
+        let promise = durable_seq::read(&guard_path)?;
         if expected.guard && promise.is_none() {
             let cause = format!("{} is missing", guard_path.display());
             return Err(StoreError::corrupt("the store's guard", cause));
@@ -167,7 +167,7 @@ impl RocksStore {
         }
         let (options, columns) = Self::options(false, DBRecoveryMode::TolerateCorruptedTailRecords);
         let db = DB::open_cf_descriptors(&options, folder, columns)?;
-        let guard = Guard::open(&guard::path_of(folder), db.latest_sequence_number())?;
+        let guard = Guard::open(&durable_seq::path_of(folder), db.latest_sequence_number())?;
         Ok(Self { db, guard: Some(Mutex::new(guard)) })
     }
 
@@ -342,7 +342,8 @@ mod tests {
             ColumnFamilyDescriptor::new(column.name(), options)
         });
         let db = DB::open_cf_descriptors(&options, folder, columns).unwrap();
-        let guard = Guard::open(&guard::path_of(folder), db.latest_sequence_number()).unwrap();
+        let guard =
+            Guard::open(&durable_seq::path_of(folder), db.latest_sequence_number()).unwrap();
         RocksStore { db, guard: Some(Mutex::new(guard)) }
     }
 
@@ -358,8 +359,8 @@ mod tests {
         };
         (0..20).for_each(|number| put(number, Durability::Synced));
         let synced = fs::metadata(&logs_of(&running)[0]).unwrap().len() as usize;
-        guard::age(&guard::path_of(&running));
-        let guard = fs::read(guard::path_of(&running)).unwrap();
+        durable_seq::age(&durable_seq::path_of(&running));
+        let guard = fs::read(durable_seq::path_of(&running)).unwrap();
         let newer = |number: &u32| {
             put(*number, Durability::Buffered);
             logs_of(&running).len() > 1
@@ -381,7 +382,7 @@ mod tests {
                 let path = entry.unwrap().path();
                 fs::copy(&path, torn.join(path.file_name().unwrap())).unwrap();
             }
-            fs::write(guard::path_of(&torn), &guard).unwrap();
+            fs::write(durable_seq::path_of(&torn), &guard).unwrap();
             let older = &logs_of(&torn)[0];
             let mut bytes = fs::read(older).unwrap();
             tear(&mut bytes, synced);

@@ -31,7 +31,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use super::StoreError;
-use super::guard::Promise;
+use super::durable_seq::Promise;
 
 /// The file with the data that the last cut removed, in case somebody wants to examine them.
 const TORN: &str = "cut-off.torn";
@@ -298,7 +298,7 @@ fn logs(folder: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::host::store::guard::boot;
+    use crate::host::store::durable_seq::boot;
 
     /// Returns a record of `count` writes, whose first write has the sequence number `first`.
     fn record(first: u64, count: u32, length: u16) -> Vec<u8> {

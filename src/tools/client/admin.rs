@@ -1,7 +1,7 @@
 //! Sends admin requests, through the node on this host if there is one.
 
 use super::bodies::json;
-use super::exchange::Outgoing;
+use super::transport::Outgoing;
 use super::{Asked, Client, ClientError, Relay, Server};
 use crate::api::cluster::{
     AdminResponse, FailRequest, FormRequest, MarkKeysRequest, MembersRequest, RestoreRequest,

@@ -2,7 +2,7 @@
 //! in memory so that every retry sends the same bytes.
 
 use super::EmbedRequest;
-use super::exchange::Outgoing;
+use super::transport::Outgoing;
 use crate::api::codec::{Consistency, IDEMPOTENCY_KEY, WantedFormat};
 use crate::api::percent_encode;
 use crate::clock;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ureq::Agent;
 
-use super::exchange;
+use super::transport;
 use super::{Server, Servers, Stop};
 use crate::clock::{self, Instant};
 use crate::observe::events::Event;
@@ -47,7 +47,7 @@ impl EventWatch {
         let follow = |(number, server): (usize, &Server)| {
             let (server, seen, stop) = (server.clone(), seen.clone(), stop.clone());
             // When `stop` trips, this ends a read that waits for the next event.
-            let agent = exchange::agent(Duration::from_millis(300), servers, &stop);
+            let agent = transport::agent(Duration::from_millis(300), servers, &stop);
             let on_event = move |at, event| keep(&seen, Seen { server: number, at, event });
             std::thread::spawn(move || follow(&server, &agent, &stop, on_event))
         };
@@ -76,7 +76,7 @@ impl Drop for EventWatch {
 fn follow(server: &Server, agent: &Agent, stop: &Stop, on_event: impl Fn(Instant, Event)) {
     loop {
         let timeout = Duration::from_secs(2);
-        if let Ok(body) = exchange::open(agent, server.url(), "/cluster/events", timeout) {
+        if let Ok(body) = transport::open(agent, server.url(), "/cluster/events", timeout) {
             for line in BufReader::new(body).lines().map_while(Result::ok) {
                 let at = clock::now();
                 if let Some(event) = event_of(&line) {

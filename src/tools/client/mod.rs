@@ -10,14 +10,14 @@ mod admin;
 mod bodies;
 mod error;
 pub mod events;
-mod exchange;
-mod notice;
 mod resolver;
 mod retry;
-mod secured;
 mod servers;
 mod stop;
+mod tls;
 mod token;
+mod transport;
+mod watchdog;
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -38,9 +38,9 @@ use crate::clock;
 use crate::ident::{RecordId, Term};
 use crate::record::{Durability, Method, Record};
 use bodies::{Form, commit, embed_form, page, picture_form, record};
-use exchange::{Outgoing, Reply, exchange};
-use notice::{Notice, Waiting};
 use retry::{Against, asked_pause, choose, jittered, less_busy, pause};
+use transport::{Outgoing, Reply, exchange};
+use watchdog::{Notice, Waiting};
 
 /// For this long, an unreachable server is tried only after the others. So a dead host costs one
 /// connect timeout a second, and not one for each request.
@@ -147,7 +147,7 @@ impl Client {
     /// and no call tries again.
     pub fn new(servers: Servers, patience: Patience, stop: Stop) -> Self {
         let known = Arc::new(Mutex::new(vec![Against::default(); servers.len()]));
-        let agent = exchange::agent(patience.connect_max, &servers, &stop);
+        let agent = transport::agent(patience.connect_max, &servers, &stop);
         Self { agent, servers, patience, stop, known, notice: None, outage: Arc::default() }
     }
 
@@ -176,7 +176,7 @@ impl Client {
     /// because only one thread at a time can search a shared pool. Both clients share what they
     /// know about the servers, and the signal that stops them.
     pub fn with_own_connections(&self) -> Self {
-        let agent = exchange::agent(self.patience.connect_max, &self.servers, &self.stop);
+        let agent = transport::agent(self.patience.connect_max, &self.servers, &self.stop);
         Self { agent, ..self.clone() }
     }
 
@@ -358,10 +358,11 @@ impl Client {
         sink: &mut dyn std::io::Write,
     ) -> Asked<u64> {
         let path = format!("/api/ledger?consistency={consistency}");
-        let mut body = exchange::open(&self.agent, server.url(), &path, self.patience.attempt_max)?;
+        let mut body =
+            transport::open(&self.agent, server.url(), &path, self.patience.attempt_max)?;
         std::io::copy(&mut body, sink).map_err(|error| ClientError::NoAnswer {
             server: server.to_string(),
-            cause: format!("the answer broke off: {}", exchange::plain(&error)),
+            cause: format!("the answer broke off: {}", transport::plain(&error)),
         })
     }
 

@@ -6,8 +6,8 @@ use std::str::FromStr;
 use ureq::http::Uri;
 
 use super::token::Token;
+use crate::auth::Roots;
 use crate::ident::NodeName;
-use crate::trust::Roots;
 
 /// Why a text is not a valid server.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -249,7 +249,7 @@ mod tests {
         assert_eq!(servers.securely("d:4".parse().unwrap()).url(), "http://d:4");
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("ca.pem");
-        let (_, ca) = crate::trust::make::Authority::new("test", 1).unwrap();
+        let (_, ca) = crate::auth::issue::Authority::new("test", 1).unwrap();
         std::fs::write(&file, ca.cert).unwrap();
         let servers = servers.trusting(Roots::read(&file).unwrap());
         assert_eq!(urls(&servers), ["https://a:1", "http://b:2", "https://c:3"]);

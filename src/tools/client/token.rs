@@ -10,8 +10,8 @@ use ureq::middleware::{Middleware, MiddlewareNext};
 use ureq::{Body, SendBody};
 use zeroize::Zeroizing;
 
+use crate::auth::access::is_token;
 use crate::limits::{TOKEN_BYTES_MAX, TOKEN_BYTES_MIN};
-use crate::trust::access::is_token;
 
 /// The text is not a valid token. The error does not show it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -3,11 +3,11 @@
 use rand::RngExt as _;
 
 use super::DrillError;
-use super::board::{Old, Seen};
 use super::faults::FaultKind;
-use super::ground::{Ground, Timing};
 use super::iteration::{Drill, Inflicted, STATUS_WITHIN, began_after, follows};
+use super::observations::{Old, Seen};
 use super::probe::Watch;
+use super::target::{Ground, Timing};
 use super::timeline::{IterationReport, Stages, Timeline};
 use crate::api::cluster::{ClusterStatus, Direction};
 use crate::clock::{self, Instant, millis};

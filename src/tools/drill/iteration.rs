@@ -10,10 +10,10 @@ use rand::RngExt as _;
 use rand::rngs::SmallRng;
 
 use super::faults::{FaultKind, Schedule};
-use super::ground::{Ground, Victim};
 use super::history::History;
 use super::leaders::Leaders;
 use super::plan::DrillPlan;
+use super::target::{Ground, Victim};
 use super::timeline::IterationReport;
 use super::{DrillError, Telling};
 use crate::api::cluster::{ClusterStatus, NodeStatus, Role};

@@ -5,42 +5,42 @@
 //! Begin with [`run`]. `iteration` has the steps that all faults share. `check` and `linear`
 //! compute the verdicts.
 
-mod board;
+pub mod artifacts;
+pub mod chart;
 pub mod check;
-mod clients;
-pub mod evidence;
 mod failover;
 mod faults;
-mod ground;
 pub mod history;
 mod iteration;
 mod leaders;
-pub mod linear;
+pub mod linearizability;
+mod observations;
 mod outage;
-pub mod picture;
 mod plan;
 mod probe;
 pub mod report;
+mod target;
 pub mod timeline;
+mod workload;
 
 use std::time::Duration;
 
 pub use faults::{FaultKind, faults};
-pub use ground::{Ground, RestartCommand};
 pub use plan::{DrillPlan, Slo};
 pub use report::DrillReport;
+pub use target::{Ground, RestartCommand};
 
 use crate::api::cluster::ClusterStatus;
 use crate::clock::{self, millis};
 use crate::tools::client::{Client, ClientError, Interrupt, Patience, Stop};
 use crate::tools::fleet::FleetError;
 use check::{Listing, Verdict};
-use clients::Clients;
 use history::{History, Operation};
 use iteration::{Drill, WARM_UP};
 use leaders::Leaders;
 use report::Summary;
 use timeline::{IterationReport, Spread};
+use workload::Clients;
 
 /// The drill could not run. This says nothing about lost records.
 #[derive(Debug, thiserror::Error)]
@@ -138,7 +138,7 @@ pub fn run(
             (Verdict::default(), Vec::new())
         }
     };
-    let linear = linear::check(&operations);
+    let linear = linearizability::check(&operations);
     let conflicts = leaders.conflicts();
     let latency = |operation: &Operation| {
         operation.is_acked_load().then(|| millis(operation.ended - operation.called))

@@ -6,11 +6,11 @@ use std::time::Duration;
 use rand::seq::IteratorRandom as _;
 
 use super::DrillError;
-use super::clients::commit;
 use super::faults::FaultKind;
-use super::ground::{Ground, STOP_MAX, Victim};
 use super::iteration::{Drill, Inflicted, began_after};
+use super::target::{Ground, STOP_MAX, Victim};
 use super::timeline::{IterationReport, Timeline};
+use super::workload::commit;
 use crate::api::cluster::{ClusterStatus, Direction, Mode};
 use crate::clock::{self, Instant, millis};
 use crate::record::Durability;

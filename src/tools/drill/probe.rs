@@ -5,11 +5,11 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use super::board::{Board, Old, Seen};
-use super::clients::commit;
-use super::ground::Timing;
 use super::history::History;
 use super::leaders::Leaders;
+use super::observations::{Board, Old, Seen};
+use super::target::Timing;
+use super::workload::commit;
 use crate::clock::{self, Instant};
 use crate::limits::SUBMIT_MAX;
 use crate::tools::client::{Client, Server, Stop};

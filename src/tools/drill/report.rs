@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::ground::Ground;
 use super::history::Counts;
 use super::plan::DrillPlan;
+use super::target::Ground;
 use super::timeline::{IterationReport, Times, times};
 
 /// All faults of one kind.

@@ -15,12 +15,12 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::api::cluster::ClusterStatus;
+use crate::auth::issue::{self, Authority};
+use crate::auth::{Roots, TrustError};
 use crate::clock::{self, Instant};
 use crate::host::datadir::SECRET_FILE;
 use crate::ident::NodeName;
 use crate::tools::client::{Client, Patience, Server, Servers, Stop};
-use crate::trust::make::{self, Authority};
-use crate::trust::{Roots, TrustError};
 
 /// Short compared to the times that a drill measures.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -50,7 +50,7 @@ pub enum FleetError {
     Folder { folder: PathBuf, cause: io::Error },
     /// Certificates could not be created.
     #[error(transparent)]
-    Issue(#[from] make::MakeError),
+    Issue(#[from] issue::MakeError),
     #[error(transparent)]
     Trust(#[from] TrustError),
     #[error("no free ports on 127.0.0.1: {0}")]
@@ -468,14 +468,14 @@ fn certify(folder: &Path, nodes: &[Node]) -> Result<Roots, FleetError> {
     let (ca, issued) = Authority::new("local", FLEET_DAYS)?;
     for node in nodes {
         let issued = ca.node(&node.name, &[], FLEET_DAYS)?;
-        make::write_node(&tls_folder(folder, node), ca.cert(), &issued)?;
+        issue::write_node(&tls_folder(folder, node), ca.cert(), &issued)?;
     }
     // Also save the CA's key, so that more certificates can be made. Nothing but this fleet trusts
     // this CA.
     let folder = folder.join("tls");
-    let (cert, key) = (folder.join(make::CA_CERT), folder.join(make::CA_KEY));
-    make::write_new(&key, issued.key.as_bytes(), 0o600)?;
-    make::write_new(&cert, issued.cert.as_bytes(), 0o644)?;
+    let (cert, key) = (folder.join(issue::CA_CERT), folder.join(issue::CA_KEY));
+    issue::write_new(&key, issued.key.as_bytes(), 0o600)?;
+    issue::write_new(&cert, issued.cert.as_bytes(), 0o644)?;
     Ok(Roots::read(&cert)?)
 }
 

@@ -9,12 +9,12 @@
 //! Begin with [`begin`]. `process` defines what a crash does, and `net` how connections notice it.
 
 pub mod disk;
+pub mod hooks;
+pub mod mutation;
 pub mod net;
 pub mod process;
 pub mod random;
-pub mod sabotage;
 pub mod thread;
-pub mod witness;
 
 use std::time::Duration;
 
@@ -33,8 +33,8 @@ impl Drop for Run {
         process::forget_all();
         net::forget_all();
         disk::forget_all();
-        witness::forget_all();
-        sabotage::set(None);
+        hooks::forget_all();
+        mutation::set(None);
         crate::clock::begin();
     }
 }

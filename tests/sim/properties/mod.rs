@@ -1,14 +1,14 @@
 //! The properties that must hold in every run, with one file for each. Each property is told about
 //! events and returns violations. A run fails if there is any violation.
 
-mod alone;
-mod evidence;
-mod formation;
+mod bootstrap;
+mod durability;
 mod leaders;
+mod lease;
 pub mod liveness;
 mod reads;
 mod records;
-mod stable;
+mod solo;
 mod terms;
 pub mod tolerance;
 mod voters;
@@ -19,13 +19,13 @@ use stegcluster::consensus::view::LeaderView;
 use stegcluster::ident::{ClusterUuid, NodeName};
 use stegcluster::record::Record;
 
-pub use self::alone::Alone;
-pub use self::evidence::Evidence;
-pub use self::formation::Formations;
+pub use self::bootstrap::Formations;
+pub use self::durability::Stable;
 pub use self::leaders::Leaders;
+pub use self::lease::Evidence;
 pub use self::reads::{Reads, Wanted};
 pub use self::records::{Records, Told};
-pub use self::stable::Stable;
+pub use self::solo::Alone;
 pub use self::terms::Terms;
 pub use self::voters::Voters;
 use crate::trace;

@@ -1,0 +1,297 @@
+//! Checks whether a node can start and run on this machine.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+
+use rustix::process::{Resource, getrlimit};
+
+use super::{Findings, Level, Text};
+use crate::auth::{ClusterSecret, Tls};
+use crate::config::ServeConfig;
+use crate::host::datadir::{self, DataDir, Space};
+use crate::{clock, limits};
+
+pub const MIB: u64 = 1024 * 1024;
+/// With less free space than this, RocksDB may be unable to write its next files.
+const FREE_LEAST: u64 = 256 * MIB;
+const FREE_GOOD: u64 = 1024 * MIB;
+/// Open files of a fully loaded node: all connections, up to 512 files of RocksDB, and 128 others.
+const OPEN_FILES: u64 =
+    (limits::CLIENT_CONNECTIONS_MAX + limits::PEER_CONNECTIONS_MAX + 512 + 128) as u64;
+/// How many fsyncs to time.
+const FSYNCS: usize = 50;
+/// How many bytes to write before each fsync: a little more than a record takes in the log.
+const FSYNC_BYTES: usize = 1024;
+/// A failover waits for this many fsyncs, one after the other.
+pub const FSYNCS_OF_A_FAILOVER: f64 = 5.0;
+/// Slower fsyncs delay every failover and every write noticeably.
+const FSYNC_SLOW_MS: f64 = 20.0;
+
+/// Checks everything that this node needs to start.
+pub fn look(config: &ServeConfig, findings: &mut Findings) {
+    let owner = DataDir::holder(&config.data_dir);
+    ports(config, owner.as_deref(), findings);
+    folder(config, owner.as_deref(), findings);
+    trust(config, findings);
+    if let Some(space) = datadir::space(&config.data_dir) {
+        room("free space", space, findings);
+    }
+    disk(config, findings);
+    open_files("open files", getrlimit(Resource::Nofile).current, findings);
+}
+
+/// Checks the certificates or the secret that nodes use to authenticate each other.
+fn trust(config: &ServeConfig, findings: &mut Findings) {
+    const SUBJECT: &str = "peer authentication";
+    let security = &config.security;
+    let advice = "the node will not start like this";
+    let warnings = match (&security.tls, &security.secret_file) {
+        (Some(files), _) => {
+            Tls::read(config.id.clone(), files.clone()).map(|tls| ("certificates", tls.warnings()))
+        }
+        (None, Some(file)) => ClusterSecret::read(file)
+            .map(|(_, too_open)| ("the cluster's secret", Vec::from_iter(too_open))),
+        (None, None) => {
+            findings.ok(SUBJECT, "by a secret that the nodes make when they form their cluster");
+            return;
+        }
+    };
+    match warnings {
+        Err(error) => findings.problem(SUBJECT, error.to_string(), advice),
+        Ok((by, warnings)) if warnings.is_empty() => findings.ok(SUBJECT, format!("by {by}")),
+        Ok((_, warnings)) => {
+            for warning in warnings {
+                findings.add(Level::Warning, SUBJECT, warning, None);
+            }
+        }
+    }
+}
+
+fn ports(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {
+    let raft_port = ("Raft port", "--raft-listen", config.raft_listen);
+    // A node without peers opens no Raft port.
+    let raft_port = Some(raft_port).filter(|_| !config.peers.is_empty());
+    for (role, flag, address) in
+        [("client port", "--listen", config.listen)].into_iter().chain(raft_port)
+    {
+        let subject = format!("{role} {address}");
+        match TcpListener::bind(address) {
+            Ok(_) if owner.is_some() => findings.warn(
+                subject,
+                format!("{} runs and does not listen here", config.id),
+                "it may still be starting, or it was started with another address",
+            ),
+            Ok(_) => findings.ok(subject, "free"),
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
+                match holder(address, owner) {
+                    Some((pid, _)) if owner == Some(pid.to_string().as_str()) => {
+                        findings.ok(subject, format!("{} listens here (process {pid})", config.id));
+                    }
+                    Some((pid, name)) => findings.problem(
+                        subject,
+                        format!("held by {name} (process {pid})"),
+                        format!("stop that process, or give this node another port with {flag}"),
+                    ),
+                    None => findings.problem(
+                        subject,
+                        "held by a process of another user, which the system does not name",
+                        format!(
+                            "look as root (`ss -tlnp`), or give this node another port with {flag}"
+                        ),
+                    ),
+                }
+            }
+            Err(error) => findings.problem(
+                subject,
+                format!("cannot be opened: {error}"),
+                format!("give {flag} an address of this machine that this user may open"),
+            ),
+        }
+    }
+}
+
+fn folder(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {
+    let path = &config.data_dir;
+    let subject = format!("data folder {}", path.display());
+    let id = &config.id;
+    if let Some(pid) = owner {
+        findings.ok(subject, format!("in use by the node itself (process {pid})"));
+        return;
+    }
+    match DataDir::peek(path) {
+        Ok(None) if path.exists() && !is_new(path) => findings.problem(
+            subject,
+            "not empty, but not the data folder of a node",
+            "choose an empty or a new folder with --data-dir",
+        ),
+        Ok(None) => findings.ok(subject, "new; made when the node starts"),
+        Ok(Some(identity)) if identity.node != *id => findings.problem(
+            subject,
+            format!("belongs to {}, not to {id}", identity.node),
+            "correct --id or --data-dir",
+        ),
+        Ok(Some(identity)) => {
+            let of = match identity.cluster_uuid {
+                Some(uuid) => format!("of {id}, of the cluster {uuid}"),
+                None => format!("of {id}, of no cluster yet"),
+            };
+            findings.ok(subject, format!("{of}; no process uses it"));
+        }
+        Err(error) => findings.problem(subject, error.to_string(), "the node would not start"),
+    }
+}
+
+fn is_new(path: &Path) -> bool {
+    let names = fs::read_dir(path).into_iter().flatten().flatten();
+    names
+        .map(|entry| entry.file_name())
+        .all(|name| name == datadir::LOCK_FILE || name == "lost+found")
+}
+
+/// Checks the free space on a node's disk.
+pub fn room(subject: impl Text, space: Space, findings: &mut Findings) {
+    let percent = space.free as f64 * 100.0 / space.total.max(1) as f64;
+    let text = format!("{} MiB ({percent:.0} %)", space.free / MIB);
+    let advice = "free some space: a node stops when its disk is full";
+    if space.free < FREE_LEAST {
+        findings.problem(subject, format!("only {text}"), advice);
+    } else if space.free < FREE_GOOD {
+        findings.warn(subject, format!("only {text}"), advice);
+    } else {
+        findings.ok(subject, text);
+    }
+}
+
+/// Checks a node's limit of open files. `None` means that there is no limit.
+pub fn open_files(subject: impl Text, limit: Option<u64>, findings: &mut Findings) {
+    match limit {
+        Some(limit) if limit < OPEN_FILES => findings.warn(
+            subject,
+            format!("at most {limit}; a fully loaded node needs {OPEN_FILES}"),
+            "raise the limit: `ulimit -n 8192` in the shell, LimitNOFILE=8192 in a unit",
+        ),
+        Some(limit) => findings.ok(subject, format!("at most {limit}")),
+        None => findings.ok(subject, "no limit"),
+    }
+}
+
+fn disk(config: &ServeConfig, findings: &mut Findings) {
+    let subject = "fsync";
+    let path = &config.data_dir;
+    let Some(there) = path.ancestors().find(|folder| folder.is_dir()) else {
+        findings.ok(subject, "not timed: the folder does not exist yet");
+        return;
+    };
+    match time_fsyncs(there) {
+        Ok(times) => judge_fsyncs(&times, config, findings),
+        Err(error) => findings.problem(
+            subject,
+            format!("a file in {} cannot be written: {error}", there.display()),
+            "make the folder writable for this user, or name another with --data-dir",
+        ),
+    }
+}
+
+fn judge_fsyncs(sorted_ms: &[f64], config: &ServeConfig, findings: &mut Findings) {
+    let at = |part: f64| sorted_ms[((sorted_ms.len() - 1) as f64 * part) as usize];
+    let (p50, p99, max) = (at(0.5), at(0.99), at(1.0));
+    let failover = p50 * FSYNCS_OF_A_FAILOVER;
+    let text = format!(
+        "p50 {p50:.1}, p99 {p99:.1}, max {max:.1} ms; a failover waits for five: \
+         about {failover:.0} ms"
+    );
+    let limit = config.timings.fsync_handover_ms;
+    if max > limit as f64 {
+        let text = format!("{text}; a leader whose fsync takes {limit} ms hands over");
+        findings.problem("fsync", text, "use a faster disk, or one that only this node uses");
+    } else if p99 > FSYNC_SLOW_MS {
+        findings.warn("fsync", text, "an SSD takes 1 to 5 ms: see what else uses this disk");
+    } else {
+        findings.ok("fsync", text);
+    }
+}
+
+/// Measures fsyncs of a temporary file in `folder`. Returns the times in milliseconds, the shortest
+/// first.
+fn time_fsyncs(folder: &Path) -> io::Result<Vec<f64>> {
+    let mut file: File = tempfile::tempfile_in(folder)?;
+    let bytes = [0x5a; FSYNC_BYTES];
+    let mut times = Vec::with_capacity(FSYNCS);
+    for _ in 0..FSYNCS {
+        file.write_all(&bytes)?;
+        let started = clock::now();
+        file.sync_data()?;
+        times.push(clock::millis(started.elapsed()));
+    }
+    times.sort_by(f64::total_cmp);
+    Ok(times)
+}
+
+/// Returns the id and the name of the process that listens on the port of `address`, or `None` if
+/// the system does not tell. Checks the process `first` before all others: a node and its
+/// supervisor share the client port, and the node should be named. Works only on Linux.
+fn holder(address: SocketAddr, first: Option<&str>) -> Option<(u32, String)> {
+    let mut inodes = BTreeSet::new();
+    for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
+        let text = fs::read_to_string(table).unwrap_or_default();
+        inodes.extend(listening(&text, address.port()));
+    }
+    if inodes.is_empty() {
+        return None;
+    }
+    let pids = fs::read_dir("/proc").ok()?.flatten();
+    let pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+    let first = first.and_then(|pid| pid.parse().ok());
+    let pid = first.into_iter().chain(pids).find(|pid| has_one_of(*pid, &inodes))?;
+    let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+    Some((pid, name.trim().to_owned()))
+}
+
+/// Returns the inodes of the sockets that listen on `port`. `table` has the format of
+/// `proc_net_tcp(5)`: the second column is the local address in hexadecimal, the fourth the state
+/// (0A: listening), the tenth the inode.
+fn listening(table: &str, port: u16) -> Vec<String> {
+    let socket = |line: &str| {
+        let columns: Vec<&str> = line.split_whitespace().collect();
+        let (_, local_port) = columns.get(1)?.rsplit_once(':')?;
+        let here = u16::from_str_radix(local_port, 16).ok()? == port;
+        (here && *columns.get(3)? == "0A").then(|| columns.get(9).map(ToString::to_string))?
+    };
+    table.lines().skip(1).filter_map(socket).collect()
+}
+
+fn has_one_of(pid: u32, inodes: &BTreeSet<String>) -> bool {
+    // The files of another user's process cannot be listed.
+    let Ok(files) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
+    files.flatten().filter_map(|file| fs::read_link(file.path()).ok()).any(|link| {
+        let link = link.to_string_lossy();
+        let inode = link.strip_prefix("socket:[").and_then(|rest| rest.strip_suffix(']'));
+        inode.is_some_and(|inode| inodes.contains(inode))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_listening_sockets_of_the_port_count() {
+        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
+   0: 0100007F:1F91 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 4711 1
+   1: 0100007F:1F91 0100007F:9C40 01 00000000:00000000 00:00000000 00000000  1000        0 4712 1
+   2: 0100007F:1F92 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 4713 1";
+        assert_eq!(listening(table, 8081), ["4711"]);
+        assert_eq!(listening(table, 9), [""; 0]);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_port_of_this_process_is_found() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let (pid, _) = holder(listener.local_addr().unwrap(), None).unwrap();
+        assert_eq!(pid, std::process::id());
+    }
+}

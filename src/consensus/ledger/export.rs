@@ -1,0 +1,410 @@
+//! Writes a whole ledger as a stream of bytes, and reads it back. The leader sends this stream to a
+//! follower that is too far behind to catch up from the log, and backups use the same format. Begin
+//! with [`export`] and [`Importer`].
+//!
+//! The format is JSON lines: a header with the ledger's state, one line for each record in the
+//! order of the chain, and a trailer with the number of records and a CRC-32 of all lines before
+//! it.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::apply::{LedgerState, put_record};
+use super::chain::{Head, head_at};
+use super::keys;
+use super::query::each_link;
+use crate::auth::ClusterSecret;
+use crate::host::store::{
+    Batch, Column, Durability, Reader, Store, StoreError, decode, encode, load,
+};
+#[cfg(sim)]
+use crate::sim::mutation::{self, Bug};
+
+/// How many bytes are collected before they are sent or written.
+#[cfg(not(sim))]
+const CHUNK_BYTES: usize = 256 * 1024;
+/// Simulated ledgers are small, but must also need several chunks.
+#[cfg(sim)]
+const CHUNK_BYTES: usize = 8 * 1024;
+
+const FORMAT: u32 = 1;
+
+/// The generation of the newest import, even if that import failed.
+const NEWEST_KEY: &[u8] = b"ledger/newest-generation";
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Header {
+    format: u32,
+    pub state: LedgerState,
+    /// In a backup, the sealed keys of invisible marks. `None` is a key that could not be sealed,
+    /// because the nodes have no secret.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mark_keys: Vec<Option<String>>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Trailer {
+    pub records: u64,
+    pub crc32: u32,
+}
+
+/// Returns true if this build can read the format.
+pub(super) fn is_known(header: &Header) -> bool {
+    header.format == FORMAT
+}
+
+/// Passes the ledger in `view` to `sink`, as a stream for another member. Stops when `sink` returns
+/// false.
+///
+/// # Errors
+/// The store failed, or the ledger is damaged.
+pub fn export(view: &dyn Reader, sink: &mut dyn FnMut(Vec<u8>) -> bool) -> Result<(), StoreError> {
+    let state = LedgerState::load(view)?;
+    send(view, &Header { format: FORMAT, state, mark_keys: Vec::new() }, sink)
+}
+
+/// Like [`export`], but for a client: `secret` seals the keys of marks. Without a secret, the keys
+/// are left out.
+///
+/// # Errors
+/// The store failed, or the ledger is damaged.
+pub fn back_up(
+    view: &dyn Reader,
+    secret: Option<&ClusterSecret>,
+    sink: &mut dyn FnMut(Vec<u8>) -> bool,
+) -> Result<(), StoreError> {
+    let mut state = LedgerState::load(view)?;
+    let keys = std::mem::take(&mut state.mark_keys);
+    let mark_keys = keys.iter().map(|key| secret.map(|secret| key.seal(secret))).collect();
+    send(view, &Header { format: FORMAT, state, mark_keys }, sink)
+}
+
+fn send(
+    view: &dyn Reader,
+    header: &Header,
+    sink: &mut dyn FnMut(Vec<u8>) -> bool,
+) -> Result<(), StoreError> {
+    let (generation, expected) = (header.state.generation, header.state.head);
+    let mut chunk = encode("a snapshot header", header)?;
+    chunk.push(b'\n');
+    let mut crc = crc32fast::Hasher::new();
+    let mut stopped = false;
+    let mut found = Head::default();
+    each_link(view, generation, &mut |head, json| {
+        found = head;
+        chunk.extend_from_slice(&json);
+        chunk.push(b'\n');
+        if chunk.len() >= CHUNK_BYTES {
+            crc.update(&chunk);
+            stopped = !sink(std::mem::take(&mut chunk));
+        }
+        if stopped { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    if stopped {
+        return Ok(());
+    }
+    if found != expected {
+        let cause = format!("it has {} of {} records", found.records, expected.records);
+        return Err(StoreError::corrupt("the ledger", cause));
+    }
+    crc.update(&chunk);
+    let trailer = Trailer { records: found.records, crc32: crc.finalize() };
+    chunk.extend_from_slice(&encode("a snapshot trailer", &trailer)?);
+    chunk.push(b'\n');
+    sink(chunk);
+    Ok(())
+}
+
+/// A ledger that is on this disk, complete and checked, but not yet the current one.
+#[derive(Debug)]
+pub struct Imported {
+    state: LedgerState,
+}
+
+impl Imported {
+    /// Returns the end of its chain of records.
+    pub fn head(&self) -> Head {
+        self.state.head
+    }
+
+    pub fn generation(&self) -> u32 {
+        self.state.generation
+    }
+
+    /// Checks that this ledger begins with all records of the current one. Ledgers only grow, so a
+    /// ledger with a missing or different record was forged.
+    ///
+    /// # Errors
+    /// This ledger was forged, or the store failed.
+    pub fn check(&self, reader: &dyn Reader) -> Result<(), StoreError> {
+        let own = LedgerState::load(reader)?.head;
+        if head_at(reader, self.state.generation, own.records)? == Some(own) {
+            return Ok(());
+        }
+        let cause = format!("it does not begin with the {} records of this node", own.records);
+        Err(StoreError::corrupt("a snapshot", cause))
+    }
+
+    /// Returns the changes that make this ledger the current one and delete the former one.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub fn install(self, reader: &dyn Reader) -> Result<Batch, StoreError> {
+        let (mut batch, state) = (Batch::default(), self.state);
+        let former = LedgerState::load(reader)?.generation;
+        state.save(&mut batch)?;
+        delete_generations(&mut batch, former, former + 1);
+        Ok(batch)
+    }
+}
+
+/// Loads a stream that [`export`] made. Each import has a new generation, so it can never change or
+/// delete the current ledger, or one that another import has loaded.
+pub struct Importer {
+    store: Arc<dyn Store>,
+    generation: u32,
+    header: Option<LedgerState>,
+    trailer: Option<Trailer>,
+    partial: Vec<u8>,
+    crc: crc32fast::Hasher,
+    /// The end of the chain of the records received so far.
+    head: Head,
+    batch: Batch,
+    batch_bytes: usize,
+}
+
+impl Importer {
+    /// Starts an import into a new generation.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub fn new(store: Arc<dyn Store>) -> Result<Self, StoreError> {
+        let newest = load(&*store, Column::Meta, NEWEST_KEY, "the newest generation")?.unwrap_or(0);
+        let current = LedgerState::load(&*store)?.generation;
+        let generation = current.max(newest) + 1;
+        let mut batch = Batch::default();
+        #[cfg(sim)]
+        let generation = if mutation::is(Bug::ReuseGeneration) {
+            delete_generations(&mut batch, current + 1, current + 2);
+            current + 1
+        } else {
+            generation
+        };
+        batch.put_json(Column::Meta, NEWEST_KEY, "the newest generation", &generation)?;
+        store.write(batch, Durability::Buffered)?;
+        Ok(Self {
+            store,
+            generation,
+            header: None,
+            trailer: None,
+            partial: Vec::new(),
+            crc: crc32fast::Hasher::new(),
+            head: Head::default(),
+            batch: Batch::default(),
+            batch_bytes: 0,
+        })
+    }
+
+    pub fn generation(&self) -> u32 {
+        self.generation
+    }
+
+    /// Processes the next bytes of the stream.
+    ///
+    /// # Errors
+    /// The store failed, or the bytes are not a snapshot in a format that this build knows.
+    pub fn push(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
+        let mut rest = bytes;
+        while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
+            self.partial.extend_from_slice(&rest[..=end]);
+            rest = &rest[end + 1..];
+            let line = std::mem::take(&mut self.partial);
+            self.line(&line)?;
+        }
+        self.partial.extend_from_slice(rest);
+        Ok(())
+    }
+
+    fn line(&mut self, line: &[u8]) -> Result<(), StoreError> {
+        if self.header.is_none() {
+            let header: Header = decode("a snapshot", line)?;
+            if header.format != FORMAT {
+                let cause = format!("format {} is not known here", header.format);
+                return Err(StoreError::corrupt("a snapshot", cause));
+            }
+            self.header = Some(header.state);
+        } else if let Ok(trailer) = serde_json::from_slice::<Trailer>(line) {
+            self.trailer = Some(trailer);
+            return Ok(());
+        } else {
+            let json = line.trim_ascii_end().to_vec();
+            let record = decode("a record", &json)?;
+            self.head = put_record(&mut self.batch, self.generation, self.head, &record, json);
+            self.batch_bytes += line.len();
+            if self.batch_bytes >= CHUNK_BYTES {
+                self.batch_bytes = 0;
+                self.store.write(std::mem::take(&mut self.batch), Durability::Buffered)?;
+            }
+        }
+        self.crc.update(line);
+        Ok(())
+    }
+
+    /// Checks that everything arrived.
+    ///
+    /// # Errors
+    /// The stream was cut short or damaged, or the store failed.
+    pub fn finish(self) -> Result<Imported, StoreError> {
+        let (Some(mut state), Some(trailer)) = (self.header, self.trailer) else {
+            return Err(StoreError::corrupt("a snapshot", "it was cut short"));
+        };
+        let crc32 = self.crc.finalize();
+        if trailer.crc32 != crc32 || trailer.records != self.head.records || state.head != self.head
+        {
+            return Err(StoreError::corrupt("a snapshot", "its checksum or its chain is wrong"));
+        }
+        state.generation = self.generation;
+        self.store.write(self.batch, Durability::Buffered)?;
+        Ok(Imported { state })
+    }
+}
+
+/// Deletes an imported ledger, unless it has become the current one.
+///
+/// # Errors
+/// The store failed.
+pub fn discard(store: &dyn Store, generation: u32) -> Result<(), StoreError> {
+    if LedgerState::load(store)?.generation == generation {
+        return Ok(());
+    }
+    let mut batch = Batch::default();
+    delete_generations(&mut batch, generation, generation + 1);
+    store.write(batch, Durability::Buffered)
+}
+
+/// Deletes the remains of imports that were interrupted by the end of the process. Call this only
+/// while no import runs.
+///
+/// # Errors
+/// The store failed.
+pub fn discard_unfinished(store: &dyn Store) -> Result<(), StoreError> {
+    let next = LedgerState::load(store)?.generation + 1;
+    let mut batch = Batch::default();
+    delete_generations(&mut batch, next, u32::MAX);
+    store.write(batch, Durability::Buffered)
+}
+
+fn delete_generations(batch: &mut Batch, from: u32, to: u32) {
+    batch.delete_range(Column::Ledger, keys::generation(from), keys::generation(to));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Command;
+    use super::super::apply::tests::{apply_all, record};
+    use super::super::query::Ledger;
+    use super::*;
+    use crate::host::store::MemoryStore;
+
+    fn filled(records: usize) -> MemoryStore {
+        let store = MemoryStore::default();
+        let put = |i| Command::Put { record: record(&format!("r{i:05}"), &format!("{i}")) };
+        apply_all(&store, (0..records).map(put).collect());
+        store
+    }
+
+    fn exported(store: &dyn Store) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        export(store, &mut |chunk| {
+            bytes.extend(chunk);
+            true
+        })
+        .unwrap();
+        bytes
+    }
+
+    #[test]
+    fn a_ledger_crosses_whole_whatever_the_chunks() {
+        let source = filled(3000);
+        let bytes = exported(&source);
+        for chunk_bytes in [1 << 20, 997] {
+            let target: Arc<dyn Store> = Arc::new(filled(5));
+            let mut importer = Importer::new(Arc::clone(&target)).unwrap();
+            for chunk in bytes.chunks(chunk_bytes) {
+                importer.push(chunk).unwrap();
+            }
+            let imported = importer.finish().unwrap();
+            let ledger = Ledger::new(Arc::clone(&target));
+            assert_eq!(ledger.page(None, 9000).unwrap().1, 5, "not current before the batch");
+            target.write(imported.install(&*target).unwrap(), Durability::Synced).unwrap();
+            let expected = Ledger::new(Arc::new(filled(3000))).page(None, 9000).unwrap();
+            assert_eq!(ledger.page(None, 9000).unwrap(), expected);
+        }
+    }
+
+    fn imported(store: &Arc<dyn Store>, bytes: &[u8]) -> Importer {
+        let mut importer = Importer::new(Arc::clone(store)).unwrap();
+        importer.push(bytes).unwrap();
+        importer
+    }
+
+    #[test]
+    fn an_import_leaves_the_ledger_alone_that_another_has_made() {
+        let bytes = exported(&filled(3000));
+        let store: Arc<dyn Store> = Arc::new(filled(5));
+        let first = imported(&store, &bytes).finish().unwrap();
+        // The second import begins before the first one is installed, and is discarded after that.
+        let second = imported(&store, &bytes[..bytes.len() / 2]);
+        store.write(first.install(&*store).unwrap(), Durability::Synced).unwrap();
+        discard(&*store, second.generation()).unwrap();
+        let expected = Ledger::new(Arc::new(filled(3000))).page(None, 9000).unwrap();
+        assert_eq!(Ledger::new(store).page(None, 9000).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_ledger_that_lacks_a_record_is_refused() {
+        let store: Arc<dyn Store> = Arc::new(filled(5));
+        for (records, complete) in [(4, false), (5, true), (9, true)] {
+            let sent = imported(&store, &exported(&filled(records))).finish().unwrap();
+            assert_eq!(sent.check(&*store).is_ok(), complete, "{records} records");
+        }
+    }
+
+    #[test]
+    fn only_the_current_ledger_outlives_a_start() {
+        let keys = |store: &dyn Store| {
+            let mut keys = 0;
+            let counted = store.scan(Column::Ledger, &[], &[u8::MAX], &mut |_, _| {
+                keys += 1;
+                ControlFlow::Continue(())
+            });
+            counted.unwrap();
+            keys
+        };
+        let store: Arc<dyn Store> = Arc::new(filled(5));
+        let expected = keys(&*store);
+        drop(imported(&store, &exported(&filled(3000))));
+        assert!(keys(&*store) > expected);
+        discard_unfinished(&*store).unwrap();
+        assert_eq!(keys(&*store), expected);
+    }
+
+    #[test]
+    fn a_cut_or_changed_stream_is_refused() {
+        let bytes = exported(&filled(50));
+        let import = |bytes: &[u8]| {
+            let mut importer = Importer::new(Arc::new(MemoryStore::default())).unwrap();
+            importer.push(bytes).and_then(|()| importer.finish().map(drop))
+        };
+        assert!(import(&bytes).is_ok());
+        for end in (0..bytes.len()).step_by(131) {
+            assert!(import(&bytes[..end]).is_err(), "cut at {end}");
+        }
+        let mut changed = bytes.clone();
+        let digit = changed.iter().rposition(|b| *b == b'3').unwrap();
+        changed[digit] = b'4';
+        assert!(import(&changed).is_err());
+    }
+}

@@ -1,0 +1,137 @@
+//! Checks that acknowledged entries are on stable storage: when an entry is acknowledged, a
+//! majority of the voters must have it on disk, even after a power cut. While the voters change, a
+//! majority of both the old and the new voters must have it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use serde::Deserialize;
+use serde_json::Value;
+use stegcluster::consensus::ledger::query::Ledger;
+use stegcluster::host::store::{Column, MemoryStore, Reader as _};
+use stegcluster::ident::{ClusterUuid, RaftId};
+use stegcluster::sim::hooks::Acknowledged;
+
+use crate::disk::SimStore;
+
+/// The disk of every member that ever existed. A member that lost its disk still has an entry here.
+#[derive(Default)]
+pub struct Stable {
+    disks: BTreeMap<(ClusterUuid, RaftId), Arc<SimStore>>,
+    /// Number of acknowledged entries that were checked.
+    pub looked_for: u32,
+}
+
+type Voters = BTreeSet<u64>;
+
+impl Stable {
+    /// Notes that `disk` belongs to member `me`.
+    pub fn belongs(&mut self, cluster: ClusterUuid, me: RaftId, disk: &Arc<SimStore>) {
+        self.disks.entry((cluster, me)).or_insert_with(|| Arc::clone(disk));
+    }
+
+    /// Returns true if the member has any log entry, or a ledger from a snapshot.
+    pub fn has_any(&self, cluster: ClusterUuid, member: RaftId) -> bool {
+        let Some(disk) = self.disks.get(&(cluster, member)) else { return false };
+        let disk = disk.contents();
+        let mut has_entry = false;
+        let (from, to) = (0_u64.to_be_bytes(), u64::MAX.to_be_bytes());
+        let scanned = disk.scan(Column::Log, &from, &to, &mut |_, _| {
+            has_entry = true;
+            ControlFlow::Break(())
+        });
+        scanned.unwrap();
+        has_entry || applied(disk)["applied"]["index"].is_u64()
+    }
+
+    /// Checks that a majority of each set of voters has stored `entry`, which `leader`
+    /// acknowledges. Returns the problem, if there is one.
+    pub fn acknowledged(
+        &mut self,
+        cluster: ClusterUuid,
+        leader: RaftId,
+        sets: &[Voters],
+        entry: &Acknowledged,
+    ) -> Option<String> {
+        self.looked_for += 1;
+        let holds = |voter: &u64| {
+            let disk = self.disks.get(&(cluster, RaftId(*voter)));
+            disk.is_some_and(|disk| has(disk, entry))
+        };
+        let agreed = |sets: &[Voters]| {
+            sets.iter().all(|set| set.iter().filter(|voter| holds(voter)).count() > set.len() / 2)
+        };
+        if agreed(sets) {
+            return None;
+        }
+        // The voters may have changed since the entry was committed, so try the earlier sets too.
+        let disk = self.disks.get(&(cluster, leader))?;
+        if memberships(disk.contents()).iter().any(|sets| agreed(sets)) {
+            return None;
+        }
+        let all: Voters = sets.iter().flatten().copied().collect();
+        let have: Vec<_> = all.iter().filter(|voter| holds(voter)).collect();
+        let what = entry.record.as_ref().map_or_else(|| "an entry".into(), ToString::to_string);
+        Some(format!(
+            "{what} was acknowledged (entry {}), and is on stable storage at only {have:?} of the \
+             voters {sets:?}",
+            entry.at
+        ))
+    }
+}
+
+/// The part of a log entry that the checks need.
+#[derive(Deserialize)]
+struct Entry {
+    log_id: LogId,
+}
+
+#[derive(Deserialize)]
+struct LogId {
+    /// The leader's term.
+    leader_id: u64,
+}
+
+/// Returns true if the entry, or its record, would still be on this disk after a power cut.
+fn has(disk: &SimStore, entry: &Acknowledged) -> bool {
+    let key = entry.at.index.to_be_bytes();
+    let found = disk.contents().read_stable(|stable| stable.get(Column::Log, &key).unwrap());
+    if let Some(json) = found {
+        let found: Entry = serde_json::from_slice(&json).unwrap();
+        return found.log_id.leader_id == entry.at.term;
+    }
+    // The log may already be compacted, so look in the ledger.
+    let stable = disk.contents().stable();
+    match &entry.record {
+        Some(id) => Ledger::new(Arc::new(stable)).get(id).unwrap().is_some(),
+        None => applied(&stable)["applied"]["index"].as_u64() >= Some(entry.at.index),
+    }
+}
+
+fn applied(store: &MemoryStore) -> Value {
+    let json = store.get(Column::Meta, b"raft/applied").unwrap();
+    json.map_or(Value::Null, |json| serde_json::from_slice(&json).unwrap())
+}
+
+/// Returns every set of voters that the node's log still contains.
+fn memberships(store: &MemoryStore) -> Vec<Vec<Voters>> {
+    let mut found = Vec::new();
+    let mut add = |membership: &Value| {
+        if let Ok(sets) = serde_json::from_value(membership["configs"].clone()) {
+            found.push(sets);
+        }
+    };
+    let (from, to) = (0_u64.to_be_bytes(), u64::MAX.to_be_bytes());
+    let scanned = store.scan(Column::Log, &from, &to, &mut |_, json| {
+        let entry: Value = serde_json::from_slice(json).unwrap();
+        add(&entry["payload"]["Membership"]);
+        ControlFlow::Continue(())
+    });
+    scanned.unwrap();
+    if let Some(json) = store.get(Column::Meta, b"raft/applied").unwrap() {
+        let position: Value = serde_json::from_slice(&json).unwrap();
+        add(&position["membership"]["membership"]);
+    }
+    found
+}

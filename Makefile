@@ -14,14 +14,14 @@ BUILT := $(TARGET_DIR)/$(STATIC_TARGET)/release
 STATIC := $(BUILT)/stegcluster
 FUZZ_TARGETS := $(patsubst fuzz/fuzz_targets/%.rs,%,$(wildcard fuzz/fuzz_targets/*.rs))
 FUZZ := PATH="$(BUILD_PATH)" RUSTFLAGS= cargo +nightly fuzz run
-# The folder in which tools for checks and releases are compiled, so that this happens only once.
+# The directory in which tools for checks and releases are compiled, so that this happens only once.
 TOOLS_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/stegcluster/tools
 
 VERSION := $(shell sed -n 's/^version *= *"\(.*\)"/\1/p' Cargo.toml | head -n 1)
-# The output folder of `make release`.
+# The output directory of `make release`.
 DIST := $(TARGET_DIR)/dist
 
-.PHONY: bench-marks deb rpm test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz pictures clean setup cargo-deny
+.PHONY: bench-watermark deb rpm test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny
 
 help: ## Show this list (the default)
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 18
@@ -35,22 +35,22 @@ demo: setup ## Build, then kill the leader of a local cluster five times under l
 
 # To use another binary: make drill-all STEGCLUSTER=target/debug/stegcluster
 STEGCLUSTER ?= $(TARGET_DIR)/release/stegcluster
-DRILL_FOLDER ?= $(TARGET_DIR)/drill
+DRILL_DIR ?= $(TARGET_DIR)/drill
 
 drill-all: $(STEGCLUSTER) ## Inject each fault 5 times, with 3 and 5 nodes; reports in target/drill
-	@mkdir -p $(DRILL_FOLDER)
+	@mkdir -p $(DRILL_DIR)
 	@set -e; for nodes in 3 5; do \
 	  $(STEGCLUSTER) failover-drill --local $$nodes --faults all --rounds 5 \
-	    --slo 'lost<=0,duplicated<=0,spurious_elections<=0' --evidence $(DRILL_FOLDER) \
-	    --json $(DRILL_FOLDER)/drill-$$nodes.json --plot $(DRILL_FOLDER)/drill-$$nodes.svg \
-	    --html $(DRILL_FOLDER)/drill-$$nodes.html; \
-	done; echo "reports: $(DRILL_FOLDER)"
+	    --slo 'lost<=0,duplicated<=0,spurious_elections<=0' --evidence $(DRILL_DIR) \
+	    --json $(DRILL_DIR)/drill-$$nodes.json --plot $(DRILL_DIR)/drill-$$nodes.svg \
+	    --html $(DRILL_DIR)/drill-$$nodes.html; \
+	done; echo "reports: $(DRILL_DIR)"
 
 $(TARGET_DIR)/release/stegcluster:
 	$(MAKE) build
 
 # The modules of tests/cluster that `make test` runs. `make test-slow` runs all others.
-MAIN_CLUSTER_TESTS := failover:: bootstrap:: leader_transfer:: watermarks:: stego:: single_node:: solo:: tokens::
+MAIN_CLUSTER_TESTS := bootstrap:: failover:: leader_transfer:: single_node:: solo:: stego:: tokens:: watermarks::
 
 test: setup ## Run the everyday tests: units, commands, real clusters, 50 simulated clusters
 	@./tests/python.sh $(TARGET_DIR)/tmp/reader tests/it/reader.txt || echo 'docs/read_stego.py will not be tested'
@@ -74,7 +74,7 @@ test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 20
 	./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster
 	@echo "test-slow 4/5: clients without retries"
 	./tests/e2e/outside/run.py $(TARGET_DIR)/debug/stegcluster
-	@echo "test-slow 5/5: simulation scenarios, planted bugs and 2000 seeds"
+	@echo "test-slow 5/5: simulation scenarios, mutation tests and 2000 seeds"
 	$(SIM)
 
 browser-test: ## Test the dashboard with three real nodes; skipped if there is no Chromium
@@ -82,15 +82,15 @@ browser-test: ## Test the dashboard with three real nodes; skipped if there is n
 	$(CARGO) build --locked
 	./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster
 
-api-test: setup ## Check every answer of a node against openapi.json (schemathesis, by pip)
+api-test: setup ## Check every response of a node against openapi.json (schemathesis, by pip)
 	$(CARGO) build --locked
 	STEGCLUSTER_API_TEST=must ./tests/e2e/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
 
-bench-marks: $(STEGCLUSTER) ## Mark, attack and trace photographs (PHOTOS=FOLDER): the table in docs/TRACING.md
-	./tests/python.sh $(TARGET_DIR)/tmp/marks benches/system/watermark/requirements.txt
-	STEGCLUSTER=$(abspath $(STEGCLUSTER)) $(TARGET_DIR)/tmp/marks/bin/python benches/system/watermark/run.py --photos $(or $(PHOTOS),$(error PHOTOS=FOLDER names a folder of photographs))
+bench-watermark: $(STEGCLUSTER) ## Mark, attack and trace photos (PHOTOS=DIR): the table in docs/TRACING.md
+	./tests/python.sh $(TARGET_DIR)/tmp/watermark benches/system/watermark/requirements.txt
+	STEGCLUSTER=$(abspath $(STEGCLUSTER)) $(TARGET_DIR)/tmp/watermark/bin/python benches/system/watermark/run.py --photos $(or $(PHOTOS),$(error PHOTOS=DIR names a directory of photos))
 
-outside-test: $(STEGCLUSTER) ## Test 3 nodes with ordinary clients; PHOTOS=FOLDER for own covers
+outside-test: $(STEGCLUSTER) ## Test 3 nodes with ordinary clients; PHOTOS=DIR for own covers
 	./tests/e2e/outside/run.py $(STEGCLUSTER) $(if $(PHOTOS),--photos $(PHOTOS)) --requests 200
 
 overload: $(STEGCLUSTER) ## Send 3 nodes 10 times the load they can handle, for OVERLOAD_MINUTES (5)
@@ -129,7 +129,7 @@ build: setup ## Build target/release/stegcluster
 	$(CARGO) build --locked --release
 
 # `make static` sets RUSTFLAGS, which replaces the flags in .cargo/config.toml. So it names the
-# processor again.
+# CPU again.
 #
 # REMAP removes the paths of this machine from the messages of panics. C and C++ code needs no such
 # flag, because it is compiled with relative paths.
@@ -138,11 +138,11 @@ build: setup ## Build target/release/stegcluster
 # - icf=all: functions with the same machine code are stored once. This is safe, because no code
 #   here compares the addresses of functions.
 # - pack-relative-relocs: stores relocations in a compact form. Needs glibc 2.36.
-# - inline-threshold: LLVM copies fewer functions into their callers than with its default of 225.
+# - inline-threshold: LLVM inlines fewer functions than with its default of 225.
 #   This saves a ninth of the code, and is no slower. But 40 would slow down SHA-256.
-CARGO_FOLDER := $(or $(CARGO_HOME),$(HOME)/.cargo)
+CARGO_DIR := $(or $(CARGO_HOME),$(HOME)/.cargo)
 REMAP := --remap-path-prefix=$(CURDIR)=/stegcluster --remap-path-prefix=$(abspath $(TARGET_DIR))=/target \
-  --remap-path-prefix=$(CARGO_FOLDER)=/cargo
+  --remap-path-prefix=$(CARGO_DIR)=/cargo
 SMALLER := -C link-arg=-Wl,--icf=all -C link-arg=-Wl,-z,pack-relative-relocs \
   -C llvm-args=-inline-threshold=75
 
@@ -153,14 +153,14 @@ static: ## Build one fully static binary for x86-64 Linux
 	@ldd $(STATIC) 2>&1 | grep -Eq 'statically linked|not a dynamic executable' \
 	  || { echo "$(STATIC) is not static:"; ldd $(STATIC); exit 1; }
 	@$(STATIC) --version >/dev/null
-	@for folder in "$(CURDIR)/" "$(abspath $(TARGET_DIR))/" "$(CARGO_FOLDER)/"; do \
-	  ! grep -qF "$$folder" $(STATIC) || { echo "$(STATIC) names $$folder"; exit 1; }; done
+	@for dir in "$(CURDIR)/" "$(abspath $(TARGET_DIR))/" "$(CARGO_DIR)/"; do \
+	  ! grep -qF "$$dir" $(STATIC) || { echo "$(STATIC) names $$dir"; exit 1; }; done
 	@echo "$(STATIC): statically linked, $$(wc -c < $(STATIC)) bytes"
 
 release: static cargo-tools ## Build everything for a release: binary, packages, archive, checksums
 	PATH="$(BUILD_PATH)" ./packaging/release.sh "$(BUILT)" "$(DIST)"
 
-reproducible: static ## Build the static binary again in another folder, and compare the bytes
+reproducible: static ## Build the static binary again in another directory, and compare the bytes
 	./packaging/reproducible.sh $(STATIC) $(TARGET_DIR)/reproducible
 
 deb: release ## Build a release, with the Debian package target/dist/stegcluster_*.deb
@@ -183,10 +183,10 @@ check: setup cargo-deny ## Check formatting, lints, alert rules, and the license
 audit: setup cargo-deny ## Look for known vulnerabilities of dependencies; needs the network
 	$(CARGO) deny check advisories
 
-bench-codec: setup ## Measure the codec on a photograph of 1920x1080
+bench-codec: setup ## Measure the codec on a photo of 1920x1080
 	$(CARGO) bench --locked --bench codec
 
-fuzz: ## Fuzz all parsers of outside data, each for FUZZ_SECONDS (60); needs a nightly Rust
+fuzz: ## Fuzz all parsers of untrusted input, each for FUZZ_SECONDS (60); needs a nightly Rust
 	@for target in $(FUZZ_TARGETS); do mkdir -p fuzz/corpus/$$target && \
 	  $(FUZZ) $$target fuzz/corpus/$$target fuzz/seeds/$$target -- \
 	  -max_total_time=$(or $(FUZZ_SECONDS),60) -max_len=4096 -timeout=10 || exit 1; done
@@ -197,11 +197,11 @@ bench: $(STEGCLUSTER) ## Measure codec and cluster, and update docs/BENCHMARKS.m
 	benches/system/idle.py --stegcluster $(STEGCLUSTER)
 	benches/system/ledger.py --stegcluster $(STEGCLUSTER)
 
-pictures: $(STEGCLUSTER) ## Film docs/failover.gif again, with real nodes and Chromium
-	./tests/python.sh $(TARGET_DIR)/tmp/pictures packaging/pictures.txt
-	$(TARGET_DIR)/tmp/pictures/bin/python packaging/pictures.py $(STEGCLUSTER)
+screencast: $(STEGCLUSTER) ## Record docs/failover.gif again, with real nodes and Chromium
+	./tests/python.sh $(TARGET_DIR)/tmp/screencast packaging/screencast.txt
+	$(TARGET_DIR)/tmp/screencast/bin/python packaging/screencast.py $(STEGCLUSTER)
 
-clean: ## Remove what was built here
+clean: ## Remove the build output
 	$(CARGO) clean
 
 setup:

@@ -1,9 +1,8 @@
-//! Measures the codec with a photograph of 1920x1080 pixels, 8-bit RGB, as a PNG.
+//! Benchmarks the codec on a 1920x1080 photo, stored as an 8-bit RGB PNG.
 //!
-//! Run it with `make bench-codec`. `plain` is the baseline: a few lines with the crate `image` that
-//! decode, change bits and encode. `new` embeds into a cover for the first time, `cached` into a
-//! known one. `growth` shows how the time depends on the size of the secret and of the cover.
-//! `steps` measures the libraries that the codec uses. The results are in docs/BENCHMARKS.md.
+//! Run it with `make bench-codec`. `baseline` is a naive LSB embed with the `image` crate. `new`
+//! uses an uncached cover, `cached` a cached one. `growth` varies the size of the secret and of the
+//! cover. `steps` measures the underlying libraries. The results are in docs/BENCHMARKS.md.
 
 use std::hint::black_box;
 use std::io::Cursor;
@@ -15,16 +14,16 @@ use criterion::{BenchmarkId, Criterion, Throughput, criterion_group};
 use image::{ImageFormat, RgbImage, imageops};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
-use stegcluster::api::codec::WantedFormat;
+use stegcluster::api::codec::OutputFormat;
 use stegcluster::clock;
-use stegcluster::imaging::cache::Covers;
+use stegcluster::imaging::cache::CoverCache;
 use stegcluster::imaging::decode::CoverFile;
 use stegcluster::imaging::metadata::Metadata;
 use stegcluster::imaging::synthetic::dataset;
 use stegcluster::record::Method;
 use stegcluster::stego::{Codec, EmbedParams, Passphrase, capacity};
 
-/// The same allocator as in the product, because it affects the results.
+/// Uses the binary's allocator, because the allocator affects the results.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -38,15 +37,15 @@ fn secret(bytes: usize) -> Vec<u8> {
 }
 
 /// The pixels of a JPEG in the repository. assets/SOURCES.md names its origin.
-static PHOTOGRAPH: LazyLock<RgbImage> = LazyLock::new(|| {
+static PHOTO: LazyLock<RgbImage> = LazyLock::new(|| {
     let jpeg = include_bytes!("../assets/dandelions.jpg");
     image::load_from_memory(jpeg).expect("it is a JPEG").into_rgb8()
 });
-static COVER: LazyLock<Vec<u8>> = LazyLock::new(|| png_of(&PHOTOGRAPH));
+static COVER: LazyLock<Vec<u8>> = LazyLock::new(|| encode_png(&PHOTO));
 
-fn png_of(picture: &RgbImage) -> Vec<u8> {
+fn encode_png(image: &RgbImage) -> Vec<u8> {
     let mut file = Cursor::new(Vec::new());
-    picture.write_to(&mut file, ImageFormat::Png).expect("memory takes every write");
+    image.write_to(&mut file, ImageFormat::Png).expect("writing to a Vec cannot fail");
     file.into_inner()
 }
 
@@ -57,7 +56,7 @@ fn params<'a>(cover: CoverFile<'a>, secret: &'a [u8]) -> EmbedParams<'a> {
         secret,
         passphrase: None,
         method: Some(Method::Lsb),
-        format: WantedFormat::Auto,
+        format: OutputFormat::Auto,
         bits: None,
         seed: b"bench",
         metadata: Metadata::Drop,
@@ -67,49 +66,52 @@ fn params<'a>(cover: CoverFile<'a>, secret: &'a [u8]) -> EmbedParams<'a> {
 }
 
 /// Decodes, changes bits and encodes: the baseline for the codec.
-fn plain_embed(cover: &[u8], secret: &[u8]) -> Vec<u8> {
-    let mut picture = image::load_from_memory(cover).expect("the cover is a PNG").into_rgb8();
-    for (at, sample) in picture.iter_mut().take(secret.len() * 8).enumerate() {
-        *sample = *sample & !1 | secret[at / 8] >> (7 - at % 8) & 1;
+fn baseline_embed(cover: &[u8], secret: &[u8]) -> Vec<u8> {
+    let mut image = image::load_from_memory(cover).expect("the cover is a PNG").into_rgb8();
+    for (i, sample) in image.iter_mut().take(secret.len() * 8).enumerate() {
+        *sample = *sample & !1 | secret[i / 8] >> (7 - i % 8) & 1;
     }
-    png_of(&picture)
+    encode_png(&image)
 }
 
-fn plain_extract(file: &[u8], bytes: usize) -> Vec<u8> {
-    let picture = image::load_from_memory(file).expect("it is a PNG").into_rgb8();
+fn baseline_extract(file: &[u8], bytes: usize) -> Vec<u8> {
+    let image = image::load_from_memory(file).expect("it is a PNG").into_rgb8();
     let bits = |samples: &[u8]| samples.iter().fold(0, |byte, sample| byte << 1 | sample & 1);
-    picture.as_raw().chunks_exact(8).take(bytes).map(bits).collect()
+    image.as_raw().chunks_exact(8).take(bytes).map(bits).collect()
 }
 
-fn whole(c: &mut Criterion) {
+fn end_to_end(c: &mut Criterion) {
     let secret = secret(SECRET_BYTES);
     let cover = CoverFile::new(&COVER);
-    let given = params(cover, &secret);
-    let (none, codec) = (Codec::new(Covers::new(0)), Codec::new(Covers::new(CACHE_BYTES)));
-    let stego = codec.embed(&given).expect("50 kB fit in the photograph").file;
+    let request = params(cover, &secret);
+    let (uncached, codec) =
+        (Codec::new(CoverCache::new(0)), Codec::new(CoverCache::new(CACHE_BYTES)));
+    let stego = codec.embed(&request).expect("50 kB fit in the photo").file;
     let mut group = c.benchmark_group("1080p, 50 kB");
-    group.bench_function("embed plain", |b| b.iter(|| plain_embed(black_box(&COVER), &secret)));
-    group.bench_function("embed new", |b| b.iter(|| none.embed(black_box(&given))));
-    group.bench_function("embed cached", |b| b.iter(|| codec.embed(black_box(&given))));
+    group.bench_function("embed baseline", |b| {
+        b.iter(|| baseline_embed(black_box(&COVER), &secret))
+    });
+    group.bench_function("embed new", |b| b.iter(|| uncached.embed(black_box(&request))));
+    group.bench_function("embed cached", |b| b.iter(|| codec.embed(black_box(&request))));
     group.throughput(Throughput::Elements(1));
     group.bench_function("embed cached, 2 threads", |b| {
         b.iter_custom(|rounds| {
-            let begun = clock::now();
+            let started = clock::now();
             thread::scope(|scope| {
                 for share in [rounds / 2, rounds - rounds / 2] {
-                    let (given, codec) = (&given, &codec);
+                    let (request, codec) = (&request, &codec);
                     scope.spawn(move || {
                         for _ in 0..share {
-                            black_box(codec.embed(black_box(given))).expect("it fits");
+                            black_box(codec.embed(black_box(request))).expect("it fits");
                         }
                     });
                 }
             });
-            clock::now() - begun
+            clock::now() - started
         });
     });
-    group.bench_function("extract plain", |b| {
-        b.iter(|| plain_extract(black_box(&stego), SECRET_BYTES));
+    group.bench_function("extract baseline", |b| {
+        b.iter(|| baseline_extract(black_box(&stego), SECRET_BYTES));
     });
     group.bench_function("extract", |b| b.iter(|| codec.extract(black_box(&stego), None)));
     group.bench_function("capacity", |b| {
@@ -121,9 +123,9 @@ fn whole(c: &mut Criterion) {
 /// Measures all methods with a passphrase. 25,920 bytes are 0.1 bit per pixel.
 fn methods(c: &mut Criterion) {
     let passphrase = Passphrase::new("correct horse".to_owned()).expect("13 bytes are allowed");
-    let codec = Codec::new(Covers::new(CACHE_BYTES));
+    let codec = Codec::new(CoverCache::new(CACHE_BYTES));
     let cover = CoverFile::new(&COVER);
-    let mut group = c.benchmark_group("1080p, sealed");
+    let mut group = c.benchmark_group("1080p, encrypted");
     for (method, bytes) in [
         (Method::Lsb, SECRET_BYTES),
         (Method::Spread, SECRET_BYTES),
@@ -134,32 +136,32 @@ fn methods(c: &mut Criterion) {
     ] {
         let secret = secret(bytes);
         let passphrase = Some(&passphrase);
-        let given = EmbedParams { passphrase, method: Some(method), ..params(cover, &secret) };
-        let stego = codec.embed(&given).expect("it fits").file;
+        let request = EmbedParams { passphrase, method: Some(method), ..params(cover, &secret) };
+        let stego = codec.embed(&request).expect("it fits").file;
         group.bench_function(format!("embed {method}, {bytes} B, cached"), |b| {
-            b.iter(|| codec.embed(black_box(&given)));
+            b.iter(|| codec.embed(black_box(&request)));
         });
         group.bench_function(format!("extract {method}, {bytes} B"), |b| {
             b.iter(|| codec.extract(black_box(&stego), passphrase));
         });
     }
     let secret = secret(25_920);
-    let given = EmbedParams { method: Some(Method::Adaptive), ..params(cover, &secret) };
-    let none = Codec::new(Covers::new(0));
-    group.bench_function("embed adaptive, 25920 B, new, open", |b| {
-        b.iter(|| none.embed(black_box(&given)));
+    let request = EmbedParams { method: Some(Method::Adaptive), ..params(cover, &secret) };
+    let uncached = Codec::new(CoverCache::new(0));
+    group.bench_function("embed adaptive, 25920 B, new, no passphrase", |b| {
+        b.iter(|| uncached.embed(black_box(&request)));
     });
     group.finish();
 }
 
-fn growth(c: &mut Criterion) {
-    let codec = Codec::new(Covers::new(CACHE_BYTES));
+fn scaling(c: &mut Criterion) {
+    let codec = Codec::new(CoverCache::new(CACHE_BYTES));
     let mut group = c.benchmark_group("growth, secret in bytes, 1080p");
     for bytes in [100, 1_000, 10_000, 50_000, 100_000, 200_000, 400_000, 700_000] {
         let secret = secret(bytes);
-        let given = params(CoverFile::new(&COVER), &secret);
+        let request = params(CoverFile::new(&COVER), &secret);
         group.bench_function(BenchmarkId::from_parameter(bytes), |b| {
-            b.iter(|| codec.embed(black_box(&given)));
+            b.iter(|| codec.embed(black_box(&request)));
         });
     }
     group.finish();
@@ -168,16 +170,16 @@ fn growth(c: &mut Criterion) {
     let mut group = c.benchmark_group("growth, cover, 50 kB");
     for (width, height) in [(640, 360), (1280, 720), (1920, 1080), (3840, 2160), (7680, 4320)] {
         let filter = imageops::FilterType::CatmullRom;
-        let cover = png_of(&imageops::resize(&*PHOTOGRAPH, width, height, filter));
-        let given = params(CoverFile::new(&cover), &secret);
+        let cover = encode_png(&imageops::resize(&*PHOTO, width, height, filter));
+        let request = params(CoverFile::new(&cover), &secret);
         group.bench_function(BenchmarkId::new("cached", format!("{width}x{height}")), |b| {
-            b.iter(|| codec.embed(black_box(&given)));
+            b.iter(|| codec.embed(black_box(&request)));
         });
-        let none = Codec::new(Covers::new(0));
+        let uncached = Codec::new(CoverCache::new(0));
         group.bench_function(BenchmarkId::new("new", format!("{width}x{height}")), |b| {
-            b.iter(|| none.embed(black_box(&given)));
+            b.iter(|| uncached.embed(black_box(&request)));
         });
-        let stego = codec.embed(&given).expect("50 kB fit").file;
+        let stego = codec.embed(&request).expect("50 kB fit").file;
         group.bench_function(BenchmarkId::new("extract", format!("{width}x{height}")), |b| {
             b.iter(|| codec.extract(black_box(&stego), None));
         });
@@ -187,10 +189,10 @@ fn growth(c: &mut Criterion) {
 
 fn steps(c: &mut Criterion) {
     let mut group = c.benchmark_group("steps");
-    let raster = PHOTOGRAPH.as_raw();
+    let raster = PHOTO.as_raw();
     group.bench_function("decode 1080p, png", |b| b.iter(|| decode(black_box(&COVER))));
     group.bench_function("encode 1080p, png Fast", |b| b.iter(|| encode_fast(black_box(raster))));
-    group.bench_function("make dataset picture 9, 1024x768", |b| b.iter(|| dataset(black_box(9))));
+    group.bench_function("make dataset image 9, 1024x768", |b| b.iter(|| dataset(black_box(9))));
     group.finish();
 }
 
@@ -198,7 +200,7 @@ fn decode(file: &[u8]) -> Vec<u8> {
     let mut reader = png::Decoder::new(Cursor::new(file)).read_info().expect("it is a PNG");
     let size = reader.output_buffer_size().expect("it is small");
     let mut raster = vec![0; size];
-    reader.next_frame(&mut raster).expect("it is whole");
+    reader.next_frame(&mut raster).expect("the PNG is complete");
     raster
 }
 
@@ -208,18 +210,18 @@ fn encode_fast(raster: &[u8]) -> Vec<u8> {
     encoder.set_color(png::ColorType::Rgb);
     encoder.set_depth(png::BitDepth::Eight);
     encoder.set_compression(png::Compression::Fast);
-    let mut writer = encoder.write_header().expect("memory takes every write");
+    let mut writer = encoder.write_header().expect("writing to a Vec cannot fail");
     writer.write_image_data(raster).expect("the raster is 1920x1080 RGB");
-    writer.finish().expect("memory takes every write");
+    writer.finish().expect("writing to a Vec cannot fail");
     file
 }
 
-/// Compares the size of a stego image with what the crate `png` makes of the same samples.
-#[expect(clippy::print_stdout, reason = "this is the bench's answer")]
+/// Compares the size of a stego image with the `png` crate's output for the same samples.
+#[expect(clippy::print_stdout, reason = "prints the benchmark's result")]
 fn sizes() {
     let secret = secret(SECRET_BYTES);
-    let given = params(CoverFile::new(&COVER), &secret);
-    let stego = Codec::new(Covers::new(0)).embed(&given).expect("50 kB fit").file;
+    let request = params(CoverFile::new(&COVER), &secret);
+    let stego = Codec::new(CoverCache::new(0)).embed(&request).expect("50 kB fit").file;
     let fast = encode_fast(&decode(&stego)).len();
     let ratio = stego.len() as f64 / fast as f64;
     println!("size: {} bytes; png Fast of the same samples: {fast}; ratio {ratio:.3}", stego.len());
@@ -231,7 +233,7 @@ criterion_group! {
         .warm_up_time(Duration::from_millis(500))
         .measurement_time(Duration::from_secs(2))
         .sample_size(20);
-    targets = whole, methods, growth, steps
+    targets = end_to_end, methods, scaling, steps
 }
 
 fn main() {

@@ -1,4 +1,4 @@
-"""Reads the brightness of a baseline or progressive JPEG as whole numbers, without decoding it to
+"""Reads the luma DCT coefficients of a baseline or progressive JPEG, without decoding it to
 pixels. `read_stego.py` needs it. ITU-T T.81 describes the format.
 
 A JPEG consists of blocks of 8 x 8 samples, each stored as 64 coefficients. Here coefficient `i` of
@@ -25,7 +25,7 @@ class Jpeg:
 
     def __init__(self, data):
         steps, codes, restart_interval, at = {}, {}, 0, 2
-        while data[at + 1] != 0xD9:  # end of the picture
+        while data[at + 1] != 0xD9:  # end of the image
             marker, size = struct.unpack(">xBH", data[at : at + 4])
             part = data[at + 4 : at + 2 + size]
             at += 2 + size
@@ -60,36 +60,36 @@ class Jpeg:
         """A scan of a baseline file has whole coefficients. A progressive file has some of the
         coefficients in each scan, or one more bit of them."""
         parts = [self.components[name] for name in head[1:-3:2]]
-        mean_codes = [codes.get(tables // 16) for tables in head[2:-3:2]]
-        other_codes = [codes.get(16 + tables % 16) for tables in head[2:-3:2]]
-        first, last, adds_bit, shift = head[-3], head[-2], head[-1] >= 16, head[-1] % 16
+        dc_codes = [codes.get(tables // 16) for tables in head[2:-3:2]]
+        ac_codes = [codes.get(16 + tables % 16) for tables in head[2:-3:2]]
+        first, last, refines, shift = head[-3], head[-2], head[-1] >= 16, head[-1] % 16
 
-        # A component has `down` x `across` blocks in each area of the picture. A scan goes from
-        # area to area. A scan of only one component goes from block to block.
+        # A component has `down` x `across` blocks in each MCU. An interleaved scan codes whole
+        # MCUs. In a single-component scan, an MCU is one block.
         down = max(part.down for part in self.components.values())
         across = max(part.across for part in self.components.values())
         shapes = [(part.down, part.across) for part in parts]
         if len(parts) == 1:
             down, across, shapes = down / parts[0].down, across / parts[0].across, [(1, 1)]
         rows, columns = int(-(-self.height // (8 * down))), int(-(-self.width // (8 * across)))
-        areas = [(row, column) for row in range(rows) for column in range(columns)]
+        mcus = [(row, column) for row in range(rows) for column in range(columns)]
 
-        interval = restart_interval or len(areas)
+        interval = restart_interval or len(mcus)
         for number, piece in enumerate(re.split(rb"\xff[\xd0-\xd7]", data)):
-            bits = Bits(piece.replace(b"\xff\0", b"\xff"))
-            means, skip = [0] * len(parts), 0
-            for row, column in areas[number * interval : (number + 1) * interval]:
+            bits = BitReader(piece.replace(b"\xff\0", b"\xff"))
+            dc, skip = [0] * len(parts), 0
+            for row, column in mcus[number * interval : (number + 1) * interval]:
                 for at, (high, wide) in enumerate(shapes):
                     for i in range(high * wide):
                         block = parts[at].block(row * high + i // wide, column * wide + i % wide)
-                        if first == 0 and adds_bit:
+                        if first == 0 and refines:
                             block[0] |= bits.number(1) << shift
                         elif first == 0:
-                            means[at] += bits.signed(bits.symbol(mean_codes[at]))
-                            block[0] = means[at] << shift
+                            dc[at] += bits.signed(bits.symbol(dc_codes[at]))
+                            block[0] = dc[at] << shift
                         if last > 0:
                             band = ZIGZAG[max(first, 1) : last + 1]
-                            skip = read_band(bits, block, band, other_codes[at], shift, skip)
+                            skip = read_band(bits, block, band, ac_codes[at], shift, skip)
 
 
 class Component:
@@ -103,13 +103,13 @@ class Component:
 
 
 def read_band(bits, block, band, codes, shift, skip):
-    """Reads some coefficients of a block. `skip` is the number of blocks, from this one on, in
-    which no more coefficients appear. Returns `skip` for the next block."""
+    """Decodes one spectral band of a block. `skip` is the remaining end-of-band run,
+    including this block. Returns `skip` for the next block."""
     rest = band[::-1]
     while rest:
         zeros, new = 64, 0
         if not skip:
-            # So many coefficients stay 0. The next one gets a number of `size` bits.
+            # A symbol is a zero run and the bit size of the next coefficient.
             zeros, size = divmod(bits.symbol(codes), 16)
             if size == 0 and zeros < 15:
                 skip, zeros = (1 << zeros) + bits.number(zeros), 64
@@ -117,7 +117,7 @@ def read_band(bits, block, band, codes, shift, skip):
         while rest:
             i = rest.pop()
             if block[i]:
-                # An earlier scan had the higher bits.
+                # A correction bit refines a coefficient from an earlier scan.
                 block[i] += (bits.number(1) << shift) * (1 if block[i] > 0 else -1)
             elif zeros:
                 zeros -= 1
@@ -127,7 +127,7 @@ def read_band(bits, block, band, codes, shift, skip):
     return max(skip - 1, 0)
 
 
-class Bits:
+class BitReader:
     def __init__(self, data):
         self.text, self.at = bin(int.from_bytes(b"\1" + data, "big"))[3:], 0
 
@@ -146,7 +146,7 @@ class Bits:
             if symbol is not None:
                 self.at = end
                 return symbol
-        raise ValueError("the JPEG is damaged")
+        raise ValueError("the JPEG is corrupt")
 
 
 def huffman(counts, symbols):

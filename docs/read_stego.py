@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""Gets the secret out of a stego image, written from docs/FORMAT.md alone.
+"""Extracts the secret from a stego image. Written only from docs/FORMAT.md.
 
     pip install numpy pypng pycryptodome argon2-cffi
-    python3 docs/read_stego.py picture.png [PASSPHRASE_FILE] > secret
+    python3 docs/read_stego.py image.png [PASSPHRASE_FILE] > secret
 
-The picture is a PNG or a JPEG. The passphrase is the first line of the file. This program shares
+The image is a PNG or a JPEG. The passphrase is the first line of the file. This script shares
 no code with stegcluster. It checks that the document is complete. It reads plain payloads and all
-methods of keyed ones, and ends with 1 if it finds nothing.
+methods of keyed ones, and exits with 1 if there is no payload.
 """
 
 import hashlib
@@ -30,7 +30,7 @@ LANES = 32
 COLUMNS = [0x81 | (i * 27 + 50) % 64 << 1 for i in range(64)]
 
 
-class Picture:
+class Image:
     def __init__(self, path):
         width, height, rows, info = png.Reader(filename=path).asDirect()
         planes = info["planes"]
@@ -52,19 +52,19 @@ class Picture:
         return hashlib.sha256(b"stegcluster/2/salt" + shape + samples).digest()[:16]
 
 
-class JpegPicture(Jpeg):
+class JpegImage(Jpeg):
     def salt(self):
         sizes = struct.pack(">2H64H", self.width, self.height, *self.steps)
         # Two coefficients of each block never carry bits.
         values = self.blocks[:, :, [0, 48]].astype(">i2").tobytes()
         return hashlib.sha256(b"stegcluster/2/jpeg salt" + sizes + values).digest()[:16]
 
-    def field(self):
+    def region(self):
         return self.blocks[:, :, ZIGZAG[1:21]].reshape(-1)
 
 
-def in_order(carriers, bits, size):
-    """`size` bytes from the first carriers, each of which has `bits`, the highest first."""
+def sequential(carriers, bits, size):
+    """Reads `size` bytes from the low `bits` bits of consecutive carriers, MSB first."""
     count = -(-size * 8 // bits)
     if count > len(carriers):
         return None
@@ -72,19 +72,19 @@ def in_order(carriers, bits, size):
     return np.packbits(low.reshape(-1).astype(np.uint8))[:size].tobytes()
 
 
-def unpacked(packed, compressed, named):
+def unpack(packed, compressed, named):
     secret = zlib.decompress(packed, wbits=-15) if compressed else packed
     return secret[1 + secret[0] :] if named else secret
 
 
-def stretched(passphrase, salt, size):
+def stretch(passphrase, salt, size):
     return argon2.low_level.hash_secret_raw(
         passphrase, salt, time_cost=2, memory_cost=19456, parallelism=1, hash_len=size,
         type=argon2.low_level.Type.ID, version=0x13,
     )
 
 
-def opened(key, nonce, associated, text, tag):
+def decrypt(key, nonce, associated, text, tag):
     cipher = ChaCha20_Poly1305.new(key=key, nonce=nonce)
     cipher.update(associated)
     try:
@@ -93,8 +93,8 @@ def opened(key, nonce, associated, text, tag):
         return None
 
 
-def plain(picture):
-    header = in_order(picture.carriers, 1, 16)
+def plain(image):
+    header = sequential(image.carriers, 1, 16)
     if header is None or header[:4] != MAGIC:
         return None
     version, flags, method, bits, size, checksum = struct.unpack(">BBBBII", header[4:])
@@ -102,96 +102,96 @@ def plain(picture):
         sys.exit(f"version {version} is not known")
     if method != 1 or flags > 3 or not 1 <= bits <= 4:
         return None
-    body = in_order(picture.carriers[128:], bits, size)
+    body = sequential(image.carriers[128:], bits, size)
     if body is None or zlib.crc32(header[:12] + body) != checksum:
         return None
-    return unpacked(body, flags & 1, flags & 2)
+    return unpack(body, flags & 1, flags & 2)
 
 
 class Keys:
-    def __init__(self, picture, passphrase):
+    def __init__(self, image, passphrase):
         if passphrase is None:
             self.master = hashlib.sha256(b"stegcluster/2/open").digest()
         else:
-            self.master = stretched(passphrase, picture.salt(), 32)
+            self.master = stretch(passphrase, image.salt(), 32)
 
     def key(self, label, context=b""):
         info = b"stegcluster/2/" + label + context
         return hmac.new(self.master, info + b"\x01", hashlib.sha256).digest()
 
-    def facts(self, head, method):
-        """Flags, bits and body size; None where there is no head."""
+    def descriptor(self, head, method):
+        """Returns flags, bits and body size, or None if the head is not authentic."""
         nonce = head[:24]
-        facts = opened(self.key(b"head", nonce), nonce, b"", head[24:32], head[32:])
-        if facts is None:
+        descriptor = decrypt(self.key(b"head", nonce), nonce, b"", head[24:32], head[32:])
+        if descriptor is None:
             return None
-        version, flags, found, bits, size = struct.unpack(">BBBBI", facts)
+        version, flags, method_id, bits, size = struct.unpack(">BBBBI", descriptor)
         if version != 2:
             sys.exit(f"version {version} is not known")
-        return (flags, bits, size) if found == method and flags <= 3 else None
+        return (flags, bits, size) if method_id == method and flags <= 3 else None
 
     def secret(self, head, flags, body):
         nonce = head[:24]
-        packed = opened(self.key(b"body", nonce), nonce, head, body[:-TAG], body[-TAG:])
-        return None if packed is None else unpacked(packed, flags & 1, flags & 2)
+        packed = decrypt(self.key(b"body", nonce), nonce, head, body[:-TAG], body[-TAG:])
+        return None if packed is None else unpack(packed, flags & 1, flags & 2)
 
 
-def draws(key, count):
-    """`count` words of a key's ChaCha20 stream."""
+def keystream(key, count):
+    """Returns the first `count` words of the ChaCha20 keystream."""
     stream = ChaCha20.new(key=key, nonce=bytes(12)).encrypt(bytes(4 * count))
     return np.frombuffer(stream, dtype="<u4").astype(np.uint64)
 
 
-def lsb(field, keys):
-    head = in_order(field, 1, HEAD)
-    facts = head and keys.facts(head, 1)
-    if not facts:
+def lsb(region, keys):
+    head = sequential(region, 1, HEAD)
+    descriptor = head and keys.descriptor(head, 1)
+    if not descriptor:
         return None
-    flags, bits, size = facts
-    body = in_order(field[HEAD * 8 :], bits, size)
+    flags, bits, size = descriptor
+    body = sequential(region[HEAD * 8 :], bits, size)
     return body and keys.secret(head, flags, body)
 
 
-def parts(key, carriers, count):
-    """One carrier of each of `count` parts."""
+def sites(key, carriers, count):
+    """Draws one carrier from each of `count` strata."""
     begin = np.arange(count + 1, dtype=np.uint64) * np.uint64(carriers) // np.uint64(count)
-    draw = draws(key, count) >> np.uint64(1)
+    draw = keystream(key, count) >> np.uint64(1)
     return (begin[:-1] + (draw * (begin[1:] - begin[:-1]) >> np.uint64(31))).astype(np.int64)
 
 
-def spread(field, keys):
-    if len(field) < HEAD * 8:
+def spread(region, keys):
+    if len(region) < HEAD * 8:
         return None
-    places = parts(keys.key(b"spread head"), len(field), HEAD * 8)
-    head = np.packbits((field[places] & 1).astype(np.uint8)).tobytes()
-    facts = keys.facts(head, 2)
-    if not facts:
+    head_sites = sites(keys.key(b"spread head"), len(region), HEAD * 8)
+    head = np.packbits((region[head_sites] & 1).astype(np.uint8)).tobytes()
+    descriptor = keys.descriptor(head, 2)
+    if not descriptor:
         return None
-    flags, _, size = facts
-    others = np.delete(np.arange(len(field)), places)
+    flags, _, size = descriptor
+    others = np.delete(np.arange(len(region)), head_sites)
     if size * 8 > len(others):
         return None
-    body = others[parts(keys.key(b"spread body", head[:24]), len(others), size * 8)]
-    body = np.packbits((field[body] & 1).astype(np.uint8)).tobytes()
+    body = others[sites(keys.key(b"spread body", head[:24]), len(others), size * 8)]
+    body = np.packbits((region[body] & 1).astype(np.uint8)).tobytes()
     return keys.secret(head, flags, body)
 
 
-def dealt(cells, done, key, count):
-    """Shuffles `count` cells to the front of what is left; gives cells and turns."""
-    words = draws(key, 2 * count).tolist()
-    turns = []
+def draw_cells(cells, done, key, count):
+    """Runs `count` more Fisher-Yates steps. Returns the cells and their rotations."""
+    words = keystream(key, 2 * count).tolist()
+    rotations = []
     for step in range(count):
         at = done + step
         chosen = at + (words[2 * step] * (len(cells) - at) >> 32)
         cells[at], cells[chosen] = cells[chosen], cells[at]
-        turns.append(words[2 * step + 1] % LANES)
-    return np.array(cells[done : done + count]), np.array(turns)
+        rotations.append(words[2 * step + 1] % LANES)
+    return np.array(cells[done : done + count]), np.array(rotations)
 
 
-def syndrome(field, cells, turns, widths):
-    """Four bytes for each row of the code. Its memory ends after each group of rows."""
+def syndrome(region, cells, rotations, widths):
+    """Returns four bytes per row. The state is reset after each group of rows."""
     lane = np.arange(LANES)
-    low = field[cells[:, None] * LANES + (lane + turns[:, None]) % LANES] & 1
+    low = region[cells[:, None] * LANES + (lane + rotations[:, None]) % LANES] & 1
     rows, groups = len(widths), -(-len(widths) // 128)
     ends = {(group + 1) * rows // groups for group in range(groups)}
     state, at, words = np.zeros(LANES, dtype=np.uint8), 0, []
@@ -204,39 +204,39 @@ def syndrome(field, cells, turns, widths):
     return b"".join(words)
 
 
-def adaptive(field, keys, method=3):
-    cells = list(range(len(field) // LANES))
+def adaptive(region, keys, method=3):
+    cells = list(range(len(region) // LANES))
     width = min(max(len(cells) // 96, 2), 32)
     if len(cells) < 12 * width:
         return None
-    where = dealt(cells, 0, keys.key(b"adaptive head"), 12 * width)
-    head = syndrome(field, *where, [width] * 12)
-    facts = keys.facts(head, method)
-    if not facts:
+    drawn = draw_cells(cells, 0, keys.key(b"adaptive head"), 12 * width)
+    head = syndrome(region, *drawn, [width] * 12)
+    descriptor = keys.descriptor(head, method)
+    if not descriptor:
         return None
-    flags, _, size = facts
+    flags, _, size = descriptor
     rows, left = -(-size // 4), len(cells) - 12 * width
     if rows > left // 2:
         return None
     widths = [(row + 1) * left // rows - row * left // rows for row in range(rows)]
-    where = dealt(cells, 12 * width, keys.key(b"adaptive body", head[:24]), left)
-    return keys.secret(head, flags, syndrome(field, *where, widths)[:size])
+    drawn = draw_cells(cells, 12 * width, keys.key(b"adaptive body", head[:24]), left)
+    return keys.secret(head, flags, syndrome(region, *drawn, widths)[:size])
 
 
-def secret_of(path, passphrase):
+def extract(path, passphrase):
     with open(path, "rb") as file:
         data = file.read()
     if data.startswith(b"\xff\xd8"):
-        picture = JpegPicture(data)
-        return adaptive(picture.field(), Keys(picture, passphrase), method=4)
-    picture = Picture(path)
-    secret = plain(picture) if passphrase is None else None
+        image = JpegImage(data)
+        return adaptive(image.region(), Keys(image, passphrase), method=4)
+    image = Image(path)
+    secret = plain(image) if passphrase is None else None
     if secret is not None:
         return secret
-    keys = Keys(picture, passphrase)
-    field = picture.carriers[picture.salt_carriers() :]
+    keys = Keys(image, passphrase)
+    region = image.carriers[image.salt_carriers() :]
     for method in (lsb, spread, adaptive):
-        secret = method(field, keys)
+        secret = method(region, keys)
         if secret is not None:
             return secret
     return None
@@ -249,9 +249,9 @@ def main():
     if len(sys.argv) == 3:
         with open(sys.argv[2], "rb") as file:
             passphrase = file.readline().rstrip(b"\r\n")
-    secret = secret_of(sys.argv[1], passphrase)
+    secret = extract(sys.argv[1], passphrase)
     if secret is None:
-        sys.exit("nothing found")
+        sys.exit("no payload found")
     sys.stdout.buffer.write(secret)
 
 

@@ -29,7 +29,7 @@ case " $* " in
   *" -O0 "*) [ -n "${CXX:-}" ] || ! command -v clang++ >/dev/null || compiler=clang++ ;;
 esac
 
-# Keep only the flags. `-static` changes nothing before the program is linked.
+# Keep only the flags. `-static` changes nothing before the binary is linked.
 count=$#
 while [ "$count" -gt 0 ]; do
   case $1 in
@@ -54,11 +54,11 @@ if [ "${PROFILE:-}" != debug ]; then
 fi
 
 key=$({ $compiler --version; basename "$PWD"; echo "$@" "$group"; } | sha256sum | cut -c 1-40)
-folder=${XDG_CACHE_HOME:-${HOME:-/tmp}/.cache}/stegcluster/rocksdb
-kept=$folder/$key.o
-if [ ! -s "$kept" ]; then
-  mkdir -p "$folder"
-  echo "$group" | $compiler "$@" -x c++ -c - -o "$kept.$$"
-  mv "$kept.$$" "$kept"
+dir=${XDG_CACHE_HOME:-${HOME:-/tmp}/.cache}/stegcluster/rocksdb
+cached=$dir/$key.o
+if [ ! -s "$cached" ]; then
+  mkdir -p "$dir"
+  echo "$group" | $compiler "$@" -x c++ -c - -o "$cached.$$"
+  mv "$cached.$$" "$cached"
 fi
-cp "$kept" "$object"
+cp "$cached" "$object"

@@ -4,7 +4,7 @@
 packaging/notices.py TARGET      for instance x86_64-unknown-linux-gnu; run in the repository
 
 Cargo lists the linked packages (without build and test dependencies), and the texts come from their
-folders in cargo's cache. Packages that allow Apache-2.0 are used under it, and its text is printed
+directories in cargo's cache. Packages that allow Apache-2.0 are used under it, and its text is printed
 only once. NOTICE files are always printed, and so are all texts of other packages and of the C and
 C++ libraries in a package. The same Cargo.lock gives the same output.
 """
@@ -17,7 +17,7 @@ import sys
 
 TEXT = re.compile(r"(?i)^(licen[sc]e|copying|notice|unlicense|copyright)")
 APACHE = re.compile(r"\bApache-2\.0\b(?! WITH)")
-# These folders contain the source of other projects, which have their own licences.
+# These directories contain the source of other projects, which have their own licences.
 VENDORED = ("jemalloc", "rocksdb", "third_party")
 
 
@@ -44,26 +44,26 @@ def linked(target):
 def texts(package):
     """Returns the names and texts of a package's licence files, including those of other
     projects in it."""
-    folder = os.path.dirname(package["manifest_path"])
+    directory = os.path.dirname(package["manifest_path"])
     by_apache = bool(APACHE.search(package["license"] or "")) and " AND " not in package["license"]
     found = []
-    for place, folders, files in os.walk(folder):
-        below = os.path.relpath(place, folder)
-        own = below == "."
+    for parent, directories, files in os.walk(directory):
+        relative = os.path.relpath(parent, directory)
+        own = relative == "."
         if own:
-            folders[:] = sorted(set(folders) & set(VENDORED))
+            directories[:] = sorted(set(directories) & set(VENDORED))
         else:
-            folders.sort()
+            directories.sort()
         for file in sorted(files):
             if not TEXT.match(file) or file.endswith((".rs", ".py")):
                 continue
             # RocksDB allows the GPL and Apache-2.0. We use it under Apache-2.0.
-            if "GPL" in file or os.path.join(below, file) == "rocksdb/COPYING":
+            if "GPL" in file or os.path.join(relative, file) == "rocksdb/COPYING":
                 continue
             if own and by_apache and not file.lower().startswith(("notice", "copyright")):
                 continue
-            with open(os.path.join(place, file), encoding="utf-8", errors="replace") as text:
-                found.append((os.path.normpath(os.path.join(below, file)), text.read().strip()))
+            with open(os.path.join(parent, file), encoding="utf-8", errors="replace") as text:
+                found.append((os.path.normpath(os.path.join(relative, file)), text.read().strip()))
     return found
 
 
@@ -72,7 +72,7 @@ def main():
         sys.exit(__doc__)
     packages = linked(sys.argv[1])
     users = {}
-    print("What stegcluster is made of, beside its own source. Texts follow the list.\n")
+    print("Third-party software in stegcluster. The licence texts follow the list.\n")
     for package in packages:
         name = f"{package['name']} {package['version']}"
         print(f"{name}: {package['license']}; {package['repository'] or 'crates.io'}")

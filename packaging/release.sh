@@ -3,7 +3,7 @@
 #
 #   packaging/release.sh BUILT DIST
 #
-# BUILT is the folder of the binary (target/x86_64-unknown-linux-gnu/release). DIST receives the
+# BUILT is the directory of the binary (target/x86_64-unknown-linux-gnu/release). DIST receives the
 # results: the binary, a Debian package, an RPM, an archive with manual, completions and licences,
 # the bill of materials (CycloneDX), and SHA256SUMS. The same commit, binary and tools give the same
 # bytes, because every date is that of the commit, or SOURCE_DATE_EPOCH.
@@ -24,17 +24,17 @@ rm -rf "$dist"
 mkdir -p "$dist"
 dist=$(cd "$dist" && pwd)
 built=$(cd "$built" && pwd)
-# The packaging tools look for the binary in cargo's target folder.
-folder=$(cd "$built/../.." && pwd)
-export CARGO_TARGET_DIR="$folder"
+# The packaging tools look for the binary in cargo's target directory.
+dir=$(cd "$built/../.." && pwd)
+export CARGO_TARGET_DIR="$dir"
 
 packaging/notices.py $target >"$built/THIRD-PARTY"
 cargo deb --quiet --locked --no-build --no-strip --target $target \
   --output "$dist/${name}_$version-1_amd64.deb"
-cargo generate-rpm --target $target --target-dir "$folder" \
+cargo generate-rpm --target $target --target-dir "$dir" \
   --output "$dist/$name-$version-1.x86_64.rpm"
 
-# cargo writes the file next to Cargo.toml. It contains the path of this folder, which sed removes.
+# cargo writes the file next to Cargo.toml. It contains the path of this directory, which sed removes.
 sbom=$name-$version.cdx
 root=$(pwd)
 trap 'rm -f "$root/$sbom.json"' EXIT
@@ -42,7 +42,7 @@ cargo cyclonedx --quiet --format json --spec-version 1.5 --target $target --no-b
   --override-filename "$sbom"
 sed "s|path+file://$root|path+file:///$name|g" "$sbom.json" >"$dist/$sbom.json"
 
-# The archive can be unpacked anywhere, so its folder has a name with the version.
+# The archive can be unpacked anywhere, so its directory has a name with the version.
 archive=$name-$version-x86_64-linux
 tree=$built/$archive
 rm -rf "$tree"

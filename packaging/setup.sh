@@ -25,26 +25,26 @@ for argument in "$@"; do
   esac
 done
 
-say() { printf 'set-up: %s\n' "$*"; }
+log() { printf 'set-up: %s\n' "$*"; }
 fail() { printf 'set-up: %s\n' "$*" >&2; exit 1; }
 have() { command -v "$1" >/dev/null 2>&1; }
 
 # rustup installs cargo here. After a new installation, PATH does not contain it yet.
 PATH=$PATH:${CARGO_HOME:-${HOME:-/root}/.cargo}/bin
 
-# --- what is there -------------------------------------------------------
+# --- detection -----------------------------------------------------------
 
 have_compiler() { have c++ && { have cc || have gcc; }; }
 
 # bindgen loads libclang at build time, and needs clang's own headers too.
 have_libclang() {
   [ -z "${LIBCLANG_PATH:-}" ] || return 0
-  for folder in /usr/lib/llvm*/lib /usr/lib64 /usr/lib64/llvm*/lib /usr/lib /usr/lib/*-linux-gnu \
+  for dir in /usr/lib/llvm*/lib /usr/lib64 /usr/lib64/llvm*/lib /usr/lib /usr/lib/*-linux-gnu \
     /usr/local/lib /Library/Developer/CommandLineTools/usr/lib \
     /Applications/Xcode.app/Contents/Developer/Toolchains/XcodeDefault.xctoolchain/usr/lib \
     /opt/homebrew/opt/llvm/lib /usr/local/opt/llvm/lib; do
-    for library in "$folder"/libclang.so "$folder"/libclang.so.* "$folder"/libclang-*.so* \
-      "$folder"/libclang.dylib; do
+    for library in "$dir"/libclang.so "$dir"/libclang.so.* "$dir"/libclang-*.so* \
+      "$dir"/libclang.dylib; do
       if [ -e "$library" ] && have_clang_headers; then return 0; fi
     done
   done
@@ -111,7 +111,7 @@ find_manager() {
   for candidate in apt-get dnf brew; do
     if have "$candidate"; then manager=$candidate; return; fi
   done
-  fail "knows apt-get, dnf and brew, and finds none of them; install by hand: $*"
+  fail "found none of apt-get, dnf and brew; install manually: $*"
 }
 
 updated=no
@@ -120,19 +120,19 @@ install_packages() {
   case $manager in
     apt-get)
       if [ $updated = no ]; then
-        say "apt-get update"
+        log "apt-get update"
         as_root apt-get update -q || return 1
         updated=yes
       fi
-      say "apt-get install $*"
+      log "apt-get install $*"
       as_root env DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "$@"
       ;;
     dnf)
-      say "dnf install $*"
+      log "dnf install $*"
       as_root dnf install -y "$@"
       ;;
     brew)
-      say "brew install $*"
+      log "brew install $*"
       brew install "$@"
       ;;
   esac
@@ -187,20 +187,20 @@ install_browser() {
 
 install_rust() {
   if have rustup; then
-    say "rustup: Rust $rust_wanted or newer"
+    log "rustup: Rust $rust_wanted or newer"
     rustup toolchain install stable --profile minimal --component clippy --component rustfmt
     rustup default stable
     return
   fi
   installer=$(mktemp)
-  say "Rust $rust_wanted or newer from https://sh.rustup.rs into ${CARGO_HOME:-$HOME/.cargo}"
+  log "Rust $rust_wanted or newer from https://sh.rustup.rs into ${CARGO_HOME:-$HOME/.cargo}"
   if curl --proto '=https' --tlsv1.2 --retry 3 -sSf https://sh.rustup.rs -o "$installer"; then
     sh "$installer" -y --no-modify-path --profile minimal --component clippy --component rustfmt
     rm -f "$installer"
     return
   fi
   rm -f "$installer"
-  say "https://sh.rustup.rs cannot be reached; trying the system's packages"
+  log "https://sh.rustup.rs cannot be reached; trying the system's packages"
   [ -n "$manager" ] || find_manager cargo
   case $manager in
     apt-get) install_packages cargo rustc rustfmt rust-clippy ;;
@@ -209,7 +209,7 @@ install_rust() {
   esac
 }
 
-# --- the work ------------------------------------------------------------
+# --- main ----------------------------------------------------------------
 
 missing=""
 have_compiler || missing="$missing compiler"
@@ -219,7 +219,7 @@ for tool in make git; do have "$tool" || missing="$missing $tool"; done
 have_rust || have rustup || have curl || missing="$missing curl ca-certificates"
 
 if [ -n "$missing" ]; then
-  say "missing:$missing"
+  log "missing:$missing"
   # shellcheck disable=SC2086 # a list of words
   find_manager $missing
   packages=""
@@ -231,13 +231,13 @@ if [ -n "$missing" ]; then
 fi
 
 if [ $want_browser = yes ] && ! have_browser; then
-  say "the dashboard's tests want Chromium, Node, npm and nginx"
-  (install_browser) || say "no browser; the dashboard's tests will be skipped"
+  log "the dashboard's tests need Chromium, Node, npm and nginx"
+  (install_browser) || log "no browser; the dashboard's tests will be skipped"
 fi
 
 if [ $want_alerts = yes ] && ! have promtool; then
   # Older distributions have promtool only in the server's package.
-  (install_packages promtool || install_packages prometheus) || say "no promtool"
+  (install_packages promtool || install_packages prometheus) || log "no promtool"
 fi
 
 if ! have_rust; then
@@ -246,5 +246,5 @@ if ! have_rust; then
 fi
 
 have_compiler || fail "there is still no C++ compiler"
-have_libclang || fail "there is still no libclang; set LIBCLANG_PATH to its folder if it is somewhere unusual"
-[ -n "$missing" ] || say "nothing is missing"
+have_libclang || fail "there is still no libclang; set LIBCLANG_PATH to its directory if it is somewhere unusual"
+[ -n "$missing" ] || log "nothing is missing"

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Tests the Debian package on this machine: installs it, runs a node as the unit would, upgrades,
 # removes and purges it. Usage: packaging/test-deb.sh FILE.deb NEWER.deb. Use it only on a temporary
-# machine or container. It needs root, and refuses to run if stegcluster is installed or has data.
+# machine or container. It needs root, and aborts if stegcluster is installed or has data.
 set -eu
 
 [ $# = 2 ] || { echo "usage: packaging/test-deb.sh FILE.deb NEWER.deb" >&2; exit 2; }
@@ -38,7 +38,7 @@ start() {
   node=$!
   tries=0
   until stegcluster status >/dev/null 2>&1; do
-    kill -0 "$node" 2>/dev/null || fail "the node ended"
+    kill -0 "$node" 2>/dev/null || fail "the node exited"
     tries=$((tries + 1))
     [ $tries -lt 100 ] || fail "the node does not serve"
     sleep 0.1
@@ -46,7 +46,7 @@ start() {
 }
 stop() {
   kill "$node"
-  wait "$node" || fail "the node ended with $?"
+  wait "$node" || fail "the node exited with $?"
   node=
 }
 
@@ -69,7 +69,7 @@ fi
 step "a node serves as user $(sed -n 's/^User=//p' $unit)"
 start
 printf 'kept over the upgrade' >"$work/secret"
-stegcluster embed "$work/secret" --out "$work/hidden.png" >/dev/null
+stegcluster embed "$work/secret" --out "$work/stego.png" >/dev/null
 stop
 [ "$(stat -c %U /var/lib/stegcluster/n1)" = stegcluster ] || fail "the data belongs to somebody else"
 
@@ -78,8 +78,8 @@ echo '# mine' >>/etc/stegcluster/cluster.yaml
 dpkg -i "$new" >"$work/dpkg" 2>&1 </dev/null || { cat "$work/dpkg" >&2; fail "dpkg -i"; }
 grep -q '^# mine' /etc/stegcluster/cluster.yaml || fail "the configuration was overwritten"
 start
-stegcluster trace "$work/hidden.png" >/dev/null || fail "the record is gone"
-stegcluster extract "$work/hidden.png" --out "$work/back" >/dev/null
+stegcluster trace "$work/stego.png" >/dev/null || fail "the record is gone"
+stegcluster extract "$work/stego.png" --out "$work/back" >/dev/null
 cmp "$work/secret" "$work/back"
 stop
 
@@ -87,13 +87,13 @@ step "remove keeps data and configuration"
 dpkg -r stegcluster >"$work/dpkg" 2>&1 || { cat "$work/dpkg" >&2; fail "dpkg -r"; }
 [ ! -e /usr/bin/stegcluster ] || fail "the binary is still there"
 for kept in /var/lib/stegcluster/n1/identity.json /etc/stegcluster/cluster.yaml; do
-  [ -e $kept ] || fail "remove took $kept along"
+  [ -e $kept ] || fail "remove deleted $kept"
 done
 
-step "install again finds both"
+step "reinstall reuses data and configuration"
 dpkg -i "$new" >"$work/dpkg" 2>&1 </dev/null || { cat "$work/dpkg" >&2; fail "dpkg -i"; }
 start
-stegcluster trace "$work/hidden.png" >/dev/null || fail "the record is gone"
+stegcluster trace "$work/stego.png" >/dev/null || fail "the record is gone"
 stop
 
 step "purge"
@@ -101,5 +101,5 @@ dpkg -P stegcluster >"$work/dpkg" 2>&1 || { cat "$work/dpkg" >&2; fail "dpkg -P"
 for left in /var/lib/stegcluster /etc/stegcluster /usr/bin/stegcluster $unit; do
   [ ! -e "$left" ] || fail "$left is left"
 done
-if dpkg -s stegcluster >/dev/null 2>&1; then fail "dpkg still knows it"; fi
+if dpkg -s stegcluster >/dev/null 2>&1; then fail "dpkg still lists the package"; fi
 step "installed, upgraded, removed, purged"

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 #[cfg(sim)]
-pub(crate) use imp::begin;
-pub use imp::{fresh_time_ordered_uuid, fresh_uuid, unix_ms};
+pub(crate) use imp::reset;
+pub use imp::{unix_ms, uuid_v4, uuid_v7};
 
 /// A point in monotonic time. In a simulation it is simulated time.
 pub type Instant = tokio::time::Instant;
@@ -35,12 +35,12 @@ mod imp {
     }
 
     /// Returns a random id (UUIDv4).
-    pub fn fresh_uuid() -> Uuid {
+    pub fn uuid_v4() -> Uuid {
         Uuid::new_v4()
     }
 
     /// Returns a new time-ordered id (UUIDv7, RFC 9562 section 5.7).
-    pub fn fresh_time_ordered_uuid() -> Uuid {
+    pub fn uuid_v7() -> Uuid {
         Uuid::now_v7()
     }
 }
@@ -56,13 +56,13 @@ mod imp {
 
     thread_local! {
         static START: Cell<Option<super::Instant>> = const { Cell::new(None) };
-        static DRAWN: Cell<u128> = const { Cell::new(0) };
+        static COUNTER: Cell<u128> = const { Cell::new(0) };
     }
 
     /// Starts a new simulation: resets the clock to `EPOCH_MS`, and the id counter to 0.
-    pub(crate) fn begin() {
+    pub(crate) fn reset() {
         START.set(None);
-        DRAWN.set(0);
+        COUNTER.set(0);
     }
 
     pub fn unix_ms() -> u64 {
@@ -73,12 +73,12 @@ mod imp {
         ms.saturating_add_signed(crate::sim::process::clock_ahead_ms())
     }
 
-    pub fn fresh_uuid() -> Uuid {
-        DRAWN.set(DRAWN.get() + 1);
-        Uuid::from_u128(DRAWN.get())
+    pub fn uuid_v4() -> Uuid {
+        COUNTER.set(COUNTER.get() + 1);
+        Uuid::from_u128(COUNTER.get())
     }
 
-    pub fn fresh_time_ordered_uuid() -> Uuid {
-        Uuid::from_u128((u128::from(unix_ms()) << 80) | fresh_uuid().as_u128())
+    pub fn uuid_v7() -> Uuid {
+        Uuid::from_u128((u128::from(unix_ms()) << 80) | uuid_v4().as_u128())
     }
 }

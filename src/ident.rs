@@ -1,7 +1,6 @@
-//! Names and numbers that identify nodes, clusters, terms and records.
+//! Identifiers of nodes, clusters, terms and records.
 //!
-//! Distinct things get distinct types, so that a term can never be passed where
-//! a node id is meant. Nothing here does I/O.
+//! Each has its own newtype, so that a term cannot be passed as a node id.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-/// Version of the format in which nodes write messages, data folders and log entries. Increase it
-/// when an older release could misread something new. `node::version` then upgrades a running
+/// Version of the format in which nodes write messages, data directories and log entries. Increase
+/// it when an older release could misread something new. `node::version` then upgrades a running
 /// cluster. The feature `next-format` simulates a future release, for `make upgrade-test`.
 pub const FORMAT: u32 = if cfg!(feature = "next-format") { 2 } else { 1 };
 /// The oldest format that this release can read. Nodes write it until all members know a newer one.
@@ -116,7 +115,7 @@ name_type! {
     TokenName
 }
 
-/// The number of a voter or learner in Raft. The ledger assigns it and never reuses it.
+/// The Raft id of a voter or learner. The ledger assigns ids and never reuses them.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
 )]
@@ -150,16 +149,15 @@ impl fmt::Display for LogPosition {
     }
 }
 
-/// Identifies a cluster. Generated once when the cluster forms; every message between its nodes
-/// carries it.
+/// Identifies a cluster. Generated at bootstrap, and sent with every peer message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ClusterUuid(pub Uuid);
 
 display_as_json!(ClusterUuid);
 
-/// Identifies a data folder. Generated once when the folder is created, so a node with a wiped disk
-/// is a new instance.
+/// Identifies a data directory. Generated once when the directory is created, so a node with a
+/// wiped disk is a new instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct InstanceUuid(pub Uuid);

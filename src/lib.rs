@@ -1,4 +1,4 @@
-//! stegcluster: traces leaked pictures, hides files in pictures, and survives lost machines.
+//! stegcluster: a Raft-replicated service for image watermarking and steganography.
 //!
 //! A module imports only from modules above it in this list. Modules of the first group may also
 //! import each other. `docs/ARCHITECTURE.md` has a diagram.
@@ -15,7 +15,7 @@ pub mod record;
 #[path = "../tests/sim/machine/mod.rs"]
 pub mod sim;
 
-// Independent building blocks that know nothing of clusters.
+// Building blocks that do not depend on the cluster.
 pub mod auth;
 pub mod imaging;
 pub mod pool;
@@ -29,8 +29,7 @@ pub mod watermark;
 pub mod consensus;
 pub mod tools;
 
-// The use cases (`service`), their HTTP interface (`http`), and the node that connects all modules
-// (`node`).
+// The client operations (`service`), their HTTP API (`http`), and the wiring (`node`).
 pub mod service;
 
 pub mod http;

@@ -1,12 +1,10 @@
 //! Low-priority threads for CPU-heavy work: codecs and Argon2. Begin with [`Pool::run`].
 //!
-//! A job starts when a thread and enough memory are free. Until then it waits, for as long as its
-//! caller allows.
+//! A job is queued until a thread and enough memory are free, or until its timeout expires.
 //!
-//! Small and large jobs wait in separate queues, called lanes. If both have jobs, each lane gets
-//! half of the computing time. One thread never runs large jobs, so a small job waits for a running
-//! large one only if there is a single thread. The pool measures how long a unit of cost takes, and
-//! uses this to estimate waiting times.
+//! Small and large jobs wait in separate queues, called lanes, which share CPU time equally. In a
+//! pool with several threads, one is reserved for small jobs. The pool measures the time per unit
+//! of work to estimate queueing delays.
 //!
 //! The threads run with nice +10 on Linux, so that heartbeats are not delayed even when all cores
 //! are busy embedding.
@@ -25,23 +23,23 @@ use crate::observe::metrics::Metrics;
 
 /// The work and the memory that a job needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Need {
-    /// The expected work: the number of pixels that could be read and compressed in the same time.
-    pub cost: u64,
-    /// Memory that the job reserves, in bytes. See [`Memory`].
+pub struct JobCost {
+    /// Estimated CPU time. One unit is the time to decode and compress one pixel.
+    pub work: u64,
+    /// Memory that the job reserves, in bytes. See [`Reservation`].
     pub bytes: u64,
 }
 
-/// The reasons why a job gave no result.
+/// Why a job returned no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PoolError {
-    /// The job did not run.
+    /// The job did not start before its timeout.
     #[error("no codec thread was free in time")]
-    Late,
+    TimedOut,
     /// The job did not run: it needs more memory than the whole pool has.
     #[error("the job needs more than {max_bytes} bytes of memory")]
     TooLarge { max_bytes: u64 },
-    #[error("the job panicked; its thread goes on")]
+    #[error("the job panicked")]
     Panicked,
     #[error("the codec threads are stopping")]
     Stopped,
@@ -50,89 +48,88 @@ pub enum PoolError {
 /// A handle to the threads. Dropping the last clone has the same effect as [`Pool::shutdown`].
 #[derive(Debug, Clone)]
 pub struct Pool {
-    owner: Arc<Owner>,
+    owner: Arc<StopOnDrop>,
 }
 
-/// Stops the threads when the last handle is dropped. The threads themselves hold only `Shared`.
+/// Stops the threads when the last handle is dropped. The threads themselves hold only `PoolState`.
 #[derive(Debug)]
-struct Owner {
-    shared: Arc<Shared>,
+struct StopOnDrop {
+    shared: Arc<PoolState>,
 }
 
-impl Drop for Owner {
+impl Drop for StopOnDrop {
     fn drop(&mut self) {
         self.shared.stop();
     }
 }
 
 /// A queued job. Returns false if it did not run, because its caller has stopped waiting.
-type Job = Box<dyn FnOnce(Memory, &Metrics) -> bool + Send>;
+type Job = Box<dyn FnOnce(Reservation, &Metrics) -> bool + Send>;
 
-struct Shared {
-    queue: Mutex<Queue>,
-    /// Notified when a job arrives, when memory is given back, and when the pool stops.
+struct PoolState {
+    queue: Mutex<JobQueue>,
+    /// Notified when a job arrives, memory is released, or the pool stops.
     changed: Condvar,
     metrics: Arc<Metrics>,
-    /// True while the first job of a lane does not fit into the free memory. Answers hold memory
-    /// until they are sent, so the server then disconnects slow clients sooner.
-    short_of_memory: Arc<AtomicBool>,
+    /// True while the next job of a lane lacks memory. The server then disconnects slow clients
+    /// sooner, because their unsent responses hold memory.
+    memory_pressure: Arc<AtomicBool>,
 }
 
-/// Memory that is reserved for a job. Dropping this value gives it back.
+/// Memory reserved for a job. Released on drop.
 #[derive(Debug)]
-pub struct Memory {
-    shared: Arc<Shared>,
+pub struct Reservation {
+    shared: Arc<PoolState>,
     lane: usize,
     bytes: u64,
 }
 
-impl Memory {
-    /// Reserves `bytes` more. Returns false and changes nothing if the pool has not enough left.
+impl Reservation {
+    /// Tries to reserve `bytes` more. Returns false if the pool has too little free memory.
     pub fn try_grow(&mut self, bytes: u64) -> bool {
         let mut queue = self.shared.lock();
-        let fits = queue.held.iter().sum::<u64>().saturating_add(bytes) <= queue.memory_bytes;
+        let fits = queue.reserved.iter().sum::<u64>().saturating_add(bytes) <= queue.memory_bytes;
         if fits {
-            queue.held[self.lane] += bytes;
+            queue.reserved[self.lane] += bytes;
             self.bytes += bytes;
         }
         fits
     }
 
-    /// Gives back everything beyond `bytes`.
+    /// Shrinks the reservation to at most `bytes`.
     pub fn shrink(&mut self, bytes: u64) {
-        let less = self.bytes.saturating_sub(bytes);
-        if less > 0 {
-            self.shared.lock().held[self.lane] -= less;
-            self.bytes -= less;
+        let excess = self.bytes.saturating_sub(bytes);
+        if excess > 0 {
+            self.shared.lock().reserved[self.lane] -= excess;
+            self.bytes -= excess;
             self.shared.changed.notify_all();
         }
     }
 }
 
-impl Drop for Memory {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.shrink(0);
     }
 }
 
-struct Waiting {
-    /// Differs for each job.
-    number: u64,
-    need: Need,
+struct QueuedJob {
+    id: u64,
+    cost: JobCost,
     job: Job,
 }
 
-/// The place of a waiting job in the queue. Dropping it removes the job if it has not started. An
-/// abandoned large job could otherwise keep small ones waiting until there is memory for it.
-struct Place<'a> {
-    shared: &'a Shared,
-    number: u64,
+/// Removes a job from the queue on drop, unless it has started. An abandoned large job could
+/// otherwise block small jobs while it waits for memory.
+struct DequeueOnDrop<'a> {
+    shared: &'a PoolState,
+    id: u64,
 }
 
-impl Drop for Place<'_> {
+impl Drop for DequeueOnDrop<'_> {
     fn drop(&mut self) {
         let mut queue = self.shared.lock();
-        let Some(removed) = queue.remove(self.number) else { return };
+        let Some(removed) = queue.remove(self.id) else { return };
         self.shared.metrics.codec_queue.dec();
         drop(queue);
         count(&self.shared.metrics, "abandoned");
@@ -145,49 +142,47 @@ impl Drop for Place<'_> {
 /// Waiting jobs of one size class, oldest first.
 #[derive(Default)]
 struct Lane {
-    jobs: VecDeque<Waiting>,
-    /// Total cost of the waiting jobs.
-    cost: u64,
-    /// Total cost of the jobs that this lane has started. The lane with the lower value goes next
-    /// (start-time fair queueing, Goyal, Vin and Cheng 1996, with equal weights). `Queue::put`
-    /// raises the value after a time without jobs.
+    jobs: VecDeque<QueuedJob>,
+    /// Total work of the queued jobs.
+    work: u64,
+    /// Virtual time: the total work that this lane has started. The lane with the lower value goes
+    /// next (start-time fair queueing; Goyal, Vin and Cheng 1996).
     served: u64,
 }
 
 #[derive(Default)]
-struct Queue {
+struct JobQueue {
     /// Lane 0 is for small jobs, lane 1 for large ones.
     lanes: [Lane; 2],
-    /// The number of the newest job.
-    newest: u64,
-    /// Large jobs that run now.
+    last_id: u64,
+    /// Number of running large jobs.
     large_running: usize,
-    /// Cost of all jobs that run now.
+    /// Total work of the running jobs.
     running: u64,
     threads: usize,
     /// Memory for all jobs together.
     memory_bytes: u64,
     /// Memory that is reserved by the jobs of each lane, in bytes. This includes finished jobs
     /// whose results are still in use.
-    held: [u64; 2],
-    /// Measured time for one unit of cost, in nanoseconds.
+    reserved: [u64; 2],
+    /// Moving average of the time per unit of work, in nanoseconds.
     unit_ns: f64,
     stopped: bool,
 }
 
 /// First estimate of `unit_ns`, before any job was measured: 20 million pixels per second.
-const UNIT_NS_FIRST: f64 = 50.0;
-/// How much a measurement changes `unit_ns`: a job that took `t` seconds has the weight
-/// `t / UNIT_MEMORY_S`, within bounds.
-const UNIT_MEMORY_S: f64 = 2.0;
+const UNIT_NS_INITIAL: f64 = 50.0;
+/// Time constant of the `unit_ns` average. A job's weight is its duration divided by this value.
+const EWMA_WINDOW_S: f64 = 2.0;
 /// A job that needs more than 1/16 of the memory is a large one.
-const LARGE_PART: u64 = 16;
+const LARGE_JOB_DIVISOR: u64 = 16;
 /// Small jobs together may use 1/4 of the memory, and large jobs the rest.
-const SMALL_PART: u64 = 4;
+const SMALL_LANE_DIVISOR: u64 = 4;
 
-impl Queue {
-    fn lane_of(&self, need: Need) -> usize {
-        let large = need.cost > SMALL_JOB_PIXELS_MAX || need.bytes > self.memory_bytes / LARGE_PART;
+impl JobQueue {
+    fn lane_of(&self, cost: JobCost) -> usize {
+        let large =
+            cost.work > SMALL_JOB_PIXELS_MAX || cost.bytes > self.memory_bytes / LARGE_JOB_DIVISOR;
         usize::from(large)
     }
 
@@ -197,38 +192,36 @@ impl Queue {
     }
 
     /// Estimates how long a new large job would wait.
-    fn wait(&self) -> Duration {
-        let [small, large] = [0, 1].map(|lane| self.lanes[lane].cost);
-        // If no thread may take a large job now, the running jobs delay it. On average, they are
-        // half done.
+    fn estimated_wait(&self) -> Duration {
+        let [small, large] = [0, 1].map(|lane| self.lanes[lane].work);
+        // If no thread is available, add the running jobs, which are half done on average.
         let is_busy = self.large_running >= self.large_threads();
         let large = large + if is_busy { self.running / 2 } else { 0 };
-        // Both lanes get the same share. So until the large jobs have started, small ones get at
-        // most as much time as they do.
+        // The lanes share time equally, so small jobs can at most double the wait.
         let shared = (large + small.min(large)) as f64 / self.threads.max(1) as f64;
-        let alone = large as f64 / self.large_threads() as f64;
-        Duration::from_nanos((alone.max(shared) * self.unit_ns) as u64)
+        let large_only = large as f64 / self.large_threads() as f64;
+        Duration::from_nanos((large_only.max(shared) * self.unit_ns) as u64)
     }
 
     /// Returns whether there is enough memory for the first job of a lane.
     fn fits(&self, lane: usize) -> bool {
         let Some(first) = self.lanes[lane].jobs.front() else { return true };
-        let small = self.memory_bytes / SMALL_PART;
+        let small = self.memory_bytes / SMALL_LANE_DIVISOR;
         let share = if lane == 0 { small } else { self.memory_bytes - small };
-        let held = self.held[lane];
-        // A job that is alone in its lane may exceed the lane's share.
-        (held == 0 || held + first.need.bytes <= share)
-            && self.held[0] + self.held[1] + first.need.bytes <= self.memory_bytes
+        let reserved = self.reserved[lane];
+        // A single job may exceed its lane's share.
+        (reserved == 0 || reserved + first.cost.bytes <= share)
+            && self.reserved[0] + self.reserved[1] + first.cost.bytes <= self.memory_bytes
     }
 
     /// Returns the next job and its lane, if a job may start now.
-    fn next(&mut self) -> Option<(usize, Waiting)> {
-        let thread = self.large_running < self.large_threads();
-        let waits = |lane: usize| !self.lanes[lane].jobs.is_empty();
-        // Small jobs could take the memory that a very large job needs, again and again. Let them
-        // wait.
-        let starving = waits(1) && self.held[1] == 0 && !self.fits(1);
-        let ready = [waits(0) && self.fits(0) && !starving, waits(1) && self.fits(1) && thread];
+    fn next(&mut self) -> Option<(usize, QueuedJob)> {
+        let has_thread = self.large_running < self.large_threads();
+        let has_jobs = |lane: usize| !self.lanes[lane].jobs.is_empty();
+        // Hold back small jobs, so that they cannot starve a large job of memory.
+        let starving = has_jobs(1) && self.reserved[1] == 0 && !self.fits(1);
+        let ready =
+            [has_jobs(0) && self.fits(0) && !starving, has_jobs(1) && self.fits(1) && has_thread];
         let lane = match ready {
             [true, true] => usize::from(self.lanes[1].served < self.lanes[0].served),
             [true, false] => 0,
@@ -236,52 +229,52 @@ impl Queue {
             [false, false] => return None,
         };
         let next = self.lanes[lane].jobs.pop_front()?;
-        let Need { cost, bytes } = next.need;
-        self.lanes[lane].cost -= cost;
-        self.lanes[lane].served += cost;
-        self.running += cost;
+        let JobCost { work, bytes } = next.cost;
+        self.lanes[lane].work -= work;
+        self.lanes[lane].served += work;
+        self.running += work;
         self.large_running += lane;
-        self.held[lane] += bytes;
+        self.reserved[lane] += bytes;
         Some((lane, next))
     }
 
-    fn is_short_of_memory(&self) -> bool {
+    fn has_memory_pressure(&self) -> bool {
         [0, 1].into_iter().any(|lane| !self.fits(lane))
     }
 
-    fn put(&mut self, waiting: Waiting) {
-        let lane = self.lane_of(waiting.need);
-        // A lane that was empty must not catch up on the thread time that it did not use.
+    fn push(&mut self, job: QueuedJob) {
+        let lane = self.lane_of(job.cost);
+        // An idle lane earns no credit: advance its virtual time to that of the other lane.
         if self.lanes[lane].jobs.is_empty() {
             self.lanes[lane].served = self.lanes[lane].served.max(self.lanes[1 - lane].served);
         }
-        self.lanes[lane].cost += waiting.need.cost;
-        self.lanes[lane].jobs.push_back(waiting);
+        self.lanes[lane].work += job.cost.work;
+        self.lanes[lane].jobs.push_back(job);
     }
 
-    /// Removes a job if it still waits.
-    fn remove(&mut self, number: u64) -> Option<Waiting> {
+    /// Removes a job if it is still queued.
+    fn remove(&mut self, id: u64) -> Option<QueuedJob> {
         self.lanes.iter_mut().find_map(|lane| {
-            let at = lane.jobs.iter().position(|waiting| waiting.number == number)?;
+            let at = lane.jobs.iter().position(|job| job.id == id)?;
             let removed = lane.jobs.remove(at)?;
-            lane.cost -= removed.need.cost;
+            lane.work -= removed.cost.work;
             Some(removed)
         })
     }
 
-    fn ended(&mut self, lane: usize, cost: u64, took: Option<Duration>) {
-        self.running -= cost;
+    fn finish(&mut self, lane: usize, work: u64, elapsed: Option<Duration>) {
+        self.running -= work;
         self.large_running -= lane;
-        let Some(took) = took else { return };
-        let weight = (took.as_secs_f64() / UNIT_MEMORY_S).clamp(0.001, 0.5);
-        let unit_ns = took.as_nanos() as f64 / cost as f64;
+        let Some(elapsed) = elapsed else { return };
+        let weight = (elapsed.as_secs_f64() / EWMA_WINDOW_S).clamp(0.001, 0.5);
+        let unit_ns = elapsed.as_nanos() as f64 / work as f64;
         self.unit_ns += (unit_ns - self.unit_ns) * weight;
     }
 }
 
-impl std::fmt::Debug for Shared {
+impl std::fmt::Debug for PoolState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Shared").finish_non_exhaustive()
+        f.debug_struct("PoolState").finish_non_exhaustive()
     }
 }
 
@@ -291,12 +284,13 @@ impl Pool {
     /// If a thread cannot be started, this is logged, and the pool works with the others. If none
     /// can be started, every job gets [`PoolError::Stopped`].
     pub fn new(threads: usize, memory_bytes: u64, metrics: Arc<Metrics>) -> Self {
-        let queue = Queue { threads, memory_bytes, unit_ns: UNIT_NS_FIRST, ..Queue::default() };
-        let shared = Arc::new(Shared {
+        let queue =
+            JobQueue { threads, memory_bytes, unit_ns: UNIT_NS_INITIAL, ..JobQueue::default() };
+        let shared = Arc::new(PoolState {
             queue: Mutex::new(queue),
             changed: Condvar::new(),
             metrics,
-            short_of_memory: Arc::default(),
+            memory_pressure: Arc::default(),
         });
         let mut started = 0;
         for number in 0..threads {
@@ -312,39 +306,39 @@ impl Pool {
         if started == 0 {
             shared.stop();
         }
-        Self { owner: Arc::new(Owner { shared }) }
+        Self { owner: Arc::new(StopOnDrop { shared }) }
     }
 
     /// Estimates how long a new large job would wait for a thread.
-    pub fn wait(&self) -> Duration {
-        self.owner.shared.lock().wait()
+    pub fn estimated_wait(&self) -> Duration {
+        self.owner.shared.lock().estimated_wait()
     }
 
     /// Returns a flag that is true while a job waits for memory that other jobs hold.
-    pub fn short_of_memory(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.owner.shared.short_of_memory)
+    pub fn memory_pressure(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.owner.shared.memory_pressure)
     }
 
-    /// Runs `job` on a codec thread and returns its result. The job owns its [`Memory`]: it may
-    /// give it back early, or return it as part of its result.
+    /// Runs `job` on a codec thread and returns its result. The job may release its [`Reservation`]
+    /// early, or return it with the result.
     ///
     /// # Errors
-    /// See [`PoolError`]. The job did not run, except with `Panicked`. `Late` means that it did not
-    /// start within `patience`.
+    /// [`PoolError::TimedOut`] if the job does not start within `timeout`. Every error except
+    /// [`PoolError::Panicked`] means that the job did not run.
     ///
     /// # Cancel safety
     /// The future may be dropped at any time. A waiting job is then removed. A running job
-    /// continues to its end, and its result is dropped.
+    /// runs to completion, and its result is dropped.
     pub async fn run<T: Send + 'static>(
         &self,
-        need: Need,
-        patience: Duration,
-        job: impl FnOnce(Memory) -> T + Send + 'static,
+        cost: JobCost,
+        timeout: Duration,
+        job: impl FnOnce(Reservation) -> T + Send + 'static,
     ) -> Result<T, PoolError> {
-        let (begun_tx, begun) = oneshot::channel();
+        let (started_tx, started) = oneshot::channel();
         let (reply_tx, reply_rx) = oneshot::channel();
         let job: Job = Box::new(move |memory, metrics| {
-            if reply_tx.is_closed() || begun_tx.send(()).is_err() {
+            if reply_tx.is_closed() || started_tx.send(()).is_err() {
                 count(metrics, "abandoned");
                 return false;
             }
@@ -357,12 +351,12 @@ impl Pool {
             drop(reply_tx.send(outcome));
             true
         });
-        let need = Need { cost: need.cost.max(1), ..need };
-        let place = self.owner.shared.push(need, job)?;
-        if tokio::time::timeout(patience, begun).await.is_err() {
-            return Err(PoolError::Late);
+        let cost = JobCost { work: cost.work.max(1), ..cost };
+        let guard = self.owner.shared.push(cost, job)?;
+        if tokio::time::timeout(timeout, started).await.is_err() {
+            return Err(PoolError::TimedOut);
         }
-        drop(place);
+        drop(guard);
         // If the pool stops, it drops the queued jobs and their senders.
         reply_rx.await.unwrap_or(Err(PoolError::Stopped))
     }
@@ -378,37 +372,37 @@ fn count(metrics: &Metrics, outcome: &str) {
     metrics.codec_jobs_total.with_label_values(&[outcome]).inc();
 }
 
-impl Shared {
+impl PoolState {
     /// Ignores poisoning: code under this lock panics only when out of memory, and even then the
     /// queue stays consistent.
-    fn lock(&self) -> MutexGuard<'_, Queue> {
+    fn lock(&self) -> MutexGuard<'_, JobQueue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn push(&self, need: Need, job: Job) -> Result<Place<'_>, PoolError> {
+    fn push(&self, cost: JobCost, job: Job) -> Result<DequeueOnDrop<'_>, PoolError> {
         let mut queue = self.lock();
         if queue.stopped {
             return Err(PoolError::Stopped);
         }
-        if need.bytes > queue.memory_bytes {
+        if cost.bytes > queue.memory_bytes {
             return Err(PoolError::TooLarge { max_bytes: queue.memory_bytes });
         }
-        queue.newest += 1;
-        let number = queue.newest;
-        queue.put(Waiting { number, need, job });
+        queue.last_id += 1;
+        let id = queue.last_id;
+        queue.push(QueuedJob { id, cost, job });
         self.metrics.codec_queue.inc();
         drop(queue);
         // Wake all threads: a single one might not be allowed to take this job.
         self.changed.notify_all();
-        Ok(Place { shared: self, number })
+        Ok(DequeueOnDrop { shared: self, id })
     }
 
     /// Waits for the next job. Returns `None` when the pool has stopped.
-    fn pop(&self) -> Option<(usize, Waiting)> {
+    fn pop(&self) -> Option<(usize, QueuedJob)> {
         let mut queue = self.lock();
         loop {
             let next = queue.next();
-            self.short_of_memory.store(queue.is_short_of_memory(), Ordering::Relaxed);
+            self.memory_pressure.store(queue.has_memory_pressure(), Ordering::Relaxed);
             if next.is_some() {
                 self.metrics.codec_queue.dec();
                 return next;
@@ -422,14 +416,14 @@ impl Shared {
 
     fn work(self: Arc<Self>) {
         lower_priority();
-        while let Some((lane, Waiting { need, job, .. })) = self.pop() {
-            let memory = Memory { shared: Arc::clone(&self), lane, bytes: need.bytes };
+        while let Some((lane, QueuedJob { cost, job, .. })) = self.pop() {
+            let memory = Reservation { shared: Arc::clone(&self), lane, bytes: cost.bytes };
             let started = clock::now();
             // The job catches its own panics. But dropping its result may panic too, and must not
             // end this thread.
             let ran = catch_unwind(AssertUnwindSafe(|| job(memory, &self.metrics)));
-            let took = ran.unwrap_or(false).then(|| started.elapsed());
-            self.lock().ended(lane, need.cost, took);
+            let elapsed = ran.unwrap_or(false).then(|| started.elapsed());
+            self.lock().finish(lane, cost.work, elapsed);
             if lane == 1 {
                 self.changed.notify_one();
             }
@@ -453,7 +447,7 @@ impl Shared {
 pub(crate) fn lower_priority() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 10) {
-        tracing::debug!(cause = %error, "a thread keeps its normal priority");
+        tracing::debug!(cause = %error, "failed to lower the thread's priority");
     }
 }
 
@@ -466,10 +460,10 @@ mod tests {
     use super::*;
 
     /// Much longer than any test needs. Only a failing test waits this long.
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
-    const SMALL: Need = Need { cost: 1000, bytes: 0 };
-    const LARGE: Need = Need { cost: SMALL_JOB_PIXELS_MAX * 4, bytes: 0 };
+    const SMALL: JobCost = JobCost { work: 1000, bytes: 0 };
+    const LARGE: JobCost = JobCost { work: SMALL_JOB_PIXELS_MAX * 4, bytes: 0 };
 
     fn pool(threads: usize) -> (Pool, Arc<Metrics>) {
         let metrics = Arc::new(Metrics::new());
@@ -483,16 +477,16 @@ mod tests {
     /// Occupies one thread until the returned sender is dropped or used.
     async fn occupy(
         pool: &Pool,
-        need: Need,
+        cost: JobCost,
     ) -> (mpsc::SyncSender<()>, impl Future<Output = Result<(), PoolError>> + use<>) {
         let (started_tx, started_rx) = oneshot::channel();
         let (release_tx, release_rx) = mpsc::sync_channel(1);
         let handle = pool.clone();
         let mut busy = Box::pin(async move {
             handle
-                .run(need, PATIENCE, move |_| {
+                .run(cost, TIMEOUT, move |_| {
                     started_tx.send(()).ok();
-                    release_rx.recv_timeout(PATIENCE).ok();
+                    release_rx.recv_timeout(TIMEOUT).ok();
                 })
                 .await
         });
@@ -505,7 +499,7 @@ mod tests {
     async fn runs_jobs_on_named_threads() {
         let (pool, metrics) = pool(1);
         let name =
-            pool.run(SMALL, PATIENCE, |_| std::thread::current().name().map(str::to_owned)).await;
+            pool.run(SMALL, TIMEOUT, |_| std::thread::current().name().map(str::to_owned)).await;
         assert_eq!(name, Ok(Some("codec-0".to_owned())));
         assert_eq!((jobs(&metrics, "ok"), metrics.codec_queue.get()), (1, 0));
         assert_eq!(metrics.codec_seconds.get_sample_count(), 1);
@@ -519,58 +513,58 @@ mod tests {
         }
         let before = niceness();
         let (pool, _) = pool(1);
-        assert_eq!(pool.run(SMALL, PATIENCE, |_| niceness()).await, Ok((before + 10).min(19)));
+        assert_eq!(pool.run(SMALL, TIMEOUT, |_| niceness()).await, Ok((before + 10).min(19)));
         assert_eq!(niceness(), before);
     }
 
     #[tokio::test]
-    async fn a_job_waits_as_long_as_its_caller_has_patience() {
+    async fn queued_job_times_out() {
         let (pool, metrics) = pool(1);
         let (release, busy) = occupy(&pool, SMALL).await;
-        let mut waiting = Box::pin(pool.run(SMALL, PATIENCE, |_| 7));
+        let mut waiting = Box::pin(pool.run(SMALL, TIMEOUT, |_| 7));
         assert!(futures_util::poll!(&mut waiting).is_pending());
         assert_eq!(metrics.codec_queue.get(), 1);
-        let late = pool.run(SMALL, Duration::from_millis(1), |_| 8).await;
-        assert_eq!(late, Err(PoolError::Late));
+        let timed_out = pool.run(SMALL, Duration::from_millis(1), |_| 8).await;
+        assert_eq!(timed_out, Err(PoolError::TimedOut));
         drop(release);
         assert_eq!(busy.await, Ok(()));
         assert_eq!(waiting.await, Ok(7));
-        assert_eq!(pool.run(SMALL, PATIENCE, |_| ()).await, Ok(()));
+        assert_eq!(pool.run(SMALL, TIMEOUT, |_| ()).await, Ok(()));
         assert_eq!(jobs(&metrics, "abandoned"), 1);
     }
 
     #[tokio::test]
     async fn job_waits_for_memory_while_small_jobs_run() {
         let (pool, _) = pool(2);
-        let need = |bytes| Need { cost: 1, bytes };
-        let first = pool.run(need(1000), PATIENCE, |memory| memory).await.unwrap();
-        let mut second = Box::pin(pool.run(need(1000), PATIENCE, |memory| memory));
+        let cost = |bytes| JobCost { work: 1, bytes };
+        let first = pool.run(cost(1000), TIMEOUT, |memory| memory).await.unwrap();
+        let mut second = Box::pin(pool.run(cost(1000), TIMEOUT, |memory| memory));
         assert!(futures_util::poll!(&mut second).is_pending());
         for _ in 0..3 {
-            assert_eq!(pool.run(need(100), PATIENCE, |_| 1).await, Ok(1));
+            assert_eq!(pool.run(cost(100), TIMEOUT, |_| 1).await, Ok(1));
         }
         assert!(futures_util::poll!(&mut second).is_pending());
-        assert!(pool.short_of_memory().load(Ordering::Relaxed));
+        assert!(pool.memory_pressure().load(Ordering::Relaxed));
         drop(first);
         let mut second = second.await.unwrap();
         assert!(second.try_grow(600) && !second.try_grow(1));
         second.shrink(200);
-        // A single job may use all the memory, and small jobs cannot keep it waiting for ever.
-        let mut all = Box::pin(pool.run(need(1600), PATIENCE, |_| 2));
+        // A single job may use all the memory.
+        let mut all = Box::pin(pool.run(cost(1600), TIMEOUT, |_| 2));
         assert!(futures_util::poll!(&mut all).is_pending());
         drop(second);
         assert_eq!(all.await, Ok(2));
-        let never = pool.run(need(1601), PATIENCE, |_| 3).await;
-        assert_eq!(never, Err(PoolError::TooLarge { max_bytes: 1600 }));
+        let too_large = pool.run(cost(1601), TIMEOUT, |_| 3).await;
+        assert_eq!(too_large, Err(PoolError::TooLarge { max_bytes: 1600 }));
     }
 
     #[tokio::test]
     async fn abandoned_large_job_does_not_keep_small_ones_waiting() {
         let (pool, metrics) = pool(2);
-        let need = |bytes| Need { cost: 1, bytes };
-        let memory = pool.run(need(100), PATIENCE, |memory| memory).await.unwrap();
-        let mut large = Box::pin(pool.run(need(1600), PATIENCE, |_| ()));
-        let mut small = Box::pin(pool.run(need(100), PATIENCE, |_| 1));
+        let cost = |bytes| JobCost { work: 1, bytes };
+        let memory = pool.run(cost(100), TIMEOUT, |memory| memory).await.unwrap();
+        let mut large = Box::pin(pool.run(cost(1600), TIMEOUT, |_| ()));
+        let mut small = Box::pin(pool.run(cost(100), TIMEOUT, |_| 1));
         assert!(futures_util::poll!(&mut large).is_pending());
         assert!(futures_util::poll!(&mut small).is_pending());
         drop(large);
@@ -583,9 +577,9 @@ mod tests {
     async fn panic_fails_only_its_own_job() {
         let (pool, metrics) = pool(1);
         let panicked: Result<(), _> =
-            pool.run(SMALL, PATIENCE, |_| panic!("a codec bug, on purpose")).await;
+            pool.run(SMALL, TIMEOUT, |_| panic!("a codec bug, on purpose")).await;
         assert_eq!(panicked, Err(PoolError::Panicked));
-        assert_eq!(pool.run(SMALL, PATIENCE, |_| 1).await, Ok(1));
+        assert_eq!(pool.run(SMALL, TIMEOUT, |_| 1).await, Ok(1));
         assert_eq!((jobs(&metrics, "error"), jobs(&metrics, "ok")), (1, 1));
     }
 
@@ -594,16 +588,16 @@ mod tests {
         let (pool, metrics) = pool(1);
         let (release, busy) = occupy(&pool, SMALL).await;
         let ran = Arc::new(AtomicBool::new(false));
-        let seen = Arc::clone(&ran);
+        let flag = Arc::clone(&ran);
         let mut waiting =
-            Box::pin(pool.run(SMALL, PATIENCE, move |_| seen.store(true, Ordering::SeqCst)));
+            Box::pin(pool.run(SMALL, TIMEOUT, move |_| flag.store(true, Ordering::SeqCst)));
         assert!(futures_util::poll!(&mut waiting).is_pending());
         drop(waiting);
         drop(release);
         assert_eq!(busy.await, Ok(()));
         // A single thread runs jobs in order: when this job is done, the dropped one has been
         // skipped.
-        assert_eq!(pool.run(SMALL, PATIENCE, |_| ()).await, Ok(()));
+        assert_eq!(pool.run(SMALL, TIMEOUT, |_| ()).await, Ok(()));
         assert!(!ran.load(Ordering::SeqCst));
         assert_eq!(jobs(&metrics, "abandoned"), 1);
     }
@@ -614,9 +608,9 @@ mod tests {
         let (pool, _) = pool(1);
         let (release, busy) = occupy(&pool, SMALL).await;
         let ran = Arc::new(Mutex::new(Vec::new()));
-        let waiting = jobs.iter().map(|(cost, name)| {
+        let waiting = jobs.iter().map(|(work, name)| {
             let (ran, name) = (Arc::clone(&ran), *name);
-            Box::pin(pool.run(Need { cost: *cost, bytes: 0 }, PATIENCE, move |_| {
+            Box::pin(pool.run(JobCost { work: *work, bytes: 0 }, TIMEOUT, move |_| {
                 ran.lock().unwrap().push(name)
             }))
         });
@@ -646,15 +640,15 @@ mod tests {
     async fn one_thread_stays_free_of_large_jobs() {
         let (pool, _) = pool(2);
         let (release_tx, release_rx) = mpsc::sync_channel::<()>(1);
-        let mut first = Box::pin(pool.run(LARGE, PATIENCE, move |_| {
-            release_rx.recv_timeout(PATIENCE).ok();
+        let mut first = Box::pin(pool.run(LARGE, TIMEOUT, move |_| {
+            release_rx.recv_timeout(TIMEOUT).ok();
         }));
         assert!(futures_util::poll!(&mut first).is_pending());
-        let mut second = Box::pin(pool.run(LARGE, PATIENCE, |_| 2));
+        let mut second = Box::pin(pool.run(LARGE, TIMEOUT, |_| 2));
         assert!(futures_util::poll!(&mut second).is_pending());
         // These jobs would hang if both threads ran large jobs.
         for _ in 0..10 {
-            assert_eq!(pool.run(SMALL, PATIENCE, |_| 1).await, Ok(1));
+            assert_eq!(pool.run(SMALL, TIMEOUT, |_| 1).await, Ok(1));
         }
         assert!(futures_util::poll!(&mut second).is_pending());
         drop(release_tx);
@@ -666,19 +660,19 @@ mod tests {
         let (pool, _) = pool(1);
         let (release, busy) = occupy(&pool, SMALL).await;
         // About 1.5 s each, by the pool's first estimate.
-        let slow = Need { cost: 30_000_000, bytes: 0 };
-        let mut jobs: Vec<_> = (0..2).map(|_| Box::pin(pool.run(slow, PATIENCE, |_| ()))).collect();
+        let slow = JobCost { work: 30_000_000, bytes: 0 };
+        let mut jobs: Vec<_> = (0..2).map(|_| Box::pin(pool.run(slow, TIMEOUT, |_| ()))).collect();
         for job in &mut jobs {
             assert!(futures_util::poll!(job).is_pending());
         }
-        assert!(pool.wait() > Duration::from_secs(2));
+        assert!(pool.estimated_wait() > Duration::from_secs(2));
         drop(release);
         busy.await.unwrap();
         for job in jobs {
             job.await.unwrap();
         }
         // The thread sends the result before it updates the queue's totals.
-        while pool.wait() > Duration::ZERO {
+        while pool.estimated_wait() > Duration::ZERO {
             tokio::task::yield_now().await;
         }
     }
@@ -687,28 +681,28 @@ mod tests {
     async fn running_large_job_counts_as_waiting_time() {
         let (pool, _) = pool(2);
         let (release, busy) = occupy(&pool, LARGE).await;
-        assert!(pool.wait() > Duration::from_millis(50), "{:?}", pool.wait());
+        assert!(pool.estimated_wait() > Duration::from_millis(50), "{:?}", pool.estimated_wait());
         drop(release);
         busy.await.unwrap();
     }
 
     #[tokio::test]
-    async fn stopped_pool_answers_all_callers() {
+    async fn shutdown_wakes_all_callers() {
         let (pool, metrics) = pool(1);
         let (release, busy) = occupy(&pool, SMALL).await;
-        let mut waiting = Box::pin(pool.run(SMALL, PATIENCE, |_| 7));
+        let mut waiting = Box::pin(pool.run(SMALL, TIMEOUT, |_| 7));
         assert!(futures_util::poll!(&mut waiting).is_pending());
         pool.shutdown();
         assert_eq!(waiting.await, Err(PoolError::Stopped));
-        assert_eq!(pool.run(SMALL, PATIENCE, |_| 8).await, Err(PoolError::Stopped));
+        assert_eq!(pool.run(SMALL, TIMEOUT, |_| 8).await, Err(PoolError::Stopped));
         drop(release);
-        assert_eq!(busy.await, Ok(()), "a job in progress ends and is answered");
+        assert_eq!(busy.await, Ok(()), "a running job still returns its result");
         assert_eq!(metrics.codec_queue.get(), 0);
     }
 
     #[tokio::test]
-    async fn pool_without_threads_refuses_jobs() {
+    async fn pool_without_threads_rejects_jobs() {
         let (pool, _) = pool(0);
-        assert_eq!(pool.run(SMALL, PATIENCE, |_| ()).await, Err(PoolError::Stopped));
+        assert_eq!(pool.run(SMALL, TIMEOUT, |_| ()).await, Err(PoolError::Stopped));
     }
 }

@@ -1,5 +1,5 @@
-//! The ledger's record of one embed or marked copy. It never contains the secret, its file name or
-//! the passphrase. Begin with [`Record`].
+//! The ledger's record of one embed or watermarked copy. It never contains the secret, its file
+//! name or the passphrase. Begin with [`Record`].
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,27 +16,28 @@ use crate::ident::{NodeName, RecordId, TokenName, display_as_json, string_newtyp
 #[schema(value_type = String, pattern = "^[0-9a-f]{64}$")]
 pub struct Digest(pub [u8; 32]);
 
+/// The error from parsing an invalid [`Digest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a SHA-256 digest is 64 hex digits")]
 pub struct DigestError;
 
 impl Digest {
-    /// Uses `ring`, which is nearly twice as fast as `sha2` on processors without instructions for
-    /// SHA. This matters for large pictures.
-    pub fn of(bytes: &[u8]) -> Self {
+    /// Hashes `bytes`. Uses `ring`, which is nearly twice as fast as `sha2` on CPUs without SHA
+    /// extensions.
+    pub fn sha256(bytes: &[u8]) -> Self {
         Self::from(digest(&SHA256, bytes))
     }
 
     /// Returns the digest of all parts, concatenated.
-    pub fn of_parts(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+    pub fn sha256_parts(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
         let mut sum = Context::new(&SHA256);
         parts.into_iter().for_each(|part| sum.update(part.as_ref()));
         Self::from(sum.finish())
     }
 
-    /// Calls `read` with the digest as hex digits. This runs twice for every record that is stored
-    /// or sent, so it does not allocate memory.
-    fn as_hex<T>(&self, read: impl FnOnce(&str) -> T) -> T {
+    /// Calls `read` with the hex digits. Avoids allocation, because every serialized record has two
+    /// digests.
+    fn with_hex<T>(&self, read: impl FnOnce(&str) -> T) -> T {
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
         let mut hex = [0; 64];
         for (pair, byte) in hex.chunks_exact_mut(2).zip(self.0) {
@@ -55,7 +56,7 @@ impl From<ring::digest::Digest> for Digest {
 
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.as_hex(|hex| f.write_str(hex))
+        self.with_hex(|hex| f.write_str(hex))
     }
 }
 
@@ -88,15 +89,15 @@ impl FromStr for Digest {
 
 impl Serialize for Digest {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.as_hex(|hex| serializer.serialize_str(hex))
+        self.with_hex(|hex| serializer.serialize_str(hex))
     }
 }
 
 impl<'de> Deserialize<'de> for Digest {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Hex;
+        struct HexVisitor;
 
-        impl Visitor<'_> for Hex {
+        impl Visitor<'_> for HexVisitor {
             type Value = Digest;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -108,39 +109,38 @@ impl<'de> Deserialize<'de> for Digest {
             }
         }
 
-        deserializer.deserialize_str(Hex)
+        deserializer.deserialize_str(HexVisitor)
     }
 }
 
-/// Describes the looks of a picture in 256 bits. Fingerprints of similar pictures differ in few
-/// bits.
+/// A 256-bit PDQ perceptual hash. Hashes of similar images have a small Hamming distance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(transparent)]
-pub struct Fingerprint(pub Digest);
+pub struct PdqHash(pub Digest);
 
-/// The number that an invisible mark writes into a picture.
+/// The 64-bit id that a watermark encodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schema(value_type = String, pattern = "^[0-9a-f]{16}$")]
-pub struct MarkId(pub u64);
+pub struct WatermarkId(pub u64);
 
-impl MarkId {
-    /// Returns the mark of one copy. It is a hash, because marks must differ in many bits.
-    pub fn of(id: &RecordId, cover: &Digest, recipient: &Recipient) -> Self {
+impl WatermarkId {
+    /// Derives the id of one copy. Hashing makes any two ids differ in many bits.
+    pub fn derive(id: &RecordId, cover: &Digest, recipient: &Recipient) -> Self {
         let digest =
-            Digest::of_parts([id.as_str().as_bytes(), &cover.0, recipient.as_str().as_bytes()]);
+            Digest::sha256_parts([id.as_str().as_bytes(), &cover.0, recipient.as_str().as_bytes()]);
         let (first, _) = digest.0.split_first_chunk().expect("a digest has 32 bytes");
         Self(u64::from_be_bytes(*first))
     }
 }
 
-impl From<MarkId> for String {
-    fn from(id: MarkId) -> Self {
+impl From<WatermarkId> for String {
+    fn from(id: WatermarkId) -> Self {
         format!("{:016x}", id.0)
     }
 }
 
-impl TryFrom<String> for MarkId {
+impl TryFrom<String> for WatermarkId {
     type Error = std::num::ParseIntError;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
@@ -148,7 +148,7 @@ impl TryFrom<String> for MarkId {
     }
 }
 
-/// The person or group that a marked copy is for, as named by the client.
+/// The person or group that a watermarked copy is for, as named by the client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schema(min_length = 1, max_length = 200)]
@@ -157,6 +157,7 @@ pub struct Recipient(String);
 /// Longest name of a recipient, in bytes.
 const RECIPIENT_BYTES_MAX: usize = 200;
 
+/// The error from parsing an invalid [`Recipient`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the recipient needs a name of 1 to {RECIPIENT_BYTES_MAX} bytes on one line")]
 pub struct RecipientError;
@@ -177,27 +178,26 @@ impl FromStr for Recipient {
     }
 }
 
-/// An invisible mark, as stored in the ledger.
+/// A watermark, as recorded in the ledger.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Mark {
-    pub id: MarkId,
+pub struct Watermark {
+    pub id: WatermarkId,
     #[serde(rename = "for")]
     pub recipient: Recipient,
-    /// Width of the marked picture, in pixels.
+    /// Width of the watermarked image, in pixels.
     #[schema(minimum = 1)]
     pub width: u32,
-    /// Height of the marked picture, in pixels.
+    /// Height of the watermarked image, in pixels.
     #[schema(minimum = 1)]
     pub height: u32,
-    /// A tiny copy of the picture, in base64. A trace uses it to tell which part of the picture was
-    /// found.
-    pub sketch: String,
+    /// A thumbnail in base64. A trace uses it to locate a crop within the image.
+    pub thumbnail: String,
 }
 
-/// Where a record is stored. A response shows the durability now. A record shows the durability of
-/// its first acknowledgement, which never changes.
+/// How durably a record is stored. A response reports the current level; a record keeps the level
+/// of its first acknowledgement.
 /// - `quorum`: On stable storage of a majority of the voters.
-/// - `local`: On stable storage of one node that reached no quorum.
+/// - `local`: On stable storage of one node in solo mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Durability {
@@ -207,12 +207,11 @@ pub enum Durability {
 
 display_as_json!(Durability);
 
-/// How the secret was hidden.
+/// The embedding method.
 /// - `lsb`: Replaces the least significant bits, in order.
 /// - `spread`: Uses positions derived from a key. A value whose lowest bit is wrong changes by one
 ///   (LSB matching).
-/// - `adaptive`: Changes the picture where its texture hides changes best (syndrome-trellis codes
-///   with HILL costs).
+/// - `adaptive`: Concentrates changes in textured regions (syndrome-trellis codes with HILL costs).
 /// - `jpeg`: Changes coefficients of a JPEG, and returns a JPEG (syndrome-trellis codes with
 ///   J-UNIWARD costs).
 /// - `mark`: A watermarked copy without a secret. Only `/api/mark` makes it.
@@ -257,7 +256,7 @@ pub struct Record {
     pub secret_bytes: u64,
     /// Size of the cover file as uploaded (or of the node's default cover).
     pub cover_bytes: u64,
-    /// Size of the picture returned.
+    /// Size of the image returned.
     pub stego_bytes: u64,
     pub cover_sha256: Digest,
     pub stego_sha256: Digest,
@@ -265,24 +264,24 @@ pub struct Record {
     /// The name of the token that the client used, if the node requires tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<TokenName>,
-    /// Absent if there is no picture, or if the picture is too flat for a fingerprint.
+    /// The perceptual hash. Absent if there is no image, or if the image has too little detail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub looks: Option<Fingerprint>,
-    /// The invisible mark, if the picture has one.
+    pub pdq: Option<PdqHash>,
+    /// The watermark, if the image has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mark: Option<Mark>,
+    pub mark: Option<Watermark>,
 }
 
 impl Record {
     /// Returns true if both records describe the same embed. A client that repeats an embed with
-    /// the same id gets the same picture, but the time and the node may differ.
-    pub fn same_embed(&self, other: &Self) -> bool {
-        fn work(record: &Record) -> impl PartialEq + '_ {
+    /// the same id gets the same image, but the time and the node may differ.
+    pub fn is_same_embed(&self, other: &Self) -> bool {
+        fn key(record: &Record) -> impl PartialEq + '_ {
             let Record { id, method, secret_bytes, cover_bytes, stego_bytes, .. } = record;
             let digests = (record.cover_sha256, record.stego_sha256);
             (id, method, secret_bytes, cover_bytes, stego_bytes, digests)
         }
-        work(self) == work(other)
+        key(self) == key(other)
     }
 }
 
@@ -292,7 +291,7 @@ mod tests {
 
     #[test]
     fn digest_round_trips_as_hex() {
-        let digest = Digest::of(b"abc");
+        let digest = Digest::sha256(b"abc");
         let text = digest.to_string();
         // The example from FIPS 180-4.
         assert_eq!(text, "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad");

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Creates a Python environment in the folder $1 with the packages in the file $2, unless it exists
+# Creates a Python environment in the directory $1 with the packages in the file $2, unless it exists
 # already. If this is impossible, it prints the reason and fails.
 set -euo pipefail
 cmp -s "$2" "$1/installed.txt" && exit

@@ -1,20 +1,20 @@
 #!/usr/bin/env python3
-"""How often does a trained detector find secrets in JPEGs? Compares four programs.
+"""Measures how well a trained detector finds secrets in JPEGs, for four embedding methods.
 
   ours       `stegcluster embed --offline` with a passphrase
   J-UNIWARD  the published method: conseal's costs with an ideal code
   nsF5       an older method, simulated by conseal
   steghide   the Debian package; 0.5.1
 
-Each photograph becomes a grey JPEG of 512 x 512 pixels. Every program hides random bytes in it. The
-detector learns from half of the photographs and judges the other half. It uses features similar to
+Each photo becomes a grey JPEG of 512 x 512 pixels. Every method embeds random bytes in it. The
+detector is trained on half of the photos and tested on the other half. It uses features similar to
 DCTR (Holub, Fridrich 2015) and an ensemble of linear classifiers (Kodovsky, Fridrich, Holub 2012).
-The table shows its share of mistakes: 0.5 is guessing, 0 is certainty.
+The table shows its error rate: 0.5 is guessing, 0 is certainty.
 
-A second table counts blocks that no JPEG decodes to (Fridrich, Goljan, Du 2001). It shows why a
+A second table counts JPEG-incompatible blocks (Fridrich, Goljan, Du 2001). It shows why a
 secret in a JPEG must not go into the decoded pixels.
 
-Needs steghide and, from PyPI, conseal, jpeglib, numba and pillow. A photograph takes about 3 s.
+Needs steghide and, from PyPI, conseal, jpeglib, numba and pillow. A photo takes about 3 s.
 
     benches/system/detectability-jpeg.py --binary target/release/stegcluster ~/Pictures
 """
@@ -34,8 +34,8 @@ from numba import njit
 from PIL import Image
 
 SIZE = 512
-PROGRAMS = ["ours", "J-UNIWARD", "nsF5", "steghide"]
-# Our payload has a head, a tag and the secret's name. They count as hidden bytes.
+METHODS = ["ours", "J-UNIWARD", "nsF5", "steghide"]
+# Our payload has a header, a tag and the secret's name. They count as payload bytes.
 OVERHEAD_BYTES = 66
 # The largest secret for 512 x 512 pixels (docs/FORMAT.md).
 SECRET_BYTES_MAX = 4478
@@ -49,17 +49,17 @@ DCT = np.array([[(8 ** -0.5 if k == 0 else 0.5) * np.cos(np.pi * k * (2 * i + 1)
 def main():
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("photographs", type=pathlib.Path, nargs="+", help="files or folders")
+    parser.add_argument("photos", type=pathlib.Path, nargs="+", help="files or directories")
     parser.add_argument("--binary", default="target/release/stegcluster")
     parser.add_argument("--quality", type=int, default=75)
     parser.add_argument("--rates", type=float, nargs="+", default=[0.05, 0.1, 0.2, 0.4],
-                        help="hidden bits for each AC coefficient that is not 0")
-    parser.add_argument("--count", type=int, default=250, help="how many photographs to use")
+                        help="payload bits per non-zero AC coefficient")
+    parser.add_argument("--count", type=int, default=250, help="how many photos to use")
     args = parser.parse_args()
     measured = []
-    for found in measure(args):
-        measured.append(found)
-        print(f"\r{len(measured)} photographs", end="", file=sys.stderr, flush=True)
+    for vectors in measure(args):
+        measured.append(vectors)
+        print(f"\r{len(measured)} photos", end="", file=sys.stderr, flush=True)
         if len(measured) == args.count:
             break
     print(file=sys.stderr)
@@ -68,63 +68,63 @@ def main():
 
 
 def measure(args):
-    """Yields the features of each photograph: of the cover, and of each program's results."""
+    """Yields the features of each photo: of the cover, and of each method's results."""
     for seed, cover in enumerate(covers(args)):
         luma = jpeglib.read_dct(cover)
         values, steps = luma.Y, luma.qt[0].astype(int)
-        set_values = conseal.tools.dct.nzAC(values)
-        if set_values * min(args.rates) / 8 < OVERHEAD_BYTES:
+        nonzero_ac = conseal.tools.dct.nzAC(values)
+        if nonzero_ac * min(args.rates) / 8 < OVERHEAD_BYTES:
             continue  # Too smooth for the smallest payload.
         costs = juniward(values, steps)
-        found = {"clean": features(values, steps, args.quality)}
+        vectors = {"clean": features(values, steps, args.quality)}
         for rate in args.rates:
-            bits = rate * set_values
+            bits = rate * nonzero_ac
             results = {
                 "ours": ours(args.binary, cover, int(bits / 8) - OVERHEAD_BYTES, seed),
                 "J-UNIWARD": values + ideal(*costs, bits, seed),
                 "nsF5": conseal.nsF5.simulate_single_channel(values, rate, seed=seed),
                 "steghide": steghide(cover, int(bits / 8), seed),
             }
-            for program, result in results.items():
+            for method, result in results.items():
                 if result is not None:
-                    found[program, rate] = features(result, steps, args.quality)
-        yield found
+                    vectors[method, rate] = features(result, steps, args.quality)
+        yield vectors
 
 
 def covers(args):
     """Yields one JPEG after the other, always in the same file."""
-    paths = [path for given in args.photographs
+    paths = [path for given in args.photos
              for path in ([given] if given.is_file() else sorted(given.rglob("*")))
              if path.suffix.lower() in (".png", ".jpg", ".jpeg")]
     random.Random(1).shuffle(paths)
-    with tempfile.TemporaryDirectory() as folder:
-        cover = pathlib.Path(folder) / "cover.jpg"
-        for picture in map(prepared, paths):
-            if picture is not None:
-                picture.save(cover, quality=args.quality)
+    with tempfile.TemporaryDirectory() as directory:
+        cover = pathlib.Path(directory) / "cover.jpg"
+        for image in map(prepare_cover, paths):
+            if image is not None:
+                image.save(cover, quality=args.quality)
                 yield cover
 
 
-def prepared(path):
-    """Returns the middle of a photograph, in grey. Scaling removes traces of earlier compression.
-    Returns None if the photograph is too small for that."""
-    picture = Image.open(path).convert("L")
-    factor = min(picture.size) // SIZE
+def prepare_cover(path):
+    """Returns the middle of a photo, in grey. Scaling removes traces of earlier compression.
+    Returns None if the photo is too small for that."""
+    image = Image.open(path).convert("L")
+    factor = min(image.size) // SIZE
     if factor < (1 if path.suffix.lower() == ".png" else 2):
         return None
-    picture = picture.reduce(factor)
-    left, top = (picture.width - SIZE) // 2, (picture.height - SIZE) // 2
-    return picture.crop((left, top, left + SIZE, top + SIZE))
+    image = image.reduce(factor)
+    left, top = (image.width - SIZE) // 2, (image.height - SIZE) // 2
+    return image.crop((left, top, left + SIZE, top + SIZE))
 
 
 def ours(binary, cover, secret_bytes, seed):
     """Returns None if the secret does not fit."""
     if secret_bytes > SECRET_BYTES_MAX:
         return None
-    return jpeglib.read_dct(embedded(binary, cover, secret_bytes, seed)).Y
+    return jpeglib.read_dct(embed(binary, cover, secret_bytes, seed)).Y
 
 
-def embedded(binary, cover, secret_bytes, seed):
+def embed(binary, cover, secret_bytes, seed):
     """Returns the path of the result, which has the cover's format."""
     secret, key, result = (cover.with_name(name) for name in ("s", "key", "ours" + cover.suffix))
     secret.write_bytes(random.Random(seed).randbytes(secret_bytes))
@@ -138,12 +138,12 @@ def steghide(cover, secret_bytes, seed):
     """Returns None if the secret does not fit."""
     secret, result = cover.with_name("s"), cover.with_name("steghide.jpg")
     secret.write_bytes(random.Random(seed).randbytes(secret_bytes))
-    done = subprocess.run(["steghide", "embed", "-q", "-f", "-cf", cover, "-ef", secret, "-sf",
+    process = subprocess.run(["steghide", "embed", "-q", "-f", "-cf", cover, "-ef", secret, "-sf",
                            result, "-p", f"passphrase {seed}", "-Z", "-K", "-N"],
                           stderr=subprocess.PIPE)
-    if b"too short" in done.stderr:
+    if b"too short" in process.stderr:
         return None
-    done.check_returncode()
+    process.check_returncode()
     return jpeglib.read_dct(result).Y
 
 
@@ -157,22 +157,22 @@ def juniward(values, steps):
 
 def ideal(up, down, bits, seed):
     """Returns the changes that an ideal code makes: they hold `bits` at the least total cost."""
-    draws = np.random.default_rng(seed).random(up.size)
-    return simulated(up.ravel(), down.ravel(), bits, draws).reshape(up.shape)
+    uniform = np.random.default_rng(seed).random(up.size)
+    return simulate(up.ravel(), down.ravel(), bits, uniform).reshape(up.shape)
 
 
 @njit(cache=True)
-def simulated(up, down, bits, draws):
+def simulate(up, down, bits, uniform):
     low, high = -30.0, 30.0
     for _ in range(24):
         middle = (low + high) / 2
         weight = np.exp(middle)
-        held = 0.0
+        entropy = 0.0
         for i in range(up.size):
             if weight * min(up[i], down[i]) < 40:
                 a, b = np.exp(-weight * up[i]), np.exp(-weight * down[i])
-                held += np.log(1 + a + b) + weight * (up[i] * a + down[i] * b) / (1 + a + b)
-        if held > bits * np.log(2):
+                entropy += np.log(1 + a + b) + weight * (up[i] * a + down[i] * b) / (1 + a + b)
+        if entropy > bits * np.log(2):
             low = middle
         else:
             high = middle
@@ -180,7 +180,7 @@ def simulated(up, down, bits, draws):
     change = np.zeros(up.size, np.int64)
     for i in range(up.size):
         a, b = np.exp(-weight * up[i]), np.exp(-weight * down[i])
-        at = draws[i] * (1 + a + b)
+        at = uniform[i] * (1 + a + b)
         change[i] = 1 if at < a else -1 if at < a + b else 0
     return change
 
@@ -196,8 +196,7 @@ def features(values, steps, quality):
 
 @njit(fastmath=True, cache=True)
 def histograms(samples, width, dct):
-    """Counts how large each of the 64 DCT values is, in 5 classes, for each offset from the grid of
-    blocks."""
+    """Returns a 5-bin histogram of each of the 64 DCT modes, for each block-grid offset."""
     rows, columns = samples.shape[0] - 7, samples.shape[1] - 7
     counts = np.zeros((64, 5, 5, 5), np.float32)
     down = np.empty((rows, samples.shape[1]), np.float32)
@@ -223,63 +222,63 @@ def histograms(samples, width, dct):
 
 
 def report(args, measured):
-    clean = np.array([found["clean"] for found in measured])
-    print(f"{len(measured)} photographs, quality {args.quality}: share of mistakes, "
+    clean = np.array([vectors["clean"] for vectors in measured])
+    print(f"{len(measured)} photos, quality {args.quality}: error rate, "
           f"± standard deviation over {SPLITS} splits")
-    print("| bits per non-zero AC coefficient | " + " | ".join(PROGRAMS) + " |")
-    print("|---|" + "---|" * len(PROGRAMS))
+    print("| bits per non-zero AC coefficient | " + " | ".join(METHODS) + " |")
+    print("|---|" + "---|" * len(METHODS))
     for rate in args.rates:
         cells = []
-        for program in PROGRAMS:
-            # Secrets do not fit into every photograph.
-            changed = {at: found[program, rate] for at, found in enumerate(measured)
-                       if (program, rate) in found}
+        for method in METHODS:
+            # Secrets do not fit into every photo.
+            changed = {at: vectors[method, rate] for at, vectors in enumerate(measured)
+                       if (method, rate) in vectors}
             if len(changed) < 0.9 * len(measured):
                 cells.append("does not fit")
                 continue
-            shares = mistakes(clean[list(changed)], np.array(list(changed.values())))
-            cells.append(f"{np.mean(shares):.3f} ± {np.std(shares):.3f}")
+            errors = error_rates(clean[list(changed)], np.array(list(changed.values())))
+            cells.append(f"{np.mean(errors):.3f} ± {np.std(errors):.3f}")
         print(f"| {rate} | " + " | ".join(cells) + " |", flush=True)
 
 
-def mistakes(clean, changed):
-    """Returns the detector's share of mistakes for each split of the photographs."""
-    draw = np.random.default_rng(1)
-    shares = []
+def error_rates(clean, changed):
+    """Returns the detector's error rate for each split of the photos."""
+    rng = np.random.default_rng(1)
+    errors = []
     for _ in range(SPLITS):
-        learn, test = np.array_split(draw.permutation(len(clean)), 2)
+        train, test = np.array_split(rng.permutation(len(clean)), 2)
         votes = np.zeros((2, len(test)))
         for _ in range(LEARNERS):
-            some = draw.choice(clean.shape[1], FEATURES_PER_LEARNER, replace=False)
-            a, b = clean[np.ix_(learn, some)], changed[np.ix_(learn, some)]
-            within = np.cov(a.T) + np.cov(b.T)
-            within += np.eye(len(some)) * (1e-3 * np.trace(within) / len(some) + 1e-12)
-            line = np.linalg.solve(within, b.mean(0) - a.mean(0))
-            middle = (a.mean(0) + b.mean(0)) @ line / 2
-            votes += np.sign([clean[np.ix_(test, some)] @ line - middle,
-                              changed[np.ix_(test, some)] @ line - middle])
-        shares.append(((votes[0] > 0).mean() + (votes[1] <= 0).mean()) / 2)
-    return shares
+            subspace = rng.choice(clean.shape[1], FEATURES_PER_LEARNER, replace=False)
+            a, b = clean[np.ix_(train, subspace)], changed[np.ix_(train, subspace)]
+            scatter = np.cov(a.T) + np.cov(b.T)
+            scatter += np.eye(len(subspace)) * (1e-3 * np.trace(scatter) / len(subspace) + 1e-12)
+            weights = np.linalg.solve(scatter, b.mean(0) - a.mean(0))
+            middle = (a.mean(0) + b.mean(0)) @ weights / 2
+            votes += np.sign([clean[np.ix_(test, subspace)] @ weights - middle,
+                              changed[np.ix_(test, subspace)] @ weights - middle])
+        errors.append(((votes[0] > 0).mean() + (votes[1] <= 0).mean()) / 2)
+    return errors
 
 
 def report_blocks(args):
-    """Hides the same secret twice: in the JPEG, and in a PNG of its pixels."""
+    """Embeds the same secret twice: in the JPEG, and in a PNG of its pixels."""
     counts = np.zeros((3, 2), int)
     for seed, cover in enumerate(itertools.islice(covers(args), 20)):
         steps = jpeglib.read_dct(cover).qt[0].astype(int)
         png = cover.with_suffix(".png")
         Image.open(cover).save(png)
-        pictures = [cover, *(embedded(args.binary, path, 100, seed) for path in (cover, png))]
-        counts += [foreign_blocks(np.array(Image.open(path), float), steps) for path in pictures]
-    print("\n| 100 bytes in each of 20 photographs | blocks that no JPEG decodes to |\n|---|---|")
-    for name, (foreign, blocks) in zip(["untouched", "JPEG", "PNG made from the JPEG"], counts):
-        print(f"| {name} | {foreign} of {blocks} ({foreign / blocks:.2%}) |")
+        images = [cover, *(embed(args.binary, path, 100, seed) for path in (cover, png))]
+        counts += [incompatible_blocks(np.array(Image.open(path), float), steps) for path in images]
+    print("\n| 100 bytes in each of 20 photos | JPEG-incompatible blocks |\n|---|---|")
+    for name, (incompatible, blocks) in zip(["untouched", "JPEG", "PNG made from the JPEG"], counts):
+        print(f"| {name} | {incompatible} of {blocks} ({incompatible / blocks:.2%}) |")
 
 
-def foreign_blocks(samples, steps):
-    """Returns how many blocks no JPEG with these steps decodes to, and how many were looked at."""
+def incompatible_blocks(samples, steps):
+    """Returns the numbers of JPEG-incompatible blocks and of examined blocks."""
     blocks = samples.reshape(SIZE // 8, 8, SIZE // 8, 8).swapaxes(1, 2).reshape(-1, 8, 8)
-    # Decoders cut off what is darker than black or lighter than white.
+    # Decoders clamp samples to 0..255, so skip saturated blocks.
     blocks = blocks[(blocks.min((1, 2)) > 0) & (blocks.max((1, 2)) < 255)]
     values = np.rint(DCT @ (blocks - 128) @ DCT.T / steps)
     decoded = DCT.T @ (values * steps) @ DCT + 128

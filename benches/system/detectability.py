@@ -1,15 +1,15 @@
 #!/usr/bin/env python3
-"""Measures how well detectors find secrets that stegcluster hid in real photographs.
+"""Measures how well detectors find secrets that stegcluster embedded in real photos.
 
-Takes photographs from Debian packages of wallpapers (or from your own folders), and scales them
-down at least by two, which removes traces of their JPEG compression. A local node hides random
+Takes photos from Debian packages of wallpapers (or from your own directories), and scales them
+down at least by two, which removes traces of their JPEG compression. A local node embeds random
 secrets in them. Then the script runs three parts:
 
   sealwatch  checks that its estimators agree with ours
   estimates  sample pairs, RS and weighted stego image (`stegcluster analyze`) of whole
-             pictures, clean and with each method
+             images, clean and with each method
   trained    a detector that was trained for the method: SPAM or SRM features (sealwatch) of
-             crops, FLD ensemble; trained and tested on different photographs
+             crops, FLD ensemble; trained and tested on different photos
 
 Needs python3, apt-get for the packages, and from PyPI sealwatch, conseal and pillow.
 
@@ -39,12 +39,12 @@ import warnings
 import numpy as np
 from PIL import Image
 
-# Photographs in Debian 12's packages, all under free licences (each package's copyright file
+# Photos in Debian 12's packages, all under free licences (each package's copyright file
 # names author and licence). Drawings and renderings of these packages are left out.
 LOMIRI = "usr/share/backgrounds/{}.jpg"
 MATE = "usr/share/backgrounds/mate/nature/{}.jpg"
 PLASMA = "usr/share/wallpapers/{}/contents/images/2560x1600.jpg"
-PHOTOGRAPHS = [
+PHOTOS = [
     ("lomiri-wallpapers-16.04", LOMIRI, [
         "Bridge_by_Sander_Klootwijk", "Dragonfly_by_Bolly", "Picture_0B_by_freespace",
         "Wine_by_Jakkub_Mede", "aitzgorri_by_Aitzol_Berasategi", "free_by_Peter_Nerlich",
@@ -72,54 +72,54 @@ METHODS = ["lsb", "spread", "adaptive"]
 def main():
     args = arguments()
     args.work.mkdir(parents=True, exist_ok=True)
-    photographs = load_photographs(args)
-    print_setting(args, photographs)
+    photos = load_photos(args)
+    print_setting(args, photos)
     if "sealwatch" in args.parts:
-        agree_with_sealwatch(args, photographs)
+        agree_with_sealwatch(args, photos)
     with Simulation(args) if args.simulate else Node(args) as embedder:
         for colour in args.colours:
             if "estimates" in args.parts:
-                estimates(args, photographs, colour, embedder)
+                estimates(args, photos, colour, embedder)
         if "trained" in args.parts:
-            trained(args, photographs, embedder)
+            trained(args, photos, embedder)
 
 
 def arguments():
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", default="stegcluster", help="default: from the path")
-    parser.add_argument("--photos", type=pathlib.Path, nargs="+", metavar="FOLDER",
-                        help="photographs of your own instead of the packages'; the larger, the "
-                             "better, and never saved by a program like this one")
-    parser.add_argument("--methods", type=words, default=METHODS, help=",".join(METHODS))
+    parser.add_argument("--photos", type=pathlib.Path, nargs="+", metavar="DIR",
+                        help="photos of your own instead of the packages'; the larger, the "
+                             "better, and never saved by a steganography tool")
+    parser.add_argument("--methods", type=comma_list, default=METHODS, help=",".join(METHODS))
     parser.add_argument("--simulate", action="store_true",
                         help="conseal's LSB replacement, LSB matching and HILL")
-    parser.add_argument("--bpp", type=float, default=0.1, help="secret bits by pixel")
-    parser.add_argument("--parts", type=words, default=["sealwatch", "estimates", "trained"])
-    parser.add_argument("--colours", type=words, default=["grey", "RGB"],
-                        help="of the pictures for the estimates; trained is grey")
-    parser.add_argument("--features", type=words, default=["spam"],
+    parser.add_argument("--bpp", type=float, default=0.1, help="secret bits per pixel")
+    parser.add_argument("--parts", type=comma_list, default=["sealwatch", "estimates", "trained"])
+    parser.add_argument("--colours", type=comma_list, default=["grey", "RGB"],
+                        help="colour modes for `estimates`; `trained` always uses grey")
+    parser.add_argument("--features", type=comma_list, default=["spam"],
                         help="spam (686 dimensions), srmq1 (the rich model with one quantisation, "
                              "12753; takes 2 s for each crop)")
-    parser.add_argument("--folds", type=int, default=8, help="of the photographs, for training")
+    parser.add_argument("--folds", type=int, default=8, help="cross-validation folds")
     parser.add_argument("--processes", type=int, default=os.cpu_count())
     parser.add_argument("--work", type=pathlib.Path, default=pathlib.Path("/tmp/detectability"),
-                        help="where packages are kept between runs")
+                        help="where packages are cached between runs")
     parser.add_argument("--json", type=pathlib.Path, help="also write every figure here")
     return parser.parse_args()
 
 
-def words(text):
+def comma_list(text):
     return text.split(",")
 
 
-def print_setting(args, photographs):
+def print_setting(args, photos):
     version = [args.binary, "--version"]
     what = "conseal's simulators" if args.simulate else subprocess.check_output(
         version, text=True).strip()
     print(f"{time.strftime('%Y-%m-%d', time.gmtime())}, {cpu()}, Python "
           f"{platform.python_version()}, {what}")
-    print(f"{len(photographs)} photographs, {args.bpp} bit of secret per pixel\n")
+    print(f"{len(photos)} photos, {args.bpp} bit of secret per pixel\n")
 
 
 def cpu():
@@ -130,40 +130,40 @@ def cpu():
         return platform.machine()
 
 
-# Photographs.
+# Photos.
 
-def load_photographs(args):
-    """Returns a number (as text) and the RGB array of each photograph, scaled down."""
+def load_photos(args):
+    """Returns a number (as text) and the RGB array of each photo, scaled down."""
     if args.photos:
-        files = sorted(file for folder in args.photos for file in folder.rglob("*")
+        files = sorted(file for directory in args.photos for file in directory.rglob("*")
                        if file.suffix.lower() in (".jpg", ".jpeg", ".png", ".tif", ".webp"))
     else:
-        files = [unpacked(args, package) / place.format(name)
-                 for package, place, names in PHOTOGRAPHS for name in names]
+        files = [unpack(args, package) / pattern.format(name)
+                 for package, pattern, names in PHOTOS for name in names]
     if len(files) < 10:
-        sys.exit(f"{len(files)} photographs are too few; give at least 10")
+        sys.exit(f"{len(files)} photos are too few; give at least 10")
     return [(str(at), scaled_down(file)) for at, file in enumerate(files)]
 
 
-def unpacked(args, package):
-    """Returns the folder with a Debian package's files. Does not install the package."""
-    folder = args.work / package
-    if not folder.exists():
+def unpack(args, package):
+    """Returns the directory with a Debian package's files. Does not install the package."""
+    directory = args.work / package
+    if not directory.exists():
         with tempfile.TemporaryDirectory(dir=args.work) as download:
             subprocess.run(["apt-get", "download", package], cwd=download, check=True,
                            stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
             (archive,) = pathlib.Path(download).glob("*.deb")
-            half = args.work / f"{package}.half"
-            subprocess.run(["dpkg-deb", "-x", archive, half], check=True)
-            half.rename(folder)
-    return folder
+            partial = args.work / f"{package}.half"
+            subprocess.run(["dpkg-deb", "-x", archive, partial], check=True)
+            partial.rename(directory)
+    return directory
 
 
 def scaled_down(file):
-    picture = Image.open(file).convert("RGB")
-    factor = max(SCALE_MIN, max(picture.size) / LONG_SIDE_MAX)
-    size = [int(side / factor) for side in picture.size]
-    return np.asarray(picture.resize(size, Image.LANCZOS))
+    image = Image.open(file).convert("RGB")
+    factor = max(SCALE_MIN, max(image.size) / LONG_SIDE_MAX)
+    size = [int(side / factor) for side in image.size]
+    return np.asarray(image.resize(size, Image.LANCZOS))
 
 
 def grey(pixels):
@@ -179,25 +179,25 @@ def png(pixels):
 # Embedding.
 
 class Node:
-    """A single stegcluster node on this machine, in a temporary folder."""
+    """A single stegcluster node on this machine, in a temporary directory."""
 
     def __init__(self, args):
         self.args = args
         self.random = random.Random(1)
 
     def __enter__(self):
-        self.folder = tempfile.TemporaryDirectory()
+        self.directory = tempfile.TemporaryDirectory()
         with socket.socket() as free, socket.socket() as also_free:
-            for one in (free, also_free):
-                one.bind(("127.0.0.1", 0))
-            self.port, raft = (one.getsockname()[1] for one in (free, also_free))
+            for item in (free, also_free):
+                item.bind(("127.0.0.1", 0))
+            self.port, raft = (item.getsockname()[1] for item in (free, also_free))
         self.process = subprocess.Popen(
             [self.args.binary, "serve", "--listen", f"127.0.0.1:{self.port}",
-             "--raft-listen", f"127.0.0.1:{raft}", "--data-dir", self.folder.name + "/n1"],
+             "--raft-listen", f"127.0.0.1:{raft}", "--data-dir", self.directory.name + "/n1"],
             stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        give_up = time.monotonic() + 30
-        while self.ask("GET", "/readyz") != 200:
-            if self.process.poll() is not None or time.monotonic() > give_up:
+        deadline = time.monotonic() + 30
+        while self.request("GET", "/readyz") != 200:
+            if self.process.poll() is not None or time.monotonic() > deadline:
                 sys.exit("the node did not start")
             time.sleep(0.05)
         return self
@@ -205,9 +205,9 @@ class Node:
     def __exit__(self, *_):
         self.process.send_signal(signal.SIGTERM)
         self.process.wait(30)
-        self.folder.cleanup()
+        self.directory.cleanup()
 
-    def ask(self, verb, path):
+    def request(self, verb, path):
         try:
             connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
             connection.request(verb, path)
@@ -226,10 +226,10 @@ class Node:
         connection.request("POST", "/api/embed", body, {
             "Content-Type": f"multipart/form-data; boundary={BOUNDARY.decode()}",
             "Accept": "image/png"})
-        answer = connection.getresponse()
-        content = answer.read()
-        if answer.status != 200:
-            sys.exit(f"{method}: {answer.status} {content.decode(errors='replace')}")
+        response = connection.getresponse()
+        content = response.read()
+        if response.status != 200:
+            sys.exit(f"{method}: {response.status} {content.decode(errors='replace')}")
         return np.asarray(Image.open(io.BytesIO(content)))
 
 
@@ -274,60 +274,60 @@ def secret_bytes(args, pixels):
 ESTIMATORS = ["sample_pairs", "rs", "ws"]
 
 
-def estimates(args, photographs, colour, embedder):
+def estimates(args, photos, colour, embedder):
     rows = {}
     for method in ["clean", *args.methods]:
-        pictures = []
-        for _, pixels in photographs:
+        images = []
+        for _, pixels in photos:
             cover = grey(pixels) if colour == "grey" else pixels
-            pictures.append(cover if method == "clean" else embedder.embed(cover, method))
-        rows[method] = analyzed(args, pictures)
+            images.append(cover if method == "clean" else embedder.embed(cover, method))
+        rows[method] = analyze(args, images)
     samples = 1 if colour == "grey" else 3
-    print(f"Estimates, {colour} pictures (true for lsb: {args.bpp / samples:.3f}): "
-          "mean ± standard deviation over the photographs (lowest to highest)")
+    print(f"Estimates, {colour} images (true for lsb: {args.bpp / samples:.3f}): "
+          "mean ± standard deviation over the photos (lowest to highest)")
     print("| method | sample pairs | RS | WS | WS from the top | found |")
     print("|---|---|---|---|---|---|")
-    for method, found in rows.items():
+    for method, results in rows.items():
         cells = []
         for name in [*ESTIMATORS, "ws_from_top"]:
-            values = [one[name] if name == "ws_from_top" else one[name]["rate"] for one in found]
+            values = [item[name] if name == "ws_from_top" else item[name]["rate"] for item in results]
             cells.append(spread(values))
-        seen = sum(one["verdict"] == "found" for one in found)
-        print(f"| {method} | {' | '.join(cells)} | {seen} of {len(found)} |")
+        detected = sum(item["verdict"] == "found" for item in results)
+        print(f"| {method} | {' | '.join(cells)} | {detected} of {len(results)} |")
     print(flush=True)
-    keep(args, f"estimates {colour}", rows)
+    save_results(args, f"estimates {colour}", rows)
 
 
-def analyzed(args, pictures):
-    """Returns the result of `stegcluster analyze` for each picture."""
-    with tempfile.TemporaryDirectory() as folder:
+def analyze(args, images):
+    """Returns the result of `stegcluster analyze` for each image."""
+    with tempfile.TemporaryDirectory() as directory:
         files = []
-        for at, pixels in enumerate(pictures):
-            files.append(os.path.join(folder, f"{at}.png"))
+        for at, pixels in enumerate(images):
+            files.append(os.path.join(directory, f"{at}.png"))
             pathlib.Path(files[-1]).write_bytes(png(pixels))
-        done = subprocess.run([args.binary, "analyze", "--json", *files], text=True,
+        process = subprocess.run([args.binary, "analyze", "--json", *files], text=True,
                               stdout=subprocess.PIPE)
-    if done.returncode not in (0, 3):
+    if process.returncode not in (0, 3):
         sys.exit("stegcluster analyze failed")
-    return [line["estimates"] for line in json.loads(done.stdout)]
+    return [line["estimates"] for line in json.loads(process.stdout)]
 
 
-def agree_with_sealwatch(args, photographs):
+def agree_with_sealwatch(args, photos):
     """Compares our estimators with those of sealwatch.
 
-    sealwatch has no RS. Its sample pairs use only rows, so each photograph becomes one long row.
+    sealwatch has no RS. Its sample pairs use only rows, so each photo becomes one long row.
     Its WS has other weights, and lacks our correction. Only our estimators ignore the darkest
-    and lightest values, so the photographs contain none."""
+    and lightest values, so the photos contain none."""
     import sealwatch
     planes = []
-    for at, (_, pixels) in enumerate(photographs):
+    for at, (_, pixels) in enumerate(photos):
         plane = np.clip(grey(pixels), 2, 253)
         chosen = np.random.default_rng(at).random(plane.shape) < 0.1
         planes.append(plane ^ chosen.astype(np.uint8))
     rows = [plane.reshape(1, -1) for plane in planes]
     pairs = [abs(ours["sample_pairs"]["rate"] - sealwatch.spa.attack(row))
-             for ours, row in zip(analyzed(args, rows), rows)]
-    ours = [found["ws"]["rate"] for found in analyzed(args, planes)]
+             for ours, row in zip(analyze(args, rows), rows)]
+    ours = [results["ws"]["rate"] for results in analyze(args, planes)]
     theirs = [2 * sealwatch.ws.attack(plane) for plane in planes]
     print("At a rate of 0.2, sealwatch's sample pairs and ours differ by at most "
           f"{max(pairs):.6f}. WS: sealwatch {spread(theirs)}, ours {spread(ours)}\n", flush=True)
@@ -340,28 +340,28 @@ def spread(values):
 
 # The part `trained`.
 
-def trained(args, photographs, embedder):
+def trained(args, photos, embedder):
     covers, owners = [], []
-    for name, pixels in photographs:
+    for name, pixels in photos:
         for crop in crops(grey(pixels)):
             covers.append(crop)
             owners.append(name)
-    pictures = {"clean": covers}
+    images = {"clean": covers}
     for method in args.methods:
-        pictures[method] = [embedder.embed(crop, method) for crop in covers]
+        images[method] = [embedder.embed(crop, method) for crop in covers]
     print(f"Trained detectors, {len(covers)} grey crops of {CROP}x{CROP}, {args.folds} folds by "
-          "photograph: error (mean of false alarms and misses), standard deviation over the folds")
+          "photo: error (mean of false alarms and misses), standard deviation over the folds")
     print("| detector | " + " | ".join(args.methods) + " |")
     print("|---|" + "---|" * len(args.methods))
-    threshold(args, pictures, owners)
+    threshold(args, images, owners)
     for features in args.features:
         with concurrent.futures.ProcessPoolExecutor(args.processes) as pool:
             vectors = {method: np.stack(list(pool.map(
                 extract, [features] * len(crops_of), crops_of, chunksize=8)))
-                for method, crops_of in pictures.items()}
+                for method, crops_of in images.items()}
         cells = {}
         for method in args.methods:
-            cells[method] = validated(args, vectors["clean"], vectors[method], owners, ensemble)
+            cells[method] = cross_validate(args, vectors["clean"], vectors[method], owners, ensemble)
         line(args, f"{features}, FLD ensemble", cells)
 
 
@@ -378,25 +378,25 @@ def extract(features, pixels):
     with warnings.catch_warnings(), np.errstate(all="ignore"):
         warnings.simplefilter("ignore")
         if features == "spam":
-            found = sealwatch.spam.extract(pixels)
+            results = sealwatch.spam.extract(pixels)
         else:
-            found = sealwatch.srmq1.extract(pixels)
-    return np.nan_to_num(np.concatenate([np.ravel(part) for part in found.values()]))
+            results = sealwatch.srmq1.extract(pixels)
+    return np.nan_to_num(np.concatenate([np.ravel(part) for part in results.values()]))
 
 
-def threshold(args, pictures, owners):
+def threshold(args, images, owners):
     """Tests detectors that compare an estimate with a threshold. Only the threshold is trained."""
-    found = {method: analyzed(args, crops_of) for method, crops_of in pictures.items()}
+    results = {method: analyze(args, crops_of) for method, crops_of in images.items()}
     for name in [*ESTIMATORS, "ws_from_top"]:
-        value = lambda one: one[name] if name == "ws_from_top" else one[name]["rate"]
-        column = {method: np.array([[value(one)] for one in of]) for method, of in found.items()}
-        cells = {method: validated(args, column["clean"], column[method], owners, stump)
+        value = lambda item: item[name] if name == "ws_from_top" else item[name]["rate"]
+        column = {method: np.array([[value(item)] for item in entries]) for method, entries in results.items()}
+        cells = {method: cross_validate(args, column["clean"], column[method], owners, stump)
                  for method in args.methods}
         line(args, f"{name}, best threshold", cells)
 
 
-def validated(args, clean, stego, owners, train):
-    """Returns the errors of all folds. In a fold, no photograph is used for both training and
+def cross_validate(args, clean, stego, owners, train):
+    """Returns the errors of all folds. In a fold, no photo is used for both training and
     testing."""
     names = sorted(set(owners))
     random.Random(7).shuffle(names)
@@ -414,7 +414,7 @@ def validated(args, clean, stego, owners, train):
 def ensemble(clean, stego):
     """Trains Fisher linear discriminants in random subspaces, which vote (Kodovský, Fridrich,
     Holub 2012). They are few and small: a search for the best size takes hours, and with so few
-    photographs it would fit the photographs instead of the hidden secrets."""
+    photos it would fit the photos instead of the embedding changes."""
     import sealwatch
     varies = (clean.std(axis=0) + stego.std(axis=0)) > 0
     pick = lambda features: np.ascontiguousarray(features[:, varies])
@@ -434,13 +434,13 @@ def stump(clean, stego):
 def line(args, name, cells):
     text = " | ".join(f"{np.mean(errors):.3f} ± {np.std(errors):.3f}" for errors in cells.values())
     print(f"| {name} | {text} |", flush=True)
-    keep(args, name, cells)
+    save_results(args, name, cells)
 
 
 FIGURES = {}
 
 
-def keep(args, name, figures):
+def save_results(args, name, figures):
     FIGURES[name] = figures
     if args.json:
         args.json.write_text(json.dumps(FIGURES, indent=1))

@@ -1,16 +1,16 @@
 #!/usr/bin/env python3
 """Measures how long etcd takes to recover from the death of its leader, as failover-drill does.
 
-Starts three etcd nodes on this machine in a temporary folder. Then repeats these steps: send a new
+Starts three etcd nodes on this machine in a temporary directory. Then repeats these steps: send a new
 write to each surviving node every 5 ms over the HTTP-JSON gateway, without waiting for earlier
 ones; kill the leader with SIGKILL; measure the time until the first write that was sent after the
 kill is acknowledged; restart the killed node. With --freeze, the leader is stopped with SIGSTOP
-instead: it stays connected, but says nothing. Needs python3 and etcd (Debian: etcd-server).
+instead: it stays connected, but does not respond. Needs python3 and etcd (Debian: etcd-server).
 
     benches/system/etcd-failover.py                         # etcd's defaults, idle
     benches/system/etcd-failover.py --tuned                 # heartbeat 10 ms, election timeout 50 ms
     benches/system/etcd-failover.py --tuned --clients 21    # with 21 other writers at the same time
-    benches/system/etcd-failover.py --freeze                # a leader that says nothing
+    benches/system/etcd-failover.py --freeze                # a frozen leader
 """
 
 import argparse
@@ -32,12 +32,12 @@ import time
 NODES = 3
 WRITE_EVERY_S = 0.005
 LEAD_IN_S = 0.05
-# The most writes that may wait for one node. Without a leader, etcd answers a write only after its
+# Limit on in-flight writes per node. Without a leader, etcd fails a write only after its
 # own timeout of 7 s, so this must be enough for the writes of 7 s.
 IN_FLIGHT_MAX = 2000
 FAILOVER_MAX_S = 30.0
-WHOLE_MAX_S = 60.0
-# Below the ephemeral ports, which the system gives to outgoing connections.
+HEALTHY_TIMEOUT_S = 60.0
+# Below the ephemeral ports, which the kernel assigns to outgoing connections.
 PORTS = range(20000, 32000)
 
 
@@ -49,7 +49,7 @@ class Connections:
         self.idle = []
 
     async def post(self, path, body):
-        """Returns the decoded JSON answer. Raises an error if there is none or if it is not a
+        """Returns the decoded JSON response. Raises an error if there is none or if it is not a
         200."""
         fresh = not self.idle
         pair = await self._open() if fresh else self.idle.pop()
@@ -58,12 +58,12 @@ class Connections:
             data = json.dumps(body).encode()
             head = f"POST {path} HTTP/1.1\r\nHost: etcd\r\nContent-Length: {len(data)}\r\n\r\n"
             writer.write(head.encode() + data)
-            answer = await self._read(reader)
+            response = await self._read(reader)
         except BaseException:
             writer.close()
             raise
         self.idle.append(pair)
-        return answer
+        return response
 
     async def _open(self):
         return await asyncio.open_connection("127.0.0.1", self.port)
@@ -96,25 +96,25 @@ def fresh_put():
 
 
 def free_ports(count):
-    held = []
-    while len(held) < count:
-        taken = socket.socket()
+    sockets = []
+    while len(sockets) < count:
+        sock = socket.socket()
         try:
-            taken.bind(("127.0.0.1", random.choice(PORTS)))
-            held.append(taken)
+            sock.bind(("127.0.0.1", random.choice(PORTS)))
+            sockets.append(sock)
         except OSError:
-            taken.close()
-    ports = [taken.getsockname()[1] for taken in held]
-    for taken in held:
-        taken.close()
+            sock.close()
+    ports = [sock.getsockname()[1] for sock in sockets]
+    for sock in sockets:
+        sock.close()
     return ports
 
 
 class Cluster:
-    def __init__(self, args, folder):
+    def __init__(self, args, directory):
         ports = free_ports(2 * NODES)
         self.client_ports, self.peer_ports = ports[:NODES], ports[NODES:]
-        self.args, self.folder = args, folder
+        self.args, self.directory = args, directory
         self.processes = [None] * NODES
         self.connections = [Connections(port) for port in self.client_ports]
 
@@ -123,17 +123,17 @@ class Cluster:
         client = f"http://127.0.0.1:{self.client_ports[node]}"
         peer = f"http://127.0.0.1:{self.peer_ports[node]}"
         command = [
-            self.args.etcd, "--name", f"e{node}", "--data-dir", f"{self.folder}/e{node}",
+            self.args.etcd, "--name", f"e{node}", "--data-dir", f"{self.directory}/e{node}",
             "--listen-client-urls", client, "--advertise-client-urls", client,
             "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
-            "--initial-cluster", ",".join(peers), "--initial-cluster-token", self.folder,
+            "--initial-cluster", ",".join(peers), "--initial-cluster-token", self.directory,
         ]
         if self.args.heartbeat_ms:
             command += ["--heartbeat-interval", str(self.args.heartbeat_ms)]
         if self.args.election_ms:
             command += ["--election-timeout", str(self.args.election_ms)]
         environment = {k: v for k, v in os.environ.items() if not k.startswith("ETCD_")}
-        with open(f"{self.folder}/e{node}.log", "ab") as log:
+        with open(f"{self.directory}/e{node}.log", "ab") as log:
             self.processes[node] = subprocess.Popen(
                 command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=environment
             )
@@ -147,7 +147,7 @@ class Cluster:
         return at
 
     def freeze(self, node):
-        """Stops a node without ending it. Returns the time just before."""
+        """Suspends a node. Returns the time just before."""
         at = time.monotonic()
         self.processes[node].send_signal(signal.SIGSTOP)
         return at
@@ -161,29 +161,29 @@ class Cluster:
     async def _leader(self):
         """Returns the leader's number if all nodes follow it and have its log, else None."""
         try:
-            asking = [c.post("/v3/maintenance/status", {}) for c in self.connections]
-            said = await asyncio.wait_for(asyncio.gather(*asking), 1.0)
+            requests = [c.post("/v3/maintenance/status", {}) for c in self.connections]
+            statuses = await asyncio.wait_for(asyncio.gather(*requests), 1.0)
         except (OSError, EOFError, ValueError, asyncio.TimeoutError):
             return None
-        members = [status["header"]["member_id"] for status in said]
-        leaders = {status.get("leader", "0") for status in said}
-        applied = [int(status.get("raftAppliedIndex", 0)) for status in said]
+        members = [status["header"]["member_id"] for status in statuses]
+        leaders = {status.get("leader", "0") for status in statuses}
+        applied = [int(status.get("raftAppliedIndex", 0)) for status in statuses]
         if len(leaders) != 1 or max(applied) - min(applied) > 100:
             return None
         leader = leaders.pop()
         return members.index(leader) if leader in members else None
 
-    async def whole(self):
-        until = time.monotonic() + WHOLE_MAX_S
-        while time.monotonic() < until:
+    async def wait_healthy(self):
+        deadline = time.monotonic() + HEALTHY_TIMEOUT_S
+        while time.monotonic() < deadline:
             for node, process in enumerate(self.processes):
                 if process and process.poll() is not None:
-                    sys.exit(f"e{node} ended by itself, see {self.folder}/e{node}.log")
+                    sys.exit(f"e{node} exited unexpectedly, see {self.directory}/e{node}.log")
             leader = await self._leader()
             if leader is not None:
                 return leader
             await asyncio.sleep(0.02)
-        sys.exit(f"the nodes follow no common leader within {WHOLE_MAX_S:.0f} s")
+        sys.exit(f"the nodes follow no common leader within {HEALTHY_TIMEOUT_S:.0f} s")
 
 
 class Probe:
@@ -192,25 +192,25 @@ class Probe:
     def __init__(self, cluster, survivors):
         self.cluster, self.survivors = cluster, survivors
         self.acks = []
-        self.news = asyncio.Event()
-        self.offers = set()
+        self.on_ack = asyncio.Event()
+        self.writes = set()
 
-    async def _offer(self, connections):
-        offered = time.monotonic()
+    async def _write(self, connections):
+        sent = time.monotonic()
         try:
             await connections.post("/v3/kv/put", fresh_put())
         except (OSError, EOFError, ValueError):
             return
-        self.acks.append((offered, time.monotonic()))
-        self.news.set()
+        self.acks.append((sent, time.monotonic()))
+        self.on_ack.set()
 
     async def _pace(self, connections):
         waiting = set()
         due = time.monotonic()
         while True:
             if len(waiting) < IN_FLIGHT_MAX:
-                task = asyncio.create_task(self._offer(connections))
-                for group in (waiting, self.offers):
+                task = asyncio.create_task(self._write(connections))
+                for group in (waiting, self.writes):
                     group.add(task)
                     task.add_done_callback(group.discard)
             due = max(due + WRITE_EVERY_S, time.monotonic())
@@ -226,14 +226,14 @@ class Probe:
         try:
             await asyncio.sleep(LEAD_IN_S)
             at = fault()
-            until = at + FAILOVER_MAX_S
-            while time.monotonic() < until:
-                after = [acked for offered, acked in self.acks if offered >= at]
+            deadline = at + FAILOVER_MAX_S
+            while time.monotonic() < deadline:
+                after = [acked for sent, acked in self.acks if sent >= at]
                 if after:
                     return (min(after) - at) * 1e3
-                self.news.clear()
+                self.on_ack.clear()
                 try:
-                    await asyncio.wait_for(self.news.wait(), 0.1)
+                    await asyncio.wait_for(self.on_ack.wait(), 0.1)
                 except asyncio.TimeoutError:
                     pass
             return None
@@ -241,14 +241,14 @@ class Probe:
             for task in pacing:
                 task.cancel()
             await asyncio.gather(*pacing, return_exceptions=True)
-            late = list(self.offers)
+            late = list(self.writes)
             for task in late:
                 task.cancel()
             await asyncio.gather(*late, return_exceptions=True)
 
 
 def load(ports, clients):
-    """Runs writers until killed. Each waits for an answer before it writes again."""
+    """Runs writers until killed. Each waits for a response before it writes again."""
 
     async def client(number):
         connections = [Connections(port) for port in ports]
@@ -271,29 +271,29 @@ def load(ports, clients):
 async def measure(args, cluster):
     for node in range(NODES):
         cluster.start(node)
-    leader = await cluster.whole()
+    leader = await cluster.wait_healthy()
     times = []
     for number in range(1, args.iterations + 1):
         await asyncio.sleep(random.uniform(0.4, 0.65))
-        leader = await cluster.whole()
+        leader = await cluster.wait_healthy()
         survivors = [node for node in range(NODES) if node != leader]
         fault = cluster.freeze if args.freeze else cluster.kill
-        took = await Probe(cluster, survivors).first_ack_after(lambda: fault(leader))
+        elapsed = await Probe(cluster, survivors).first_ack_after(lambda: fault(leader))
         if args.freeze:
             cluster.kill(leader)
-        if took is None:
+        if elapsed is None:
             sys.exit(f"no write was acknowledged within {FAILOVER_MAX_S:.0f} s")
-        times.append(took)
+        times.append(elapsed)
         cluster.connections[leader].close()
         if not args.json:
-            print(f"{number:4} of {args.iterations}: {took:8.1f} ms", file=sys.stderr)
+            print(f"{number:4} of {args.iterations}: {elapsed:8.1f} ms", file=sys.stderr)
         cluster.start(leader)
     return times
 
 
-def rank(times, share):
+def percentile(times, percent):
     ordered = sorted(times)
-    return ordered[max(0, -(-len(ordered) * share // 100) - 1)]
+    return ordered[max(0, -(-len(ordered) * percent // 100) - 1)]
 
 
 def main():
@@ -316,11 +316,11 @@ def main():
     if not shutil.which(args.etcd):
         sys.exit(f"there is no {args.etcd}; on Debian: apt install etcd-server")
     # Each waiting write needs its own connection.
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     version = subprocess.run([args.etcd, "--version"], capture_output=True, text=True, check=True)
-    folder = tempfile.mkdtemp(prefix="etcd-failover-")
-    cluster, writers, done = Cluster(args, folder), None, False
+    directory = tempfile.mkdtemp(prefix="etcd-failover-")
+    cluster, writers, done = Cluster(args, directory), None, False
     try:
         if args.clients:
             writers = multiprocessing.Process(
@@ -335,7 +335,7 @@ def main():
             writers.join()
         cluster.kill_all()
         if done:
-            shutil.rmtree(folder)
+            shutil.rmtree(directory)
     result = {
         "etcd": version.stdout.split("\n")[0].removeprefix("etcd Version: "),
         "heartbeat_ms": args.heartbeat_ms or 100,
@@ -343,8 +343,8 @@ def main():
         "clients": args.clients,
         "fault": "freeze" if args.freeze else "kill",
         "iterations": len(times),
-        "first_commit_ms": {name: rank(times, share)
-                            for name, share in (("p50", 50), ("p99", 99), ("max", 100))},
+        "first_commit_ms": {name: percentile(times, percent)
+                            for name, percent in (("p50", 50), ("p99", 99), ("max", 100))},
     }
     if args.json:
         print(json.dumps(result, indent=2))

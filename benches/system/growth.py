@@ -16,53 +16,53 @@ SECRET = "growth, secret in bytes, 1080p"
 COVER = "growth, cover, 50 kB"
 
 
-def median_ms(folder):
-    estimates = json.loads((folder / "new" / "estimates.json").read_text())
+def median_ms(directory):
+    estimates = json.loads((directory / "new" / "estimates.json").read_text())
     return estimates["median"]["point_estimate"] / 1e6
 
 
 def by_secret(root):
-    folders = [folder for folder in (root / SECRET).iterdir() if folder.name.isdigit()]
-    return sorted((int(folder.name), median_ms(folder)) for folder in folders)
+    directories = [directory for directory in (root / SECRET).iterdir() if directory.name.isdigit()]
+    return sorted((int(directory.name), median_ms(directory)) for directory in directories)
 
 
 def by_pixels(root, kind):
     points = []
-    for folder in (root / COVER / kind).iterdir():
-        if "x" in folder.name:
-            width, height = map(int, folder.name.split("x"))
-            points.append((width * height, median_ms(folder)))
+    for directory in (root / COVER / kind).iterdir():
+        if "x" in directory.name:
+            width, height = map(int, directory.name.split("x"))
+            points.append((width * height, median_ms(directory)))
     return sorted(points)
 
 
-def plot(left, title, unit, lines, least, most):
+def plot(left, title, unit, lines, lower, upper):
     """Draws a plot of 330 x 250 at `left`. Both axes are logarithmic."""
-    tens = [math.floor(math.log10(value)) for value in (least[0], least[1])]
-    span = [math.ceil(math.log10(value)) - low for value, low in zip(most, tens)]
+    exponents = [math.floor(math.log10(value)) for value in (lower[0], lower[1])]
+    span = [math.ceil(math.log10(value)) - low for value, low in zip(upper, exponents)]
 
-    def place(point):
-        x = left + 60 + (math.log10(point[0]) - tens[0]) / span[0] * 250
-        y = 240 - (math.log10(point[1]) - tens[1]) / span[1] * 200
+    def project(point):
+        x = left + 60 + (math.log10(point[0]) - exponents[0]) / span[0] * 250
+        y = 240 - (math.log10(point[1]) - exponents[1]) / span[1] * 200
         return f"{x:.1f},{y:.1f}"
 
     svg = [f'<text x="{left + 185}" y="20" text-anchor="middle" font-weight="bold">{title}</text>']
     for step in range(span[0] + 1):
         x = left + 60 + step / span[0] * 250
         svg.append(f'<path d="M{x:.1f} 40V240" stroke="#ddd"/>')
-        svg.append(f'<text x="{x:.1f}" y="256" text-anchor="middle">{10 ** (tens[0] + step):,}</text>')
+        svg.append(f'<text x="{x:.1f}" y="256" text-anchor="middle">{10 ** (exponents[0] + step):,}</text>')
     for step in range(span[1] + 1):
         y = 240 - step / span[1] * 200
         svg.append(f'<path d="M{left + 60} {y:.1f}h250" stroke="#ddd"/>')
-        svg.append(f'<text x="{left + 54}" y="{y + 4:.1f}" text-anchor="end">{10.0 ** (tens[1] + step):g}</text>')
+        svg.append(f'<text x="{left + 54}" y="{y + 4:.1f}" text-anchor="end">{10.0 ** (exponents[1] + step):g}</text>')
     svg.append(f'<text x="{left + 185}" y="274" text-anchor="middle">{unit}</text>')
     svg.append(f'<text x="{left + 14}" y="140" transform="rotate(-90 {left + 14} 140)" text-anchor="middle">ms</text>')
     for name, colour, points in lines:
-        path = " ".join(map(place, points))
+        path = " ".join(map(project, points))
         svg.append(f'<polyline points="{path}" fill="none" stroke="{colour}" stroke-width="2"/>')
         for point in points:
-            x, y = place(point).split(",")
+            x, y = project(point).split(",")
             svg.append(f'<circle cx="{x}" cy="{y}" r="3" fill="{colour}"/>')
-        x, y = place(points[-1]).split(",")
+        x, y = project(points[-1]).split(",")
         svg.append(f'<text x="{x}" y="{float(y) - 8:.1f}" text-anchor="end" fill="{colour}">{name}</text>')
     return svg
 

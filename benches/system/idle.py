@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Measures what an idle cluster costs, and how soon it serves.
 
-First starts a single node and then a whole cluster: with new folders, after SIGKILL, and after
+First starts a single node and then a whole cluster: with new directories, after SIGKILL, and after
 SIGTERM. Measures the time until /readyz returns 200 on all nodes, and repeats this `--starts`
-times. Then starts a cluster without load, and measures the processor time of each thread
+times. Then starts a cluster without load, and measures the CPU time of each thread
 (/proc/PID/task/*/schedstat), how often each thread ran per second, and the resident memory.
 
     benches/system/idle.py --stegcluster target/release/stegcluster --seconds 30
@@ -23,25 +23,25 @@ SETTLED_S = 5
 
 
 def threads(pid):
-    """Returns the name, the processor time in ns, and the context switches of each thread."""
-    found = {}
+    """Returns the name, the CPU time in ns, and the context switches of each thread."""
+    stats = {}
     for thread in os.listdir(f"/proc/{pid}/task"):
-        folder = f"/proc/{pid}/task/{thread}"
+        directory = f"/proc/{pid}/task/{thread}"
         try:
-            with open(f"{folder}/schedstat") as file:
+            with open(f"{directory}/schedstat") as file:
                 ran_ns = int(file.read().split()[0])
-            with open(f"{folder}/status") as file:
+            with open(f"{directory}/status") as file:
                 switches = sum(map(int, re.findall(r"ctxt_switches:\s+(\d+)", file.read())))
-            with open(f"{folder}/comm") as file:
-                found[thread] = (file.read().strip(), ran_ns, switches)
+            with open(f"{directory}/comm") as file:
+                stats[thread] = (file.read().strip(), ran_ns, switches)
         except OSError:
             pass
-    return found
+    return stats
 
 
-def memory_mb(pid, what):
+def memory_mb(pid, field):
     with open(f"/proc/{pid}/smaps_rollup") as file:
-        return int(re.search(rf"^{what}:\s+(\d+)", file.read(), re.M)[1]) * 1024 / 1e6
+        return int(re.search(rf"^{field}:\s+(\d+)", file.read(), re.M)[1]) * 1024 / 1e6
 
 
 def is_ready(port):
@@ -55,19 +55,19 @@ def is_ready(port):
 
 def start(cluster, binary):
     """Starts all nodes. Returns the milliseconds until the last one is ready."""
-    begun = time.monotonic()
+    started = time.monotonic()
     for node in cluster.nodes:
         cluster.start(node, binary)
     waiting = list(cluster.nodes)
     while waiting:
         waiting = [node for node in waiting if not is_ready(node.http_port)]
         time.sleep(0.001)
-    return (time.monotonic() - begun) * 1000
+    return (time.monotonic() - started) * 1000
 
 
 def starts(binary, size):
-    with tempfile.TemporaryDirectory(prefix="stegcluster-start-") as folder:
-        cluster = Cluster(folder, size)
+    with tempfile.TemporaryDirectory(prefix="stegcluster-start-") as directory:
+        cluster = Cluster(directory, size)
         try:
             fresh = start(cluster, binary)
             for node in cluster.nodes:
@@ -85,31 +85,31 @@ def starts(binary, size):
 
 
 def idle(binary, size, seconds):
-    with tempfile.TemporaryDirectory(prefix="stegcluster-idle-") as folder:
-        cluster = Cluster(folder, size)
+    with tempfile.TemporaryDirectory(prefix="stegcluster-idle-") as directory:
+        cluster = Cluster(directory, size)
         try:
             for node in cluster.nodes:
                 cluster.start(node, binary)
-            leader = cluster.whole()
+            leader = cluster.wait_healthy()
             time.sleep(SETTLED_S)
             before = {node.name: threads(node.process.pid) for node in cluster.nodes}
-            begun = time.monotonic()
+            started = time.monotonic()
             time.sleep(seconds)
             total = 0
             for node in cluster.nodes:
-                pid, took = node.process.pid, time.monotonic() - begun
+                pid, elapsed = node.process.pid, time.monotonic() - started
                 by_name = collections.defaultdict(lambda: [0, 0])
                 for thread, (name, ran_ns, switches) in threads(pid).items():
                     _, ran_before, switches_before = before[node.name].get(thread, (name, 0, 0))
                     by_name[name][0] += ran_ns - ran_before
                     by_name[name][1] += switches - switches_before
-                percent = sum(ran for ran, _ in by_name.values()) / took / 1e7
+                percent = sum(ran for ran, _ in by_name.values()) / elapsed / 1e7
                 total += percent
                 print(f"{node.name}{' leads' if node is leader else ''}: {percent:.2f} % of a core, "
                       f"{memory_mb(pid, 'Rss'):.1f} MB resident, {memory_mb(pid, 'Anonymous'):.1f} "
-                      "of them its own")
+                      "of them anonymous")
                 for name, (ran, switches) in sorted(by_name.items(), key=lambda x: -x[1][0])[:5]:
-                    print(f"    {name:16} {ran / took / 1e7:6.3f} %, {switches / took:6.1f} switches/s")
+                    print(f"    {name:16} {ran / elapsed / 1e7:6.3f} %, {switches / elapsed:6.1f} switches/s")
             print(f"together {total:.2f} % of a core")
         finally:
             cluster.stop()

@@ -4,7 +4,7 @@
 One node commits records over HTTP (`bench --mode commit`) until it reaches each size in a list. At
 each size, the script stops the node with SIGKILL and with SIGTERM, removes its files from the page
 cache, and starts it again. It measures the time until /readyz returns 200 and until a linearizable
-read returns the first record. It also prints the size of the data folder, the memory after the
+read returns the first record. It also prints the size of the data directory, the memory after the
 start, and the time to read the whole ledger (`/api/ledger`, as backups and snapshots do).
 
     benches/system/ledger.py --stegcluster target/release/stegcluster --sizes 250000,500000,1000000
@@ -32,30 +32,30 @@ def memory_mb(node):
 
 def fill(node, binary, records):
     """Commits this many records. Returns the commits per second."""
-    begun = time.monotonic()
+    started = time.monotonic()
     load = [binary, "bench", f"--servers={node.url}", "--mode=commit", f"--clients={CLIENTS}",
             f"--reqs={-(-records // CLIENTS)}"]
-    done = subprocess.run(load, capture_output=True, text=True)
-    if done.returncode != 0:
-        raise SystemExit(done.stdout + done.stderr)
-    return records / (time.monotonic() - begun)
+    result = subprocess.run(load, capture_output=True, text=True)
+    if result.returncode != 0:
+        raise SystemExit(result.stdout + result.stderr)
+    return records / (time.monotonic() - started)
 
 
-def start(cluster, node, binary, how):
-    node.kill() if how == "SIGKILL" else node.stop()
-    cold.forget(node.data_dir)
-    begun = time.monotonic()
+def start(cluster, node, binary, stop_signal):
+    node.kill() if stop_signal == "SIGKILL" else node.stop()
+    cold.evict_page_cache(node.data_dir)
+    started = time.monotonic()
     cluster.start(node, binary)
-    return cold.until(node, "/readyz", begun), cold.until(node, "/api/records?limit=1", begun)
+    return cold.time_until_ok(node, "/readyz", started), cold.time_until_ok(node, "/api/records?limit=1", started)
 
 
-def give_out(node):
+def export(node):
     """Reads the whole ledger. Returns the seconds that this took, and the number of bytes."""
-    begun, total = time.monotonic(), 0
-    with urllib.request.urlopen(f"{node.url}/api/ledger?consistency=stale", timeout=600) as answer:
-        while chunk := answer.read(1 << 20):
+    started, total = time.monotonic(), 0
+    with urllib.request.urlopen(f"{node.url}/api/ledger?consistency=stale", timeout=600) as response:
+        while chunk := response.read(1 << 20):
             total += len(chunk)
-    return time.monotonic() - begun, total
+    return time.monotonic() - started, total
 
 
 def main():
@@ -64,26 +64,26 @@ def main():
     parser.add_argument("--sizes", default="250000,500000,1000000")
     parser.add_argument("--target-ms", type=float, default=1000)
     args = parser.parse_args()
-    slowest, held = 0.0, 0
-    with tempfile.TemporaryDirectory(prefix="stegcluster-ledger-") as folder:
-        cluster = Cluster(folder, 1)
+    slowest, count = 0.0, 0
+    with tempfile.TemporaryDirectory(prefix="stegcluster-ledger-") as directory:
+        cluster = Cluster(directory, 1)
         node = cluster.nodes[0]
         try:
             cluster.start(node, args.stegcluster)
-            cold.until(node, "/readyz", time.monotonic())
+            cold.time_until_ok(node, "/readyz", time.monotonic())
             for records in map(int, args.sizes.split(",")):
-                rate = fill(node, args.stegcluster, records - held)
-                held = records
-                opened = {how: start(cluster, node, args.stegcluster, how)
-                          for how in ("SIGKILL", "SIGTERM")}
+                rate = fill(node, args.stegcluster, records - count)
+                count = records
+                opened = {stop_signal: start(cluster, node, args.stegcluster, stop_signal)
+                          for stop_signal in ("SIGKILL", "SIGTERM")}
                 slowest = max(slowest, *(ms for pair in opened.values() for ms in pair))
                 memory, disk = memory_mb(node), cold.size(node.data_dir)
-                took, sent = give_out(node)
+                elapsed, sent = export(node)
                 print(f"{records:>9,} records at {rate:,.0f}/s; on disk {disk / 1e6:,.0f} MB, "
-                      f"{disk / records:.0f} bytes a record; memory when opened {memory:.0f} MB; "
-                      f"given out in {took:.1f} s ({sent / records:.0f} bytes a record)", flush=True)
-                for how, (ready, read) in opened.items():
-                    print(f"          after {how}: ready after {ready:.0f} ms, first record after "
+                      f"{disk / records:.0f} bytes per record; memory when opened {memory:.0f} MB; "
+                      f"exported in {elapsed:.1f} s ({sent / records:.0f} bytes per record)", flush=True)
+                for stop_signal, (ready, read) in opened.items():
+                    print(f"          after {stop_signal}: ready after {ready:.0f} ms, first record after "
                           f"{read:.0f} ms", flush=True)
         finally:
             cluster.stop()

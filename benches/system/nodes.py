@@ -1,4 +1,4 @@
-"""Starts nodes as real processes, for the other scripts in this folder."""
+"""Starts nodes as real processes, for the other scripts in this directory."""
 
 import hashlib
 import json
@@ -11,10 +11,10 @@ import time
 import urllib.error
 import urllib.request
 
-# Below the ephemeral ports, which the system gives to outgoing connections.
+# Below the ephemeral ports, which the kernel assigns to outgoing connections.
 PORTS = range(20000, 32000)
-WHOLE_MAX_S = 60.0
-ANSWER_MAX_S = 10.0
+HEALTHY_TIMEOUT_S = 60.0
+REQUEST_TIMEOUT_S = 10.0
 
 
 def free_ports(count):
@@ -22,9 +22,9 @@ def free_ports(count):
     found, start = [], os.getpid() % 300 * 40
     for offset in range(len(PORTS)):
         port = PORTS[(start + offset) % len(PORTS)]
-        with socket.socket() as trial:
+        with socket.socket() as sock:
             try:
-                trial.bind(("127.0.0.1", port))
+                sock.bind(("127.0.0.1", port))
                 found.append(port)
             except OSError:
                 continue
@@ -33,21 +33,21 @@ def free_ports(count):
     raise SystemExit("no free ports")
 
 
-def fetch(url, data=None, headers=None, timeout=ANSWER_MAX_S):
-    """Returns the status and the body. Raises OSError if there is no answer."""
+def fetch(url, data=None, headers=None, timeout=REQUEST_TIMEOUT_S):
+    """Returns the status and the body. Raises OSError if there is no response."""
     request = urllib.request.Request(url, data=data, headers=headers or {})
     try:
-        with urllib.request.urlopen(request, timeout=timeout) as answer:
-            return answer.status, answer.read()
+        with urllib.request.urlopen(request, timeout=timeout) as response:
+            return response.status, response.read()
     except urllib.error.HTTPError as error:
         return error.code, error.read()
 
 
 class Node:
-    def __init__(self, name, folder, http_port, raft_port):
+    def __init__(self, name, directory, http_port, raft_port):
         self.name, self.http_port, self.raft_port = name, http_port, raft_port
-        self.data_dir = os.path.join(folder, name)
-        self.log = os.path.join(folder, f"{name}.log")
+        self.data_dir = os.path.join(directory, name)
+        self.log = os.path.join(directory, f"{name}.log")
         self.url = f"http://127.0.0.1:{http_port}"
         self.process = None
 
@@ -104,10 +104,10 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, folder, size):
+    def __init__(self, directory, size):
         ports = free_ports(2 * size)
         self.nodes = [
-            Node(f"n{i + 1}", folder, ports[2 * i], ports[2 * i + 1]) for i in range(size)
+            Node(f"n{i + 1}", directory, ports[2 * i], ports[2 * i + 1]) for i in range(size)
         ]
         self.peers = "" if size == 1 else ",".join(
             f"{n.name}=127.0.0.1:{n.http_port}/{n.raft_port}" for n in self.nodes
@@ -126,19 +126,19 @@ class Cluster:
             status = node.status()
             if not status or not status["quorum"]:
                 return None
-            well = [
+            healthy = [
                 n for n in status["nodes"]
                 if n["healthy"] and n["voter"] and n["role"] in ("Leader", "Follower")
             ]
-            if len(well) != len(self.nodes):
+            if len(healthy) != len(self.nodes):
                 return None
             leaders.add(status["leader_id"])
         if len(leaders) != 1:
             return None
         return next(node for node in self.nodes if node.name in leaders)
 
-    def whole(self, within=WHOLE_MAX_S):
-        deadline = time.monotonic() + within
+    def wait_healthy(self, timeout=HEALTHY_TIMEOUT_S):
+        deadline = time.monotonic() + timeout
         while time.monotonic() < deadline:
             leader = self.leader()
             if leader:
@@ -148,7 +148,7 @@ class Cluster:
             subprocess.run(["tail", "-5", n.log], capture_output=True, text=True).stdout
             for n in self.nodes
         )
-        raise SystemExit(f"the cluster is not whole after {within:.0f} s\n{tails}")
+        raise SystemExit(f"the cluster is not healthy after {timeout:.0f} s\n{tails}")
 
     def stop(self):
         for node in self.nodes:
@@ -180,8 +180,8 @@ class Writers:
             self.done.wait(self.pause_s)
 
     def write(self, record, nodes, turn):
-        begun, attempt, last = time.monotonic(), 0, ""
-        while time.monotonic() - begun < ANSWER_MAX_S:
+        started, attempt, last = time.monotonic(), 0, ""
+        while time.monotonic() - started < REQUEST_TIMEOUT_S:
             node = nodes[(turn + attempt) % len(nodes)]
             try:
                 code, body = fetch(
@@ -193,7 +193,7 @@ class Writers:
             if code == 200:
                 with self.lock:
                     self.count += 1
-                    self.slowest_s = max(self.slowest_s, time.monotonic() - begun)
+                    self.slowest_s = max(self.slowest_s, time.monotonic() - started)
                     if self.keep:
                         self.acknowledged.append(record)
                 return
@@ -210,35 +210,35 @@ class Writers:
             thread.join()
 
 
-def account(cluster, acknowledged):
+def audit(cluster, acknowledged):
     """Waits until no node lacks a record. Returns the problems: lost or duplicated records."""
     expected = set(acknowledged)
     problems = []
     deadline = time.monotonic() + 30
     while True:
-        held = {node.name: node.records() for node in cluster.nodes}
-        if all(expected <= set(ids) for ids in held.values()) or time.monotonic() > deadline:
+        stored = {node.name: node.records() for node in cluster.nodes}
+        if all(expected <= set(ids) for ids in stored.values()) or time.monotonic() > deadline:
             break
         time.sleep(0.2)
-    for name, ids in held.items():
+    for name, ids in stored.items():
         lost = expected - set(ids)
-        doubled = len(ids) - len(set(ids))
-        if lost or doubled:
-            problems.append(f"{name}: {len(lost)} lost, {doubled} doubled: {sorted(lost)[:5]}")
-    if len({tuple(sorted(ids)) for ids in held.values()}) != 1:
+        duplicated = len(ids) - len(set(ids))
+        if lost or duplicated:
+            problems.append(f"{name}: {len(lost)} lost, {duplicated} duplicated: {sorted(lost)[:5]}")
+    if len({tuple(sorted(ids)) for ids in stored.values()}) != 1:
         problems.append("the nodes hold different records")
     return problems
 
 
-def fingerprint(folder):
-    """Returns a digest of all files in a folder, except the lock file."""
+def hash_directory(directory):
+    """Returns a digest of all files in a directory, except the lock file."""
     digest = hashlib.sha256()
-    for path, folders, files in os.walk(folder):
-        folders.sort()
+    for path, directories, files in os.walk(directory):
+        directories.sort()
         for name in sorted(files):
             if name != "LOCK":
                 full = os.path.join(path, name)
-                digest.update(os.path.relpath(full, folder).encode())
+                digest.update(os.path.relpath(full, directory).encode())
                 with open(full, "rb") as file:
                     digest.update(file.read())
     return digest.hexdigest()

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Sends three nodes ten times as many requests as they can handle, for five minutes.
 
-usage: run.py BINARY [--minutes 5] [--factor 10] [--memory-mib 512] [--out FOLDER]
+usage: overload.py BINARY [--minutes 5] [--factor 10] [--memory-mib 512] [--out DIR]
 
 Starts three nodes on this machine and measures their capacity in a closed loop (1x). Then sends ten
 times that rate in an open loop (`bench --rate`), without retries, and records each second how much
@@ -12,7 +12,7 @@ overload.txt. Fails if
 - there is an election,
 - a node panics,
 - the nodes do less than three quarters of the work of 1x,
-- a request gets an answer other than success or a refusal, or
+- a request gets a response other than success or a rejection, or
 - the embed after the end is not served quickly.
 
 Needs only the standard library, and Linux (for /proc).
@@ -33,49 +33,49 @@ import urllib.request
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-# Embeds with the slowest method, extracts, and commits without a picture, which are small and must
+# Embeds with the slowest method, extracts, and commits without an image, which are small and must
 # still be served.
 LOAD = ["--mode", "embed=60,extract=20,commit=20", "--cover", str(ROOT / "assets"),
         "--method", "adaptive", "--secret-bytes", "4096"]
-CALM_S = 30
+BASELINE_S = 30
 # The smallest acceptable share of the work of 1x. One embed counts as much as seven extracts,
 # because it takes that much time. Commits take almost no time. They do not count, because many of
 # them would hide a collapse.
 GOODPUT_SHARE = 0.75
 WORK = {"embed": 7, "extract": 1}
-# The first answer after the end may have to wait for earlier requests.
-FIRST_ANSWER_S = 4.0
+# The first response after the end may have to wait for earlier requests.
+FIRST_RESPONSE_S = 4.0
 
 
 def ports(count):
     """Returns free ports."""
-    held = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    return [s.getsockname()[1] for s in held]
+    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
+    return [s.getsockname()[1] for s in sockets]
 
 
 def get(url, timeout=5):
-    with urllib.request.urlopen(url, timeout=timeout) as answer:
-        return answer.read().decode()
+    with urllib.request.urlopen(url, timeout=timeout) as response:
+        return response.read().decode()
 
 
 class Nodes:
-    def __init__(self, binary, folder, memory_mib):
+    def __init__(self, binary, directory, memory_mib):
         numbers = ports(6)
         self.clients, rafts = numbers[:3], numbers[3:]
         peers = ",".join(f"n{n}=127.0.0.1:{c}/{r}"
                          for n, (c, r) in enumerate(zip(self.clients, rafts), 1))
         self.processes = []
         for n, (client, raft) in enumerate(zip(self.clients, rafts), 1):
-            log = open(folder / f"n{n}.log", "w")
+            log = open(directory / f"n{n}.log", "w")
             self.processes.append(subprocess.Popen(
-                [binary, "serve", f"--id=n{n}", f"--peers={peers}", f"--data-dir={folder}/n{n}",
+                [binary, "serve", f"--id=n{n}", f"--peers={peers}", f"--data-dir={directory}/n{n}",
                  f"--listen=127.0.0.1:{client}", f"--raft-listen=127.0.0.1:{raft}",
                  f"--memory-mib={memory_mib}"], stdout=log, stderr=log))
         self.servers = ",".join(f"127.0.0.1:{port}" for port in self.clients)
 
-    def formed(self):
-        until = time.monotonic() + 30
-        while time.monotonic() < until:
+    def wait_formed(self):
+        deadline = time.monotonic() + 30
+        while time.monotonic() < deadline:
             try:
                 states = [json.loads(get(f"http://127.0.0.1:{p}/cluster/status")) for p in self.clients]
                 if all(s["quorum"] and sum(n["healthy"] and n["voter"] for n in s["nodes"]) == 3
@@ -92,10 +92,10 @@ class Nodes:
 
     def memory_mib(self):
         """Returns the current and the highest memory use of each node, in MiB."""
-        def of(pid):
+        def read_usage(pid):
             text = Path(f"/proc/{pid}/status").read_text()
             return [int(re.search(rf"{key}:\s+(\d+)", text)[1]) / 1024 for key in ("VmRSS", "VmHWM")]
-        return [of(p.pid) for p in self.processes]
+        return [read_usage(p.pid) for p in self.processes]
 
     def counters(self, name):
         """Returns the sums of a metric over all nodes, by labels."""
@@ -116,8 +116,8 @@ class Nodes:
                 process.kill()
 
 
-def bench(binary, servers, folder, name, *more):
-    report = folder / f"{name}.json"
+def bench(binary, servers, directory, name, *more):
+    report = directory / f"{name}.json"
     command = [binary, "bench", "--servers", servers, *LOAD, "--json", str(report), *more]
     result = subprocess.run(command, capture_output=True, text=True)
     if not report.exists() or report.stat().st_size == 0:
@@ -126,16 +126,16 @@ def bench(binary, servers, folder, name, *more):
 
 
 def first_embed(port):
-    """Sends one embed. Returns the seconds until the answer, and its status."""
+    """Sends one embed. Returns the seconds until the response, and its status."""
     body = (b"--B\r\nContent-Disposition: form-data; name=\"file\"\r\n\r\nfirst\r\n--B--\r\n")
     request = urllib.request.Request(
         f"http://127.0.0.1:{port}/api/embed", body,
         {"Content-Type": "multipart/form-data; boundary=B", "Accept": "image/png"})
     started = time.monotonic()
     try:
-        with urllib.request.urlopen(request, timeout=30) as answer:
-            answer.read()
-            return time.monotonic() - started, answer.status
+        with urllib.request.urlopen(request, timeout=30) as response:
+            response.read()
+            return time.monotonic() - started, response.status
     except urllib.error.HTTPError as error:
         return time.monotonic() - started, error.code
 
@@ -150,23 +150,23 @@ def main():
     args = parser.parse_args()
     args.out.mkdir(parents=True, exist_ok=True)
     binary = str(Path(args.binary).resolve())
-    with tempfile.TemporaryDirectory(prefix="stegcluster-overload-") as folder:
-        folder = Path(folder)
-        nodes = Nodes(binary, folder, args.memory_mib)
+    with tempfile.TemporaryDirectory(prefix="stegcluster-overload-") as directory:
+        directory = Path(directory)
+        nodes = Nodes(binary, directory, args.memory_mib)
         try:
-            result = measure(nodes, binary, folder, args)
+            result = measure(nodes, binary, directory, args)
         finally:
             nodes.stop()
-        result["panics"] = sum((folder / f"n{n}.log").read_text().count("panicked") for n in (1, 2, 3))
+        result["panics"] = sum((directory / f"n{n}.log").read_text().count("panicked") for n in (1, 2, 3))
     report(result, args)
 
 
-def measure(nodes, binary, folder, args):
-    nodes.formed()
-    calm = bench(binary, nodes.servers, folder, "calm", "--clients", "8",
-                 "--warm-up", "5s", "--duration", f"{CALM_S}s")
-    rate = calm["throughput_rps"] * args.factor
-    before = {name: nodes.counters(name) for name in ("requests_refused_total", "http_requests_total")}
+def measure(nodes, binary, directory, args):
+    nodes.wait_formed()
+    baseline = bench(binary, nodes.servers, directory, "baseline", "--clients", "8",
+                 "--warm-up", "5s", "--duration", f"{BASELINE_S}s")
+    rate = baseline["throughput_rps"] * args.factor
+    before = {name: nodes.counters(name) for name in ("requests_rejected_total", "http_requests_total")}
     term = nodes.term()
     memory, done = [], threading.Event()
 
@@ -181,7 +181,7 @@ def measure(nodes, binary, folder, args):
 
     watcher = threading.Thread(target=watch)
     watcher.start()
-    storm = bench(binary, nodes.servers, folder, "storm", "--rate", f"{rate:.1f}", "--no-retry",
+    overload = bench(binary, nodes.servers, directory, "overload", "--rate", f"{rate:.1f}", "--no-retry",
                   "--clients", "1024", "--duration", f"{int(args.minutes * 60)}s")
     first_s, first_status = first_embed(nodes.clients[0])
     done.set()
@@ -193,9 +193,9 @@ def measure(nodes, binary, folder, args):
                 if now[labels] != before[name].get(labels, 0)}
 
     return {
-        "calm": calm, "storm": storm, "rate_rps": rate, "memory": memory,
+        "baseline": baseline, "overload": overload, "rate_rps": rate, "memory": memory,
         "memory_max_mib": [peak for _, peak in nodes.memory_mib()],
-        "refused": since("requests_refused_total"), "answers": since("http_requests_total"),
+        "rejected": since("requests_rejected_total"), "responses": since("http_requests_total"),
         "elections": nodes.term() - term, "first_s": first_s, "first_status": first_status,
     }
 
@@ -205,34 +205,34 @@ def work_rate(run):
 
 
 def report(result, args):
-    calm, storm = result["calm"], result["storm"]
-    goodput = work_rate(storm) / work_rate(calm)
+    baseline, overload = result["baseline"], result["overload"]
+    goodput = work_rate(overload) / work_rate(baseline)
     peak = max(result["memory_max_mib"])
     statuses = {}
-    for labels, count in result["answers"].items():
+    for labels, count in result["responses"].items():
         status = re.search(r'status="(\d+)"', labels)[1]
         if 'route="api' in labels:
             statuses[status] = statuses.get(status, 0) + int(count)
-    odd = {s: n for s, n in statuses.items() if s not in ("200", "429", "503")}
+    unexpected = {s: n for s, n in statuses.items() if s not in ("200", "429", "503")}
     lines = [
-        f"1x, closed loop, {CALM_S} s: {calm['throughput_rps']:.1f} requests/s, "
-        f"p50 {calm['latency_ms']['p50']:.0f} ms, p99 {calm['latency_ms']['p99']:.0f} ms",
-        f"{args.factor:g}x, open loop, {storm['duration_s']:.0f} s: {result['rate_rps']:.1f} due/s, "
-        f"{storm['throughput_rps']:.1f} served/s; {goodput:.2f} of the embeds and extracts of 1x",
-        f"of {storm['requests']} requests {storm['ok']} were served, {storm['failed']} refused; "
-        f"unknown {storm['unknown']}",
-        f"latency of served requests: p50 {storm['latency_ms']['p50']:.0f} ms, p99 {storm['latency_ms']['p99']:.0f} ms "
-        f"(without waiting to be sent: {storm['service_ms']['p99']:.0f} ms), longest gap {storm['max_gap_ms']:.0f} ms",
+        f"1x, closed loop, {BASELINE_S} s: {baseline['throughput_rps']:.1f} requests/s, "
+        f"p50 {baseline['latency_ms']['p50']:.0f} ms, p99 {baseline['latency_ms']['p99']:.0f} ms",
+        f"{args.factor:g}x, open loop, {overload['duration_s']:.0f} s: {result['rate_rps']:.1f} due/s, "
+        f"{overload['throughput_rps']:.1f} served/s; {goodput:.2f} of the embeds and extracts of 1x",
+        f"of {overload['requests']} requests {overload['ok']} were served, {overload['failed']} rejected; "
+        f"unknown {overload['unknown']}",
+        f"latency of served requests: p50 {overload['latency_ms']['p50']:.0f} ms, p99 {overload['latency_ms']['p99']:.0f} ms "
+        f"(without waiting to be sent: {overload['service_ms']['p99']:.0f} ms), longest gap {overload['max_gap_ms']:.0f} ms",
     ]
-    for mode, part in calm["by_mode"].items():
-        lines.append(f"  1x: {mode}: {part['ok']} served in {calm['duration_s']:.0f} s")
-    for mode, part in storm["by_mode"].items():
+    for mode, part in baseline["by_mode"].items():
+        lines.append(f"  1x: {mode}: {part['ok']} served in {baseline['duration_s']:.0f} s")
+    for mode, part in overload["by_mode"].items():
         p99 = part["latency_ms"]["p99"]
-        lines.append(f"  {mode}: {part['ok']} served, {part['failed']} refused"
+        lines.append(f"  {mode}: {part['ok']} served, {part['failed']} rejected"
                      + (f", p99 {p99:.0f} ms" if p99 else ""))
     lines += [
-        f"answers by status: {statuses}; refusals by reason: "
-        + str({re.search(r'"(.*)"', k)[1]: int(n) for k, n in result["refused"].items()}),
+        f"responses by status: {statuses}; rejections by reason: "
+        + str({re.search(r'"(.*)"', k)[1]: int(n) for k, n in result["rejected"].items()}),
         "peak memory of each node, in MiB: "
         + ", ".join(f"{mib:.0f}" for mib in result["memory_max_mib"])
         + f" (memory_mib = {args.memory_mib})",
@@ -241,20 +241,20 @@ def report(result, args):
         f"elections: {result['elections']}; panics: {result['panics']}",
         f"first embed after the end: {result['first_status']} in {result['first_s'] * 1000:.0f} ms",
     ]
-    wrong = [sentence for holds, sentence in [
+    failures = [message for holds, message in [
         (peak <= args.memory_mib, f"a node's memory reached {peak:.0f} MiB"),
         (result["elections"] == 0, f"{result['elections']} elections"),
         (result["panics"] == 0, "a node panicked"),
         (goodput >= GOODPUT_SHARE, f"goodput fell to {goodput:.2f} of 1x"),
-        (not odd, f"answers that are neither success nor refusal: {odd}"),
-        (result["first_status"] == 200 and result["first_s"] < FIRST_ANSWER_S,
+        (not unexpected, f"responses that are neither success nor rejection: {unexpected}"),
+        (result["first_status"] == 200 and result["first_s"] < FIRST_RESPONSE_S,
          "the first embed after the end was not served quickly"),
     ] if not holds]
-    lines += [f"FAILED: {sentence}" for sentence in wrong] or ["all conditions hold"]
+    lines += [f"FAILED: {message}" for message in failures] or ["all conditions hold"]
     (args.out / "overload.json").write_text(json.dumps(result, indent=1) + "\n")
     (args.out / "overload.txt").write_text("\n".join(lines) + "\n")
     print("\n".join(lines))
-    sys.exit(1 if wrong else 0)
+    sys.exit(1 if failures else 0)
 
 
 if __name__ == "__main__":

@@ -66,7 +66,7 @@ def measure(binary, workload, directory):
     try:
         for node in cluster.nodes:
             cluster.start(node, binary)
-        leader = cluster.whole()
+        leader = cluster.wait_healthy()
         (directory / "passphrase").write_text("a passphrase for the benchmark\n")
         if workload == "guide":
             download_dataset(leader, directory / "dataset")

@@ -4,7 +4,7 @@ core.
 
 Every node runs in its own control group, which limits it to `--share` of a core (cfs_quota_us of
 cgroup v1, or cpu.max of v2; needs root). `bench` embeds through all nodes in turn. It runs outside
-of the groups, and needs enough processor time of its own: on two cores, use at most 5 nodes of
+of the groups, and needs enough CPU time of its own: on two cores, use at most 5 nodes of
 0.15. With `--unequal` the last node gets only a quarter of the share, which shows whether clients
 prefer the others.
 
@@ -15,7 +15,6 @@ import argparse
 import json
 import os
 import subprocess
-import sys
 import tempfile
 import time
 
@@ -59,18 +58,18 @@ def cpu_s(pid):
 
 
 def measure(args, size):
-    """Returns the report of `bench`, and the processor time of each node in seconds."""
-    with tempfile.TemporaryDirectory(prefix="stegcluster-scaling-") as folder:
-        cluster, groups = Cluster(folder, size), []
+    """Returns the report of `bench`, and the CPU time of each node in seconds."""
+    with tempfile.TemporaryDirectory(prefix="stegcluster-scaling-") as directory:
+        cluster, groups = Cluster(directory, size), []
         try:
             for number, node in enumerate(cluster.nodes):
                 cluster.start(node, args.stegcluster)
-            cluster.whole()
+            cluster.wait_healthy()
             for number, node in enumerate(cluster.nodes):
                 last = args.unequal and number == size - 1
                 groups.append(Group(node.name, args.share / 4 if last else args.share))
                 groups[-1].put("cgroup.procs", node.process.pid)
-            report = os.path.join(folder, "report.json")
+            report = os.path.join(directory, "report.json")
             load = [args.stegcluster, "bench", f"--servers={cluster.servers()}",
                     f"--mode={args.mode}", f"--clients={args.clients * size}",
                     f"--duration={args.seconds}s", "--warm-up=2s", f"--json={report}",
@@ -78,9 +77,9 @@ def measure(args, size):
             if args.cover:
                 load.append(f"--cover={args.cover}")
             before = [cpu_s(node.process.pid) for node in cluster.nodes]
-            done = subprocess.run(load, capture_output=True, text=True)
-            if done.returncode != 0:
-                raise SystemExit(done.stdout + done.stderr)
+            result = subprocess.run(load, capture_output=True, text=True)
+            if result.returncode != 0:
+                raise SystemExit(result.stdout + result.stderr)
             used = [cpu_s(n.process.pid) - b for n, b in zip(cluster.nodes, before)]
             with open(report) as file:
                 return json.load(file), used
@@ -94,9 +93,9 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--stegcluster", default="target/release/stegcluster")
     parser.add_argument("--nodes", default="1,3,5")
-    parser.add_argument("--share", type=float, default=0.15, help="of a core, for each node")
+    parser.add_argument("--share", type=float, default=0.15, help="fraction of a core per node")
     parser.add_argument("--mode", default="embed")
-    parser.add_argument("--clients", type=int, default=3, help="for each node")
+    parser.add_argument("--clients", type=int, default=3, help="clients per node")
     parser.add_argument("--seconds", type=int, default=8)
     parser.add_argument("--secret-bytes", type=int, default=50_000)
     parser.add_argument("--cover")
@@ -108,9 +107,9 @@ def main():
         rate = report["throughput_rps"]
         first = first or rate / size
         latency = report["latency_ms"]
-        print(f"{size} nodes of {args.share} core: {rate:.1f}/s, {rate / size / first:.2f} of proportion; "
+        print(f"{size} nodes of {args.share} core: {rate:.1f}/s, {rate / size / first:.2f} of linear scaling; "
               f"p50 {latency['p50']:.0f} ms, p99 {latency['p99']:.0f} ms; failed {report['failed']}; "
-              f"processor time {' '.join(f'{s:.1f}' for s in used)} s", flush=True)
+              f"CPU time {' '.join(f'{s:.1f}' for s in used)} s", flush=True)
 
 
 if __name__ == "__main__":

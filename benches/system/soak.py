@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Runs three real nodes for an hour under load and random faults, and checks that nothing grows.
 
-Writers commit records through every node, with retries, while `bench` embeds pictures. Every few
+Writers commit records through every node, with retries, while `bench` embeds images. Every few
 seconds there is a fault: SIGKILL, SIGTERM, a freeze, an isolation, a slow or a full disk, or a
-planned change of leader. After each fault the cluster must recover. n3 is never restarted, so that
-it shows how a process behaves that runs for long. Every five seconds the script records the
+leadership transfer. After each fault the cluster must recover. n3 is never restarted, so that
+it shows how a long-running process behaves. Every five seconds the script records the
 resident memory, file descriptors, threads and disk use of each node, and the number of records.
 
 The following limits apply to the growth after the warm-up (the first quarter). Growth is the slope
@@ -32,24 +32,24 @@ import sys
 import tempfile
 import time
 
-from nodes import Cluster, Writers, account, fetch
+from nodes import Cluster, Writers, audit, fetch
 
 SAMPLE_EVERY_S = 5.0
-RESTED_S = (2.0, 8.0)
+FAULT_INTERVAL_S = (2.0, 8.0)
 
 
-def order(node, body, path="/admin/fail"):
-    code, answer = fetch(
+def inject(node, body, path="/admin/fail"):
+    code, response = fetch(
         node.url + path, data=json.dumps(body).encode(),
         headers={"Content-Type": "application/json"},
     )
     if code != 200:
-        raise SystemExit(f"{node.name}: {path} {body}: {code} {answer[:200]}")
+        raise SystemExit(f"{node.name}: {path} {body}: {code} {response[:200]}")
 
 
-def disk(folder):
+def disk(directory):
     total = 0
-    for path, _, files in os.walk(folder):
+    for path, _, files in os.walk(directory):
         for name in files:
             try:
                 # Count the blocks on the disk, including reserved ones.
@@ -85,64 +85,64 @@ def slope(points):
 class Soak:
     def __init__(self, cluster, binary, seed):
         self.cluster, self.binary = cluster, binary
-        self.random, self.begun = random.Random(seed), time.monotonic()
+        self.random, self.started = random.Random(seed), time.monotonic()
         self.samples = {node.name: [] for node in cluster.nodes}
         self.faults, self.sampled = {}, 0.0
 
     def elapsed(self):
-        return time.monotonic() - self.begun
+        return time.monotonic() - self.started
 
     def watch(self, seconds):
         """Waits, and takes the samples that are due."""
-        until = time.monotonic() + seconds
-        while time.monotonic() < until:
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline:
             if self.elapsed() - self.sampled >= SAMPLE_EVERY_S:
                 self.sampled = self.elapsed()
                 status = self.cluster.nodes[2].status()
                 records = max((n["records"] for n in status["nodes"]), default=0) if status else 0
                 for node in self.cluster.nodes:
-                    taken = sample(node)
-                    if taken and records:
-                        taken.update(t=self.sampled, records=records)
-                        self.samples[node.name].append(taken)
+                    usage = sample(node)
+                    if usage and records:
+                        usage.update(t=self.sampled, records=records)
+                        self.samples[node.name].append(usage)
             time.sleep(0.1)
 
-    def strike(self):
-        mortal = self.random.choice(self.cluster.nodes[:2])
+    def inject_random_fault(self):
+        restartable = self.random.choice(self.cluster.nodes[:2])
         any_node = self.random.choice(self.cluster.nodes)
         fault = self.random.choice(
             ["kill", "term", "freeze", "isolate", "disk-slow", "disk-full", "transfer"]
         )
         self.faults[fault] = self.faults.get(fault, 0) + 1
         if fault == "kill":
-            mortal.kill()
+            restartable.kill()
             self.watch(self.random.uniform(0.5, 4))
-            self.cluster.start(mortal, self.binary)
+            self.cluster.start(restartable, self.binary)
         elif fault == "term":
-            mortal.stop()
+            restartable.stop()
             self.watch(self.random.uniform(0, 2))
-            self.cluster.start(mortal, self.binary)
+            self.cluster.start(restartable, self.binary)
         elif fault == "freeze":
             any_node.signal(signal.SIGSTOP)
             self.watch(self.random.uniform(0.3, 3))
             any_node.signal(signal.SIGCONT)
         elif fault == "isolate":
-            order(any_node, {"action": "isolate", "duration_ms": self.random.randint(500, 3000)})
+            inject(any_node, {"action": "isolate", "duration_ms": self.random.randint(500, 3000)})
             self.watch(3.5)
         elif fault == "disk-slow":
-            order(any_node, {"action": "disk-slow", "delay_ms": 300, "duration_ms": 2000})
+            inject(any_node, {"action": "disk-slow", "delay_ms": 300, "duration_ms": 2000})
             self.watch(2.5)
         elif fault == "disk-full":
             # The node restarts itself when there is space again. Its process id stays the same.
-            order(mortal, {"action": "disk-full", "duration_ms": 1500})
+            inject(restartable, {"action": "disk-full", "duration_ms": 1500})
             self.watch(2)
         else:
             fetch(any_node.url + "/admin/transfer-leader", data=b"{}",
                   headers={"Content-Type": "application/json"})
 
-    def judge(self):
-        """Returns the lines of the report, and the broken rules."""
-        lines, broken = [], []
+    def evaluate(self):
+        """Returns the lines of the report, and the violated limits."""
+        lines, violations = [], []
         warm = self.elapsed() / 4
 
         def measure(what, name, value, limit):
@@ -150,7 +150,7 @@ class Soak:
             # A few hundred points are enough, and keep the number of pairs small.
             points = points[:: max(1, len(points) // 200)]
             if len(points) < 5:
-                broken.append(f"{what} of {name}: too few samples")
+                violations.append(f"{what} of {name}: too few samples")
                 return
             median = statistics.median(y for _, y in points)
             grown = slope(points) * (points[-1][0] - points[0][0])
@@ -159,7 +159,7 @@ class Soak:
             lines.append(f"{what:<16} {name}  median {median:14,.1f}  grown by {grown:12,.1f}  "
                          f"allowed {allowed:12,.1f}  {verdict}")
             if grown > allowed:
-                broken.append(f"{what} of {name} grows")
+                violations.append(f"{what} of {name} grows")
 
         mib = 1 << 20
         measure("memory", "n3", lambda s: s["rss"], lambda m: max(m / 10, 16 * mib))
@@ -167,7 +167,7 @@ class Soak:
         measure("threads", "n3", lambda s: s["threads"], lambda m: 4)
         for name in self.samples:
             measure("disk per record", name, lambda s: s["disk"] / s["records"], lambda m: m / 10)
-        return lines, broken
+        return lines, violations
 
 
 def main():
@@ -175,38 +175,38 @@ def main():
     parser.add_argument("--stegcluster", default="target/release/stegcluster")
     parser.add_argument("--minutes", type=float, default=60)
     parser.add_argument("--seed", type=int, default=int(time.time()))
-    parser.add_argument("--rate", type=float, default=20, help="embeds a second")
+    parser.add_argument("--rate", type=float, default=20, help="embeds per second")
     parser.add_argument("--json", help="where to write all samples")
     args = parser.parse_args()
     print(f"seed {args.seed}", flush=True)
-    with tempfile.TemporaryDirectory(prefix="stegcluster-soak-") as folder:
-        cluster = Cluster(folder, 3)
+    with tempfile.TemporaryDirectory(prefix="stegcluster-soak-") as directory:
+        cluster = Cluster(directory, 3)
         writers = load = None
         try:
             for node in cluster.nodes:
                 cluster.start(node, args.stegcluster, ["--solo-after=never"])
-            cluster.whole()
+            cluster.wait_healthy()
             soak = Soak(cluster, args.stegcluster, args.seed)
             writers = Writers(cluster, 2, pause_s=0.02)
             seconds = args.minutes * 60
-            report = os.path.join(folder, "bench.json")
+            report = os.path.join(directory, "bench.json")
             load = subprocess.Popen(
                 [args.stegcluster, "bench", f"--servers={cluster.servers()}", "--mode=embed",
                  f"--rate={args.rate:g}", f"--duration={seconds:.0f}s", f"--json={report}"],
                 stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True,
             )
             while soak.elapsed() < seconds:
-                soak.watch(soak.random.uniform(*RESTED_S))
-                soak.strike()
-                cluster.whole()
+                soak.watch(soak.random.uniform(*FAULT_INTERVAL_S))
+                soak.inject_random_fault()
+                cluster.wait_healthy()
             load.wait(60)
             writers.stop()
-            lines, broken = soak.judge()
+            lines, violations = soak.evaluate()
             with open(report, encoding="utf-8") as file:
                 embeds = json.load(file)
             if load.returncode != 0:
-                broken.append(f"bench: {load.stderr.read()[-500:]}")
-            broken += writers.failed[:5] + account(cluster, writers.acknowledged)
+                violations.append(f"bench: {load.stderr.read()[-500:]}")
+            violations += writers.failed[:5] + audit(cluster, writers.acknowledged)
             faults = ", ".join(f"{k} {v}" for k, v in sorted(soak.faults.items()))
             total = len(cluster.nodes[2].records())
             print(f"{soak.elapsed() / 60:.1f} minutes, {sum(soak.faults.values())} faults ({faults})")
@@ -216,15 +216,15 @@ def main():
             if args.json:
                 with open(args.json, "w", encoding="utf-8") as file:
                     json.dump({"seed": args.seed, "faults": soak.faults, "samples": soak.samples,
-                               "bench": embeds, "broken": broken}, file)
-            print("0 lost, 0 doubled, nothing grows" if not broken else "\n".join(broken))
+                               "bench": embeds, "violations": violations}, file)
+            print("0 lost, 0 duplicated, nothing grows" if not violations else "\n".join(violations))
         finally:
             if writers:
                 writers.stop()
             if load and load.poll() is None:
                 load.kill()
             cluster.stop()
-    sys.exit(1 if broken else 0)
+    sys.exit(1 if violations else 0)
 
 
 if __name__ == "__main__":

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks that saturated processors and packet loss cause no election.
+"""Checks that saturated CPUs and packet loss cause no election.
 
 Runs three nodes of each given binary side by side, in a private network. Every packet to or from a
 Raft port is dropped with the given probability, while busy loops fill all cores. The clusters are
@@ -29,7 +29,7 @@ PHASE_S = 15
 
 
 def drop_packets(clusters, percent):
-    # Drop on input: a drop on output is reported to TCP, which then resends at once.
+    # Drop on input: a drop on output is reported to TCP, which then retransmits immediately.
     ports = ", ".join(str(node.raft_port) for cluster in clusters for node in cluster.nodes)
     rules = "".join(
         f"tcp {end} {{ {ports} }} numgen random mod 100 < {percent} counter drop\n"
@@ -47,7 +47,7 @@ def stop_dropping():
 
 
 def term(cluster):
-    return cluster.whole().status()["term"]
+    return cluster.wait_healthy().status()["term"]
 
 
 def misses(cluster):
@@ -66,7 +66,7 @@ def run(args, stack):
         stack.callback(cluster.stop)
         for node in cluster.nodes:
             cluster.start(node, binary, ["--solo-after=never"])
-        cluster.whole()
+        cluster.wait_healthy()
         clusters.append(cluster)
     terms = [term(cluster) for cluster in clusters]
     drop_packets(clusters, args.loss_percent)

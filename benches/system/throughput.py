@@ -4,14 +4,14 @@
 Runs three nodes, and for commits also three etcd nodes if etcd is installed, all on this machine.
 The load goes to one cluster at a time, so that both have the same conditions.
 
-  commit    Stores a record without a picture, fsynced on a majority. The baseline is etcd: a PUT of
-            a key of 36 bytes with a value of 300 (a record has some 330), through its HTTP-JSON
+  commit    Stores a record without an image, fsynced on a majority. The baseline is etcd: a PUT of
+            a key of 36 bytes with a value of 300 (a record has about 330), through its HTTP-JSON
             gateway. wrk creates the load for both, because it favours neither. `stegcluster bench`
-            is measured too, because users have it. A single client asks the leader; more clients
+            is measured too, because users have it. A single client uses the leader; more clients
             are spread over all nodes.
-  embed     Hides 50 kB in a photograph of 1920x1080 that comes with each request, and then in the
-            node's own cover. The answer is a PNG. The baseline is a plain socket server that sends
-            answers of the same size without any work.
+  embed     Embeds 50 kB in a photo of 1920x1080 that comes with each request, and then in the
+            node's own cover. The response is a PNG. The baseline is a plain socket server that sends
+            responses of the same size without any work.
 
     benches/system/throughput.py --stegcluster target/release/stegcluster --seconds 10
     benches/system/throughput.py --only commit --clients 20
@@ -70,50 +70,50 @@ function request()
 end
 """
 
-def wrk(folder, ports, clients, seconds, script):
-    path = os.path.join(folder, "load.lua")
+def wrk(directory, ports, clients, seconds, script):
+    path = os.path.join(directory, "load.lua")
     with open(path, "w", encoding="utf-8") as file:
         file.write(WRK % (", ".join(map(str, ports)), script))
     threads = min(len(ports), clients)
-    ran = subprocess.run(
+    result = subprocess.run(
         ["wrk", f"-t{threads}", f"-c{clients}", f"-d{seconds}s", "--timeout=20s", f"-s{path}",
          f"http://127.0.0.1:{ports[0]}/"],
         capture_output=True, text=True, check=False,
     )
-    found = re.search(r"REPORT (\{.*\})", ran.stdout)
+    found = re.search(r"REPORT (\{.*\})", result.stdout)
     if not found:
-        raise SystemExit(f"wrk: {ran.stdout[-500:]} {ran.stderr[-500:]}")
+        raise SystemExit(f"wrk: {result.stdout[-500:]} {result.stderr[-500:]}")
     report = json.loads(found[1])
     report["rate"] = report["requests"] / report["seconds"]
     return report
 
 
-def bench(binary, folder, servers, clients, seconds, extra):
-    report = os.path.join(folder, "bench.json")
+def bench(binary, directory, servers, clients, seconds, extra):
+    report = os.path.join(directory, "bench.json")
     subprocess.run(
         [binary, "bench", f"--servers={servers}", f"--clients={clients}",
          f"--duration={seconds}s", "--warm-up=1s", f"--json={report}", *extra],
         stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=False,
     )
     with open(report, encoding="utf-8") as file:
-        ran = json.load(file)
-    latency = ran["latency_ms"]
-    return {"rate": ran["throughput_rps"], "p50": latency["p50"], "p99": latency["p99"],
-            "failed": ran["failed"]}
+        result = json.load(file)
+    latency = result["latency_ms"]
+    return {"rate": result["throughput_rps"], "p50": latency["p50"], "p99": latency["p99"],
+            "failed": result["failed"]}
 
 
 class Etcd:
     """Three etcd nodes with default settings."""
 
-    def __init__(self, folder):
+    def __init__(self, directory):
         ports = free_ports(12)[6:]
         self.ports, peers = ports[:3], ports[3:]
         cluster = ",".join(f"e{i}=http://127.0.0.1:{peer}" for i, peer in enumerate(peers))
         self.processes = []
         for i, (port, peer) in enumerate(zip(self.ports, peers)):
-            with open(os.path.join(folder, f"e{i}.log"), "wb") as log:
+            with open(os.path.join(directory, f"e{i}.log"), "wb") as log:
                 self.processes.append(subprocess.Popen(
-                    ["etcd", f"--name=e{i}", f"--data-dir={folder}/e{i}",
+                    ["etcd", f"--name=e{i}", f"--data-dir={directory}/e{i}",
                      f"--listen-client-urls=http://127.0.0.1:{port}",
                      f"--advertise-client-urls=http://127.0.0.1:{port}",
                      f"--listen-peer-urls=http://127.0.0.1:{peer}",
@@ -157,23 +157,23 @@ def form(cover):
 
 def receive(connection, buffer, size):
     while size:
-        got = connection.recv_into(buffer, min(size, len(buffer)))
-        if not got:
-            raise ConnectionError("the answer was cut short")
-        size -= got
+        received = connection.recv_into(buffer, min(size, len(buffer)))
+        if not received:
+            raise ConnectionError("the response was truncated")
+        size -= received
 
 
-def answer(connection, buffer):
-    """Reads one answer of a node. Returns true for a 200."""
-    got = 0
-    while (end := bytes(buffer[:got]).find(b"\r\n\r\n")) < 0:
-        more = connection.recv_into(buffer[got:4096])
+def read_response(connection, buffer):
+    """Reads one response of a node. Returns true for a 200."""
+    received = 0
+    while (end := bytes(buffer[:received]).find(b"\r\n\r\n")) < 0:
+        more = connection.recv_into(buffer[received:4096])
         if not more:
-            raise ConnectionError("no answer")
-        got += more
+            raise ConnectionError("no response")
+        received += more
     head = bytes(buffer[:end]).lower()
     size = int(re.search(rb"content-length: (\d+)", head)[1])
-    receive(connection, buffer, size - (got - end - 4))
+    receive(connection, buffer, size - (received - end - 4))
     return head.startswith(b"http/1.1 200")
 
 
@@ -183,18 +183,18 @@ def fork(work, *args):
     multiprocessing.get_context("fork").Process(target=work, args=args, daemon=True).start()
 
 
-def ask(ports, clients, seconds, request, read):
-    """Runs `clients` processes that each wait for an answer before they ask again. Returns their
+def run_clients(ports, clients, seconds, request, read):
+    """Runs `clients` processes that each run a closed loop. Returns their
     total rate and the latencies. wrk is too slow here, because it reads only 8 kB at a time, and
-    threads would wait for Python's lock."""
-    begun, pipes = time.monotonic(), []
+    threads would wait for the GIL."""
+    started, pipes = time.monotonic(), []
 
     def client(port, pipe):
         buffer = memoryview(bytearray(1 << 20))
         times, failed = [], 0
         with socket.create_connection(("127.0.0.1", port)) as connection:
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while time.monotonic() < begun + seconds:
+            while time.monotonic() < started + seconds:
                 sent = time.monotonic()
                 connection.sendall(request)
                 failed += not read(connection, buffer)
@@ -211,14 +211,14 @@ def ask(ports, clients, seconds, request, read):
         each = pipe.recv()
         times += each[0]
         failed += each[1]
-    took = time.monotonic() - begun
+    elapsed = time.monotonic() - started
     times.sort()
-    return {"rate": len(times) / took, "p50": times[len(times) // 2] * 1e3,
+    return {"rate": len(times) / elapsed, "p50": times[len(times) // 2] * 1e3,
             "p99": times[len(times) * 99 // 100] * 1e3, "failed": failed}
 
 
-def ceiling(size, clients, seconds):
-    """Measures plain sockets: each byte from the client is answered with a body of `size` bytes."""
+def loopback_baseline(size, clients, seconds):
+    """Measures plain sockets: each byte from the client triggers a response of `size` bytes."""
     with socket.create_server(("127.0.0.1", 0), backlog=clients) as listener:
         body, port = os.urandom(size), listener.getsockname()[1]
 
@@ -234,42 +234,42 @@ def ceiling(size, clients, seconds):
             receive(connection, buffer, size)
             return True
 
-        taken = ask([port], clients, seconds, b"x", read)
-    return taken
+        measured = run_clients([port], clients, seconds, b"x", read)
+    return measured
 
 
-def show(what, clients, ran, anchor=None):
-    ratio = f"{ran['rate'] / anchor['rate']:5.2f}" if anchor else "     "
-    p99 = f"{ran['p99']:8.2f}" if "p99" in ran else "       -"
-    failed = f"  FAILED {ran['failed']}" if ran.get("failed") else ""
-    print(f"{what:<34} {clients:>4} {ran['rate']:9.1f}/s  {ratio}  p50 {ran['p50']:8.2f}  "
+def show(what, clients, result, baseline=None):
+    ratio = f"{result['rate'] / baseline['rate']:5.2f}" if baseline else "     "
+    p99 = f"{result['p99']:8.2f}" if "p99" in result else "       -"
+    failed = f"  FAILED {result['failed']}" if result.get("failed") else ""
+    print(f"{what:<34} {clients:>4} {result['rate']:9.1f}/s  {ratio}  p50 {result['p50']:8.2f}  "
           f"p99 {p99} ms{failed}", flush=True)
-    return {"what": what, "clients": clients, **ran, "ratio": float(ratio) if anchor else None}
+    return {"what": what, "clients": clients, **result, "ratio": float(ratio) if baseline else None}
 
 
-def commits(args, folder, cluster, leader, rows):
+def commits(args, directory, cluster, leader, rows):
     ports = [node.http_port for node in cluster.nodes]
-    etcd = Etcd(folder) if shutil.which("etcd") else None
+    etcd = Etcd(directory) if shutil.which("etcd") else None
     try:
         for clients in args.clients or (1, 20, 100):
-            anchor = None
+            baseline = None
             if etcd:
                 at = [etcd.leader()] if clients == 1 else etcd.ports
                 put = ETCD_PUT % (int(time.time()) % 10**6)
-                anchor = wrk(folder, at, clients, args.seconds, put)
-                rows.append(show("commit: etcd", clients, anchor))
+                baseline = wrk(directory, at, clients, args.seconds, put)
+                rows.append(show("commit: etcd", clients, baseline))
             at = [leader.http_port] if clients == 1 else ports
-            ran = wrk(folder, at, clients, args.seconds, COMMIT)
-            rows.append(show("commit: stegcluster", clients, ran, anchor))
+            result = wrk(directory, at, clients, args.seconds, COMMIT)
+            rows.append(show("commit: stegcluster", clients, result, baseline))
             servers = f"127.0.0.1:{leader.http_port}" if clients == 1 else cluster.servers()
-            ran = bench(args.stegcluster, folder, servers, clients, args.seconds, ["--mode=commit"])
-            rows.append(show("commit: stegcluster bench", clients, ran, anchor))
+            result = bench(args.stegcluster, directory, servers, clients, args.seconds, ["--mode=commit"])
+            rows.append(show("commit: stegcluster bench", clients, result, baseline))
     finally:
         if etcd:
             etcd.stop()
 
 
-def embeds(args, folder, cluster, leader, rows):
+def embeds(args, directory, cluster, leader, rows):
     for label, cover in (("cover sent", COVER), ("own cover", None)):
         body = form(cover)
         headers = {
@@ -283,18 +283,18 @@ def embeds(args, folder, cluster, leader, rows):
         request = (f"POST /api/embed HTTP/1.1\r\nHost: bench\r\n{head}"
                    f"Content-Length: {len(body)}\r\n\r\n").encode() + body
         for clients in args.clients or (1, 20):
-            anchor = ceiling(size, clients, args.seconds)
-            rows.append(show(f"loopback: {size} bytes", clients, anchor))
+            baseline = loopback_baseline(size, clients, args.seconds)
+            rows.append(show(f"loopback: {size} bytes", clients, baseline))
             at = [leader.http_port] if clients == 1 else [n.http_port for n in cluster.nodes]
-            ran = ask(at, clients, args.seconds, request, answer)
-            rows.append(show(f"embed: {label}", clients, ran, anchor))
+            result = run_clients(at, clients, args.seconds, request, read_response)
+            rows.append(show(f"embed: {label}", clients, result, baseline))
 
 
 BEGIN, END = "<!-- begin: benches/system/throughput.py -->", "<!-- end -->"
 
 
 def machine():
-    """Returns the processor, cores and memory, as a page should name them."""
+    """Returns the CPU, cores and memory, for the table's caption."""
     with open("/proc/cpuinfo", encoding="utf-8") as file:
         model = re.search(r"model name\s*: (.*)", file.read())
     with open("/proc/meminfo", encoding="utf-8") as file:
@@ -304,17 +304,17 @@ def machine():
 
 
 def table(rows, args):
-    """Returns the rows as Markdown. Each baseline (anchor) comes before the rows that it is
+    """Returns the rows as Markdown. Each baseline comes before the rows that it is
     compared with."""
     lines = [
         BEGIN, "",
         f"{time.strftime('%Y-%m-%d')}, {machine()}; "
         f"`benches/system/throughput.py --seconds {args.seconds}`:", "",
-        "| what | clients | a second | beside its anchor | p50, ms | p99, ms |",
+        "| workload | clients | requests/s | ratio to baseline | p50, ms | p99, ms |",
         "|---|---|---|---|---|---|",
     ]
     for row in rows:
-        ratio = f"{row['ratio']:.2f}" if row["ratio"] else "the anchor"
+        ratio = f"{row['ratio']:.2f}" if row["ratio"] else "baseline"
         lines.append(f"| {row['what']} | {row['clients']} | {row['rate']:,.0f} | {ratio} | "
                      f"{row['p50']:.2f} | {row['p99']:.2f} |")
     return "\n".join([*lines, "", END])
@@ -332,7 +332,7 @@ def write(path, rows, args):
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--stegcluster", default="target/release/stegcluster")
-    parser.add_argument("--seconds", type=int, default=10, help="of each measurement")
+    parser.add_argument("--seconds", type=int, default=10, help="duration of each measurement")
     parser.add_argument("--only", choices=["commit", "embed"])
     parser.add_argument("--clients", type=int, nargs="+", help="instead of 1, 20 and 100")
     parser.add_argument("--json", help="where to write all figures")
@@ -341,16 +341,16 @@ def main():
     if not shutil.which("wrk"):
         raise SystemExit("needs wrk (Debian: apt install wrk)")
     rows = []
-    with tempfile.TemporaryDirectory(prefix="stegcluster-bench-") as folder:
-        cluster = Cluster(folder, 3)
+    with tempfile.TemporaryDirectory(prefix="stegcluster-bench-") as directory:
+        cluster = Cluster(directory, 3)
         try:
             for node in cluster.nodes:
                 cluster.start(node, args.stegcluster, [f"--cover={COVER}"])
-            leader = cluster.whole()
+            leader = cluster.wait_healthy()
             if args.only != "embed":
-                commits(args, folder, cluster, leader, rows)
+                commits(args, directory, cluster, leader, rows)
             if args.only != "commit":
-                embeds(args, folder, cluster, leader, rows)
+                embeds(args, directory, cluster, leader, rows)
         finally:
             cluster.stop()
     if args.json:

@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""Upgrades three nodes under load from one build to another, one at a time, and takes one node
+"""Upgrades three nodes under load from one build to another, one at a time, and rolls one node
 back.
 
 Starts three nodes of the old build, and writers through all of them. First upgrades one node and
-takes it back to the old build. Then upgrades all nodes, the leader last. Each is stopped with
+rolls it back to the old build. Then upgrades all nodes, the leader last. Each is stopped with
 SIGTERM, as `systemctl restart` does. When all nodes run the new build, the format of their data
-folders must rise by itself. The old build must then refuse such a folder and leave it unchanged.
+directories must rise automatically. The old build must then reject such a directory and leave it unchanged.
 Fails if a request fails, or if a node loses or duplicates a record.
 
     benches/system/upgrade.py --old target/upgrade/old --new target/upgrade/new
@@ -19,18 +19,18 @@ import sys
 import tempfile
 import time
 
-from nodes import Cluster, Writers, account, fingerprint
+from nodes import Cluster, Writers, audit, hash_directory
 
 HOLD_S = 2.0
 
 
-def exchange(cluster, node, binary, what, begun):
+def restart_with(cluster, node, binary, what, started):
     code = node.stop()
     if code != 0:
-        raise SystemExit(f"{node.name} ended with {code}; see {node.log}")
+        raise SystemExit(f"{node.name} exited with {code}; see {node.log}")
     cluster.start(node, binary)
-    leader = cluster.whole()
-    print(f"{time.monotonic() - begun:7.1f} s  {node.name} {what}; {leader.name} leads", flush=True)
+    leader = cluster.wait_healthy()
+    print(f"{time.monotonic() - started:7.1f} s  {node.name} {what}; {leader.name} leads", flush=True)
     time.sleep(HOLD_S)
 
 
@@ -42,7 +42,7 @@ def formats(cluster):
     return found
 
 
-def raised(cluster, begun):
+def wait_for_new_format(cluster, started):
     before = 0
     deadline = time.monotonic() + 30
     while time.monotonic() < deadline:
@@ -53,27 +53,27 @@ def raised(cluster, begun):
         time.sleep(0.1)
     if not before:
         raise SystemExit(f"the cluster's version did not rise: {formats(cluster)}")
-    print(f"{time.monotonic() - begun:7.1f} s  every folder has format {before}", flush=True)
+    print(f"{time.monotonic() - started:7.1f} s  every directory has format {before}", flush=True)
 
 
-def refused(cluster, old, new, begun):
-    """Checks that the old build refuses an upgraded folder, and does not change it."""
+def check_downgrade_rejected(cluster, old, new, started):
+    """Checks that the old build rejects an upgraded directory, and does not change it."""
     node = cluster.nodes[0]
     node.stop()
-    before = fingerprint(node.data_dir)
+    before = hash_directory(node.data_dir)
     command = [old, "serve", f"--id={node.name}", f"--data-dir={node.data_dir}",
                f"--listen=127.0.0.1:{node.http_port}",
                f"--raft-listen=127.0.0.1:{node.raft_port}", f"--peers={cluster.peers}"]
-    tried = subprocess.run(command, capture_output=True, text=True, timeout=30)
-    said = (tried.stderr + tried.stdout).strip().splitlines()[-1]
-    if tried.returncode == 0 or "format 2" not in said:
-        raise SystemExit(f"the old build took the raised folder: {tried.returncode} {said}")
-    if fingerprint(node.data_dir) != before:
-        raise SystemExit("the old build changed the folder that it refused")
-    print(f"{time.monotonic() - begun:7.1f} s  the old build refuses it (code {tried.returncode}), "
-          f"and changes nothing:\n           {said}", flush=True)
+    result = subprocess.run(command, capture_output=True, text=True, timeout=30)
+    last_line = (result.stderr + result.stdout).strip().splitlines()[-1]
+    if result.returncode == 0 or "format 2" not in last_line:
+        raise SystemExit(f"the old build accepted the upgraded directory: {result.returncode} {last_line}")
+    if hash_directory(node.data_dir) != before:
+        raise SystemExit("the old build changed the directory that it rejected")
+    print(f"{time.monotonic() - started:7.1f} s  the old build rejects it (code {result.returncode}), "
+          f"and changes nothing:\n           {last_line}", flush=True)
     cluster.start(node, new)
-    cluster.whole()
+    cluster.wait_healthy()
 
 
 def main():
@@ -82,35 +82,35 @@ def main():
     parser.add_argument("--new", required=True)
     parser.add_argument("--writers", type=int, default=4)
     args = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="stegcluster-upgrade-") as folder:
-        cluster, begun = Cluster(folder, 3), time.monotonic()
+    with tempfile.TemporaryDirectory(prefix="stegcluster-upgrade-") as directory:
+        cluster, started = Cluster(directory, 3), time.monotonic()
         writers = None
         try:
             for node in cluster.nodes:
                 cluster.start(node, args.old)
-            leader = cluster.whole()
+            leader = cluster.wait_healthy()
             print(f"{0:7.1f} s  three nodes of the old build; {leader.name} leads", flush=True)
             writers = Writers(cluster, args.writers)
             time.sleep(HOLD_S)
             first = next(node for node in cluster.nodes if node is not leader)
-            exchange(cluster, first, args.new, "runs the new build", begun)
-            exchange(cluster, first, args.old, "is back at the old build", begun)
+            restart_with(cluster, first, args.new, "runs the new build", started)
+            restart_with(cluster, first, args.old, "is back at the old build", started)
             for _ in cluster.nodes:
-                leader = cluster.whole()
+                leader = cluster.wait_healthy()
                 left = [n for n in cluster.nodes if not getattr(n, "new", False)]
                 node = next((n for n in left if n is not leader), left[0])
-                exchange(cluster, node, args.new, "runs the new build", begun)
+                restart_with(cluster, node, args.new, "runs the new build", started)
                 node.new = True
-            raised(cluster, begun)
+            wait_for_new_format(cluster, started)
             time.sleep(HOLD_S)
-            refused(cluster, args.old, args.new, begun)
+            check_downgrade_rejected(cluster, args.old, args.new, started)
             time.sleep(HOLD_S)
             writers.stop()
-            problems = writers.failed + account(cluster, writers.acknowledged)
+            problems = writers.failed + audit(cluster, writers.acknowledged)
             print(f"{len(writers.acknowledged)} records acknowledged, {len(writers.failed)} requests "
-                  f"failed, {writers.retried} attempts made again at another node, slowest "
+                  f"failed, {writers.retried} retries on another node, slowest "
                   f"{writers.slowest_s * 1000:.0f} ms; "
-                  f"{'0 lost, 0 doubled' if not problems else problems}")
+                  f"{'0 lost, 0 duplicated' if not problems else problems}")
         finally:
             if writers:
                 writers.stop()

@@ -1,5 +1,5 @@
-//! Copies of the types from `trust` that configurations and messages contain. Certificates are not
-//! fuzzed, because libraries parse them.
+//! Stubs for the `auth` types in configurations and messages. Certificates are not fuzzed, because
+//! libraries parse them.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::ident::NodeName;
 
-/// Like the product's type.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct TlsFiles {
     pub ca: PathBuf,
@@ -17,15 +16,13 @@ pub struct TlsFiles {
     pub client: Option<(PathBuf, PathBuf)>,
 }
 
-/// The secret as messages contain it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretText(String);
 
-/// The key as the log contains it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MarkKey(String);
+pub struct WatermarkKey(String);
 
-pub type Proven = Option<Arc<[NodeName]>>;
+pub type CertNames = Option<Arc<[NodeName]>>;
 
 pub mod issue {
     pub const CA_CERT: &str = "ca.pem";

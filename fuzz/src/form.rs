@@ -9,28 +9,27 @@ use http::HeaderMap;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 
-use crate::http::body::{BodyBounds, Upload};
+use crate::http::body::{BodyLimits, Upload};
 use crate::http::multipart::{Fields, UNDECLARED_BYTES};
 use crate::limits;
-use crate::service::admission::{Admission, Kind as Work};
+use crate::service::admission::{Admission, WorkKind};
 
-const KNOWN: &[&str] = &["file", "cover", "passphrase", "bits"];
+const FIELDS: &[&str] = &["file", "cover", "passphrase", "bits"];
 
-/// Reads a form. The first byte sets the size of the pieces in which the rest arrives. The second
-/// byte selects how the `Content-Type` header names the boundary. The form must be refused, or its
-/// fields must not be larger than the input. Afterwards, no memory may be reserved.
+/// Parses a form. Byte 0 sets the chunk size, byte 1 selects the `Content-Type` variant, and the
+/// rest is the body. Accepted fields must not exceed the input size, and no reservation may leak.
 pub fn form(input: &[u8]) {
-    let Some((&[pieces, named], body)) = input.split_first_chunk() else { return };
+    let Some((&[size, variant], body)) = input.split_first_chunk() else { return };
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_time().start_paused(true).build().expect("a runtime");
-    runtime.block_on(read(usize::from(pieces) + 1, named, Bytes::copy_from_slice(body)));
+    runtime.block_on(read(usize::from(size) + 1, variant, Bytes::copy_from_slice(body)));
 }
 
-async fn read(piece: usize, named: u8, body: Bytes) {
-    let admission = Admission::new(1 << 20, limits::PATIENCE);
-    let permit = admission.admit(Work::Other, UNDECLARED_BYTES).await;
-    let mut permit = permit.expect("nobody else is here");
-    let content_type = match named % 4 {
+async fn read(chunk: usize, variant: u8, body: Bytes) {
+    let admission = Admission::new(1 << 20, limits::QUEUE_TIMEOUT);
+    let permit = admission.admit(WorkKind::Other, UNDECLARED_BYTES).await;
+    let mut permit = permit.expect("no other request is active");
+    let content_type = match variant % 4 {
         0 => "multipart/form-data; boundary=B",
         1 => "multipart/form-data; boundary=\"B\"",
         2 => "multipart/form-data; boundary=",
@@ -38,20 +37,20 @@ async fn read(piece: usize, named: u8, body: Bytes) {
     };
     let Ok(boundary) = multer::parse_boundary(content_type) else { return };
     let length = body.len();
-    let pieces: Vec<_> = (0..length)
-        .step_by(piece)
-        .map(|at| Ok::<_, Infallible>(Frame::data(body.slice(at..length.min(at + piece)))))
+    let chunks: Vec<_> = (0..length)
+        .step_by(chunk)
+        .map(|at| Ok::<_, Infallible>(Frame::data(body.slice(at..length.min(at + chunk)))))
         .collect();
-    let bounds = BodyBounds {
+    let bounds = BodyLimits {
         bytes_max: limits::BODY_BYTES_MAX,
-        discard_max: Duration::from_secs(1),
-        pace: limits::BODY_PACE,
+        discard_timeout: Duration::from_secs(1),
+        min_rate: limits::BODY_MIN_RATE,
     };
-    let upload = Upload::new(&HeaderMap::new(), StreamBody::new(stream::iter(pieces)), bounds);
-    if let Ok(mut fields) = Fields::read(&upload, boundary, &mut permit, KNOWN).await {
-        let taken = KNOWN.iter().filter_map(|name| fields.required(name).ok());
-        assert!(taken.map(|field| field.len()).sum::<usize>() <= length);
+    let upload = Upload::new(&HeaderMap::new(), StreamBody::new(stream::iter(chunks)), bounds);
+    if let Ok(mut fields) = Fields::read(&upload, boundary, &mut permit, FIELDS).await {
+        let values = FIELDS.iter().filter_map(|name| fields.required(name).ok());
+        assert!(values.map(|field| field.len()).sum::<usize>() <= length);
     }
     drop(permit);
-    assert_eq!(admission.held_bytes(), 0);
+    assert_eq!(admission.reserved_bytes(), 0);
 }

@@ -8,7 +8,7 @@ pub mod multipart;
 pub mod error {
     use crate::service::ServiceError;
 
-    /// The reasons to refuse a form, as in the product's error type.
+    /// The reasons to reject a form, as in the product's error type.
     #[derive(Debug)]
     pub enum HttpError {
         Service(ServiceError),

@@ -1,4 +1,4 @@
-//! The content of the log.
+//! The commands in the Raft log.
 
 #[path = "../../src/consensus/ledger/command.rs"]
 pub mod command;

@@ -1,4 +1,4 @@
-//! Fuzzes messages from peers, or from strangers who claim to be peers.
+//! Fuzzes peer messages, including unauthenticated ones.
 
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
@@ -6,19 +6,19 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::api::cluster::{MembersRequest, TransferRequest};
-use crate::consensus::bootstrap::message::{Accept, Ballot, Charter, Hello, Join, Joined, Vote};
+use crate::consensus::bootstrap::message::{AcceptRequest, Ballot, BootstrapConfig, Hello, JoinRequest, JoinResponse, PaxosVote};
 use crate::consensus::ledger::{Command, Outcome};
-use crate::consensus::raft::types::{SnapshotHead, TypeConfig};
+use crate::consensus::raft::types::{SnapshotHeader, TypeConfig};
 use crate::ident::{ClusterUuid, RaftId};
 use crate::record::Record;
-use crate::auth::Proven;
-use envelope::Sender;
+use crate::auth::CertNames;
+use envelope::LocalPeer;
 
 #[path = "../../src/consensus/peer/envelope.rs"]
 pub mod envelope;
 
 /// Reads a message. The first line contains the headers as `name:value`, separated by tabs, and the
-/// rest is the body. The body is decoded as every type of message.
+/// rest is the body. The body is round_trip as every type of message.
 pub fn message(input: &[u8]) {
     let end = input.iter().position(|byte| *byte == b'\n').unwrap_or(input.len());
     let (head, body) = (&input[..end], input.get(end + 1..).unwrap_or_default());
@@ -29,43 +29,43 @@ pub fn message(input: &[u8]) {
         let (Ok(name), Ok(value)) = (HeaderName::from_bytes(&pair[..at]), value) else { continue };
         headers.append(name, value);
     }
-    let member = Sender::new("n1".parse().expect("a valid name"));
+    let member = LocalPeer::new("n1".parse().expect("a valid name"));
     member.join(ClusterUuid(uuid::Uuid::from_u128(7)), RaftId(1));
-    let fresh = Sender::new("n1".parse().expect("a valid name"));
-    let proven: Proven = Some(["n2".parse().expect("a valid name")].into());
-    for (sender, proven) in [(&fresh, &None), (&member, &None), (&member, &proven)] {
-        match sender.open(&headers, proven) {
+    let fresh = LocalPeer::new("n1".parse().expect("a valid name"));
+    let cert_names: CertNames = Some(["n2".parse().expect("a valid name")].into());
+    for (sender, cert_names) in [(&fresh, &None), (&member, &None), (&member, &cert_names)] {
+        match sender.read_envelope(&headers, cert_names) {
             // A message must not be accepted from another cluster, or with a name that the
             // certificate lacks.
             Ok(envelope) => {
                 let both = envelope.cluster.zip(sender.cluster());
                 assert!(both.is_none_or(|(theirs, ours)| theirs == ours));
-                assert!(proven.as_ref().is_none_or(|names| names.contains(&envelope.from)));
+                assert!(cert_names.as_ref().is_none_or(|names| names.contains(&envelope.from)));
             }
             Err(error) => assert!(!error.to_string().contains(char::is_control)),
         }
     }
-    decoded::<AppendEntriesRequest<TypeConfig>>(body);
-    decoded::<VoteRequest<TypeConfig>>(body);
-    decoded::<TransferLeaderRequest<TypeConfig>>(body);
-    decoded::<SnapshotHead>(body);
-    decoded::<Record>(body);
-    decoded::<Command>(body);
-    decoded::<Outcome>(body);
-    decoded::<Hello>(body);
-    decoded::<Ballot>(body);
-    decoded::<Accept>(body);
-    decoded::<Vote>(body);
-    decoded::<Charter>(body);
-    decoded::<Join>(body);
-    decoded::<Joined>(body);
-    decoded::<MembersRequest>(body);
-    decoded::<TransferRequest>(body);
-    decoded::<()>(body);
+    round_trip::<AppendEntriesRequest<TypeConfig>>(body);
+    round_trip::<VoteRequest<TypeConfig>>(body);
+    round_trip::<TransferLeaderRequest<TypeConfig>>(body);
+    round_trip::<SnapshotHeader>(body);
+    round_trip::<Record>(body);
+    round_trip::<Command>(body);
+    round_trip::<Outcome>(body);
+    round_trip::<Hello>(body);
+    round_trip::<Ballot>(body);
+    round_trip::<AcceptRequest>(body);
+    round_trip::<PaxosVote>(body);
+    round_trip::<BootstrapConfig>(body);
+    round_trip::<JoinRequest>(body);
+    round_trip::<JoinResponse>(body);
+    round_trip::<MembersRequest>(body);
+    round_trip::<TransferRequest>(body);
+    round_trip::<()>(body);
 }
 
-/// Checks that a message that can be decoded is still the same after it is encoded again.
-fn decoded<T: DeserializeOwned + Serialize>(body: &[u8]) {
+/// Checks that a decodable message survives a JSON round trip.
+fn round_trip<T: DeserializeOwned + Serialize>(body: &[u8]) {
     let Ok(message) = serde_json::from_slice::<T>(body) else { return };
     let json = serde_json::to_vec(&message).expect("it came as JSON");
     let again: T = serde_json::from_slice(&json).expect("we wrote it");

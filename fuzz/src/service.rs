@@ -5,9 +5,9 @@ pub mod admission;
 
 pub use admission::Permit;
 
-/// The reasons to refuse a request, as in the product's error type.
+/// The reasons to reject a request, as in the product's error type.
 #[derive(Debug)]
 pub enum ServiceError {
-    Late { patience: std::time::Duration },
-    TooCostly { bytes: u64, max_bytes: u64 },
+    QueueTimeout { timeout: std::time::Duration },
+    MemoryLimit { bytes: u64, max_bytes: u64 },
 }

@@ -1,20 +1,20 @@
-//! Fuzzes pictures and their compression.
+//! Fuzzes image decoding and PNG encoding.
 
-use crate::api::codec::WantedFormat;
-use crate::imaging::cache::Covers;
-use crate::imaging::decode::{CoverFile, Picture, RowReader, Shape, Source};
+use crate::api::codec::OutputFormat;
+use crate::imaging::cache::CoverCache;
+use crate::imaging::decode::{CoverFile, Image, RowReader, Shape, ImageFile};
 use crate::imaging::metadata::Metadata;
-use crate::imaging::png::Tail;
+use crate::imaging::png::DeflatedTail;
 use crate::record::Method;
 use crate::stego::{Codec, EmbedParams};
 
-/// Larger pictures are not decoded, because that takes long and finds no further bugs.
+/// Larger images are not decoded, because that takes long and finds no further bugs.
 const PIXELS_MAX: u32 = 1 << 18;
 
-/// Decodes any bytes as a picture. All ways of reading must give the same samples. If a secret can
-/// be embedded, it must be possible to extract it.
+/// Decodes arbitrary bytes as an image. Full and row-wise decoding must agree, and an embedded
+/// secret must be extractable.
 pub fn decode(file: &[u8]) {
-    let Ok(source) = Source::open(file) else { return };
+    let Ok(source) = ImageFile::open(file) else { return };
     let (shape, upright) = (source.shape(), source.upright_shape());
     if shape.width.saturating_mul(shape.height) > PIXELS_MAX {
         return;
@@ -28,8 +28,8 @@ pub fn decode(file: &[u8]) {
         let end = (shape.height / 2) as usize * shape.row_bytes();
         assert_eq!(half.as_deref(), Ok(&whole.raster[..end]));
     }
-    // The picture may contain a payload by chance.
-    drop(Codec::new(Covers::new(0)).extract(file, None));
+    // The image may contain a payload by chance.
+    drop(Codec::new(CoverCache::new(0)).extract(file, None));
 
     let secret = b"something";
     let params = EmbedParams {
@@ -37,7 +37,7 @@ pub fn decode(file: &[u8]) {
         secret,
         passphrase: None,
         method: Some(Method::Lsb),
-        format: WantedFormat::Auto,
+        format: OutputFormat::Auto,
         bits: Some(1),
         seed: b"seed",
         metadata: Metadata::Keep,
@@ -45,20 +45,20 @@ pub fn decode(file: &[u8]) {
         name: None,
     };
     let in_jpeg = EmbedParams { method: Some(Method::Jpeg), bits: None, ..params };
-    if let Ok(stego) = Codec::new(Covers::new(0)).embed(&in_jpeg) {
+    if let Ok(stego) = Codec::new(CoverCache::new(0)).embed(&in_jpeg) {
         let stego = stego.file;
-        assert_eq!(Codec::new(Covers::new(0)).extract(&stego, None).unwrap().bytes, secret);
+        assert_eq!(Codec::new(CoverCache::new(0)).extract(&stego, None).unwrap().bytes, secret);
     }
-    let Ok(stego) = Codec::new(Covers::new(0)).embed(&params) else { return };
+    let Ok(stego) = Codec::new(CoverCache::new(0)).embed(&params) else { return };
     assert!(whole.is_ok());
     let stego = stego.file;
-    assert_eq!(Codec::new(Covers::new(0)).extract(&stego, None).unwrap().bytes, secret);
-    // Metadata that was kept must not turn the picture again.
-    let again = Source::open(&stego).expect("we wrote it");
+    assert_eq!(Codec::new(CoverCache::new(0)).extract(&stego, None).unwrap().bytes, secret);
+    // Preserved metadata must not rotate the image a second time.
+    let again = ImageFile::open(&stego).expect("we wrote it");
     assert_eq!((again.shape(), again.upright_shape()), (upright, upright));
 }
 
-/// Puts any rows above the compressed tail of any image. A reader must find exactly these samples.
+/// Encodes arbitrary rows above a precompressed tail. The PNG must decode to the same samples.
 pub fn png_tail(input: &[u8]) {
     let Some((&[width, height, kind, count], samples)) = input.split_first_chunk() else {
         return;
@@ -82,8 +82,8 @@ pub fn png_tail(input: &[u8]) {
     let rows = u32::from(count) % shape.height;
     let top = filled(other, rows as usize * row_bytes);
 
-    let mut image = Picture { shape, raster };
-    let file = Tail::new(&image, rows).encode(&top, []);
+    let mut image = Image { shape, raster };
+    let file = DeflatedTail::new(&image, rows).encode(&top, []);
     image.raster[..top.len()].copy_from_slice(&top);
-    assert_eq!(Source::open(&file).and_then(Source::decode), Ok(image));
+    assert_eq!(ImageFile::open(&file).and_then(ImageFile::decode), Ok(image));
 }

@@ -1,13 +1,13 @@
 //! Fuzzes configuration files.
 
-use crate::config::raw::Partial;
+use crate::config::raw::Layer;
 use crate::config::resolve::{Layers, resolve};
 
-/// Reads any text as `cluster.yaml`. It must be refused with an error message, or give a
+/// Reads any text as `cluster.yaml`. It must be rejected with an error message, or give a
 /// configuration that stays the same when it is printed and read again.
 pub fn config(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else { return };
-    let file = match Partial::from_yaml("cluster.yaml", text) {
+    let file = match Layer::from_yaml("cluster.yaml", text) {
         Ok(file) => file,
         Err(error) => return assert!(!error.to_string().is_empty()),
     };
@@ -16,7 +16,7 @@ pub fn config(input: &[u8]) {
         Err(error) => return assert!(!error.to_string().is_empty()),
     };
     let printed = resolved.to_yaml();
-    let again = Partial::from_yaml("printed.yaml", &printed)
+    let again = Layer::from_yaml("printed.yaml", &printed)
         .and_then(|file| resolve(&Layers { file, ..Layers::default() }));
     match again {
         Ok(again) => assert_eq!(again.config, resolved.config, "{printed}"),

@@ -3,8 +3,8 @@
 FROM scratch
 ARG BINARY=target/x86_64-unknown-linux-gnu/release/stegcluster
 COPY ${BINARY} /stegcluster
-# The user needs to own /data, but must not be root. A new volume gets the owner of the folder that
-# it covers. Without a shell, only COPY can create that folder.
+# The user needs to own /data, but must not be root. A new volume gets the owner of the directory that
+# it covers. Without a shell, only COPY can create that directory.
 COPY --chown=65532:65532 packaging/docker/data /data
 USER 65532:65532
 VOLUME /data

@@ -1,5 +1,5 @@
 # Runs three nodes on one machine: docker compose -f packaging/docker/compose.yaml up
-# http://127.0.0.1:8081/ is the page of n1; n2 and n3 use ports 8082 and 8083. To kill a node:
+# http://127.0.0.1:8081/ is the dashboard of n1; n2 and n3 use ports 8082 and 8083. To kill a node:
 # docker compose -f packaging/docker/compose.yaml kill n1
 name: stegcluster
 
@@ -9,7 +9,7 @@ x-node: &node
     context: ../..
     dockerfile: packaging/docker/Dockerfile
   restart: unless-stopped
-  # Gives the node time to hand over and to answer the remaining requests.
+  # Gives the node time to transfer leadership and to finish in-flight requests.
   stop_grace_period: 30s
   healthcheck:
     test: [CMD, /stegcluster, healthcheck]

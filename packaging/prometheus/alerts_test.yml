@@ -2,7 +2,7 @@
 rule_files: [alerts.yml]
 evaluation_interval: 5s
 tests:
-  - name: a healthy cluster alerts nobody
+  - name: a healthy cluster fires no alert
     interval: 5s
     input_series:
       - {series: 'up{job="stegcluster",instance="n1"}', values: "1x60"}
@@ -18,7 +18,7 @@ tests:
       - {eval_time: 5m, alertname: StegclusterSolo, exp_alerts: []}
       - {eval_time: 5m, alertname: StegclusterElections, exp_alerts: []}
       - {eval_time: 5m, alertname: StegclusterErrors, exp_alerts: []}
-  - name: one failover alerts nobody, but for the node that is down
+  - name: one failover fires only the node-down alert
     interval: 5s
     input_series:
       - {series: 'up{job="stegcluster",instance="n1"}', values: "1 1 0x60"}
@@ -33,8 +33,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: stegcluster, instance: n1}
             exp_annotations:
-              summary: n1 does not answer
-              description: The cluster goes on while a majority is up. Start the node again; `stegcluster doctor` says what else is wrong.
+              summary: n1 does not respond
+              description: The cluster keeps serving while a majority is up. Restart the node; `stegcluster doctor` lists other problems.
   - name: a node is up, but does not replicate
     interval: 5s
     input_series:
@@ -48,7 +48,7 @@ tests:
           - exp_labels: {severity: warning, job: stegcluster}
             exp_annotations:
               summary: The cluster can lose fewer nodes than it should
-              description: A node is down or does not replicate, or two nodes do not reach each other. `stegcluster status` says which.
+              description: A node is down or does not replicate, or two nodes do not reach each other. `stegcluster status` names them.
   - name: all nodes are down
     interval: 5s
     input_series:
@@ -60,8 +60,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: No node of the cluster answers
-              description: Start the nodes (`systemctl start stegcluster@n1`). Their logs say why they ended (`journalctl -u stegcluster@n1`).
+              summary: No node of the cluster responds
+              description: Start the nodes (`systemctl start stegcluster@n1`). Their logs show why they exited (`journalctl -u stegcluster@n1`).
   - name: a quorum is lost
     interval: 5s
     input_series:
@@ -77,28 +77,28 @@ tests:
           - exp_labels: {severity: critical, job: stegcluster}
             exp_annotations:
               summary: Writes do not commit
-              description: Too few nodes reach each other or acknowledge entries. `stegcluster doctor` says which.
+              description: Too few nodes reach each other or acknowledge entries. `stegcluster doctor` names them.
       - eval_time: 1m
         alertname: StegclusterSolo
         exp_alerts:
           - exp_labels: {severity: critical, job: stegcluster, instance: n1}
             exp_annotations:
-              summary: n1 reaches no quorum and serves alone
-              description: What it acknowledges now exists on one disk until it reaches the others again. Mend the network between the Raft ports, or start the other nodes.
+              summary: n1 reaches no quorum and is in solo mode
+              description: New records are on only one disk until the quorum is back. Repair the network between the Raft ports, or start the other nodes.
       - eval_time: 1m
         alertname: StegclusterJournalFilling
         exp_alerts:
           - exp_labels: {severity: critical, job: stegcluster, instance: n1}
             exp_annotations:
-              summary: n1 holds 90000 records that only it knows
-              description: At 100,000 it refuses further embeds until a quorum is back.
+              summary: n1 holds 90000 unreplicated records in its journal
+              description: At 100,000 records the node rejects further embeds until a quorum is back.
       - eval_time: 10m
         alertname: StegclusterErrors
         exp_alerts:
           - exp_labels: {severity: warning, instance: n1}
             exp_annotations:
               summary: n1 fails 50% of its requests
-              description: 503 says that it is full or without a quorum; any other 5xx is told in its log.
+              description: 503 means that the node is overloaded or has no quorum. Its log explains any other 5xx.
   - name: leaders change all the time, a disk is slow, a node lags
     interval: 15s
     input_series:
@@ -114,22 +114,22 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: stegcluster, instance: n1}
             exp_annotations:
-              summary: n1 saw more than 3 changes of leader in 10 minutes
-              description: A healthy cluster has none. See the logs for who held the leader dead, and why.
+              summary: n1 saw more than 3 leader changes in 10 minutes
+              description: A healthy cluster has none. The logs show which node suspected the leader, and why.
       - eval_time: 12m
         alertname: StegclusterSlowDisk
         exp_alerts:
           - exp_labels: {severity: warning, job: stegcluster, instance: n1}
             exp_annotations:
-              summary: One fsync in a hundred takes over 250 ms on n1
-              description: At half a second a leader hands over. Each embed waits for the disks of a majority.
+              summary: The p99 fsync latency exceeds 250 ms on n1
+              description: At half a second a leader transfers leadership. Each embed waits for the disks of a majority.
       - eval_time: 12m
         alertname: StegclusterBehind
         exp_alerts:
           - exp_labels: {severity: warning, instance: n1}
             exp_annotations:
               summary: n1 is 19900 entries behind
-              description: It has committed entries that its ledger does not hold yet; its disk is too slow for the load.
+              description: The node has not yet applied these committed entries; its disk is too slow for the load.
   - name: certificates expire in 1, 10 and 100 days
     interval: 1m
     input_series:
@@ -143,12 +143,12 @@ tests:
           - exp_labels: {severity: warning, instance: n1, certificate: ca}
             exp_annotations:
               summary: The ca certificate of n1 expires within 14 days
-              description: Nodes and clients refuse an expired certificate. Make a new one (`stegcluster certs`), and copy it over the old one; the node needs no restart.
+              description: Nodes and clients reject an expired certificate. Issue a new one (`stegcluster certs`), and copy it over the old one; the node needs no restart.
           - exp_labels: {severity: warning, instance: n1, certificate: node}
             exp_annotations:
               summary: The node certificate of n1 expires within 14 days
-              description: Nodes and clients refuse an expired certificate. Make a new one (`stegcluster certs`), and copy it over the old one; the node needs no restart.
+              description: Nodes and clients reject an expired certificate. Issue a new one (`stegcluster certs`), and copy it over the old one; the node needs no restart.
           - exp_labels: {severity: critical, instance: n1, certificate: node}
             exp_annotations:
               summary: The node certificate of n1 expires within 2 days, or has expired
-              description: Nodes and clients refuse an expired certificate. Make a new one (`stegcluster certs`), and copy it over the old one; the node needs no restart.
+              description: Nodes and clients reject an expired certificate. Issue a new one (`stegcluster certs`), and copy it over the old one; the node needs no restart.

@@ -1,14 +1,12 @@
-//! Results of steganalysis, and what an embed changed in its cover.
+//! Steganalysis results and embed quality reports.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The result of one estimator: the estimated fraction of samples whose lowest bit carries a
-/// payload bit. 0 means none and 1 means all; because of noise, an estimate may be slightly below 0
-/// or above 1.
+/// An estimated embedding rate: the fraction of samples whose LSB carries a payload bit. Noise may
+/// put it slightly outside 0 to 1.
 ///
-/// The estimators assume that the payload overwrote the lowest bits (LSB replacement). Only about
-/// half of the overwritten bits changed, because the others already had the right value.
+/// The estimators assume LSB replacement, which changes about half of the samples that it uses.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Estimate {
     /// The mean of `channels`.
@@ -17,7 +15,7 @@ pub struct Estimate {
     pub channels: Vec<f64>,
 }
 
-/// The results of all estimators for one picture.
+/// The results of all estimators for one image.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Estimates {
     /// Sample pair analysis (Dumitrescu, Wu, Wang 2003).
@@ -26,13 +24,12 @@ pub struct Estimates {
     pub rs: Estimate,
     /// Weighted stego image (Fridrich, Goljan 2004; Ker, Böhme 2008).
     pub ws: Estimate,
-    /// The standard error of `ws.rate`, estimated from the picture itself. 1 if no sample is
+    /// The standard error of `ws.rate`, estimated from the image itself. 1 if no sample is
     /// usable.
     #[schema(minimum = 0, maximum = 1)]
     pub ws_error: f64,
-    /// The fraction of the picture that is filled by a payload that starts in the first row (Ker,
-    /// Böhme 2008, on sequential embedding). 0 if no such part stands out from the noise, or if
-    /// that part is not full.
+    /// The fraction of the image that a sequential payload fills, starting at the first row (Ker,
+    /// Böhme 2008). 0 if no fully embedded region is detected.
     #[schema(minimum = 0, maximum = 1)]
     pub ws_from_top: f64,
     pub verdict: Verdict,
@@ -42,12 +39,12 @@ pub struct Estimates {
     pub likely_rate: Option<f64>,
 }
 
-/// A summary of the estimates for people who are not experts.
-/// - `nothing`: No estimate is higher than in pictures without a payload. This does not prove that
+/// A summary of the estimates.
+/// - `nothing`: No estimate is higher than in images without a payload. This does not prove that
 ///   the image is clean: these estimators cannot detect changes by plus or minus one.
-/// - `doubtful`: Some estimates are too high for a clean picture, but the others do not agree.
+/// - `doubtful`: Some estimates are too high for a clean image, but the others do not agree.
 /// - `found`: The lowest bits were overwritten.
-/// - `unreadable`: The picture has too few usable samples or too much noise for an estimate.
+/// - `unreadable`: The image has too few usable samples or too much noise for an estimate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
@@ -60,15 +57,15 @@ pub enum Verdict {
 /// The output of `stegcluster analyze` for one file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Analysis {
-    /// Pixels.
+    /// Width in pixels.
     pub width: u32,
-    /// Pixels.
+    /// Height in pixels.
     pub height: u32,
     /// Colour channels: 1 or 3. Alpha is ignored.
     pub channels: u8,
     /// 8 or 16.
     pub bits_per_sample: u8,
-    /// True if the file is no JPEG, but its samples were decoded from one.
+    /// True if the file is not a JPEG, but its samples were decoded from one.
     pub was_jpeg: bool,
     pub estimates: Estimates,
 }
@@ -92,6 +89,6 @@ pub struct Quality {
     pub before: Estimates,
     /// Estimates for the stego image.
     pub after: Estimates,
-    /// Advice for the user, in sentences.
+    /// Human-readable advice.
     pub advice: Vec<String>,
 }

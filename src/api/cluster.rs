@@ -1,4 +1,4 @@
-//! The cluster's state as clients see it, and the requests and answers of the admin commands.
+//! Cluster status, and the request and response bodies of the admin routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::ident::{ClusterUuid, LogPosition, NodeName, RecordId, display_as_json};
-use crate::observe::traffic::Sent;
+use crate::observe::traffic::TrafficDelta;
 use crate::record::Digest;
 
 /// A node's role in Raft.
@@ -27,8 +27,8 @@ display_as_json!(Role);
 /// - `normal`: A voter in a cluster.
 /// - `forming`: Waiting for all configured nodes, to form a cluster with them.
 /// - `joining`: Being added to an existing cluster; not a voter yet.
-/// - `solo`: Serving alone, without a quorum.
-/// - `faulted`: Cut off or paused on purpose, by `/admin/fail`.
+/// - `solo`: Serving without a quorum.
+/// - `faulted`: Isolated or paused by `/admin/fail`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
@@ -42,13 +42,13 @@ pub enum Mode {
 
 display_as_json!(Mode);
 
-/// Answer to `GET /cluster/status`: the state of all nodes, as one node sees it.
+/// Response to `GET /cluster/status`: the state of all nodes, as one node sees it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterStatus {
     pub cluster_name: String,
     #[schema(required, value_type = Option<String>, format = "uuid")]
     pub cluster_uuid: Option<ClusterUuid>,
-    /// The node that answers.
+    /// The responding node.
     #[schema(required)]
     pub node: Option<NodeName>,
     pub term: u64,
@@ -64,28 +64,28 @@ pub struct ClusterStatus {
     pub healthy: bool,
     /// True while this node reaches a leader that commits writes.
     pub quorum: bool,
-    /// Writes survive the loss of any this many nodes. Only voters that acknowledge entries and
-    /// reach each other count. 0 if there is no quorum.
+    /// Number of node failures that writes can survive; 0 without a quorum. Counts only voters that
+    /// replicate and can reach each other.
     pub can_lose: u32,
-    /// Problems of this node that an operator should fix, in sentences.
+    /// Problems on this node that an operator should fix.
     pub warnings: Vec<String>,
-    pub access: Access,
+    pub access: AuthMode,
     /// Sorted by name.
     pub nodes: Vec<NodeStatus>,
 }
 
-/// The credentials that a client needs to call this node.
+/// The authentication that a node requires.
 /// - `open`: None, except for admin requests.
-/// - `tokens`: A token with each call.
+/// - `tokens`: A bearer token with each request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum Access {
+pub enum AuthMode {
     #[default]
     Open,
     Tokens,
 }
 
-/// The event `traffic` of `GET /cluster/events?traffic=1`: the messages that a node sent to its
+/// The `traffic` event of `GET /cluster/events?traffic=1`: the messages that a node sent to its
 /// peers since the previous `traffic` event on this connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TrafficReport {
@@ -93,11 +93,11 @@ pub struct TrafficReport {
     pub time_ms: u64,
     /// The sender.
     pub node: NodeName,
-    pub sent: Vec<Sent>,
+    pub sent: Vec<TrafficDelta>,
 }
 
-/// The state of one node, as the node last reported it. If it never reported, most fields have
-/// default values. Below, the "reporting node" is the one that answered `GET /cluster/status`.
+/// A node's last known state. Most fields have default values until the first contact. The
+/// "reporting node" is the one that served `GET /cluster/status`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeStatus {
     pub id: NodeName,
@@ -109,9 +109,9 @@ pub struct NodeStatus {
     pub http_port: u16,
     #[schema(maximum = 65535)]
     pub raft_port: u16,
-    /// A node in the mode `solo` shows `Leader`, but leads only itself.
+    /// A node in solo mode reports `Leader`, although it has no followers.
     pub role: Role,
-    /// The node responds to the reporting node.
+    /// True if the reporting node can reach this node.
     pub responds: bool,
     /// The node responds, its disk works, and it has not stopped replicating.
     pub healthy: bool,
@@ -127,17 +127,16 @@ pub struct NodeStatus {
     pub applied: u64,
     /// How many entries the node is behind the highest commit index known in the cluster.
     pub lag: u64,
-    /// Milliseconds since the reporting node last heard from this node; 0 for the reporting node
-    /// itself.
+    /// Milliseconds since the last message from this node; 0 for the reporting node itself.
     #[schema(required)]
     pub last_contact_ms: Option<f64>,
-    /// Round-trip time of the reporting node's last answered request to this node's Raft port, in
-    /// milliseconds. Null for the reporting node itself.
+    /// Round-trip time of the last successful request to this node's Raft port, in milliseconds.
+    /// Null for the reporting node itself.
     #[schema(required)]
     pub rtt_ms: Option<f64>,
-    /// Why the reporting node's last request to this node's Raft port got no answer.
+    /// Why the last request to this node's Raft port failed.
     #[schema(required)]
-    pub trouble: Option<String>,
+    pub last_error: Option<String>,
     /// The last entry of the node's log.
     pub last_log: LogPosition,
     /// If the node has no quorum: which voters last denied it a vote or a pre-vote, and why.
@@ -148,15 +147,15 @@ pub struct NodeStatus {
     #[schema(required)]
     pub fsync_p99_ms: Option<f64>,
     /// Age in milliseconds of the node's oldest unfinished write to the Raft log, if there is one.
-    /// After `timings.fsync_handover_ms` a leader hands over; after `timings.fsync_exit_ms` a node
-    /// exits.
+    /// A leader transfers leadership at `timings.fsync_transfer_ms`, and any node exits at
+    /// `timings.fsync_exit_ms`.
     #[schema(required)]
     pub write_age_ms: Option<f64>,
-    /// The node's own health. Null if nothing was heard from the node.
+    /// The node's self-reported health. Null before the first contact.
     #[schema(required)]
     pub condition: Option<Condition>,
-    /// True while the node is the leader and hands over to another node.
-    pub handing_over: bool,
+    /// True while the node is transferring leadership.
+    pub transferring: bool,
     /// The state of the leader that the node follows, as its failure detector sees it.
     #[schema(required)]
     pub detector: Option<LeaderState>,
@@ -184,12 +183,12 @@ pub struct NodeStatus {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub enum Condition {
     #[default]
-    #[serde(rename = "well")]
-    Well,
-    /// A write takes longer than `timings.fsync_handover_ms`: a leader hands over.
+    #[serde(rename = "healthy")]
+    Healthy,
+    /// A write has exceeded `timings.fsync_transfer_ms`. A leader transfers leadership.
     #[serde(rename = "slow disk")]
     SlowDisk,
-    /// A write takes longer than twice `timings.fsync_handover_ms`: other nodes should do the work
+    /// A write takes longer than twice `timings.fsync_transfer_ms`: other nodes should do the work
     /// that needs a disk.
     #[serde(rename = "stuck disk")]
     StuckDisk,
@@ -205,18 +204,17 @@ pub enum Condition {
     /// A write to the disk failed: the node stops.
     #[serde(rename = "failed disk")]
     FailedDisk,
-    /// The data on the disk are damaged: the node stops, and returns as a new member.
-    #[serde(rename = "damaged disk")]
-    DamagedDisk,
+    /// The stored data is corrupt: the node stops, and rejoins as a new member.
+    #[serde(rename = "corrupt disk")]
+    CorruptDisk,
 }
 
 display_as_json!(Condition);
 
-/// The state of a leader, as a follower's failure detector sees it. JSON shows it as a phrase for
-/// people.
+/// The state of the leader according to a follower's failure detector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub enum LeaderState {
-    /// The node follows nobody, or leads itself.
+    /// The node has no leader, or is the leader.
     #[serde(rename = "no leader to watch")]
     None,
     #[serde(rename = "leader alive")]
@@ -224,24 +222,24 @@ pub enum LeaderState {
     /// There is some evidence that the leader is dead.
     #[serde(rename = "leader suspected")]
     Suspected,
-    /// The leader's process ended.
+    /// The leader's process exited.
     #[serde(rename = "leader crashed")]
     Crashed,
-    /// The leader's machine or network does not answer.
+    /// The leader does not respond: its host or the network has failed.
     #[serde(rename = "leader silent")]
     Silent,
 }
 
 impl LeaderState {
     /// Returns true if there is evidence that the leader is dead.
-    pub fn is_doubtful(self) -> bool {
+    pub fn is_suspect(self) -> bool {
         matches!(self, Self::Suspected | Self::Crashed | Self::Silent)
     }
 }
 
 display_as_json!(LeaderState);
 
-/// A vote that a candidate asked for and did not get.
+/// A vote request that was not granted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Denial {
     /// The voter.
@@ -249,7 +247,7 @@ pub struct Denial {
     /// The term of the election.
     pub term: u64,
     pub reason: DenialReason,
-    /// The reason in words, with the numbers.
+    /// A human-readable explanation.
     pub cause: String,
 }
 
@@ -261,29 +259,29 @@ pub enum DenialReason {
     NewerLog,
     /// The voter is in a later term.
     NewerTerm,
-    /// The voter gave its vote of this term to another node.
+    /// The voter already voted for another node in this term.
     VotedForAnother,
-    /// The voter heard from a leader recently.
+    /// The voter had recent contact with a leader.
     HasLeader,
-    NoAnswer,
+    NoResponse,
 }
 
 impl std::fmt::Display for Denial {
     /// Writes the verb between the voter's and the candidate's name: `denied` or `gave no vote to`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(if self.reason == DenialReason::NoAnswer { "gave no vote to" } else { "denied" })
+        f.pad(if self.reason == DenialReason::NoResponse { "gave no vote to" } else { "denied" })
     }
 }
 
 impl ClusterStatus {
-    /// Returns the entry in which the responding node describes itself.
+    /// Returns the responding node's entry.
     pub fn own(&self) -> Option<&NodeStatus> {
         self.nodes.iter().find(|node| Some(&node.id) == self.node.as_ref())
     }
 }
 
 impl NodeStatus {
-    /// Returns the status of a node of which only the addresses are known.
+    /// Returns a placeholder status with only the node's name and addresses.
     pub fn unknown(id: NodeName, http_addr: &str, raft_addr: &str) -> Self {
         let (ip, http_port) = split_addr(http_addr);
         let (_, raft_port) = split_addr(raft_addr);
@@ -305,14 +303,14 @@ impl NodeStatus {
             lag: 0,
             last_contact_ms: None,
             rtt_ms: None,
-            trouble: None,
+            last_error: None,
             last_log: LogPosition::default(),
             denied: Vec::new(),
             quorum_ack_ms: None,
             fsync_p99_ms: None,
             write_age_ms: None,
             condition: None,
-            handing_over: false,
+            transferring: false,
             detector: None,
             records: 0,
             ledger_head: None,
@@ -327,26 +325,26 @@ impl NodeStatus {
     }
 }
 
-/// Splits `HOST:PORT`. An IPv6 host loses its brackets. The port is 0 if there is none.
+/// Splits `HOST:PORT`, stripping IPv6 brackets. A missing port becomes 0.
 pub fn split_addr(addr: &str) -> (String, u16) {
     let (host, port) = addr.rsplit_once(':').unwrap_or((addr, "0"));
     let host = host.trim_start_matches('[').trim_end_matches(']');
     (host.to_owned(), port.parse().unwrap_or(0))
 }
 
-/// Answer to `GET /cluster/node`: a node's settings and the resources of its machine.
+/// Response to `GET /cluster/node`: a node's settings and the resources of its machine.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeReport {
     #[schema(required)]
     pub node: Option<NodeName>,
     pub version: String,
-    /// The node's clock when it answered, in milliseconds since the Unix epoch.
+    /// The node's wall clock, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// Settings that must be equal on all nodes, by their keys in `cluster.yaml`. The value of
     /// `nodes` lists every configured node, including this one.
     pub settings: BTreeMap<String, String>,
     pub data_dir: String,
-    /// Free space for the node's user on the file system of the data folder. `disk_bytes` is the
+    /// Free space for the node's user on the file system of the data directory. `disk_bytes` is the
     /// total size of that file system.
     #[schema(required)]
     pub disk_free_bytes: Option<u64>,
@@ -357,17 +355,17 @@ pub struct NodeReport {
     pub open_files_max: Option<u64>,
 }
 
-/// A fault that an operator causes on purpose, for drills.
-/// - `crash`: The process ends at once, as by SIGKILL.
+/// A fault to inject, for drills.
+/// - `crash`: The process exits immediately, as on SIGKILL.
 /// - `pause`: Clients get 503 until restored. Status, metrics and admin requests still work.
 /// - `freeze`: The process stops, as by SIGSTOP, for `duration_ms`.
 /// - `isolate`: Peer traffic is dropped until restored.
-/// - `term`: The process hands over and stops, as after SIGTERM. Its exit code tells the supervisor
-///   to start it again.
-/// - `disk-stall`: Writes of the database hang until restored, as on a stuck disk.
-/// - `disk-slow`: Each write of the database takes `delay_ms` longer until restored.
-/// - `disk-full`: Writes of the database find no space for `duration_ms`. The node stops serving,
-///   and starts again when there is space.
+/// - `term`: The process shuts down gracefully, as on SIGTERM. Its exit code makes the supervisor
+///   restart it.
+/// - `disk-stall`: Database writes hang until restored.
+/// - `disk-slow`: Each database write takes `delay_ms` longer until restored.
+/// - `disk-full`: Database writes fail for lack of space for `duration_ms`. The node stops serving,
+///   and restarts when there is space.
 /// - `deafen`: The Raft port refuses new connections until restored. Open connections stay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
@@ -410,8 +408,7 @@ pub struct FailRequest {
     pub node: Option<NodeName>,
     /// How long the fault lasts, in milliseconds. Default: 2000 for `freeze`, 5000 for `disk-full`,
     /// and until `/admin/restore` for `pause`, `isolate`, `deafen`, `disk-stall` and `disk-slow`.
-    /// If another network fault follows, both end when the later one ends. The same is true of
-    /// disk faults.
+    /// A later network or disk fault sets the end time for all active faults of its class.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration_ms: Option<u64>,
     /// Only for `crash` and `term`: a node without `--supervise` restarts itself after this many
@@ -464,11 +461,11 @@ pub struct TransferRequest {
     pub to: Option<NodeName>,
 }
 
-/// How to change a member.
+/// A membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum MembersAction {
-    /// Removes the node from the cluster for good.
+    /// Removes the node from the cluster permanently.
     Remove,
     /// Makes a learner a voter.
     Promote,
@@ -490,52 +487,52 @@ pub struct FormRequest {
     pub without: BTreeSet<NodeName>,
 }
 
-/// Answer to `POST /admin/records`: what happened to the records.
+/// Response to `POST /admin/records`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RestoreResponse {
     /// Number of records that were added to the ledger.
     pub added: u64,
     /// Number of records that the ledger already had, identical in every byte.
     pub present: u64,
-    /// Ids for which the ledger has a different record. The ledger's records stay.
+    /// Ids for which the ledger has a different record, which is left unchanged.
     pub conflicts: Vec<RecordId>,
 }
 
-/// Body of `POST /admin/mark-keys`: the keys of a backup's marks.
-// There is no `Debug`, which would show the keys.
+/// Body of `POST /admin/mark-keys`: the watermark keys from a backup.
+// No `Debug`: it would leak the keys.
 #[derive(Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct MarkKeysRequest {
+pub struct WatermarkKeysRequest {
     /// Encrypted keys, copied from the backup. This cluster's secret must be able to decrypt them.
     #[serde(default)]
     pub sealed: Vec<String>,
     /// Keys that the client has already decrypted, in base64.
     #[serde(default)]
-    pub opened: Vec<String>,
+    pub plain: Vec<String>,
 }
 
-/// Answer to the admin calls.
+/// Response to an admin request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct AdminResponse {
-    /// The node that carried out the command or forwarded it to the leader.
+    /// The node that executed the request or forwarded it to the leader.
     pub node: NodeName,
-    /// A sentence that says what the node did.
+    /// A human-readable description of the outcome.
     pub done: String,
     /// Only for `transfer-leader`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub transfer: Option<Transferred>,
+    pub transfer: Option<TransferReport>,
 }
 
-/// A completed change of leader.
+/// A completed leadership transfer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct Transferred {
+pub struct TransferReport {
     pub old_leader: NodeName,
     /// Equal to `old_leader` if that node was the leader already.
     pub new_leader: NodeName,
     /// The term of the new leader.
     pub term: u64,
-    /// Milliseconds from the start of the hand-over until the old leader knew the new one.
-    pub took_ms: f64,
+    /// Milliseconds from the start of the transfer until the old leader learned of the new one.
+    pub elapsed_ms: f64,
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Requests and answers for embed, extract, mark, trace, capacity and records.
+//! Requests and responses for embed, extract, mark, trace, capacity and records.
 
 use std::str::FromStr;
 
@@ -7,17 +7,16 @@ use utoipa::ToSchema;
 
 use super::analysis::Quality;
 use crate::ident::{NodeName, RecordId, display_as_json};
-use crate::record::{Digest, Durability, MarkId, Method, Record};
+use crate::record::{Digest, Durability, Method, Record, WatermarkId};
 
 /// The request header that carries a client's own record id.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
-/// A header of requests and answers. In a request, `quorum` means: do not acknowledge a record that
-/// only one node has stored. In an answer that is a picture, `quorum` or `local` says whether a
-/// quorum or only one node has stored its record.
+/// The header that carries a [`Durability`]: the required minimum in a request, and the achieved
+/// level in an image response.
 pub const DURABILITY: &str = "x-durability";
 
-/// The answer header that says how busy the node is: how many milliseconds a large job would have
-/// to wait for a codec thread. Only successful embeds, extracts, marks and traces return it.
+/// The response header with the estimated queueing delay of a large job, in milliseconds. Sent with
+/// successful embed, extract, mark and trace responses.
 pub const BUSY_MS: &str = "x-busy-ms";
 
 /// The file format of a stego image.
@@ -30,10 +29,11 @@ pub enum Format {
 
 impl Format {
     /// Returns the format of a stego image that was made with this method.
-    pub fn of(method: Method) -> Self {
+    pub fn for_method(method: Method) -> Self {
         if method == Method::Jpeg { Self::Jpeg } else { Self::Png }
     }
 
+    /// Returns the value for `Content-Type`.
     pub fn media_type(self) -> &'static str {
         match self {
             Self::Png => "image/png",
@@ -42,10 +42,10 @@ impl Format {
     }
 }
 
-/// The format that a client asks for.
+/// The requested format of a stego image.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum WantedFormat {
+pub enum OutputFormat {
     /// A JPEG if the cover is one, otherwise a PNG.
     #[default]
     Auto,
@@ -53,7 +53,7 @@ pub enum WantedFormat {
     Jpeg,
 }
 
-impl FromStr for WantedFormat {
+impl FromStr for OutputFormat {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -66,16 +66,16 @@ impl FromStr for WantedFormat {
     }
 }
 
-display_as_json!(WantedFormat);
+display_as_json!(OutputFormat);
 
-/// The size of a cover, and how much it can carry.
+/// The dimensions and capacity of a cover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CoverInfo {
-    /// Pixels.
+    /// Width in pixels.
     pub width: u32,
-    /// Pixels.
+    /// Height in pixels.
     pub height: u32,
-    /// Colour channels, which all carry payload. Alpha never does.
+    /// Number of colour channels that carry payload. Excludes alpha.
     pub channels: u8,
     #[schema(maximum = 4)]
     pub lsb_per_channel: u8,
@@ -83,7 +83,7 @@ pub struct CoverInfo {
     pub capacity_bytes: u64,
 }
 
-/// How much a cover can carry with one method.
+/// A cover's capacity with one method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MethodCapacity {
     pub method: Method,
@@ -92,13 +92,13 @@ pub struct MethodCapacity {
     pub bits: u8,
     /// Size in bytes of the largest secret that fits even if it cannot be compressed.
     pub capacity_bytes: u64,
-    /// Size in bytes of the largest secret that trained detectors hardly find. Only known for the
-    /// method `jpeg`.
+    /// Size in bytes of the largest secret that trained detectors are unlikely to detect. Only
+    /// known for the `jpeg` method.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub safe_bytes: Option<u64>,
 }
 
-/// Answer to `GET` and `POST /api/capacity`.
+/// Response to `GET` and `POST /api/capacity`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CapacityResponse {
     /// Capacity with the requested method and bits.
@@ -109,12 +109,11 @@ pub struct CapacityResponse {
     pub encrypted: bool,
     /// The capacity with each method, the hardest to detect first.
     pub methods: Vec<MethodCapacity>,
-    /// True if the cover is no JPEG now, but was decoded from one. Changed pixels are then easy to
-    /// detect.
+    /// True if the cover is a decompressed JPEG, in which changed pixels are easy to detect.
     pub was_jpeg: bool,
 }
 
-/// Answer to `POST /api/embed`.
+/// Response to `POST /api/embed`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct EmbedResponse {
     /// The record's id.
@@ -141,22 +140,21 @@ pub struct EmbedResponse {
     pub sha256: Digest,
     /// True if the ledger already had a record with this id.
     pub replayed: bool,
-    /// Present if the client asked for a quality report.
+    /// Present if a quality report was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quality: Option<Quality>,
 }
 
-/// Answer to `POST /api/extract`.
+/// Response to `POST /api/extract`.
 // `Debug` does not show the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ExtractResponse {
-    /// A new id for this answer. The ledger has no record with this id.
+    /// A new id for this response. The ledger has no record with this id.
     pub request_id: RecordId,
     pub recovered_size_bytes: u64,
     /// The media type, guessed from the content.
     pub recovered_mime: String,
-    /// The original file name, if it was hidden with the secret. Do not trust it: the sender may
-    /// have chosen any name.
+    /// The original file name, if it was embedded with the secret. Untrusted input.
     #[schema(required)]
     pub recovered_name: Option<String>,
     /// The secret in standard base64.
@@ -193,7 +191,7 @@ impl From<Record> for RecordView {
     }
 }
 
-/// Answer to `POST /api/mark`, if the client asks for JSON.
+/// JSON response to `POST /api/mark`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MarkResponse {
     pub record: RecordView,
@@ -204,80 +202,78 @@ pub struct MarkResponse {
     /// `image/jpeg` or `image/png`.
     #[schema(pattern = "^image/(jpeg|png)$")]
     pub media_type: String,
-    /// Sentences about what may weaken the mark.
+    /// Conditions that may weaken the watermark.
     pub warnings: Vec<String>,
-    /// The marked picture in standard base64.
+    /// The watermarked image in standard base64.
     // The server adds this field after it has serialized the others.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schema(required, content_encoding = "base64")]
-    pub picture_b64: String,
+    pub image_b64: String,
 }
 
-/// How a picture was found.
-/// - `exact`: The file is unchanged.
-/// - `mark`: The picture has an invisible mark of this cluster.
-/// - `looks_like`: The picture has no mark, but looks like pictures in the ledger. This proves
-///   nothing.
+/// How a trace matched an image.
+/// - `exact`: The file is byte-identical to a recorded one.
+/// - `mark`: The image carries a watermark of this cluster.
+/// - `similar`: No watermark was detected, but the perceptual hash is close to that of recorded
+///   images. This is not proof of origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Match {
     Exact,
     Mark,
-    LooksLike,
+    Similar,
     None,
 }
 
-/// Answer to `POST /api/trace`.
+/// Response to `POST /api/trace`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TraceResponse {
-    /// SHA-256 of the picture that was sent.
+    /// SHA-256 of the image that was sent.
     pub sha256: Digest,
     #[serde(rename = "match")]
     pub matched: Match,
-    /// The records that match. Only `looks_like` can give several, the most similar first. Empty if
-    /// the record of a mark is not in this ledger.
+    /// The matching records, best first. Only `similar` can return several. Empty if a detected
+    /// watermark has no record in this ledger.
     pub records: Vec<RecordView>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mark: Option<MarkId>,
-    /// The probability that a picture without a mark gives such a match.
+    pub mark: Option<WatermarkId>,
+    /// The false-positive probability of the watermark detection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 0, maximum = 1)]
     pub chance: Option<f64>,
-    /// How the marked picture was changed. Absent without a mark, or without its record.
+    /// How the copy was transformed. Requires a detected watermark and its record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub view: Option<TraceView>,
+    pub view: Option<TraceGeometry>,
 }
 
-/// How a marked picture was changed before it was found.
+/// The geometric transform from a watermarked copy to the traced image.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct TraceView {
-    /// The share of the marked picture's area that is left, 0 to 1.
+pub struct TraceGeometry {
+    /// The fraction of the copy's area that remains, 0 to 1.
     #[schema(minimum = 0, maximum = 1)]
     pub part: f64,
-    /// The size of details in the found picture: 0.5 means half as wide and high as in the marked
-    /// picture.
+    /// The linear scale factor: 0.5 means half the width and height.
     #[schema(minimum = 0)]
     pub scale: f64,
-    /// By how many degrees the stored pixels were turned clockwise, -180 to 180. Cameras may store
-    /// a photograph on its side, and programs that save it again often turn it upright.
+    /// Clockwise rotation of the stored pixels, -180 to 180. Includes any Exif orientation that an
+    /// editor applied when it saved the image.
     pub degrees: f64,
-    /// True if the picture was mirrored left to right, before it was turned.
+    /// True if the image was flipped horizontally before the rotation.
     pub mirrored: bool,
-    /// How much more the width was scaled than the height: 1 if both were scaled equally.
+    /// The horizontal scale divided by the vertical scale.
     #[schema(minimum = 0)]
     pub aspect: f64,
-    /// The corners of the found picture as viewers show it, in stored pixels of the marked picture:
-    /// top left, top right, bottom right, bottom left. They lie outside the marked picture if
-    /// something was added around it, as in a screenshot. Absent if they are not known.
+    /// The traced image's displayed corners, clockwise from the top left, as `[x, y]` in the copy's
+    /// stored pixels. They may lie outside the copy, as in a screenshot. Absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<(f64, f64)>>, min_items = 4, max_items = 4)]
     pub corners: Option<[[f64; 2]; 4]>,
 }
 
-/// Answer to `GET /api/records`.
+/// Response to `GET /api/records`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecordsResponse {
-    /// Ordered by id. For ids that the service creates, this is the order of time.
+    /// Ordered by id. Generated ids sort chronologically.
     pub records: Vec<RecordView>,
     /// Pass this as `after` to get the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,4 +1,4 @@
-//! The body of error answers: a message, a stable code, and the numbers that a client needs.
+//! The body of error responses: a message, a stable code, and optional details.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 use super::codec::MethodCapacity;
 use crate::ident::{NodeName, display_as_json};
 
-/// Stable names for errors.
+/// Stable, machine-readable error codes.
 // Only `http::error` maps them to HTTP statuses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -19,9 +19,9 @@ pub enum Code {
     RequestTimeout,
     IdempotencyConflict,
     CoverTooSmall,
-    PictureTooSmall,
+    ImageTooSmall,
     TooLarge,
-    NotAPicture,
+    NotAnImage,
     NoPayload,
     Busy,
     NotReady,
@@ -44,10 +44,10 @@ pub struct CoverSize {
     pub height: u32,
 }
 
-/// Body of every error answer.
+/// Body of every error response.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Problem {
-    /// A message for people: what failed, and what to do.
+    /// A human-readable message: what failed, and what to do.
     pub error: String,
     pub code: Code,
     /// With status 413: the size that the request needs, if known.
@@ -59,7 +59,7 @@ pub struct Problem {
     /// Methods with which this cover would hold the secret, the hardest to detect first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fits: Option<Vec<MethodCapacity>>,
-    /// The size of a cover with the same proportions that would hold the secret with the requested
+    /// A cover size with the same aspect ratio that would hold the secret with the requested
     /// method.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cover_size_needed: Option<CoverSize>,
@@ -72,6 +72,7 @@ pub struct Problem {
 }
 
 impl Problem {
+    /// Creates a problem without details.
     pub fn new(code: Code, error: impl Into<String>) -> Self {
         Self { code, error: error.into(), ..Self::default() }
     }

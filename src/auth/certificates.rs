@@ -1,5 +1,4 @@
-//! Reads certificates and keys from PEM files (RFC 7468), and extracts the facts in a certificate.
-//! Both sides of TLS use this module.
+//! Reads and parses certificates and keys in PEM files (RFC 7468), for clients and servers.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,21 +11,21 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use super::TrustError;
+use super::CredentialError;
 use crate::clock;
 use crate::ident::NodeName;
 
-/// A node's certificate names the node by this URI followed by the node's name.
+/// Prefix of the subject alternative name (a URI) that contains a node's name.
 pub const NODE_URI: &str = "stegcluster://node/";
 /// Warnings about a certificate begin at most this long before it expires.
 const WARN_BEFORE: Duration = Duration::from_secs(30 * 86_400);
-/// For certificates that live for less than 90 days, warnings begin in the last third of their
-/// life: some CAs issue certificates for one day.
-const WARN_LIFE_PART: u32 = 3;
+/// Short-lived certificates (under 90 days) cause warnings only in the last third of their
+/// lifetime.
+const WARN_LIFETIME_DIVISOR: u32 = 3;
 
-/// The contents of a certificate that operators care about.
+/// A summary of an X.509 certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Facts {
+pub struct CertInfo {
     pub subject: String,
     pub issuer: String,
     pub nodes: Vec<NodeName>,
@@ -37,13 +36,13 @@ pub struct Facts {
     pub not_after: SystemTime,
 }
 
-impl Facts {
-    /// Reads the contents of `certificate`.
+impl CertInfo {
+    /// Parses a DER-encoded certificate.
     ///
     /// # Errors
     /// `certificate` is not a valid X.509 certificate.
-    pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, String> {
-        let parsed = parse(certificate).ok_or("this is no X.509 certificate")?;
+    pub fn from_der(certificate: &CertificateDer<'_>) -> Result<Self, String> {
+        let parsed = parse(certificate).ok_or("not an X.509 certificate")?;
         let validity = parsed.validity();
         let hosts = alternative_names(&parsed).into_iter().filter_map(|name| match name {
             GeneralName::DNSName(host) => Some((*host).to_owned()),
@@ -56,15 +55,15 @@ impl Facts {
             nodes: node_names(certificate),
             hosts: hosts.collect(),
             is_ca: parsed.is_ca(),
-            not_before: at(validity.not_before.timestamp()),
-            not_after: at(validity.not_after.timestamp()),
+            not_before: from_unix(validity.not_before.timestamp()),
+            not_after: from_unix(validity.not_after.timestamp()),
         })
     }
 
-    /// Returns a warning if the certificate expires soon, has expired or is not valid yet. The
-    /// warning calls the certificate `what`.
+    /// Returns a warning if the certificate expires soon, has expired or is not valid yet. `what`
+    /// names it in the message.
     pub fn warning(&self, what: &str) -> Option<String> {
-        let now = at((clock::unix_ms() / 1000).cast_signed());
+        let now = from_unix((clock::unix_ms() / 1000).cast_signed());
         let until = humantime::format_rfc3339_seconds(self.not_after);
         if let Ok(early) = self.not_before.duration_since(now)
             && !early.is_zero()
@@ -77,8 +76,8 @@ impl Facts {
         let Ok(left) = self.not_after.duration_since(now) else {
             return Some(format!("{what} expired on {until}: nobody accepts it; replace it"));
         };
-        let life = self.not_after.duration_since(self.not_before).unwrap_or_default();
-        (left < WARN_BEFORE.min(life / WARN_LIFE_PART)).then(|| {
+        let lifetime = self.not_after.duration_since(self.not_before).unwrap_or_default();
+        (left < WARN_BEFORE.min(lifetime / WARN_LIFETIME_DIVISOR)).then(|| {
             let (days, hours) = (left.as_secs() / 86_400, left.as_secs() / 3600);
             let left = if days > 1 { format!("{days} days") } else { format!("{hours} hours") };
             format!("{what} expires in {left}, on {until}; replace the file, no restart is needed")
@@ -86,7 +85,7 @@ impl Facts {
     }
 }
 
-fn at(unix_seconds: i64) -> SystemTime {
+fn from_unix(unix_seconds: i64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(unix_seconds).unwrap_or(0))
 }
 
@@ -105,7 +104,7 @@ fn address(bytes: &[u8]) -> Option<String> {
     v4.or(v6).ok()
 }
 
-/// Returns the nodes that a certificate names. Certificates of other hosts name none.
+/// Returns the node names in a certificate, if any.
 pub(super) fn node_names(certificate: &CertificateDer<'_>) -> Vec<NodeName> {
     let Some(parsed) = parse(certificate) else { return Vec::new() };
     let names = alternative_names(&parsed).into_iter().filter_map(|name| match name {
@@ -119,17 +118,17 @@ pub(super) fn node_names(certificate: &CertificateDer<'_>) -> Vec<NodeName> {
 ///
 /// # Errors
 /// The file cannot be read, or contains no certificate.
-pub fn read_chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, TrustError> {
+pub fn read_chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, CredentialError> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&super::read(file)?).collect();
     match chain {
         Ok(chain) if !chain.is_empty() => Ok(chain),
-        Ok(_) | Err(_) => Err(TrustError::unusable(file, "holds no certificate in PEM form")),
+        Ok(_) | Err(_) => Err(CredentialError::unusable(file, "holds no certificate in PEM form")),
     }
 }
 
-pub(super) fn read_key(file: &Path) -> Result<PrivateKeyDer<'static>, TrustError> {
+pub(super) fn read_key(file: &Path) -> Result<PrivateKeyDer<'static>, CredentialError> {
     PrivateKeyDer::from_pem_slice(&super::read(file)?)
-        .map_err(|_| TrustError::unusable(file, "holds no private key in PEM form"))
+        .map_err(|_| CredentialError::unusable(file, "holds no private key in PEM form"))
 }
 
 /// Collects the CA certificates in `chain`, which was read from `file`.
@@ -139,24 +138,23 @@ pub(super) fn read_key(file: &Path) -> Result<PrivateKeyDer<'static>, TrustError
 pub(super) fn root_store(
     file: &Path,
     chain: &[CertificateDer<'static>],
-) -> Result<RootCertStore, TrustError> {
+) -> Result<RootCertStore, CredentialError> {
     let mut roots = RootCertStore::empty();
     for certificate in chain {
-        let facts = Facts::of(certificate);
-        let facts = facts.map_err(|cause| TrustError::unusable(file, cause))?;
-        if !facts.is_ca {
-            let cause = format!("{} is no CA: name the CA's certificate here", facts.subject);
-            return Err(TrustError::unusable(file, cause));
+        let info = CertInfo::from_der(certificate);
+        let info = info.map_err(|cause| CredentialError::unusable(file, cause))?;
+        if !info.is_ca {
+            let cause = format!("{} is not a CA: use the CA's certificate here", info.subject);
+            return Err(CredentialError::unusable(file, cause));
         }
         roots
             .add(certificate.clone())
-            .map_err(|error| TrustError::unusable(file, error.to_string()))?;
+            .map_err(|error| CredentialError::unusable(file, error.to_string()))?;
     }
     Ok(roots)
 }
 
-/// Returns ring with only the cipher suites of TLS 1.3, so that no library can choose another
-/// provider or an older version for us.
+/// Returns the `ring` crypto provider, restricted to TLS 1.3 cipher suites.
 pub fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
     provider.cipher_suites.retain(|suite| suite.tls13().is_some());
@@ -166,13 +164,13 @@ pub fn provider() -> Arc<CryptoProvider> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::issue::Authority;
+    use crate::auth::issue::CertAuthority;
 
-    fn facts(from_days: i64, until_days: i64) -> Facts {
+    fn info(from_days: i64, until_days: i64) -> CertInfo {
         let now = (clock::unix_ms() / 1000).cast_signed();
         let (from, until) = (now + from_days * 86_400 - 5, now + until_days * 86_400 + 5);
-        let (not_before, not_after) = (at(from), at(until));
-        Facts {
+        let (not_before, not_after) = (from_unix(from), from_unix(until));
+        CertInfo {
             subject: "CN=n1".into(),
             issuer: "CN=ca".into(),
             nodes: Vec::new(),
@@ -195,31 +193,31 @@ mod tests {
             (2, 10, Some("it is valid only from ")),
         ];
         for (from, until, expected) in table {
-            let warning = facts(from, until).warning("it");
+            let warning = info(from, until).warning("it");
             match expected {
                 None => assert_eq!(warning, None, "{from} {until}"),
-                Some(words) => {
-                    assert!(warning.as_deref().unwrap().starts_with(words), "{warning:?}")
+                Some(prefix) => {
+                    assert!(warning.as_deref().unwrap().starts_with(prefix), "{warning:?}")
                 }
             }
         }
     }
 
     #[test]
-    fn a_certificate_says_whose_it_is() {
-        let (ca, issued) = Authority::new("demo", 10).unwrap();
+    fn cert_info_lists_nodes_hosts_and_issuer() {
+        let (ca, issued) = CertAuthority::new("demo", 10).unwrap();
         let hosts = ["10.0.0.1", "n1.example"].map(str::to_owned);
         let node = ca.node(&"n1".parse().unwrap(), &hosts, 5).unwrap();
-        let facts = |pem: &str| {
+        let info = |pem: &str| {
             let chain = [CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()];
-            Facts::of(&chain[0]).unwrap()
+            CertInfo::from_der(&chain[0]).unwrap()
         };
-        let said = facts(&node.cert);
-        assert_eq!(said.nodes, ["n1".parse().unwrap()]);
-        assert_eq!(said.hosts, ["10.0.0.1", "n1.example", "localhost", "127.0.0.1", "::1"]);
-        assert!(!said.is_ca && facts(&issued.cert).is_ca);
-        assert!(said.issuer.starts_with("CN=demo CA "), "{}", said.issuer);
-        assert!(facts(&ca.host("proxy", &hosts, 5).unwrap().cert).nodes.is_empty());
+        let parsed = info(&node.cert);
+        assert_eq!(parsed.nodes, ["n1".parse().unwrap()]);
+        assert_eq!(parsed.hosts, ["10.0.0.1", "n1.example", "localhost", "127.0.0.1", "::1"]);
+        assert!(!parsed.is_ca && info(&issued.cert).is_ca);
+        assert!(parsed.issuer.starts_with("CN=demo CA "), "{}", parsed.issuer);
+        assert!(info(&ca.host("proxy", &hosts, 5).unwrap().cert).nodes.is_empty());
         assert!(ca.node(&"n1".parse().unwrap(), &["a b".to_owned()], 5).is_err());
     }
 }

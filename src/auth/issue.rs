@@ -16,80 +16,82 @@ use rcgen::{
 use zeroize::Zeroizing;
 
 use super::certificates::NODE_URI;
-use super::{TrustError, read};
+use super::{CredentialError, read};
 use crate::clock;
 use crate::ident::NodeName;
 
+/// File name of the CA certificate.
 pub const CA_CERT: &str = "ca.pem";
+/// File name of the CA's private key.
 pub const CA_KEY: &str = "ca.key";
+/// File name of a node's certificate.
 pub const NODE_CERT: &str = "node.pem";
+/// File name of a node's private key.
 pub const NODE_KEY: &str = "node.key";
-/// New certificates are valid from one hour ago, so that machines whose clocks are slow accept them
-/// too.
+/// Certificates are backdated to tolerate clock skew.
 const BACKDATED: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// Why certificates could not be made.
+/// Why a certificate could not be issued.
 #[derive(Debug, thiserror::Error)]
-pub enum MakeError {
+pub enum IssueError {
     #[error("{} exists already and is not overwritten", .0.display())]
     Exists(PathBuf),
     #[error("{}: {cause}", file.display())]
     Write { file: PathBuf, cause: std::io::Error },
     #[error(transparent)]
-    Read(#[from] TrustError),
-    #[error("{0:?} is no host name and no IP address")]
+    Read(#[from] CredentialError),
+    #[error("{0:?} is not a host name or IP address")]
     Host(String),
-    #[error("the certificate could not be made: {0}")]
+    #[error("the certificate could not be issued: {0}")]
     Crypto(#[from] rcgen::Error),
 }
 
 /// A certificate and its key, in PEM form. The key is wiped when dropped.
-pub struct Issued {
+pub struct IssuedCert {
     pub cert: String,
     pub key: Zeroizing<String>,
 }
 
 /// A certificate authority. Anybody who has its key can issue certificates for nodes.
-pub struct Authority {
+pub struct CertAuthority {
     issuer: Issuer<'static, KeyPair>,
     cert: String,
 }
 
-impl Authority {
-    /// Creates a CA whose certificate is valid for `days` from now. `name` helps people to
-    /// recognize it.
+impl CertAuthority {
+    /// Creates a CA that is valid for `days` days. `name` is the prefix of its common name.
     ///
     /// # Errors
-    /// See [`MakeError`].
-    pub fn new(name: &str, days: u32) -> Result<(Self, Issued), MakeError> {
+    /// See [`IssueError`].
+    pub fn new(name: &str, days: u32) -> Result<(Self, IssuedCert), IssueError> {
         let key = KeyPair::generate()?;
-        // The random suffix tells two CAs with the same name apart.
-        let mut params = params(format!("{name} CA {:.8}", clock::fresh_uuid().to_string()), days);
+        // The random suffix distinguishes CAs with the same name.
+        let mut params = params(format!("{name} CA {:.8}", clock::uuid_v4().to_string()), days);
         // This CA may sign certificates of nodes, but not of other CAs.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let cert = params.self_signed(&key)?.pem();
-        let issued = Issued { cert: cert.clone(), key: Zeroizing::new(key.serialize_pem()) };
+        let issued = IssuedCert { cert: cert.clone(), key: Zeroizing::new(key.serialize_pem()) };
         Ok((Self { issuer: Issuer::new(params, key), cert }, issued))
     }
 
-    /// Opens the CA whose files are in `folder`.
+    /// Opens the CA whose files are in `dir`.
     ///
     /// # Errors
-    /// See [`MakeError`].
-    pub fn open(folder: &Path) -> Result<Self, MakeError> {
-        let (cert_file, key_file) = (folder.join(CA_CERT), folder.join(CA_KEY));
+    /// See [`IssueError`].
+    pub fn open(dir: &Path) -> Result<Self, IssueError> {
+        let (cert_file, key_file) = (dir.join(CA_CERT), dir.join(CA_KEY));
         let text = |file: &Path| {
             let bytes = read(file)?;
             let text = std::str::from_utf8(&bytes).map(|text| Zeroizing::new(text.to_owned()));
-            text.map_err(|_| TrustError::unusable(file, "is no PEM file"))
+            text.map_err(|_| CredentialError::unusable(file, "is not a PEM file"))
         };
         let cert = text(&cert_file)?;
         let key = KeyPair::from_pem(&text(&key_file)?)
-            .map_err(|error| TrustError::unusable(&key_file, error.to_string()))?;
+            .map_err(|error| CredentialError::unusable(&key_file, error.to_string()))?;
         let issuer = Issuer::from_ca_cert_pem(&cert, key)
-            .map_err(|error| TrustError::unusable(&cert_file, error.to_string()))?;
+            .map_err(|error| CredentialError::unusable(&cert_file, error.to_string()))?;
         Ok(Self { issuer, cert: cert.to_string() })
     }
 
@@ -102,8 +104,13 @@ impl Authority {
     /// addresses on its own machine.
     ///
     /// # Errors
-    /// See [`MakeError`].
-    pub fn node(&self, node: &NodeName, hosts: &[String], days: u32) -> Result<Issued, MakeError> {
+    /// See [`IssueError`].
+    pub fn node(
+        &self,
+        node: &NodeName,
+        hosts: &[String],
+        days: u32,
+    ) -> Result<IssuedCert, IssueError> {
         let mut params = params(node.to_string(), days);
         let uri = format!("{NODE_URI}{node}").try_into()?;
         params.subject_alt_names.push(SanType::URI(uri));
@@ -114,14 +121,18 @@ impl Authority {
     /// ports. Raft ports do not accept this certificate.
     ///
     /// # Errors
-    /// See [`MakeError`].
-    pub fn host(&self, name: &str, hosts: &[String], days: u32) -> Result<Issued, MakeError> {
+    /// See [`IssueError`].
+    pub fn host(&self, name: &str, hosts: &[String], days: u32) -> Result<IssuedCert, IssueError> {
         self.issue(params(name.to_owned(), days), hosts)
     }
 
-    fn issue(&self, mut params: CertificateParams, hosts: &[String]) -> Result<Issued, MakeError> {
-        let near = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
-        for host in hosts.iter().chain(&near) {
+    fn issue(
+        &self,
+        mut params: CertificateParams,
+        hosts: &[String],
+    ) -> Result<IssuedCert, IssueError> {
+        let loopback = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
+        for host in hosts.iter().chain(&loopback) {
             let name = host_name(host)?;
             if !params.subject_alt_names.contains(&name) {
                 params.subject_alt_names.push(name);
@@ -134,7 +145,7 @@ impl Authority {
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let key = KeyPair::generate()?;
         let cert = params.signed_by(&key, &self.issuer)?.pem();
-        Ok(Issued { cert, key: Zeroizing::new(key.serialize_pem()) })
+        Ok(IssuedCert { cert, key: Zeroizing::new(key.serialize_pem()) })
     }
 }
 
@@ -148,54 +159,53 @@ fn params(common_name: String, days: u32) -> CertificateParams {
     params
 }
 
-fn host_name(host: &str) -> Result<SanType, MakeError> {
-    let wrong = || MakeError::Host(host.to_owned());
+fn host_name(host: &str) -> Result<SanType, IssueError> {
+    let invalid = || IssueError::Host(host.to_owned());
     if let Ok(ip) = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
         return Ok(SanType::IpAddress(ip));
     }
     let bare = host.strip_prefix("*.").unwrap_or(host);
-    rustls::pki_types::DnsName::try_from(bare).map_err(|_| wrong())?;
-    Ok(SanType::DnsName(host.to_owned().try_into().map_err(|_| wrong())?))
+    rustls::pki_types::DnsName::try_from(bare).map_err(|_| invalid())?;
+    Ok(SanType::DnsName(host.to_owned().try_into().map_err(|_| invalid())?))
 }
 
 /// Creates `file` with this content and `mode`, and syncs it to disk.
 ///
 /// # Errors
 /// The file exists already, or cannot be written.
-pub fn write_new(file: &Path, content: &[u8], mode: u32) -> Result<(), MakeError> {
+pub fn write_new(file: &Path, content: &[u8], mode: u32) -> Result<(), IssueError> {
     let failed = |cause: std::io::Error| match cause.kind() {
-        std::io::ErrorKind::AlreadyExists => MakeError::Exists(file.to_owned()),
-        _ => MakeError::Write { file: file.to_owned(), cause },
+        std::io::ErrorKind::AlreadyExists => IssueError::Exists(file.to_owned()),
+        _ => IssueError::Write { file: file.to_owned(), cause },
     };
     let mut options = OpenOptions::new();
     let mut opened = options.write(true).create_new(true).mode(mode).open(file).map_err(failed)?;
     opened.write_all(content).and_then(|()| opened.sync_all()).map_err(failed)
 }
 
-/// Writes the folder that `serve --tls-dir` reads: the CA's certificate, the node's certificate and
-/// its key.
+/// Writes the directory that `serve --tls-dir` reads: the CA's certificate, the node's certificate
+/// and its key.
 ///
 /// # Errors
 /// One of the files exists already, or cannot be written.
-pub fn write_node(folder: &Path, ca: &str, issued: &Issued) -> Result<(), MakeError> {
+pub fn write_node(dir: &Path, ca: &str, issued: &IssuedCert) -> Result<(), IssueError> {
     let files = [
-        (folder.join(CA_CERT), ca.as_bytes(), 0o644),
-        (folder.join(NODE_CERT), issued.cert.as_bytes(), 0o644),
-        (folder.join(NODE_KEY), issued.key.as_bytes(), 0o600),
+        (dir.join(CA_CERT), ca.as_bytes(), 0o644),
+        (dir.join(NODE_CERT), issued.cert.as_bytes(), 0o644),
+        (dir.join(NODE_KEY), issued.key.as_bytes(), 0o600),
     ];
-    // Check all files first: an operator would have to clean up a half-written folder by hand.
+    // Check all files first, to avoid leaving a partly written directory.
     if let Some((file, ..)) = files.iter().find(|(file, ..)| file.exists()) {
-        return Err(MakeError::Exists(file.clone()));
+        return Err(IssueError::Exists(file.clone()));
     }
-    make_folder(folder)?;
+    create_dir(dir)?;
     files.iter().try_for_each(|(file, content, mode)| write_new(file, content, *mode))
 }
 
-/// Creates `folder` and the folders above it, where they are missing.
+/// Creates `dir` and any missing parents.
 ///
 /// # Errors
-/// The folder cannot be created.
-pub fn make_folder(folder: &Path) -> Result<(), MakeError> {
-    std::fs::create_dir_all(folder)
-        .map_err(|cause| MakeError::Write { file: folder.to_owned(), cause })
+/// The directory cannot be created.
+pub fn create_dir(dir: &Path) -> Result<(), IssueError> {
+    std::fs::create_dir_all(dir).map_err(|cause| IssueError::Write { file: dir.to_owned(), cause })
 }

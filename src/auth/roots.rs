@@ -5,24 +5,25 @@ use std::sync::Arc;
 
 use rustls::pki_types::CertificateDer;
 
-use super::TrustError;
+use super::CredentialError;
 use super::certificates::{read_chain, root_store};
 
 /// The CAs that a client trusts. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Roots(Arc<[CertificateDer<'static>]>);
+pub struct RootCerts(Arc<[CertificateDer<'static>]>);
 
-impl Roots {
+impl RootCerts {
     /// Trusts the CA certificates in `file`, and no others.
     ///
     /// # Errors
     /// The file cannot be read, or holds no CA certificate.
-    pub fn read(file: &Path) -> Result<Self, TrustError> {
+    pub fn read(file: &Path) -> Result<Self, CredentialError> {
         let certificates = read_chain(file)?;
         root_store(file, &certificates)?;
         Ok(Self(certificates.into()))
     }
 
+    /// Returns the DER-encoded CA certificates.
     pub fn certificates(&self) -> &[CertificateDer<'static>] {
         &self.0
     }

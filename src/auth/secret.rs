@@ -1,14 +1,11 @@
-//! The secret that the nodes of a cluster share if they have no certificates, and the handshake by
-//! which two nodes prove to each other that they know it. The handshake is Noise, pattern NNpsk0
+//! The shared secret that authenticates peers without certificates. The handshake is Noise NNpsk0
 //! (noiseprotocol.org, revision 34, sections 7.4 and 9), with X25519, ChaCha20-Poly1305 and
 //! SHA-256.
 //!
-//! Noise is better than a signature on each message. Recorded messages cannot be replayed, because
-//! each connection has its own keys and counts its messages. Answers are protected like requests,
-//! bodies can be streamed, and no synchronized clocks are needed. Recorded traffic stays unreadable
-//! even if the secret leaks later.
+//! Unlike per-message signatures, Noise gives replay protection without synchronized clocks, and
+//! forward secrecy. It also protects responses and streamed bodies.
 //!
-//! The secret does not tell nodes apart: any program that knows it can pretend to be any node.
+//! The secret does not identify individual nodes: its holder can impersonate any node.
 
 use std::fmt;
 use std::path::Path;
@@ -19,14 +16,14 @@ use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use zeroize::Zeroizing;
 
-use super::TrustError;
+use super::CredentialError;
 use crate::clock;
 
-/// Shorter secrets are refused, because they could be guessed.
+/// Shorter secrets are rejected, because they could be guessed.
 pub const SECRET_BYTES_MIN: usize = 16;
 const PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_SHA256";
 /// Both sides must use the same prologue. Change the number when the protocol changes: old and new
-/// nodes then refuse each other.
+/// nodes then reject each other.
 const PROLOGUE: &[u8] = b"stegcluster peer 1";
 
 /// The key derived from a cluster's secret. Wiped when dropped; `Debug` does not show it.
@@ -40,57 +37,58 @@ impl fmt::Debug for ClusterSecret {
 }
 
 impl ClusterSecret {
-    /// Reads the secret from `file`, without white space at its ends. Also returns a warning if
-    /// other users may read the file.
+    /// Reads the secret from `file`, trimming whitespace. Also returns a warning if other users can
+    /// read the file.
     ///
     /// # Errors
     /// The file cannot be read, or the secret is shorter than [`SECRET_BYTES_MIN`].
-    pub fn read(file: &Path) -> Result<(Self, Option<String>), TrustError> {
+    pub fn read(file: &Path) -> Result<(Self, Option<String>), CredentialError> {
         let bytes = super::read(file)?;
-        let secret = Self::of(bytes.trim_ascii()).ok_or_else(|| {
+        let secret = Self::from_bytes(bytes.trim_ascii()).ok_or_else(|| {
             let length = bytes.trim_ascii().len();
             let cause = format!(
-                "a cluster secret of {length} bytes can be guessed; make one of {SECRET_BYTES_MIN} or \
+                "a cluster secret of {length} bytes can be guessed; use {SECRET_BYTES_MIN} or \
                  more: head -c 32 /dev/urandom | base64 > {}",
                 file.display()
             );
-            TrustError::unusable(file, cause)
+            CredentialError::unusable(file, cause)
         })?;
-        Ok((secret, super::too_open(file)))
+        Ok((secret, super::permission_warning(file)))
     }
 
-    /// Reads either the file `cluster.secret` of a data folder, or a file for `--secret-file`.
+    /// Reads either the file `cluster.secret` of a data directory, or a file for `--secret-file`.
     ///
     /// # Errors
-    /// The file cannot be read or is damaged, or the secret is shorter than [`SECRET_BYTES_MIN`].
-    pub fn read_any(file: &Path) -> Result<Self, TrustError> {
-        match SecretText::read(file).map(|text| Self::of(text.0.as_bytes())) {
+    /// The file cannot be read or is corrupt, or the secret is shorter than [`SECRET_BYTES_MIN`].
+    pub fn read_any(file: &Path) -> Result<Self, CredentialError> {
+        match SecretText::read(file).map(|text| Self::from_bytes(text.0.as_bytes())) {
             Ok(Some(secret)) => Ok(secret),
-            // A damaged `cluster.secret` still has its length. It is not an operator's secret.
-            Err(damaged) if super::read(file)?.len() == 2 * LINE_BYTES => Err(damaged),
+            // Recognize a corrupt `cluster.secret` by its length, and do not use it as a raw
+            // secret.
+            Err(corrupt) if super::read(file)?.len() == 2 * LINE_BYTES => Err(corrupt),
             _ => Ok(Self::read(file)?.0),
         }
     }
 
     /// Derives the key from a secret. Returns `None` if the secret is shorter than
     /// [`SECRET_BYTES_MIN`].
-    pub fn of(bytes: &[u8]) -> Option<Self> {
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         (bytes.len() >= SECRET_BYTES_MIN).then(|| Self(Arc::new(derive_key(bytes, PROLOGUE))))
     }
 
-    /// Derives a separate key for the purpose that `label` names.
+    /// Derives a subkey with HKDF-SHA256, using `label` for domain separation.
     pub fn derive(&self, label: &[u8]) -> Zeroizing<[u8; 32]> {
         derive_key(self.0.as_slice(), label)
     }
 
-    /// Begins a handshake. `first` is true on the side that sends the first message.
-    pub fn shake(&self, first: bool) -> Shaking {
+    /// Begins a handshake. `initiator` is true on the side that sends the first message.
+    pub fn handshake(&self, initiator: bool) -> NoiseHandshake {
         let params = PATTERN.parse().expect("the pattern is one of Noise's");
         let builder = snow::Builder::new(params);
         let builder = builder.psk(0, &self.0).and_then(|builder| builder.prologue(PROLOGUE));
         let builder = builder.expect("key and prologue are given once");
-        let state = if first { builder.build_initiator() } else { builder.build_responder() };
-        Shaking(state.expect("the pattern needs nothing more"))
+        let state = if initiator { builder.build_initiator() } else { builder.build_responder() };
+        NoiseHandshake(state.expect("the pattern needs nothing more"))
     }
 }
 
@@ -102,8 +100,7 @@ fn derive_key(secret: &[u8], label: &[u8]) -> Zeroizing<[u8; 32]> {
     key
 }
 
-/// The text of a secret, as nodes send it to each other and store it in a file. `Debug` does not
-/// show it.
+/// A generated secret in its wire and file form. `Debug` redacts it.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretText(String);
 
@@ -117,23 +114,23 @@ impl SecretText {
     /// Reads a file that contains the result of [`Self::to_file`].
     ///
     /// # Errors
-    /// The file cannot be read, or is damaged.
-    pub fn read(file: &Path) -> Result<Self, TrustError> {
+    /// The file cannot be read, or is corrupt.
+    pub fn read(file: &Path) -> Result<Self, CredentialError> {
         let bytes = super::read(file)?;
-        // Split by length, not at line ends: a line end may be the damaged byte.
-        let whole = |line: &[u8]| {
+        // Split by length, because the corrupt byte may be a newline.
+        let parse = |line: &[u8]| {
             let (secret, crc) = std::str::from_utf8(line).ok()?.trim_end().split_once(' ')?;
             (crc == checksum(secret)).then(|| Self(secret.to_owned()))
         };
-        bytes.chunks(LINE_BYTES).find_map(whole).ok_or_else(|| {
-            TrustError::unusable(
+        bytes.chunks(LINE_BYTES).find_map(parse).ok_or_else(|| {
+            CredentialError::unusable(
                 file,
-                "it is damaged; copy it from the data folder of another member",
+                "it is corrupt; copy it from the data directory of another member",
             )
         })
     }
 
-    /// Writes the file again if one of its two copies of the secret is damaged.
+    /// Writes the file again if one of its two copies of the secret is corrupt.
     ///
     /// # Errors
     /// The file cannot be read or written.
@@ -141,26 +138,25 @@ impl SecretText {
         if std::fs::read(file)? == self.to_file() {
             return Ok(());
         }
-        let mut fresh = tempfile::NamedTempFile::new_in(file.parent().unwrap_or(Path::new(".")))?;
-        std::io::Write::write_all(&mut fresh, &self.to_file())?;
-        fresh.as_file().sync_all()?;
-        fresh.persist(file)?;
+        let mut temp = tempfile::NamedTempFile::new_in(file.parent().unwrap_or(Path::new(".")))?;
+        std::io::Write::write_all(&mut temp, &self.to_file())?;
+        temp.as_file().sync_all()?;
+        temp.persist(file)?;
         Ok(())
     }
 
-    /// Returns the content for a file: the secret and its checksum, twice, so that one damaged
-    /// sector does not lock the node out.
+    /// Returns the file contents: two checksummed copies of the secret, in case one gets corrupted.
     pub fn to_file(&self) -> Vec<u8> {
         format!("{0} {1}\n{0} {1}\n", self.0, checksum(&self.0)).into_bytes()
     }
 
     /// Creates a secret with 244 random bits.
-    pub fn fresh() -> Self {
-        Self(format!("{}{}", clock::fresh_uuid().simple(), clock::fresh_uuid().simple()))
+    pub fn generate() -> Self {
+        Self(format!("{}{}", clock::uuid_v4().simple(), clock::uuid_v4().simple()))
     }
 }
 
-/// Two UUIDs in hex, a space, a CRC-32 in hex, and the line end.
+/// Two UUIDs in hex, a space, a CRC-32 in hex, and the newline.
 const LINE_BYTES: usize = 32 + 32 + 1 + 8 + 1;
 
 fn checksum(secret: &str) -> String {
@@ -175,27 +171,28 @@ impl From<String> for SecretText {
 
 /// The secret by which a node authenticates its peers. Cheap to clone.
 ///
-/// If no operator provides a secret, the nodes agree on one when they form their cluster. Until
-/// then they use a key that is in this source code: it protects only against passive listeners.
+/// Without a configured secret, the nodes agree on one during bootstrap. Until then they use a
+/// well-known key, which protects only against passive eavesdroppers.
 #[derive(Debug, Clone, Default)]
 pub struct Keyring {
     secret: Arc<OnceLock<ClusterSecret>>,
-    given: bool,
+    configured: bool,
 }
 
 impl Keyring {
-    /// Uses a secret that an operator gave to all nodes. Peers that do not know it are refused.
-    pub fn given(secret: ClusterSecret) -> Self {
-        Self { secret: Arc::new(secret.into()), given: true }
+    /// Uses an operator's secret, and rejects anonymous peers.
+    pub fn configured(secret: ClusterSecret) -> Self {
+        Self { secret: Arc::new(secret.into()), configured: true }
     }
 
-    pub fn is_given(&self) -> bool {
-        self.given
+    /// Returns true if an operator provided the secret.
+    pub fn is_configured(&self) -> bool {
+        self.configured
     }
 
     /// Uses `secret` for all connections from now on, unless a secret is already set.
-    pub fn learn(&self, secret: &SecretText) {
-        if let Some(secret) = ClusterSecret::of(secret.0.as_bytes()) {
+    pub fn set(&self, secret: &SecretText) {
+        if let Some(secret) = ClusterSecret::from_bytes(secret.0.as_bytes()) {
             let _ = self.secret.set(secret);
         }
     }
@@ -205,49 +202,53 @@ impl Keyring {
         self.secret.get()
     }
 
-    /// Returns the key for a connection that this node opens, and whether it is the cluster's
-    /// secret (true) or the public key (false).
-    pub fn to_speak(&self) -> (ClusterSecret, bool) {
+    /// Returns the key for an outgoing connection. The flag is true for the cluster secret, and
+    /// false for the well-known key.
+    pub fn outgoing_key(&self) -> (ClusterSecret, bool) {
         let ours = self.secret.get();
-        (ours.cloned().unwrap_or_else(everybodys), ours.is_some())
+        (ours.cloned().unwrap_or_else(well_known_key), ours.is_some())
     }
 
-    /// Returns the key for an incoming connection. `knows` is whether the caller says that it uses
-    /// the cluster's secret. `None` means that the connection must be refused.
-    pub fn to_hear(&self, knows: bool) -> Option<ClusterSecret> {
-        if knows { self.secret.get().cloned() } else { (!self.given).then(everybodys) }
+    /// Returns the key for an incoming connection, or `None` to reject it. `has_secret` is true if
+    /// the peer claims to have the cluster secret.
+    pub fn incoming_key(&self, has_secret: bool) -> Option<ClusterSecret> {
+        if has_secret {
+            self.secret.get().cloned()
+        } else {
+            (!self.configured).then(well_known_key)
+        }
     }
 }
 
-fn everybodys() -> ClusterSecret {
-    ClusterSecret::of(b"stegcluster before the first secret").expect("it is long enough")
+fn well_known_key() -> ClusterSecret {
+    ClusterSecret::from_bytes(b"stegcluster before the first secret").expect("it is long enough")
 }
 
-/// A handshake in progress. Each of its two messages has [`Shaking::MESSAGE_BYTES`].
-pub struct Shaking(snow::HandshakeState);
+/// A handshake in progress. Each of its two messages has [`NoiseHandshake::MESSAGE_BYTES`].
+pub struct NoiseHandshake(snow::HandshakeState);
 
-/// The other side does not know the secret, or its message was changed on the way.
+/// The peer has the wrong secret, or its message was tampered with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("not sealed with the secret of this cluster")]
+#[error("not encrypted with the secret of this cluster")]
 pub struct WrongSecret;
 
-impl Shaking {
+impl NoiseHandshake {
     /// An X25519 public key, and the authentication tag of an empty message.
     pub const MESSAGE_BYTES: usize = 32 + 16;
 
     /// Returns the next message to send.
-    pub fn say(&mut self) -> [u8; Self::MESSAGE_BYTES] {
+    pub fn write_message(&mut self) -> [u8; Self::MESSAGE_BYTES] {
         let mut message = [0; Self::MESSAGE_BYTES];
         let written = self.0.write_message(&[], &mut message);
         debug_assert_eq!(written, Ok(Self::MESSAGE_BYTES));
         message
     }
 
-    /// Reads the message of the other side.
+    /// Processes the peer's handshake message.
     ///
     /// # Errors
     /// See [`WrongSecret`].
-    pub fn hear(&mut self, message: &[u8; Self::MESSAGE_BYTES]) -> Result<(), WrongSecret> {
+    pub fn read_message(&mut self, message: &[u8; Self::MESSAGE_BYTES]) -> Result<(), WrongSecret> {
         self.0.read_message(message, &mut []).map(drop).map_err(|_| WrongSecret)
     }
 
@@ -255,33 +256,41 @@ impl Shaking {
     ///
     /// # Errors
     /// One of the two messages is missing.
-    pub fn finish(self) -> Result<Seal, WrongSecret> {
-        self.0.into_transport_mode().map(Seal).map_err(|_| WrongSecret)
+    pub fn finish(self) -> Result<NoiseCipher, WrongSecret> {
+        self.0.into_transport_mode().map(NoiseCipher).map_err(|_| WrongSecret)
     }
 }
 
 /// The keys of one connection, and the message counters of both directions.
-pub struct Seal(snow::TransportState);
+pub struct NoiseCipher(snow::TransportState);
 
-impl Seal {
-    /// A sealed message is this much longer than its content.
+impl NoiseCipher {
+    /// Length of the authentication tag that encryption appends.
     pub const TAG_BYTES: usize = 16;
 
-    /// Encrypts `content` into `sealed`, and returns how many bytes it wrote.
+    /// Encrypts `plaintext` into `ciphertext`, and returns how many bytes it wrote.
     ///
     /// # Errors
-    /// `sealed` is too small, or 2^64 - 1 messages were sent on this connection.
-    pub fn close(&mut self, content: &[u8], sealed: &mut [u8]) -> Result<usize, WrongSecret> {
-        self.0.write_message(content, sealed).map_err(|_| WrongSecret)
+    /// `ciphertext` is too small, or 2^64 - 1 messages were sent on this connection.
+    pub fn encrypt(
+        &mut self,
+        plaintext: &[u8],
+        ciphertext: &mut [u8],
+    ) -> Result<usize, WrongSecret> {
+        self.0.write_message(plaintext, ciphertext).map_err(|_| WrongSecret)
     }
 
-    /// Decrypts a message that the other side made with [`Seal::close`], and returns the length of
-    /// its content. Messages must be opened in the order in which they were sealed.
+    /// Decrypts `ciphertext` into `plaintext`, and returns the plaintext length. Messages must be
+    /// decrypted in order.
     ///
     /// # Errors
-    /// The message was changed, repeated or made by somebody else, or one before it is missing.
-    pub fn open(&mut self, sealed: &[u8], content: &mut [u8]) -> Result<usize, WrongSecret> {
-        self.0.read_message(sealed, content).map_err(|_| WrongSecret)
+    /// The message is modified, replayed, forged or out of order.
+    pub fn decrypt(
+        &mut self,
+        ciphertext: &[u8],
+        plaintext: &mut [u8],
+    ) -> Result<usize, WrongSecret> {
+        self.0.read_message(ciphertext, plaintext).map_err(|_| WrongSecret)
     }
 }
 
@@ -290,41 +299,44 @@ mod tests {
     use super::*;
 
     fn secret(text: &str) -> ClusterSecret {
-        ClusterSecret::of(text.as_bytes()).unwrap()
+        ClusterSecret::from_bytes(text.as_bytes()).unwrap()
     }
 
-    fn connected() -> (Seal, Seal) {
+    fn connected() -> (NoiseCipher, NoiseCipher) {
         let key = secret("a secret of the cluster");
-        let (mut caller, mut callee) = (key.shake(true), key.shake(false));
-        callee.hear(&caller.say()).unwrap();
-        caller.hear(&callee.say()).unwrap();
-        (caller.finish().unwrap(), callee.finish().unwrap())
+        let (mut client, mut server) = (key.handshake(true), key.handshake(false));
+        server.read_message(&client.write_message()).unwrap();
+        client.read_message(&server.write_message()).unwrap();
+        (client.finish().unwrap(), server.finish().unwrap())
     }
 
     #[test]
     fn wrong_secret_is_detected_by_the_first_message() {
         let (ours, theirs) = (secret("a secret of the cluster"), secret("another secret, as long"));
-        assert_eq!(ours.shake(false).hear(&theirs.shake(true).say()), Err(WrongSecret));
+        assert_eq!(
+            ours.handshake(false).read_message(&theirs.handshake(true).write_message()),
+            Err(WrongSecret)
+        );
         assert_eq!(format!("{ours:?}"), "ClusterSecret([hidden])");
-        assert!(ClusterSecret::of(b"fifteen bytes..").is_none());
+        assert!(ClusterSecret::from_bytes(b"fifteen bytes..").is_none());
     }
 
     #[test]
     fn one_flipped_bit_leaves_the_secret_readable() {
-        let folder = tempfile::tempdir().unwrap();
-        let (secret, file) = (SecretText::fresh(), folder.path().join("secret"));
-        let whole = secret.to_file();
-        for at in 0..whole.len() {
-            let mut flipped = whole.clone();
+        let dir = tempfile::tempdir().unwrap();
+        let (secret, file) = (SecretText::generate(), dir.path().join("secret"));
+        let intact = secret.to_file();
+        for at in 0..intact.len() {
+            let mut flipped = intact.clone();
             flipped[at] ^= 1;
             std::fs::write(&file, &flipped).unwrap();
             assert_eq!(SecretText::read(&file).unwrap(), secret, "byte {at}");
         }
         assert!(ClusterSecret::read_any(&file).is_ok());
-        let mut damaged = whole;
-        damaged[0] ^= 1;
-        damaged[LINE_BYTES] ^= 1;
-        std::fs::write(&file, damaged).unwrap();
+        let mut corrupt = intact;
+        corrupt[0] ^= 1;
+        corrupt[LINE_BYTES] ^= 1;
+        std::fs::write(&file, corrupt).unwrap();
         assert!(ClusterSecret::read_any(&file).is_err());
         std::fs::write(&file, b"a secret of an operator").unwrap();
         assert!(SecretText::read(&file).is_err());
@@ -333,22 +345,27 @@ mod tests {
 
     #[test]
     fn replayed_changed_and_missing_messages_are_detected() {
-        let mut content = [0; 64];
-        let mut sealed = [[0; 64]; 3];
-        let (mut caller, mut callee) = connected();
-        let lengths = sealed.each_mut().map(|sealed| caller.close(b"a vote", sealed).unwrap());
-        let message = |number: usize| &sealed[number][..lengths[number]];
-        assert_eq!(callee.open(message(1), &mut content), Err(WrongSecret), "one was left out");
-        assert_eq!(callee.open(message(0), &mut content), Ok(6));
-        assert_eq!(&content[..6], b"a vote");
-        assert_eq!(callee.open(message(0), &mut content), Err(WrongSecret), "it was repeated");
+        let mut plaintext = [0; 64];
+        let mut ciphertext = [[0; 64]; 3];
+        let (mut client, mut server) = connected();
+        let lengths =
+            ciphertext.each_mut().map(|ciphertext| client.encrypt(b"a vote", ciphertext).unwrap());
+        let message = |number: usize| &ciphertext[number][..lengths[number]];
+        assert_eq!(
+            server.decrypt(message(1), &mut plaintext),
+            Err(WrongSecret),
+            "one was left out"
+        );
+        assert_eq!(server.decrypt(message(0), &mut plaintext), Ok(6));
+        assert_eq!(&plaintext[..6], b"a vote");
+        assert_eq!(server.decrypt(message(0), &mut plaintext), Err(WrongSecret), "it was repeated");
         let mut changed = message(1).to_vec();
         changed[2] ^= 1;
-        assert_eq!(callee.open(&changed, &mut content), Err(WrongSecret));
-        assert_eq!(callee.open(message(1), &mut content), Ok(6));
+        assert_eq!(server.decrypt(&changed, &mut plaintext), Err(WrongSecret));
+        assert_eq!(server.decrypt(message(1), &mut plaintext), Ok(6));
         let (_, mut another) = connected();
         assert_eq!(
-            another.open(message(0), &mut content),
+            another.decrypt(message(0), &mut plaintext),
             Err(WrongSecret),
             "of another connection"
         );
@@ -357,14 +374,14 @@ mod tests {
     #[test]
     fn recorded_handshake_cannot_be_replayed() {
         let key = secret("a secret of the cluster");
-        let first = key.shake(true).say();
+        let first = key.handshake(true).write_message();
         for _ in 0..2 {
-            let mut callee = key.shake(false);
-            callee.hear(&first).unwrap();
-            // The answer is useless without the private key that belongs to the first message.
-            let mut stranger = secret("a guess at the secret").shake(true);
-            stranger.say();
-            assert_eq!(stranger.hear(&callee.say()), Err(WrongSecret));
+            let mut server = key.handshake(false);
+            server.read_message(&first).unwrap();
+            // The response is useless without the original initiator's ephemeral key.
+            let mut attacker = secret("a guess at the secret").handshake(true);
+            attacker.write_message();
+            assert_eq!(attacker.read_message(&server.write_message()), Err(WrongSecret));
         }
     }
 }

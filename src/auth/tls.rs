@@ -1,6 +1,5 @@
-//! Loads and checks a node's certificates, and makes the TLS configurations from them. When the
-//! files change, they are read again: new connections use the new certificates without a restart.
-//! Begin with [`Tls`].
+//! Builds a node's TLS configurations, and reloads them when the files change. New connections use
+//! the new certificates without a restart. Begin with [`Tls`].
 //!
 //! Only TLS 1.3 (RFC 8446) is supported, with ring. Sessions between nodes are never resumed, so
 //! that both nodes prove their names on each connection.
@@ -17,17 +16,17 @@ use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore, Serve
 use sha2::{Digest as _, Sha256};
 
 use super::certificates::{
-    Facts, NODE_URI, node_names, provider, read_chain, read_key, root_store,
+    CertInfo, NODE_URI, node_names, provider, read_chain, read_key, root_store,
 };
-use super::verify::NodesOnly;
-use super::{TrustError, tls_errors, too_open};
+use super::verify::NodeVerifier;
+use super::{CredentialError, permission_warning, tls_errors};
 use crate::clock;
 use crate::ident::NodeName;
 
 /// The files with a node's certificates and keys.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct TlsFiles {
-    /// The CA of all nodes. The file may hold several CAs, while a new one replaces the old one.
+    /// The cluster's CA certificate. The file may hold several during a CA rotation.
     pub ca: PathBuf,
     /// This node's certificate, followed by any intermediate certificates up to the CA.
     pub cert: PathBuf,
@@ -43,37 +42,37 @@ impl TlsFiles {
     }
 }
 
-/// A node's certificates. Cheap to clone. A refresh updates all clones.
+/// A node's TLS configurations. Cheap to clone. A reload updates all clones.
 #[derive(Clone)]
 pub struct Tls {
     node: NodeName,
     files: Arc<TlsFiles>,
-    current: Arc<RwLock<Arc<Loaded>>>,
-    /// Digest of the last files that could not be used, and how many times in a row they were seen.
-    refused: Arc<Mutex<([u8; 32], u32)>>,
+    current: Arc<RwLock<Arc<TlsConfigs>>>,
+    /// Digest of the last invalid files, and the number of consecutive reloads that saw it.
+    rejected: Arc<Mutex<([u8; 32], u32)>>,
 }
 
-struct Loaded {
+struct TlsConfigs {
     digest: [u8; 32],
     peer_server: Arc<ServerConfig>,
     peer_client: Arc<ClientConfig>,
     client_server: Arc<ServerConfig>,
     /// Certificates with their names for warnings. The node's own certificate comes first.
-    facts: Vec<(String, Facts)>,
+    certs: Vec<(String, CertInfo)>,
     expiries: Vec<(&'static str, SystemTime)>,
     warnings: Vec<String>,
 }
 
-/// The result of [`Tls::refresh`].
+/// The result of [`Tls::reload`].
 #[derive(Debug)]
-pub enum Refreshed {
-    /// Nothing new to report. The same certificates stay in use.
-    Same,
-    /// New files were read and are in use. Contains the facts of the node's new certificate.
-    Renewed(Box<Facts>),
-    /// The new files cannot be used, and did not change between two calls; the old certificates
-    /// stay in use. Returned only once for the same files.
-    Refused(TrustError),
+pub enum ReloadOutcome {
+    /// The current certificates stay in use.
+    Unchanged,
+    /// The new files are in use. Contains the node's new certificate.
+    Renewed(Box<CertInfo>),
+    /// The same files were invalid twice in a row; the old certificates stay in use. Returned once
+    /// per set of files.
+    Rejected(CredentialError),
 }
 
 impl Tls {
@@ -83,17 +82,17 @@ impl Tls {
     /// A file cannot be read, key and certificate do not match, or the certificate belongs to
     /// another node or CA. An expired certificate only causes a warning, because it can be replaced
     /// while the node runs.
-    pub fn read(node: NodeName, files: TlsFiles) -> Result<Self, TrustError> {
+    pub fn read(node: NodeName, files: TlsFiles) -> Result<Self, CredentialError> {
         let loaded = load(&node, &files)?;
         Ok(Self {
             node,
             files: Arc::new(files),
             current: Arc::new(RwLock::new(Arc::new(loaded))),
-            refused: Arc::default(),
+            rejected: Arc::default(),
         })
     }
 
-    fn current(&self) -> Arc<Loaded> {
+    fn current(&self) -> Arc<TlsConfigs> {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -102,8 +101,8 @@ impl Tls {
         Arc::clone(&self.current().peer_server)
     }
 
-    /// Returns the configuration for connections to other nodes. It accepts any node: check with
-    /// [`Tls::names`] which one answered.
+    /// Returns the configuration for outgoing peer connections. It accepts any node, so verify the
+    /// name with [`Tls::names`].
     pub fn peer_client(&self) -> Arc<ClientConfig> {
         Arc::clone(&self.current().peer_client)
     }
@@ -113,7 +112,7 @@ impl Tls {
         Arc::clone(&self.current().client_server)
     }
 
-    /// Returns the nodes that the first certificate of a chain names.
+    /// Returns the node names in a chain's leaf certificate.
     pub fn names(chain: Option<&[CertificateDer<'_>]>) -> Arc<[NodeName]> {
         chain.and_then(|chain| chain.first()).map_or_else(Vec::new, node_names).into()
     }
@@ -122,7 +121,7 @@ impl Tls {
     /// expire soon.
     pub fn warnings(&self) -> Vec<String> {
         let current = self.current();
-        let expiring = current.facts.iter().filter_map(|(what, facts)| facts.warning(what));
+        let expiring = current.certs.iter().filter_map(|(what, info)| info.warning(what));
         current.warnings.iter().cloned().chain(expiring).collect()
     }
 
@@ -134,31 +133,30 @@ impl Tls {
 
     /// Reads the files again if they have changed. Blocks on the disk, so do not call it on an
     /// async thread.
-    pub fn refresh(&self) -> Refreshed {
-        // Compare the contents: modification times are coarse, and copied files may keep the old
-        // ones.
+    pub fn reload(&self) -> ReloadOutcome {
+        // Compare contents, because modification times are coarse and may survive a copy.
         match digest(&self.files) {
-            Ok(digest) if digest == self.current().digest => Refreshed::Same,
+            Ok(digest) if digest == self.current().digest => ReloadOutcome::Unchanged,
             Ok(digest) => match load(&self.node, &self.files) {
                 Ok(loaded) => {
-                    let (_, facts) = loaded.facts[0].clone();
+                    let (_, info) = loaded.certs[0].clone();
                     let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
                     *current = Arc::new(loaded);
-                    Refreshed::Renewed(Box::new(facts))
+                    ReloadOutcome::Renewed(Box::new(info))
                 }
-                Err(error) => self.refuse(digest, error),
+                Err(error) => self.reject(digest, error),
             },
-            Err(error) => self.refuse([0; 32], error),
+            Err(error) => self.reject([0; 32], error),
         }
     }
 
-    fn refuse(&self, digest: [u8; 32], error: TrustError) -> Refreshed {
-        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
-        let (last, seen) = *refused;
-        *refused = (digest, if digest == last { seen.saturating_add(1) } else { 1 });
+    fn reject(&self, digest: [u8; 32], error: CredentialError) -> ReloadOutcome {
+        let mut rejected = self.rejected.lock().unwrap_or_else(PoisonError::into_inner);
+        let (last, count) = *rejected;
+        *rejected = (digest, if digest == last { count.saturating_add(1) } else { 1 });
         // An operator replaces key and certificate one after the other, so the first failure may be
         // temporary.
-        if refused.1 == 2 { Refreshed::Refused(error) } else { Refreshed::Same }
+        if rejected.1 == 2 { ReloadOutcome::Rejected(error) } else { ReloadOutcome::Unchanged }
     }
 }
 
@@ -171,10 +169,10 @@ impl std::fmt::Debug for Tls {
 fn server_builder() -> ConfigBuilder<ServerConfig, rustls::WantsVerifier> {
     ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&version::TLS13])
-        .expect("ring has ciphers of TLS 1.3")
+        .expect("ring supports TLS 1.3")
 }
 
-fn digest(files: &TlsFiles) -> Result<[u8; 32], TrustError> {
+fn digest(files: &TlsFiles) -> Result<[u8; 32], CredentialError> {
     let mut digest = Sha256::new();
     for file in files.all() {
         digest.update(Sha256::digest(super::read(file)?.as_slice()));
@@ -182,36 +180,37 @@ fn digest(files: &TlsFiles) -> Result<[u8; 32], TrustError> {
     Ok(digest.finalize().into())
 }
 
-fn load(node: &NodeName, files: &TlsFiles) -> Result<Loaded, TrustError> {
-    // Take the digest first: if a file changes while we read, the next refresh notices it.
+fn load(node: &NodeName, files: &TlsFiles) -> Result<TlsConfigs, CredentialError> {
+    // Hash first, so that the next reload detects a concurrent change.
     let digest = digest(files)?;
     let ca = read_chain(&files.ca)?;
     let roots = root_store(&files.ca, &ca)?;
     let chain = read_chain(&files.cert)?;
-    let mut warnings: Vec<String> = too_open(&files.key).into_iter().collect();
-    let nodes = check_own(node, files, roots, &chain)?;
-    let fact = |what: String, certificate: &CertificateDer<'_>, file: &Path| {
-        let facts = Facts::of(certificate).map_err(|cause| TrustError::unusable(file, cause))?;
-        Ok::<_, TrustError>((what, facts))
+    let mut warnings: Vec<String> = permission_warning(&files.key).into_iter().collect();
+    let verifier = verify_own_chain(node, files, roots, &chain)?;
+    let describe = |what: String, certificate: &CertificateDer<'_>, file: &Path| {
+        let info = CertInfo::from_der(certificate)
+            .map_err(|cause| CredentialError::unusable(file, cause))?;
+        Ok::<_, CredentialError>((what, info))
     };
-    let mut facts = vec![fact(format!("{node}'s certificate"), &chain[0], &files.cert)?];
+    let mut certs = vec![describe(format!("{node}'s certificate"), &chain[0], &files.cert)?];
     for certificate in &ca {
-        facts.push(fact("the CA's certificate".to_owned(), certificate, &files.ca)?);
+        certs.push(describe("the CA's certificate".to_owned(), certificate, &files.ca)?);
     }
     let expiry = |label, chain: &[CertificateDer<'_>]| {
-        let all = chain.iter().filter_map(|certificate| Facts::of(certificate).ok());
-        all.map(|facts| (label, facts.not_after)).min()
+        let all = chain.iter().filter_map(|certificate| CertInfo::from_der(certificate).ok());
+        all.map(|info| (label, info.not_after)).min()
     };
     let mut expiries: Vec<_> =
         expiry("node", &chain).into_iter().chain(expiry("ca", &ca)).collect();
-    let (peer_server, peer_client) = peer_configs(files, nodes, &chain)?;
+    let (peer_server, peer_client) = peer_configs(files, verifier, &chain)?;
     let (client_chain, key_file) = match &files.client {
         None => (chain, &files.key),
         Some((cert, key)) => {
             let chain = read_chain(cert)?;
-            facts.push(fact(format!("{node}'s certificate for clients"), &chain[0], cert)?);
+            certs.push(describe(format!("{node}'s certificate for clients"), &chain[0], cert)?);
             expiries.extend(expiry("client", &chain));
-            warnings.extend(too_open(key));
+            warnings.extend(permission_warning(key));
             (chain, key)
         }
     };
@@ -219,43 +218,43 @@ fn load(node: &NodeName, files: &TlsFiles) -> Result<Loaded, TrustError> {
     let config = server_builder().with_no_client_auth().with_single_cert(client_chain, key);
     let mut client_server = config.map_err(|error| mismatch(key_file, &error))?;
     client_server.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(Loaded {
+    Ok(TlsConfigs {
         digest,
         peer_server: Arc::new(peer_server),
         peer_client: Arc::new(peer_client),
         client_server: Arc::new(client_server),
-        facts,
+        certs,
         expiries,
         warnings,
     })
 }
 
 /// Checks that other nodes will accept `chain`. Returns the verifier for their certificates.
-fn check_own(
+fn verify_own_chain(
     node: &NodeName,
     files: &TlsFiles,
     roots: RootCertStore,
     chain: &[CertificateDer<'static>],
-) -> Result<Arc<NodesOnly>, TrustError> {
-    let unusable = |cause: String| TrustError::unusable(&files.cert, cause);
+) -> Result<Arc<NodeVerifier>, CredentialError> {
+    let unusable = |cause: String| CredentialError::unusable(&files.cert, cause);
 
     let names = node_names(&chain[0]);
     if !names.contains(node) {
-        let of = names.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ");
-        let of = if of.is_empty() { "no node".to_owned() } else { format!("node {of}") };
+        let owner = names.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ");
+        let owner = if owner.is_empty() { "no node".to_owned() } else { format!("node {owner}") };
         return Err(unusable(format!(
-            "this certificate names {of}, and this node is {node}: make one by `stegcluster certs \
-             node {node}`, or have your CA put the URI {NODE_URI}{node} into it"
+            "this certificate names {owner}, and this node is {node}: run `stegcluster certs node \
+             {node}`, or have your CA add the URI {NODE_URI}{node}"
         )));
     }
     let now = UnixTime::since_unix_epoch(std::time::Duration::from_millis(clock::unix_ms()));
-    let nodes = NodesOnly::new(Arc::new(roots));
-    let nodes = nodes.map_err(|cause| TrustError::unusable(&files.ca, cause))?;
-    let as_server = nodes.check_server(&chain[0], &chain[1..], now);
-    let as_client = || nodes.verify_client_cert(&chain[0], &chain[1..], now);
+    let verifier = NodeVerifier::new(Arc::new(roots));
+    let verifier = verifier.map_err(|cause| CredentialError::unusable(&files.ca, cause))?;
+    let as_server = verifier.check_server(&chain[0], &chain[1..], now);
+    let as_client = || verifier.verify_client_cert(&chain[0], &chain[1..], now);
     match as_server.and_then(|()| as_client()) {
         Ok(_) => {}
-        // `Tls::warnings` reports these, and a new file fixes them.
+        // Validity-period errors are not fatal: `Tls::warnings` reports them.
         Err(rustls::Error::InvalidCertificate(
             CertificateError::Expired
             | CertificateError::ExpiredContext { .. }
@@ -263,30 +262,30 @@ fn check_own(
             | CertificateError::NotValidYetContext { .. },
         )) => {}
         Err(error) => {
-            let said = tls_errors::tls_error(&error).replacen("its certificate is", "this is", 1);
-            return Err(unusable(format!("{said} ({})", files.ca.display())));
+            let reason = tls_errors::describe(&error).replacen("its certificate is", "this is", 1);
+            return Err(unusable(format!("{reason} ({})", files.ca.display())));
         }
     }
-    Ok(Arc::new(nodes))
+    Ok(Arc::new(verifier))
 }
 
 fn peer_configs(
     files: &TlsFiles,
-    nodes: Arc<NodesOnly>,
+    verifier: Arc<NodeVerifier>,
     chain: &[CertificateDer<'static>],
-) -> Result<(ServerConfig, ClientConfig), TrustError> {
+) -> Result<(ServerConfig, ClientConfig), CredentialError> {
     let key = read_key(&files.key)?;
     let mut server = server_builder()
-        .with_client_cert_verifier(nodes.clone())
+        .with_client_cert_verifier(verifier.clone())
         .with_single_cert(chain.to_vec(), key.clone_key())
         .map_err(|error| mismatch(&files.key, &error))?;
     server.session_storage = Arc::new(NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
     let mut client = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&version::TLS13])
-        .expect("ring has ciphers of TLS 1.3")
+        .expect("ring supports TLS 1.3")
         .dangerous()
-        .with_custom_certificate_verifier(nodes)
+        .with_custom_certificate_verifier(verifier)
         .with_client_auth_cert(chain.to_vec(), key)
         .map_err(|error| mismatch(&files.key, &error))?;
     client.resumption = Resumption::disabled();
@@ -295,12 +294,12 @@ fn peer_configs(
     Ok((server, client))
 }
 
-fn mismatch(key: &Path, error: &rustls::Error) -> TrustError {
+fn mismatch(key: &Path, error: &rustls::Error) -> CredentialError {
     let cause = match error {
         rustls::Error::InconsistentKeys(_) => {
             "this key does not belong to its certificate".to_owned()
         }
         other => other.to_string(),
     };
-    TrustError::unusable(key, cause)
+    CredentialError::unusable(key, cause)
 }

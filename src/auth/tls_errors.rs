@@ -1,5 +1,5 @@
-//! Explains failed TLS handshakes to operators, and what to do. Callers put the name of the other
-//! side before the text, as in `10.0.0.2:5002: its certificate ...`.
+//! Readable messages for failed TLS handshakes. Callers prefix the peer's address, as in
+//! `10.0.0.2:5002: its certificate ...`.
 
 use std::error::Error as StdError;
 
@@ -7,12 +7,12 @@ use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerInco
 
 /// Searches `error` and its causes for a TLS error, and explains it. Returns `None` if there is
 /// none.
-pub fn of(error: &(dyn StdError + 'static)) -> Option<String> {
-    find(error).map(tls_error)
+pub fn explain(error: &(dyn StdError + 'static)) -> Option<String> {
+    find(error).map(describe)
 }
 
-/// Returns true if the other side closed the connection because we showed no certificate. In TLS
-/// 1.3, a client learns this only after the handshake.
+/// Returns true if the server required a client certificate and got none. In TLS 1.3, the client
+/// learns this only after the handshake.
 pub fn is_certificate_missing(error: &(dyn StdError + 'static)) -> bool {
     matches!(find(error), Some(Error::AlertReceived(AlertDescription::CertificateRequired)))
 }
@@ -21,19 +21,19 @@ fn find<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Error> {
     if let Some(tls) = error.downcast_ref() {
         return Some(tls);
     }
-    // `source()` of an `io::Error` skips the error that it wraps, so look at that first.
+    // `io::Error::source` skips the wrapped error, so check `get_ref` first.
     match error.downcast_ref().and_then(std::io::Error::get_ref) {
         Some(inner) => find(inner),
         None => find(error.source()?),
     }
 }
 
-/// Explains `error` in a few words.
-pub fn tls_error(error: &Error) -> String {
+/// Returns a short description of `error`.
+pub fn describe(error: &Error) -> String {
     match error {
-        Error::InvalidCertificate(wrong) => certificate(wrong),
-        Error::AlertReceived(alert) => alert_words(*alert),
-        Error::NoCertificatesPresented => "it showed no certificate".into(),
+        Error::InvalidCertificate(error) => describe_certificate(error),
+        Error::AlertReceived(alert) => describe_alert(*alert),
+        Error::NoCertificatesPresented => "it sent no certificate".into(),
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => "it does not speak TLS".into(),
         Error::PeerIncompatible(
             PeerIncompatible::SupportedVersionsExtensionRequired
@@ -45,10 +45,10 @@ pub fn tls_error(error: &Error) -> String {
     }
 }
 
-fn certificate(wrong: &CertificateError) -> String {
-    match wrong {
+fn describe_certificate(error: &CertificateError) -> String {
+    match error {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "its certificate is not of the CA that is trusted here".into()
+            "its certificate is not issued by a trusted CA".into()
         }
         CertificateError::ExpiredContext { not_after, .. } => {
             format!("its certificate expired on {}", date(not_after.as_secs()))
@@ -91,22 +91,20 @@ fn date(unix_seconds: u64) -> String {
     humantime::format_rfc3339_seconds(at).to_string()
 }
 
-/// Explains why the other side refused us.
-fn alert_words(alert: AlertDescription) -> String {
+/// Describes a TLS alert from the peer.
+fn describe_alert(alert: AlertDescription) -> String {
     match alert {
         AlertDescription::UnknownCA => "it does not know the CA of our certificate".into(),
-        AlertDescription::CertificateExpired => "it says that our certificate has expired".into(),
-        AlertDescription::CertificateRequired => {
-            "it asks for a node's certificate, and we showed none".into()
+        AlertDescription::CertificateExpired => {
+            "it reports that our certificate has expired".into()
         }
+        AlertDescription::CertificateRequired => "it requires a node certificate".into(),
         AlertDescription::BadCertificate
         | AlertDescription::CertificateUnknown
         | AlertDescription::UnsupportedCertificate
         | AlertDescription::AccessDenied => "it does not accept our certificate".into(),
         AlertDescription::ProtocolVersion => "it does not speak TLS 1.3".into(),
-        AlertDescription::HandshakeFailure => {
-            "it accepts none of the encryption methods of this node".into()
-        }
+        AlertDescription::HandshakeFailure => "it supports none of our cipher suites".into(),
         other => format!("it ended the TLS handshake ({other:?})"),
     }
 }
@@ -119,9 +117,9 @@ mod tests {
     fn tls_error_is_found_inside_other_errors() {
         let inner = Error::InvalidCertificate(CertificateError::UnknownIssuer);
         let io = std::io::Error::new(std::io::ErrorKind::InvalidData, inner);
-        let words = of(&std::io::Error::other(io)).unwrap();
-        assert_eq!(words, "its certificate is not of the CA that is trusted here");
-        assert_eq!(of(&std::io::Error::other("else")), None);
+        let message = explain(&std::io::Error::other(io)).unwrap();
+        assert_eq!(message, "its certificate is not issued by a trusted CA");
+        assert_eq!(explain(&std::io::Error::other("else")), None);
     }
 
     #[test]

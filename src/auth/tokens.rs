@@ -1,5 +1,5 @@
-//! Parses the operator's file of tokens. Each line is `ROLE NAME TOKEN`; lines that begin with `#`
-//! are comments.
+//! Parses the operator's tokens file. Each line is `ROLE NAME TOKEN`; lines that begin with `#` are
+//! comments.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -20,7 +20,7 @@ pub enum Role {
     Read,
     /// Embed and extract.
     Embed,
-    /// Inject failures, change members, run a load.
+    /// Inject faults, change the membership, and generate load.
     Admin,
 }
 
@@ -28,13 +28,13 @@ display_as_json!(Role);
 
 /// The role and the name of a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Holder {
+pub struct Principal {
     pub role: Role,
-    /// `None` for the node's own token.
+    /// `None` for the local token.
     pub name: Option<TokenName>,
 }
 
-/// Why a file of tokens cannot be used. The messages never contain a token.
+/// Why a tokens file cannot be used. The messages never contain a token.
 #[derive(Debug, thiserror::Error)]
 pub enum TokensError {
     #[error(transparent)]
@@ -47,30 +47,29 @@ pub enum TokensError {
     Empty,
     #[error("line {line}: write ROLE NAME TOKEN, with spaces between")]
     Malformed { line: usize },
-    #[error("line {line}: the role is none of read, embed, admin")]
-    NoSuchRole { line: usize },
+    #[error("line {line}: the role must be read, embed or admin")]
+    UnknownRole { line: usize },
     #[error(
         "line {line}: a token has {TOKEN_BYTES_MIN} to {TOKEN_BYTES_MAX} letters, digits and \
          -._~+/= (RFC 6750); openssl rand -hex 32 makes one"
     )]
-    NoToken { line: usize },
+    InvalidToken { line: usize },
     #[error("line {line}: a name has 1 to 64 letters, digits and -_.")]
-    NoName { line: usize },
+    InvalidName { line: usize },
     #[error("line {line}: this name or this token was given before")]
-    Twice { line: usize },
+    Duplicate { line: usize },
 }
 
 /// The digest of each token, with the token's role and name.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Tokens {
-    entries: Vec<([u8; 32], Holder)>,
+pub(super) struct TokenTable {
+    entries: Vec<([u8; 32], Principal)>,
 }
 
-impl Tokens {
-    /// Returns the role and name of the token with this digest. Compares with every token, each in
-    /// constant time, so that the time does not reveal how close a guess was. Digests are compared
-    /// because an attacker cannot choose their bytes.
-    pub fn holder_of(&self, digest: &[u8; 32]) -> Option<&Holder> {
+impl TokenTable {
+    /// Returns the principal for a token's SHA-256 digest. Compares every entry in constant time,
+    /// to prevent timing attacks.
+    pub fn authenticate(&self, digest: &[u8; 32]) -> Option<&Principal> {
         let mut found = u32::MAX;
         for (number, (known, _)) in (0..).zip(&self.entries) {
             found.conditional_assign(&number, known.ct_eq(digest));
@@ -79,7 +78,7 @@ impl Tokens {
     }
 }
 
-impl FromStr for Tokens {
+impl FromStr for TokenTable {
     type Err = TokensError;
 
     fn from_str(text: &str) -> Result<Self, TokensError> {
@@ -98,23 +97,23 @@ impl FromStr for Tokens {
                 "read" => Role::Read,
                 "embed" => Role::Embed,
                 "admin" => Role::Admin,
-                _ => return Err(TokensError::NoSuchRole { line }),
+                _ => return Err(TokensError::UnknownRole { line }),
             };
             if !is_token(token) {
-                return Err(TokensError::NoToken { line });
+                return Err(TokensError::InvalidToken { line });
             }
             let digest: [u8; 32] = Sha256::digest(token.as_bytes()).into();
             let known = tokens.entries.iter().any(|(known, _)| *known == digest);
-            let name: TokenName = name.parse().map_err(|_| TokensError::NoName { line })?;
+            let name: TokenName = name.parse().map_err(|_| TokensError::InvalidName { line })?;
             if !names.insert(name.clone()) || known {
-                return Err(TokensError::Twice { line });
+                return Err(TokensError::Duplicate { line });
             }
             if tokens.entries.len() == TOKENS_MAX {
                 return Err(TokensError::TooMany);
             }
-            tokens.entries.push((digest, Holder { role, name: Some(name) }));
+            tokens.entries.push((digest, Principal { role, name: Some(name) }));
         }
-        // With an empty file every request would be refused, which no operator wants.
+        // An empty file would lock out every client.
         if tokens.entries.is_empty() { Err(TokensError::Empty) } else { Ok(tokens) }
     }
 }
@@ -133,14 +132,16 @@ mod tests {
     const A: &str = "aaaaaaaaaaaaaaaa";
     const B: &str = "bbbbbbbbbbbbbbbb";
 
-    fn role(tokens: &Tokens, token: &str) -> Option<Role> {
-        tokens.holder_of(&Sha256::digest(token.as_bytes()).into()).map(|holder| holder.role)
+    fn role(tokens: &TokenTable, token: &str) -> Option<Role> {
+        tokens
+            .authenticate(&Sha256::digest(token.as_bytes()).into())
+            .map(|principal| principal.role)
     }
 
     #[test]
     fn each_token_has_the_role_of_its_line() {
         let text = format!("# people\n\n read  monitor\t{A}\nadmin ops {B}  \n");
-        let tokens: Tokens = text.parse().unwrap();
+        let tokens: TokenTable = text.parse().unwrap();
         assert_eq!(role(&tokens, A), Some(Role::Read));
         assert_eq!(role(&tokens, B), Some(Role::Admin));
         for unknown in ["", "monitor", &A[1..], &format!("{A}a")] {
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named_by_line_and_never_show_a_token() {
+    fn errors_give_the_line_but_never_the_token() {
         for (text, expected) in [
             ("".to_owned(), "no token"),
             ("# nothing\n".to_owned(), "no token"),
@@ -164,12 +165,12 @@ mod tests {
             (format!("read a {A}\nread a {B}"), "line 2: this name or this token"),
             (format!("read a {A}\nadmin b {A}"), "line 2: this name or this token"),
         ] {
-            let error = text.parse::<Tokens>().unwrap_err().to_string();
+            let error = text.parse::<TokenTable>().unwrap_err().to_string();
             assert!(error.contains(expected), "{text:?}: {error}");
             assert!(!error.contains(A) && !error.contains("short"), "{error}");
         }
         let many: String =
             (0..=TOKENS_MAX).map(|number| format!("read n{number} {A}{number}\n")).collect();
-        assert!(matches!(many.parse::<Tokens>(), Err(TokensError::TooMany)));
+        assert!(matches!(many.parse::<TokenTable>(), Err(TokensError::TooMany)));
     }
 }

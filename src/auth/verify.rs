@@ -2,7 +2,7 @@
 //!
 //! A node's certificate contains the node's name as a URI, `stegcluster://node/NAME`, among its
 //! subject alternative names (RFC 5280 section 4.2.1.6). A host name would not be enough: the same
-//! CA may issue a certificate for host `n1` to a web server or a client, and these are no nodes.
+//! CA may issue a certificate for host `n1` to a web server or a client, which are not nodes.
 //! Also, nodes may move to other hosts, but keep their names.
 
 use std::sync::Arc;
@@ -21,33 +21,34 @@ use super::certificates::{node_names, provider};
 
 /// The certificate is valid, but does not belong to a node.
 #[derive(Debug, thiserror::Error)]
-#[error("the certificate names no node of stegcluster (stegcluster://node/NAME)")]
-struct NotANode;
+#[error("the certificate names no node (stegcluster://node/NAME)")]
+struct MissingNodeName;
 
-fn must_be_a_node(certificate: &CertificateDer<'_>) -> Result<(), Error> {
+fn require_node_name(certificate: &CertificateDer<'_>) -> Result<(), Error> {
     if node_names(certificate).is_empty() {
-        let other = OtherError(Arc::new(NotANode));
+        let other = OtherError(Arc::new(MissingNodeName));
         return Err(Error::InvalidCertificate(CertificateError::Other(other)));
     }
     Ok(())
 }
 
-/// Accepts only nodes with a certificate of our CA, on both sides of a connection. The caller must
-/// also check which node answered, because only the caller knows which one it wanted.
+/// Accepts any node certificate from the cluster's CA, as client or server. The caller must check
+/// that the name is the expected one.
 #[derive(Debug)]
-pub(super) struct NodesOnly {
+pub(super) struct NodeVerifier {
     roots: Arc<RootCertStore>,
     /// Checks the certificates of clients, and the signatures of both sides.
     clients: Arc<dyn ClientCertVerifier>,
 }
 
-impl NodesOnly {
+impl NodeVerifier {
+    /// Creates a verifier that trusts `roots`.
     pub fn new(roots: Arc<RootCertStore>) -> Result<Self, String> {
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider());
         Ok(Self { roots, clients: clients.build().map_err(|error| error.to_string())? })
     }
 
-    /// Checks the certificate that a server showed.
+    /// Verifies a server's certificate chain.
     ///
     /// # Errors
     /// The certificate does not belong to a node, is not issued by our CA, or is not valid at
@@ -62,11 +63,11 @@ impl NodesOnly {
         let algorithms = provider().signature_verification_algorithms.all;
         let roots = &self.roots;
         verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms)?;
-        must_be_a_node(end_entity)
+        require_node_name(end_entity)
     }
 }
 
-/// The methods that the verifiers of clients and of servers have in common.
+/// The methods that the client and server verifiers share.
 macro_rules! signature_checks {
     () => {
         fn verify_tls12_signature(
@@ -93,7 +94,7 @@ macro_rules! signature_checks {
     };
 }
 
-impl ClientCertVerifier for NodesOnly {
+impl ClientCertVerifier for NodeVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.clients.root_hint_subjects()
     }
@@ -105,13 +106,13 @@ impl ClientCertVerifier for NodesOnly {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.clients.verify_client_cert(end_entity, intermediates, now)?;
-        must_be_a_node(end_entity).map(|()| verified)
+        require_node_name(end_entity).map(|()| verified)
     }
 
     signature_checks!();
 }
 
-impl ServerCertVerifier for NodesOnly {
+impl ServerCertVerifier for NodeVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

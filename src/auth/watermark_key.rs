@@ -1,7 +1,7 @@
-//! The key of the cluster's invisible marks, and its encrypted form in backups.
+//! The cluster's watermark key, and its encrypted form in backups.
 //!
-//! The ledger contains the key, so every member has it. A backup leaves the cluster, so there the
-//! key is encrypted with the cluster's secret.
+//! The key is stored in the ledger, so every member has it. Backups encrypt it with the cluster
+//! secret.
 
 use std::fmt;
 
@@ -17,48 +17,50 @@ use crate::clock;
 
 const KEY_BYTES: usize = 32;
 const NONCE_BYTES: usize = 24;
-const SEALED_FOR: &[u8] = b"stegcluster backup mark key";
+const KDF_LABEL: &[u8] = b"stegcluster backup mark key";
 
-/// The key of invisible marks. Anybody who has it can find, remove and forge the cluster's marks.
+/// A 32-byte key. Its holder can detect, remove and forge the cluster's watermarks.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct MarkKey([u8; KEY_BYTES]);
+pub struct WatermarkKey([u8; KEY_BYTES]);
 
-/// A text that is not a mark key.
+/// A string is not a valid watermark key.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
-#[error("a mark key is {KEY_BYTES} bytes in base64")]
-pub struct MarkKeyError;
+#[error("a watermark key is {KEY_BYTES} bytes in base64")]
+pub struct WatermarkKeyError;
 
-impl fmt::Debug for MarkKey {
+impl fmt::Debug for WatermarkKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("MarkKey([hidden])")
+        f.write_str("WatermarkKey([hidden])")
     }
 }
 
-impl Drop for MarkKey {
+impl Drop for WatermarkKey {
     fn drop(&mut self) {
         self.0.zeroize();
     }
 }
 
-impl MarkKey {
-    pub fn fresh() -> Self {
+impl WatermarkKey {
+    /// Generates a key with 244 random bits.
+    pub fn generate() -> Self {
         let mut key = [0; KEY_BYTES];
         let (first, second) = key.split_at_mut(KEY_BYTES / 2);
-        first.copy_from_slice(clock::fresh_uuid().as_bytes());
-        second.copy_from_slice(clock::fresh_uuid().as_bytes());
+        first.copy_from_slice(clock::uuid_v4().as_bytes());
+        second.copy_from_slice(clock::uuid_v4().as_bytes());
         Self(key)
     }
 
+    /// Returns the raw key.
     pub fn as_bytes(&self) -> &[u8; KEY_BYTES] {
         &self.0
     }
 
-    /// Encrypts the key with `secret`, for a backup.
+    /// Encrypts the key with XChaCha20-Poly1305. Returns nonce, ciphertext and tag in base64.
     pub fn seal(&self, secret: &ClusterSecret) -> String {
         let mut sealed = Vec::with_capacity(NONCE_BYTES + KEY_BYTES + 16);
-        sealed.extend_from_slice(clock::fresh_uuid().as_bytes());
-        sealed.extend_from_slice(&clock::fresh_uuid().as_bytes()[..NONCE_BYTES - 16]);
+        sealed.extend_from_slice(clock::uuid_v4().as_bytes());
+        sealed.extend_from_slice(&clock::uuid_v4().as_bytes()[..NONCE_BYTES - 16]);
         let nonce = *XNonce::from_slice(&sealed);
         let mut text = Zeroizing::new(self.0);
         let tag = cipher(secret)
@@ -69,8 +71,7 @@ impl MarkKey {
         STANDARD.encode(&sealed)
     }
 
-    /// Decrypts the result of [`Self::seal`]. Returns `None` if `secret` is another one, or if the
-    /// text is damaged.
+    /// Decrypts the result of [`Self::seal`]. Returns `None` for a wrong secret or corrupt input.
     pub fn open(sealed: &str, secret: &ClusterSecret) -> Option<Self> {
         let sealed = STANDARD.decode(sealed).ok()?;
         let (nonce, rest) = sealed.split_at_checked(NONCE_BYTES)?;
@@ -85,23 +86,23 @@ impl MarkKey {
 }
 
 fn cipher(secret: &ClusterSecret) -> XChaCha20Poly1305 {
-    XChaCha20Poly1305::new(secret.derive(SEALED_FOR).as_slice().into())
+    XChaCha20Poly1305::new(secret.derive(KDF_LABEL).as_slice().into())
 }
 
-impl From<MarkKey> for String {
-    fn from(key: MarkKey) -> Self {
+impl From<WatermarkKey> for String {
+    fn from(key: WatermarkKey) -> Self {
         STANDARD.encode(key.0)
     }
 }
 
-impl TryFrom<String> for MarkKey {
-    type Error = MarkKeyError;
+impl TryFrom<String> for WatermarkKey {
+    type Error = WatermarkKeyError;
 
-    fn try_from(text: String) -> Result<Self, MarkKeyError> {
+    fn try_from(text: String) -> Result<Self, WatermarkKeyError> {
         let bytes = Zeroizing::new(
-            STANDARD.decode(Zeroizing::new(text).as_bytes()).map_err(|_| MarkKeyError)?,
+            STANDARD.decode(Zeroizing::new(text).as_bytes()).map_err(|_| WatermarkKeyError)?,
         );
-        bytes.as_slice().try_into().map(Self).map_err(|_| MarkKeyError)
+        bytes.as_slice().try_into().map(Self).map_err(|_| WatermarkKeyError)
     }
 }
 
@@ -111,13 +112,13 @@ mod tests {
 
     #[test]
     fn only_the_clusters_secret_opens_a_sealed_key() {
-        let secret = |text: &str| ClusterSecret::of(text.as_bytes()).unwrap();
+        let secret = |text: &str| ClusterSecret::from_bytes(text.as_bytes()).unwrap();
         let (ours, other) = (secret("the secret of this cluster"), secret("that of another one"));
-        let key = MarkKey::fresh();
+        let key = WatermarkKey::generate();
         let sealed = key.seal(&ours);
-        assert_eq!(MarkKey::open(&sealed, &ours), Some(key.clone()));
-        assert_eq!(MarkKey::open(&sealed, &other), None);
-        assert_eq!(MarkKey::open(&sealed[4..], &ours), None);
+        assert_eq!(WatermarkKey::open(&sealed, &ours), Some(key.clone()));
+        assert_eq!(WatermarkKey::open(&sealed, &other), None);
+        assert_eq!(WatermarkKey::open(&sealed[4..], &ours), None);
         assert!(!sealed.contains(&String::from(key)));
     }
 }

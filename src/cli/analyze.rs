@@ -1,5 +1,4 @@
-//! `stegcluster analyze`: searches pictures for hidden payloads, as a steganalyst would. Needs no
-//! server.
+//! `stegcluster analyze`: runs LSB steganalysis on local images.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -10,19 +9,18 @@ use super::{exit, files, output};
 use crate::api::analysis::{Analysis, Estimates, Verdict};
 use crate::steganalysis;
 
-/// Estimate how much is hidden in the lowest bits of pictures, as a steganalyst would
+/// Run steganalysis on images, and estimate their LSB payload
 ///
-/// Each picture is judged alone, without its cover and without a server. Four published methods
-/// estimate how many samples carry hidden bits: sample pairs, RS, weighted stego image (WS), and WS
-/// for a payload that begins in the first row. They find only payloads that replaced the lowest
-/// bits, not changes by plus or minus one. So "nothing found" does not prove that nothing is
-/// hidden.
+/// Needs neither the cover nor a server. Four published estimators compute the fraction of samples
+/// that carry payload bits: sample pairs, RS, weighted stego image (WS), and WS for a sequential
+/// payload. They detect LSB replacement but not LSB matching (changes by plus or minus one), so
+/// "nothing found" does not prove that an image is clean.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster analyze holiday.png
   stegcluster analyze --json *.png | jq '.[] | select(.estimates.verdict == \"found\").file'")]
 pub struct AnalyzeArgs {
-    /// The pictures: PNG, JPEG, WebP or BMP
+    /// The images: PNG, JPEG, WebP or BMP
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// Print JSON instead of a table, with the estimates of each colour channel
@@ -30,9 +28,8 @@ pub struct AnalyzeArgs {
     json: bool,
 }
 
-/// The result for one file.
 #[derive(Serialize)]
-struct Line {
+struct FileAnalysis {
     file: String,
     #[serde(flatten)]
     analysis: Analysis,
@@ -41,9 +38,9 @@ struct Line {
 /// Analyzes each file. Reports files that cannot be read, and continues with the others.
 ///
 /// # Errors
-/// The result cannot be expressed in JSON.
+/// The result cannot be serialized to JSON.
 pub fn run(args: &AnalyzeArgs) -> anyhow::Result<ExitCode> {
-    let mut lines = Vec::new();
+    let mut results = Vec::new();
     let mut code = exit::OK;
     for file in &args.files {
         match analyze(file) {
@@ -51,18 +48,18 @@ pub fn run(args: &AnalyzeArgs) -> anyhow::Result<ExitCode> {
                 if analysis.estimates.verdict == Verdict::Found && code == exit::OK {
                     code = exit::PAYLOAD_FOUND;
                 }
-                lines.push(Line { file: file.display().to_string(), analysis });
+                results.push(FileAnalysis { file: file.display().to_string(), analysis });
             }
             Err(error) => {
-                output::complain(&format!("{error:#}"));
+                output::error(&format!("{error:#}"));
                 code = exit::FAILED;
             }
         }
     }
     if args.json {
-        output::print(&output::json(&lines)?);
-    } else if !lines.is_empty() {
-        output::print(&table(&lines));
+        output::print(&output::json(&results)?);
+    } else if !results.is_empty() {
+        output::print(&table(&results));
     }
     Ok(ExitCode::from(code))
 }
@@ -73,21 +70,22 @@ fn analyze(file: &Path) -> anyhow::Result<Analysis> {
     steganalysis::analyze(&bytes).with_context(|| file.display().to_string())
 }
 
-/// The headings of the cells that [`estimates_row`] adds.
-pub(super) const ESTIMATES_HEAD: &[&str] = &["PAIRS", "RS", "WS", "FROM TOP", "READING"];
+/// Headers of the columns that [`estimates_row`] appends.
+pub(super) const ESTIMATES_HEADER: &[&str] = &["PAIRS", "RS", "WS", "FROM TOP", "VERDICT"];
 
-fn table(lines: &[Line]) -> String {
-    let head = [&["FILE", "SIZE", "SAMPLES"], ESTIMATES_HEAD].concat();
-    let rows: Vec<Vec<String>> = lines.iter().map(row).collect();
-    output::table(&head, &rows)
+fn table(results: &[FileAnalysis]) -> String {
+    let header = [&["FILE", "SIZE", "SAMPLES"], ESTIMATES_HEADER].concat();
+    let rows: Vec<Vec<String>> = results.iter().map(row).collect();
+    output::table(&header, &rows)
 }
 
-fn row(line: &Line) -> Vec<String> {
-    let Analysis { width, height, channels, bits_per_sample, was_jpeg, estimates } = &line.analysis;
+fn row(result: &FileAnalysis) -> Vec<String> {
+    let Analysis { width, height, channels, bits_per_sample, was_jpeg, estimates } =
+        &result.analysis;
     let colour = if *channels == 1 { "grey" } else { "RGB" };
     let origin = if *was_jpeg { ", was a JPEG" } else { "" };
     let cells = vec![
-        line.file.clone(),
+        result.file.clone(),
         format!("{width}x{height}"),
         format!("{colour} {bits_per_sample}-bit{origin}"),
     ];
@@ -101,23 +99,22 @@ pub(super) fn estimates_row(mut cells: Vec<String>, estimates: &Estimates) -> Ve
         percent(estimates.rs.rate),
         percent(estimates.ws.rate),
         percent(estimates.ws_from_top),
-        reading(estimates),
+        verdict(estimates),
     ]);
     cells
 }
 
-/// Explains the estimates in plain words.
-fn reading(estimates: &Estimates) -> String {
+fn verdict(estimates: &Estimates) -> String {
     match (estimates.verdict, estimates.likely_rate) {
         (Verdict::Found, Some(rate)) if rate == estimates.ws_from_top => {
-            format!("about {} of samples carry bits, from the top on", percent(rate))
+            format!("about {} of samples carry bits, starting at the top", percent(rate))
         }
         (Verdict::Found, rate) => {
             format!("about {} of samples carry bits", percent(rate.unwrap_or(estimates.ws.rate)))
         }
         (Verdict::Nothing, _) => "nothing found".to_owned(),
         (Verdict::Doubtful, _) => "doubtful: the estimates disagree".to_owned(),
-        (Verdict::Unreadable, _) => "too little to judge by".to_owned(),
+        (Verdict::Unreadable, _) => "too few usable samples".to_owned(),
     }
 }
 

@@ -7,13 +7,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::files::Unreadable;
+use super::files::ReadError;
 use super::servers::ServersArgs;
 use super::{exit, output};
 use crate::api::analysis::Quality;
-use crate::api::codec::{CapacityResponse, Format, WantedFormat};
+use crate::api::codec::{CapacityResponse, Format, OutputFormat};
 use crate::ident::RecordId;
-use crate::imaging::cache::Covers;
+use crate::imaging::cache::CoverCache;
 use crate::imaging::decode::CoverFile;
 use crate::imaging::metadata::Metadata;
 use crate::record::{Digest, Durability, Method};
@@ -21,108 +21,120 @@ use crate::steganalysis;
 use crate::stego::{self, Codec, EmbedParams, Passphrase, StegoError};
 use crate::tools::client::{Client, EmbedRequest};
 
-/// Flags that decide whether the cluster or this process does the work.
+/// Flags that select the [`Backend`].
 #[derive(Debug, Clone, clap::Args)]
-pub struct WorkerArgs {
+pub struct BackendArgs {
     #[command(flatten)]
     servers: ServersArgs,
-    /// Work in this process, without a server; nothing is entered in a ledger
+    /// Run locally without a server; nothing is recorded in the ledger
     #[arg(long)]
     offline: bool,
 }
 
-impl WorkerArgs {
-    /// Returns the worker that the flags ask for.
+impl BackendArgs {
+    /// Connects to the cluster, or creates a local codec for `--offline`.
     ///
     /// # Errors
-    /// Ctrl-C could not be caught, or the configuration file is wrong.
-    pub fn worker(&self) -> anyhow::Result<Worker> {
+    /// See [`ServersArgs::client`].
+    pub fn open(&self) -> anyhow::Result<Backend> {
         if self.offline {
             // Cache the cover, because several secrets may use the same one.
-            return Ok(Worker::Offline(Codec::new(Covers::new(COVERS_BYTES))));
+            return Ok(Backend::Offline(Codec::new(CoverCache::new(COVER_CACHE_BYTES))));
         }
-        Ok(Worker::Cluster(Box::new(self.servers.client_for_pictures()?)))
+        Ok(Backend::Cluster(Box::new(self.servers.image_client()?)))
     }
 }
 
-const COVERS_BYTES: u64 = 256 * 1024 * 1024;
+const COVER_CACHE_BYTES: u64 = 256 * 1024 * 1024;
 
-/// Timeout for asking a node whether it is the only one in its cluster.
-const STATUS_MAX: Duration = Duration::from_secs(1);
+/// Timeout of the status request that detects a single-node cluster.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Embeds and extracts, in the cluster or in this process.
-pub enum Worker {
+pub enum Backend {
     Cluster(Box<Client>),
     Offline(Codec),
 }
 
-/// A finished embed.
-pub struct Embedded {
-    pub picture: Vec<u8>,
+/// A stego image, and the details to print about it.
+pub struct EmbedOutput {
+    pub image: Vec<u8>,
     pub method: Method,
-    /// A sentence for the user, for example why the result is a PNG and not a JPEG.
+    /// A warning for the user, such as the reason for a fallback from JPEG to PNG.
     pub note: Option<String>,
-    /// A text for the user that names the record and the nodes that store it.
-    pub entered: String,
+    /// Describes the record's id and durability for the user.
+    pub record_note: String,
     pub quality: Option<Quality>,
-    /// The answer without the picture.
+    /// The response without the image, for `--json`.
     pub json: Value,
 }
 
 /// An extracted secret.
-pub struct Found {
+pub struct ExtractOutput {
     pub secret: Vec<u8>,
     pub mime: String,
-    /// The original name of the file. Do not trust it: a stranger may have chosen it.
+    /// The embedded file name. This is untrusted input.
     pub name: Option<String>,
     pub json: Value,
 }
 
-impl Worker {
-    /// Hides `request.secret` in a picture. The record's id is also the random seed, so that the
-    /// cluster and `--offline` make the same picture.
-    pub fn embed(&self, id: &RecordId, request: &EmbedRequest<'_>) -> anyhow::Result<Embedded> {
+impl Backend {
+    /// Embeds `request.secret` in the cover. `id` is also the random seed, so both backends produce
+    /// the same image.
+    ///
+    /// # Errors
+    /// The cover is invalid or too small, or the request failed.
+    pub fn embed(&self, id: &RecordId, request: &EmbedRequest<'_>) -> anyhow::Result<EmbedOutput> {
         let client = match self {
             Self::Cluster(client) => client,
-            Self::Offline(codec) => return offline(codec, id, request),
+            Self::Offline(codec) => return embed_offline(codec, id, request),
         };
-        let answered = client.embed(client.less_busy(0), id, request)?;
-        let asked = client.servers().nth(answered.server_index);
-        let mut answer = answered.value;
-        let picture = answer.stego_image_b64.take().context("the answer has no picture")?;
-        let (picture, json) = (decoded(&picture)?, serde_json::to_value(&answer)?);
-        Ok(Embedded {
-            picture,
-            method: answer.method,
-            note: answer.note,
-            entered: match answer.durability {
+        let reply = client.embed(client.pick_server(0), id, request)?;
+        let server = client.servers().nth(reply.server_index);
+        let mut response = reply.value;
+        let image = response.stego_image_b64.take().context("the response has no image")?;
+        let (image, json) = (decode_base64(&image)?, serde_json::to_value(&response)?);
+        Ok(EmbedOutput {
+            image,
+            method: response.method,
+            note: response.note,
+            record_note: match response.durability {
                 Durability::Quorum => {
-                    let status = client.status(asked, STATUS_MAX);
-                    let is_alone = status.is_ok_and(|status| status.nodes.len() == 1);
-                    let keeper = if is_alone { "the only node keeps" } else { "a quorum keeps" };
-                    format!("record {}, which {keeper}", answer.request_id)
+                    let status = client.status(server, STATUS_TIMEOUT);
+                    let is_single = status.is_ok_and(|status| status.nodes.len() == 1);
+                    let location = if is_single { "the only node" } else { "a quorum" };
+                    format!("record {}, stored on {location}", response.request_id)
                 }
                 Durability::Local => format!(
-                    "record {}, which only {} keeps until it reaches a quorum",
-                    answer.request_id, answer.node
+                    "record {}, stored only on {} until it reaches a quorum",
+                    response.request_id, response.node
                 ),
             },
-            quality: answer.quality,
+            quality: response.quality,
             json,
         })
     }
 
-    pub fn extract(&self, picture: &[u8], passphrase: Option<&str>) -> anyhow::Result<Found> {
+    /// Extracts the secret from the stego image file `image`.
+    ///
+    /// # Errors
+    /// The image has no payload for this passphrase, or the request failed.
+    pub fn extract(&self, image: &[u8], passphrase: Option<&str>) -> anyhow::Result<ExtractOutput> {
         let (secret, mime, name, id) = match self {
             Self::Cluster(client) => {
-                let answer = client.extract(client.less_busy(0), picture, passphrase)?.value;
-                let secret = decoded(&answer.recovered_b64)?;
-                (secret, answer.recovered_mime, answer.recovered_name, Some(answer.request_id))
+                let response = client.extract(client.pick_server(0), image, passphrase)?.value;
+                let secret = decode_base64(&response.recovered_b64)?;
+                (
+                    secret,
+                    response.recovered_mime,
+                    response.recovered_name,
+                    Some(response.request_id),
+                )
             }
             Self::Offline(codec) => {
-                let found = codec.extract(picture, sealed(passphrase)?.as_ref())?;
-                let mime = stego::sniff_mime(&found.bytes).to_owned();
-                (found.bytes, mime, found.name, None)
+                let secret = codec.extract(image, parse_passphrase(passphrase)?.as_ref())?;
+                let mime = stego::sniff_mime(&secret.bytes).to_owned();
+                (secret.bytes, mime, secret.name, None)
             }
         };
         let json = json!({
@@ -131,9 +143,13 @@ impl Worker {
             "recovered_mime": mime,
             "recovered_name": name,
         });
-        Ok(Found { secret, mime, name, json })
+        Ok(ExtractOutput { secret, mime, name, json })
     }
 
+    /// Returns the capacity of `cover`, or of the default cover, in bytes for each method.
+    ///
+    /// # Errors
+    /// The cover is invalid, or the request failed.
     pub fn capacity(
         &self,
         cover: Option<&[u8]>,
@@ -150,31 +166,35 @@ impl Worker {
 }
 
 /// Prints the error for `file`, and returns its exit code.
-pub fn complain(file: &str, error: &anyhow::Error) -> u8 {
-    if error.is::<Unreadable>() {
-        output::complain(&format!("{error:#}"));
+pub fn report_error(file: &str, error: &anyhow::Error) -> u8 {
+    if error.is::<ReadError>() {
+        output::error(&format!("{error:#}"));
     } else {
-        output::complain(&format!("{file}: {error:#}"));
+        output::error(&format!("{file}: {error:#}"));
     }
-    exit::of(error)
+    exit::from_error(error)
 }
 
-/// Decodes a file in a server's answer.
-pub fn decoded(base64: &str) -> anyhow::Result<Vec<u8>> {
-    STANDARD.decode(base64).context("the answer is not valid base64")
+/// Decodes a base64 field of a response.
+pub fn decode_base64(base64: &str) -> anyhow::Result<Vec<u8>> {
+    STANDARD.decode(base64).context("the response is not valid base64")
 }
 
-fn sealed(passphrase: Option<&str>) -> Result<Option<Passphrase>, StegoError> {
+fn parse_passphrase(passphrase: Option<&str>) -> Result<Option<Passphrase>, StegoError> {
     passphrase.map(|text| Passphrase::new(text.to_owned())).transpose()
 }
 
-fn offline(codec: &Codec, id: &RecordId, request: &EmbedRequest<'_>) -> anyhow::Result<Embedded> {
-    let passphrase = sealed(request.passphrase)?;
+fn embed_offline(
+    codec: &Codec,
+    id: &RecordId,
+    request: &EmbedRequest<'_>,
+) -> anyhow::Result<EmbedOutput> {
+    let passphrase = parse_passphrase(request.passphrase)?;
     let (mut method, mut bits) = (request.method, request.bits);
-    let own;
+    let builtin;
     let cover = match request.cover {
         Some(cover) => cover,
-        None if request.format == WantedFormat::Jpeg || method == Some(Method::Jpeg) => {
+        None if request.format == OutputFormat::Jpeg || method == Some(Method::Jpeg) => {
             return Err(StegoError::CoverNotJpeg.into());
         }
         None => {
@@ -182,42 +202,42 @@ fn offline(codec: &Codec, id: &RecordId, request: &EmbedRequest<'_>) -> anyhow::
             let encrypted = passphrase.is_some();
             let fit = stego::fit(cover, secret_bytes, request.name, method, bits, encrypted)?;
             (method, bits) = (Some(fit.method), Some(fit.bits));
-            own = match fit.doublings {
+            builtin = match fit.doublings {
                 0 => cover.into(),
-                doublings => stego::enlarged(cover, doublings)?,
+                doublings => stego::enlarge(cover, doublings)?,
             };
-            &own
+            &builtin
         }
     };
     let params = EmbedParams {
-        cover: CoverFile { bytes: cover, sha256: Digest::of(cover) },
+        cover: CoverFile { bytes: cover, sha256: Digest::sha256(cover) },
         secret: request.secret,
         passphrase: passphrase.as_ref(),
         method,
         format: request.format,
         bits,
         seed: id.as_str().as_bytes(),
-        metadata: Metadata::wanted(request.keep_metadata),
+        metadata: Metadata::from_keep(request.keep_metadata),
         is_common: request.cover.is_none(),
         name: request.name,
     };
-    let made = codec.embed(&params)?;
-    let picture = Vec::from(made.file);
-    let note = made.note.map(|note| note.to_string());
+    let embedded = codec.embed(&params)?;
+    let image = Vec::from(embedded.file);
+    let note = embedded.note.map(|note| note.to_string());
     let payload_bits = request.secret.len() as u64 * 8;
-    let report = || steganalysis::compare(cover, &picture, payload_bits);
+    let report = || steganalysis::compare(cover, &image, payload_bits);
     let quality = request.report.then(report).transpose()?;
     let json = json!({
         "request_id": null,
-        "method": made.method,
-        "cover_info": made.cover_info,
+        "method": embedded.method,
+        "cover_info": embedded.cover_info,
         "secret_size_bytes": request.secret.len(),
-        "format": Format::of(made.method),
+        "format": Format::for_method(embedded.method),
         "note": note,
-        "payload_size_bytes": picture.len(),
-        "sha256": Digest::of(&picture),
+        "payload_size_bytes": image.len(),
+        "sha256": Digest::sha256(&image),
         "quality": quality,
     });
-    let entered = "offline, so in no ledger".to_owned();
-    Ok(Embedded { picture, method: made.method, note, entered, quality, json })
+    let record_note = "offline, so not recorded".to_owned();
+    Ok(EmbedOutput { image, method: embedded.method, note, record_note, quality, json })
 }

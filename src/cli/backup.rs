@@ -1,5 +1,4 @@
-//! `stegcluster backup` writes the ledger to a file. `stegcluster restore` adds the records of such
-//! a file to a ledger. Both work while the cluster runs.
+//! `stegcluster backup` and `stegcluster restore`: online export and import of the ledger.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Seek as _};
@@ -12,18 +11,18 @@ use indicatif::ProgressBar;
 
 use super::servers::{ServersArgs, require_quorum};
 use super::{exit, files, output};
-use crate::api::cluster::{MarkKeysRequest, RestoreResponse};
+use crate::api::cluster::{RestoreResponse, WatermarkKeysRequest};
 use crate::api::codec::Consistency;
-use crate::auth::{ClusterSecret, MarkKey};
-use crate::consensus::ledger::backup::{self, Backup};
+use crate::auth::{ClusterSecret, WatermarkKey};
+use crate::consensus::ledger::backup::{self, BackupSummary};
 use crate::limits::RECORDS_PAGE_MAX;
 use crate::tools::client::ClientError;
 
-/// Write a copy of the whole ledger to a file
+/// Back up the ledger to a file
 ///
-/// The cluster keeps running. The backup contains every record that a quorum acknowledged before
-/// the backup began. The file ends with a checksum, which this command and restore both check. The
-/// backup contains no pictures and no secrets, because the ledger has none.
+/// The cluster stays online. The backup contains every record that was committed before the backup
+/// started. It ends with a checksum, which both backup and restore verify. Like the ledger, it
+/// contains no images or secrets.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster backup --out ledger.jsonl
@@ -37,16 +36,15 @@ pub struct BackupArgs {
     /// Overwrite an existing file
     #[arg(long, short)]
     force: bool,
-    /// Read from the first node that answers, even without a quorum
+    /// Allow a stale read from the first node that responds, even without a quorum
     #[arg(long)]
     stale: bool,
 }
 
-/// Add the records of a backup to the ledger of a running cluster
+/// Restore records from a backup into a running cluster
 ///
-/// Records that the ledger already has are not changed. So you can repeat the command safely, for
-/// instance after an interruption. The whole file is checked before the first record is added. Run
-/// it on the machine of one of the servers.
+/// Existing records are not changed, so it is safe to rerun the command after an interruption. The
+/// whole file is verified before the first record is added. Run this on the host of a member.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster verify ledger.jsonl
@@ -58,103 +56,103 @@ pub struct RestoreArgs {
     /// The file that stegcluster backup wrote
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// If another cluster wrote the backup: the secret of that cluster, from its cluster.secret or
-    /// its --secret-file. It decrypts the key of the marks
+    /// The secret of the cluster that wrote the backup (its cluster.secret or --secret-file).
+    /// Needed to decrypt the watermark key when restoring into a different cluster
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// Print JSON instead of a sentence
+    /// Print JSON instead of text
     #[arg(long)]
     json: bool,
 }
 
-/// How long a server may take to begin its answer, or to add a thousand records.
-const ATTEMPT_MAX: Duration = Duration::from_secs(60);
+/// Timeout for the start of the backup stream, and for restoring one page of records.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Writes a backup and checks it.
+/// Downloads a backup and verifies it.
 ///
 /// # Errors
 /// No server sent its whole ledger, or the file could not be written.
 pub fn run_backup(args: &BackupArgs) -> anyhow::Result<ExitCode> {
-    files::check_free(&args.out, args.force)?;
-    let (client, stop) = args.servers.client(ATTEMPT_MAX)?;
-    let client = client.with_attempt_max(ATTEMPT_MAX);
+    files::check_overwrite(&args.out, args.force)?;
+    let (client, stop) = args.servers.client(ATTEMPT_TIMEOUT)?;
+    let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     if !args.stale {
         require_quorum(client.servers(), &stop)?;
     }
-    let named = || format!("cannot write {}", args.out.display());
-    // Write to a temporary file first. The file gets its name when it is complete and checked.
-    let mut temporary = files::temporary_beside(&args.out, 0o600).with_context(named)?;
+    let context = || format!("cannot write {}", args.out.display());
+    // Write to a temporary file, and rename it only after verification.
+    let mut temporary = files::temp_sibling(&args.out, 0o600).with_context(context)?;
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
     let mut copied = Err(ClientError::Stopped);
     for server in client.servers().iter() {
-        temporary.as_file_mut().set_len(0).with_context(named)?;
-        temporary.rewind().with_context(named)?;
+        temporary.as_file_mut().set_len(0).with_context(context)?;
+        temporary.rewind().with_context(context)?;
         copied = client.ledger(server, consistency, &mut temporary);
         if !copied.as_ref().is_err_and(ClientError::is_retryable) {
             break;
         }
     }
     let bytes = copied?;
-    temporary.as_file().sync_all().with_context(named)?;
-    let mut reader = BufReader::new(temporary.reopen().with_context(named)?);
-    let Backup { head, mark_keys } = backup::read(&mut reader, &mut |_, _| Ok(()))
-        .map_err(|error| anyhow!("the backup is damaged: {error}"))?;
-    files::keep(temporary, &args.out, args.force).with_context(named)?;
+    temporary.as_file().sync_all().with_context(context)?;
+    let mut reader = BufReader::new(temporary.reopen().with_context(context)?);
+    let BackupSummary { head, watermark_keys } = backup::read(&mut reader, &mut |_, _| Ok(()))
+        .map_err(|error| anyhow!("the backup is corrupt: {error}"))?;
+    files::persist(temporary, &args.out, args.force).with_context(context)?;
     let (records, out) = (head.records, args.out.display());
     output::print(&format!(
         "{records} records, {bytes} bytes, written to {out}; head {}\n",
         head.hash
     ));
-    if mark_keys.contains(&None) {
-        output::complain(
-            &"the key of the marks was left out, because these nodes have no secret to seal it with; \
-              start them with --secret-file, or marks cannot be traced after a restore",
+    if watermark_keys.contains(&None) {
+        output::error(
+            &"the watermark key was omitted, because these nodes have no secret to seal it with; \
+              start them with --secret-file, or watermarks cannot be traced after a restore",
         );
-    } else if !mark_keys.is_empty() {
-        output::say(
-            "the backup contains the key of the marks, sealed with the cluster's secret; also keep \
-             a copy of that secret (cluster.secret in a data folder, or your --secret-file)",
+    } else if !watermark_keys.is_empty() {
+        output::eprint(
+            "the backup contains the watermark key, sealed with the cluster's secret; also keep \
+             a copy of that secret (cluster.secret in a data directory, or your --secret-file)",
         );
     }
     Ok(ExitCode::from(exit::OK))
 }
 
-/// Checks the whole file, then adds its records to the ledger.
+/// Verifies the backup, then adds its records to the ledger.
 ///
 /// # Errors
-/// The file could not be read or is damaged, or no server took the records.
+/// The file is unreadable or corrupt, or no server accepted the records.
 pub fn run_restore(args: &RestoreArgs) -> anyhow::Result<ExitCode> {
     let file = args.file.display();
-    let named = || format!("cannot read {file}");
-    let open = || File::open(&args.file).map(BufReader::new).with_context(named);
+    let context = || format!("cannot read {file}");
+    let open = || File::open(&args.file).map(BufReader::new).with_context(context);
     let backup = backup::read(&mut open()?, &mut |_, _| Ok(()))
         .map_err(|error| anyhow!("{file}: {error}"))?;
     let records = backup.head.records;
-    let mark_keys = opened(backup.mark_keys, args.secret_file.as_deref())?;
-    let (client, stop) = args.servers.admin_client(ATTEMPT_MAX)?;
+    let keys = open_keys(backup.watermark_keys, args.secret_file.as_deref())?;
+    let (client, stop) = args.servers.admin_client(ATTEMPT_TIMEOUT)?;
     require_quorum(client.servers(), &stop)?;
-    let client = client.with_attempt_max(ATTEMPT_MAX);
+    let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     // indicatif hides the bar if standard error is not a terminal.
     let bar = ProgressBar::new(records);
     let mut total = RestoreResponse::default();
-    // The first line describes the ledger. The records follow, a line each.
+    // Skip the header. Each following line is one record.
     let mut lines = open()?.split(b'\n').skip(1).take(records as usize);
     loop {
         let page: io::Result<Vec<Vec<u8>>> = lines.by_ref().take(RECORDS_PAGE_MAX).collect();
-        let page = page.with_context(named)?;
+        let page = page.with_context(context)?;
         if page.is_empty() {
             break;
         }
-        let again = || format!("{} records were added; repeat the command", total.added);
-        ensure!(!stop.is_tripped(), "interrupted: {}", again());
-        let answer = client.restore_records(page.join(&b'\n')).with_context(again)?;
-        total.added += answer.added;
-        total.present += answer.present;
-        total.conflicts.extend(answer.conflicts);
+        let retry_hint = || format!("{} records were added; repeat the command", total.added);
+        ensure!(!stop.is_triggered(), "interrupted: {}", retry_hint());
+        let response = client.restore_records(page.join(&b'\n')).with_context(retry_hint)?;
+        total.added += response.added;
+        total.present += response.present;
+        total.conflicts.extend(response.conflicts);
         bar.inc(page.len() as u64);
     }
     bar.finish_and_clear();
-    output::answer(args.json, &total, |total| {
+    output::emit(args.json, &total, |total| {
         format!(
             "{records} records: {} added, {} already there, {} different in the ledger\n",
             total.added,
@@ -163,35 +161,35 @@ pub fn run_restore(args: &RestoreArgs) -> anyhow::Result<ExitCode> {
         )
     })?;
     for id in &total.conflicts {
-        output::complain(&format!("the ledger has another record {id}, and keeps it"));
+        output::error(&format!("skipped record {id}: it conflicts with the ledger"));
     }
     let mut code = if total.conflicts.is_empty() { exit::OK } else { exit::FAILED };
-    if !mark_keys.sealed.is_empty() || !mark_keys.opened.is_empty() {
-        let restored = client.restore_mark_keys(&mark_keys);
+    if !keys.sealed.is_empty() || !keys.plain.is_empty() {
+        let restored = client.restore_watermark_keys(&keys);
         if let Err(error) = restored {
             code = exit::FAILED;
-            output::complain(&format!(
-                "the records are restored, but marks made before cannot be traced: {error}"
+            output::error(&format!(
+                "the records are restored, but earlier watermarks cannot be traced: {error}"
             ));
         }
     }
     Ok(ExitCode::from(code))
 }
 
-/// Decrypts the keys of a backup's marks with the secret in `secret_file`. Without that file,
-/// returns them encrypted, and the cluster decrypts them.
-fn opened(
+/// Decrypts a backup's watermark keys with the secret in `secret_file`. Without that file, returns
+/// the keys sealed, for the cluster to decrypt.
+fn open_keys(
     keys: Vec<Option<String>>,
     secret_file: Option<&Path>,
-) -> anyhow::Result<MarkKeysRequest> {
+) -> anyhow::Result<WatermarkKeysRequest> {
     let sealed: Vec<String> = keys.into_iter().flatten().collect();
     let Some(file) = secret_file else {
-        return Ok(MarkKeysRequest { sealed, opened: Vec::new() });
+        return Ok(WatermarkKeysRequest { sealed, plain: Vec::new() });
     };
     let secret = ClusterSecret::read_any(file)?;
-    let open = |sealed: &String| MarkKey::open(sealed, &secret).map(String::from);
+    let open = |sealed: &String| WatermarkKey::open(sealed, &secret).map(String::from);
     let opened: Option<Vec<String>> = sealed.iter().map(open).collect();
-    let wrong =
+    let context =
         || format!("{} is not the secret of the cluster that wrote the backup", file.display());
-    Ok(MarkKeysRequest { sealed: Vec::new(), opened: opened.with_context(wrong)? })
+    Ok(WatermarkKeysRequest { sealed: Vec::new(), plain: opened.with_context(context)? })
 }

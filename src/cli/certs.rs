@@ -1,4 +1,4 @@
-//! `stegcluster certs`: makes a CA and certificates, for operators who have no CA.
+//! `stegcluster certs`: creates a private CA and issues certificates.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -6,20 +6,19 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 
 use super::output;
-use crate::auth::certificates::{Facts, read_chain};
-use crate::auth::issue::{self, Authority, CA_CERT, CA_KEY, Issued, MakeError};
+use crate::auth::certificates::{CertInfo, read_chain};
+use crate::auth::issue::{self, CA_CERT, CA_KEY, CertAuthority, IssueError, IssuedCert};
 use crate::ident::NodeName;
 
-/// Default folder for the CA and the certificates.
-const FOLDER: &str = "certs";
-/// Ten years, because a new CA means a new file for every node and client.
+const DEFAULT_DIR: &str = "certs";
+/// Ten years, because rotating the CA affects every node and client.
 const CA_DAYS: u32 = 3650;
-/// Long, because operators renew certificates by hand. Nodes warn 30 days before the end.
+/// Node certificates are long-lived because renewal is manual. Nodes warn 30 days before expiry.
 const NODE_DAYS: u32 = 825;
 
-/// Make a CA, and certificates for nodes
+/// Create a CA and issue TLS certificates
 ///
-/// Use this for a cluster with TLS. Each node gets its own folder, which you copy to the node's
+/// Use this for a cluster with TLS. Each node gets its own directory, which you copy to the node's
 /// machine. Do not copy the CA's key: anybody who has it can add nodes. Existing files are never
 /// overwritten, and other users cannot read the keys.
 #[derive(Debug, clap::Args)]
@@ -31,24 +30,24 @@ const NODE_DAYS: u32 = 825;
   stegcluster status --servers 10.0.0.1:8081 --ca certs/ca.pem")]
 pub struct CertsArgs {
     #[command(subcommand)]
-    action: Action,
+    action: CertsCommand,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum Action {
-    /// Make the CA: once for a cluster
+enum CertsCommand {
+    /// Create the cluster's CA
     Init {
-        /// The folder to create, with ca.pem and ca.key
-        #[arg(long, value_name = "DIR", default_value = FOLDER)]
+        /// The directory to create, with ca.pem and ca.key
+        #[arg(long, value_name = "DIR", default_value = DEFAULT_DIR)]
         dir: PathBuf,
-        /// The cluster's name, as part of the CA's name
+        /// Cluster name to include in the CA's subject
         #[arg(long, value_name = "NAME", default_value = "stegcluster")]
         name: String,
         /// How long the CA is valid
         #[arg(long, value_name = "DAYS", default_value_t = CA_DAYS, value_parser = days())]
         days: u32,
     },
-    /// Make the certificate of a node
+    /// Issue a node certificate
     ///
     /// The certificate contains the node's name, as stegcluster://node/NAME, which the other nodes
     /// check. It also contains the host names and addresses that clients use for the node, and
@@ -60,20 +59,20 @@ enum Action {
         #[command(flatten)]
         issue: IssueArgs,
     },
-    /// Make the certificate of a host that is not a node, such as a proxy for clients
+    /// Issue a certificate for a host that is not a node, such as a reverse proxy
     ///
     /// Use it for tls.client_cert, or for a proxy in front of the client ports. Raft ports do not
     /// accept it.
     Host {
-        /// A name for people and for the folder
+        /// Display name of the certificate, and name of its directory
         #[arg(value_name = "NAME")]
         name: NodeName,
         #[command(flatten)]
         issue: IssueArgs,
     },
-    /// Show what certificates contain, and how long they are valid
+    /// Show the subject, hosts and validity of certificates
     Show {
-        /// Certificates in PEM form
+        /// Certificates in PEM format
         #[arg(value_name = "FILE", required = true)]
         files: Vec<PathBuf>,
     },
@@ -85,10 +84,10 @@ struct IssueArgs {
     /// A host name or an IP address that clients use for this host; may be repeated
     #[arg(long = "host", value_name = "HOST")]
     hosts: Vec<String>,
-    /// The folder with ca.pem and ca.key
-    #[arg(long, value_name = "DIR", default_value = FOLDER)]
+    /// The directory with ca.pem and ca.key
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DIR)]
     dir: PathBuf,
-    /// Where ca.pem, node.pem and node.key go [default: a folder of the given name in --dir]
+    /// Output directory for ca.pem, node.pem and node.key [default: NAME in --dir]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// How long the certificate is valid
@@ -100,49 +99,52 @@ fn days() -> clap::builder::RangedI64ValueParser<u32> {
     clap::value_parser!(u32).range(1..=36_500)
 }
 
-/// Makes or shows certificates.
+/// Runs a `certs` subcommand.
 ///
 /// # Errors
 /// A file exists, or cannot be read or written.
 pub fn run(args: &CertsArgs) -> anyhow::Result<ExitCode> {
     output::print(&match &args.action {
-        Action::Init { dir, name, days } => init(dir, name, *days)?,
-        Action::Node { name, issue } => node(name, issue)?,
-        Action::Host { name, issue } => host(name.as_str(), issue)?,
-        Action::Show { files } => show(files)?,
+        CertsCommand::Init { dir, name, days } => init(dir, name, *days)?,
+        CertsCommand::Node { name, issue } => node(name, issue)?,
+        CertsCommand::Host { name, issue } => host(name.as_str(), issue)?,
+        CertsCommand::Show { files } => show(files)?,
     });
     Ok(ExitCode::SUCCESS)
 }
 
 fn init(dir: &Path, name: &str, days: u32) -> anyhow::Result<String> {
     let (cert, key) = (dir.join(CA_CERT), dir.join(CA_KEY));
-    if let Some(there) = [&cert, &key].into_iter().find(|file| file.exists()) {
-        return Err(MakeError::Exists(there.clone()).into());
+    if let Some(existing) = [&cert, &key].into_iter().find(|file| file.exists()) {
+        return Err(IssueError::Exists(existing.clone()).into());
     }
-    let (_, issued) = Authority::new(name, days)?;
-    issue::make_folder(dir)?;
+    let (_, issued) = CertAuthority::new(name, days)?;
+    issue::create_dir(dir)?;
     issue::write_new(&key, issued.key.as_bytes(), 0o600)?;
     issue::write_new(&cert, issued.cert.as_bytes(), 0o644)?;
     let (cert, key) = (cert.display(), key.display());
-    let again =
-        if dir == Path::new(FOLDER) { String::new() } else { format!(" --dir {}", dir.display()) };
+    let dir_flag = if dir == Path::new(DEFAULT_DIR) {
+        String::new()
+    } else {
+        format!(" --dir {}", dir.display())
+    };
     Ok(format!(
         "{cert}  the CA's certificate: for every node and every client\n\
          {key}  its key: anybody who has it can add nodes; keep it off the nodes; back it up\n\n\
          Next, for each node, with every name and address by which clients reach it:\n  \
-         stegcluster certs node n1{again} --host 10.0.0.1 --host n1.example\n"
+         stegcluster certs node n1{dir_flag} --host 10.0.0.1 --host n1.example\n"
     ))
 }
 
 fn node(name: &NodeName, args: &IssueArgs) -> anyhow::Result<String> {
     let issued = issue(args, name.as_str(), |ca| ca.node(name, &args.hosts, args.days))?;
-    let Issue { folder, until, hosts } = issued;
+    let CertSummary { dir, until, hosts } = issued;
     let ca = args.dir.join(CA_CERT);
     let mut text = format!(
-        "{folder}/  ca.pem, node.pem and node.key of {name}, valid until {until}\n  for clients: {hosts}\n\n\
-         Next, copy the folder to {name}'s machine, and start the node with it:\n  \
-         stegcluster serve --id {name} --tls-dir {folder} ...\n\
-         Clients name the CA:\n  stegcluster status --ca {} --servers ...\n",
+        "{dir}/  ca.pem, node.pem and node.key of {name}, valid until {until}\n  for clients: {hosts}\n\n\
+         Next, copy the directory to {name}'s machine, and start the node with it:\n  \
+         stegcluster serve --id {name} --tls-dir {dir} ...\n\
+         Clients need the CA:\n  stegcluster status --ca {} --servers ...\n",
         ca.display()
     );
     if args.hosts.is_empty() {
@@ -153,17 +155,17 @@ fn node(name: &NodeName, args: &IssueArgs) -> anyhow::Result<String> {
 
 fn host(name: &str, args: &IssueArgs) -> anyhow::Result<String> {
     let issued = issue(args, name, |ca| ca.host(name, &args.hosts, args.days))?;
-    let Issue { folder, until, hosts } = issued;
+    let CertSummary { dir, until, hosts } = issued;
     Ok(format!(
-        "{folder}/  ca.pem, node.pem and node.key, valid until {until}\n  for: {hosts}\n\n\
-         To show this certificate to clients instead of the node's own:\n  \
-         stegcluster serve --set tls.client_cert={folder}/node.pem --set tls.client_key={folder}/node.key ...\n"
+        "{dir}/  ca.pem, node.pem and node.key, valid until {until}\n  for: {hosts}\n\n\
+         To present this certificate to clients instead of the node's own:\n  \
+         stegcluster serve --set tls.client_cert={dir}/node.pem --set tls.client_key={dir}/node.key ...\n"
     ))
 }
 
-/// A new certificate: its folder, how long it is valid, and for which hosts.
-struct Issue {
-    folder: String,
+/// The directory, expiry date and hosts of a newly issued certificate.
+struct CertSummary {
+    dir: String,
     until: humantime::Rfc3339Timestamp,
     hosts: String,
 }
@@ -171,43 +173,43 @@ struct Issue {
 fn issue(
     args: &IssueArgs,
     name: &str,
-    make: impl FnOnce(&Authority) -> Result<Issued, MakeError>,
-) -> anyhow::Result<Issue> {
-    let ca = Authority::open(&args.dir)
+    sign: impl FnOnce(&CertAuthority) -> Result<IssuedCert, IssueError>,
+) -> anyhow::Result<CertSummary> {
+    let ca = CertAuthority::open(&args.dir)
         .with_context(|| format!("no CA in {}; run stegcluster certs init", args.dir.display()))?;
-    let folder = args.out.clone().unwrap_or_else(|| args.dir.join(name));
-    issue::write_node(&folder, ca.cert(), &make(&ca)?)?;
-    let facts = facts(&folder.join(issue::NODE_CERT))?;
-    let facts = facts.first().context("the new file contains no certificate")?;
-    let until = humantime::format_rfc3339_seconds(facts.not_after);
-    Ok(Issue { folder: folder.display().to_string(), until, hosts: facts.hosts.join(", ") })
+    let dir = args.out.clone().unwrap_or_else(|| args.dir.join(name));
+    issue::write_node(&dir, ca.cert(), &sign(&ca)?)?;
+    let chain = read_info(&dir.join(issue::NODE_CERT))?;
+    let info = chain.first().context("the new file contains no certificate")?;
+    let until = humantime::format_rfc3339_seconds(info.not_after);
+    Ok(CertSummary { dir: dir.display().to_string(), until, hosts: info.hosts.join(", ") })
 }
 
-fn facts(file: &Path) -> anyhow::Result<Vec<Facts>> {
+fn read_info(file: &Path) -> anyhow::Result<Vec<CertInfo>> {
     let chain = read_chain(file)?;
-    let facts = chain.iter().map(Facts::of).collect::<Result<Vec<_>, _>>();
-    facts.map_err(|cause| anyhow::anyhow!("{}: {cause}", file.display()))
+    let infos = chain.iter().map(CertInfo::from_der).collect::<Result<Vec<_>, _>>();
+    infos.map_err(|cause| anyhow::anyhow!("{}: {cause}", file.display()))
 }
 
 fn show(files: &[PathBuf]) -> anyhow::Result<String> {
     let mut text = String::new();
     for file in files {
-        for facts in facts(file)? {
-            text += &format!("{}: {}\n", file.display(), facts.subject);
-            let mut line = |what: &str, value: &str| text += &format!("  {what:<12} {value}\n");
-            let nodes: Vec<&str> = facts.nodes.iter().map(NodeName::as_str).collect();
-            match (facts.is_ca, nodes.is_empty()) {
+        for info in read_info(file)? {
+            text += &format!("{}: {}\n", file.display(), info.subject);
+            let mut line = |label: &str, value: &str| text += &format!("  {label:<12} {value}\n");
+            let nodes: Vec<&str> = info.nodes.iter().map(NodeName::as_str).collect();
+            match (info.is_ca, nodes.is_empty()) {
                 (true, _) => line("for", "a CA"),
                 (false, true) => line("for", "no node"),
                 (false, false) => line("for", &format!("node {}", nodes.join(", "))),
             }
-            if !facts.hosts.is_empty() {
-                line("hosts", &facts.hosts.join(", "));
+            if !info.hosts.is_empty() {
+                line("hosts", &info.hosts.join(", "));
             }
-            line("issued by", &facts.issuer);
+            line("issued by", &info.issuer);
             let date = humantime::format_rfc3339_seconds;
-            line("valid", &format!("{} to {}", date(facts.not_before), date(facts.not_after)));
-            if let Some(warning) = facts.warning("this") {
+            line("valid", &format!("{} to {}", date(info.not_before), date(info.not_after)));
+            if let Some(warning) = info.warning("this") {
                 line("WARNING", &warning);
             }
         }

@@ -1,7 +1,7 @@
-//! Finds the cluster for every client command. Begin with [`Seeds::discover`].
+//! Cluster discovery for the client commands. Start at [`Seeds::discover`].
 //!
-//! A seed is an address at which a node may respond. Flags, the configuration or the local node
-//! give the seeds. The member list always comes from the cluster, so a seed never counts as a node.
+//! Seed addresses come from flags, the config file or a local node. They are only entry points: the
+//! member list always comes from the cluster.
 
 use std::time::Duration;
 
@@ -11,37 +11,39 @@ use itertools::Itertools as _;
 use super::health;
 use super::local_node::{self, LocalNode};
 use crate::api::cluster::{ClusterStatus, NodeStatus};
-use crate::auth::Roots;
-use crate::host::rt::pause_thread;
-use crate::tools::client::{Client, ClientError, Patience, Relay, Server, Servers, Stop, Token};
+use crate::auth::RootCerts;
+use crate::host::rt::sleep_blocking;
+use crate::tools::client::{
+    Client, ClientError, Relay, RetryPolicy, Server, Servers, StopSignal, Token,
+};
 
-/// The last resort: the usual ports, for nodes in containers and for systems other than Linux.
-const GUESSES: &str = "127.0.0.1:8081,127.0.0.1:8082,127.0.0.1:8083";
+/// Default local ports, for nodes that cannot announce themselves (in containers, or not on Linux).
+const FALLBACK_SEEDS: &str = "127.0.0.1:8081,127.0.0.1:8082,127.0.0.1:8083";
 /// The default timeout of one status request.
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-/// After a status request, a node needs this long to notice a silent peer.
+/// Time that a node needs to detect an unresponsive peer after a status request.
 const STATUS_DELAY: Duration = Duration::from_millis(700);
-/// The advice if there is no cluster.
+/// The error message if discovery finds no cluster.
 pub const NOT_FOUND: &str = "no node runs on this host; start one with `stegcluster serve`, or \
                              name your cluster with --servers or STEGCLUSTER_CONFIG";
 
-/// Where to look for the cluster, and with which credentials.
+/// The seed addresses and credentials for discovery.
 #[derive(Debug, Clone)]
 pub struct Seeds {
-    /// The addresses from flags or configuration. If there are any, no other seeds are used.
+    /// Addresses from flags or the config file. If set, these are the only seeds.
     pub configured: Option<Servers>,
     pub token: Option<Token>,
-    pub roots: Option<Roots>,
+    pub roots: Option<RootCerts>,
 }
 
-/// The result of a search for the cluster.
+/// A discovered cluster, with the status or error of each server.
 #[derive(Clone)]
 pub struct Cluster {
-    /// The nodes on this host, if the search has listed them.
+    /// The nodes on this host, cached if discovery has already listed them.
     local_nodes: Option<Vec<LocalNode>>,
     seeds: Servers,
     /// True if no seeds are configured and no node runs on this host.
-    is_guess: bool,
+    is_fallback: bool,
     /// One entry for each node that responded. The seeds come first.
     pub nodes: Vec<(Server, ClusterStatus)>,
     /// The members and seeds that sent no status.
@@ -49,42 +51,42 @@ pub struct Cluster {
 }
 
 impl Seeds {
-    /// Asks the seeds for the members, and then asks the members. Each of these requests may take
-    /// `timeout`.
+    /// Fetches the member list from the seeds, then the status of each member. `timeout` applies to
+    /// each request.
     pub fn discover(&self, timeout: Duration) -> Cluster {
         if let Some(configured) = &self.configured {
-            return Cluster::ask(self.with_credentials(configured.clone()), timeout, |_| true);
+            return Cluster::query(self.with_credentials(configured.clone()), timeout, |_| true);
         }
-        let local = self.through_running_nodes(timeout);
-        if let Some(local) = local.as_ref().filter(|local| local.responds()) {
+        let local = self.via_local_nodes(timeout);
+        if let Some(local) = local.as_ref().filter(|local| local.is_reachable()) {
             return local.clone();
         }
-        match (self.through_peers(timeout), local) {
-            (Some(peers), _) if peers.responds() => peers,
+        match (self.via_saved_peers(timeout), local) {
+            (Some(peers), _) if peers.is_reachable() => peers,
             (_, Some(local)) => local,
             (peers, None) => {
-                let guess = self.guess(timeout);
-                peers.filter(|_| guess.is_absent()).unwrap_or(guess)
+                let fallback = self.via_fallback(timeout);
+                peers.filter(|_| fallback.is_absent()).unwrap_or(fallback)
             }
         }
     }
 
-    /// Returns the configured seeds, or else the usual local ports, without asking anybody.
+    /// Returns the configured seeds or the fallback ports, without contacting them.
     pub fn unverified(&self) -> Servers {
-        let guesses = || GUESSES.parse().expect("the guesses are valid addresses");
-        self.with_credentials(self.configured.clone().unwrap_or_else(guesses))
+        let fallback = || FALLBACK_SEEDS.parse().expect("the fallback seeds are valid");
+        self.with_credentials(self.configured.clone().unwrap_or_else(fallback))
     }
 
     fn with_credentials(&self, servers: Servers) -> Servers {
         let servers = servers.with_token(self.token.clone());
         match &self.roots {
-            Some(roots) => servers.trusting(roots.clone()),
+            Some(roots) => servers.with_roots(roots.clone()),
             None => servers,
         }
     }
 
     /// Returns `addresses` as seeds, with the scheme and the CA of `node`.
-    pub fn of_node<'a>(
+    pub fn for_node<'a>(
         &self,
         node: &LocalNode,
         addresses: impl Iterator<Item = &'a String>,
@@ -92,83 +94,89 @@ impl Seeds {
         let scheme = if node.ca.is_some() || self.roots.is_some() { "https" } else { "http" };
         let parse = |address| format!("{scheme}://{address}").parse().ok();
         let mut servers = Servers::new(addresses.filter_map(parse)).ok()?;
-        // If this user cannot read the CA, the first request fails and asks for --ca.
-        if let Some(Ok(roots)) = node.ca.as_deref().filter(|ca| ca.is_file()).map(Roots::read) {
-            servers = servers.trusting(roots);
+        // Ignore an unreadable CA file. The first request then fails and suggests --ca.
+        if let Some(Ok(roots)) = node.ca.as_deref().filter(|ca| ca.is_file()).map(RootCerts::read) {
+            servers = servers.with_roots(roots);
         }
         Some(self.with_credentials(servers))
     }
 
-    /// Prefers this user's nodes to those of other users, and cluster members to single nodes.
-    fn through_running_nodes(&self, timeout: Duration) -> Option<Cluster> {
+    /// Uses the nodes on this host as seeds. Prefers trusted nodes, and among them those with
+    /// peers.
+    fn via_local_nodes(&self, timeout: Duration) -> Option<Cluster> {
         let all = local_node::running();
         let rank = |node: &LocalNode| (node.is_trusted, node.is_trusted && !node.peers.is_empty());
         let nodes = all.iter().max_set_by_key(|node| rank(node));
-        let seeds = self.of_node(nodes.first()?, nodes.iter().map(|node| &node.address))?;
-        Some(Cluster { local_nodes: Some(all), ..Cluster::ask(seeds, timeout, |_| true) })
+        let seeds = self.for_node(nodes.first()?, nodes.iter().map(|node| &node.address))?;
+        Some(Cluster { local_nodes: Some(all), ..Cluster::query(seeds, timeout, |_| true) })
     }
 
-    /// Asks the peers of a local node that is down. They count only if they still list that node.
-    fn through_peers(&self, timeout: Duration) -> Option<Cluster> {
-        let node = local_node::remembered()?;
-        let seeds = self.of_node(&node, node.peers.iter())?;
-        let cluster = Cluster::ask(seeds, timeout, |status| lists(status, &node));
-        // While the node's data exist, silent peers mean an outage.
-        (cluster.responds() || node.data_dir.exists()).then_some(cluster)
+    /// Uses the saved peers of a stopped local node as seeds, if that node is still a member.
+    fn via_saved_peers(&self, timeout: Duration) -> Option<Cluster> {
+        let node = local_node::last_saved()?;
+        let seeds = self.for_node(&node, node.peers.iter())?;
+        let cluster = Cluster::query(seeds, timeout, |status| has_member(status, &node));
+        // If the data directory still exists, report unreachable peers as an outage.
+        (cluster.is_reachable() || node.data_dir.exists()).then_some(cluster)
     }
 
-    /// Tries the usual ports. The first node that responds decides which cluster is meant.
-    fn guess(&self, timeout: Duration) -> Cluster {
+    /// Tries the default ports, and selects the cluster of the first node that responds.
+    fn via_fallback(&self, timeout: Duration) -> Cluster {
         let mut first = None;
-        let mut cluster = Cluster::ask(self.unverified(), timeout, |status| {
+        let mut cluster = Cluster::query(self.unverified(), timeout, |status| {
             *first.get_or_insert(status.cluster_uuid) == status.cluster_uuid
         });
-        let members: Vec<Server> = cluster.unreached().filter_map(|n| cluster.address(n)).collect();
+        let members: Vec<Server> =
+            cluster.unreachable().filter_map(|n| cluster.address(n)).collect();
         let is_empty = cluster.nodes.is_empty();
-        // Other programs use these ports too. Only our own errors have a code.
+        // Drop errors from unrelated services on these ports, which lack our error codes.
         cluster.failures.retain(|(server, error)| match error {
-            ClientError::Refused { code: Some(_), .. } | ClientError::Untrusted { .. }
+            ClientError::Rejected { code: Some(_), .. } | ClientError::Untrusted { .. }
                 if is_empty =>
             {
                 true
             }
             _ => members.contains(server),
         });
-        Cluster { is_guess: true, ..cluster }
+        Cluster { is_fallback: true, ..cluster }
     }
 }
 
 /// Returns true if the member list of `status` has the address of `local`.
-fn lists(status: &ClusterStatus, local: &LocalNode) -> bool {
+fn has_member(status: &ClusterStatus, local: &LocalNode) -> bool {
     status.nodes.iter().any(|node| health::address(node, node.http_port) == local.advertise)
 }
 
-/// Asks all `servers` for their status at the same time.
-fn statuses(servers: Option<Servers>, timeout: Duration) -> Vec<(Server, health::Asked)> {
+/// Fetches the status of all `servers` concurrently.
+fn fetch_statuses(
+    servers: Option<Servers>,
+    timeout: Duration,
+) -> Vec<(Server, health::StatusResult)> {
     let Some(servers) = servers else { return Vec::new() };
-    let patience = Patience { connect_max: timeout / 2, ..Patience::default() };
-    let client = Client::new(servers, patience, Stop::new());
+    let policy = RetryPolicy { connect_timeout: timeout / 2, ..RetryPolicy::default() };
+    let client = Client::new(servers, policy, StopSignal::new());
     client.servers().iter().cloned().zip(client.statuses(timeout)).collect()
 }
 
 impl Cluster {
-    /// Asks `seeds`, ignores the responses that are not `wanted`, and then asks the other members.
-    fn ask(
+    /// Queries `seeds`, filters their responses with `accept`, then queries the remaining members.
+    fn query(
         seeds: Servers,
         timeout: Duration,
-        mut wanted: impl FnMut(&ClusterStatus) -> bool,
+        mut accept: impl FnMut(&ClusterStatus) -> bool,
     ) -> Self {
-        let responses = statuses(Some(seeds.clone()), timeout);
+        let responses = fetch_statuses(Some(seeds.clone()), timeout);
         let (nodes, failures) = (Vec::new(), Vec::new());
-        let mut cluster = Self { local_nodes: None, seeds, is_guess: false, nodes, failures };
+        let mut cluster = Self { local_nodes: None, seeds, is_fallback: false, nodes, failures };
         for (server, response) in responses {
-            if response.as_ref().ok().is_none_or(&mut wanted) {
+            if response.as_ref().ok().is_none_or(&mut accept) {
                 cluster.add(server, response);
             }
         }
-        let others = cluster.unreached().filter_map(|node| cluster.address(node));
-        let others = cluster.seeds.with_list(others.filter(|server| !cluster.asked(server)));
-        for (server, mut response) in statuses(others, timeout) {
+        let others = cluster.unreachable().filter_map(|node| cluster.address(node));
+        let others =
+            cluster.seeds.with_list(others.filter(|server| !cluster.has_contacted(server)));
+        for (server, mut response) in fetch_statuses(others, timeout) {
             // Behind a port mapping, a member's address may lead to an unrelated node.
             if response.as_ref().is_ok_and(|status| !cluster.includes(status)) {
                 let cause = "a node of another cluster responds at this address".to_owned();
@@ -179,7 +187,7 @@ impl Cluster {
         cluster
     }
 
-    fn add(&mut self, server: Server, response: health::Asked) {
+    fn add(&mut self, server: Server, response: health::StatusResult) {
         match response {
             Ok(status) if self.statuses().any(|known| is_same_node(known, &status)) => {}
             Ok(status) => self.nodes.push((server, status)),
@@ -187,31 +195,32 @@ impl Cluster {
         }
     }
 
-    /// Asks again, beginning with the nodes that responded.
+    /// Repeats discovery, using the nodes that responded as seeds.
     pub fn refresh(&self, timeout: Duration) -> Self {
-        Self::ask(self.servers(), timeout, |_| true)
+        Self::query(self.servers(), timeout, |_| true)
     }
 
-    /// Asks again if the cluster's view of a member differs from ours. The member has just failed
-    /// or returned, or only some hosts can reach it.
+    /// Waits and refreshes if this host and the cluster disagree on which members are reachable.
+    /// That happens just after a member fails or restarts, and during a partial partition.
     pub fn settled(self, timeout: Duration) -> Self {
         let mut members = self.best().into_iter().flat_map(|best| &best.nodes);
-        if members.all(|node| node.responds != self.unreached().any(|it| it.id == node.id)) {
+        if members.all(|node| node.responds != self.unreachable().any(|it| it.id == node.id)) {
             return self;
         }
-        pause_thread(STATUS_DELAY);
-        Self::ask(self.all_servers(), timeout, |status| {
+        sleep_blocking(STATUS_DELAY);
+        Self::query(self.all_servers(), timeout, |status| {
             self.includes(status) || self.statuses().any(|known| is_same_node(known, status))
         })
     }
 
+    /// Returns the status of each node that responded.
     pub fn statuses(&self) -> impl Iterator<Item = &ClusterStatus> {
         self.nodes.iter().map(|(_, status)| status)
     }
 
-    /// Returns the status of the best informed node.
+    /// Returns the most authoritative status, as ranked by [`health::classify`].
     pub fn best(&self) -> Option<&ClusterStatus> {
-        health::judge_seen(&self.statuses().collect::<Vec<_>>()).map(|(_, best)| best)
+        health::classify(&self.statuses().collect::<Vec<_>>()).map(|(_, best)| best)
     }
 
     /// Returns true if the node that sent `status` belongs to this cluster, or wants to join it.
@@ -219,9 +228,10 @@ impl Cluster {
         self.best().is_some_and(|best| match (best.cluster_uuid, status.cluster_uuid) {
             (Some(ours), Some(theirs)) => ours == theirs,
             _ => {
-                let place = |node: &NodeStatus| (node.id.clone(), node.ip.clone(), node.http_port);
+                let endpoint =
+                    |node: &NodeStatus| (node.id.clone(), node.ip.clone(), node.http_port);
                 let knows = |a: &ClusterStatus, b: &ClusterStatus| {
-                    a.nodes.iter().any(|node| Some(place(node)) == b.own().map(place))
+                    a.nodes.iter().any(|node| Some(endpoint(node)) == b.own().map(endpoint))
                 };
                 knows(best, status) && knows(status, best)
             }
@@ -229,17 +239,18 @@ impl Cluster {
     }
 
     /// Returns the members that did not respond.
-    pub fn unreached(&self) -> impl Iterator<Item = &NodeStatus> {
+    pub fn unreachable(&self) -> impl Iterator<Item = &NodeStatus> {
         let members = self.best().into_iter().flat_map(|best| &best.nodes);
         members.filter(|node| self.statuses().all(|status| status.node.as_ref() != Some(&node.id)))
     }
 
-    /// Returns a member's own address.
+    /// Returns a member's advertised client address.
     fn address(&self, node: &NodeStatus) -> Option<Server> {
         self.server_at(&health::address(node, node.http_port))
     }
 
-    /// Uses the scheme of the seed, so that a token that was meant for TLS is never sent without.
+    /// Builds a URL with the seed's scheme, so that a token is never downgraded from TLS to plain
+    /// HTTP.
     fn server_at(&self, address: &str) -> Option<Server> {
         let (scheme, _) = self.nodes.first()?.0.url().split_once("://")?;
         format!("{scheme}://{address}").parse().ok()
@@ -250,22 +261,22 @@ impl Cluster {
         self.nodes.iter().map(|(server, _)| server).chain(failed)
     }
 
-    fn asked(&self, server: &Server) -> bool {
-        self.contacted().any(|asked| asked == server)
+    fn has_contacted(&self, server: &Server) -> bool {
+        self.contacted().any(|contacted| contacted == server)
     }
 
     /// Returns true if a server sent a status or an HTTP error.
-    pub fn responds(&self) -> bool {
+    pub fn is_reachable(&self) -> bool {
         !self.nodes.is_empty() || self.failures.iter().any(|(_, error)| !error.is_unreachable())
     }
 
     /// Returns true if no cluster is configured or running.
     pub fn is_absent(&self) -> bool {
-        self.is_guess && self.contacted().next().is_none()
+        self.is_fallback && self.contacted().next().is_none()
     }
 
-    /// Returns the nodes that responded. If no server sent a status, returns the seeds: a proxy may
-    /// hide the status and still forward other requests.
+    /// Returns the nodes that responded. Falls back to the seeds, because a proxy may block the
+    /// status route but forward other requests.
     pub fn servers(&self) -> Servers {
         let nodes = self.nodes.iter().map(|(server, _)| server.clone());
         self.seeds.with_list(nodes).unwrap_or_else(|| self.all_servers())
@@ -276,7 +287,7 @@ impl Cluster {
         self.seeds.with_list(self.contacted().cloned()).unwrap_or_else(|| self.seeds.clone())
     }
 
-    /// Returns the status of the one cluster that responded.
+    /// Returns the most authoritative status, after checking that all nodes are in one cluster.
     ///
     /// # Errors
     /// No node sent a status, or the seeds lead to several clusters.
@@ -311,18 +322,19 @@ impl Cluster {
         let candidate = |node: LocalNode| {
             let token: Token = node.admin_token.as_ref()?.parse().ok()?;
             let local = self.server_at(&node.address)?;
-            if node.is_trusted || self.asked(&local) {
+            if node.is_trusted || self.has_contacted(&local) {
                 return Some((local, token));
             }
-            // Any user can announce a node. Believe only an address that the cluster confirms.
-            lists(self.best()?, &node).then_some((self.server_at(&node.advertise)?, token))
+            // Any user can announce a node, so trust its address only if it is in the member list.
+            has_member(self.best()?, &node).then_some((self.server_at(&node.advertise)?, token))
         };
         let candidates: Vec<_> = self.local_nodes().into_iter().filter_map(candidate).collect();
         let servers = self.seeds.with_list(candidates.iter().map(|(server, _)| server.clone()));
-        // Wait longer than usual: without a relay, the admin request is refused.
-        let mut responses = statuses(servers.map(|it| it.with_token(None)), STATUS_TIMEOUT * 3);
+        // Use a longer timeout, because the admin request is rejected if no relay is found.
+        let mut responses =
+            fetch_statuses(servers.map(|it| it.with_token(None)), STATUS_TIMEOUT * 3);
         responses.sort_by_key(|(_, status)| !status.as_ref().is_ok_and(|status| status.quorum));
-        let relay = |(server, status): (Server, health::Asked)| {
+        let relay = |(server, status): (Server, health::StatusResult)| {
             let node = status.ok().filter(|status| self.includes(status))?.node?;
             let (_, token) = candidates.iter().find(|(known, _)| *known == server)?;
             Some(Relay { node, server, token: token.clone() })
@@ -330,7 +342,7 @@ impl Cluster {
         responses.into_iter().filter_map(relay).collect()
     }
 
-    /// Returns the healthy voters, for a command that makes the leader fail and watches the others.
+    /// Returns the healthy voters, which `kill-leader` and `failover-drill` must observe.
     ///
     /// # Errors
     /// The cluster would lose its quorum and `force` is false, or this host cannot reach a voter.
@@ -341,7 +353,7 @@ impl Cluster {
         if status.can_lose == 0 && !force {
             let names: Vec<&str> = unhealthy.iter().map(|node| node.id.as_str()).collect();
             let advice = match names.is_empty() {
-                true if healthy.len() > 2 => "repair what `stegcluster status` names".to_owned(),
+                true if healthy.len() > 2 => "fix what `stegcluster status` reports".to_owned(),
                 true => "add nodes".to_owned(),
                 false => format!("bring back {}", names.join(", ")),
             };
@@ -349,7 +361,7 @@ impl Cluster {
         }
         // Prefer a node's own address, because a seed may be a load balancer.
         let own = self.seeds.with_list(healthy.iter().filter_map(|node| self.address(node)));
-        let own = statuses(own, STATUS_TIMEOUT);
+        let own = fetch_statuses(own, STATUS_TIMEOUT);
         let cause = own.iter().find_map(|(_, status)| status.as_ref().err());
         let cause = cause.map(|error| format!(" ({error})")).unwrap_or_default();
         let own = own.iter().filter_map(|(server, status)| Some((server, status.as_ref().ok()?)));

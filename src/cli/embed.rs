@@ -1,112 +1,110 @@
-//! `stegcluster embed`: hide a file in a picture.
+//! `stegcluster embed`: embeds files in cover images.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use zeroize::Zeroizing;
 
-use super::backend::{Embedded, WorkerArgs, complain};
-use super::files::{self, check_free, expand, is_std, read, targets};
+use super::backend::{BackendArgs, EmbedOutput, report_error};
+use super::files::{self, check_overwrite, expand, is_stdio, read, targets};
 use super::{analyze, exit, output, process};
 use crate::api::analysis::Quality;
-use crate::api::codec::WantedFormat;
+use crate::api::codec::OutputFormat;
 use crate::clock;
 use crate::ident::RecordId;
 use crate::imaging::decode::is_jpeg;
 use crate::record::Method;
 use crate::stego;
-use crate::tools::client::{CallError, EmbedRequest};
+use crate::tools::client::{EmbedRequest, RetryError};
 
-/// Hide a file in a picture, and add a record of this to the ledger
+/// Embed a file in a cover image (steganography), and record it in the ledger
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster embed letter.pdf --out holiday.png
   stegcluster embed letter.pdf --cover photo.jpg --passphrase-file key.txt --out holiday.jpg
   stegcluster embed letter.pdf --method lsb --bits 2 --out holiday.png
   stegcluster embed letter.pdf --cover photo.jpg --report --out holiday.jpg
-  stegcluster embed --offline 'letters/*.pdf' --out pictures/
+  stegcluster embed --offline 'letters/*.pdf' --out images/
   tar cz letters | stegcluster embed - --cover photo.jpg --out - > holiday.jpg")]
 pub struct EmbedArgs {
     #[command(flatten)]
-    worker: WorkerArgs,
-    /// The file to hide, or several. `-` is standard input; patterns such as '*.pdf' are expanded
+    backend: BackendArgs,
+    /// Files to embed; accepts glob patterns, and `-` for standard input
     #[arg(value_name = "SECRET", required = true)]
     secrets: Vec<PathBuf>,
-    /// Where to write the picture; `-` is standard output. To hide several files, give an existing
-    /// folder: each picture gets the name of its file, with .png or .jpg added
+    /// Output file, or `-` for standard output. For several secrets, give an existing directory:
+    /// each stego image is named after its secret, plus .png or .jpg
     #[arg(long, short, value_name = "FILE")]
     out: PathBuf,
     /// Overwrite existing files
     #[arg(long, short)]
     force: bool,
-    /// The picture to hide the file in [default: the node's own picture]
+    /// Cover image [default: the node's default cover]
     #[arg(long, value_name = "FILE")]
     cover: Option<PathBuf>,
-    /// The format of the result: png, jpeg, or auto (a JPEG if the cover is one). By default the
-    /// ending of --out decides. The result can be a JPEG only if the cover is one
+    /// Output format: png, jpeg (needs a JPEG cover), or auto (jpeg for a JPEG cover) [default:
+    /// from the extension of --out]
     #[arg(long, value_name = "FORMAT")]
-    format: Option<WantedFormat>,
-    /// How to hide the file: lsb (in the lowest bits, in order; fastest), spread (all over the
-    /// picture, in an order that depends on a key), adaptive (where the picture's texture hides it
-    /// best) or jpeg (like adaptive, inside a JPEG) [default: jpeg for a JPEG; for others adaptive
-    /// with a passphrase, and lsb without]
+    format: Option<OutputFormat>,
+    /// Steganography method: lsb (sequential low bits; fastest), spread (keyed pseudorandom
+    /// positions), adaptive (prefers textured regions) or jpeg (adaptive, in DCT coefficients)
+    /// [default: jpeg for a JPEG cover; otherwise adaptive with a passphrase, lsb without]
     #[arg(long, value_name = "METHOD")]
     method: Option<Method>,
-    /// Low bits of each colour sample to use, 1 to 4; more than 1 for lsb only
+    /// Payload bits per sample, 1 to 4; only lsb supports more than 1
     #[arg(long, value_name = "N")]
     bits: Option<u8>,
     /// Encrypt with the passphrase on the first line of this file
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Id of the new record. Use it to repeat an embed whose outcome is unknown
+    /// Id of the new record. Reuse an id to retry an embed whose outcome is unknown
     #[arg(long, value_name = "ID")]
     id: Option<RecordId>,
-    /// Keep the cover's texts, camera data (such as the location) and dates. By default a JPEG
-    /// keeps them and a PNG does not; --keep-metadata=false removes them from a JPEG
+    /// Keep the cover's metadata: text, Exif (including the location) and timestamps [default: true
+    /// for JPEG, false for PNG]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     keep_metadata: Option<bool>,
-    /// Also say what was changed, and how well a steganalyst could detect it
+    /// Also report distortion and steganalysis estimates
     #[arg(long)]
     report: bool,
-    /// Print the answer as JSON, without the picture
+    /// Print the response as JSON, without the image
     #[arg(long)]
     json: bool,
 }
 
-/// Hides each file in a picture, and writes the pictures. If one fails, continues with the next.
+/// Embeds each file and writes its stego image. A failure does not stop the remaining files.
 ///
 /// # Errors
-/// The cover or the passphrase cannot be read, a result would overwrite a file, or Ctrl-C could not
-/// be caught.
+/// The cover or passphrase cannot be read, an output file exists, or the backend cannot be opened.
 pub fn run(args: EmbedArgs) -> anyhow::Result<ExitCode> {
-    process::keep_memory_private();
+    process::disable_core_dumps();
     let secrets = expand(&args.secrets)?;
     let cover = args.cover.as_deref().map(read).transpose()?;
-    let format = args.format.unwrap_or(format_of(&args.out));
+    let format = args.format.unwrap_or(format_from_path(&args.out));
     let is_jpeg = cover.as_deref().is_some_and(is_jpeg);
     let encrypted = args.passphrase_file.is_some();
     let method = stego::method_for(is_jpeg, args.method, args.bits, format, encrypted);
-    let ending = if method == Ok(Method::Jpeg) { "jpg" } else { "png" };
-    let targets = targets(&secrets, &args.out, |name| format!("{name}.{ending}"))?;
+    let extension = if method == Ok(Method::Jpeg) { "jpg" } else { "png" };
+    let targets = targets(&secrets, &args.out, |name| format!("{name}.{extension}"))?;
     anyhow::ensure!(
         args.id.is_none() || secrets.len() == 1,
         "--id works with one file only, and {} are given",
         secrets.len()
     );
-    targets.iter().try_for_each(|target| check_free(target, args.force))?;
-    // If a file does not fit into a JPEG, the result is a PNG.
-    let may_become_png = ending == "jpg" && args.out.is_dir();
+    targets.iter().try_for_each(|target| check_overwrite(target, args.force))?;
+    // The output falls back to PNG if the secret exceeds the JPEG capacity.
+    let may_become_png = extension == "jpg" && args.out.is_dir();
     for target in targets.iter().filter(|_| may_become_png) {
-        check_free(&target.with_extension("png"), args.force)?;
+        check_overwrite(&target.with_extension("png"), args.force)?;
     }
-    let worker = args.worker.worker()?;
+    let backend = args.backend.open()?;
     let passphrase = passphrase(args.passphrase_file.as_ref())?;
     let mut code = exit::OK;
     for (secret, target) in secrets.iter().zip(&targets) {
-        let id = args.id.clone().unwrap_or_else(|| clock::fresh_time_ordered_uuid().into());
+        let id = args.id.clone().unwrap_or_else(|| clock::uuid_v7().into());
         let name =
-            secret.file_name().filter(|_| !is_std(secret)).map(|name| name.to_string_lossy());
-        let hide = |bytes: Vec<u8>| {
+            secret.file_name().filter(|_| !is_stdio(secret)).map(|name| name.to_string_lossy());
+        let embed = |bytes: Vec<u8>| {
             let request = EmbedRequest {
                 secret: &bytes,
                 name: name.as_deref(),
@@ -118,37 +116,36 @@ pub fn run(args: EmbedArgs) -> anyhow::Result<ExitCode> {
                 keep_metadata: args.keep_metadata,
                 report: args.report,
             };
-            let embedded = worker.embed(&id, &request)?;
+            let embedded = backend.embed(&id, &request)?;
             let became_png = may_become_png && embedded.method != Method::Jpeg;
             let target = if became_png { &target.with_extension("png") } else { target };
-            files::write(target, &embedded.picture, args.force)?;
-            tell(&args, &embedded, bytes.len(), target)
+            files::write(target, &embedded.image, args.force)?;
+            print_result(&args, &embedded, bytes.len(), target)
         };
-        if let Err(error) = read(secret).and_then(hide) {
-            code = complain(&secret.display().to_string(), &error);
+        if let Err(error) = read(secret).and_then(embed) {
+            code = report_error(&secret.display().to_string(), &error);
             // A retry with another id could create a second record.
-            if error.downcast_ref().is_some_and(|error: &CallError| error.outcome_unknown) {
-                output::complain(&format!("the record may exist already; repeat with --id {id}"));
+            if error.downcast_ref().is_some_and(|error: &RetryError| error.outcome_unknown) {
+                output::error(&format!("the record may exist already; repeat with --id {id}"));
             }
         }
     }
     Ok(ExitCode::from(code))
 }
 
-/// Returns the format that belongs to the ending of a file name.
-fn format_of(out: &Path) -> WantedFormat {
-    let ending = out.extension().unwrap_or_default().to_string_lossy().to_lowercase();
-    match &*ending {
-        "png" => WantedFormat::Png,
-        "jpg" | "jpeg" => WantedFormat::Jpeg,
-        _ => WantedFormat::Auto,
+/// Infers the output format from the file extension.
+fn format_from_path(out: &Path) -> OutputFormat {
+    let extension = out.extension().unwrap_or_default().to_string_lossy().to_lowercase();
+    match &*extension {
+        "png" => OutputFormat::Png,
+        "jpg" | "jpeg" => OutputFormat::Jpeg,
+        _ => OutputFormat::Auto,
     }
 }
 
-/// Prints the result of one embed.
-fn tell(
+fn print_result(
     args: &EmbedArgs,
-    embedded: &Embedded,
+    embedded: &EmbedOutput,
     secret_bytes: usize,
     target: &Path,
 ) -> anyhow::Result<()> {
@@ -156,19 +153,19 @@ fn tell(
         output::json(&embedded.json)?
     } else {
         format!(
-            "{secret_bytes} bytes hidden by {} in {} ({} bytes); {}\n",
+            "{secret_bytes} bytes embedded by {} in {} ({} bytes); {}\n",
             embedded.method,
             target.display(),
-            embedded.picture.len(),
-            embedded.entered
+            embedded.image.len(),
+            embedded.record_note
         )
     };
     if let (false, Some(quality)) = (args.json, &embedded.quality) {
         text += &report(quality);
     }
-    output::print_beside(target, &text);
+    output::print_summary(target, &text);
     if let Some(note) = &embedded.note {
-        output::complain(&format!("{}: {note}", target.display()));
+        output::error(&format!("{}: {note}", target.display()));
     }
     Ok(())
 }
@@ -184,9 +181,9 @@ fn report(quality: &Quality) -> String {
     );
     let rows = [("cover", &quality.before), ("result", &quality.after)]
         .map(|(name, estimates)| analyze::estimates_row(vec![name.to_owned()], estimates));
-    let head = [&["PICTURE"], analyze::ESTIMATES_HEAD].concat();
+    let header = [&["IMAGE"], analyze::ESTIMATES_HEADER].concat();
     let advice: String = quality.advice.iter().map(|line| format!("\n{line}\n")).collect();
-    changed + &output::table(&head, &rows) + &advice
+    changed + &output::table(&header, &rows) + &advice
 }
 
 /// Reads the passphrase from the first line of a file.

@@ -1,4 +1,4 @@
-//! Judges the state of the cluster from the answers of all nodes. Begin with [`judge`].
+//! Derives the cluster's health from the status responses of its nodes. Start at [`assess`].
 
 use itertools::Itertools as _;
 use serde::Serialize;
@@ -7,7 +7,7 @@ use crate::api::cluster::{ClusterStatus, Mode, NodeStatus, Role};
 use crate::config::nodes::Endpoint;
 use crate::tools::client::ClientError;
 
-/// The overall state of the cluster, judged from all answers.
+/// The overall health of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Health {
@@ -18,49 +18,51 @@ pub enum Health {
     Unreachable,
 }
 
-/// A server's answer, or why there is none.
-pub type Asked = Result<ClusterStatus, ClientError>;
+/// The result of a status request to one server.
+pub type StatusResult = Result<ClusterStatus, ClientError>;
 
-/// The status from the best informed node. Each other node's entry comes from that node itself, if
-/// it answered.
+/// The cluster's health and the merged status of its nodes, as printed by `status --json`.
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub struct HealthReport {
     pub health: Health,
     #[serde(flatten)]
     pub status: Option<ClusterStatus>,
-    /// Contradictions between the nodes, in sentences.
+    /// One message for each disagreement between nodes.
     pub disagreements: Vec<String>,
-    /// Why servers did not respond to this host. This does not affect `health`.
+    /// Errors from this host's status requests. They do not affect `health`.
     pub errors: Vec<String>,
 }
 
-/// Returns `HOST:PORT` for a port of `node`. An IPv6 address gets its brackets back.
+/// Formats `HOST:PORT` for a port of `node`, with brackets around an IPv6 address.
 pub fn address(node: &NodeStatus, port: u16) -> String {
     Endpoint { host: node.ip.clone(), port }.to_string()
 }
 
-/// Judges the answers of all servers.
-pub fn judge(asked: &[Asked]) -> Report {
-    let said: Vec<&ClusterStatus> = asked.iter().flatten().collect();
-    let errors: Vec<String> =
-        asked.iter().filter_map(|asked| asked.as_ref().err()).map(ToString::to_string).collect();
-    let Some((health, best)) = judge_seen(&said) else {
+/// Combines the status responses of all servers into one report.
+pub fn assess(results: &[StatusResult]) -> HealthReport {
+    let statuses: Vec<&ClusterStatus> = results.iter().flatten().collect();
+    let errors: Vec<String> = results
+        .iter()
+        .filter_map(|result| result.as_ref().err())
+        .map(ToString::to_string)
+        .collect();
+    let Some((health, best)) = classify(&statuses) else {
         let (health, disagreements) = (Health::Unreachable, Vec::new());
-        return Report { health, status: None, disagreements, errors };
+        return HealthReport { health, status: None, disagreements, errors };
     };
-    let disagreements = disagreements(best, &said);
-    Report { health, status: Some(merged(best, &said)), disagreements, errors }
+    let disagreements = disagreements(best, &statuses);
+    HealthReport { health, status: Some(merged(best, &statuses)), disagreements, errors }
 }
 
-/// Returns the overall health and the best informed answer, or `None` if there are no answers.
-pub fn judge_seen<'a>(said: &[&'a ClusterStatus]) -> Option<(Health, &'a ClusterStatus)> {
+/// Returns the overall health and the most authoritative status, or `None` if `statuses` is empty.
+pub fn classify<'a>(statuses: &[&'a ClusterStatus]) -> Option<(Health, &'a ClusterStatus)> {
     // Prefer a node with a quorum, then the latest term, then the leader itself.
-    let informed = |status: &&ClusterStatus| {
+    let rank = |status: &&ClusterStatus| {
         (status.quorum, status.term, status.leader_id.is_some() && status.leader_id == status.node)
     };
-    let best = said.iter().copied().max_by_key(informed)?;
-    let settled = || best.healthy && said.iter().all(|status| status.quorum);
-    let health = if in_conflict(said) {
+    let best = statuses.iter().copied().max_by_key(rank)?;
+    let settled = || best.healthy && statuses.iter().all(|status| status.quorum);
+    let health = if has_conflict(statuses) {
         Health::Conflict
     } else if !best.quorum || best.leader_id.is_none() {
         Health::NoQuorum
@@ -72,19 +74,20 @@ pub fn judge_seen<'a>(said: &[&'a ClusterStatus]) -> Option<(Health, &'a Cluster
     Some((health, best))
 }
 
-/// Returns `best`, but takes each node's entry from that node's own answer, if there is one.
-fn merged(best: &ClusterStatus, said: &[&ClusterStatus]) -> ClusterStatus {
+/// Returns a copy of `best` in which each node's entry is self-reported, where available.
+fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
     let mut merged = best.clone();
     for node in &mut merged.nodes {
-        let Some(own) = said.iter().find_map(|status| status.own().filter(|own| own.id == node.id))
+        let Some(own) =
+            statuses.iter().find_map(|status| status.own().filter(|own| own.id == node.id))
         else {
             continue;
         };
-        // Keep these fields from `best`, because a node cannot judge them for itself.
-        let of_others = NodeStatus {
+        // Keep these fields from `best`, because they describe how peers see the node.
+        let entry = NodeStatus {
             last_contact_ms: node.last_contact_ms,
             rtt_ms: node.rtt_ms,
-            trouble: node.trouble.clone(),
+            last_error: node.last_error.clone(),
             healthy: node.healthy && own.healthy,
             responds: node.responds,
             condition: if own.healthy && node.responds { node.condition } else { own.condition },
@@ -92,11 +95,11 @@ fn merged(best: &ClusterStatus, said: &[&ClusterStatus]) -> ClusterStatus {
             raft_id: node.raft_id,
             ..own.clone()
         };
-        *node = of_others;
+        *node = entry;
     }
-    // Show a warning once, with all nodes that report it.
+    // Group identical warnings, and list the nodes that report each.
     let mut reporters = std::collections::BTreeMap::<&str, Vec<&str>>::new();
-    for status in said {
+    for status in statuses {
         for warning in &status.warnings {
             reporters
                 .entry(warning)
@@ -108,7 +111,7 @@ fn merged(best: &ClusterStatus, said: &[&ClusterStatus]) -> ClusterStatus {
         .iter()
         .map(|(warning, nodes)| format!("{}: {warning}", nodes.join(", ")))
         .collect();
-    // Compute the lag again: the nodes' own answers are newer than what `best` knew about them.
+    // Recompute the lag from the self-reported indexes, which are newer than those in `best`.
     let commit = merged.nodes.iter().map(|node| node.commit).max().unwrap_or(0);
     for node in &mut merged.nodes {
         node.lag = commit.saturating_sub(node.applied);
@@ -116,12 +119,12 @@ fn merged(best: &ClusterStatus, said: &[&ClusterStatus]) -> ClusterStatus {
     merged
 }
 
-/// Finds contradictions between the answers.
-fn disagreements(best: &ClusterStatus, said: &[&ClusterStatus]) -> Vec<String> {
-    let mut found = Vec::new();
+/// Lists disagreements about the cluster id, leader, voters, ledger and connectivity.
+fn disagreements(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> Vec<String> {
+    let mut messages = Vec::new();
     let name =
         |status: &ClusterStatus| status.node.as_ref().map_or("?".into(), ToString::to_string);
-    let chief = name(best);
+    let reference = name(best);
     let leader = |status: &ClusterStatus| {
         let leader = status.leader_id.as_ref().map_or("nobody".into(), ToString::to_string);
         format!("{leader} leads, in term {}", status.term)
@@ -129,47 +132,48 @@ fn disagreements(best: &ClusterStatus, said: &[&ClusterStatus]) -> Vec<String> {
     let voters = |status: &ClusterStatus| {
         status.nodes.iter().filter(|node| node.voter).map(|node| &node.id).join(", ")
     };
-    for status in said.iter().copied().filter(|status| status.node != best.node) {
+    for status in statuses.iter().copied().filter(|status| status.node != best.node) {
         let other = name(status);
         if status.cluster_uuid.is_some() && status.cluster_uuid != best.cluster_uuid {
-            found.push(format!("{other} belongs to another cluster than {chief}"));
+            messages.push(format!("{other} belongs to another cluster than {reference}"));
             continue;
         }
         if (&status.leader_id, status.term) != (&best.leader_id, best.term) {
-            found.push(format!(
-                "{chief} says that {}; {other} says that {}",
+            messages.push(format!(
+                "{reference} reports that {}; {other} reports that {}",
                 leader(best),
                 leader(status)
             ));
         }
         if voters(status) != voters(best) {
             let (ours, theirs) = (voters(best), voters(status));
-            found.push(format!("{chief} has the voters {ours}; {other} has {theirs}"));
+            messages.push(format!("{reference} has the voters {ours}; {other} has {theirs}"));
         }
     }
-    for [a, b] in diverged_ledgers(said) {
-        found.push(format!("the ledgers of {} and {} differ", a.id, b.id));
+    for [a, b] in diverged_ledgers(statuses) {
+        messages.push(format!("the ledgers of {} and {} differ", a.id, b.id));
     }
-    for status in said {
-        let (reporter, up) = (name(status), |id| said.iter().any(|s| s.node.as_ref() == Some(id)));
-        // These nodes answered us, so they are up: the problem is the connection between the two.
+    for status in statuses {
+        let (reporter, up) =
+            (name(status), |id| statuses.iter().any(|s| s.node.as_ref() == Some(id)));
+        // Both nodes responded to us, so the link between them must be broken.
         for node in status.nodes.iter().filter(|node| !node.healthy && up(&node.id)) {
-            let Some(trouble) = &node.trouble else { continue };
-            found.push(format!("{reporter} does not hear {}: {trouble}", node.id));
+            let Some(last_error) = &node.last_error else { continue };
+            messages.push(format!("{reporter} cannot reach {}: {last_error}", node.id));
         }
     }
-    found
+    messages
 }
 
-/// Returns whether two nodes lead in the same term, or have different clusters or ledgers.
-fn in_conflict(said: &[&ClusterStatus]) -> bool {
-    let same_cluster = said.iter().filter_map(|status| status.cluster_uuid).all_equal();
-    // Count only nodes that say that they lead, because other nodes may have old information.
-    // Ignore solo nodes: they call themselves leader, but lead nobody.
-    let leaders = said.iter().filter_map(|status| status.own());
+/// Returns true if a term has two leaders, or if cluster ids or ledgers differ.
+fn has_conflict(statuses: &[&ClusterStatus]) -> bool {
+    let same_cluster = statuses.iter().filter_map(|status| status.cluster_uuid).all_equal();
+    // Count only self-reported leaders, because a peer's view may be stale. Skip solo nodes, which
+    // report the leader role without being elected.
+    let leaders = statuses.iter().filter_map(|status| status.own());
     let leaders = leaders.filter(|own| own.role == Role::Leader && own.mode == Mode::Normal);
     let mut terms = leaders.unique_by(|own| (own.term, &own.id)).map(|own| own.term);
-    !same_cluster || !terms.all_unique() || !diverged_ledgers(said).is_empty()
+    !same_cluster || !terms.all_unique() || !diverged_ledgers(statuses).is_empty()
 }
 
 /// Returns the pairs of nodes whose ledgers have the same length but different heads.

@@ -1,20 +1,20 @@
-//! `healthcheck`: check `/readyz` in a container, which has neither a shell nor curl.
+//! `stegcluster healthcheck`: probes `/readyz`, for containers that have no shell or curl.
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
 
-use super::servers::TrustArgs;
+use super::servers::AuthArgs;
 use super::{exit, local_node, output};
-use crate::tools::client::{Client, Patience, Servers, Stop};
+use crate::tools::client::{Client, RetryPolicy, Servers, StopSignal};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Check that the node on this host serves requests
 ///
-/// Asks the node's /readyz, which needs no token. This is the health check of the container image.
-/// To check the whole cluster, use `status`.
+/// Requests /readyz, which needs no token. The container image uses this as its health check. To
+/// check the whole cluster, use `status`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster healthcheck
@@ -24,7 +24,7 @@ pub struct HealthcheckArgs {
     #[arg(value_name = "SERVER")]
     server: Option<Servers>,
     #[command(flatten)]
-    trust: TrustArgs,
+    auth: AuthArgs,
 }
 
 /// Runs the check. Every failure has exit code 1, as Docker requires.
@@ -36,16 +36,16 @@ pub fn run(args: &HealthcheckArgs) -> ExitCode {
 }
 
 fn check(args: &HealthcheckArgs) -> anyhow::Result<()> {
-    let seeds = args.trust.seeds(args.server.clone())?;
+    let seeds = args.auth.seeds(args.server.clone())?;
     let servers = if args.server.is_some() {
         seeds.unverified()
     } else {
         let nodes = local_node::running();
         let addresses = nodes.iter().map(|node| &node.address);
-        let servers = nodes.first().and_then(|node| seeds.of_node(node, addresses));
+        let servers = nodes.first().and_then(|node| seeds.for_node(node, addresses));
         servers.context("no node runs on this host")?.with_token(None)
     };
-    let client = Client::new(servers, Patience::default(), Stop::new());
+    let client = Client::new(servers, RetryPolicy::default(), StopSignal::new());
     for server in client.servers().iter() {
         client.ready(server, TIMEOUT)?;
         output::print(&format!("{server} is ready\n"));

@@ -1,5 +1,4 @@
-//! `stegcluster kill-leader`: makes the leader fail, as a drill with one iteration does, and shows
-//! step by step how the cluster recovers.
+//! `stegcluster kill-leader`: runs a single drill iteration, and prints the failover timeline.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -12,18 +11,18 @@ use super::servers::{ServersArgs, interrupt, ready_for_faults};
 use super::{exit, output};
 use crate::tools::client::Interrupt;
 use crate::tools::drill::timeline::IterationReport;
-use crate::tools::drill::{self, DrillPlan, FaultKind, Ground};
+use crate::tools::drill::{self, DrillPlan, DrillTarget, FaultKind};
 
 /// With `--force`: how long to wait for a supervisor to restore the quorum, in milliseconds.
 const NO_QUORUM_TIMEOUT_MS: u64 = 3000;
 
-/// Make the leader fail on purpose, wait for the next one, and show each step
+/// Kill the leader, and show a timeline of the failover
 ///
-/// With kill, the leader's process ends at once. With term, it hands over leadership first. With
-/// stop, it freezes, and continues after --stop-ms. This command does not start the process again:
-/// the node's supervisor must do that. Meanwhile the command writes small records, to measure when
-/// writes succeed again. Run it on the host of any member, as root or as the node's user. If the
-/// nodes use --tokens, it needs an admin token, and works from any host.
+/// With --signal kill, the leader exits immediately. With term, it transfers leadership first. With
+/// stop, it freezes and resumes after --stop-ms. Restarting the process is left to the node's
+/// supervisor. The command commits small records throughout, to measure when writes resume. Run it
+/// on the host of any member, as root or as the node's user. If the nodes use --tokens, it needs an
+/// admin token, and works from any host.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster kill-leader
@@ -32,16 +31,16 @@ const NO_QUORUM_TIMEOUT_MS: u64 = 3000;
 pub struct KillLeaderArgs {
     #[command(flatten)]
     servers: ServersArgs,
-    /// The signal that makes the leader fail: kill (SIGKILL), term (SIGTERM) or stop (SIGSTOP)
-    #[arg(long, value_name = "SIGNAL", value_enum, default_value_t = Loss::Kill)]
-    signal: Loss,
+    /// Signal to send to the leader: kill (SIGKILL), term (SIGTERM) or stop (SIGSTOP)
+    #[arg(long, value_name = "SIGNAL", value_enum, default_value_t = KillSignal::Kill)]
+    signal: KillSignal,
     /// Also wait until the old leader is back and has caught up
     #[arg(long)]
     wait: bool,
-    /// Go on even if the cluster loses its quorum without the leader
+    /// Proceed even if losing the leader breaks the quorum
     #[arg(long)]
     force: bool,
-    /// With --signal stop: milliseconds until the leader continues
+    /// With --signal stop: milliseconds until the leader resumes
     #[arg(long, value_name = "MS", default_value_t = 2000)]
     stop_ms: u64,
     /// Print JSON instead of the timeline
@@ -54,127 +53,127 @@ pub struct KillLeaderArgs {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum Loss {
+enum KillSignal {
     Kill,
     Term,
     Stop,
 }
 
-/// The report that `--json` prints. Times count from the fault, except `write_pause_ms`.
+/// The output of `--json`. Times are relative to the fault, except `write_pause_ms`.
 #[derive(Debug, Serialize)]
-struct Report {
+struct FailoverReport {
     schema: u32,
-    signal: Loss,
+    signal: KillSignal,
     old_leader: String,
     old_term: u64,
     new_leader: String,
     term: u64,
     elect_ms: f64,
-    /// When a survivor acknowledged the first write that was sent after the fault.
+    /// Time until a write sent after the fault was first acknowledged.
     first_commit_ms: Option<f64>,
     /// The longest time between two acknowledged writes.
     write_pause_ms: Option<f64>,
-    /// With `--wait`: when the old leader was back and had every entry.
+    /// Time until the old leader had rejoined and caught up. Needs `--wait`.
     caught_up_ms: Option<f64>,
-    timeline: Vec<Step>,
+    timeline: Vec<TimelineStep>,
 }
 
-/// One step of the timeline.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-struct Step {
+struct TimelineStep {
     at_ms: f64,
-    what: String,
+    label: String,
 }
 
-/// Makes the leader fail, waits for the next one, and reports what happened.
+/// Kills the leader, waits for a new one, and prints the timeline.
 ///
 /// # Errors
-/// There is no leader, the leader could not be made to fail, or no other node took over in time.
+/// There is no leader, the fault cannot be injected, or the failover times out.
 pub fn run(args: KillLeaderArgs) -> anyhow::Result<ExitCode> {
     let cluster = ready_for_faults(&args.servers.seeds()?.discover(STATUS_TIMEOUT))?;
     let (status, servers) = (cluster.status()?, cluster.fault_targets(args.force)?);
-    let stop = interrupt()?.clean;
+    let stop = interrupt()?.graceful;
     let old = status.leader_id.as_ref().context("no node leads; see stegcluster status")?;
     let old_term = status.term;
     let (signal, fault) = match args.signal {
-        Loss::Kill => ("SIGKILL", FaultKind::Crash),
-        Loss::Term => ("SIGTERM", FaultKind::Term),
-        Loss::Stop => ("SIGSTOP", FaultKind::Freeze),
+        KillSignal::Kill => ("SIGKILL", FaultKind::Crash),
+        KillSignal::Term => ("SIGTERM", FaultKind::Term),
+        KillSignal::Stop => ("SIGSTOP", FaultKind::Freeze),
     };
     if !args.json {
         output::print(&format!("{signal} to {old}, leader of term {old_term}\n"));
     }
     let loses_quorum = status.can_lose == 0;
-    let waited = match loses_quorum && !args.wait {
+    let timeout_ms = match loses_quorum && !args.wait {
         true => args.timeout_ms.min(NO_QUORUM_TIMEOUT_MS),
         false => args.timeout_ms,
     };
-    let within = Duration::from_millis(waited);
+    let timeout = Duration::from_millis(timeout_ms);
     let plan = DrillPlan {
         faults: vec![fault],
         clients: 0,
-        failover_max: within,
-        return_max: if args.wait { within } else { Duration::ZERO },
+        failover_timeout: timeout,
+        rejoin_timeout: if args.wait { timeout } else { Duration::ZERO },
         freeze: Duration::from_millis(args.stop_ms),
         downtime: None,
         ..DrillPlan::default()
     };
-    // The first Ctrl-C ends everything at once, because there are no records to check afterwards.
-    let interrupt = Interrupt { clean: stop.clone(), at_once: stop };
-    let mut ground = Ground::Remote(servers, None);
-    let (seen, _) = drill::fail_over(&mut ground, &plan, &interrupt, status)?;
+    // Abort on the first Ctrl-C. Unlike the drill, this command has no final verification.
+    let interrupt = Interrupt { graceful: stop.clone(), forced: stop };
+    let mut target = DrillTarget::Remote(servers, None);
+    let (failover, _) = drill::fail_over(&mut target, &plan, &interrupt, status)?;
 
-    let timeline = timeline(&seen);
+    let timeline = timeline(&failover);
     if !args.json {
-        timeline.iter().for_each(|step| output::print(&output::step(step.at_ms, &step.what)));
+        timeline.iter().for_each(|step| output::print(&output::step(step.at_ms, &step.label)));
     }
-    let new_leader = seen.new_leader.zip(seen.elect_ms);
+    let new_leader = failover.new_leader.zip(failover.elect_ms);
     let (new_leader, elect_ms) = new_leader.with_context(|| match loses_quorum {
         true => format!("no new leader: there is no quorum without {old}; start it again"),
-        false => format!("{old} is gone, and no new leader came within {waited} ms"),
+        false => format!("{old} is gone, and no new leader came within {timeout_ms} ms"),
     })?;
-    let report = Report {
+    let report = FailoverReport {
         schema: 1,
         signal: args.signal,
-        old_leader: seen.old_leader,
+        old_leader: failover.old_leader,
         old_term,
         new_leader,
-        term: seen.term,
+        term: failover.term,
         elect_ms,
-        first_commit_ms: seen.first_commit_ms,
-        write_pause_ms: seen.client_gap_ms,
-        caught_up_ms: seen.caught_up_ms,
+        first_commit_ms: failover.first_commit_ms,
+        write_pause_ms: failover.client_gap_ms,
+        caught_up_ms: failover.caught_up_ms,
         timeline,
     };
-    output::answer(args.json, &report, sentence)?;
+    output::emit(args.json, &report, summary)?;
     ensure!(
         !args.wait || report.caught_up_ms.is_some(),
-        "{old} did not come back within {waited} ms; a supervisor must start it again \
+        "{old} did not come back within {timeout_ms} ms; a supervisor must start it again \
          (serve --supervise, or systemd)"
     );
     Ok(ExitCode::from(exit::OK))
 }
 
-/// Returns the steps that were seen, in order.
-fn timeline(seen: &IterationReport) -> Vec<Step> {
-    let (old, stages) = (&seen.old_leader, seen.stages);
-    let new = seen.new_leader.as_deref().unwrap_or("nobody");
+/// Returns the observed failover stages in chronological order.
+fn timeline(failover: &IterationReport) -> Vec<TimelineStep> {
+    let (old, stages) = (&failover.old_leader, failover.stages);
+    let new = failover.new_leader.as_deref().unwrap_or("nobody");
     let steps = [
         (stages.suspected_ms, format!("a node suspects that {old} is dead")),
-        (stages.condemned_ms, format!("{new} has evidence that {old} is dead")),
+        (stages.declared_dead_ms, format!("{new} has evidence that {old} is dead")),
         (stages.agreed_ms, format!("{new} stands for election")),
-        (stages.won_ms.or(seen.elect_ms), format!("{new} leads, in term {}", seen.term)),
-        (seen.first_commit_ms, "writes resume".to_owned()),
-        (seen.caught_up_ms, format!("{old} is back, and has every entry")),
+        (stages.won_ms.or(failover.elect_ms), format!("{new} leads, in term {}", failover.term)),
+        (failover.first_commit_ms, "writes resume".to_owned()),
+        (failover.caught_up_ms, format!("{old} is back, and has every entry")),
     ];
-    let seen = steps.into_iter().filter_map(|(at_ms, what)| Some(Step { at_ms: at_ms?, what }));
-    let mut steps: Vec<Step> = seen.collect();
+    let observed =
+        steps.into_iter().filter_map(|(at_ms, label)| Some(TimelineStep { at_ms: at_ms?, label }));
+    let mut steps: Vec<TimelineStep> = observed.collect();
     steps.sort_by(|a, b| a.at_ms.total_cmp(&b.at_ms));
     steps
 }
 
-fn sentence(report: &Report) -> String {
-    let Report { old_leader, old_term, new_leader, term, .. } = report;
+fn summary(report: &FailoverReport) -> String {
+    let FailoverReport { old_leader, old_term, new_leader, term, .. } = report;
     let (elect, pause) = (output::ms(Some(report.elect_ms)), output::ms(report.write_pause_ms));
     format!(
         "{old_leader} (term {old_term}) was lost; {new_leader} leads in term {term} after {elect} ms; \
@@ -187,8 +186,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timeline_has_the_steps_that_were_seen_in_order() {
-        let mut seen = IterationReport {
+    fn timeline_lists_observed_steps_in_order() {
+        let mut failover = IterationReport {
             old_leader: "n1".to_owned(),
             new_leader: Some("n2".to_owned()),
             term: 3,
@@ -196,14 +195,14 @@ mod tests {
             first_commit_ms: Some(8.0),
             ..IterationReport::default()
         };
-        seen.stages.suspected_ms = Some(2.0);
+        failover.stages.suspected_ms = Some(2.0);
         let steps: Vec<(f64, String)> =
-            timeline(&seen).into_iter().map(|step| (step.at_ms, step.what)).collect();
+            timeline(&failover).into_iter().map(|step| (step.at_ms, step.label)).collect();
         let expected = [
             (2.0, "a node suspects that n1 is dead"),
             (8.0, "writes resume"),
             (9.0, "n2 leads, in term 3"),
         ];
-        assert_eq!(steps, expected.map(|(at_ms, what)| (at_ms, what.to_owned())));
+        assert_eq!(steps, expected.map(|(at_ms, label)| (at_ms, label.to_owned())));
     }
 }

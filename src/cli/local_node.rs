@@ -1,9 +1,9 @@
-//! Lets commands find the nodes of this host. `serve` calls [`announce`], and commands call
-//! [`running`] and [`remembered`].
+//! Discovery of the nodes on this host. `serve` calls [`announce`], and client commands call
+//! [`running`] and [`last_saved`].
 //!
-//! Each node listens on an abstract Unix socket (unix(7), Linux only). Such a socket belongs to the
-//! network namespace, needs no directory, and disappears with its process. The kernel reports the
-//! user at the other end, so the node can give its admin token to root and its own user only.
+//! Each node listens on an abstract Unix socket (unix(7), Linux only), which is scoped to the
+//! network namespace and disappears with the process. The node checks the peer credentials, and
+//! sends its admin token only to root and to its own user.
 //!
 //! A node also writes its peers' addresses to the user's state directory. Commands use them while
 //! the node is down.
@@ -20,7 +20,7 @@ use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use crate::api::cluster::split_addr;
-use crate::auth::access::OWN_FILE;
+use crate::auth::access::LOCAL_TOKEN_FILE;
 use crate::clock;
 use crate::config::ServeConfig;
 use crate::config::nodes::can_bind;
@@ -32,7 +32,7 @@ const MESSAGE_BYTES_MAX: u64 = 64 * 1024;
 /// Commands read at most this many sockets or files.
 const NODES_MAX: usize = 256;
 
-/// What a node tells the commands on its host. There is no `Debug`, which would show the token.
+/// A node's announcement to local commands. Does not derive `Debug`, which would leak the token.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct LocalNode {
     /// `HOST:PORT` at which this host reaches the node's client port.
@@ -52,8 +52,8 @@ pub struct LocalNode {
     pub is_trusted: bool,
 }
 
-/// Tells commands on this host about the node, until the process ends. Only logs errors, because
-/// commands can still use `--servers`.
+/// Makes the node discoverable by local commands until the process exits. Errors are only logged,
+/// because commands can still use `--servers`.
 pub fn announce(config: &ServeConfig) {
     let mut local = config.listen;
     if local.ip().is_unspecified() {
@@ -62,7 +62,7 @@ pub fn announce(config: &ServeConfig) {
     }
     let ca = config.security.tls.as_ref().and_then(|tls| std::path::absolute(&tls.ca).ok());
     let node = LocalNode {
-        // A certificate need not name the loopback address.
+        // With TLS, use the advertised address: the certificate may not cover loopback.
         address: if ca.is_some() { config.advertise.clone() } else { local.to_string() },
         advertise: config.advertise.clone(),
         peers: config.peers.iter().map(|peer| peer.http_addr.clone()).collect(),
@@ -70,21 +70,21 @@ pub fn announce(config: &ServeConfig) {
         data_dir: std::path::absolute(&config.data_dir).unwrap_or_default(),
         ..LocalNode::default()
     };
-    if !local_only(config)
-        && let Err(cause) = remember(&node)
+    if !is_local_only(config)
+        && let Err(cause) = save(&node)
     {
-        // A system service has no home directory, but it has a configuration file.
+        // Expected for a system service, which has no home directory. Commands use its config file.
         tracing::debug!(%cause, "cannot save the peers' addresses for commands");
     }
-    let token_file = config.tokens.is_none().then(|| config.data_dir.join(OWN_FILE));
+    let token_file = config.tokens.is_none().then(|| config.data_dir.join(LOCAL_TOKEN_FILE));
     if cfg!(target_os = "linux")
         && let Err(cause) = listen(local, node, token_file)
     {
-        tracing::warn!(%cause, "commands cannot find this node by themselves; use --servers");
+        tracing::warn!(%cause, "commands cannot discover this node; use --servers");
     }
 }
 
-fn local_only(config: &ServeConfig) -> bool {
+fn is_local_only(config: &ServeConfig) -> bool {
     config.peers.is_empty() || config.raft_listen.ip().is_loopback()
 }
 
@@ -92,7 +92,7 @@ fn runtime() -> io::Result<Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
 }
 
-/// Returns true if the process at the other end runs as root or as this process's user.
+/// Returns true if the socket's peer runs as root or as the current user.
 fn is_trusted(stream: &UnixStream) -> bool {
     let own = rustix::process::geteuid().as_raw();
     stream.peer_cred().is_ok_and(|peer| [0, own].contains(&peer.uid()))
@@ -100,19 +100,19 @@ fn is_trusted(stream: &UnixStream) -> bool {
 
 fn listen(local: SocketAddr, node: LocalNode, token_file: Option<PathBuf>) -> io::Result<()> {
     let runtime = runtime()?;
-    let name = format!("\0{PREFIX}{}/{local}", clock::fresh_uuid().simple());
+    let name = format!("\0{PREFIX}{}/{local}", clock::uuid_v4().simple());
     let listener = runtime.block_on(async { UnixListener::bind(name) })?;
     let serve = async move {
         loop {
             let Ok((mut stream, _)) = listener.accept().await else {
-                // The process has no free file descriptor.
+                // Back off, because the process is probably out of file descriptors.
                 tokio::time::sleep(TIMEOUT).await;
                 continue;
             };
             let file = token_file.as_ref().filter(|_| is_trusted(&stream));
             let admin_token = file.and_then(|file| fs::read_to_string(file).ok());
             let message = serde_json::to_vec(&LocalNode { admin_token, ..node.clone() });
-            // Ignore errors: the command may have ended.
+            // Ignore errors: the command may have exited.
             let _ = timeout(TIMEOUT, stream.write_all(&message.unwrap_or_default())).await;
         }
     };
@@ -127,7 +127,7 @@ pub fn running() -> Vec<LocalNode> {
     };
     let table = String::from_utf8_lossy(&table);
     let names = table.lines().filter_map(|line| line.split_once(" @")?.1.strip_prefix(PREFIX));
-    // The table repeats a name for each open connection.
+    // Deduplicate: `/proc/net/unix` lists a socket once per open connection.
     let names: std::collections::BTreeSet<&str> = names.collect();
     let queries = names.into_iter().take(NODES_MAX).map(query);
     let nodes = runtime.block_on(futures_util::future::join_all(queries));
@@ -149,31 +149,31 @@ async fn query(name: &str) -> Option<LocalNode> {
     Some(LocalNode { is_trusted, ..node })
 }
 
-/// Returns this program's state directory (XDG Base Directory Specification).
-fn state_directory() -> Option<PathBuf> {
+/// Returns the state directory, as defined by the XDG Base Directory Specification.
+fn state_dir() -> Option<PathBuf> {
     let path = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let base = path("XDG_STATE_HOME").or_else(|| Some(path("HOME")?.join(".local/state")))?;
     Some(base.join("stegcluster"))
 }
 
-/// Writes one file for each host, because hosts may share a home directory.
-fn remember(node: &LocalNode) -> io::Result<()> {
-    let directory = state_directory().ok_or(io::ErrorKind::NotFound)?;
-    fs::create_dir_all(&directory)?;
+/// Saves `node` in a per-host file, because several hosts may share a home directory.
+fn save(node: &LocalNode) -> io::Result<()> {
+    let dir = state_dir().ok_or(io::ErrorKind::NotFound)?;
+    fs::create_dir_all(&dir)?;
     let (host, _) = split_addr(&node.advertise);
-    fs::write(directory.join(format!("{host}.json")), serde_json::to_vec(node)?)
+    fs::write(dir.join(format!("{host}.json")), serde_json::to_vec(node)?)
 }
 
-/// Returns the cluster member that this user last started on this host. It may be long gone.
-pub fn remembered() -> Option<LocalNode> {
+/// Returns the cluster member that this user last started on this host. The entry may be stale.
+pub fn last_saved() -> Option<LocalNode> {
     let read = |file: &Path| {
         let node: LocalNode = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
-        // Only this host's addresses can be bound. Names are not resolved, which may take long.
+        // Skip entries with another host's IP address. Accept host names, because DNS may be slow.
         let address = node.advertise.parse::<SocketAddr>();
-        let is_here = address.ok().is_none_or(|address| can_bind(address.ip()));
-        is_here.then_some((file.metadata().ok()?.modified().ok()?, node))
+        let is_local = address.ok().is_none_or(|address| can_bind(address.ip()));
+        is_local.then_some((file.metadata().ok()?.modified().ok()?, node))
     };
-    let files = fs::read_dir(state_directory()?).ok()?.flatten().take(NODES_MAX);
+    let files = fs::read_dir(state_dir()?).ok()?.flatten().take(NODES_MAX);
     let nodes = files.filter_map(|file| read(&file.path()));
     nodes.max_by_key(|(started, _)| *started).map(|(_, node)| node)
 }

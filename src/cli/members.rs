@@ -1,5 +1,4 @@
-//! `stegcluster members`: lists the members of the cluster, and changes them in a safe order.
-//! Prints each step as it happens.
+//! `stegcluster members`: lists the members, and runs membership changes step by step.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -15,13 +14,13 @@ use crate::api::cluster::{
 };
 use crate::clock::{self, Instant};
 use crate::ident::NodeName;
-use crate::tools::client::{Client, ClientError, Server, Stop};
+use crate::tools::client::{Client, ClientError, Server, StopSignal};
 
 /// List, add, remove, promote or replace members of the cluster
 ///
-/// A node joins by itself when it is started with the cluster in its --peers. So does a node that
-/// comes back with an empty disk. These commands show the progress, and make the changes that need
-/// an operator. Run them on the machine of one of the servers.
+/// A node joins automatically if its --peers lists the cluster, and rejoins automatically after
+/// losing its disk. These commands show the progress, and make the changes that need an operator.
+/// Run them on the host of a member.
 #[derive(Debug, clap::Args)]
 #[command(
     mut_args(|arg| arg.global(true)),
@@ -39,12 +38,12 @@ pub struct MembersArgs {
     #[arg(long, value_name = "S", default_value_t = 120)]
     timeout_s: u64,
     #[command(subcommand)]
-    action: Action,
+    action: MembersCommand,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum Action {
-    /// List the members and the nodes that are only configured
+enum MembersCommand {
+    /// List the members, and the configured nodes that have not joined
     #[command(after_help = "Examples:
   stegcluster members list
   stegcluster members list --json")]
@@ -55,8 +54,8 @@ enum Action {
     },
     /// Show how to start a new node, and wait until it has joined
     ///
-    /// The node joins by itself when you start it on its machine. This command prints the command
-    /// for that, and then each step until the node is a voter.
+    /// The node joins automatically when it starts. This prints the `serve` command to run on its
+    /// host, then shows the progress until the node is a voter.
     #[command(after_help = "Examples:
   stegcluster members add n4=10.0.0.4:8081")]
     Add {
@@ -64,7 +63,7 @@ enum Action {
         #[arg(value_name = "NAME=HOST:PORT")]
         node: NewNode,
     },
-    /// Remove a node from the cluster for good; a leader hands over first
+    /// Remove a node permanently; a leader transfers leadership first
     #[command(after_help = "Examples:
   stegcluster members remove n2")]
     Remove {
@@ -72,7 +71,7 @@ enum Action {
         #[arg(value_name = "NODE")]
         node: NodeName,
     },
-    /// Make a learner a voter, if it did not become one by itself
+    /// Promote a learner to voter, if that did not happen automatically
     #[command(after_help = "Examples:
   stegcluster members promote n4")]
     Promote {
@@ -80,8 +79,7 @@ enum Action {
         #[arg(value_name = "NODE")]
         node: NodeName,
     },
-    /// Add a new node, then remove an old one, so that there are never fewer running voters than
-    /// before
+    /// Add a new node, then remove an old one, without reducing the number of running voters
     #[command(after_help = "Examples:
   stegcluster members replace n2 n4=10.0.0.4:8081")]
     Replace {
@@ -92,12 +90,12 @@ enum Action {
         #[arg(value_name = "NAME=HOST:PORT")]
         new: NewNode,
     },
-    /// Form a new cluster although a configured node is missing
+    /// Bootstrap a new cluster without some of its configured nodes
     ///
-    /// New nodes wait until all configured nodes are up, because a missing node may still have the
+    /// Bootstrap normally waits for all configured nodes, because a missing node may hold the
     /// records of an older cluster. Use this command only if the missing node will never start and
-    /// never belonged to a cluster. Otherwise its records will be missing in the new cluster. The
-    /// command is refused if any node that answers belongs to a cluster, or if no majority answers.
+    /// never belonged to a cluster. Otherwise the new cluster will lack its records. The command is
+    /// rejected if a reachable node belongs to a cluster, or if no majority is reachable.
     #[command(after_help = "Examples:
   stegcluster members form --without n3")]
     Form {
@@ -107,7 +105,7 @@ enum Action {
     },
 }
 
-/// `NAME=HOST:PORT`.
+/// A node to add, parsed from `NAME=HOST:PORT`.
 #[derive(Debug, Clone)]
 struct NewNode {
     name: NodeName,
@@ -126,41 +124,41 @@ impl std::str::FromStr for NewNode {
     }
 }
 
-/// Pause between two status requests while a change is in progress.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-const STATUS_WITHIN: Duration = Duration::from_secs(1);
-/// Timeout of a request. A server waits a little less for a change of members.
-const CALL_MAX: Duration = Duration::from_secs(70);
+/// Interval between status requests during a membership change.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Slightly longer than the server's timeout for a membership change.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// Lists or changes the members.
 ///
 /// # Errors
-/// No server could be reached, or the change was refused or not done in time.
+/// No server is reachable, or the change is rejected or times out.
 pub fn run(args: MembersArgs) -> anyhow::Result<ExitCode> {
-    let (client, stop) = args.servers.admin_client(CALL_MAX)?;
-    if !matches!(args.action, Action::List { .. } | Action::Form { .. }) {
+    let (client, stop) = args.servers.admin_client(REQUEST_TIMEOUT)?;
+    if !matches!(args.action, MembersCommand::List { .. } | MembersCommand::Form { .. }) {
         require_quorum(client.servers(), &stop)?;
     }
-    let client = client.with_attempt_max(CALL_MAX);
-    let within = Duration::from_secs(args.timeout_s);
-    let change = Change { client, stop, within, begun: clock::now() };
+    let client = client.with_attempt_timeout(REQUEST_TIMEOUT);
+    let timeout = Duration::from_secs(args.timeout_s);
+    let change = MemberChange { client, stop, timeout, started: clock::now() };
     match &args.action {
-        Action::List { json } => {
+        MembersCommand::List { json } => {
             let status = change.status()?;
-            output::answer(*json, &status.nodes, |_| table(&status))?;
+            output::emit(*json, &status.nodes, |_| table(&status))?;
         }
-        Action::Add { node } => change.add(node, Part::Voter)?,
-        Action::Remove { node } => change.remove(node)?,
-        Action::Promote { node } => change.order(MembersAction::Promote, node)?,
-        Action::Replace { old, new } => change.replace(old, new)?,
-        Action::Form { without } => change.form(without)?,
+        MembersCommand::Add { node } => change.add(node, TargetRole::Voter)?,
+        MembersCommand::Remove { node } => change.remove(node)?,
+        MembersCommand::Promote { node } => change.submit(MembersAction::Promote, node)?,
+        MembersCommand::Replace { old, new } => change.replace(old, new)?,
+        MembersCommand::Form { without } => change.form(without)?,
     }
     Ok(ExitCode::from(exit::OK))
 }
 
 fn table(status: &ClusterStatus) -> String {
     let row = |node: &NodeStatus| {
-        let part = match (node.voter, node.mode) {
+        let role = match (node.voter, node.mode) {
             _ if status.leader_id.as_ref() == Some(&node.id) => "leader",
             (true, _) => "voter",
             (false, mode) if mode == Mode::Joining || node.raft_id.is_some() => "learner",
@@ -169,40 +167,40 @@ fn table(status: &ClusterStatus) -> String {
         vec![
             node.id.to_string(),
             node.raft_id.map_or("-".to_owned(), |id| id.to_string()),
-            part.to_owned(),
+            role.to_owned(),
             health::address(node, node.http_port),
             node.raft_port.to_string(),
             status_table::state(node),
         ]
     };
     let rows: Vec<Vec<String>> = status.nodes.iter().map(row).collect();
-    output::table(&["NODE", "RAFT ID", "PART", "ADDRESS", "RAFT PORT", "STATE"], &rows)
+    output::table(&["NODE", "RAFT ID", "ROLE", "ADDRESS", "RAFT PORT", "STATE"], &rows)
 }
 
-/// The role that a new node must have before `add` ends.
+/// The role that `add` waits for the new node to reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum TargetRole {
     Learner,
     Voter,
 }
 
-/// A change in progress: how to reach the servers, and when it began and must end.
-struct Change {
+/// A membership change in progress.
+struct MemberChange {
     client: Client,
-    stop: Stop,
-    within: Duration,
-    begun: Instant,
+    stop: StopSignal,
+    timeout: Duration,
+    started: Instant,
 }
 
-impl Change {
-    /// Prints a step, with the time since the change began.
-    fn say(&self, text: &str) {
-        output::print(&output::step(clock::millis(self.begun.elapsed()), text));
+impl MemberChange {
+    /// Prints a progress line with the elapsed time.
+    fn log(&self, text: &str) {
+        output::print(&output::step(clock::millis(self.started.elapsed()), text));
     }
 
     fn status(&self) -> Result<ClusterStatus, ClientError> {
-        let responses = self.client.statuses(STATUS_WITHIN);
-        match health::judge_seen(&responses.iter().flatten().collect_vec()) {
+        let responses = self.client.statuses(STATUS_TIMEOUT);
+        match health::classify(&responses.iter().flatten().collect_vec()) {
             Some((_, best)) => Ok(best.clone()),
             None => {
                 Err(responses.into_iter().find_map(Result::err).unwrap_or(ClientError::Stopped))
@@ -210,93 +208,91 @@ impl Change {
         }
     }
 
-    /// Requests the status repeatedly until `look` returns true or fails, or the time is up. `what`
-    /// describes the goal in error messages.
+    /// Polls the status until `is_done` returns true, fails or times out. `goal` prefixes errors.
     fn wait(
         &self,
-        what: &str,
-        mut look: impl FnMut(&ClusterStatus) -> anyhow::Result<bool>,
+        goal: &str,
+        mut is_done: impl FnMut(&ClusterStatus) -> anyhow::Result<bool>,
     ) -> anyhow::Result<()> {
-        let until = clock::now() + self.within;
+        let deadline = clock::now() + self.timeout;
         loop {
-            // Keep waiting if no server answers for a moment.
+            // Tolerate a temporarily unreachable cluster.
             if let Ok(status) = self.status()
-                && look(&status)?
+                && is_done(&status)?
             {
                 return Ok(());
             }
-            ensure!(clock::now() < until, "{what}: timed out; see members list");
-            ensure!(!self.stop.wait(LOOK_EVERY), "{what}: interrupted; see members list");
+            ensure!(clock::now() < deadline, "{goal}: timed out; see members list");
+            ensure!(!self.stop.wait(POLL_INTERVAL), "{goal}: interrupted; see members list");
         }
     }
 
     fn replace(&self, old: &NodeName, new: &NewNode) -> anyhow::Result<()> {
-        // While the old node is down, the new one may have to stay a learner until the old one is
-        // removed.
-        if named(&self.status()?, old).is_some_and(|node| !node.healthy) {
-            self.add(new, Part::Learner)?;
+        // A dead voter may block promotion, so remove it while the new node is still a learner.
+        if find_node(&self.status()?, old).is_some_and(|node| !node.healthy) {
+            self.add(new, TargetRole::Learner)?;
             self.remove(old)?;
-            return self.add(new, Part::Voter);
+            return self.add(new, TargetRole::Voter);
         }
-        self.add(new, Part::Voter)?;
+        self.add(new, TargetRole::Voter)?;
         self.remove(old)
     }
 
-    fn add(&self, new: &NewNode, part: Part) -> anyhow::Result<()> {
+    fn add(&self, new: &NewNode, role: TargetRole) -> anyhow::Result<()> {
         let name = &new.name;
-        let server = &self.client.servers().securely(new.server.clone());
-        if named(&self.status()?, name).is_some_and(|node| node.voter && node.healthy) {
-            self.say(&format!("{name} is a voter already"));
+        let server = &self.client.servers().default_to_https(new.server.clone());
+        if find_node(&self.status()?, name).is_some_and(|node| node.voter && node.healthy) {
+            self.log(&format!("{name} is a voter already"));
             return Ok(());
         }
-        let mut said = String::new();
-        let mut say = |text: String| {
-            if text != said {
-                self.say(&text);
-                said = text;
+        let mut last_line = String::new();
+        let mut log = |text: String| {
+            if text != last_line {
+                self.log(&text);
+                last_line = text;
             }
         };
         self.wait(&format!("waiting for {name} to become a voter"), |status| {
-            let own = match self.client.status(server, STATUS_WITHIN) {
+            let own = match self.client.status(server, STATUS_TIMEOUT) {
                 Ok(own) => own,
                 Err(ClientError::NotSent { .. }) => {
-                    let start = start(new, status);
-                    say(format!(
-                        "waiting for {name}; copy cluster.secret from a member's data folder to \
+                    let start = serve_command(new, status);
+                    log(format!(
+                        "waiting for {name}; copy cluster.secret from a member's data directory to \
                          that of {name}, and start {name} on its machine: {start}"
                     ));
                     return Ok(false);
                 }
                 Err(error) => {
-                    say(format!("waiting for {name}: {error}"));
+                    log(format!("waiting for {name}: {error}"));
                     return Ok(false);
                 }
             };
             if own.node.as_ref() != Some(name) {
                 let other = own.node.as_ref().map_or("a node", NodeName::as_str);
-                bail!("{other} answers at {}, not {name}", server.address());
+                bail!("{other} responds at {}, not {name}", server.address());
             }
             ensure!(
                 own.cluster_uuid.is_none() || own.cluster_uuid == status.cluster_uuid,
-                "{name} belongs to another cluster; start it with an empty data folder and with \
+                "{name} belongs to another cluster; start it with an empty data directory and with \
                  this cluster in its --peers"
             );
-            match named(status, name) {
+            match find_node(status, name) {
                 Some(node) if node.voter && node.healthy => {
-                    say(format!("{name} is a voter; the cluster can lose {}", status.can_lose));
+                    log(format!("{name} is a voter; the cluster can lose {}", status.can_lose));
                     return Ok(true);
                 }
-                Some(node) if node.voter => say(format!("{name} is a voter")),
+                Some(node) if node.voter => log(format!("{name} is a voter")),
                 Some(node) if node.role == Role::Learner || node.raft_id.is_some() => {
                     let mut text = format!("{name} is a learner, {} entries behind", node.lag);
                     let down = status.nodes.iter().find(|node| node.voter && !node.healthy);
                     if let Some(down) = down.filter(|_| status.can_lose == 0) {
                         text.push_str(&format!("; bring {} back, or remove it", down.id));
                     }
-                    say(text);
-                    return Ok(part == Part::Learner);
+                    log(text);
+                    return Ok(role == TargetRole::Learner);
                 }
-                Some(_) | None => say(format!("{name} is up, and looks for the cluster")),
+                Some(_) | None => log(format!("{name} is up, and is discovering the cluster")),
             }
             Ok(false)
         })
@@ -304,64 +300,64 @@ impl Change {
 
     fn remove(&self, name: &NodeName) -> anyhow::Result<()> {
         let status = self.status()?;
-        let Some(node) = named(&status, name).filter(|node| node.raft_id.is_some()) else {
+        let Some(node) = find_node(&status, name).filter(|node| node.raft_id.is_some()) else {
             bail!("{name} is not a member; see members list");
         };
         ensure!(
             !node.healthy || node.journal == 0,
-            "{name} holds {} records that it acknowledged alone; wait until they are in the ledger",
+            "{name} holds {} records from solo mode; wait until they are in the ledger",
             node.journal
         );
         if status.leader_id.as_ref() == Some(name) {
-            self.say(&format!("{name} leads: handing over first"));
+            self.log(&format!("{name} leads: transferring leadership first"));
             let request = TransferRequest { to: None };
-            self.say(&self.client.transfer(&request)?.done);
+            self.log(&self.client.transfer(&request)?.done);
         }
         if !node.healthy {
-            self.say(&format!(
-                "{name} does not answer, and may hold records that only it has: keep its data \
-                 folder, and start it once more; it then hands the records over and stops"
+            self.log(&format!(
+                "{name} does not respond, and may hold records that only it has: keep its data \
+                 directory, and start it once more; it then drains its journal and exits"
             ));
         }
-        self.order(MembersAction::Remove, name)?;
-        self.wait(&format!("waiting for {name} to be out"), |status| {
-            let out = named(status, name).is_none_or(|node| !node.voter);
-            if out {
-                self.say(&format!("{name} is out; the cluster can lose {}", status.can_lose));
+        self.submit(MembersAction::Remove, name)?;
+        self.wait(&format!("waiting for {name} to be removed"), |status| {
+            let removed = find_node(status, name).is_none_or(|node| !node.voter);
+            if removed {
+                self.log(&format!("{name} is removed; the cluster can lose {}", status.can_lose));
             }
-            Ok(out)
+            Ok(removed)
         })?;
         if node.healthy {
-            self.say(&format!("{name} stops by itself; its data folder is no longer needed"));
+            self.log(&format!("{name} stops by itself; its data directory is no longer needed"));
         }
         Ok(())
     }
 
     fn form(&self, without: &[NodeName]) -> anyhow::Result<()> {
         let request = FormRequest { without: without.iter().cloned().collect() };
-        self.say(&self.client.form(&request)?.done);
+        self.log(&self.client.form(&request)?.done);
         self.wait("waiting for the new cluster to have a leader", |status| {
             let leader = status.leader_id.as_ref().filter(|_| status.quorum);
             if let Some(leader) = leader {
-                self.say(&format!("{leader} leads; the cluster can lose {}", status.can_lose));
+                self.log(&format!("{leader} leads; the cluster can lose {}", status.can_lose));
             }
             Ok(leader.is_some())
         })
     }
 
-    fn order(&self, action: MembersAction, name: &NodeName) -> anyhow::Result<()> {
+    fn submit(&self, action: MembersAction, name: &NodeName) -> anyhow::Result<()> {
         let request = MembersRequest { action, node: name.clone() };
-        self.say(&self.client.members(&request)?.done);
+        self.log(&self.client.members(&request)?.done);
         Ok(())
     }
 }
 
-fn named<'a>(status: &'a ClusterStatus, name: &NodeName) -> Option<&'a NodeStatus> {
+fn find_node<'a>(status: &'a ClusterStatus, name: &NodeName) -> Option<&'a NodeStatus> {
     status.nodes.iter().find(|node| node.id == *name)
 }
 
 /// Returns the command that starts the new node on its machine.
-fn start(new: &NewNode, status: &ClusterStatus) -> String {
+fn serve_command(new: &NewNode, status: &ClusterStatus) -> String {
     let is_other_member = |node: &&NodeStatus| node.raft_id.is_some() && node.id != new.name;
     let members = status.nodes.iter().filter(is_other_member);
     let mut peers: Vec<String> = members
@@ -381,7 +377,7 @@ mod tests {
     fn start_command_keeps_the_brackets_of_ipv6_addresses() {
         let n1 = NodeStatus::unknown("n1".parse().unwrap(), "[::1]:8081", "[::1]:5001");
         let nodes = vec![NodeStatus { raft_id: Some(1), ..n1 }];
-        let command = start(
+        let command = serve_command(
             &"n4=[::1]:8084".parse().unwrap(),
             &ClusterStatus { nodes, ..ClusterStatus::default() },
         );

@@ -1,5 +1,5 @@
-//! The command line. Begin with [`run`]; each subcommand has a file of its own. Only this module
-//! uses `anyhow`, and only `exit` defines exit codes.
+//! The command-line interface. Start at [`run`]; each subcommand has its own module. Only `cli`
+//! uses `anyhow`, and only [`exit`] defines exit codes.
 
 mod analyze;
 mod backend;
@@ -38,10 +38,11 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-/// Trace leaked pictures, and hide files in pictures, with a service that survives lost machines
+/// A fault-tolerant service for image watermarking and steganography
 ///
-/// `serve` runs a node, either alone or as one of three or five. The other commands work with
-/// pictures, manage the cluster, or break it on purpose to show that no record is lost.
+/// `serve` runs a node, standalone or in a Raft cluster of three or five. `mark` and `trace`
+/// watermark images and trace leaks. `embed` and `extract` store files in images. The other
+/// commands manage and test the cluster.
 #[derive(Debug, Parser)]
 #[command(
     name = "stegcluster",
@@ -82,10 +83,10 @@ enum Command {
     Analyze(analyze::AnalyzeArgs),
 }
 
-// The help, the manual and the completions do not show these commands. The enum must not have a doc
-// comment: clap would show it as the description of the whole program.
+// Internal commands, omitted from help, man pages and completions. This is not a doc comment,
+// because clap would use it as the binary's description.
 #[derive(Debug, Subcommand)]
-enum Hidden {
+enum HiddenCommand {
     #[command(hide = true)]
     Generate(reference::GenerateArgs),
     #[command(name = "_thaw", hide = true)]
@@ -107,19 +108,19 @@ fn version() -> String {
 
 /// Parses the command line and runs the subcommand.
 pub fn run() -> ExitCode {
-    // Clap itself handles --help, --version and wrong usage (exit code 2).
-    let command = Hidden::augment_subcommands(Cli::command().version(version()));
+    // Clap handles --help, --version and usage errors (exit code 2).
+    let command = HiddenCommand::augment_subcommands(Cli::command().version(version()));
     let matches = command.get_matches();
-    let done = match Hidden::from_arg_matches(&matches) {
-        Ok(Hidden::Generate(args)) => reference::generate(&args),
-        Ok(Hidden::Thaw(args)) => process::thaw(&args),
-        Ok(Hidden::Restart(args)) => process::restart(args),
+    let result = match HiddenCommand::from_arg_matches(&matches) {
+        Ok(HiddenCommand::Generate(args)) => reference::generate(&args),
+        Ok(HiddenCommand::Thaw(args)) => process::thaw(&args),
+        Ok(HiddenCommand::Restart(args)) => process::restart(args),
         Err(_) => {
             let cli = Cli::from_arg_matches(&matches);
             cli.unwrap_or_else(|error| error.exit()).command.run()
         }
     };
-    done.unwrap_or_else(|error| output::fail(exit::of(&error), &format!("{error:#}")))
+    result.unwrap_or_else(|error| output::fail(exit::from_error(&error), &format!("{error:#}")))
 }
 
 impl Command {

@@ -10,42 +10,41 @@ use itertools::Itertools as _;
 use serde::Serialize;
 
 use super::files;
-use crate::observe::log::without_controls;
+use crate::observe::log::escape_controls;
 
-/// Escapes control characters in `text`, except line ends, tabs and colour codes. Some texts come
-/// from servers, which must not control the terminal.
-pub fn harmless(text: &str) -> String {
-    without_controls(text, "\n\t", true)
+/// Escapes control characters except newlines, tabs and colour codes, so that text from a server
+/// cannot inject terminal escape sequences.
+pub fn sanitize(text: &str) -> String {
+    escape_controls(text, "\n\t", true)
 }
 
 /// Prints to standard output. Ignores errors: the reader may have closed the pipe, as `head` does.
 pub fn print(text: &str) {
-    let _ = std::io::stdout().lock().write_all(harmless(text).as_bytes());
+    let _ = std::io::stdout().lock().write_all(sanitize(text).as_bytes());
 }
 
-/// Prints `text`, which is about the file `result`, to standard output. If `result` itself goes to
-/// standard output, prints the text to standard error instead, but only if standard error is a
-/// terminal.
-pub fn print_beside(result: &Path, text: &str) {
-    if files::is_std(result) { note(text.trim_end()) } else { print(text) }
+/// Prints a message about the output file `result`. If `result` is stdout, uses [`progress`] to
+/// keep the message out of the data.
+pub fn print_summary(result: &Path, text: &str) {
+    if files::is_stdio(result) { progress(text.trim_end()) } else { print(text) }
 }
 
-/// Prints `problem` to standard error, after the program's name.
-pub fn complain(problem: &dyn Display) {
-    let problem = harmless(&problem.to_string());
-    let _ = writeln!(std::io::stderr().lock(), "stegcluster: {problem}");
+/// Prints `stegcluster: {message}` to stderr.
+pub fn error(message: &dyn Display) {
+    let message = sanitize(&message.to_string());
+    let _ = writeln!(std::io::stderr().lock(), "stegcluster: {message}");
 }
 
-/// Prints `problem` to standard error, and returns `code` as exit code.
-pub fn fail(code: u8, problem: &dyn Display) -> ExitCode {
-    complain(problem);
+/// Prints `message` to standard error, and returns `code` as exit code.
+pub fn fail(code: u8, message: &dyn Display) -> ExitCode {
+    error(message);
     ExitCode::from(code)
 }
 
-/// Returns `value` as indented JSON, with a line end.
+/// Returns `value` as pretty-printed JSON with a trailing newline.
 ///
 /// # Errors
-/// The value cannot be expressed in JSON.
+/// The value cannot be serialized to JSON.
 pub fn json(value: &impl Serialize) -> anyhow::Result<String> {
     Ok(serde_json::to_string_pretty(value)? + "\n")
 }
@@ -53,8 +52,8 @@ pub fn json(value: &impl Serialize) -> anyhow::Result<String> {
 /// Prints `value`: as JSON if `as_json` is set, otherwise as the text that `render` returns.
 ///
 /// # Errors
-/// The value cannot be expressed in JSON.
-pub fn answer<T: Serialize>(
+/// The value cannot be serialized to JSON.
+pub fn emit<T: Serialize>(
     as_json: bool,
     value: &T,
     render: impl FnOnce(&T) -> String,
@@ -66,20 +65,20 @@ pub fn answer<T: Serialize>(
 /// Writes `value` as JSON to `path`, or to standard output if `path` is `-`.
 ///
 /// # Errors
-/// The file cannot be written. The error names it.
+/// The file cannot be written.
 pub fn write_json(path: &Path, value: &impl Serialize) -> anyhow::Result<()> {
     let text = json(value)?;
-    if files::is_std(path) {
+    if files::is_stdio(path) {
         print(&text);
         return Ok(());
     }
     write(path, text)
 }
 
-/// Writes a file, and overwrites an existing one.
+/// Creates or overwrites a file.
 ///
 /// # Errors
-/// The file cannot be written. The error names it.
+/// The file cannot be written.
 pub fn write(path: &Path, bytes: impl AsRef<[u8]>) -> anyhow::Result<()> {
     std::fs::write(path, bytes).with_context(|| format!("cannot write {}", path.display()))
 }
@@ -94,23 +93,23 @@ pub fn svg_path(text: &str) -> Result<PathBuf, &'static str> {
     is_svg.then_some(path).ok_or("charts are SVG files; use a name that ends with .svg")
 }
 
-/// Returns the line for one step of a longer operation, `ms` milliseconds after its beginning.
+/// Formats a progress line, prefixed with the elapsed time in milliseconds.
 pub fn step(ms: f64, text: &str) -> String {
     format!("{ms:>9.1} ms  {text}\n")
 }
 
 /// Returns a table. Each column is as wide as its widest cell, with two spaces between columns.
-pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
+pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
-        cells.max().unwrap_or(0).max(head[column].chars().count())
+        cells.max().unwrap_or(0).max(header[column].chars().count())
     };
-    let widths: Vec<usize> = (0..head.len()).map(width).collect();
+    let widths: Vec<usize> = (0..header.len()).map(width).collect();
     let line = |cells: &mut dyn Iterator<Item = &str>| {
         let mut padded = cells.zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
         padded.join("  ").trim_end().to_owned() + "\n"
     };
-    let mut text = line(&mut head.iter().copied());
+    let mut text = line(&mut header.iter().copied());
     for row in rows {
         text += &line(&mut row.iter().map(String::as_str));
     }
@@ -126,8 +125,8 @@ pub fn ms(value: Option<f64>) -> String {
     }
 }
 
-/// Formats milliseconds with a fitting unit, such as `0.4ms`, `12ms`, `3.4s` or `7min`.
-pub fn span(ms: Option<f64>) -> String {
+/// Formats milliseconds in a suitable unit, such as `0.4ms`, `12ms`, `3.4s` or `7min`.
+pub fn duration(ms: Option<f64>) -> String {
     match ms {
         None => "-".to_owned(),
         Some(ms) if ms < 9.95 => format!("{ms:.1}ms"),
@@ -137,16 +136,16 @@ pub fn span(ms: Option<f64>) -> String {
     }
 }
 
-/// Prints a line to standard error, but only if standard error is a terminal.
-pub fn note(text: &str) {
+/// Prints a line to stderr if stderr is a terminal.
+pub fn progress(text: &str) {
     if std::io::stderr().is_terminal() {
-        say(text);
+        eprint(text);
     }
 }
 
-/// Prints a line to standard error, whether it is a terminal or not.
-pub fn say(text: &str) {
-    let _ = writeln!(std::io::stderr().lock(), "{}", harmless(text));
+/// Prints a line to stderr.
+pub fn eprint(text: &str) {
+    let _ = writeln!(std::io::stderr().lock(), "{}", sanitize(text));
 }
 
 #[cfg(test)]
@@ -161,14 +160,15 @@ mod tests {
     }
 
     #[test]
-    fn spans_have_their_unit() {
-        let spans = [0.0, 9.94, 12.3, 999.0, 1000.0, 99_900.0, 600_000.0].map(|ms| span(Some(ms)));
-        assert_eq!(spans, ["0.0ms", "9.9ms", "12ms", "999ms", "1.0s", "99.9s", "10min"]);
-        assert_eq!(span(None), "-");
+    fn durations_have_a_unit() {
+        let texts =
+            [0.0, 9.94, 12.3, 999.0, 1000.0, 99_900.0, 600_000.0].map(|ms| duration(Some(ms)));
+        assert_eq!(texts, ["0.0ms", "9.9ms", "12ms", "999ms", "1.0s", "99.9s", "10min"]);
+        assert_eq!(duration(None), "-");
     }
 
     #[test]
-    fn a_file_that_cannot_be_written_is_named() {
+    fn write_error_names_the_file() {
         let error = write_json(Path::new("/nonexistent/report.json"), &1).unwrap_err();
         assert_eq!(error.to_string(), "cannot write /nonexistent/report.json");
     }

@@ -1,5 +1,5 @@
-//! Functions for the process itself: the supervisor that restarts a node after a crash, the
-//! protection of memory and files, and the hidden commands that wake or restart a node in a drill.
+//! Process management: the supervisor, process hardening, and the hidden commands that resume or
+//! restart a node during a drill.
 
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
@@ -13,40 +13,38 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, se
 use super::exit;
 use crate::clock;
 use crate::host::net;
-use crate::host::rt::pause_thread;
+use crate::host::rt::sleep_blocking;
 use crate::node::signals;
-use crate::tools::client::Stop;
+use crate::tools::client::StopSignal;
 
-/// Delay before the first restart. Short, because the cluster needs this node.
-const DELAY_MIN: Duration = Duration::from_millis(100);
-/// The delay doubles with each crash, up to this.
-const DELAY_MAX: Duration = Duration::from_secs(10);
-/// If the delay before a restart is longer than this, close the client port, so that clients ask
-/// another node.
+/// Initial restart backoff. It is short to restore redundancy quickly.
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+/// Upper bound of the backoff, which doubles with each crash.
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
+/// During a longer backoff, the supervisor closes the client port so that clients fail over.
 const PORT_OPEN_MAX: Duration = Duration::from_secs(1);
-/// If a node ran longer than this before it crashed, the next delay is the minimum again.
-const WELL_AFTER: Duration = Duration::from_secs(60);
+/// Uptime after which the backoff is reset.
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
-/// `serve --supervise`: runs the node as a child with the same arguments and `--supervised`, and
-/// starts it again after each crash, until it stops normally or is told to stop.
+/// Implements `serve --supervise`: runs the node as a child process, and restarts it after each
+/// crash until it exits cleanly or a stop signal arrives.
 ///
-/// The supervisor opens the client port `listen` and hands it to each child. So clients that
-/// connect between a crash and the restart wait a moment instead of being refused. The child opens
-/// the Raft port itself. So the Raft port closes when the node crashes, and the other nodes notice
-/// the crash.
+/// The supervisor owns the client port and passes it to each child, so connections queue during a
+/// restart instead of being refused. The child owns the Raft port, so peers detect a crash when
+/// that port closes.
 ///
 /// # Errors
-/// The node cannot be started, or signals cannot be caught.
+/// The node cannot be spawned, or the signal handler cannot be installed.
 pub fn supervise(listen: SocketAddr) -> anyhow::Result<ExitCode> {
-    let (stop, running) = (Stop::new(), Arc::new(Mutex::new(None)));
+    let (stop, running) = (StopSignal::new(), Arc::new(Mutex::new(None)));
     let (stopping, child) = (stop.clone(), running.clone());
     let on_stop = move || {
         let child = child.lock().unwrap_or_else(PoisonError::into_inner);
-        stopping.trip();
+        stopping.trigger();
         child.map(terminate);
     };
-    signals::on_stop(on_stop, signals::say_hung_up).context("signals cannot be caught")?;
-    let mut delay = DELAY_MIN;
+    signals::on_stop(on_stop, signals::log_sighup).context("cannot handle signals")?;
+    let mut backoff = BACKOFF_MIN;
     let mut port = None;
     for attempt in 1_u64.. {
         // If this fails, the node tries to open the port itself and reports the error.
@@ -56,74 +54,71 @@ pub fn supervise(listen: SocketAddr) -> anyhow::Result<ExitCode> {
         {
             let mut running = running.lock().unwrap_or_else(PoisonError::into_inner);
             let pid = running.insert(Pid::from_child(&node));
-            // If a signal came before the node had started, pass the signal on now.
-            if stop.is_tripped() {
+            // Forward a signal that arrived before the child was spawned.
+            if stop.is_triggered() {
                 terminate(*pid);
             }
         }
         let status = node.wait().context("cannot wait for the node")?;
         *running.lock().unwrap_or_else(PoisonError::into_inner) = None;
 
-        // A node that a signal killed has no exit code.
+        // A child that was killed by a signal has no exit code.
         let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::FAILED);
-        // Wrong usage at the first start must be fixed by the user. Later it may be a temporary
-        // problem, so try again.
-        let wrong_usage = code == exit::USAGE && attempt == 1;
-        let for_good = [exit::OK, exit::REMOVED, exit::DAMAGED].contains(&code);
-        if stop.is_tripped() || wrong_usage || for_good {
+        // A usage error is fatal only on the first start. After that, it may be transient.
+        let is_usage_error = code == exit::USAGE && attempt == 1;
+        let is_final = [exit::OK, exit::REMOVED, exit::CORRUPT].contains(&code);
+        if stop.is_triggered() || is_usage_error || is_final {
             return Ok(ExitCode::from(code));
         }
-        if started.elapsed() > WELL_AFTER {
-            delay = DELAY_MIN;
+        if started.elapsed() > BACKOFF_RESET_AFTER {
+            backoff = BACKOFF_MIN;
         }
         if code == exit::RESTART {
-            // This was a requested restart and not a crash, so reset the delay.
+            // A requested restart is not a crash, so reset the backoff.
             tracing::info!(attempt, "the node stopped for a restart; starting it again");
-            delay = DELAY_MIN;
+            backoff = BACKOFF_MIN;
         } else {
-            tracing::error!(attempt, cause = %status, "the node ended; starting it again");
+            tracing::error!(attempt, cause = %status, "the node exited; starting it again");
         }
-        if delay > PORT_OPEN_MAX {
+        if backoff > PORT_OPEN_MAX {
             port = None;
         }
-        if stop.wait(delay) {
+        if stop.wait(backoff) {
             return Ok(ExitCode::from(code));
         }
-        delay = (delay * 2).min(DELAY_MAX);
+        backoff = (backoff * 2).min(BACKOFF_MAX);
     }
     Ok(ExitCode::from(exit::FAILED))
 }
 
 fn terminate(node: Pid) {
-    // Ignore errors: the node may have ended just now.
+    // Ignore errors: the node may have just exited.
     let _ = kill_process(node, Signal::TERM);
 }
 
 fn start(port: Option<&TcpListener>) -> anyhow::Result<Child> {
-    let program = std::env::current_exe().context("cannot find the file of this program")?;
-    let mut command = Command::new(program);
+    let binary = std::env::current_exe().context("cannot locate this binary")?;
+    let mut command = Command::new(binary);
     command.args(std::env::args_os().skip(1)).arg("--supervised");
     if let Some(port) = port {
         let port = port.try_clone().context("cannot pass the client port to the node")?;
-        // The child gets the port as its standard input, as from inetd.
+        // Pass the listener as stdin, like inetd.
         command.stdin(OwnedFd::from(port));
     }
     command.spawn().context("the node cannot be started")
 }
 
-/// Makes this process end when its parent, the supervisor, ends, even if the supervisor is killed.
-/// Works only on Linux.
-pub fn end_with_parent() {
+/// Arranges for this process to receive SIGTERM when its parent dies. Linux only.
+pub fn exit_with_parent() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::set_parent_process_death_signal(Some(Signal::TERM)) {
         tracing::warn!(cause = %error, "the node would outlive a killed supervisor");
     }
 }
 
-/// Disables core dumps, and prevents other processes of the same user from reading or tracing this
-/// process (prctl(2), `PR_SET_DUMPABLE`). Root can still do so. Programs that this process starts
-/// are not protected. If the kernel refuses, this function only logs a warning.
-pub fn keep_memory_private() {
+/// Disables core dumps, and blocks ptrace and memory reads by non-root processes (prctl(2),
+/// `PR_SET_DUMPABLE`). The latter does not survive `exec`. Failures are logged as warnings.
+pub fn disable_core_dumps() {
     #[cfg(target_os = "linux")]
     {
         use rustix::process::{DumpableBehavior, set_dumpable_behavior};
@@ -131,59 +126,58 @@ pub fn keep_memory_private() {
             tracing::warn!(cause = %error, "this process's memory can be dumped");
         }
     }
-    // This also works on systems without `PR_SET_DUMPABLE`.
+    // `RLIMIT_CORE` also covers platforms without `PR_SET_DUMPABLE`.
     if let Err(error) = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }) {
         tracing::warn!(cause = %error, "core dumps cannot be turned off");
     }
 }
 
-/// Makes new files of this process inaccessible to other users.
-pub fn write_for_this_user_only() {
+/// Sets the umask to 077, so that new files are private to this user.
+pub fn restrict_umask() {
     use rustix::fs::Mode;
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
 }
 
-/// Raises the limit of open files as far as the system allows, because each connection is an open
-/// file.
-pub fn open_more_files() {
+/// Raises the soft limit on open files to the hard limit.
+pub fn raise_fd_limit() {
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
         tracing::warn!(cause = %error, "cannot raise the limit of open files");
     }
 }
 
-/// Wake a stopped process after some milliseconds
+/// Resume a stopped process after a delay
 #[derive(Debug, clap::Args)]
 pub struct ThawArgs {
     pid: i32,
     ms: u64,
 }
 
-/// Resumes a node that was frozen on purpose. `/admin/fail` starts the hidden command `_thaw` as a
-/// separate process, because a stopped process cannot resume itself.
+/// Sends SIGCONT to a frozen node after a delay. `/admin/fail` spawns this as a separate process,
+/// because a stopped process cannot resume itself.
 ///
 /// # Errors
 /// There is no such process.
 pub fn thaw(args: &ThawArgs) -> anyhow::Result<ExitCode> {
     let pid = Pid::from_raw(args.pid).context("no process has this id")?;
-    pause_thread(Duration::from_millis(args.ms));
-    kill_process(pid, Signal::CONT).context("cannot wake the process")?;
+    sleep_blocking(Duration::from_millis(args.ms));
+    kill_process(pid, Signal::CONT).context("cannot resume the process")?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Run this program with other arguments after some milliseconds
+/// Re-execute this binary with the given arguments after a delay
 #[derive(Debug, clap::Args)]
 pub struct RestartArgs {
     ms: u64,
     arguments: Vec<std::ffi::OsString>,
 }
 
-/// Keeps the process of a node that failed on purpose, and then starts the node in it again.
+/// Sleeps through an injected crash, then re-executes the node under the same pid.
 ///
 /// # Errors
-/// The program cannot be started.
+/// `exec` failed.
 pub fn restart(args: RestartArgs) -> anyhow::Result<ExitCode> {
-    pause_thread(Duration::from_millis(args.ms));
+    sleep_blocking(Duration::from_millis(args.ms));
     Err(crate::node::restart::exec(args.arguments)).context("the node cannot start again")
 }
 
@@ -194,8 +188,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_is_private_afterwards() {
-        keep_memory_private();
+    fn core_dumps_are_disabled() {
+        disable_core_dumps();
         assert_eq!(dumpable_behavior().unwrap(), DumpableBehavior::NotDumpable);
         assert_eq!(getrlimit(Resource::Core).maximum, Some(0));
     }

@@ -1,4 +1,4 @@
-//! `stegcluster records`: read the ledger.
+//! `stegcluster records`: reads the ledger.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use crate::ident::RecordId;
 use crate::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX};
 use crate::tools::client::Client;
 
-/// Read the ledger: who embedded what, when, with which digest
+/// List, show or export the records in the ledger
 #[derive(Debug, clap::Args)]
 #[command(
     mut_args(|arg| arg.global(true)),
@@ -28,12 +28,12 @@ pub struct RecordsArgs {
     #[command(flatten)]
     servers: ServersArgs,
     #[command(subcommand)]
-    action: Action,
+    action: RecordsCommand,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum Action {
-    /// List records in the order of their ids
+enum RecordsCommand {
+    /// List records, sorted by id
     List {
         /// Maximum number of records to list
         #[arg(long, value_name = "N", default_value_t = RECORDS_PAGE)]
@@ -42,7 +42,7 @@ enum Action {
         #[arg(long, conflicts_with = "limit")]
         all: bool,
         #[command(flatten)]
-        from: FromArgs,
+        scan: ScanArgs,
         /// Print JSON instead of a table
         #[arg(long)]
         json: bool,
@@ -58,31 +58,30 @@ enum Action {
     },
     /// Write every record as a line of JSON
     ///
-    /// Use this for jq or for a database. Records are read page by page, so records that are added
-    /// meanwhile may be missing. To get the ledger as of one moment, or to restore it later, use
-    /// stegcluster backup.
+    /// Use this as input for jq or a database. Records are read page by page, so concurrent writes
+    /// may be missing. For a consistent snapshot that can be restored, use stegcluster backup.
     #[command(after_help = "Examples:
   stegcluster records export | jq -r .node | sort | uniq -c
   stegcluster records export --out records.jsonl")]
     Export {
         /// Where to write the records
-        #[arg(long, short, value_name = "FILE", default_value = files::STD)]
+        #[arg(long, short, value_name = "FILE", default_value = files::STDIO)]
         out: PathBuf,
         /// Overwrite an existing file
         #[arg(long, short)]
         force: bool,
         #[command(flatten)]
-        from: FromArgs,
+        scan: ScanArgs,
     },
 }
 
-/// Where to begin reading, and whether old data are good enough.
+/// The start position and read consistency of a scan.
 #[derive(Debug, clap::Args)]
-struct FromArgs {
+struct ScanArgs {
     /// List only records after this id
     #[arg(long, value_name = "ID")]
     after: Option<RecordId>,
-    /// Read from the first node that answers, even without a quorum
+    /// Allow a stale read from the first node that responds, even without a quorum
     #[arg(long)]
     stale: bool,
 }
@@ -90,31 +89,31 @@ struct FromArgs {
 /// Lists, shows or exports records.
 ///
 /// # Errors
-/// No server answered, or the file could not be written.
+/// No server responded, or the file could not be written.
 pub fn run(args: RecordsArgs) -> anyhow::Result<ExitCode> {
     let (client, _) = args.servers.client(Duration::from_secs(30))?;
     match args.action {
-        Action::List { limit, all, from, json } => {
+        RecordsCommand::List { limit, all, scan, json } => {
             let mut records = Vec::new();
-            pages(&client, from, if all { usize::MAX } else { limit }, |page| {
+            for_each_page(&client, scan, if all { usize::MAX } else { limit }, |page| {
                 records.extend(page);
                 Ok(())
             })?;
-            output::answer(json, &records, |records| render(records))?;
+            output::emit(json, &records, |records| render(records))?;
         }
-        Action::Get { id, json } => {
+        RecordsCommand::Get { id, json } => {
             let record = client.record(0, &id)?.value;
-            output::answer(json, &vec![record], |records| render(records))?;
+            output::emit(json, &vec![record], |records| render(records))?;
         }
-        Action::Export { out, force, from } => {
-            let written = if files::is_std(&out) {
-                export(&client, from, io::stdout().lock())
+        RecordsCommand::Export { out, force, scan } => {
+            let written = if files::is_stdio(&out) {
+                export(&client, scan, io::stdout().lock())
             } else {
-                export(&client, from, files::create(&out, force)?)
+                export(&client, scan, files::create(&out, force)?)
             };
             let closed = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
             match written {
-                Ok(_) if files::is_std(&out) => {}
+                Ok(_) if files::is_stdio(&out) => {}
                 Ok(written) => {
                     output::print(&format!("{written} records written to {}\n", out.display()));
                 }
@@ -128,30 +127,30 @@ pub fn run(args: RecordsArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// Reads up to `limit` records, and passes them to `sink` page by page.
-fn pages(
+fn for_each_page(
     client: &Client,
-    from: FromArgs,
+    scan: ScanArgs,
     limit: usize,
     mut sink: impl FnMut(Vec<RecordView>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let consistency = if from.stale { Consistency::Stale } else { Consistency::Linearizable };
-    let (mut after, mut given) = (from.after, 0);
-    while given < limit {
-        let page = (limit - given).min(RECORDS_PAGE_MAX);
-        let answer = client.records(0, after.as_ref(), page, consistency)?.value;
-        given += answer.records.len();
-        sink(answer.records)?;
-        // Stop if the server returns the same position again. Otherwise this loop would never end.
-        let Some(next) = answer.next.filter(|next| after.as_ref() != Some(next)) else { break };
+    let consistency = if scan.stale { Consistency::Stale } else { Consistency::Linearizable };
+    let (mut after, mut count) = (scan.after, 0);
+    while count < limit {
+        let page = (limit - count).min(RECORDS_PAGE_MAX);
+        let response = client.records(0, after.as_ref(), page, consistency)?.value;
+        count += response.records.len();
+        sink(response.records)?;
+        // Stop if the cursor does not advance, to avoid an infinite loop.
+        let Some(next) = response.next.filter(|next| after.as_ref() != Some(next)) else { break };
         after = Some(next);
     }
     Ok(())
 }
 
 /// Writes each record as a line of JSON, and returns the number of records.
-fn export(client: &Client, from: FromArgs, mut out: impl Write) -> anyhow::Result<usize> {
+fn export(client: &Client, scan: ScanArgs, mut out: impl Write) -> anyhow::Result<usize> {
     let mut written = 0;
-    pages(client, from, usize::MAX, |page| {
+    for_each_page(client, scan, usize::MAX, |page| {
         let mut lines = Vec::new();
         for record in &page {
             serde_json::to_writer(&mut lines, record)?;
@@ -177,5 +176,5 @@ fn render(records: &[RecordView]) -> String {
         ]
     };
     let rows: Vec<Vec<String>> = records.iter().map(row).collect();
-    output::table(&["ID", "TIME", "NODE", "METHOD", "SECRET", "PICTURE", "SHA-256"], &rows)
+    output::table(&["ID", "TIME", "NODE", "METHOD", "SECRET", "IMAGE", "SHA-256"], &rows)
 }

@@ -1,5 +1,5 @@
-//! `stegcluster recover`: makes a new cluster from one surviving node, after a majority was lost
-//! for good.
+//! `stegcluster recover`: creates a new cluster from one surviving node after permanent quorum
+//! loss.
 
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
@@ -8,76 +8,78 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 
-use super::servers::{ServersArgs, TrustArgs};
+use super::servers::{AuthArgs, ServersArgs};
 use super::{exit, output, term};
 use crate::api::cluster::ClusterStatus;
 use crate::clock;
 use crate::consensus::view::Member;
 use crate::node;
 use crate::node::recover::Survivor;
-use crate::tools::client::{Client, Patience, Server, Stop};
+use crate::tools::client::{Client, RetryPolicy, Server, StopSignal};
 
-/// Make a new cluster from one surviving node, after a majority was lost for good
+/// Create a new cluster from one surviving node after permanent quorum loss
 ///
-/// Use this only if more than half of the voters are lost together with their disks. If nodes are
-/// merely stopped, just start them. Stop the surviving node first. Without --majority-is-lost, this
-/// command only says what it would do. With --majority-is-lost, it copies the data folder, and then
-/// makes the node the only member of a new cluster, with all its entries. Records that only the
-/// lost nodes had are lost. The lost nodes can join again with empty data folders. Never start them
-/// with their old data folders, which belong to the old cluster.
+/// Use this only if more than half of the voters are lost, including their disks. If nodes are
+/// merely stopped, start them. Stop the surviving node first. Without --majority-is-lost, this
+/// command only prints its plan. With it, the command backs up the data directory, then makes the
+/// node the only member of a new cluster, with all its log entries. Records stored only on the lost
+/// nodes are gone. Those nodes can rejoin with empty data directories. Never start them with their
+/// old data directories, which belong to the old cluster.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster recover --data-dir data/n1 --dry-run
   stegcluster recover --data-dir data/n1 --majority-is-lost --ca ca.pem --token-file token
-  stegcluster recover --data-dir data/n1 --damage-is-accepted")]
+  stegcluster recover --data-dir data/n1 --accept-corruption")]
 pub struct RecoverArgs {
-    /// The surviving node's data folder; if several nodes survive, take the one with the newest log
+    /// The surviving node's data directory; if several survive, choose the one with the newest log
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
     /// Recover now. This confirms that the majority will never come back
     #[arg(long)]
     majority_is_lost: bool,
-    /// Use this if the folder is damaged: keeps all records that can still be read, and loses the
-    /// others. The node becomes a cluster of its own. If other nodes have a quorum, do not use
-    /// this: start the node, and it repairs its data from theirs
+    /// Salvage a corrupt data directory: keep the readable records, discard the rest, and form a
+    /// single-node cluster. If the other nodes have a quorum, just start the node instead, and it
+    /// repairs its data from them
     #[arg(long, conflicts_with_all = ["majority_is_lost", "dry_run"])]
-    damage_is_accepted: bool,
-    /// Only say what a recovery would do; the exit code is 0 if a recovery is possible
+    accept_corruption: bool,
+    /// Only print the plan; exits with 0 if recovery is possible
     #[arg(long, conflicts_with = "majority_is_lost")]
     dry_run: bool,
-    /// Where to copy the data folder first [default: DIR.before-recover-SECONDS, in the same place]
+    /// Where to back up the data directory [default: DIR.before-recover-SECONDS]
     #[arg(long, value_name = "DIR")]
     backup: Option<PathBuf>,
     #[command(flatten)]
-    trust: TrustArgs,
+    auth: AuthArgs,
 }
 
-/// Timeout for asking another member whether it still runs.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// Timeout for checking whether another member is still running.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Prints the steps of a recovery, and carries them out if a flag confirms that.
+/// Prints the recovery plan, and executes it if `--majority-is-lost` is set.
 ///
 /// # Errors
-/// A recovery would be a mistake, was not confirmed, or failed.
+/// Recovery is unsafe, was not confirmed, or failed.
 pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
-    let folder = &args.data_dir;
-    let backup = args.backup.clone().unwrap_or_else(|| beside(folder));
-    if args.damage_is_accepted {
-        let repaired = node::recover::repair(folder, &backup)?;
+    let dir = &args.data_dir;
+    let backup = args.backup.clone().unwrap_or_else(|| default_backup_dir(dir));
+    if args.accept_corruption {
+        let repaired = node::recover::repair(dir, &backup)?;
         output::print(&format!(
             "copied to {}\n{} records can be read, in cluster {} with this node as its only member; start \
              it as before\n",
             repaired.backup.display(),
-            repaired.survey.records,
+            repaired.summary.records,
             repaired.cluster
         ));
         return Ok(ExitCode::from(exit::OK));
     }
-    let survivor = Survivor::open(folder)?;
-    output::print(&describe(folder, &survivor));
-    let others = ask(&survivor, &args.trust)?;
-    others.iter().for_each(|(member, status)| output::print(&answer(member, status.as_ref())));
-    object(&survivor, &others)?;
+    let survivor = Survivor::open(dir)?;
+    output::print(&describe(dir, &survivor));
+    let peers = query_peers(&survivor, &args.auth)?;
+    peers
+        .iter()
+        .for_each(|(member, status)| output::print(&describe_peer(member, status.as_ref())));
+    check_safety(&survivor, &peers)?;
     output::print(&plan(&backup, &survivor));
     if args.dry_run {
         output::print("dry run: nothing was changed\n");
@@ -93,19 +95,19 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
         "copied to {}\n{node} is the only member of cluster {}, with {} records; start it as before\n",
         recovered.backup.display(),
         recovered.cluster,
-        recovered.survey.records
+        recovered.summary.records
     ));
     Ok(ExitCode::from(exit::OK))
 }
 
-fn beside(folder: &Path) -> PathBuf {
-    let mut name = folder.file_name().unwrap_or_default().to_owned();
+fn default_backup_dir(dir: &Path) -> PathBuf {
+    let mut name = dir.file_name().unwrap_or_default().to_owned();
     name.push(format!(".before-recover-{}", clock::unix_ms() / 1000));
-    folder.with_file_name(name)
+    dir.with_file_name(name)
 }
 
-fn describe(folder: &Path, survivor: &Survivor) -> String {
-    let (identity, survey) = (&survivor.identity, &survivor.survey);
+fn describe(dir: &Path, survivor: &Survivor) -> String {
+    let (identity, survey) = (&survivor.identity, &survivor.summary);
     let cluster = identity.cluster_uuid.map_or_else(String::new, |uuid| uuid.to_string());
     let members: Vec<&str> = survey.members.iter().map(|m| m.name.as_str()).collect();
     let (log, applied) = (survey.last_log, survey.applied);
@@ -113,7 +115,7 @@ fn describe(folder: &Path, survivor: &Survivor) -> String {
         "{}: {} of cluster {cluster}, term {}\n\
          its log ends with entry {} of term {}; its ledger has {} records, up to entry {}\n\
          members by its log: {}\n",
-        folder.display(),
+        dir.display(),
         identity.node,
         survey.term,
         log.index,
@@ -124,67 +126,66 @@ fn describe(folder: &Path, survivor: &Survivor) -> String {
     )
 }
 
-type Others = Vec<(Member, Option<ClusterStatus>)>;
+type PeerStatuses = Vec<(Member, Option<ClusterStatus>)>;
 
-/// Asks the other members for their status. `None` means that nothing listens at the member's
-/// address, or only a node of another cluster.
+/// Fetches the status of the other members. A status is `None` if nothing listens at the member's
+/// address, or if the node there belongs to another cluster.
 ///
 /// # Errors
-/// A member may still run, but does not tell its status.
-fn ask(survivor: &Survivor, trust: &TrustArgs) -> anyhow::Result<Others> {
-    let seeds = ServersArgs { servers: None, trust: trust.clone() }.seeds()?;
-    let client = Client::new(seeds.unverified(), Patience::default(), Stop::new());
-    let (identity, members) = (&survivor.identity, &survivor.survey.members);
-    let mut others = Vec::new();
+/// A member accepts connections, but its status request fails.
+fn query_peers(survivor: &Survivor, auth: &AuthArgs) -> anyhow::Result<PeerStatuses> {
+    let seeds = ServersArgs { servers: None, auth: auth.clone() }.seeds()?;
+    let client = Client::new(seeds.unverified(), RetryPolicy::default(), StopSignal::new());
+    let (identity, members) = (&survivor.identity, &survivor.summary.members);
+    let mut peers = Vec::new();
     for member in members.iter().filter(|member| Some(member.raft_id) != identity.raft_id) {
-        let server = client.servers().securely(member.http_addr.parse()?);
-        let status = match client.status(&server, ANSWER_MAX) {
+        let server = client.servers().default_to_https(member.http_addr.parse()?);
+        let status = match client.status(&server, STATUS_TIMEOUT) {
             Ok(status) => Some(status).filter(|it| it.cluster_uuid == identity.cluster_uuid),
-            Err(error) if listens(&server) => bail!(
-                "{} may still run, but does not tell its status: {error}; if the nodes use TLS, name \
-                 their CA with --ca; if they ask for tokens, give one with --token-file",
+            Err(error) if is_listening(&server) => bail!(
+                "{} may still run, but does not report its status: {error}; if the nodes use TLS, name \
+                 their CA with --ca; if they require tokens, give one with --token-file",
                 member.name
             ),
             Err(_) => None,
         };
-        others.push((member.clone(), status));
+        peers.push((member.clone(), status));
     }
-    Ok(others)
+    Ok(peers)
 }
 
-/// Returns true if some program accepts connections at the address of `server`.
-fn listens(server: &Server) -> bool {
+/// Returns true if `server` accepts TCP connections.
+fn is_listening(server: &Server) -> bool {
     let mut addresses = server.address().to_socket_addrs().into_iter().flatten();
-    addresses.any(|address| TcpStream::connect_timeout(&address, ANSWER_MAX).is_ok())
+    addresses.any(|address| TcpStream::connect_timeout(&address, STATUS_TIMEOUT).is_ok())
 }
 
-fn answer(member: &Member, status: Option<&ClusterStatus>) -> String {
+fn describe_peer(member: &Member, status: Option<&ClusterStatus>) -> String {
     let (name, address) = (&member.name, &member.http_addr);
     let log = status.and_then(ClusterStatus::own).map(|own| own.last_log);
     match log {
         Some(log) => format!(
-            "{name} at {address}: answers; its log ends with entry {} of term {}\n",
+            "{name} at {address}: responds; its log ends with entry {} of term {}\n",
             log.index, log.term
         ),
-        None => format!("{name} at {address}: no answer\n"),
+        None => format!("{name} at {address}: no response\n"),
     }
 }
 
-/// Returns an error if a recovery would be a mistake: the cluster can still have a majority, or
-/// another node has a newer log.
-fn object(survivor: &Survivor, others: &Others) -> anyhow::Result<()> {
-    let voters = survivor.survey.members.iter().filter(|member| member.voter).count();
-    let alive = others.iter().filter(|(member, _)| member.voter);
+/// Fails if a quorum is still possible, or if another voter has a newer log.
+fn check_safety(survivor: &Survivor, peers: &PeerStatuses) -> anyhow::Result<()> {
+    let voters = survivor.summary.members.iter().filter(|member| member.voter).count();
+    let alive = peers.iter().filter(|(member, _)| member.voter);
     let alive: Vec<_> =
         alive.filter_map(|(member, status)| Some((member, status.as_ref()?))).collect();
     ensure!(
         alive.len() < voters / 2,
-        "{} of {voters} voters answer, and with this node they are a majority: start this node, and \
+        "{} of {voters} voters respond, and with this node they are a majority: start this node, and \
          the cluster works again",
         alive.len()
     );
     let is_newer = |status: &ClusterStatus| {
-        status.own().is_some_and(|own| own.last_log > survivor.survey.last_log)
+        status.own().is_some_and(|own| own.last_log > survivor.summary.last_log)
     };
     if let Some((member, _)) = alive.iter().find(|(_, status)| is_newer(status)) {
         bail!("{} has a newer log than this node: recover that one instead", member.name);
@@ -193,8 +194,8 @@ fn object(survivor: &Survivor, others: &Others) -> anyhow::Result<()> {
 }
 
 fn plan(backup: &Path, survivor: &Survivor) -> String {
-    let (node, unapplied) = (&survivor.identity.node, survivor.survey.unapplied);
-    let mut steps = vec![format!("- copy the folder to {}", backup.display())];
+    let (node, unapplied) = (&survivor.identity.node, survivor.summary.unapplied);
+    let mut steps = vec![format!("- copy the directory to {}", backup.display())];
     if unapplied > 0 {
         steps.push(format!(
             "- apply the last {unapplied} entries of the log to the ledger, \
@@ -203,7 +204,7 @@ fn plan(backup: &Path, survivor: &Survivor) -> String {
     }
     steps.push(format!("- make {node} the only member of a new cluster"));
     let warning = "Acknowledged records that only the lost nodes have are lost. Never start \
-                   the lost nodes with their old data folders again; with empty ones, they can \
+                   the lost nodes with their old data directories again; with empty ones, they can \
                    join.";
     let width = term::columns().unwrap_or(WIDTH);
     let mut lines = vec![String::new(), "this recovery will".to_owned()];
@@ -212,5 +213,5 @@ fn plan(backup: &Path, survivor: &Survivor) -> String {
     lines.join("\n") + "\n\n"
 }
 
-/// Width of the output if it does not go to a terminal.
+/// Output width if stdout is not a terminal.
 const WIDTH: usize = 100;

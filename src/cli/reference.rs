@@ -1,9 +1,8 @@
 //! Generates the man pages and the shell completions from the clap definitions. Begin with
 //! [`files`]. The hidden command `generate` writes them, for packagers.
 //!
-//! The same source always gives the same bytes: the files contain no date, no commit, and no
-//! default that depends on the machine. `tests/it/generated.rs` compares them with the committed
-//! files.
+//! The output is reproducible: it contains no date, commit or host-dependent default.
+//! `tests/it/generated.rs` compares it with the committed files.
 
 use std::io;
 use std::path::PathBuf;
@@ -19,7 +18,7 @@ use super::{Cli, exit, output};
 use crate::config::raw::SETTINGS;
 use crate::host::datadir;
 
-/// The name of the binary and of the manual's first page.
+/// The name of the binary and of the top-level man page.
 const NAME: &str = "stegcluster";
 
 /// An example of `cluster.yaml` with the most common settings.
@@ -38,30 +37,29 @@ snapshots:
   every_entries: 10000
 ";
 
-/// Write man pages and shell completions below a folder
+/// Write man pages and shell completions to a directory
 #[derive(Debug, clap::Args)]
 pub struct GenerateArgs {
-    /// Where man/ and completions/ go
+    /// Parent directory for man/ and completions/
     #[arg(value_name = "DIR")]
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
-/// Writes every generated file below the folder.
+/// Writes all generated files to the output directory.
 ///
 /// # Errors
 /// A file cannot be written.
 pub fn generate(args: &GenerateArgs) -> anyhow::Result<ExitCode> {
     for (name, bytes) in files()? {
-        let file = args.folder.join(name);
-        let folder = file.parent().unwrap_or(&args.folder);
-        std::fs::create_dir_all(folder)
-            .with_context(|| format!("cannot make {}", folder.display()))?;
+        let file = args.dir.join(name);
+        let dir = file.parent().unwrap_or(&args.dir);
+        std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         output::write(&file, bytes)?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns every generated file: its path below the repository, and its content.
+/// Returns the repository-relative path and the contents of each generated file.
 ///
 /// # Errors
 /// Never in practice: everything is written to memory.
@@ -81,7 +79,7 @@ pub fn files() -> io::Result<Vec<(String, Vec<u8>)>> {
     Ok(files)
 }
 
-/// Returns the command line without the hidden commands, which completions would otherwise offer.
+/// Returns the clap command without the hidden subcommands, which completions must not offer.
 pub fn public_command() -> Command {
     let mut root = Cli::command().disable_help_subcommand(true);
     root.build();
@@ -100,8 +98,8 @@ fn add_pages(
         .source(format!("{NAME} {}", env!("CARGO_PKG_VERSION")))
         .manual("stegcluster manual");
     files.push((format!("man/{}", man.get_filename()), page(command, &man, top)?));
-    for below in command.get_subcommands() {
-        add_pages(below, top.or(Some(below.get_name())), files)?;
+    for child in command.get_subcommands() {
+        add_pages(child, top.or(Some(child.get_name())), files)?;
     }
     Ok(())
 }
@@ -116,7 +114,7 @@ fn page(command: &Command, man: &Man, top: Option<&str>) -> io::Result<Vec<u8>> 
     man.render_name_section(&mut bytes)?;
     man.render_synopsis_section(&mut bytes)?;
     man.render_description_section(&mut bytes)?;
-    if command.get_arguments().any(|argument| !argument.is_hide_set()) {
+    if command.get_arguments().any(|arg| !arg.is_hide_set()) {
         man.render_options_section(&mut bytes)?;
     }
     if command.has_subcommands() {
@@ -127,7 +125,7 @@ fn page(command: &Command, man: &Man, top: Option<&str>) -> io::Result<Vec<u8>> 
     exit_status(&mut rest, top);
     if top == Some("serve") {
         configuration(&mut rest);
-        files_of_a_node(&mut rest);
+        node_files(&mut rest);
     }
     see_also(&mut rest, command, top);
     rest.to_writer(&mut bytes)?;
@@ -165,7 +163,7 @@ fn exit_status(roff: &mut Roff, top: Option<&str>) {
             }
         }
         None => {
-            roff.text([roman("See the page of each command. 0 is success, and 2 is wrong usage.")]);
+            roff.text([roman("See the page of each command. 0 is success, and 2 a usage error.")]);
         }
     }
 }
@@ -183,7 +181,7 @@ fn configuration(roff: &mut Roff) {
         roff.text([bold(setting.key), roman(", "), bold(setting.variable())]);
         roff.text([roman(setting.about)]);
     }
-    roff.text([roman("A file:")]);
+    roff.text([roman("Example:")]);
     verbatim(roff, EXAMPLE_FILE.lines());
     roff.control("SH", ["ENVIRONMENT"]);
     roff.text([roman("Other variables:")]);
@@ -191,22 +189,22 @@ fn configuration(roff: &mut Roff) {
     item(roff, bold("NO_COLOR"), "If it is not empty, the output has no colours.");
 }
 
-fn files_of_a_node(roff: &mut Roff) {
+fn node_files(roff: &mut Roff) {
     roff.control("SH", ["FILES"]);
-    item(roff, italic("./data/ID"), "The data folder (see --data-dir). It contains:");
+    item(roff, italic("./data/ID"), "The data directory (see --data-dir). It contains:");
     item(roff, italic(datadir::LOCK_FILE), "Locked while the node runs; holds its process id.");
     item(
         roff,
         italic(datadir::IDENTITY_FILE),
-        "Format, node, cluster and Raft id. Shows that the folder belongs to a node.",
+        "Format, node, cluster and Raft id. Shows that the directory belongs to a node.",
     );
-    let store = format!("{}/", datadir::STORE_FOLDER);
+    let store = format!("{}/", datadir::STORE_DIR);
     item(roff, italic(store), "The database: Raft's log, votes, and the ledger.");
 }
 
 fn see_also(roff: &mut Roff, command: &Command, top: Option<&str>) {
     let pages: Vec<String> = match top {
-        None => command.get_subcommands().map(|below| display_name(below).to_owned()).collect(),
+        None => command.get_subcommands().map(|child| display_name(child).to_owned()).collect(),
         Some(top) if display_name(command) == format!("{NAME}-{top}") => vec![NAME.to_owned()],
         Some(top) => vec![NAME.to_owned(), format!("{NAME}-{top}")],
     };
@@ -224,10 +222,10 @@ fn see_also(roff: &mut Roff, command: &Command, top: Option<&str>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::raw::Partial;
+    use crate::config::raw::Layer;
 
     #[test]
-    fn the_definitions_are_sound() {
+    fn clap_definitions_are_valid() {
         Cli::command().debug_assert();
     }
 
@@ -240,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn the_manual_knows_no_commit() {
+    fn generated_files_omit_the_commit() {
         let commit = env!("STEGCLUSTER_COMMIT");
         for (name, bytes) in files().unwrap() {
             let text = String::from_utf8(bytes).unwrap();
@@ -250,6 +248,6 @@ mod tests {
 
     #[test]
     fn the_example_file_is_valid() {
-        Partial::from_yaml("example.yaml", EXAMPLE_FILE).unwrap();
+        Layer::from_yaml("example.yaml", EXAMPLE_FILE).unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! `serve`: run a node.
+//! `stegcluster serve`: runs a node.
 
 use std::ffi::OsString;
 use std::io::Write as _;
@@ -8,45 +8,45 @@ use std::process::ExitCode;
 use clap::Args;
 
 use super::{exit, local_node, process, term};
-use crate::config::raw::{ConfigError, Partial, key};
+use crate::config::raw::{ConfigError, Layer, key};
 use crate::config::resolve;
-use crate::node::{self, Ended};
+use crate::node::{self, ExitReason};
 use crate::observe::log;
 
-/// Which node this is, and where it listens and keeps its data.
+/// A node's id, addresses and data directory. Shared by `serve` and `doctor`.
 #[derive(Debug, Args)]
-pub struct PlaceArgs {
+pub struct NodeArgs {
     /// This node's name [default: n1]
     #[arg(long, value_name = "NAME")]
     pub id: Option<String>,
-    /// All nodes with their client addresses; you may leave this node out. Unless given after a
-    /// slash, the Raft port is the client port minus 3080
+    /// All nodes and their client addresses; this node is optional. RAFT_PORT defaults to PORT
+    /// minus 3080
     #[arg(long, value_name = "NAME=HOST:PORT[/RAFT_PORT],...")]
     peers: Vec<String>,
-    /// Where clients connect [default: this node's entry in --peers, else 127.0.0.1:8081]
+    /// Listen address for clients [default: this node's entry in --peers, else 127.0.0.1:8081]
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
-    /// Where the other nodes connect [default: the client port minus 3080]
+    /// Listen address for peers [default: the client port minus 3080]
     #[arg(long, value_name = "HOST:PORT")]
     raft_listen: Option<String>,
-    /// The node's data folder [default: ./data/ID]
+    /// The node's data directory [default: ./data/ID]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
 }
 
-impl PlaceArgs {
+impl NodeArgs {
     /// Returns true if any of these flags is given.
-    pub fn is_given(&self) -> bool {
+    pub fn is_set(&self) -> bool {
         let flags = [&self.id, &self.listen, &self.raft_listen, &self.data_dir];
         !self.peers.is_empty() || flags.iter().any(|flag| flag.is_some())
     }
 
-    /// Returns these flags as settings.
+    /// Converts these flags to a config layer.
     ///
     /// # Errors
     /// The node list is invalid.
-    pub fn partial(&self) -> Result<Partial, ConfigError> {
-        let mut partial = Partial::default();
+    pub fn layer(&self) -> Result<Layer, ConfigError> {
+        let mut layer = Layer::default();
         let peers = (!self.peers.is_empty()).then(|| self.peers.join(","));
         let flags = [
             ("--id", key::ID, &self.id),
@@ -55,17 +55,19 @@ impl PlaceArgs {
             ("--data-dir", key::DATA_DIR, &self.data_dir),
             ("--peers", key::NODES, &peers),
         ];
-        put(&mut partial, &flags)?;
-        Ok(partial)
+        set_flags(&mut layer, &flags)?;
+        Ok(layer)
     }
 }
 
-/// Adds the flags that the user gave. Each entry of `flags` has a flag's name, its key and its
-/// value.
-fn put(partial: &mut Partial, flags: &[(&str, &str, &Option<String>)]) -> Result<(), ConfigError> {
+/// Adds each `(flag, key, value)` that has a value to `layer`.
+fn set_flags(
+    layer: &mut Layer,
+    flags: &[(&str, &str, &Option<String>)],
+) -> Result<(), ConfigError> {
     for (flag, key, value) in flags {
         if let Some(value) = value {
-            partial.flag(flag, key, value)?;
+            layer.flag(flag, key, value)?;
         }
     }
     Ok(())
@@ -73,10 +75,10 @@ fn put(partial: &mut Partial, flags: &[(&str, &str, &Option<String>)]) -> Result
 
 /// Run a node
 ///
-/// A node without other nodes is a cluster of one, and ready at once. With --peers or --config, the
-/// node joins the cluster of the nodes named there. If there is no cluster yet, the nodes form one
-/// as soon as all of them are up. A node that has no quorum for --solo-after works alone until a
-/// quorum is back.
+/// Without peers, the node forms a single-node cluster and is ready immediately. With --peers or
+/// --config, it joins the listed nodes. If they have no cluster yet, they bootstrap one once all of
+/// them are up. After --solo-after without a quorum, a node serves in solo mode until the quorum
+/// returns.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   stegcluster serve
@@ -85,33 +87,32 @@ fn put(partial: &mut Partial, flags: &[(&str, &str, &Option<String>)]) -> Result
   stegcluster serve --config cluster.yaml --print-config")]
 pub struct ServeArgs {
     #[command(flatten)]
-    place: PlaceArgs,
+    node: NodeArgs,
     /// A cluster.yaml with any of these settings
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The picture to hide secrets in if a request has no picture [default: a built-in photograph]
+    /// Default cover, for requests that include none [default: a built-in photo]
     #[arg(long, value_name = "FILE")]
     cover: Option<String>,
-    /// How long a node without a quorum waits before it works alone, or `never` [default: 5s]
+    /// Time without a quorum before the node enters solo mode, or `never` [default: 5s]
     #[arg(long, value_name = "TIME")]
     solo_after: Option<String>,
-    /// Default timings: lan, or wan for nodes far apart [default: lan]
+    /// Timing preset: lan, or wan for high-latency links [default: lan]
     #[arg(long, value_name = "PRESET")]
     timings: Option<String>,
     /// Restart the node after a crash
     #[arg(long)]
     supervise: bool,
-    /// Accept admin commands (kill-leader, failover-drill, members) from other machines too. Then
-    /// everybody who can reach the client port can send them: use this only for drills in a network
-    /// that you trust
+    /// Accept admin requests (kill-leader, failover-drill, members) from anyone who can reach the
+    /// client port. Use this only for drills in a trusted network
     #[arg(long)]
     remote_admin: bool,
-    /// Require tokens from clients: a file with ROLE NAME TOKEN on each line, where ROLE is read,
-    /// embed or admin; it is read again when it changes
+    /// Require client tokens. The file has one ROLE NAME TOKEN per line, where ROLE is read, embed
+    /// or admin. It is reloaded when it changes
     #[arg(long, value_name = "FILE")]
     tokens: Option<String>,
-    /// Use TLS on both ports, with ca.pem, node.pem and node.key from this folder, which
-    /// `stegcluster certs` makes
+    /// Enable TLS on both ports, with ca.pem, node.pem and node.key from this directory (see
+    /// `stegcluster certs`)
     #[arg(long, value_name = "DIR")]
     tls_dir: Option<String>,
     /// The CA of all nodes, instead of ca.pem in --tls-dir
@@ -123,44 +124,43 @@ pub struct ServeArgs {
     /// This node's key, instead of node.key in --tls-dir
     #[arg(long, value_name = "FILE")]
     tls_key: Option<String>,
-    /// A file with a secret of 16 bytes or more, the same on all nodes. It replaces certificates:
-    /// nodes use it to authenticate each other
+    /// File with a shared secret of at least 16 bytes, for peer authentication without certificates
     #[arg(long, value_name = "FILE")]
     secret_file: Option<String>,
-    /// Threads that embed and extract [default: one for each core]
+    /// Number of image processing threads [default: one per core]
     #[arg(long, value_name = "NUMBER")]
     codec_threads: Option<String>,
-    /// Memory for the node, in MiB; when it is used up, requests wait [default: a quarter of the
-    /// machine's memory, but at least 512 and at most 2048]
+    /// Memory budget in MiB; requests queue when it is exhausted [default: a quarter of the host's
+    /// memory, between 512 and 2048]
     #[arg(long, value_name = "MIB")]
     memory_mib: Option<String>,
-    /// Part of --memory-mib that caches covers, in MiB; 0 turns the cache off [default: 256, but at
-    /// most a quarter of --memory-mib]
+    /// Cover cache size in MiB, taken from --memory-mib; 0 disables it [default: 256, at most a
+    /// quarter of --memory-mib]
     #[arg(long, value_name = "MIB")]
     cover_cache_mib: Option<String>,
-    /// Format of the log: text or json [default: text]
+    /// Log format: text or json [default: text]
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<String>,
-    /// Log level, such as info, or levels for single modules [default: info]
+    /// Log level, such as info, or per-module levels [default: info]
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
-    /// Any setting of cluster.yaml by its key, such as timings.probe_misses=4
+    /// Set any cluster.yaml key, such as timings.probe_misses=4
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Print the whole configuration as a cluster.yaml, with each value's source, and stop
+    /// Print the effective configuration as YAML, with each value's source, and exit
     #[arg(long)]
     print_config: bool,
     /// Set by `--supervise` for the node that it starts
     #[arg(long, hide = true)]
     supervised: bool,
-    /// Set by `--local` for its nodes, so that other commands do not take them for the cluster
+    /// Set by `--local` to exclude its nodes from local discovery
     #[arg(long, hide = true)]
     temporary: bool,
 }
 
 impl ServeArgs {
-    fn partial(&self) -> Result<Partial, ConfigError> {
-        let mut partial = self.place.partial()?;
+    fn layer(&self) -> Result<Layer, ConfigError> {
+        let mut layer = self.node.layer()?;
         let switch = |is_on: bool| is_on.then(|| "true".to_owned());
         let flags = [
             ("--cover", key::COVER, &self.cover),
@@ -180,11 +180,11 @@ impl ServeArgs {
             ("--supervise", key::SUPERVISE, &switch(self.supervise)),
             ("--remote-admin", key::REMOTE_ADMIN, &switch(self.remote_admin)),
         ];
-        put(&mut partial, &flags)?;
+        set_flags(&mut layer, &flags)?;
         for assignment in &self.set {
-            partial.assignment(assignment)?;
+            layer.assignment(assignment)?;
         }
-        Ok(partial)
+        Ok(layer)
     }
 }
 
@@ -193,24 +193,24 @@ impl ServeArgs {
 /// # Errors
 /// The configuration is not valid, or the node failed.
 pub fn run(args: &ServeArgs) -> anyhow::Result<ExitCode> {
-    let resolved = resolve::load(args.partial()?, args.config.as_deref(), environment())?;
+    let resolved = resolve::load(args.layer()?, args.config.as_deref(), environment())?;
     if args.print_config {
         std::io::stdout().lock().write_all(resolved.to_yaml().as_bytes())?;
         return Ok(ExitCode::SUCCESS);
     }
     let config = resolved.config;
-    let colour = term::takes_colour(&std::io::stderr());
-    log::start(config.log_format, &config.log_filter, colour).map_err(anyhow::Error::msg)?;
+    let colour = term::use_colour(&std::io::stderr());
+    log::init(config.log_format, &config.log_filter, colour).map_err(anyhow::Error::msg)?;
     if !config.security.core_dumps {
-        process::keep_memory_private();
+        process::disable_core_dumps();
     }
-    process::write_for_this_user_only();
-    process::open_more_files();
+    process::restrict_umask();
+    process::raise_fd_limit();
     if config.supervise && !args.supervised {
         return process::supervise(config.listen);
     }
     if args.supervised {
-        process::end_with_parent();
+        process::exit_with_parent();
     }
     for warning in &resolved.warnings {
         tracing::warn!("{warning}");
@@ -219,13 +219,12 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<ExitCode> {
         local_node::announce(&config);
     }
     Ok(match node::serve(config)? {
-        Ended::Stopped => ExitCode::SUCCESS,
-        Ended::ForRestart => ExitCode::from(exit::RESTART),
+        ExitReason::Stopped => ExitCode::SUCCESS,
+        ExitReason::Restart => ExitCode::from(exit::RESTART),
     })
 }
 
-/// Returns the environment variables as text. Replaces invalid UTF-8, so that errors can still show
-/// the value.
+/// Returns the environment variables, converted lossily so that errors can show invalid UTF-8.
 pub(super) fn environment() -> Vec<(String, String)> {
     let text = |text: OsString| text.to_string_lossy().into_owned();
     std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect()

@@ -1,26 +1,25 @@
-//! `stegcluster status`: asks all nodes at the same time and shows one table, once or as a live
-//! view.
+//! `stegcluster status`: queries all nodes concurrently, and prints a table or a live view.
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use super::discovery::{Cluster, NOT_FOUND};
-use super::health::{Asked, Health, Report, judge};
+use super::health::{Health, HealthReport, StatusResult, assess};
 use super::servers::{ServersArgs, interrupt};
-use super::status_table::{Line, render};
+use super::status_table::{StyledLine, render};
 use super::term::{Screen, Style};
 use super::{exit, output, term};
-use crate::tools::client::Stop;
+use crate::tools::client::StopSignal;
 
 /// The width of the output without `--wide`, in columns.
 const WIDTH: usize = 80;
 
-/// Show the cluster: who leads, who is up, and how many nodes it can still lose
+/// Show the leader, the state of each node, and how many failures the cluster tolerates
 ///
-/// Finds the members, asks all of them, and waits at most --timeout-ms for each. The information
-/// about a node comes from the node itself, if it answers. Contradictions between nodes are listed
-/// below the table. The output fits 80 columns; --wide shows more.
+/// Discovers the members and queries each, waiting at most --timeout-ms. A node's row is
+/// self-reported if the node responds. Disagreements between nodes are listed below the table. The
+/// output fits 80 columns; --wide shows more.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster status
@@ -33,7 +32,7 @@ pub struct StatusArgs {
     /// Keep showing the status until q or Ctrl-C is pressed
     #[arg(long, short, conflicts_with = "json")]
     watch: bool,
-    /// With --watch: milliseconds between two updates
+    /// With --watch: refresh interval in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 500, requires = "watch")]
     interval_ms: u64,
     /// Show all columns, however wide the table gets
@@ -47,24 +46,25 @@ pub struct StatusArgs {
     timeout_ms: u64,
 }
 
-/// Prints the status as a table or as JSON, or keeps showing it.
+/// Prints the status once, or repeatedly with `--watch`.
 ///
 /// # Errors
-/// The configuration file is wrong, or the terminal failed.
+/// The config file is invalid, or terminal I/O failed.
 pub fn run(args: StatusArgs) -> anyhow::Result<ExitCode> {
     let seeds = args.servers.seeds()?;
     let timeout = Duration::from_millis(args.timeout_ms);
     if args.watch {
         let mut known: Option<Cluster> = None;
-        let mut look = || {
-            // Begin with the members that responded last time, because the seed may fail.
-            let again = known.take().map(|it| it.refresh(timeout)).filter(Cluster::responds);
-            let cluster = again.unwrap_or_else(|| seeds.discover(timeout));
+        let mut poll = || {
+            // Start from the members that responded last time, in case the seed has gone down.
+            let refreshed =
+                known.take().map(|it| it.refresh(timeout)).filter(Cluster::is_reachable);
+            let cluster = refreshed.unwrap_or_else(|| seeds.discover(timeout));
             let report = report(&cluster);
-            known = Some(cluster).filter(Cluster::responds);
+            known = Some(cluster).filter(Cluster::is_reachable);
             report
         };
-        return watch(&mut look, &interrupt()?.clean, &args);
+        return watch(&mut poll, &interrupt()?.graceful, &args);
     }
     let report = report(&seeds.discover(timeout).settled(timeout));
     if args.json {
@@ -73,7 +73,7 @@ pub fn run(args: StatusArgs) -> anyhow::Result<ExitCode> {
         let lines = render(&report, args.width());
         lines.iter().for_each(|(line, style)| output::print(&(term::styled(line, *style) + "\n")));
         for error in &report.errors {
-            output::say(
+            output::eprint(
                 &term::wrapped(&format!("stegcluster: {error}"), args.width(), 2).join("\n"),
             );
         }
@@ -97,10 +97,10 @@ fn code(health: Health) -> u8 {
     }
 }
 
-fn report(cluster: &Cluster) -> Report {
+fn report(cluster: &Cluster) -> HealthReport {
     let failures = cluster.failures.iter().map(|(_, error)| Err(error.clone()));
-    let asked: Vec<Asked> = cluster.statuses().cloned().map(Ok).chain(failures).collect();
-    let mut report = judge(&asked);
+    let results: Vec<StatusResult> = cluster.statuses().cloned().map(Ok).chain(failures).collect();
+    let mut report = assess(&results);
     if cluster.is_absent() {
         report.errors.push(NOT_FOUND.to_owned());
     } else if let (Health::Conflict, Err(error)) = (report.health, cluster.status()) {
@@ -109,31 +109,30 @@ fn report(cluster: &Cluster) -> Report {
     report
 }
 
-/// Shows one report after the other, until `stop` trips, q is pressed, or the reader of the pipe
-/// has closed it.
+/// Refreshes the report until `stop` is triggered, the user quits, or stdout is closed.
 fn watch(
-    look: &mut dyn FnMut() -> Report,
-    stop: &Stop,
+    poll: &mut dyn FnMut() -> HealthReport,
+    stop: &StopSignal,
     args: &StatusArgs,
 ) -> anyhow::Result<ExitCode> {
-    let every = Duration::from_millis(args.interval_ms);
+    let interval = Duration::from_millis(args.interval_ms);
     let screen = term::columns().is_some().then(Screen::open).transpose()?;
     loop {
-        let report = look();
-        let over = match &screen {
+        let report = poll();
+        let quit = match &screen {
             Some(screen) => {
                 screen.show(&live(&report, term::size().0.min(args.width())))?;
-                screen.quits_within(every, stop)
+                screen.wait_for_quit(interval, stop)
             }
-            None => print_all(&report, args.width()).is_err() || stop.wait(every),
+            None => print_all(&report, args.width()).is_err() || stop.wait(interval),
         };
-        if over {
+        if quit {
             return Ok(ExitCode::from(code(report.health)));
         }
     }
 }
 
-fn live(report: &Report, columns: usize) -> Vec<Line> {
+fn live(report: &HealthReport, columns: usize) -> Vec<StyledLine> {
     let mut lines = render(report, columns);
     lines.push((String::new(), Style::Plain));
     for error in &report.errors {
@@ -143,18 +142,18 @@ fn live(report: &Report, columns: usize) -> Vec<Line> {
     lines
 }
 
-/// Prints the whole table and an empty line, for a file or `grep`.
-fn print_all(report: &Report, width: usize) -> io::Result<()> {
+/// Prints the table and a blank line. Used by `--watch` if stdout is not a terminal.
+fn print_all(report: &HealthReport, width: usize) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     for (line, _) in render(report, width) {
-        writeln!(stdout, "{}", output::harmless(&line))?;
+        writeln!(stdout, "{}", output::sanitize(&line))?;
     }
     writeln!(stdout)
 }
 
 #[cfg(test)]
 mod tests {
-    //! Tests how answers are judged, and how the result is shown.
+    //! Tests health assessment and table rendering.
 
     use super::*;
     use crate::api::cluster::{ClusterStatus, Mode, NodeStatus, Role};
@@ -183,8 +182,8 @@ mod tests {
         }
     }
 
-    fn health(asked: &[Asked]) -> Health {
-        judge(asked).health
+    fn health(results: &[StatusResult]) -> Health {
+        assess(results).health
     }
 
     fn refused() -> ClientError {
@@ -192,8 +191,8 @@ mod tests {
         ClientError::NotSent { server, cause: "connection refused".into() }
     }
 
-    fn text(asked: &[Asked], width: usize) -> String {
-        let lines = render(&judge(asked), width);
+    fn text(results: &[StatusResult], width: usize) -> String {
+        let lines = render(&assess(results), width);
         lines.into_iter().map(|(line, _)| line + "\n").collect()
     }
 
@@ -201,39 +200,39 @@ mod tests {
     fn node_without_a_ledger_has_not_diverged() {
         let mut leader = status("n1", Role::Leader, 2);
         leader.nodes[0].ledger_head = Some(crate::record::Digest::default());
-        let report = judge(&[Ok(leader), Ok(status("n2", Role::Follower, 2))]);
+        let report = assess(&[Ok(leader), Ok(status("n2", Role::Follower, 2))]);
         assert_eq!(report.disagreements, Vec::<String>::new());
     }
 
     #[test]
-    fn health_is_told_from_what_all_servers_say() {
+    fn health_combines_all_responses() {
         let leader = || status("n1", Role::Leader, 3);
         let follower = || status("n2", Role::Follower, 3);
         assert_eq!(health(&[Ok(leader()), Ok(follower())]), Health::Healthy);
-        // Only this host cannot reach the second server.
+        // A node that is unreachable only from this host does not degrade the cluster.
         assert_eq!(health(&[Ok(leader()), Err(refused())]), Health::Healthy);
         assert_eq!(health(&[Err(refused())]), Health::Unreachable);
-        let lone = ClusterStatus { quorum: false, ..leader() };
-        assert_eq!(health(&[Ok(lone), Err(refused())]), Health::NoQuorum);
+        let isolated = ClusterStatus { quorum: false, ..leader() };
+        assert_eq!(health(&[Ok(isolated), Err(refused())]), Health::NoQuorum);
         assert_eq!(health(&[Ok(leader()), Ok(status("n2", Role::Leader, 3))]), Health::Conflict);
-        // The old leader has not heard of the new one yet: no conflict, terms differ.
+        // Two leaders in different terms are not a conflict.
         assert_eq!(health(&[Ok(leader()), Ok(status("n2", Role::Leader, 4))]), Health::Healthy);
-        let stranger =
+        let foreign =
             ClusterStatus { cluster_uuid: Some(ClusterUuid(uuid::Uuid::nil())), ..follower() };
-        assert_eq!(health(&[Ok(leader()), Ok(stranger)]), Health::Conflict);
+        assert_eq!(health(&[Ok(leader()), Ok(foreign)]), Health::Conflict);
         let (mut leader, mut follower) = (leader(), follower());
-        leader.nodes[0].ledger_head = Some(crate::record::Digest::of(b"one"));
-        follower.nodes[1].ledger_head = Some(crate::record::Digest::of(b"another"));
+        leader.nodes[0].ledger_head = Some(crate::record::Digest::sha256(b"one"));
+        follower.nodes[1].ledger_head = Some(crate::record::Digest::sha256(b"another"));
         assert_eq!(health(&[Ok(leader), Ok(follower)]), Health::Conflict);
     }
 
     #[test]
-    fn the_table_says_who_leads_and_how_many_may_go() {
+    fn table_shows_leader_and_fault_tolerance() {
         let mut down = status("n1", Role::Leader, 3);
         down.healthy = false;
         down.nodes[1].healthy = false;
         down.nodes[1].responds = false;
-        down.nodes[1].trouble = Some("127.0.0.1:2 refused the connection".into());
+        down.nodes[1].last_error = Some("127.0.0.1:2 refused the connection".into());
         let text = text(&[Ok(down)], usize::MAX);
         assert!(text.starts_with("DEGRADED: cluster test, leader n1, term 3, can lose 1 more\n"));
         assert!(text.contains("n2    127.0.0.1:1  Follower  DOWN   yes"), "{text}");
@@ -241,44 +240,44 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_left_out_until_the_table_fits() {
+    fn columns_are_dropped_until_the_table_fits() {
         let mut wide = status("n1", Role::Leader, 3);
         wide.nodes[0].version = "1.2.3-with-a-long-suffix".into();
-        let asked = [Ok(wide)];
+        let results = [Ok(wide)];
         for width in [30, 40, 60, 80, 100, 140] {
-            let text = text(&asked, width);
+            let text = text(&results, width);
             let table: Vec<&str> =
                 text.lines().skip_while(|line| !line.is_empty()).skip(1).take(3).collect();
             assert!(table.iter().all(|line| line.chars().count() <= width), "{width}:\n{text}");
             assert!(table[0].starts_with("NODE"), "{text}");
         }
-        let at_80 = text(&asked, 80);
+        let at_80 = text(&results, 80);
         let head = at_80.lines().nth(2).unwrap();
         for column in ["ADDRESS", "ROLE", "STATE", "TERM", "COMMIT", "LAG", "FSYNC"] {
             assert!(head.contains(column), "{column} is missing at 80 columns: {head}");
         }
-        assert!(text(&asked, usize::MAX).contains("1.2.3-with-a-long-suffix"));
+        assert!(text(&results, usize::MAX).contains("1.2.3-with-a-long-suffix"));
     }
 
     #[test]
-    fn each_node_speaks_for_itself_and_contradictions_are_told() {
+    fn own_status_wins_and_disagreements_are_reported() {
         let mut leader = status("n1", Role::Leader, 3);
-        // The information that n1 has about n2 is outdated.
+        // n1's view of n2 is stale.
         (leader.nodes[1].term, leader.nodes[1].last_contact_ms) = (2, Some(12.0));
         leader.nodes[1].healthy = false;
         leader.nodes[1].responds = false;
-        leader.nodes[1].trouble = Some("127.0.0.1:2 did not answer within 300 ms".into());
+        leader.nodes[1].last_error = Some("127.0.0.1:2 did not respond within 300 ms".into());
         let mut other = status("n2", Role::Follower, 3);
         other.leader_id = None;
         other.nodes[1].commit = 77;
-        let report = judge(&[Ok(leader), Ok(other)]);
+        let report = assess(&[Ok(leader), Ok(other)]);
         let n2 = &report.status.as_ref().unwrap().nodes[1];
         assert_eq!((n2.term, n2.commit, n2.last_contact_ms), (3, 77, Some(12.0)));
         assert_eq!(
             report.disagreements,
             [
-                "n1 says that n1 leads, in term 3; n2 says that nobody leads, in term 3",
-                "n1 does not hear n2: 127.0.0.1:2 did not answer within 300 ms",
+                "n1 reports that n1 leads, in term 3; n2 reports that nobody leads, in term 3",
+                "n1 cannot reach n2: 127.0.0.1:2 did not respond within 300 ms",
             ]
         );
     }

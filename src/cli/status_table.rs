@@ -1,35 +1,33 @@
-//! Renders the status of a cluster as text: a table with as many columns as fit, and notes with
-//! further details.
+//! Renders the cluster status as a table that fits the terminal width, followed by notes.
 
 use itertools::Itertools as _;
 
-use super::health::{Health, Report, address};
-use super::output::span;
+use super::health::{Health, HealthReport, address};
+use super::output::duration;
 use super::term::{Style, wrapped};
 use crate::api::cluster::{ClusterStatus, Condition, Mode, NodeStatus};
 use crate::tools::client::ClientError;
 
 /// A line of text and its style.
-pub(super) type Line = (String, Style);
+pub(super) type StyledLine = (String, Style);
 
-/// A column of the table.
 struct Column {
-    head: &'static str,
+    header: &'static str,
     /// If the table is too wide, the columns with the highest ranks are left out first.
     rank: u8,
-    /// Align to the right, as for numbers.
-    number: bool,
+    /// Numeric columns are right-aligned.
+    numeric: bool,
     /// Show `-` for a node that is down.
-    fresh: bool,
+    live: bool,
     cell: fn(&NodeStatus) -> String,
 }
 
-const fn text(head: &'static str, rank: u8, cell: fn(&NodeStatus) -> String) -> Column {
-    Column { head, rank, number: false, fresh: false, cell }
+const fn text(header: &'static str, rank: u8, cell: fn(&NodeStatus) -> String) -> Column {
+    Column { header, rank, numeric: false, live: false, cell }
 }
 
-const fn number(head: &'static str, rank: u8, cell: fn(&NodeStatus) -> String) -> Column {
-    Column { head, rank, number: true, fresh: true, cell }
+const fn number(header: &'static str, rank: u8, cell: fn(&NodeStatus) -> String) -> Column {
+    Column { header, rank, numeric: true, live: true, cell }
 }
 
 /// The columns from left to right.
@@ -43,20 +41,20 @@ const COLUMNS: &[Column] = &[
     number("COMMIT", 4, |node| node.commit.to_string()),
     number("APPLIED", 14, |node| node.applied.to_string()),
     number("LAG", 5, |node| node.lag.to_string()),
-    Column { fresh: false, ..number("SEEN", 10, |node| span(node.last_contact_ms)) },
-    number("ACK", 15, |node| span(node.quorum_ack_ms)),
-    number("FSYNC", 7, |node| span(node.fsync_p99_ms)),
+    Column { live: false, ..number("SEEN", 10, |node| duration(node.last_contact_ms)) },
+    number("ACK", 15, |node| duration(node.quorum_ack_ms)),
+    number("FSYNC", 7, |node| duration(node.fsync_p99_ms)),
     Column {
-        number: false,
+        numeric: false,
         ..number("DETECTOR", 12, |node| {
             node.detector.map_or(String::new(), |state| state.to_string())
         })
     },
     number("REQ/S", 8, |node| format!("{:.1}", node.qps_1m)),
-    number("P95", 11, |node| span(Some(node.p95_ms))),
+    number("P95", 11, |node| duration(Some(node.p95_ms))),
     number("CPU%", 16, |node| format!("{:.0}", node.cpu_pct)),
     number("MEM%", 17, |node| format!("{:.0}", node.mem_pct)),
-    Column { number: false, ..number("VERSION", 13, |node| node.version.clone()) },
+    Column { numeric: false, ..number("VERSION", 13, |node| node.version.clone()) },
 ];
 
 /// Returns the node's state in a word or two.
@@ -69,8 +67,8 @@ pub(super) fn state(node: &NodeStatus) -> String {
     }
 }
 
-/// Renders the whole report in lines of at most `width` characters. Longer words stay whole.
-pub(super) fn render(report: &Report, width: usize) -> Vec<Line> {
+/// Renders the report, word-wrapped to `width` columns.
+pub(super) fn render(report: &HealthReport, width: usize) -> Vec<StyledLine> {
     let (health, style) = match report.health {
         Health::Healthy => ("healthy", Style::Good),
         Health::Degraded => ("DEGRADED", Style::Warning),
@@ -79,12 +77,12 @@ pub(super) fn render(report: &Report, width: usize) -> Vec<Line> {
         Health::Unreachable => ("UNREACHABLE", Style::Bad),
     };
     let Some(status) = &report.status else {
-        return vec![(format!("{health}: no server answered"), style)];
+        return vec![(format!("{health}: no server responded"), style)];
     };
-    let head = format!("{health}: {}", summary(status));
+    let header = format!("{health}: {}", summary(status));
     let wrap =
         |text: &str, style| wrapped(text, width, 2).into_iter().map(move |line| (line, style));
-    let mut lines: Vec<Line> = wrap(&head, style).collect();
+    let mut lines: Vec<StyledLine> = wrap(&header, style).collect();
     lines.push((String::new(), Style::Plain));
     lines.extend(table(&status.nodes, width));
     let longest = status.nodes.iter().filter(|node| node.ledger_head.is_some());
@@ -95,7 +93,7 @@ pub(super) fn render(report: &Report, width: usize) -> Vec<Line> {
         let ledger = format!("ledger: {} records, head {head}", node.records);
         lines.extend(wrap(&ledger, Style::Faint));
     }
-    let notes: Vec<Line> = notes(report, status);
+    let notes: Vec<StyledLine> = notes(report, status);
     if !notes.is_empty() {
         lines.push((String::new(), Style::Plain));
     }
@@ -121,30 +119,30 @@ fn summary(status: &ClusterStatus) -> String {
 }
 
 /// A column, its cells, and the width of the widest cell.
-type Filled<'a> = (&'a Column, Vec<String>, usize);
+type ColumnCells<'a> = (&'a Column, Vec<String>, usize);
 
 /// Spaces between two columns.
 const GAP: usize = 2;
 
-fn table(nodes: &[NodeStatus], width: usize) -> Vec<Line> {
-    let filled = |column: &'static Column| -> Filled<'_> {
+fn table(nodes: &[NodeStatus], width: usize) -> Vec<StyledLine> {
+    let fill = |column: &'static Column| -> ColumnCells<'_> {
         let cells: Vec<String> = nodes.iter().map(|node| cell(column, node)).collect();
         let widest = cells.iter().map(|cell| cell.chars().count()).max().unwrap_or(0);
-        (column, cells, widest.max(column.head.len()))
+        (column, cells, widest.max(column.header.len()))
     };
-    let mut columns: Vec<Filled<'_>> = COLUMNS.iter().map(filled).collect();
-    while columns.len() > 1 && total(columns.iter()) > width {
+    let mut columns: Vec<ColumnCells<'_>> = COLUMNS.iter().map(fill).collect();
+    while columns.len() > 1 && total_width(columns.iter()) > width {
         let last = columns.iter().position_max_by_key(|(column, ..)| column.rank);
         columns.remove(last.unwrap_or(0));
     }
-    let line = |cell: &dyn Fn(&Filled<'_>) -> String| {
+    let line = |cell: &dyn Fn(&ColumnCells<'_>) -> String| {
         let padded = columns.iter().map(|column| {
             let (text, width) = (cell(column), column.2);
-            if column.0.number { format!("{text:>width$}") } else { format!("{text:<width$}") }
+            if column.0.numeric { format!("{text:>width$}") } else { format!("{text:<width$}") }
         });
         padded.collect::<Vec<_>>().join(&" ".repeat(GAP)).trim_end().to_owned()
     };
-    let mut lines = vec![(line(&|(column, ..)| column.head.to_owned()), Style::Faint)];
+    let mut lines = vec![(line(&|(column, ..)| column.header.to_owned()), Style::Faint)];
     for (row, node) in nodes.iter().enumerate() {
         let style = match (node.healthy, node.mode) {
             (false, _) => Style::Bad,
@@ -156,38 +154,38 @@ fn table(nodes: &[NodeStatus], width: usize) -> Vec<Line> {
     lines
 }
 
-fn total<'a>(columns: impl Iterator<Item = &'a Filled<'a>>) -> usize {
+fn total_width<'a>(columns: impl Iterator<Item = &'a ColumnCells<'a>>) -> usize {
     columns.map(|(_, _, width)| width + GAP).sum::<usize>().saturating_sub(GAP)
 }
 
 fn cell(column: &Column, node: &NodeStatus) -> String {
-    let text = if column.fresh && !node.responds { String::new() } else { (column.cell)(node) };
+    let text = if column.live && !node.responds { String::new() } else { (column.cell)(node) };
     if text.is_empty() { "-".to_owned() } else { text }
 }
 
-/// Returns notes with details that are not in the table, or only in a table wider than 80 columns.
-fn notes(report: &Report, status: &ClusterStatus) -> Vec<Line> {
-    let mut notes: Vec<Line> =
+/// Returns the warnings and errors to print below the table.
+fn notes(report: &HealthReport, status: &ClusterStatus) -> Vec<StyledLine> {
+    let mut notes: Vec<StyledLine> =
         status.warnings.iter().map(|warning| (warning.clone(), Style::Warning)).collect();
-    // Before the cluster has formed, the nodes' own warnings name the way out.
+    // Skip this hint during bootstrap, when the nodes' own warnings give better advice.
     if report.health == Health::NoQuorum && status.cluster_uuid.is_some() {
         notes.push((ClientError::no_quorum(status).to_string(), Style::Bad));
     }
     for node in &status.nodes {
         let id = &node.id;
-        if let (false, Some(trouble)) = (node.responds, &node.trouble) {
-            notes.push((format!("{id} is down: {trouble}"), Style::Bad));
+        if let (false, Some(last_error)) = (node.responds, &node.last_error) {
+            notes.push((format!("{id} is down: {last_error}"), Style::Bad));
         }
         if let (true, Some(condition)) = (node.responds, node.condition)
-            && condition != Condition::Well
+            && condition != Condition::Healthy
         {
             notes.push((format!("{id} reports a problem: {condition}"), Style::Bad));
         }
-        if node.handing_over {
-            notes.push((format!("{id} is handing leadership over"), Style::Warning));
+        if node.transferring {
+            notes.push((format!("{id} is transferring leadership"), Style::Warning));
         }
         if let (true, Some(leader)) = (node.healthy, node.detector)
-            && leader.is_doubtful()
+            && leader.is_suspect()
         {
             notes.push((format!("{id}'s detector: {leader}"), Style::Warning));
         }
@@ -208,7 +206,7 @@ fn notes(report: &Report, status: &ClusterStatus) -> Vec<Line> {
         let versions = versions.unique().join(", ");
         notes.push((format!("the nodes run different versions: {versions}"), Style::Warning));
     }
-    let said = report.disagreements.iter();
-    notes.extend(said.map(|said| (said.clone(), Style::Warning)));
+    let disagreements = report.disagreements.iter();
+    notes.extend(disagreements.map(|text| (text.clone(), Style::Warning)));
     notes
 }

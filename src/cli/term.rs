@@ -1,4 +1,4 @@
-//! The terminal: its size, colours, and a full-screen view that restores the terminal when it ends.
+//! Terminal support: size, colours, word wrapping and a full-screen view.
 
 use std::io::{self, IsTerminal, Write as _};
 use std::time::Duration;
@@ -9,22 +9,21 @@ use rustix::termios::{
 };
 
 use crate::clock;
-use crate::observe::log::without_controls;
-use crate::tools::client::Stop;
+use crate::observe::log::escape_controls;
+use crate::tools::client::StopSignal;
 
 /// How often to check the stop signal while waiting for a key.
-const KEY_WAIT: Duration = Duration::from_millis(50);
+const KEY_POLL: Duration = Duration::from_millis(50);
 /// The size to assume if the terminal does not report one.
 const COLUMNS: usize = 80;
 const LINES: usize = 24;
 
-/// Returns the width of the terminal on standard output, or `None` if standard output is not a
-/// terminal.
+/// Returns the terminal width, or `None` if stdout is not a terminal.
 pub fn columns() -> Option<usize> {
     io::stdout().is_terminal().then(|| size().0)
 }
 
-/// Returns columns and lines.
+/// Returns the terminal size as `(columns, rows)`.
 pub fn size() -> (usize, usize) {
     match tcgetwinsize(io::stdout()) {
         Ok(size) if size.ws_col > 0 && size.ws_row > 0 => (size.ws_col.into(), size.ws_row.into()),
@@ -33,31 +32,31 @@ pub fn size() -> (usize, usize) {
     }
 }
 
-/// How important a line is. This decides its colour.
+/// The semantic colour of a piece of text.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Style {
     #[default]
     Plain,
     Good,
-    /// Something to look at.
+    /// Yellow.
     Warning,
-    /// Something to fix.
+    /// Bold red.
     Bad,
-    /// Less important details.
+    /// Dimmed, for secondary details.
     Faint,
 }
 
-/// Returns whether `stream` is a terminal that supports colours, and the user wants them: an empty
-/// `NO_COLOR` counts as unset (<https://no-color.org>).
-pub fn takes_colour(stream: &impl IsTerminal) -> bool {
+/// Returns true if `stream` is a colour terminal, and `NO_COLOR` is unset or empty
+/// (<https://no-color.org>).
+pub fn use_colour(stream: &impl IsTerminal) -> bool {
     let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let dumb = std::env::var_os("TERM").is_some_and(|value| value == "dumb");
     !no_color && !dumb && stream.is_terminal()
 }
 
-/// Returns `text` in colour if standard output takes colours.
+/// Wraps `text` in ANSI colour codes if colour is enabled for stdout.
 pub fn styled(text: &str, style: Style) -> String {
-    if !takes_colour(&io::stdout()) {
+    if !use_colour(&io::stdout()) {
         return text.to_owned();
     }
     // Select Graphic Rendition (ECMA-48, section 8.3.117).
@@ -71,15 +70,15 @@ pub fn styled(text: &str, style: Style) -> String {
     format!("\x1b[{code}m{text}\x1b[0m")
 }
 
-/// Breaks `text` at spaces into lines of at most `width` characters. Lines after the first begin
-/// with `indent` spaces. A word that is too long stays whole.
+/// Word-wraps `text` to `width` characters, and indents continuation lines by `indent` spaces.
+/// Never splits a word.
 pub fn wrapped(text: &str, width: usize, indent: usize) -> Vec<String> {
     let mut lines = Vec::new();
     let mut line = String::new();
     for word in text.split_whitespace() {
-        let taken = line.chars().count();
+        let used = line.chars().count();
         let empty = line.trim().is_empty();
-        if !empty && taken + 1 + word.chars().count() > width {
+        if !empty && used + 1 + word.chars().count() > width {
             lines.push(std::mem::replace(&mut line, " ".repeat(indent)));
         } else if !empty {
             line.push(' ');
@@ -94,7 +93,7 @@ pub fn wrapped(text: &str, width: usize, indent: usize) -> Vec<String> {
 /// waiting for Enter. Dropping it restores the terminal, also during a panic.
 pub struct Screen {
     /// The terminal settings to restore; `None` if standard input is not a terminal.
-    before: Option<Termios>,
+    saved: Option<Termios>,
 }
 
 impl Screen {
@@ -104,48 +103,48 @@ impl Screen {
     /// The terminal's settings cannot be read or changed.
     pub fn open() -> io::Result<Self> {
         let stdin = io::stdin();
-        let mut screen = Self { before: None };
+        let mut screen = Self { saved: None };
         if stdin.is_terminal() {
-            let before = tcgetattr(&stdin)?;
-            let mut keys = before.clone();
-            keys.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
-            // Disable Ctrl-Z: it would suspend the process and leave the terminal in this state.
-            keys.special_codes[SpecialCodeIndex::VSUSP] = 0;
-            tcsetattr(&stdin, OptionalActions::Now, &keys)?;
-            screen.before = Some(before);
+            let saved = tcgetattr(&stdin)?;
+            let mut raw = saved.clone();
+            raw.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
+            // Disable Ctrl-Z, which would suspend the process without restoring the terminal.
+            raw.special_codes[SpecialCodeIndex::VSUSP] = 0;
+            tcsetattr(&stdin, OptionalActions::Now, &raw)?;
+            screen.saved = Some(saved);
         }
         // Switch to the alternate screen and hide the cursor (xterm's private modes 1049 and 25).
         write("\x1b[?1049h\x1b[?25l")?;
         Ok(screen)
     }
 
-    /// Shows as many of `lines` as fit on the screen. Longer lines are cut.
+    /// Redraws the screen with `lines`, clipped to the terminal size.
     ///
     /// # Errors
-    /// The terminal is gone.
+    /// Writing to the terminal failed.
     pub fn show(&self, lines: &[(String, Style)]) -> io::Result<()> {
         write(&frame(lines, size()))
     }
 
-    /// Waits for `time`. Returns true if q or Escape is pressed or `stop` trips meanwhile.
-    pub fn quits_within(&self, time: Duration, stop: &Stop) -> bool {
-        let (stdin, until) = (io::stdin(), clock::now() + time);
-        while !stop.is_tripped() {
-            let left = until.saturating_duration_since(clock::now());
+    /// Waits up to `timeout`. Returns true if the user presses q or Escape, or `stop` is triggered.
+    pub fn wait_for_quit(&self, timeout: Duration, stop: &StopSignal) -> bool {
+        let (stdin, deadline) = (io::stdin(), clock::now() + timeout);
+        while !stop.is_triggered() {
+            let left = deadline.saturating_duration_since(clock::now());
             if left.is_zero() {
                 return false;
             }
-            // Without a keyboard, pass nothing to watch: `poll` then only waits.
-            let mut keys = [PollFd::new(&stdin, PollFlags::IN)];
-            let watched = if self.before.is_some() { &mut keys[..] } else { &mut keys[..0] };
-            let timeout = Timespec::try_from(left.min(KEY_WAIT)).ok();
-            // A signal ends the wait early. Treat that like a timeout.
-            let pressed = poll(watched, timeout.as_ref()).unwrap_or(0) > 0;
+            // If stdin is not a terminal, poll an empty set, which just sleeps.
+            let mut fds = [PollFd::new(&stdin, PollFlags::IN)];
+            let watched = if self.saved.is_some() { &mut fds[..] } else { &mut fds[..0] };
+            let slice = Timespec::try_from(left.min(KEY_POLL)).ok();
+            // Treat `EINTR` as a timeout.
+            let pressed = poll(watched, slice.as_ref()).unwrap_or(0) > 0;
             let mut keys = [0; 64];
             // Read the descriptor directly: `poll` does not see bytes in the buffer of `Stdin`.
             if pressed
                 && let Ok(count) = rustix::io::read(&stdin, &mut keys)
-                && quits(&keys[..count])
+                && is_quit_key(&keys[..count])
             {
                 return true;
             }
@@ -158,27 +157,26 @@ impl Drop for Screen {
     fn drop(&mut self) {
         // Ignore errors: the terminal may be gone.
         let _ = write("\x1b[?25h\x1b[?1049l");
-        if let Some(before) = &self.before {
-            let _ = tcsetattr(io::stdin(), OptionalActions::Now, before);
+        if let Some(saved) = &self.saved {
+            let _ = tcsetattr(io::stdin(), OptionalActions::Now, saved);
         }
     }
 }
 
-/// Returns whether the last key is q or Escape. Other keys, such as arrows, send several bytes that
-/// begin with Escape, so only the last byte counts. F2 sends `ESC O Q`.
-fn quits(keys: &[u8]) -> bool {
+/// Returns true if the last byte is q, Q or Escape. An earlier Escape starts the sequence of
+/// another key. F2 (`ESC O Q`) is excluded.
+fn is_quit_key(keys: &[u8]) -> bool {
     matches!(keys, [.., b'q' | b'Q' | b'\x1b']) && !keys.ends_with(b"\x1bOQ")
 }
 
-/// Returns the text that fills a screen of this size with `lines`. Escapes control characters,
-/// because some lines come from servers.
+/// Renders `lines` as one screen update. Escapes control characters, which servers could inject.
 fn frame(lines: &[(String, Style)], (columns, rows): (usize, usize)) -> String {
     let mut text = String::from("\x1b[H");
     for (number, (line, style)) in lines.iter().take(rows).enumerate() {
         if number > 0 {
             text.push_str("\r\n");
         }
-        let line: String = without_controls(line, "", false).chars().take(columns).collect();
+        let line: String = escape_controls(line, "", false).chars().take(columns).collect();
         text.push_str(&styled(&line, *style));
         text.push_str("\x1b[K");
     }
@@ -213,10 +211,10 @@ mod tests {
     #[test]
     fn only_q_and_escape_quit() {
         for keys in ["q", "Q", "\x1b", "\x1b[Bq"] {
-            assert!(quits(keys.as_bytes()), "{keys:?}");
+            assert!(is_quit_key(keys.as_bytes()), "{keys:?}");
         }
         for keys in ["\x1b[B", "\x1bOQ", "x", ""] {
-            assert!(!quits(keys.as_bytes()), "{keys:?}");
+            assert!(!is_quit_key(keys.as_bytes()), "{keys:?}");
         }
     }
 }

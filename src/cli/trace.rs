@@ -1,20 +1,20 @@
-//! `stegcluster trace`: finds out which records pictures belong to.
+//! `stegcluster trace`: matches images to ledger records.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use serde::Serialize;
 
-use super::backend::complain;
-use super::files::{expand, is_picture, list, read};
+use super::backend::report_error;
+use super::files::{expand, is_image, list, read};
 use super::servers::ServersArgs;
 use super::{exit, output};
-use crate::api::codec::{Consistency, Match, RecordView, TraceResponse, TraceView};
+use crate::api::codec::{Consistency, Match, RecordView, TraceGeometry, TraceResponse};
 
-/// Find out whose copy a picture is, even from a part or a screenshot
+/// Trace a watermarked image to its recipient, even from a crop or a screenshot
 ///
-/// Looks for the exact file first, then for an invisible mark, which `stegcluster mark` makes. If
-/// it finds neither, it lists records of similar pictures, which proves nothing.
+/// Tries an exact match first, then the watermark that `stegcluster mark` embeds. If both fail,
+/// lists the records of similar images. Similarity is not evidence of origin.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster trace leaked.png
@@ -23,98 +23,97 @@ use crate::api::codec::{Consistency, Match, RecordView, TraceResponse, TraceView
 pub struct TraceArgs {
     #[command(flatten)]
     servers: ServersArgs,
-    /// Pictures, or folders of pictures. `-` is standard input; patterns such as '*.png' are
-    /// expanded
+    /// Images or directories; accepts glob patterns, and `-` for standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Also search subfolders
+    /// Also search subdirectories
     #[arg(long, short)]
     recursive: bool,
-    /// Ask the first node that answers, even without a quorum
+    /// Allow a stale read from the first node that responds, even without a quorum
     #[arg(long)]
     stale: bool,
-    /// Print a line of JSON for each picture
+    /// Print a line of JSON for each image
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Serialize)]
-struct Line<'a> {
+struct TraceOutput<'a> {
     file: &'a str,
     #[serde(flatten)]
-    answer: &'a TraceResponse,
+    response: &'a TraceResponse,
 }
 
-/// Traces each picture.
+/// Traces each image.
 ///
 /// # Errors
-/// A pattern matches nothing, or a folder cannot be read.
+/// A pattern matches nothing, or a directory cannot be read.
 pub fn run(args: &TraceArgs) -> anyhow::Result<ExitCode> {
-    let mut pictures = Vec::new();
+    let mut images = Vec::new();
     for path in expand(&args.files)? {
         if path.is_dir() {
-            let before = pictures.len();
-            pictures.extend(list(&path, args.recursive, is_picture)?);
-            anyhow::ensure!(pictures.len() > before, "{} has no pictures", path.display());
+            let before = images.len();
+            images.extend(list(&path, args.recursive, is_image)?);
+            anyhow::ensure!(images.len() > before, "{} has no images", path.display());
         } else {
-            pictures.push(path);
+            images.push(path);
         }
     }
-    let client = args.servers.client_for_pictures()?;
+    let client = args.servers.image_client()?;
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
     let mut code = exit::OK;
-    for path in pictures {
+    for path in images {
         let file = path.display().to_string();
-        let traced = read(&path).and_then(|picture| Ok(client.trace(0, &picture, consistency)?));
-        let answer = match traced {
-            Ok(answer) => answer.value,
+        let traced = read(&path).and_then(|image| Ok(client.trace(0, &image, consistency)?));
+        let response = match traced {
+            Ok(response) => response.value,
             Err(error) => {
-                code = complain(&file, &error);
+                code = report_error(&file, &error);
                 continue;
             }
         };
         output::print(&if args.json {
-            serde_json::to_string(&Line { file: &file, answer: &answer })? + "\n"
+            serde_json::to_string(&TraceOutput { file: &file, response: &response })? + "\n"
         } else {
-            format!("{file}: {}\n", sentence(&answer))
+            format!("{file}: {}\n", summary(&response))
         });
-        if !matches!(answer.matched, Match::Exact | Match::Mark) {
+        if !matches!(response.matched, Match::Exact | Match::Mark) {
             code = code.max(exit::FAILED);
         }
     }
     Ok(ExitCode::from(code))
 }
 
-fn sentence(answer: &TraceResponse) -> String {
-    let first = answer.records.first().map(named);
-    match (answer.matched, first) {
+fn summary(response: &TraceResponse) -> String {
+    let first = response.records.first().map(describe);
+    match (response.matched, first) {
         (Match::Exact, Some(first)) => format!("{first}; unchanged"),
         (Match::Mark, Some(first)) => {
-            let changes = answer.view.as_ref().map_or_else(String::new, changes);
-            format!("{first}; {changes}by chance: {}", odds(answer.chance.unwrap_or(1.0)))
+            let changes = response.view.as_ref().map_or_else(String::new, changes);
+            format!("{first}; {changes}by chance: {}", odds(response.chance.unwrap_or(1.0)))
         }
         (Match::Mark, None) => {
-            "has a mark of this cluster, but the ledger has no record of it".to_owned()
+            "has a watermark of this cluster, but the ledger has no record of it".to_owned()
         }
-        (Match::LooksLike, Some(first)) => {
-            let is_cover = |view: &RecordView| view.record.cover_sha256 == answer.sha256;
-            let verdict = match answer.records.iter().any(is_cover) {
-                true => "no copy, but the original of",
-                false => "no mark was found; looks like",
+        (Match::Similar, Some(first)) => {
+            let is_cover = |view: &RecordView| view.record.cover_sha256 == response.sha256;
+            let verdict = match response.records.iter().any(is_cover) {
+                true => "not a copy, but the original of",
+                false => "no watermark found; similar to",
             };
-            match &answer.records[..] {
+            match &response.records[..] {
                 [_] => format!("{verdict} {first}"),
-                all => {
-                    all.iter().fold(verdict.to_owned(), |text, view| text + "\n  " + &named(view))
-                }
+                all => all
+                    .iter()
+                    .fold(verdict.to_owned(), |text, view| text + "\n  " + &describe(view)),
             }
         }
-        (Match::Exact | Match::LooksLike | Match::None, _) => "not in the ledger".to_owned(),
+        (Match::Exact | Match::Similar | Match::None, _) => "not in the ledger".to_owned(),
     }
 }
 
-/// Describes a record's picture: for whom it was made, and when.
-fn named(view: &RecordView) -> String {
+/// Describes a record by its recipient or method, its date and its id.
+fn describe(view: &RecordView) -> String {
     let (record, id) = (&view.record, &view.record.id);
     let day = view.time.split('T').next().unwrap_or_default();
     match &record.mark {
@@ -123,11 +122,10 @@ fn named(view: &RecordView) -> String {
     }
 }
 
-/// Lists what was done to the marked picture, with a semicolon at the end. Returns an empty text if
-/// nothing was done.
-fn changes(view: &TraceView) -> String {
+/// Lists the detected geometric transforms, followed by `; `. Empty if there are none.
+fn changes(view: &TraceGeometry) -> String {
     let percent = |share: f64| format!("{:.0} %", share * 100.0);
-    let is_changed = |factor: f64, least: f64| (factor - 1.0).abs() > least;
+    let is_changed = |factor: f64, tolerance: f64| (factor - 1.0).abs() > tolerance;
     let mut changes = Vec::new();
     if view.part < 0.97 {
         changes.push(format!("cropped to {}", percent(view.part)));
@@ -142,12 +140,12 @@ fn changes(view: &TraceView) -> String {
         changes.push("mirrored".to_owned());
     }
     if view.degrees.abs() > 0.5 {
-        changes.push(format!("turned by {:.0}°", view.degrees));
+        changes.push(format!("rotated by {:.0}°", view.degrees));
     }
     if changes.is_empty() { String::new() } else { changes.join(", ") + "; " }
 }
 
-/// Returns an upper limit of a probability in words: `less than 1 in 1,000,000,000`.
+/// Formats an upper bound on a probability, such as `less than 1 in 1,000,000,000`.
 fn odds(chance: f64) -> String {
     let zeros = (-chance.max(1e-9).log10() + 1e-6).floor().max(0.0) as usize;
     format!("less than 1 in 1{}{}", "0".repeat(zeros % 3), ",000".repeat(zeros / 3))
@@ -165,8 +163,8 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_named_if_they_can_be_seen() {
-        let view = TraceView {
+    fn only_significant_changes_are_listed() {
+        let view = TraceGeometry {
             part: 1.0,
             scale: 1.001,
             degrees: 0.1,
@@ -175,9 +173,9 @@ mod tests {
             corners: None,
         };
         assert_eq!(changes(&view), "");
-        let view = TraceView { part: 0.4, scale: 0.5, ..view };
+        let view = TraceGeometry { part: 0.4, scale: 0.5, ..view };
         assert_eq!(changes(&view), "cropped to 40 %, scaled to 50 %; ");
-        let view = TraceView { part: 1.0, scale: 1.0, degrees: -90.2, mirrored: true, ..view };
-        assert_eq!(changes(&view), "mirrored, turned by -90°; ");
+        let view = TraceGeometry { part: 1.0, scale: 1.0, degrees: -90.2, mirrored: true, ..view };
+        assert_eq!(changes(&view), "mirrored, rotated by -90°; ");
     }
 }

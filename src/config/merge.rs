@@ -1,4 +1,4 @@
-//! Takes each setting from the first source that has it, and parses it. Begin with [`Merge::get`].
+//! Looks up and parses each setting by layer precedence. Start at [`Merger::get`].
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -10,71 +10,74 @@ use serde::de::value::Error as ValueError;
 use serde::de::{DeserializeOwned, IntoDeserializer as _};
 
 use super::nodes::NodeEntry;
-use super::raw::{ConfigError, Partial, SETTINGS};
+use super::raw::{ConfigError, Layer, SETTINGS};
 use super::source::{Source, Sourced};
 use crate::limits;
 
-/// A value as `serve --print-config` shows it. Empty if it is not set.
+/// An effective setting, for `serve --print-config`. `value` is empty if it is unset.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Shown {
+pub struct ResolvedValue {
     pub key: &'static str,
     pub value: String,
     pub source: Source,
 }
 
-/// The sources, and the values taken from them so far. Earlier sources override later ones.
-pub(super) struct Merge<'a> {
-    layers: [&'a Partial; 3],
-    shown: Vec<Shown>,
+/// Reads settings from the layers, and records their sources. Earlier layers take precedence.
+pub(super) struct Merger<'a> {
+    layers: [&'a Layer; 3],
+    values: Vec<ResolvedValue>,
     /// This node's name, which replaces `{id}` in settings. Empty until it is known.
     pub id: String,
 }
 
-impl<'a> Merge<'a> {
-    pub fn new(layers: [&'a Partial; 3]) -> Self {
-        Self { layers, shown: Vec::new(), id: String::new() }
+impl<'a> Merger<'a> {
+    /// Creates a merger over `layers`, highest precedence first.
+    pub fn new(layers: [&'a Layer; 3]) -> Self {
+        Self { layers, values: Vec::new(), id: String::new() }
     }
 
-    /// Returns the text of a setting, if any source has it.
-    pub fn given(&self, key: &str) -> Option<&'a Sourced<String>> {
+    /// Returns the raw value from the first layer that sets `key`.
+    pub fn lookup(&self, key: &str) -> Option<&'a Sourced<String>> {
         self.layers.iter().find_map(|layer| layer.value(key))
     }
 
-    /// Returns the node list of the first source that has one. Lists of several sources are not
-    /// combined.
+    /// Returns the node list from the first layer that has one. Lists are not merged.
     pub fn nodes(&self) -> Option<&'a Sourced<Vec<NodeEntry>>> {
         self.layers.iter().find_map(|layer| layer.nodes.as_ref())
     }
 
     /// Records a value for `--print-config`. Replaces an earlier value of the same key.
-    pub fn show(&mut self, key: &'static str, value: impl Display, source: Source) {
-        self.shown.retain(|earlier| earlier.key != key);
-        self.shown.push(Shown { key, value: value.to_string(), source });
+    pub fn record(&mut self, key: &'static str, value: impl Display, source: Source) {
+        self.values.retain(|earlier| earlier.key != key);
+        self.values.push(ResolvedValue { key, value: value.to_string(), source });
     }
 
-    /// Parses a setting, or `default` if no source has it.
+    /// Parses the value of `key`, or `default` if it is unset, after substituting `{id}`.
+    ///
+    /// # Errors
+    /// [`ConfigError::Value`] if `parse` fails.
     pub fn get<T>(
         &mut self,
         key: &'static str,
         default: &str,
         parse: impl Fn(&str) -> Result<T, String>,
     ) -> Result<T, ConfigError> {
-        let (text, source) = match self.given(key) {
-            Some(given) => (given.value.trim(), given.source.clone()),
+        let (text, source) = match self.lookup(key) {
+            Some(raw) => (raw.value.trim(), raw.source.clone()),
             None => (default, Source::Default),
         };
         let text = text.replace("{id}", &self.id);
         match parse(&text) {
             Ok(value) => {
-                self.show(key, text, source);
+                self.record(key, text, source);
                 Ok(value)
             }
             Err(cause) => Err(ConfigError::Value { at: source, field: key.to_owned(), cause }),
         }
     }
 
-    /// Returns a setting whose value is a variant of the enum `T`, written as in JSON.
-    pub fn word<T: DeserializeOwned>(
+    /// Parses a setting as the serde name of a variant of `T`.
+    pub fn variant<T: DeserializeOwned>(
         &mut self,
         key: &'static str,
         default: &str,
@@ -84,8 +87,8 @@ impl<'a> Merge<'a> {
         })
     }
 
-    /// Returns a whole number within `range`.
-    pub fn whole<T: FromStr + Display + PartialOrd>(
+    /// Parses a setting as an integer in `range`.
+    pub fn integer<T: FromStr + Display + PartialOrd>(
         &mut self,
         key: &'static str,
         default: T,
@@ -93,19 +96,20 @@ impl<'a> Merge<'a> {
     ) -> Result<T, ConfigError> {
         self.get(key, &default.to_string(), |text| {
             text.parse().ok().filter(|value| range.contains(value)).ok_or_else(|| {
-                format!("{text:?} is no whole number from {} to {}", range.start(), range.end())
+                format!("{text:?} is not an integer from {} to {}", range.start(), range.end())
             })
         })
     }
 
+    /// Parses a setting as a positive number of milliseconds.
     pub fn milliseconds(&mut self, key: &'static str, default: u64) -> Result<u64, ConfigError> {
-        self.whole(key, default, 1..=limits::TIMING_MS_MAX)
+        self.integer(key, default, 1..=limits::TIMING_MS_MAX)
     }
 
-    /// Returns the path of an optional file, which is not opened here.
+    /// Parses an optional path, without opening it.
     pub fn path(&mut self, key: &'static str) -> Result<Option<PathBuf>, ConfigError> {
-        if self.given(key).is_none() {
-            self.show(key, "", Source::Default);
+        if self.lookup(key).is_none() {
+            self.record(key, "", Source::Default);
             return Ok(None);
         }
         self.get(key, "", |text| match text {
@@ -114,30 +118,30 @@ impl<'a> Merge<'a> {
         })
     }
 
-    /// Returns an error with `cause` unless `holds` is true. The error names the first of the
-    /// `involved` settings that is not a default, because the defaults fit together.
+    /// Fails with `cause` unless `condition` holds. The error points at the first key in `involved`
+    /// that the user set, because the defaults are always consistent.
     pub fn require(
         &self,
-        holds: bool,
+        condition: bool,
         cause: String,
         involved: &[&'static str],
     ) -> Result<(), ConfigError> {
-        if holds {
+        if condition {
             return Ok(());
         }
-        let set = involved.iter().find_map(|key| Some((*key, self.given(key)?.source.clone())));
+        let set = involved.iter().find_map(|key| Some((*key, self.lookup(key)?.source.clone())));
         let (field, at) = set.unwrap_or(("timings", Source::Default));
         Err(ConfigError::Value { at, field: field.to_owned(), cause })
     }
 
     /// Returns the recorded values, in the order of [`SETTINGS`].
-    pub fn into_shown(mut self) -> Vec<Shown> {
-        self.shown.sort_by_key(|shown| SETTINGS.iter().position(|known| known.key == shown.key));
-        self.shown
+    pub fn into_values(mut self) -> Vec<ResolvedValue> {
+        self.values.sort_by_key(|value| SETTINGS.iter().position(|known| known.key == value.key));
+        self.values
     }
 }
 
-pub(super) fn yes_or_no(text: &str) -> Result<bool, String> {
+pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
     match text {
         "true" | "1" => Ok(true),
         "false" | "0" => Ok(false),
@@ -145,7 +149,7 @@ pub(super) fn yes_or_no(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Returns the value of `solo_after` as text.
-pub(super) fn show_patience(time: Option<Duration>) -> String {
+/// Formats `solo_after` in config file syntax.
+pub(super) fn format_solo_after(time: Option<Duration>) -> String {
     time.map_or("never".to_owned(), |time| humantime::format_duration(time).to_string())
 }

@@ -1,9 +1,9 @@
-//! The configuration of a node. Flags override environment variables, which override
-//! `cluster.yaml`, which overrides the defaults. All of them are merged once, into checked values.
+//! Node configuration. Precedence, from highest to lowest: flags, environment variables,
+//! `cluster.yaml`, defaults.
 //!
-//! Begin with [`ServeConfig`], then [`resolve::resolve`]. `raw` reads the settings of one source as
-//! text, `merge` takes each setting from the first source that has it, `nodes` works out addresses,
-//! and `timings` and `security` handle their settings.
+//! Start at [`ServeConfig`], then [`resolve::resolve`]. `raw` reads each source into a layer of
+//! strings, and `merge` applies the precedence. `nodes`, `timings` and `security` validate their
+//! settings.
 
 mod merge;
 pub mod nodes;
@@ -28,26 +28,25 @@ use crate::ident::NodeName;
 use crate::limits;
 use crate::observe::log::LogFormat;
 
-/// Everything `serve` needs, resolved and checked.
+/// The validated configuration of a node.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ServeConfig {
     pub cluster_name: String,
     pub id: NodeName,
-    /// Where clients connect.
+    /// Listen address for clients.
     pub listen: SocketAddr,
-    /// Where peers connect.
+    /// Listen address for peers.
     pub raft_listen: SocketAddr,
-    /// `HOST:PORT` under which clients and other nodes reach this node's client port.
+    /// The advertised `HOST:PORT` of the client port.
     pub advertise: String,
-    /// `HOST:PORT` under which other nodes reach this node's Raft port.
+    /// The advertised `HOST:PORT` of the Raft port.
     pub raft_advertise: String,
     /// The other configured nodes, sorted by name. Empty for a cluster of one node.
     pub peers: Vec<PeerConfig>,
     pub data_dir: PathBuf,
-    /// The picture in which to hide data if a request brings none. `None` means the built-in
-    /// photograph.
+    /// The default cover image. `None` selects the built-in photo.
     pub cover: Option<PathBuf>,
-    /// After this time without a quorum, the node serves alone. `None` means never.
+    /// Time without a quorum before the node enters solo mode. `None` disables solo mode.
     pub solo_after: Option<Duration>,
     /// Restart the node after a crash.
     pub supervise: bool,
@@ -55,8 +54,7 @@ pub struct ServeConfig {
     pub remote_admin: bool,
     /// The URL under which a reverse proxy serves this node.
     pub public_url: Option<String>,
-    /// The file with the clients' tokens and roles. With `None`, everybody may do everything except
-    /// admin requests.
+    /// The file with client tokens and roles. If `None`, non-admin requests need no authentication.
     pub tokens: Option<PathBuf>,
     /// How nodes authenticate each other, and whether core dumps are allowed.
     pub security: Security,
@@ -64,25 +62,25 @@ pub struct ServeConfig {
     pub codec_threads: usize,
     /// Memory that the node may use, in MiB.
     pub memory_mib: u64,
-    /// The part of `memory_mib` that caches covers.
+    /// Cover cache size, included in `memory_mib`.
     pub cover_cache_mib: u64,
     /// How long a request may wait for memory and a codec thread.
-    pub patience: Duration,
+    pub queue_timeout: Duration,
     /// Maximum number of client connections.
     pub connections_max: usize,
     /// Maximum number of client connections from one address.
     pub connections_per_client_max: usize,
     pub log_format: LogFormat,
-    /// A log level, or levels for single modules.
+    /// A log level, or per-module levels.
     pub log_filter: String,
     pub timings: Timings,
-    pub snapshots: Snapshots,
+    pub snapshots: SnapshotConfig,
 }
 
 impl ServeConfig {
-    /// Returns how many bytes of memory all requests together may use.
+    /// Returns the memory budget that all requests share, in bytes.
     pub fn request_bytes(&self) -> u64 {
-        (self.memory_mib - limits::MEMORY_OWN_MIB - self.cover_cache_mib) << 20
+        (self.memory_mib - limits::MEMORY_RESERVED_MIB - self.cover_cache_mib) << 20
     }
 
     /// Returns the name, client address and Raft address of every configured node, sorted by name.
@@ -98,9 +96,9 @@ impl ServeConfig {
         let nodes = self.nodes().map(|(name, client, raft)| format!("{name}={client}/{raft}"));
         let mut settings = BTreeMap::from([
             (raw::key::CLUSTER.to_owned(), self.cluster_name.clone()),
-            (raw::key::SOLO_AFTER.to_owned(), merge::show_patience(self.solo_after)),
+            (raw::key::SOLO_AFTER.to_owned(), merge::format_solo_after(self.solo_after)),
             ("nodes".to_owned(), nodes.sorted().join(",")),
-            ("peer_trust".to_owned(), self.security.peer_trust().to_owned()),
+            ("peer_trust".to_owned(), self.security.peer_auth().to_owned()),
         ]);
         let groups = [
             ("timings", serde_json::to_value(self.timings)),
@@ -116,33 +114,31 @@ impl ServeConfig {
     }
 }
 
-/// Another node, as configured.
+/// A configured peer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PeerConfig {
     pub name: NodeName,
-    /// `HOST:PORT` of its client port.
+    /// `HOST:PORT` of the peer's client port.
     pub http_addr: String,
-    /// `HOST:PORT` of its Raft port.
+    /// `HOST:PORT` of the peer's Raft port.
     pub raft_addr: String,
 }
 
-/// When the log is compacted.
+/// Settings for snapshots and log compaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Snapshots {
-    /// A new snapshot is made after this many log entries.
+pub struct SnapshotConfig {
+    /// Number of log entries between snapshots.
     pub every_entries: u64,
-    /// Log entries kept after a snapshot, so that followers that are slightly behind need no
-    /// snapshot.
+    /// Log entries to retain after a snapshot, so that lagging followers can catch up from the log.
     pub keep_entries: u64,
 }
 
-impl Default for Snapshots {
+impl Default for SnapshotConfig {
     fn default() -> Self {
         Self {
             // A record has about 500 bytes, so the log stays below 20 MB.
             every_entries: 10_000,
-            // A follower that was away for a minute under full load can still catch up from the
-            // log.
+            // Covers one minute of follower downtime at full load.
             keep_entries: 20_000,
         }
     }

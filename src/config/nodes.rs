@@ -1,5 +1,5 @@
-//! Parses the node list (`--peers` or `nodes:`), and works out where this node listens and under
-//! which addresses the others reach it. Begin with `place`.
+//! Parses the node list (`--peers` or `nodes:`), and derives this node's listen and advertised
+//! addresses. Start at `resolve_topology`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,12 +11,12 @@ use super::source::{ConfigError, Source, Sourced};
 use crate::ident::NodeName;
 
 /// The default Raft port is the client port minus this number: 8081 gives 5001.
-pub const RAFT_PORT_BELOW: u16 = 3080;
+pub const RAFT_PORT_OFFSET: u16 = 3080;
 
 /// Debian and Ubuntu map the machine's own name to this address in `/etc/hosts`.
-const OWN_NAME_PLACEHOLDER: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
+const HOSTNAME_LOOPBACK: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 
-/// One entry of the node list as text, not checked yet.
+/// An unvalidated entry of the node list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeEntry {
     pub name: String,
@@ -27,7 +27,7 @@ pub struct NodeEntry {
     pub source: Source,
 }
 
-/// A host, by name or address, and a port.
+/// A host name or IP address, and a port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Endpoint {
     /// IPv6 addresses are stored without brackets.
@@ -42,20 +42,20 @@ impl FromStr for Endpoint {
         if text.contains("://") {
             return Err(format!("{text:?} is a URL; write only HOST:PORT, without http://"));
         }
-        let wrong = || format!("{text:?} is no HOST:PORT, such as 127.0.0.1:8081");
-        let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
-        let port = port.parse().map_err(|_| wrong())?;
+        let invalid = || format!("{text:?} is not HOST:PORT, such as 127.0.0.1:8081");
+        let (host, port) = text.rsplit_once(':').ok_or_else(invalid)?;
+        let port = port.parse().map_err(|_| invalid())?;
         let host = match host.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')) {
-            Some(inner) => inner.parse::<Ipv6Addr>().map_err(|_| wrong())?.to_string(),
+            Some(inner) => inner.parse::<Ipv6Addr>().map_err(|_| invalid())?.to_string(),
             None => host.to_owned(),
         };
         let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
-        let good =
+        let is_valid =
             !host.is_empty() && (host.chars().all(is_name) || host.parse::<IpAddr>().is_ok());
-        if good && (host.contains(':') == text.starts_with('[')) {
+        if is_valid && (host.contains(':') == text.starts_with('[')) {
             Ok(Self { host, port })
         } else {
-            Err(wrong())
+            Err(invalid())
         }
     }
 }
@@ -83,28 +83,26 @@ impl Endpoint {
         self.ip().is_some_and(|ip| ip.is_loopback())
     }
 
-    /// Returns the address to bind for `--listen`. Looks up host names. Prefers an address that this
-    /// machine has, and then IPv4.
-    fn bind(&self) -> Result<SocketAddr, String> {
+    /// Resolves the host to an address to bind. Prefers local addresses, then IPv4.
+    fn resolve(&self) -> Result<SocketAddr, String> {
         if let Some(ip) = self.ip() {
             return Ok(SocketAddr::new(ip, self.port));
         }
-        let found = (self.host.as_str(), self.port).to_socket_addrs();
-        let mut found: Vec<SocketAddr> = found
+        let addrs = (self.host.as_str(), self.port).to_socket_addrs();
+        let mut addrs: Vec<SocketAddr> = addrs
             .map_err(|cause| format!("the DNS lookup of {:?} failed: {cause}", self.host))?
             .collect();
-        found.sort_by_key(|address| (!can_bind(address.ip()), address.is_ipv6()));
-        found.first().copied().ok_or_else(|| format!("host {:?} has no address", self.host))
+        addrs.sort_by_key(|address| (!can_bind(address.ip()), address.is_ipv6()));
+        addrs.first().copied().ok_or_else(|| format!("host {:?} has no address", self.host))
     }
 
-    /// Returns the address to listen on if other nodes connect to this endpoint. This is the
-    /// endpoint itself if it is a loopback address, and otherwise all interfaces: the host may be a
-    /// name, or the address of a router in front of this machine.
-    fn bind_behind(&self) -> SocketAddr {
+    /// Returns the listen address for this advertised endpoint. Binds all interfaces unless the
+    /// endpoint is loopback, because it may be a DNS name or a NAT address.
+    fn listen_addr(&self) -> SocketAddr {
         let ip = match self.ip() {
             Some(ip) if ip.is_loopback() => ip,
             Some(IpAddr::V6(_)) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
-            // A name may have addresses of both families, now or later. `[::]` accepts both.
+            // A host name may resolve to IPv4 or IPv6, and `[::]` accepts both.
             None if can_bind(Ipv6Addr::UNSPECIFIED.into()) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
             Some(IpAddr::V4(_)) | None => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         };
@@ -130,7 +128,7 @@ pub(super) fn parse_peers(text: &str, at: &Source) -> Result<Vec<NodeEntry>, Con
         .map(|part| {
             let Some((name, address)) = part.split_once('=') else {
                 let cause = format!(
-                    "{part:?} is no NAME=HOST:PORT[/RAFT_PORT]; write, for instance, n1=10.0.0.1:8081,n2=10.0.0.2:8081"
+                    "{part:?} is not NAME=HOST:PORT[/RAFT_PORT]; write, for instance, n1=10.0.0.1:8081,n2=10.0.0.2:8081"
                 );
                 return Err(ConfigError::Nodes { at: at.clone(), cause });
             };
@@ -150,17 +148,17 @@ pub(super) fn parse_peers(text: &str, at: &Source) -> Result<Vec<NodeEntry>, Con
     Ok(nodes)
 }
 
-/// A node with both of its addresses.
+/// A node's client and Raft addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Node {
+struct NodeAddrs {
     http: Endpoint,
     raft: Endpoint,
     source: Source,
 }
 
-/// Where this node listens, under which addresses the others reach it, and its peers.
+/// This node's listen and advertised addresses, and its peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Placement {
+pub(super) struct Topology {
     pub listen: Sourced<SocketAddr>,
     pub raft_listen: Sourced<SocketAddr>,
     pub advertise: String,
@@ -169,24 +167,24 @@ pub(super) struct Placement {
     pub warnings: Vec<String>,
 }
 
-/// Works out the addresses of this node and of its peers.
+/// Derives the addresses of this node and its peers.
 ///
 /// # Errors
-/// An address is invalid, two nodes share one, or the others could not reach this node.
-pub(super) fn place(
+/// An address is invalid or duplicated, or peers could not reach this node.
+pub(super) fn resolve_topology(
     id: &NodeName,
     nodes: Option<&Sourced<Vec<NodeEntry>>>,
     listen: Option<&Sourced<String>>,
     raft_listen: Option<&Sourced<String>>,
-) -> Result<Placement, ConfigError> {
+) -> Result<Topology, ConfigError> {
     let mut known = read_nodes(nodes)?;
     let own = known.remove(id);
     let listen = match (listen, &own) {
-        (Some(given), _) => bind_given(given, "listen", own.as_ref().map(|own| &own.http))?,
-        (None, Some(own)) => Sourced { value: own.http.bind_behind(), source: own_entry(id, own) },
+        (Some(raw), _) => parse_listen(raw, "listen", own.as_ref().map(|own| &own.http))?,
+        (None, Some(own)) => Sourced { value: own.http.listen_addr(), source: own_entry(id, own) },
         (None, None) => {
             let address = Endpoint { host: Ipv4Addr::LOCALHOST.to_string(), port: 8081 };
-            Sourced { value: address.bind_behind(), source: Source::Default }
+            Sourced { value: address.listen_addr(), source: Source::Default }
         }
     };
     let advertise = match &own {
@@ -194,10 +192,11 @@ pub(super) fn place(
         None => advertise_listen(id, &listen, &known)?,
     };
     let raft_listen = match (raft_listen, &own) {
-        (Some(given), _) => bind_given(given, "raft_listen", own.as_ref().map(|own| &own.raft))?,
+        (Some(raw), _) => parse_listen(raw, "raft_listen", own.as_ref().map(|own| &own.raft))?,
         (None, Some(own)) => {
-            let mut value = own.raft.bind_behind();
-            // If clients and nodes use the same host, --listen also limits where nodes connect.
+            let mut value = own.raft.listen_addr();
+            // If both ports advertise the same host, bind the Raft port to the --listen interface
+            // too.
             let is_open = !value.ip().is_loopback() && !listen.value.ip().is_loopback();
             if is_open && own.raft.host == own.http.host {
                 value.set_ip(listen.value.ip());
@@ -227,8 +226,8 @@ pub(super) fn place(
         let at = raft_listen.source;
         return Err(ConfigError::Value { at, field: "raft_listen".to_owned(), cause });
     }
-    let this = Node { http: advertise.value, raft: raft_advertise, source: advertise.source };
-    refuse_shared_addresses(id, &this, &known)?;
+    let this = NodeAddrs { http: advertise.value, raft: raft_advertise, source: advertise.source };
+    check_unique_addresses(id, &this, &known)?;
     let warnings = warnings(&known, &this.raft, &raft_listen);
     let peers = known
         .into_iter()
@@ -238,7 +237,7 @@ pub(super) fn place(
             raft_addr: node.raft.to_string(),
         })
         .collect();
-    Ok(Placement {
+    Ok(Topology {
         listen,
         raft_listen,
         advertise: this.http.to_string(),
@@ -248,13 +247,13 @@ pub(super) fn place(
     })
 }
 
-fn own_entry(id: &NodeName, own: &Node) -> Source {
+fn own_entry(id: &NodeName, own: &NodeAddrs) -> Source {
     Source::Derived(format!("{id}'s entry, {}", own.source))
 }
 
 fn read_nodes(
     nodes: Option<&Sourced<Vec<NodeEntry>>>,
-) -> Result<BTreeMap<NodeName, Node>, ConfigError> {
+) -> Result<BTreeMap<NodeName, NodeAddrs>, ConfigError> {
     let mut known = BTreeMap::new();
     let Some(nodes) = nodes else { return Ok(known) };
     if nodes.value.is_empty() {
@@ -267,20 +266,20 @@ fn read_nodes(
             .name
             .parse()
             .map_err(|error| ConfigError::Nodes { at: at.clone(), cause: format!("{error}") })?;
-        let wrong = |cause: String| {
+        let invalid = |cause: String| {
             let field = format!("node {name}");
             ConfigError::Value { at: at.clone(), field, cause }
         };
-        let http: Endpoint = entry.address.parse().map_err(wrong)?;
+        let http: Endpoint = entry.address.parse().map_err(invalid)?;
         if http.port == 0 {
-            return Err(wrong("its port must be a fixed one, not 0".to_owned()));
+            return Err(invalid("its port must be a fixed one, not 0".to_owned()));
         }
         if http.ip().is_some_and(|ip| ip.is_unspecified()) {
-            let cause = format!("{http} is no address that other machines can connect to");
-            return Err(wrong(cause));
+            let cause = format!("{http} is not an address that other machines can connect to");
+            return Err(invalid(cause));
         }
-        let raft = raft_endpoint(&http, entry.raft.as_deref()).map_err(wrong)?;
-        let node = Node { http, raft, source: at.clone() };
+        let raft = raft_endpoint(&http, entry.raft.as_deref()).map_err(invalid)?;
+        let node = NodeAddrs { http, raft, source: at.clone() };
         if known.insert(name.clone(), node).is_some() {
             let cause = format!("node {name} is listed twice");
             return Err(ConfigError::Nodes { at, cause });
@@ -289,69 +288,68 @@ fn read_nodes(
     Ok(known)
 }
 
-/// Returns a node's Raft address: as configured, or else the client address with the default Raft
-/// port.
+/// Returns a node's Raft address. The host and port default to values derived from `http`.
 fn raft_endpoint(http: &Endpoint, raft: Option<&str>) -> Result<Endpoint, String> {
     let port = match raft {
         None => default_raft_port(http.port)?,
         Some(text) if text.contains(':') => return text.parse(),
         Some(text) => match text.trim().parse() {
-            Ok(0) | Err(_) => return Err(format!("{text:?} is no Raft port, 1 to 65535")),
+            Ok(0) | Err(_) => return Err(format!("{text:?} is not a Raft port, 1 to 65535")),
             Ok(port) => port,
         },
     };
     Ok(Endpoint { host: http.host.clone(), port })
 }
 
-/// Returns the default Raft port for a client port. 0 stays 0: the system then chooses both ports.
+/// Returns the default Raft port for a client port. Port 0 (ephemeral) maps to 0.
 fn default_raft_port(client: u16) -> Result<u16, String> {
-    match client.checked_sub(RAFT_PORT_BELOW) {
+    match client.checked_sub(RAFT_PORT_OFFSET) {
         _ if client == 0 => Ok(0),
         Some(port) if port > 0 => Ok(port),
         _ => Err(format!(
-            "the default Raft port, {client} - {RAFT_PORT_BELOW}, is below 1; give one with --raft-listen, \
+            "the default Raft port, {client} - {RAFT_PORT_OFFSET}, is below 1; give one with --raft-listen, \
              and as HOST:PORT/RAFT_PORT in --peers"
         )),
     }
 }
 
-/// Returns the address to bind for a setting. `listed` is where the other nodes expect this port.
-fn bind_given(
-    given: &Sourced<String>,
+/// Parses and resolves a listen address. `listed` is this port's address in the node list.
+fn parse_listen(
+    raw: &Sourced<String>,
     field: &str,
     listed: Option<&Endpoint>,
 ) -> Result<Sourced<SocketAddr>, ConfigError> {
-    let bound = given.value.parse::<Endpoint>().and_then(|endpoint| {
-        let address = endpoint.bind()?;
-        // The other nodes resolve the same name to a real address of this machine.
-        let is_placeholder = address.ip() == OWN_NAME_PLACEHOLDER && listed == Some(&endpoint);
-        Ok(if is_placeholder { endpoint.bind_behind() } else { address })
+    let bound = raw.value.parse::<Endpoint>().and_then(|endpoint| {
+        let address = endpoint.resolve()?;
+        // Do not bind 127.0.1.1, because peers resolve the same host name to an external address.
+        let is_placeholder = address.ip() == HOSTNAME_LOOPBACK && listed == Some(&endpoint);
+        Ok(if is_placeholder { endpoint.listen_addr() } else { address })
     });
-    let source = given.source.clone();
+    let source = raw.source.clone();
     match bound {
         Ok(value) => Ok(Sourced { value, source }),
         Err(cause) => Err(ConfigError::Value { at: source, field: field.to_owned(), cause }),
     }
 }
 
-/// Returns the address under which others reach a node that is not in the node list: the address
-/// where it listens, if others can connect to that.
+/// Advertises the listen address of a node that is not in the node list. Fails if peers could not
+/// connect to that address.
 fn advertise_listen(
     id: &NodeName,
     listen: &Sourced<SocketAddr>,
-    peers: &BTreeMap<NodeName, Node>,
+    peers: &BTreeMap<NodeName, NodeAddrs>,
 ) -> Result<Sourced<Endpoint>, ConfigError> {
     let address = listen.value;
-    let refuse = |why: &str| {
+    let reject = |reason: &str| {
         let cause = format!(
-            "{why}; add this node to the node list ({id}=HOST:{}), or --listen on the address that the others connect to",
+            "{reason}; add this node to the node list ({id}=HOST:{}), or --listen on the address that the others connect to",
             address.port()
         );
         Err(ConfigError::Value { at: listen.source.clone(), field: "listen".to_owned(), cause })
     };
     let source = Source::Derived("listen".to_owned());
     if peers.is_empty() {
-        // No other node uses this address: only the node's own status shows it.
+        // Without peers, the advertised address appears only in the node's status.
         let ip = match address.ip() {
             IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
             IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
@@ -361,25 +359,24 @@ fn advertise_listen(
         return Ok(Sourced { value, source });
     }
     if address.port() == 0 {
-        return refuse("the other nodes cannot know a port that the system chooses");
+        return reject("the other nodes cannot know an ephemeral port");
     }
     if address.ip().is_unspecified() {
-        return refuse(&format!("the other nodes cannot connect to {address}"));
+        return reject(&format!("the other nodes cannot connect to {address}"));
     }
     if address.ip().is_loopback() && peers.values().any(|peer| !peer.http.is_loopback()) {
-        return refuse(&format!("nodes on other machines cannot connect to {address}"));
+        return reject(&format!("nodes on other machines cannot connect to {address}"));
     }
     Ok(Sourced { value: address.into(), source })
 }
 
-fn refuse_shared_addresses(
+fn check_unique_addresses(
     id: &NodeName,
-    this: &Node,
-    peers: &BTreeMap<NodeName, Node>,
+    this: &NodeAddrs,
+    peers: &BTreeMap<NodeName, NodeAddrs>,
 ) -> Result<(), ConfigError> {
     let mut owners: BTreeMap<&Endpoint, &NodeName> = BTreeMap::new();
-    // Check this node last, so that an error blames the node list only for mistakes in the list
-    // itself.
+    // Check this node last, so that a clash with its flags is not blamed on the node list.
     for (name, node) in peers.iter().chain([(id, this)]) {
         for endpoint in [&node.http, &node.raft] {
             if endpoint.port == 0 {
@@ -400,7 +397,7 @@ fn refuse_shared_addresses(
 }
 
 fn warnings(
-    peers: &BTreeMap<NodeName, Node>,
+    peers: &BTreeMap<NodeName, NodeAddrs>,
     raft_advertise: &Endpoint,
     raft_listen: &Sourced<SocketAddr>,
 ) -> Vec<String> {
@@ -431,33 +428,38 @@ mod tests {
         Sourced { value: value.to_owned(), source: Source::Flag(name.to_owned()) }
     }
 
-    fn placed(
+    fn resolve(
         id: &str,
         peers: &str,
         listen: &str,
         raft_listen: &str,
-    ) -> Result<Placement, ConfigError> {
+    ) -> Result<Topology, ConfigError> {
         let at = Source::Flag("--peers".to_owned());
         let nodes = match peers {
             "" => None,
             text => Some(Sourced { value: parse_peers(text, &at)?, source: at }),
         };
-        let given = |name: &str, text: &str| (!text.is_empty()).then(|| flag(name, text));
+        let optional = |name: &str, text: &str| (!text.is_empty()).then(|| flag(name, text));
         let (listen, raft_listen) =
-            (given("--listen", listen), given("--raft-listen", raft_listen));
-        place(&id.parse().unwrap(), nodes.as_ref(), listen.as_ref(), raft_listen.as_ref())
+            (optional("--listen", listen), optional("--raft-listen", raft_listen));
+        resolve_topology(
+            &id.parse().unwrap(),
+            nodes.as_ref(),
+            listen.as_ref(),
+            raft_listen.as_ref(),
+        )
     }
 
     /// One line: listen, raft_listen, advertise, raft_advertise, then the peers.
-    fn shown(placement: &Placement) -> String {
+    fn format(topology: &Topology) -> String {
         let mut text = format!(
             "{} {} {} {}",
-            placement.listen.value,
-            placement.raft_listen.value,
-            placement.advertise,
-            placement.raft_advertise
+            topology.listen.value,
+            topology.raft_listen.value,
+            topology.advertise,
+            topology.raft_advertise
         );
-        for peer in &placement.peers {
+        for peer in &topology.peers {
             text += &format!(" {}={}/{}", peer.name, peer.http_addr, peer.raft_addr);
         }
         text
@@ -502,7 +504,7 @@ mod tests {
                 "[::]:8083 [::]:6003 host-3:8083 host-3:6003 \
                  n1=10.0.0.1:8081/10.0.0.1:5001 n2=10.0.0.2:8082/10.0.0.2:5002",
             ),
-            // Others use the address in the node list; --listen only says where to bind.
+            // --listen changes the bind address, but not the advertised address.
             (
                 "n1",
                 three,
@@ -526,7 +528,7 @@ mod tests {
                 "",
                 "127.0.0.1:7000 0.0.0.0:5001 10.0.0.1:8081 10.0.0.1:5001",
             ),
-            // Nodes that connect through 127.0.0.1 do not need a Raft port that is open to all.
+            // The Raft port stays on loopback if it is advertised on loopback.
             (
                 "n1",
                 "n1=127.0.0.1:8081",
@@ -560,22 +562,22 @@ mod tests {
             ),
         ];
         for (id, peers, listen, raft_listen, expected) in table {
-            let placement = placed(id, peers, listen, raft_listen).unwrap();
-            assert_eq!(shown(&placement), expected, "{id} {peers} {listen} {raft_listen}");
+            let topology = resolve(id, peers, listen, raft_listen).unwrap();
+            assert_eq!(format(&topology), expected, "{id} {peers} {listen} {raft_listen}");
         }
     }
 
     #[test]
-    fn errors_about_addresses_say_what_to_do() {
+    fn address_errors_suggest_a_fix() {
         let table = [
-            ("n1", "n2:8082", "", "--peers: \"n2:8082\" is no NAME=HOST:PORT[/RAFT_PORT]"),
+            ("n1", "n2:8082", "", "--peers: \"n2:8082\" is not NAME=HOST:PORT[/RAFT_PORT]"),
             ("n1", ",", "", "--peers: names no node; leave it out for a cluster of one"),
             ("n1", "n1=http://a:1", "", "--peers: node n1: \"http://a:1\" is a URL"),
             ("n1", "n1=a:8081,n1=b:8081", "", "--peers: node n1 is listed twice"),
             ("n1", "n1=a:80", "", "--peers: node n1: the default Raft port, 80 - 3080, is below 1"),
-            ("n1", "n1=a:8081/0", "", "--peers: node n1: \"0\" is no Raft port"),
+            ("n1", "n1=a:8081/0", "", "--peers: node n1: \"0\" is not a Raft port"),
             ("n1", "n1=a:0", "", "--peers: node n1: its port must be a fixed one"),
-            ("n1", "n1=0.0.0.0:8081", "", "--peers: node n1: 0.0.0.0:8081 is no address"),
+            ("n1", "n1=0.0.0.0:8081", "", "--peers: node n1: 0.0.0.0:8081 is not an address"),
             ("n1", "n 1=a:8081", "", "--peers: the name \"n 1\" must be"),
             (
                 "n1",
@@ -598,12 +600,12 @@ mod tests {
             ),
             ("n3", "n1=a:8081", "", "add this node to the node list (n3=HOST:8081)"),
             ("n3", "n1=a:8081", "0.0.0.0:8083", "cannot connect to 0.0.0.0:8083; add this node"),
-            ("n3", "n1=127.0.0.1:8081", "127.0.0.1:0", "a port that the system chooses"),
-            ("n1", "", "8081", "--listen: listen: \"8081\" is no HOST:PORT"),
+            ("n3", "n1=127.0.0.1:8081", "127.0.0.1:0", "an ephemeral port"),
+            ("n1", "", "8081", "--listen: listen: \"8081\" is not HOST:PORT"),
             ("n1", "", "127.0.0.1:80", "--listen: listen: the default Raft port, 80 - 3080"),
         ];
         for (id, peers, listen, expected) in table {
-            let error = placed(id, peers, listen, "").unwrap_err().to_string();
+            let error = resolve(id, peers, listen, "").unwrap_err().to_string();
             assert!(error.contains(expected), "{id} {peers} {listen}: {error}");
             assert_eq!(error.lines().count(), 1, "{error}");
         }
@@ -611,19 +613,19 @@ mod tests {
 
     #[test]
     fn unusual_settings_only_cause_warnings() {
-        let even = placed("n1", "n1=127.0.0.1:8081,n2=127.0.0.1:8082", "", "").unwrap();
+        let even = resolve("n1", "n1=127.0.0.1:8081,n2=127.0.0.1:8082", "", "").unwrap();
         assert_eq!(even.warnings, ["2 nodes survive no more failures than 1; use 1, 3 or 5"]);
         let three = "n1=127.0.0.1:8081,n2=127.0.0.1:8082,n3=127.0.0.1:8083";
-        assert!(placed("n1", three, "", "").unwrap().warnings.is_empty());
-        let forwarded = placed("n1", three, "", "127.0.0.1:6001").unwrap();
+        assert!(resolve("n1", three, "", "").unwrap().warnings.is_empty());
+        let forwarded = resolve("n1", three, "", "127.0.0.1:6001").unwrap();
         assert!(forwarded.warnings[0].contains("listens on 127.0.0.1:6001 (--raft-listen)"));
         let remote = "n1=10.0.0.1:8081,n2=10.0.0.2:8081,n3=10.0.0.3:8081";
-        let local = placed("n1", remote, "", "127.0.0.1:5001").unwrap();
+        let local = resolve("n1", remote, "", "127.0.0.1:5001").unwrap();
         assert!(local.warnings[0].contains("listens on 127.0.0.1:5001 (--raft-listen)"));
     }
 
     #[test]
-    fn endpoints_survive_printing() {
+    fn endpoints_round_trip() {
         for text in ["a:1", "10.0.0.1:65535", "[::1]:8081", "my-host.example:80"] {
             assert_eq!(text.parse::<Endpoint>().unwrap().to_string(), text);
         }

@@ -1,6 +1,5 @@
-//! The settings from one source as text: the command line, the environment or `cluster.yaml`. Begin
-//! with [`Partial`]. This module knows which keys exist and how each source spells them; `resolve`
-//! parses the values.
+//! Reads the flags, the environment or `cluster.yaml` into a [`Layer`] of strings. This module
+//! defines the keys, and `resolve` parses their values.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,7 +12,7 @@ use super::nodes::{NodeEntry, parse_peers};
 pub use super::source::ConfigError;
 use super::source::{Source, Sourced};
 
-/// A setting: its key in `cluster.yaml`, with dots between levels, and its description.
+/// A setting's dotted key in `cluster.yaml`, and its description.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Setting {
     pub key: &'static str,
@@ -21,7 +20,8 @@ pub struct Setting {
 }
 
 impl Setting {
-    /// Returns the environment variable of this setting. That of `nodes` is named after `--peers`.
+    /// Returns this setting's environment variable. `nodes` uses `STEGCLUSTER_PEERS`, like its
+    /// flag.
     pub fn variable(&self) -> String {
         let name = if self.key == key::NODES { "peers" } else { self.key };
         format!("STEGCLUSTER_{}", name.to_ascii_uppercase().replace('.', "_"))
@@ -42,19 +42,19 @@ macro_rules! settings {
 }
 
 settings! {
-    CLUSTER = "cluster": "The cluster's name, shown to people and on dashboards.";
+    CLUSTER = "cluster": "The cluster's display name.";
     ID = "id": "This node's name.";
     LISTEN = "listen": "HOST:PORT where clients connect.";
     RAFT_LISTEN = "raft_listen": "HOST:PORT where the other nodes connect.";
     NODES = "nodes": "All nodes of the cluster and their addresses.";
-    DATA_DIR = "data_dir": "This node's data folder. {id} stands for the node's name.";
-    COVER = "cover": "The picture for requests that bring none.";
-    SOLO_AFTER = "solo_after": "How long a node without a quorum waits until it serves alone, such as 5s, or never.";
+    DATA_DIR = "data_dir": "This node's data directory. {id} stands for the node's name.";
+    COVER = "cover": "Default cover image, for requests that include none.";
+    SOLO_AFTER = "solo_after": "Time without a quorum before the node enters solo mode, such as 5s, or never.";
     SUPERVISE = "supervise": "Restart the node when it crashes: true or false.";
     REMOTE_ADMIN = "remote_admin": "Accept admin requests (/admin/...) from other machines: true or false.";
     PUBLIC_URL = "public_url": "URL under which a reverse proxy serves the nodes, such as https://example.com/steg/. The node accepts this host name, and pages from it.";
-    TOKENS = "tokens": "File with the clients' tokens, one ROLE NAME TOKEN per line. Without it, everybody may do everything except admin requests.";
-    TLS_DIR = "tls.dir": "Folder with ca.pem, node.pem and node.key, as `stegcluster certs` makes it.";
+    TOKENS = "tokens": "File with the clients' tokens, one ROLE NAME TOKEN per line. Without it, non-admin requests need no authentication.";
+    TLS_DIR = "tls.dir": "Directory with ca.pem, node.pem and node.key, as created by `stegcluster certs`.";
     TLS_CA = "tls.ca": "Certificate of the CA of all nodes, in PEM form. TLS is on if tls.ca, tls.cert and tls.key are set.";
     TLS_CERT = "tls.cert": "This node's certificate, followed by any intermediate certificates.";
     TLS_KEY = "tls.key": "The private key of tls.cert.";
@@ -63,22 +63,22 @@ settings! {
     SECRET_FILE = "secret_file": "File with a secret of at least 16 bytes, the same on all nodes. Without TLS, nodes authenticate each other by it.";
     CORE_DUMPS = "core_dumps": "Allow debuggers and core dumps, which can reveal secrets in memory: true or false.";
     CODEC_THREADS = "codec_threads": "Number of threads that embed and extract.";
-    MEMORY_MIB = "memory_mib": "Memory that the node may use, in MiB. Requests that need more are refused.";
+    MEMORY_MIB = "memory_mib": "Memory that the node may use, in MiB. Requests that need more are rejected.";
     COVER_CACHE_MIB = "cover_cache_mib": "Memory for caching covers, in MiB. 0 turns the cache off.";
-    PATIENCE_S = "patience_s": "How long a request may wait for its turn, in seconds.";
+    QUEUE_TIMEOUT_S = "queue_timeout_s": "How long a request may wait in the queue, in seconds.";
     CONNECTIONS_MAX = "connections_max": "Maximum number of client connections.";
     CONNECTIONS_PER_CLIENT_MAX = "connections_per_client_max": "Maximum number of client connections from one address. Behind a load balancer, set it to the number that the balancer opens.";
     LOG_FORMAT = "log.format": "text or json.";
-    LOG_FILTER = "log.filter": "A level such as info, or levels for single modules: info,stegcluster::consensus::raft=debug.";
+    LOG_FILTER = "log.filter": "A level such as info, or per-module levels: info,stegcluster::consensus::raft=debug.";
     PRESET = "timings.preset": "Defaults for all timings: lan, or wan for nodes that are far apart.";
     HEARTBEAT_INTERVAL_MS = "timings.heartbeat_interval_ms": "Time between two heartbeats from the leader, in milliseconds.";
-    ELECTION_TIMEOUT_MIN_MS = "timings.election_timeout_min_ms": "Raft starts an election when it has not heard from a leader for a random time. This is its minimum, in milliseconds.";
-    ELECTION_TIMEOUT_MAX_MS = "timings.election_timeout_max_ms": "Maximum of that time, in milliseconds.";
+    ELECTION_TIMEOUT_MIN_MS = "timings.election_timeout_min_ms": "Lower bound of Raft's randomized election timeout, in milliseconds.";
+    ELECTION_TIMEOUT_MAX_MS = "timings.election_timeout_max_ms": "Upper bound of Raft's randomized election timeout, in milliseconds.";
     PROBE_INTERVAL_MS = "timings.probe_interval_ms": "Time between two probes of the leader, in milliseconds.";
-    PROBE_TIMEOUT_MS = "timings.probe_timeout_ms": "How long the leader may take to answer a probe, in milliseconds.";
+    PROBE_TIMEOUT_MS = "timings.probe_timeout_ms": "Timeout of one probe of the leader, in milliseconds.";
     PROBE_MISSES = "timings.probe_misses": "Number of failed probes in a row after which a follower suspects the leader.";
     CAMPAIGN_SPACING_MS = "timings.campaign_spacing_ms": "Minimum time between two campaigns of one node, in milliseconds.";
-    FSYNC_HANDOVER_MS = "timings.fsync_handover_ms": "A leader hands over when a write to its log takes longer than this, in milliseconds.";
+    FSYNC_TRANSFER_MS = "timings.fsync_transfer_ms": "A leader transfers leadership when a write to its log takes longer than this, in milliseconds.";
     FSYNC_EXIT_MS = "timings.fsync_exit_ms": "A node exits when a write to its log takes longer than this, in milliseconds.";
     SNAPSHOT_EVERY = "snapshots.every_entries": "Number of log entries between two snapshots.";
     SNAPSHOT_KEEP = "snapshots.keep_entries": "Number of log entries to keep after a snapshot.";
@@ -98,7 +98,7 @@ const PATHS: [&str; 10] = [
     key::SECRET_FILE,
 ];
 
-/// Variables that begin with `STEGCLUSTER_` but are no settings of `serve`.
+/// Known `STEGCLUSTER_` variables that are not `serve` settings.
 const OTHER_VARIABLES: [&str; 9] = [
     "STEGCLUSTER_CA",
     "STEGCLUSTER_CONFIG",
@@ -115,27 +115,26 @@ fn setting(key: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.key == key)
 }
 
-/// The settings from one source.
+/// The unparsed settings from one source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Partial {
+pub struct Layer {
     values: BTreeMap<&'static str, Sourced<String>>,
     pub(super) nodes: Option<Sourced<Vec<NodeEntry>>>,
     /// Problems that do not stop the node from starting.
     pub(super) warnings: Vec<String>,
 }
 
-impl Partial {
+impl Layer {
     pub(super) fn value(&self, key: &str) -> Option<&Sourced<String>> {
         self.values.get(key)
     }
 
     /// Returns the value of a setting, as written in this source.
-    pub fn text_of(&self, key: &str) -> Option<&str> {
+    pub fn text(&self, key: &str) -> Option<&str> {
         self.values.get(key).map(|value| value.value.as_str())
     }
 
-    /// Returns the client addresses of the node list, as they are written there and in the same
-    /// order.
+    /// Returns the unparsed client addresses of the node list, in order.
     pub fn client_addresses(&self) -> Vec<&str> {
         let nodes = self.nodes.iter().flat_map(|nodes| &nodes.value);
         nodes.map(|node| node.address.as_str()).collect()
@@ -146,28 +145,28 @@ impl Partial {
     /// # Errors
     /// The key is unknown or was given before, or the node list is invalid.
     pub fn flag(&mut self, flag: &str, key: &str, value: &str) -> Result<(), ConfigError> {
-        self.put(Source::Flag(flag.to_owned()), key, value)
+        self.insert(Source::Flag(flag.to_owned()), key, value)
     }
 
     /// Adds a `--set KEY=VALUE`.
     ///
     /// # Errors
-    /// Those of [`Self::flag`], or `text` has no `=`.
+    /// `text` has no `=`, or [`Self::flag`] would fail.
     pub fn assignment(&mut self, text: &str) -> Result<(), ConfigError> {
         let at = Source::Flag("--set".to_owned());
         let Some((key, value)) = text.split_once('=') else {
-            let cause = format!("{text:?} is no KEY=VALUE, such as snapshots.every_entries=500");
+            let cause = format!("{text:?} is not KEY=VALUE, such as snapshots.every_entries=500");
             return Err(ConfigError::Nodes { at, cause });
         };
-        self.put(at, key.trim(), value.trim())
+        self.insert(at, key.trim(), value.trim())
     }
 
     /// Reads the settings from environment variables. Ignores variables without the prefix
     /// `STEGCLUSTER_`.
     ///
     /// # Errors
-    /// The node list is invalid. An unknown variable is only a warning, because some platforms set
-    /// variables such as `STEGCLUSTER_PORT` by themselves for a service with this name.
+    /// The node list is invalid. An unknown variable is only a warning, because some platforms
+    /// inject service variables such as `STEGCLUSTER_PORT`.
     pub fn from_environment(
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {
@@ -180,28 +179,28 @@ impl Partial {
                 continue;
             }
             match SETTINGS.iter().find(|setting| setting.variable() == name) {
-                Some(setting) => layer.put(Source::Variable(name), setting.key, &value)?,
-                None => layer.warnings.push(format!("{name} is set but is no setting of serve")),
+                Some(setting) => layer.insert(Source::Variable(name), setting.key, &value)?,
+                None => layer.warnings.push(format!("{name} is set but is not a serve setting")),
             }
         }
         Ok(layer)
     }
 
-    /// Reads a configuration file. Relative paths in it begin at the file's directory.
+    /// Reads a config file. Relative paths are resolved against the file's directory.
     ///
     /// # Errors
     /// The file cannot be read, is not YAML, or contains unknown keys or the wrong kind of value.
     pub fn from_file(path: &Path) -> Result<Self, ConfigError> {
-        let shown = path.display().to_string();
-        let unreadable = |cause| ConfigError::Unreadable { path: shown.clone(), cause };
+        let name = path.display().to_string();
+        let unreadable = |cause| ConfigError::Unreadable { path: name.clone(), cause };
         let mut layer =
-            Self::from_yaml(&shown, &std::fs::read_to_string(path).map_err(unreadable)?)?;
-        let mut directory = std::path::absolute(path).map_err(unreadable)?;
-        directory.pop();
+            Self::from_yaml(&name, &std::fs::read_to_string(path).map_err(unreadable)?)?;
+        let mut dir = std::path::absolute(path).map_err(unreadable)?;
+        dir.pop();
         for (key, Sourced { value, .. }) in &mut layer.values {
             // Keep an empty path, so that `resolve` reports it.
             if PATHS.contains(key) && !value.trim().is_empty() {
-                let joined: PathBuf = directory.join(value.trim()).components().collect();
+                let joined: PathBuf = dir.join(value.trim()).components().collect();
                 *value = joined.display().to_string();
             }
         }
@@ -257,7 +256,7 @@ impl Partial {
                 match (value, scalar(value)) {
                     // A key without a value counts as unset.
                     (Value::Null, _) => {}
-                    (_, Some(text)) => self.put(at, &key, &text)?,
+                    (_, Some(text)) => self.insert(at, &key, &text)?,
                     (other, None) => {
                         let cause = format!("must be a single value, not {}", kind(other));
                         return Err(ConfigError::Value { at, field: key, cause });
@@ -268,19 +267,19 @@ impl Partial {
                     Value::Null => {}
                     Value::Mapping(inner) => self.add_mapping(file, &format!("{key}."), inner)?,
                     other => {
-                        let known = known_under(&format!("{key}."));
+                        let known = keys_under(&format!("{key}."));
                         let cause = format!("must hold {known}, not {}", kind(other));
                         return Err(ConfigError::Value { at, field: key, cause });
                     }
                 }
             } else {
-                return Err(ConfigError::UnknownKey { at, key, known: known_under(prefix) });
+                return Err(ConfigError::UnknownKey { at, key, known: keys_under(prefix) });
             }
         }
         Ok(())
     }
 
-    fn put(&mut self, at: Source, key: &str, value: &str) -> Result<(), ConfigError> {
+    fn insert(&mut self, at: Source, key: &str, value: &str) -> Result<(), ConfigError> {
         let Some(setting) = setting(key) else {
             let known = SETTINGS.iter().map(|setting| setting.key).join(", ");
             return Err(ConfigError::UnknownKey { at, key: key.to_owned(), known });
@@ -293,7 +292,7 @@ impl Partial {
             return Ok(());
         }
         if let Some(earlier) = self.values.get(setting.key) {
-            let cause = format!("given twice; {} says {:?}", earlier.source, earlier.value);
+            let cause = format!("given twice; {} sets {:?}", earlier.source, earlier.value);
             return Err(ConfigError::Value { at, field: setting.key.to_owned(), cause });
         }
         self.values.insert(setting.key, Sourced { value: value.to_owned(), source: at });
@@ -301,8 +300,8 @@ impl Partial {
     }
 }
 
-/// Returns the keys of one level, for error messages.
-fn known_under(prefix: &str) -> String {
+/// Lists the keys directly under `prefix`, for error messages.
+fn keys_under(prefix: &str) -> String {
     let below = SETTINGS.iter().filter_map(|setting| setting.key.strip_prefix(prefix));
     below.filter_map(|rest| rest.split('.').next()).unique().join(", ")
 }
@@ -322,7 +321,7 @@ fn kind(value: &Value) -> &'static str {
         Value::Null => "nothing",
         Value::Bool(_) => "true or false",
         Value::Number(_) => "a number",
-        Value::String(_) => "a text",
+        Value::String(_) => "a string",
         Value::Sequence(_) => "a list",
         Value::Mapping(_) => "keys and values",
         Value::Tagged(_) => "a tagged value",
@@ -342,15 +341,14 @@ impl YamlFile<'_> {
         Source::File { path: self.path.to_owned(), line: self.line_of(&levels) }
     }
 
-    /// Returns the line number of a key, counted from 1. `levels` are the parts of the key, from
-    /// the top level down. If a key cannot be found (because of unusual quotes or an anchor),
-    /// returns the line of the nearest level above it.
+    /// Returns the 1-based line number of the key with the path `levels`. Falls back to the nearest
+    /// parent key if quoting or an anchor defeats the search.
     fn line_of(&self, levels: &[&str]) -> Option<usize> {
         let lines: Vec<&str> = self.text.lines().collect();
         let mut found = None;
         let mut range = 0..lines.len();
         for level in levels {
-            let Some(at) = range.clone().find(|&at| names_key(lines[at], level)) else { break };
+            let Some(at) = range.clone().find(|&at| has_key(lines[at], level)) else { break };
             found = Some(at);
             let indent = indent_of(lines[at]);
             let inside = |line: &str| line.trim().is_empty() || indent_of(line) > indent;
@@ -377,15 +375,17 @@ impl YamlFile<'_> {
         let name = scalar(name).unwrap_or_default();
         let line = self.line_of(&[key::NODES, &name]);
         let source = Source::File { path: self.path.to_owned(), line };
-        let found = match value {
-            Value::String(address) => Ok(Addresses { address: address.clone(), raft: Value::Null }),
+        let parsed = match value {
+            Value::String(address) => {
+                Ok(NodeMapping { address: address.clone(), raft: Value::Null })
+            }
             Value::Mapping(_) => {
                 serde_yaml::from_value(value.clone()).map_err(|error| error.to_string())
             }
             other => Err(format!("must be HOST:PORT, not {}", kind(other))),
         };
-        let cause = match found {
-            Ok(Addresses { address, raft }) => match scalar(&raft) {
+        let cause = match parsed {
+            Ok(NodeMapping { address, raft }) => match scalar(&raft) {
                 None if !raft.is_null() => {
                     format!("raft must be PORT or HOST:PORT, not {}", kind(&raft))
                 }
@@ -400,7 +400,7 @@ impl YamlFile<'_> {
 /// The long form of a node's entry: `{address: HOST:PORT, raft: PORT}`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Addresses {
+struct NodeMapping {
     address: String,
     #[serde(default)]
     raft: Value,
@@ -411,7 +411,7 @@ fn indent_of(line: &str) -> usize {
 }
 
 /// Returns whether the line contains `key:`, in block or flow style, outside a comment.
-fn names_key(line: &str, key: &str) -> bool {
+fn has_key(line: &str, key: &str) -> bool {
     let code = line.split(" #").next().unwrap_or(line);
     if code.trim_start().starts_with('#') {
         return false;
@@ -443,7 +443,7 @@ log: {format: json, filter: debug}
 
     #[test]
     fn values_carry_file_and_line() {
-        let layer = Partial::from_yaml("cluster.yaml", FILE).unwrap();
+        let layer = Layer::from_yaml("cluster.yaml", FILE).unwrap();
         let line = |key: &str| match &layer.value(key).unwrap().source {
             Source::File { line, .. } => line.unwrap(),
             other => panic!("{other:?}"),
@@ -453,13 +453,13 @@ log: {format: json, filter: debug}
         assert_eq!(line(key::LOG_FILTER), 11);
         let nodes = layer.nodes.unwrap();
         assert_eq!(nodes.source.to_string(), "cluster.yaml line 3");
-        let shown: Vec<_> = nodes
+        let lines: Vec<_> = nodes
             .value
             .iter()
             .map(|node| format!("{} {} {:?} {}", node.name, node.address, node.raft, node.source))
             .collect();
         assert_eq!(
-            shown,
+            lines,
             [
                 "n1 10.0.0.1:8081 Some(\"10.0.0.1:5001\") cluster.yaml line 4",
                 "n2 10.0.0.2:8082 None cluster.yaml line 5",
@@ -469,18 +469,18 @@ log: {format: json, filter: debug}
     }
 
     #[test]
-    fn a_wrong_file_is_answered_with_line_and_field() {
+    fn file_errors_name_line_and_field() {
         let table = [
             (
                 "cluster: x\nlisten_on: y\n",
                 "c.yaml line 2: unknown key `listen_on`; known here: cluster, id, listen, raft_listen, \
-                 nodes, data_dir, cover, solo_after, supervise, remote_admin, public_url, tokens, tls, secret_file, core_dumps, codec_threads, memory_mib, cover_cache_mib, patience_s, connections_max, connections_per_client_max, log, timings, snapshots",
+                 nodes, data_dir, cover, solo_after, supervise, remote_admin, public_url, tokens, tls, secret_file, core_dumps, codec_threads, memory_mib, cover_cache_mib, queue_timeout_s, connections_max, connections_per_client_max, log, timings, snapshots",
             ),
             (
                 "log:\n  colour: red\n",
                 "c.yaml line 2: unknown key `log.colour`; known here: format, filter",
             ),
-            ("log: text\n", "c.yaml line 1: log: must hold format, filter, not a text"),
+            ("log: text\n", "c.yaml line 1: log: must hold format, filter, not a string"),
             ("- n1\n", "c.yaml line 1: the file must hold keys and values, not a list"),
             ("\nlisten: [a, b]\n", "c.yaml line 2: listen: must be a single value, not a list"),
             (
@@ -499,7 +499,7 @@ log: {format: json, filter: debug}
             ),
         ];
         for (text, expected) in table {
-            let error = Partial::from_yaml("c.yaml", text).unwrap_err();
+            let error = Layer::from_yaml("c.yaml", text).unwrap_err();
             assert_eq!(error.to_string(), expected, "for {text:?}");
         }
     }
@@ -509,7 +509,7 @@ log: {format: json, filter: debug}
         for (text, line) in
             [("a: b\n c: d\n", 2), ("a: [1, 2\n", 2), ("a: 'b\n", 2), ("id: a\nid: b\n", 1)]
         {
-            let error = Partial::from_yaml("c.yaml", text).unwrap_err().to_string();
+            let error = Layer::from_yaml("c.yaml", text).unwrap_err().to_string();
             assert!(error.starts_with(&format!("c.yaml line {line}: ")), "{text:?}: {error}");
             assert!(error.contains("not valid YAML"), "{error}");
             assert_eq!(error.lines().count(), 1, "{error}");
@@ -517,26 +517,26 @@ log: {format: json, filter: debug}
     }
 
     #[test]
-    fn the_environment_knows_every_setting_and_warns_of_others() {
+    fn every_setting_has_a_variable_and_unknown_variables_warn() {
         let known = SETTINGS.iter().map(|setting| match setting.key {
             key::NODES => (setting.variable(), "n1=a:4000".to_owned()),
             _ => (setting.variable(), "x".to_owned()),
         });
         let other = [("STEGCLUSTER_PORT", "1"), ("STEGCLUSTER_SERVERS", "x"), ("HOME", "/")];
         let other = other.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let layer = Partial::from_environment(known.chain(other)).unwrap();
+        let layer = Layer::from_environment(known.chain(other)).unwrap();
         assert_eq!(layer.values.len() + 1, SETTINGS.len());
-        assert_eq!(layer.warnings, ["STEGCLUSTER_PORT is set but is no setting of serve"]);
+        assert_eq!(layer.warnings, ["STEGCLUSTER_PORT is set but is not a serve setting"]);
         let misses = layer.value(key::PROBE_MISSES).unwrap();
         assert_eq!(misses.source.to_string(), "STEGCLUSTER_TIMINGS_PROBE_MISSES");
     }
 
     #[test]
-    fn a_flag_given_twice_is_refused() {
-        let mut layer = Partial::default();
+    fn duplicate_flag_is_rejected() {
+        let mut layer = Layer::default();
         layer.flag("--listen", key::LISTEN, "a:1").unwrap();
         let error = layer.assignment("listen=b:2").unwrap_err();
-        assert_eq!(error.to_string(), "--set: listen: given twice; --listen says \"a:1\"");
+        assert_eq!(error.to_string(), "--set: listen: given twice; --listen sets \"a:1\"");
         assert!(layer.assignment("nonsense").unwrap_err().to_string().contains("KEY=VALUE"));
         assert!(layer.assignment("a.b=1").unwrap_err().to_string().contains("unknown key `a.b`"));
     }

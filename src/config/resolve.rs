@@ -1,6 +1,5 @@
-//! Merges the sources of configuration and checks the result: flags override environment variables,
-//! which override the file, which overrides the defaults. Errors name the source of the wrong
-//! value. Begin with [`load`].
+//! Merges the config layers and validates the result. Errors name the source of the invalid value.
+//! Start at [`load`].
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -8,26 +7,24 @@ use std::time::Duration;
 
 use sysinfo::{Pid, Process, ProcessRefreshKind, ProcessesToUpdate, System};
 
-use super::merge::{Merge, Shown, show_patience, yes_or_no};
-use super::nodes::{NodeEntry, Placement, place};
-use super::raw::{ConfigError, Partial, key, scalar};
+use super::merge::{Merger, ResolvedValue, format_solo_after, parse_bool};
+use super::nodes::{NodeEntry, Topology, resolve_topology};
+use super::raw::{ConfigError, Layer, key, scalar};
 use super::source::{Source, Sourced};
-use super::{Preset, ServeConfig, Snapshots};
+use super::{Preset, ServeConfig, SnapshotConfig};
 use crate::ident::NodeName;
 use crate::limits;
 use crate::observe::log::check_filter;
 
-/// The node name when none is given: right for a cluster of one.
 const ID_DEFAULT: &str = "n1";
 const CLUSTER_DEFAULT: &str = "stegcluster";
-/// `{id}` stands for the node's name, so that nodes on one machine have different folders.
+/// `{id}` stands for the node's name, so that nodes on one machine have different directories.
 const DATA_DIR_DEFAULT: &str = "./data/{id}";
-/// Smallest and largest default of `memory_mib`. The smallest is enough for photographs of 12
-/// megapixels by every method. More than the largest would only allow larger pictures, which few
-/// users need.
-const USUAL_MEMORY_MIB: RangeInclusive<u64> = 512..=2048;
-/// The default of `cover_cache_mib`, or a quarter of `memory_mib` if that is less. Enough for about
-/// 30 photographs of 1920x1080, which take 9 MB each.
+/// Bounds on the default `memory_mib`. The lower bound fits a 12 MP photo with any method. Only
+/// unusually large images need more than the upper bound.
+const DEFAULT_MEMORY_MIB: RangeInclusive<u64> = 512..=2048;
+/// The default cover cache size, capped at a quarter of `memory_mib`. Holds about 30 photos of
+/// 1920x1080, at 9 MB each.
 const COVER_CACHE_MIB_DEFAULT: u64 = 256;
 /// At least this much of the node's memory must be left for requests.
 const REQUESTS_MIB_MIN: u64 = 64;
@@ -38,41 +35,41 @@ pub const CONFIG_VARIABLE: &str = "STEGCLUSTER_CONFIG";
 /// The settings from each source. Earlier sources override later ones.
 #[derive(Debug, Clone, Default)]
 pub struct Layers {
-    pub flags: Partial,
-    pub environment: Partial,
-    pub file: Partial,
+    pub flags: Layer,
+    pub environment: Layer,
+    pub file: Layer,
 }
 
 /// A valid configuration, and where its values come from.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Resolved {
+pub struct ResolvedConfig {
     pub config: ServeConfig,
     /// Every value but the node list, in the order of [`super::raw::SETTINGS`].
-    pub shown: Vec<Shown>,
+    pub values: Vec<ResolvedValue>,
     /// Where the node list comes from; `None` if there is no list.
     pub nodes_source: Option<Source>,
     /// Warnings about settings that are valid but unusual.
     pub warnings: Vec<String>,
 }
 
-impl Resolved {
-    /// Returns the configuration as a `cluster.yaml` that results in the same configuration.
-    /// Comments show where each value comes from.
+impl ResolvedConfig {
+    /// Renders the configuration as a loadable `cluster.yaml`, with each value's source in a
+    /// comment.
     pub fn to_yaml(&self) -> String {
         let mut yaml = String::new();
-        let mut level = "";
-        for shown in &self.shown {
-            let (above, name) = shown.key.split_once('.').unwrap_or(("", shown.key));
-            if above != level {
-                if !above.is_empty() {
-                    yaml += &format!("{above}:\n");
+        let mut current = "";
+        for entry in &self.values {
+            let (section, name) = entry.key.split_once('.').unwrap_or(("", entry.key));
+            if section != current {
+                if !section.is_empty() {
+                    yaml += &format!("{section}:\n");
                 }
-                level = above;
+                current = section;
             }
-            let indent = if above.is_empty() { "" } else { "  " };
-            let pair = format!("{indent}{name}: {}", quoted(&shown.value));
-            yaml += &format!("{:<44} # {}\n", pair, shown.source);
-            if shown.key == key::RAFT_LISTEN {
+            let indent = if section.is_empty() { "" } else { "  " };
+            let pair = format!("{indent}{name}: {}", quoted(&entry.value));
+            yaml += &format!("{:<44} # {}\n", pair, entry.source);
+            if entry.key == key::RAFT_LISTEN {
                 self.nodes_to_yaml(&mut yaml);
             }
         }
@@ -90,7 +87,7 @@ impl Resolved {
     }
 }
 
-/// Returns `text` as a YAML scalar, with quotes only if YAML would otherwise read another text.
+/// Formats `text` as a YAML scalar, quoted only if necessary.
 fn quoted(text: &str) -> String {
     let plain = text.is_empty() || {
         let safe = |c: char| c.is_ascii_alphanumeric() || "-_./:+".contains(c);
@@ -108,142 +105,151 @@ fn quoted(text: &str) -> String {
 /// # Errors
 /// The file cannot be read, or a value is not valid.
 pub fn load(
-    flags: Partial,
+    flags: Layer,
     file: Option<&Path>,
     environment: impl IntoIterator<Item = (String, String)>,
-) -> Result<Resolved, ConfigError> {
+) -> Result<ResolvedConfig, ConfigError> {
     let environment: Vec<_> = environment.into_iter().collect();
-    let named = |(name, value): &&(String, String)| name == CONFIG_VARIABLE && !value.is_empty();
-    let named = environment.iter().find(named).map(|(_, path)| Path::new(path));
-    let file = match file.or(named) {
-        Some(path) => Partial::from_file(path)?,
-        None => Partial::default(),
+    let from_env = |(name, value): &&(String, String)| name == CONFIG_VARIABLE && !value.is_empty();
+    let from_env = environment.iter().find(from_env).map(|(_, path)| Path::new(path));
+    let file = match file.or(from_env) {
+        Some(path) => Layer::from_file(path)?,
+        None => Layer::default(),
     };
-    resolve(&Layers { flags, environment: Partial::from_environment(environment)?, file })
+    resolve(&Layers { flags, environment: Layer::from_environment(environment)?, file })
 }
 
 /// Merges the layers and checks the result.
 ///
 /// # Errors
-/// A value is not valid, or does not fit the other values.
-pub fn resolve(layers: &Layers) -> Result<Resolved, ConfigError> {
+/// A value is invalid, or inconsistent with another value.
+pub fn resolve(layers: &Layers) -> Result<ResolvedConfig, ConfigError> {
     let layers = [&layers.flags, &layers.environment, &layers.file];
-    let mut merge = Merge::new(layers);
+    let mut merge = Merger::new(layers);
     let id: NodeName =
         merge.get(key::ID, ID_DEFAULT, |text| text.parse().map_err(|error| format!("{error}")))?;
     merge.id = id.to_string();
     let nodes = merge.nodes();
-    check_id(&id, merge.given(key::ID), nodes)?;
-    let placement = place(&id, nodes, merge.given(key::LISTEN), merge.given(key::RAFT_LISTEN))?;
-    let Placement { listen, raft_listen, .. } = placement;
-    merge.show(key::LISTEN, listen.value, listen.source);
-    merge.show(key::RAFT_LISTEN, raft_listen.value, raft_listen.source);
-    let preset: Preset = merge.word(key::PRESET, "lan")?;
-    let solo_after = show_patience(Some(preset.solo_after()));
-    let solo_after = merge.get(key::SOLO_AFTER, &solo_after, patience)?;
+    check_id(&id, merge.lookup(key::ID), nodes)?;
+    let topology =
+        resolve_topology(&id, nodes, merge.lookup(key::LISTEN), merge.lookup(key::RAFT_LISTEN))?;
+    let Topology { listen, raft_listen, .. } = topology;
+    merge.record(key::LISTEN, listen.value, listen.source);
+    merge.record(key::RAFT_LISTEN, raft_listen.value, raft_listen.source);
+    let preset: Preset = merge.variant(key::PRESET, "lan")?;
+    let solo_after = format_solo_after(Some(preset.solo_after()));
+    let solo_after = merge.get(key::SOLO_AFTER, &solo_after, parse_solo_after)?;
     let (memory_mib, cover_cache_mib) = memory(&mut merge)?;
-    let patience_s = limits::PATIENCE.as_secs();
-    let patience_s = merge.whole(key::PATIENCE_S, patience_s, 1..=limits::PATIENCE_S_MAX)?;
+    let timeout_s = limits::QUEUE_TIMEOUT.as_secs();
+    let timeout_s =
+        merge.integer(key::QUEUE_TIMEOUT_S, timeout_s, 1..=limits::QUEUE_TIMEOUT_S_MAX)?;
     let range = 1..=limits::CONNECTIONS_CONFIGURED_MAX;
     let connections_max =
-        merge.whole(key::CONNECTIONS_MAX, limits::CLIENT_CONNECTIONS_MAX, range.clone())?;
-    let each = limits::CLIENT_CONNECTIONS_PER_ADDRESS_MAX.min(connections_max);
-    let snapshots = Snapshots::default();
+        merge.integer(key::CONNECTIONS_MAX, limits::CLIENT_CONNECTIONS_MAX, range.clone())?;
+    let per_ip = limits::CLIENT_CONNECTIONS_PER_ADDRESS_MAX.min(connections_max);
+    let snapshots = SnapshotConfig::default();
 
     let config = ServeConfig {
         cluster_name: merge.get(key::CLUSTER, CLUSTER_DEFAULT, cluster_name)?,
         listen: listen.value,
         raft_listen: raft_listen.value,
-        advertise: placement.advertise,
-        raft_advertise: placement.raft_advertise,
-        peers: placement.peers,
+        advertise: topology.advertise,
+        raft_advertise: topology.raft_advertise,
+        peers: topology.peers,
         data_dir: merge.get(key::DATA_DIR, DATA_DIR_DEFAULT, |text| match text {
-            "" => Err("must name a folder".to_owned()),
+            "" => Err("must name a directory".to_owned()),
             text => Ok(PathBuf::from(text)),
         })?,
         cover: merge.path(key::COVER)?,
         solo_after,
-        supervise: merge.get(key::SUPERVISE, "false", yes_or_no)?,
-        remote_admin: merge.get(key::REMOTE_ADMIN, "false", yes_or_no)?,
+        supervise: merge.get(key::SUPERVISE, "false", parse_bool)?,
+        remote_admin: merge.get(key::REMOTE_ADMIN, "false", parse_bool)?,
         public_url: merge.get(key::PUBLIC_URL, "", public_url)?,
         tokens: merge.path(key::TOKENS)?,
         security: merge.security()?,
-        codec_threads: merge.whole(key::CODEC_THREADS, cores(), 1..=limits::CODEC_THREADS_MAX)?,
+        codec_threads: merge.integer(key::CODEC_THREADS, cores(), 1..=limits::CODEC_THREADS_MAX)?,
         memory_mib,
         cover_cache_mib,
-        patience: Duration::from_secs(patience_s),
+        queue_timeout: Duration::from_secs(timeout_s),
         connections_max,
-        connections_per_client_max: merge.whole(key::CONNECTIONS_PER_CLIENT_MAX, each, range)?,
-        log_format: merge.word(key::LOG_FORMAT, "text")?,
+        connections_per_client_max: merge.integer(
+            key::CONNECTIONS_PER_CLIENT_MAX,
+            per_ip,
+            range,
+        )?,
+        log_format: merge.variant(key::LOG_FORMAT, "text")?,
         log_filter: merge.get(key::LOG_FILTER, LOG_FILTER_DEFAULT, |text| {
             check_filter(text).map(|()| text.to_owned())
         })?,
         timings: merge.timings(preset, solo_after)?,
-        snapshots: Snapshots {
-            every_entries: merge.whole(
+        snapshots: SnapshotConfig {
+            every_entries: merge.integer(
                 key::SNAPSHOT_EVERY,
                 snapshots.every_entries,
                 1..=u64::MAX,
             )?,
-            keep_entries: merge.whole(key::SNAPSHOT_KEEP, snapshots.keep_entries, 0..=u64::MAX)?,
+            keep_entries: merge.integer(
+                key::SNAPSHOT_KEEP,
+                snapshots.keep_entries,
+                0..=u64::MAX,
+            )?,
         },
         id,
     };
     let warnings = layers.iter().flat_map(|layer| layer.warnings.iter().cloned());
-    let warnings = warnings.chain(placement.warnings).collect();
+    let warnings = warnings.chain(topology.warnings).collect();
     let nodes_source = nodes.map(|nodes| nodes.source.clone());
-    Ok(Resolved { config, shown: merge.into_shown(), nodes_source, warnings })
+    Ok(ResolvedConfig { config, values: merge.into_values(), nodes_source, warnings })
 }
 
-/// Returns the memory of the node and the part of it that caches covers, in MiB.
-fn memory(merge: &mut Merge<'_>) -> Result<(u64, u64), ConfigError> {
-    let (least, most) = (limits::MEMORY_MIB_MIN, limits::MEMORY_MIB_MAX);
-    let memory = merge.whole(key::MEMORY_MIB, usual_memory_mib(), least..=most)?;
-    let usual = COVER_CACHE_MIB_DEFAULT.min(memory / 4);
-    let covers = merge.whole(key::COVER_CACHE_MIB, usual, 0..=limits::COVER_CACHE_MIB_MAX)?;
-    let others = limits::MEMORY_OWN_MIB + REQUESTS_MIB_MIN;
+/// Returns `(memory_mib, cover_cache_mib)`.
+fn memory(merge: &mut Merger<'_>) -> Result<(u64, u64), ConfigError> {
+    let (min, max) = (limits::MEMORY_MIB_MIN, limits::MEMORY_MIB_MAX);
+    let memory = merge.integer(key::MEMORY_MIB, default_memory_mib(), min..=max)?;
+    let default = COVER_CACHE_MIB_DEFAULT.min(memory / 4);
+    let covers = merge.integer(key::COVER_CACHE_MIB, default, 0..=limits::COVER_CACHE_MIB_MAX)?;
+    let reserved = limits::MEMORY_RESERVED_MIB + REQUESTS_MIB_MIN;
     let cause = format!(
-        "cover_cache_mib ({covers}) must be at least {others} less than memory_mib ({memory}), \
+        "cover_cache_mib ({covers}) must be at least {reserved} less than memory_mib ({memory}), \
          because the node itself and its requests need that much"
     );
-    merge.require(covers + others <= memory, cause, &[key::COVER_CACHE_MIB, key::MEMORY_MIB])?;
+    merge.require(covers + reserved <= memory, cause, &[key::COVER_CACHE_MIB, key::MEMORY_MIB])?;
     Ok((memory, covers))
 }
 
-/// Returns a quarter of the memory of the machine, container or service, within
-/// [`USUAL_MEMORY_MIB`]. The rest is for other nodes on the same machine, and for the page cache,
-/// which the database needs.
-fn usual_memory_mib() -> u64 {
-    let Ok(mut system) = System::new() else { return *USUAL_MEMORY_MIB.end() };
+/// Returns a quarter of the host's or cgroup's memory, clamped to [`DEFAULT_MEMORY_MIB`]. The rest
+/// is left for the page cache and for other nodes on the host.
+fn default_memory_mib() -> u64 {
+    let Ok(mut system) = System::new() else { return *DEFAULT_MEMORY_MIB.end() };
     system.refresh_memory();
     let pid = Pid::from_u32(std::process::id());
     let (only, details) = (ProcessesToUpdate::Some(&[pid]), ProcessRefreshKind::nothing());
     system.refresh_processes_specifics(only, false, details);
-    // This includes limits of a service, such as systemd's `MemoryMax=`.
+    // The process's cgroup reflects service limits, such as systemd's `MemoryMax=`.
     let own = system.process(pid).and_then(Process::cgroup_limits);
-    // A container may have a limit although the control groups inside it do not count memory.
+    // Fall back to the container's limit if the process's cgroup has no memory accounting.
     let group = own.or_else(|| system.cgroup_limits());
     let group = group.map_or(u64::MAX, |limits| limits.total_memory);
     let quarter = (system.total_memory().min(group) >> 20) / 4;
-    quarter.clamp(*USUAL_MEMORY_MIB.start(), *USUAL_MEMORY_MIB.end())
+    quarter.clamp(*DEFAULT_MEMORY_MIB.start(), *DEFAULT_MEMORY_MIB.end())
 }
 
 /// Checks that the node list of a file contains this node. A list from `--peers` may contain only
 /// the other nodes.
 fn check_id(
     id: &NodeName,
-    given: Option<&Sourced<String>>,
+    input: Option<&Sourced<String>>,
     nodes: Option<&Sourced<Vec<NodeEntry>>>,
 ) -> Result<(), ConfigError> {
     let Some(Sourced { value: nodes, source: list @ Source::File { .. } }) = nodes else {
         return Ok(());
     };
-    // `place` refuses an empty list with a better message.
+    // `resolve_topology` rejects an empty list with a better message.
     if nodes.is_empty() || nodes.iter().any(|node| node.name == id.as_str()) {
         return Ok(());
     }
     let known: Vec<_> = nodes.iter().map(|node| node.name.as_str()).collect();
-    let at = given.map_or(list, |given| &given.source).clone();
+    let at = input.map_or(list, |input| &input.source).clone();
     Err(ConfigError::UnknownNode { at, id: id.to_string(), known: known.join(", ") })
 }
 
@@ -264,19 +270,19 @@ fn public_url(text: &str) -> Result<Option<String>, String> {
     }
 }
 
-fn patience(text: &str) -> Result<Option<Duration>, String> {
+fn parse_solo_after(text: &str) -> Result<Option<Duration>, String> {
     if text == "never" {
         return Ok(None);
     }
     match humantime::parse_duration(text) {
-        Ok(time) if time.is_zero() => Err("must be more than nothing, or never".to_owned()),
+        Ok(time) if time.is_zero() => Err("must be positive, or never".to_owned()),
         Ok(time) => Ok(Some(time)),
-        Err(_) => Err(format!("{text:?} is no time with a unit, such as 5s or 1500ms, nor never")),
+        Err(_) => Err(format!("{text:?} is not a duration, such as 5s or 1500ms, or never")),
     }
 }
 
-/// Returns the default number of codec threads: one for each core. They have a low priority, so the
-/// rest of the process still gets its share.
+/// Returns the default number of codec threads: one per core. They run at low priority, so they do
+/// not starve other threads.
 fn cores() -> usize {
     std::thread::available_parallelism()
         .map_or(1, |cores| cores.get().min(limits::CODEC_THREADS_MAX))
@@ -305,7 +311,7 @@ codec_threads: 3
 ";
 
     fn layers(flags: &[(&'static str, &str)], environment: &[(&str, &str)], file: &str) -> Layers {
-        let mut layer = Partial::default();
+        let mut layer = Layer::default();
         for (key, value) in flags {
             layer.flag(&format!("--{key}"), key, value).unwrap();
         }
@@ -313,8 +319,8 @@ codec_threads: 3
             environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         Layers {
             flags: layer,
-            environment: Partial::from_environment(environment).unwrap(),
-            file: Partial::from_yaml("cluster.yaml", file).unwrap(),
+            environment: Layer::from_environment(environment).unwrap(),
+            file: Layer::from_yaml("cluster.yaml", file).unwrap(),
         }
     }
 
@@ -327,9 +333,12 @@ codec_threads: 3
         assert_eq!(config.raft_listen.to_string(), "127.0.0.1:5001");
         assert_eq!(config.data_dir, PathBuf::from("./data/n1"));
         assert_eq!(config.solo_after, Some(Duration::from_secs(5)));
-        assert_eq!((config.timings, config.snapshots), (Timings::default(), Snapshots::default()));
+        assert_eq!(
+            (config.timings, config.snapshots),
+            (Timings::default(), SnapshotConfig::default())
+        );
         assert!(config.peers.is_empty() && config.codec_threads >= 1 && config.cover.is_none());
-        assert!(resolved.shown.iter().all(|shown| !matches!(shown.source, Source::File { .. })));
+        assert!(resolved.values.iter().all(|entry| !matches!(entry.source, Source::File { .. })));
         assert!(resolved.warnings.is_empty(), "{:?}", resolved.warnings);
     }
 
@@ -343,22 +352,22 @@ codec_threads: 3
         assert_eq!((config.solo_after, config.codec_threads), (None, 3));
         assert_eq!(config.log_format, LogFormat::Json);
         assert_eq!(config.timings.probe_misses, 4);
-        assert_eq!(config.snapshots, Snapshots { every_entries: 500, keep_entries: 0 });
+        assert_eq!(config.snapshots, SnapshotConfig { every_entries: 500, keep_entries: 0 });
     }
 
     #[test]
     fn flags_override_environment_overrides_file_overrides_defaults() {
         let listen = "127.0.0.1:9001";
         let environment = [("STEGCLUSTER_CLUSTER", "from-env"), ("STEGCLUSTER_ID", "n3")];
-        let mut given = layers(&[], &environment, FILE);
-        assert_eq!(resolve(&given).unwrap().config.cluster_name, "from-env");
-        given.flags = layers(&[("cluster", "from-flag"), ("listen", listen)], &[], "").flags;
-        let resolved = resolve(&given).unwrap();
+        let mut input = layers(&[], &environment, FILE);
+        assert_eq!(resolve(&input).unwrap().config.cluster_name, "from-env");
+        input.flags = layers(&[("cluster", "from-flag"), ("listen", listen)], &[], "").flags;
+        let resolved = resolve(&input).unwrap();
         assert_eq!(resolved.config.cluster_name, "from-flag");
         assert_eq!(resolved.config.id.as_str(), "n3");
         let source = |key: &str| {
-            let shown = resolved.shown.iter().find(|shown| shown.key == key);
-            shown.unwrap_or_else(|| panic!("{key} is not shown")).source.to_string()
+            let entry = resolved.values.iter().find(|entry| entry.key == key);
+            entry.unwrap_or_else(|| panic!("{key} is not shown")).source.to_string()
         };
         assert_eq!(source(key::CLUSTER), "--cluster");
         assert_eq!(source(key::ID), "STEGCLUSTER_ID");
@@ -371,26 +380,26 @@ codec_threads: 3
     fn every_setting_is_shown_once() {
         use super::super::raw::SETTINGS;
         let resolved = resolve(&Layers::default()).unwrap();
-        let shown: Vec<&str> = resolved.shown.iter().map(|shown| shown.key).collect();
+        let entry: Vec<&str> = resolved.values.iter().map(|entry| entry.key).collect();
         let settings = SETTINGS.iter().map(|setting| setting.key);
         let expected: Vec<&str> = settings.filter(|key| *key != key::NODES).collect();
-        assert_eq!(shown, expected);
+        assert_eq!(entry, expected);
     }
 
     #[test]
     fn printed_configuration_can_be_read_back() {
-        for given in [
+        for input in [
             Layers::default(),
             layers(&[("id", "n1")], &[], FILE),
             layers(&[("cluster", "1e3")], &[], ""),
             layers(&[("cluster", "a \"b\": #c")], &[("STEGCLUSTER_COVER", "my cover.png")], ""),
             layers(&[("nodes", "n1=[::1]:8081,n2=[::1]:8082/9"), ("solo_after", "1m 5s")], &[], ""),
         ] {
-            let first = resolve(&given).unwrap();
+            let first = resolve(&input).unwrap();
             let yaml = first.to_yaml();
-            let file = Partial::from_yaml("printed.yaml", &yaml).unwrap();
-            let again = resolve(&Layers { file, ..Layers::default() }).unwrap();
-            assert_eq!(first.config, again.config, "{yaml}");
+            let file = Layer::from_yaml("printed.yaml", &yaml).unwrap();
+            let second = resolve(&Layers { file, ..Layers::default() }).unwrap();
+            assert_eq!(first.config, second.config, "{yaml}");
         }
     }
 
@@ -399,13 +408,9 @@ codec_threads: 3
         let table = [
             (key::ID, "n 1", "--id: id: the name \"n 1\" must be 1 to 64"),
             (key::CLUSTER, "", "--cluster: cluster: must be 1 to 64 printable"),
-            (key::DATA_DIR, "", "--data_dir: data_dir: must name a folder"),
+            (key::DATA_DIR, "", "--data_dir: data_dir: must name a directory"),
             (key::COVER, "", "--cover: cover: must name a file"),
-            (
-                key::SOLO_AFTER,
-                "5",
-                "--solo_after: solo_after: \"5\" is no time with a unit, such as 5s",
-            ),
+            (key::SOLO_AFTER, "5", "--solo_after: solo_after: \"5\" is not a duration, such as 5s"),
             (
                 key::SOLO_AFTER,
                 "1s",
@@ -416,13 +421,13 @@ codec_threads: 3
                 "maybe",
                 "--supervise: supervise: \"maybe\" is neither true nor false",
             ),
-            (key::CODEC_THREADS, "0", "\"0\" is no whole number from 1 to 1024"),
+            (key::CODEC_THREADS, "0", "\"0\" is not an integer from 1 to 1024"),
             (key::LOG_FORMAT, "xml", "unknown variant `xml`, expected `text` or `json`"),
-            (key::LOG_FILTER, "inof", "\"inof\" is no level"),
+            (key::LOG_FILTER, "inof", "\"inof\" is not a log level"),
             (key::LOG_FILTER, "a=b=c", "--log.filter: log.filter: "),
             (key::LOG_FILTER, "a[b]=info", "\"a[b]=info\" names a span"),
             (key::SNAPSHOT_EVERY, "0", "from 1 to"),
-            (key::CAMPAIGN_SPACING_MS, "299", "\"299\" is no whole number from 300 to 3600000"),
+            (key::CAMPAIGN_SPACING_MS, "299", "\"299\" is not an integer from 300 to 3600000"),
             (
                 key::HEARTBEAT_INTERVAL_MS,
                 "334",
@@ -455,11 +460,11 @@ codec_threads: 3
     }
 
     #[test]
-    fn heartbeats_suit_an_election_timeout_that_is_set_alone() {
-        for (least, beat) in [("500", 125), ("900", 225), ("1000", 250), ("1900", 250)] {
-            let given = layers(&[(key::ELECTION_TIMEOUT_MIN_MS, least)], &[], "");
-            let timings = resolve(&given).unwrap().config.timings;
-            assert_eq!(timings.heartbeat_interval_ms, beat, "{least}");
+    fn default_heartbeat_follows_the_election_timeout() {
+        for (min, heartbeat) in [("500", 125), ("900", 225), ("1000", 250), ("1900", 250)] {
+            let input = layers(&[(key::ELECTION_TIMEOUT_MIN_MS, min)], &[], "");
+            let timings = resolve(&input).unwrap().config.timings;
+            assert_eq!(timings.heartbeat_interval_ms, heartbeat, "{min}");
         }
     }
 
@@ -468,35 +473,35 @@ codec_threads: 3
         let error = resolve(&layers(&[("id", "n2")], &[], FILE)).unwrap_err().to_string();
         assert_eq!(
             error,
-            "--id: node `n2` is not among the configured nodes (n1, n3); say which of them this is with --id"
+            "--id: node `n2` is not among the configured nodes (n1, n3); select one with --id"
         );
         let error = resolve(&layers(&[], &[], "nodes: {a: 'x:8081'}")).unwrap_err().to_string();
         assert!(error.starts_with("cluster.yaml line 1: node `n1` is not among"), "{error}");
     }
 
     #[test]
-    fn an_empty_node_list_is_refused() {
+    fn empty_node_list_is_rejected() {
         let error = resolve(&layers(&[], &[], "nodes: {}")).unwrap_err().to_string();
         assert!(error.starts_with("cluster.yaml line 1: nodes: names no node"), "{error}");
     }
 
     #[test]
     fn node_list_of_a_flag_replaces_the_list_of_the_file() {
-        let given = layers(&[("id", "x"), ("nodes", "y=127.0.0.1:9000")], &[], FILE);
-        let peers = resolve(&given).unwrap().config.peers;
+        let input = layers(&[("id", "x"), ("nodes", "y=127.0.0.1:9000")], &[], FILE);
+        let peers = resolve(&input).unwrap().config.peers;
         let names: Vec<&str> = peers.iter().map(|peer| peer.name.as_str()).collect();
         assert_eq!(names, ["y"]);
     }
 
     #[test]
-    fn the_file_of_a_flag_beats_the_one_of_the_environment() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("c.yaml");
+    fn config_flag_overrides_the_environment() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("c.yaml");
         std::fs::write(&path, "cluster: from-flag\n").unwrap();
         let variable = ("STEGCLUSTER_CONFIG".to_owned(), "/nowhere/c.yaml".to_owned());
-        let resolved = load(Partial::default(), Some(&path), [variable.clone()]).unwrap();
+        let resolved = load(Layer::default(), Some(&path), [variable.clone()]).unwrap();
         assert_eq!(resolved.config.cluster_name, "from-flag");
-        let error = load(Partial::default(), None, [variable]).unwrap_err().to_string();
+        let error = load(Layer::default(), None, [variable]).unwrap_err().to_string();
         assert!(error.starts_with("/nowhere/c.yaml: No such file"), "{error}");
     }
 

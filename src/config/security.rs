@@ -4,26 +4,25 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 
-use super::merge::{Merge, yes_or_no};
+use super::merge::{Merger, parse_bool};
 use super::raw::{ConfigError, key};
 use crate::auth::TlsFiles;
 use crate::auth::issue::{CA_CERT, NODE_CERT, NODE_KEY};
 
-/// The security settings. The files have not been read yet, so they may be unusable.
+/// The security settings. The files are not validated here.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Security {
-    /// The files for TLS on both ports. Between nodes, both sides show a certificate.
+    /// The TLS files for both ports. Peers use mutual TLS.
     pub tls: Option<TlsFiles>,
-    /// The file with the cluster's secret. With TLS, it only protects the key of the invisible
-    /// marks in backups.
+    /// The file with the cluster secret. With TLS, it only encrypts the watermark key in backups.
     pub secret_file: Option<PathBuf>,
     /// Let debuggers and core dumps read this process's memory.
     pub core_dumps: bool,
 }
 
 impl Security {
-    /// Returns the kind of authentication in words, to compare it between nodes.
-    pub fn peer_trust(&self) -> &'static str {
+    /// Returns the name of the peer authentication mode, which `doctor` compares across nodes.
+    pub fn peer_auth(&self) -> &'static str {
         match (&self.tls, &self.secret_file) {
             (Some(_), _) => "tls",
             (None, Some(_)) => "secret",
@@ -32,12 +31,12 @@ impl Security {
     }
 }
 
-impl Merge<'_> {
+impl Merger<'_> {
     pub(super) fn security(&mut self) -> Result<Security, ConfigError> {
         Ok(Security {
             tls: self.tls()?,
             secret_file: self.path(key::SECRET_FILE)?,
-            core_dumps: self.get(key::CORE_DUMPS, "false", yes_or_no)?,
+            core_dumps: self.get(key::CORE_DUMPS, "false", parse_bool)?,
         })
     }
 
@@ -53,12 +52,12 @@ impl Merge<'_> {
         let [dir, ca, cert, key, client_cert, client_key] = KEYS.map(|key| self.path(key));
         let dir = dir?;
         let in_dir = |name: &str| dir.as_ref().map(|dir| dir.join(name));
-        let Some(given) = KEYS.iter().find_map(|key| self.given(key)) else { return Ok(None) };
+        let Some(first) = KEYS.iter().find_map(|key| self.lookup(key)) else { return Ok(None) };
         let missing = |name: &str| {
             let cause = format!(
                 "{name} is missing: TLS needs tls.ca, tls.cert and tls.key, or tls.dir with all three"
             );
-            ConfigError::Value { at: given.source.clone(), field: "tls".to_owned(), cause }
+            ConfigError::Value { at: first.source.clone(), field: "tls".to_owned(), cause }
         };
         let client = match (client_cert?, client_key?) {
             (None, None) => None,
@@ -77,12 +76,12 @@ impl Merge<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::raw::Partial;
+    use super::super::raw::Layer;
     use super::super::resolve::{Layers, resolve};
     use super::*;
 
     fn resolved(settings: &[(&str, &str)]) -> Result<Security, String> {
-        let mut flags = Partial::default();
+        let mut flags = Layer::default();
         for (key, value) in settings {
             flags.assignment(&format!("{key}={value}")).unwrap();
         }
@@ -91,21 +90,21 @@ mod tests {
     }
 
     #[test]
-    fn tls_files_come_from_the_folder_or_from_single_settings() {
+    fn tls_files_come_from_the_dir_or_from_single_settings() {
         assert_eq!(resolved(&[]), Ok(Security::default()));
         let tls =
             resolved(&[("tls.dir", "/etc/{id}"), ("tls.ca", "/ca.pem")]).unwrap().tls.unwrap();
         assert_eq!(tls.ca, PathBuf::from("/ca.pem"));
         assert_eq!(tls.cert, PathBuf::from("/etc/n1/node.pem"));
         assert_eq!((tls.key, tls.client), (PathBuf::from("/etc/n1/node.key"), None));
-        let words = |settings: &[(&str, &str)]| resolved(settings).unwrap().peer_trust();
-        assert_eq!(words(&[("tls.dir", "x"), ("secret_file", "y")]), "tls");
-        assert_eq!(words(&[("secret_file", "y")]), "secret");
-        assert_eq!(words(&[]), "the cluster's own secret");
+        let mode = |settings: &[(&str, &str)]| resolved(settings).unwrap().peer_auth();
+        assert_eq!(mode(&[("tls.dir", "x"), ("secret_file", "y")]), "tls");
+        assert_eq!(mode(&[("secret_file", "y")]), "secret");
+        assert_eq!(mode(&[]), "the cluster's own secret");
     }
 
     #[test]
-    fn incomplete_tls_settings_are_refused() {
+    fn incomplete_tls_settings_are_rejected() {
         for (settings, missing) in [
             (&[("tls.ca", "a")][..], "tls.cert is missing"),
             (&[("tls.ca", "a"), ("tls.cert", "b")], "tls.key is missing"),

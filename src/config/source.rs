@@ -1,18 +1,18 @@
-//! Values with their sources, and errors that name the source of a wrong value.
+//! Tracks the source of each config value, so that errors can point to it.
 
 use derive_more::Display;
 
 /// Where a value comes from. Shown in errors and by `serve --print-config`.
 #[derive(Debug, Clone, PartialEq, Eq, Display)]
 pub enum Source {
-    /// A flag, with its dashes.
+    /// A command-line flag, such as `--listen`.
     Flag(String),
     /// An environment variable.
     Variable(String),
     /// The configuration file and, if known, the line.
     #[display("{path}{}", line.map(|line| format!(" line {line}")).unwrap_or_default())]
     File { path: String, line: Option<usize> },
-    /// Computed from other values, which the text names.
+    /// Derived from other settings, as described by the string.
     Derived(String),
     #[display("default")]
     Default,
@@ -25,8 +25,7 @@ pub struct Sourced<T> {
     pub source: Source,
 }
 
-/// Why a configuration cannot be used. Each message is one line. The process then exits with code
-/// 2.
+/// An invalid configuration. Each message is one line, and the process exits with code 2.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     #[error("{path}: {cause}; check the path given with --config or STEGCLUSTER_CONFIG")]
@@ -39,8 +38,6 @@ pub enum ConfigError {
     Value { at: Source, field: String, cause: String },
     #[error("{at}: {cause}")]
     Nodes { at: Source, cause: String },
-    #[error(
-        "{at}: node `{id}` is not among the configured nodes ({known}); say which of them this is with --id"
-    )]
+    #[error("{at}: node `{id}` is not among the configured nodes ({known}); select one with --id")]
     UnknownNode { at: Source, id: String, known: String },
 }

@@ -1,11 +1,11 @@
-//! The timings of Raft and of the failure detector: presets, single settings, and checks that the
-//! detector always reacts before Raft's slower election timer.
+//! Timings of Raft and the failure detector: presets, overrides and validation. The detector must
+//! always fire before Raft's election timeout.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::merge::{Merge, show_patience};
+use super::merge::{Merger, format_solo_after};
 use super::raw::{ConfigError, key};
 use crate::limits;
 
@@ -13,14 +13,15 @@ use crate::limits;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Preset {
-    /// One machine, one rack, one site: round trips under some 10 ms.
+    /// A single site, with RTTs under about 10 ms.
     #[default]
     Lan,
-    /// Sites far apart: round trips up to some 300 ms.
+    /// Distant sites, with RTTs up to about 300 ms.
     Wan,
 }
 
 impl Preset {
+    /// Returns the preset's default timings.
     pub const fn timings(self) -> Timings {
         match self {
             Self::Lan => Timings::LAN,
@@ -41,71 +42,65 @@ impl Preset {
 /// Intervals and timeouts of Raft and of the failure detector, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Timings {
-    /// The source of the defaults. It alone sets the fields that are not serialized.
+    /// The source of the defaults. The `serde(skip)` fields cannot be overridden.
     pub preset: Preset,
     /// Time between two heartbeats from the leader to its followers.
     pub heartbeat_interval_ms: u64,
-    /// Raft's own election timer expires between these two times. It is the fallback if the
-    /// detector does not find that the leader is dead.
+    /// Lower bound of Raft's randomized election timeout, the fallback for the failure detector.
     pub election_timeout_min_ms: u64,
     pub election_timeout_max_ms: u64,
-    /// The leader sends each follower a sign of life (a pulse) at this interval. A follower that
-    /// misses the pulses asks the leader (probes it) at the same interval.
+    /// Interval of the leader's keepalives, and of a follower's probes when keepalives stop.
     pub probe_interval_ms: u64,
-    /// How long an answer to a probe may take.
+    /// Timeout of one probe.
     pub probe_timeout_ms: u64,
-    /// This many probes or connection attempts in a row must fail before a leader counts as dead.
+    /// Number of consecutive failed probes or connection attempts that declare the leader dead.
     pub probe_misses: u32,
-    /// After the connection to the leader has closed: time between the connection attempts that
-    /// confirm a crash.
+    /// Interval between reconnect attempts after the connection to the leader closes.
     #[serde(skip)]
-    pub confirm_interval_ms: u64,
-    /// Timeout for the other voters' answer to the question whether the leader is dead.
+    pub reconnect_interval_ms: u64,
+    /// Timeout of the suspicion poll, which asks the other voters whether the leader is dead.
     #[serde(skip)]
-    pub preround_timeout_ms: u64,
-    /// A candidate waits this long for each candidate that has a newer log, or the same log and a
-    /// lower Raft id. An election takes less time.
+    pub suspicion_poll_ms: u64,
+    /// Campaign delay per higher-ranked candidate, long enough for one election. Candidates rank by
+    /// newest log, then by lowest Raft id.
     #[serde(skip)]
-    pub turn_ms: u64,
+    pub stagger_ms: u64,
     /// Minimum time between two campaigns of one node.
     pub campaign_spacing_ms: u64,
-    /// A leader hands over if a write to its log takes longer than this.
-    pub fsync_handover_ms: u64,
-    /// A node's process ends if a write to its log takes longer than this.
+    /// A leader transfers leadership if a log write takes longer than this.
+    pub fsync_transfer_ms: u64,
+    /// A node exits if a log write takes longer than this.
     pub fsync_exit_ms: u64,
 }
 
 impl Timings {
     const LAN: Self = Self {
         preset: Preset::Lan,
-        // A quarter of the election timeout, so that one or two lost heartbeats change nothing.
-        // Faster heartbeats would not help: commits are announced without them, and the detector
-        // uses pulses to find a silent leader.
+        // A quarter of the election timeout, to tolerate two lost heartbeats. Commit notifications
+        // and failure detection do not depend on heartbeats, so a shorter interval would not help.
         heartbeat_interval_ms: 250,
         // Normally the detector starts an election much sooner. This timer only has to be longer
         // than any pause of a busy but healthy machine.
         election_timeout_min_ms: 1000,
         election_timeout_max_ms: 2000,
         probe_interval_ms: 25,
-        // A healthy Raft runtime answers in well under 1 ms even on a saturated machine.
+        // A healthy Raft runtime responds in well under 1 ms, even on a saturated host.
         probe_timeout_ms: 50,
         probe_misses: 3,
-        // If the kernel refuses a connection, the process is certainly not listening. Three
-        // attempts only rule out a short interruption.
-        confirm_interval_ms: 1,
-        // A voter may wait a third of this time (83 ms) before it answers, because it may notice a
-        // silent leader up to 75 ms later than the node that asks.
-        preround_timeout_ms: 250,
-        // The better candidate has just answered, so it is alive and worth waiting for. On a busy
-        // machine the fsync of its own vote alone took 95 ms, and a split vote costs far more than
-        // waiting.
-        turn_ms: 150,
+        // A refused connection proves that the process is not listening. The retries only rule out
+        // a transient failure.
+        reconnect_interval_ms: 1,
+        // A voter may delay its response by a third of this (83 ms), because it can detect a silent
+        // leader up to 75 ms later than the polling node.
+        suspicion_poll_ms: 250,
+        // A split vote costs far more than waiting for a live, higher-ranked candidate. On a busy
+        // host, that candidate took 95 ms just to fsync its own vote.
+        stagger_ms: 150,
         campaign_spacing_ms: 300,
-        // About a hundred times the duration of a normal fsync, so that a busy disk does not reach
-        // this limit.
-        fsync_handover_ms: 500,
-        // Another node leads by then, so there is no hurry. A flooded file system may delay an
-        // fsync for seconds, and a node that would recover should not end.
+        // About 100 times a normal fsync, so that a merely busy disk does not trigger a transfer.
+        fsync_transfer_ms: 500,
+        // Leadership has moved long before this. An overloaded file system can stall an fsync for
+        // seconds and still recover.
         fsync_exit_ms: 10_000,
     };
 
@@ -118,12 +113,12 @@ impl Timings {
         probe_interval_ms: 250,
         probe_timeout_ms: 1000,
         probe_misses: 3,
-        confirm_interval_ms: 50,
-        preround_timeout_ms: 4000,
-        turn_ms: 1000,
+        reconnect_interval_ms: 50,
+        suspicion_poll_ms: 4000,
+        stagger_ms: 1000,
         campaign_spacing_ms: 3000,
-        // Disks are as fast as on a LAN, but a hand-over takes longer.
-        fsync_handover_ms: 1000,
+        // Higher than on a LAN, because a leadership transfer is more expensive.
+        fsync_transfer_ms: 1000,
         fsync_exit_ms: 20_000,
     };
 
@@ -134,10 +129,10 @@ impl Timings {
             .saturating_mul(self.probe_interval_ms.saturating_add(self.probe_timeout_ms))
     }
 
-    /// Returns how long a voter that is asked about the leader may wait to complete its own
-    /// evidence, in milliseconds. The asking node waits longer than this.
-    pub const fn ripen_ms(&self) -> u64 {
-        self.preround_timeout_ms / 3
+    /// Returns how long a voter may delay its response to a suspicion poll while it probes the
+    /// leader, in milliseconds.
+    pub const fn evidence_wait_ms(&self) -> u64 {
+        self.suspicion_poll_ms / 3
     }
 }
 
@@ -147,36 +142,35 @@ impl Default for Timings {
     }
 }
 
-impl Merge<'_> {
+impl Merger<'_> {
     pub(super) fn timings(
         &mut self,
         preset: Preset,
         solo_after: Option<Duration>,
     ) -> Result<Timings, ConfigError> {
         let base = preset.timings();
-        let least =
-            self.milliseconds(key::ELECTION_TIMEOUT_MIN_MS, base.election_timeout_min_ms)?;
-        // If only the election timeout is set, use a heartbeat interval that fits it.
-        let beat = base.heartbeat_interval_ms.min(least / 4).max(1);
-        let most = self.milliseconds(key::ELECTION_TIMEOUT_MAX_MS, base.election_timeout_max_ms)?;
+        let min = self.milliseconds(key::ELECTION_TIMEOUT_MIN_MS, base.election_timeout_min_ms)?;
+        // Scale the default heartbeat interval down for a short election timeout.
+        let heartbeat = base.heartbeat_interval_ms.min(min / 4).max(1);
+        let max = self.milliseconds(key::ELECTION_TIMEOUT_MAX_MS, base.election_timeout_max_ms)?;
         let timings = Timings {
-            heartbeat_interval_ms: self.milliseconds(key::HEARTBEAT_INTERVAL_MS, beat)?,
-            election_timeout_min_ms: least,
-            election_timeout_max_ms: most,
+            heartbeat_interval_ms: self.milliseconds(key::HEARTBEAT_INTERVAL_MS, heartbeat)?,
+            election_timeout_min_ms: min,
+            election_timeout_max_ms: max,
             probe_interval_ms: self.milliseconds(key::PROBE_INTERVAL_MS, base.probe_interval_ms)?,
             probe_timeout_ms: self.milliseconds(key::PROBE_TIMEOUT_MS, base.probe_timeout_ms)?,
-            probe_misses: self.whole(
+            probe_misses: self.integer(
                 key::PROBE_MISSES,
                 base.probe_misses,
                 1..=limits::PROBE_MISSES_MAX,
             )?,
-            // With less time, votes of one election could arrive during the next one.
-            campaign_spacing_ms: self.whole(
+            // Below the LAN value, votes from one election could arrive during the next.
+            campaign_spacing_ms: self.integer(
                 key::CAMPAIGN_SPACING_MS,
                 base.campaign_spacing_ms,
                 Timings::LAN.campaign_spacing_ms..=limits::TIMING_MS_MAX,
             )?,
-            fsync_handover_ms: self.milliseconds(key::FSYNC_HANDOVER_MS, base.fsync_handover_ms)?,
+            fsync_transfer_ms: self.milliseconds(key::FSYNC_TRANSFER_MS, base.fsync_transfer_ms)?,
             fsync_exit_ms: self.milliseconds(key::FSYNC_EXIT_MS, base.fsync_exit_ms)?,
             ..base
         };
@@ -184,15 +178,15 @@ impl Merge<'_> {
         Ok(timings)
     }
 
-    /// Checks that the timings fit together.
+    /// Checks that the timings are mutually consistent.
     fn check(&self, timings: &Timings, solo_after: Option<Duration>) -> Result<(), ConfigError> {
-        let (least, most) = (timings.election_timeout_min_ms, timings.election_timeout_max_ms);
+        let (min, max) = (timings.election_timeout_min_ms, timings.election_timeout_max_ms);
         let suspect = timings.suspect_after_ms();
         self.require(
-            suspect < least,
+            suspect < min,
             format!(
                 "probe_misses * (probe_interval_ms + probe_timeout_ms) = {suspect} must be under \
-                 election_timeout_min_ms = {least}, or the slow timer beats the detector"
+                 election_timeout_min_ms = {min}, or the election timer fires before the detector"
             ),
             &[
                 key::PROBE_MISSES,
@@ -201,38 +195,38 @@ impl Merge<'_> {
                 key::ELECTION_TIMEOUT_MIN_MS,
             ],
         )?;
-        let beats = timings.heartbeat_interval_ms * 3;
+        let heartbeats = timings.heartbeat_interval_ms * 3;
         self.require(
-            beats < least,
+            heartbeats < min,
             format!(
-                "heartbeat_interval_ms * 3 = {beats} must be under election_timeout_min_ms = {least}, \
+                "heartbeat_interval_ms * 3 = {heartbeats} must be under election_timeout_min_ms = {min}, \
                  or one late heartbeat starts an election"
             ),
             &[key::HEARTBEAT_INTERVAL_MS, key::ELECTION_TIMEOUT_MIN_MS],
         )?;
         self.require(
-            least < most,
+            min < max,
             format!(
-                "election_timeout_min_ms = {least} must be under election_timeout_max_ms = \
-                 {most}, so that nodes do not campaign in step"
+                "election_timeout_min_ms = {min} must be under election_timeout_max_ms = \
+                 {max}, so that nodes do not campaign in lockstep"
             ),
             &[key::ELECTION_TIMEOUT_MIN_MS, key::ELECTION_TIMEOUT_MAX_MS],
         )?;
-        let (twice, exit) = (timings.fsync_handover_ms * 2, timings.fsync_exit_ms);
+        let (twice, exit) = (timings.fsync_transfer_ms * 2, timings.fsync_exit_ms);
         self.require(
             twice < exit,
             format!(
-                "fsync_handover_ms * 2 = {twice} must be under fsync_exit_ms = {exit}, \
+                "fsync_transfer_ms * 2 = {twice} must be under fsync_exit_ms = {exit}, \
                  or a leader exits before another can take over"
             ),
-            &[key::FSYNC_HANDOVER_MS, key::FSYNC_EXIT_MS],
+            &[key::FSYNC_TRANSFER_MS, key::FSYNC_EXIT_MS],
         )?;
         self.require(
-            solo_after.is_none_or(|time| time > Duration::from_millis(most)),
+            solo_after.is_none_or(|time| time > Duration::from_millis(max)),
             format!(
-                "solo_after = {} must be over election_timeout_max_ms = {most}, \
+                "solo_after = {} must be over election_timeout_max_ms = {max}, \
                  or nodes go solo during an election",
-                show_patience(solo_after),
+                format_solo_after(solo_after),
             ),
             &[key::SOLO_AFTER, key::ELECTION_TIMEOUT_MAX_MS],
         )
@@ -246,10 +240,12 @@ mod tests {
     #[test]
     fn presets_leave_time_for_their_elections() {
         for timings in [Preset::Lan, Preset::Wan].map(Preset::timings) {
-            // Two followers may find the same leader dead this far apart.
-            assert!(timings.ripen_ms() > timings.probe_interval_ms + timings.probe_timeout_ms);
-            // A candidate's turn ends before it may campaign again.
-            assert!(timings.turn_ms < timings.campaign_spacing_ms);
+            // The wait must cover the spread between two followers' detection times.
+            assert!(
+                timings.evidence_wait_ms() > timings.probe_interval_ms + timings.probe_timeout_ms
+            );
+            // The next candidate must start before the previous one may campaign again.
+            assert!(timings.stagger_ms < timings.campaign_spacing_ms);
         }
     }
 }

@@ -1,8 +1,12 @@
-//! Everything on which the nodes agree. Begin with `ledger`: it applies commands, so that every
-//! node gets the same records. `raft` brings the commands to all nodes in the same order.
-//! `detector` notices a dead leader before Raft's own timer does. `formation` forms or joins a
-//! cluster, `solo` serves clients without a quorum, and `peer` carries the messages between nodes.
-//! `submit` is the entry point for clients' records.
+//! Replicates the ledger across the cluster.
+//!
+//! - `ledger` is the state machine. Begin there.
+//! - `raft` replicates its commands.
+//! - `submit` is the entry point for clients' records.
+//! - `detector` detects a dead leader before Raft's election timer does.
+//! - `bootstrap` forms or joins a cluster.
+//! - `solo` serves clients without a quorum.
+//! - `peer` is the transport between nodes.
 
 pub mod bootstrap;
 pub mod detector;

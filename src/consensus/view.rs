@@ -26,7 +26,7 @@ pub struct Replication {
     pub term: Term,
     /// The leader has committed an entry of its term, and no entry is stuck.
     pub commits: bool,
-    /// Writes survive the loss of any this many nodes.
+    /// How many nodes, whichever they are, can fail without stopping writes.
     pub can_lose: u32,
     /// The voters that have stopped replicating.
     pub stalled: BTreeSet<RaftId>,
@@ -35,7 +35,7 @@ pub struct Replication {
 /// One node's view of consensus at one moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LeaderView {
-    /// This node's own number; `None` until it belongs to a cluster.
+    /// This node's Raft id; `None` until it belongs to a cluster.
     pub me: Option<RaftId>,
     pub leader: Option<RaftId>,
     pub term: Term,
@@ -47,7 +47,7 @@ pub struct LeaderView {
     pub committed: u64,
     /// The log index up to which this node has applied entries.
     pub applied: u64,
-    /// Other members have the addresses that they last announced.
+    /// The voters and learners, with their last announced addresses.
     pub members: Vec<Member>,
     /// `None` without a recent report from the current leader.
     pub replication: Option<Replication>,
@@ -55,7 +55,7 @@ pub struct LeaderView {
 
 impl LeaderView {
     /// Returns true if the leader reports that writes commit.
-    pub fn commits(&self) -> bool {
+    pub fn is_committing(&self) -> bool {
         self.replication.as_ref().is_some_and(|state| state.commits)
     }
 
@@ -70,11 +70,12 @@ impl LeaderView {
         stalled.any(|id| self.member(*id).is_some_and(|member| member.name == *name))
     }
 
+    /// Returns the member with this Raft id.
     pub fn member(&self, id: RaftId) -> Option<&Member> {
         self.members.iter().find(|member| member.raft_id == id)
     }
 
-    /// Returns the first number above those of all members.
+    /// Returns the highest member id plus one.
     pub fn next_raft_id(&self) -> RaftId {
         let highest = self.members.iter().map(|member| member.raft_id.0).max();
         RaftId(highest.unwrap_or(0) + 1)
@@ -82,20 +83,23 @@ impl LeaderView {
 
     /// Returns true if the two views differ only in log positions, or not at all.
     pub fn differs_in_positions_only(&self, other: &Self) -> bool {
-        let who = |view: &Self| (view.me, view.leader, view.term, view.quorum);
-        who(self) == who(other)
+        let key = |view: &Self| (view.me, view.leader, view.term, view.quorum);
+        key(self) == key(other)
             && self.members == other.members
             && self.replication == other.replication
     }
 
+    /// Returns the leader, if it is known and in the membership.
     pub fn leader_member(&self) -> Option<&Member> {
         self.member(self.leader?)
     }
 
-    pub fn i_lead(&self) -> bool {
+    /// Returns true if this node is the leader.
+    pub fn is_leader(&self) -> bool {
         self.me.is_some() && self.leader == self.me
     }
 
+    /// Returns the voting members.
     pub fn voters(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| member.voter)
     }

@@ -1,21 +1,21 @@
-//! A node's data folder: its lock, the node's identity, and small files that are always replaced as
-//! a whole. Begin with [`DataDir`].
+//! A node's data directory: its lock, its identity, and small files that are replaced atomically.
+//! Begin with [`DataDir`].
 //!
 //! | name | content |
 //! |---|---|
 //! | `LOCK` | locked by the running node; contains its process id |
-//! | `identity.json` | format, node, instance, cluster, Raft id; marks the folder as ours |
-//! | `admin.token` | the token for admin requests from the dashboard (`trust::access`) |
-//! | `formation.json` | this node's promises while the cluster formed |
-//! | `cluster.secret` | the generated secret by which the nodes of a cluster know each other |
+//! | `identity.json` | format, node name, instance, cluster and Raft id |
+//! | `admin.token` | the token for admin requests from the dashboard (`auth::access`) |
+//! | `bootstrap.json` | the Paxos acceptor state of the cluster bootstrap |
+//! | `cluster.secret` | the generated secret that authenticates peers |
 //! | `store/` | the database |
-//! | `store.guard` | how much of the database was on stable storage |
-//! | `damaged.json` | exists if data were damaged: see `damage` |
-//! | `damaged-SECONDS/` | the damaged data; never deleted |
+//! | `store.seq` | the sequence number of the last durable write |
+//! | `corrupt.json` | the corruption marker: see `quarantine` |
+//! | `quarantine-SECONDS/` | quarantined corrupt data; never deleted |
 //!
-//! Each JSON file has a member `crc32`, the checksum of all other members, written without spaces
-//! and sorted by name. A new folder has the oldest format that this version can write. It gets the
-//! newest one when all members can read it (`node::version`).
+//! Each JSON file has a `crc32` field: the checksum of the other fields, as compact JSON with
+//! sorted keys. A new directory starts at the oldest supported format, and is upgraded once all
+//! members support the newest (`node::version`).
 
 #[cfg_attr(sim, path = "datadir/files_sim.rs")]
 mod files;
@@ -31,129 +31,135 @@ use serde::{Deserialize, Serialize};
 use crate::clock;
 use crate::ident::{ClusterUuid, FORMAT, FORMAT_OLDEST, InstanceUuid, NodeName, RaftId};
 
-/// Names of files and folders in the data folder.
+/// The lock file, which contains the running node's process id.
 pub const LOCK_FILE: &str = "LOCK";
+/// The file that stores the [`Identity`].
 pub const IDENTITY_FILE: &str = "identity.json";
-pub const PROMISES_FILE: &str = "formation.json";
+/// The file that stores the bootstrap's Paxos state.
+pub const PROMISES_FILE: &str = "bootstrap.json";
+/// The file that stores the generated cluster secret.
 pub const SECRET_FILE: &str = "cluster.secret";
-pub const STORE_FOLDER: &str = "store";
-pub const GUARD_FILE: &str = "store.guard";
-pub const MARK_FILE: &str = "damaged.json";
+/// The database's subdirectory.
+pub const STORE_DIR: &str = "store";
+/// The file that stores the last durable sequence number.
+pub const DURABLE_SEQ_FILE: &str = "store.seq";
+/// The file that marks the directory as corrupt.
+pub const MARKER_FILE: &str = "corrupt.json";
 
-pub use quarantine::Ward;
+pub use quarantine::Quarantine;
 
-/// The JSON member that contains the checksum.
+/// The JSON field that contains the checksum.
 const CRC: &str = "crc32";
 
-/// Why a data folder cannot be used. Each message is one line and says what to do.
+/// Why a data directory cannot be used. Each message is one line and says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
     #[error(
-        "data folder {} is in use by process {pid}; stop that node, or give this one its own --data-dir",
+        "data directory {} is in use by process {pid}; stop it, or use another --data-dir",
         path.display()
     )]
     Locked { path: PathBuf, pid: String },
     #[error(
-        "{} is not empty and no data folder of stegcluster (it has no {IDENTITY_FILE}); \
-         name an empty or new folder with --data-dir",
+        "{} is not empty and not a data directory (it has no {IDENTITY_FILE}); \
+         pass an empty or new directory to --data-dir",
         path.display()
     )]
     Foreign { path: PathBuf },
     #[error(
-        "data folder {} has format {found}, and stegcluster {} knows up to {FORMAT}; it is left as \
-         it is. Run a version that knows format {found}; back to this one leads only a backup made \
-         with that one, restored into a new cluster",
+        "data directory {} has format {found}, and stegcluster {} supports up to {FORMAT}; nothing \
+         was changed. Run a version that supports format {found}. To downgrade, take a backup with \
+         that version and restore it into a new cluster",
         path.display(), env!("CARGO_PKG_VERSION")
     )]
     NewerFormat { path: PathBuf, found: u32 },
     #[error(
-        "data folder {} belongs to {owner}, this node is {node}; correct --id or --data-dir",
+        "data directory {} belongs to {owner}, this node is {node}; correct --id or --data-dir",
         path.display()
     )]
     OtherNode { path: PathBuf, owner: NodeName, node: NodeName },
-    #[error("{} is damaged: {cause}", path.display())]
-    Damaged { path: PathBuf, cause: String },
-    #[error("cannot {action} {}: {cause}{}", path.display(), advice(cause))]
+    #[error("{} is corrupt: {cause}", path.display())]
+    Corrupt { path: PathBuf, cause: String },
+    #[error("cannot {action} {}: {cause}{}", path.display(), hint(cause))]
     Io { action: &'static str, path: PathBuf, cause: io::Error },
 }
 
-fn advice(cause: &io::Error) -> &'static str {
+fn hint(cause: &io::Error) -> &'static str {
     match cause.kind() {
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
-            "; make the folder writable for this user, or name another with --data-dir"
+            "; make the directory writable for this user, or choose another with --data-dir"
         }
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-            "; free some space, or name a folder on another disk with --data-dir"
+            "; free some space, or choose a directory on another disk with --data-dir"
         }
         io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {
-            "; a file is in the way, name a folder with --data-dir"
+            "; a file is in the way; choose a directory with --data-dir"
         }
         _ => "",
     }
 }
 
-/// The identity of the folder's node. Operators may read this file too, so it is plain JSON.
+/// A node's persistent identity, stored as JSON so that operators can read it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     pub format: u32,
     pub node: NodeName,
-    /// Generated with each new folder, so a node with a wiped disk is a new instance.
+    /// Generated with each new directory, so a node with a wiped disk is a new instance.
     pub instance: InstanceUuid,
     /// `None` until the node belongs to a cluster.
     pub cluster_uuid: Option<ClusterUuid>,
-    /// `None` until the cluster assigns one.
+    /// `None` until the cluster assigns an id.
     pub raft_id: Option<RaftId>,
 }
 
-/// An open, locked data folder. Dropping this value releases the lock.
+/// An open, locked data directory. Dropping this value releases the lock.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
-    /// Keeps the folder locked.
+    /// Keeps the directory locked.
     _lock: files::Lock,
-    /// The damage mark. It stays until [`Self::healed`] is called.
-    remains: Mutex<Option<quarantine::Mark>>,
+    /// The corruption marker. It stays until [`Self::clear_marker`] is called.
+    marker: Mutex<Option<quarantine::CorruptionMarker>>,
     /// The contents of `identity.json`. This mutex also prevents two writers from using the same
     /// temporary file.
     identity: Mutex<Identity>,
 }
 
 impl DataDir {
-    /// Opens and locks the data folder of `node`, and creates it if needed. Blocks on the disk.
+    /// Opens and locks the data directory of `node`, and creates it if needed. Blocks on the disk.
     ///
     /// # Errors
-    /// The folder is in use, not ours, of a newer format, another node's, damaged, unwritable or
-    /// full.
+    /// The directory is locked, corrupt, unwritable or full, has a newer format, or belongs to
+    /// another node or application.
     pub fn open(path: &Path, node: &NodeName) -> Result<Self, DataDirError> {
-        let this = Self::open_marked(path, node)?;
-        match this.mark() {
-            Some(mark) if !mark.is_done(&this.identity()) => {
-                Err(DataDirError::Damaged { path: path.to_owned(), cause: mark.cause })
+        let this = Self::open_allow_corrupt(path, node)?;
+        match this.marker() {
+            Some(marker) if !marker.has_rejoined(&this.identity()) => {
+                Err(DataDirError::Corrupt { path: path.to_owned(), cause: marker.cause })
             }
             _ => Ok(this),
         }
     }
 
-    /// Like [`Self::open`], but also opens a folder that is marked as damaged.
+    /// Like [`Self::open`], but also opens a directory that is marked as corrupt.
     ///
     /// # Errors
-    /// Those of [`Self::open`], but a damage mark is no error.
-    pub fn open_marked(path: &Path, node: &NodeName) -> Result<Self, DataDirError> {
-        let lock = files::open_folder(path)?;
+    /// Same as [`Self::open`], except that a corruption marker is ignored.
+    pub fn open_allow_corrupt(path: &Path, node: &NodeName) -> Result<Self, DataDirError> {
+        let lock = files::open_dir(path)?;
         let identity = match load_value(&path.join(IDENTITY_FILE))? {
-            Some(found) => parse_identity(path, found)?,
+            Some(json) => parse_identity(path, json)?,
             None => {
                 let identity = Identity {
                     format: FORMAT_OLDEST,
                     node: node.clone(),
-                    instance: InstanceUuid(clock::fresh_uuid()),
+                    instance: InstanceUuid(clock::uuid_v4()),
                     cluster_uuid: None,
                     raft_id: None,
                 };
                 save_json(path, IDENTITY_FILE, &identity)?;
-                // Sync the parent folder too, so that the new folder survives a power cut.
+                // Sync the parent directory too, so that the new directory survives a power cut.
                 let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-                files::sync_folder(parent.unwrap_or(Path::new(".")))?;
+                files::sync_dir(parent.unwrap_or(Path::new(".")))?;
                 identity
             }
         };
@@ -161,73 +167,74 @@ impl DataDir {
             let (owner, node) = (identity.node, node.clone());
             return Err(DataDirError::OtherNode { path: path.to_owned(), owner, node });
         }
-        let remains = Mutex::new(quarantine::load(path)?);
-        Ok(Self { path: path.to_owned(), _lock: lock, remains, identity: Mutex::new(identity) })
+        let marker = Mutex::new(quarantine::load(path)?);
+        Ok(Self { path: path.to_owned(), _lock: lock, marker, identity: Mutex::new(identity) })
     }
 
-    fn mark(&self) -> Option<quarantine::Mark> {
-        self.remains.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    fn marker(&self) -> Option<quarantine::CorruptionMarker> {
+        self.marker.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Marks the folder as damaged. The mark survives restarts. Blocks on the disk.
+    /// Writes a durable corruption marker. Blocks on the disk.
     ///
     /// # Errors
     /// The disk failed.
-    pub fn mark_damaged(path: &Path, cause: &str) -> Result<(), DataDirError> {
-        quarantine::mark(path, cause)
+    pub fn mark_corrupt(path: &Path, cause: &str) -> Result<(), DataDirError> {
+        quarantine::mark_corrupt(path, cause)
     }
 
-    /// Returns the folder with the damaged data from which records must still be copied to the new
-    /// database. `None` after [`Self::healed`].
-    pub fn remains(&self) -> Option<PathBuf> {
-        self.mark().map(|mark| mark.aside(&self.path))
+    /// Returns the quarantine directory whose journal has yet to be salvaged. Returns `None` after
+    /// [`Self::clear_marker`].
+    pub fn salvage_dir(&self) -> Option<PathBuf> {
+        self.marker().map(|marker| marker.subdir(&self.path))
     }
 
-    /// Removes the damage mark. Call this after the readable records of the damaged database were
-    /// copied to the new one. Blocks on the disk.
+    /// Removes the corruption marker. Call this after salvaging the old journal. Blocks on the
+    /// disk.
     ///
     /// # Errors
     /// The disk failed.
-    pub fn healed(&self) -> Result<(), DataDirError> {
-        let mut remains = self.remains.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(mark) = &*remains {
-            mark.remove(&self.path)?;
+    pub fn clear_marker(&self) -> Result<(), DataDirError> {
+        let mut marker = self.marker.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(marker) = &*marker {
+            marker.remove(&self.path)?;
         }
-        *remains = None;
+        *marker = None;
         Ok(())
     }
 
-    /// Returns all folders with damaged data. They stay until the operator removes them.
-    pub fn set_aside(&self) -> Vec<PathBuf> {
-        // Ignore errors: these folders only cost space, and an unreadable disk causes worse errors
-        // elsewhere.
-        quarantine::asides(&self.path).unwrap_or_default()
+    /// Lists the quarantine directories, which remain until an operator deletes them.
+    pub fn quarantine_dirs(&self) -> Vec<PathBuf> {
+        // Ignore errors: the list is informational, and other code reports an unreadable disk.
+        quarantine::list(&self.path).unwrap_or_default()
     }
 
-    /// Reads the folder's `identity.json` without locking or changing anything. Returns `None` if
-    /// there is no such file.
+    /// Reads the directory's `identity.json` without locking or changing anything. Returns `None`
+    /// if there is no such file.
     ///
     /// # Errors
-    /// The file has a newer format, is damaged, or cannot be read.
+    /// The file has a newer format, is corrupt, or cannot be read.
     pub fn peek(path: &Path) -> Result<Option<Identity>, DataDirError> {
-        let found = load_value(&path.join(IDENTITY_FILE))?;
-        found.map(|found| parse_identity(path, found)).transpose()
+        let json = load_value(&path.join(IDENTITY_FILE))?;
+        json.map(|json| parse_identity(path, json)).transpose()
     }
 
-    /// Returns the id of the process that has locked the folder, or `None` if it is not locked.
-    pub fn holder(path: &Path) -> Option<String> {
-        files::holder(path)
+    /// Returns the id of the process that has locked the directory, or `None` if it is not locked.
+    pub fn lock_holder(path: &Path) -> Option<String> {
+        files::lock_holder(path)
     }
 
+    /// Returns the directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Returns the database's folder. The database itself creates it.
+    /// Returns the database's directory. The database itself creates it.
     pub fn store(&self) -> PathBuf {
-        self.path.join(STORE_FOLDER)
+        self.path.join(STORE_DIR)
     }
 
+    /// Returns a copy of the current identity.
     pub fn identity(&self) -> Identity {
         self.lock_identity().clone()
     }
@@ -246,23 +253,21 @@ impl DataDir {
     /// Reads a file that [`Self::save`] wrote. Returns `None` if there is no such file.
     ///
     /// # Errors
-    /// The file cannot be read, is damaged, or does not contain a `T`.
+    /// The file cannot be read, is corrupt, or does not contain a `T`.
     pub fn load<T: DeserializeOwned>(&self, file: &str) -> Result<Option<T>, DataDirError> {
         load_json(&self.path.join(file))
     }
 
-    /// Writes `value` to `file` as JSON and replaces the old file as a whole. After a crash, the
-    /// file is either the old or the new one. Once this returns, it is the new one. Blocks on the
-    /// disk.
+    /// Replaces `file` with `value` as JSON, atomically and durably. Blocks on the disk.
     ///
     /// # Errors
-    /// The disk failed. The old file then stays.
+    /// The disk failed. The old file is then unchanged.
     pub fn save<T: Serialize>(&self, file: &str, value: &T) -> Result<(), DataDirError> {
         let _one_writer = self.lock_identity();
         save_json(&self.path, file, value)
     }
 
-    /// Saves the result of [`crate::trust::SecretText::to_file`]. Blocks on the disk.
+    /// Saves the result of [`crate::auth::SecretText::to_file`]. Blocks on the disk.
     ///
     /// # Errors
     /// The disk failed.
@@ -270,11 +275,11 @@ impl DataDir {
         let path = self.path.join(SECRET_FILE);
         let failed = io_error("write", &path);
         files::replace(&self.path, SECRET_FILE, secret.to_vec()).map_err(failed)?;
-        files::sync_folder(&self.path)
+        files::sync_dir(&self.path)
     }
 
     fn lock_identity(&self) -> MutexGuard<'_, Identity> {
-        // Ignore poisoning: the identity is always replaced as a whole, so it is valid even after a
+        // Ignore poisoning: the identity is always replaced atomically, so it is valid even after a
         // panic.
         self.identity.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -282,20 +287,19 @@ impl DataDir {
 
 /// Space on a file system, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Space {
+pub struct DiskSpace {
     /// Free space for a user without privileges.
     pub free: u64,
     pub total: u64,
 }
 
-/// Returns the space on the file system that contains `path`. If `path` does not exist yet, its
-/// nearest existing parent counts. Returns `None` if the system does not tell. May block on the
-/// disk.
-pub fn space(path: &Path) -> Option<Space> {
-    let there = path.ancestors().find(|folder| folder.exists()).unwrap_or(Path::new("."));
-    let there = if there.as_os_str().is_empty() { Path::new(".") } else { there };
-    let stat = rustix::fs::statvfs(there).ok()?;
-    Some(Space { free: stat.f_bavail * stat.f_frsize, total: stat.f_blocks * stat.f_frsize })
+/// Returns the space on the file system of `path`, or of its nearest existing ancestor. Returns
+/// `None` if `statvfs` fails. May block on the disk.
+pub fn space(path: &Path) -> Option<DiskSpace> {
+    let existing = path.ancestors().find(|dir| dir.exists()).unwrap_or(Path::new("."));
+    let existing = if existing.as_os_str().is_empty() { Path::new(".") } else { existing };
+    let stat = rustix::fs::statvfs(existing).ok()?;
+    Some(DiskSpace { free: stat.f_bavail * stat.f_frsize, total: stat.f_blocks * stat.f_frsize })
 }
 
 fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
@@ -303,49 +307,49 @@ fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Data
     move |cause| DataDirError::Io { action, path, cause }
 }
 
-fn parse_identity(path: &Path, found: serde_json::Value) -> Result<Identity, DataDirError> {
+fn parse_identity(path: &Path, json: serde_json::Value) -> Result<Identity, DataDirError> {
     // Check the format first: a newer identity may have a different structure.
-    let format = found.get("format").and_then(serde_json::Value::as_u64);
+    let format = json.get("format").and_then(serde_json::Value::as_u64);
     if let Some(format) = format.and_then(|format| u32::try_from(format).ok())
         && format > FORMAT
     {
         return Err(DataDirError::NewerFormat { path: path.to_owned(), found: format });
     }
-    open_json(&path.join(IDENTITY_FILE), found)
+    decode_json(&path.join(IDENTITY_FILE), json)
 }
 
 fn load_value(path: &Path) -> Result<Option<serde_json::Value>, DataDirError> {
     let Some(bytes) = files::read(path).map_err(io_error("read", path))? else {
         return Ok(None);
     };
-    serde_json::from_slice(&bytes).map(Some).map_err(|cause| damaged(path, cause))
+    serde_json::from_slice(&bytes).map(Some).map_err(|cause| corrupt(path, cause))
 }
 
 fn load_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, DataDirError> {
     let value = load_value(path)?;
-    value.map(|value| open_json(path, value)).transpose()
+    value.map(|value| decode_json(path, value)).transpose()
 }
 
-fn damaged(path: &Path, cause: impl std::fmt::Display) -> DataDirError {
-    DataDirError::Damaged { path: path.to_owned(), cause: cause.to_string() }
+fn corrupt(path: &Path, cause: impl std::fmt::Display) -> DataDirError {
+    DataDirError::Corrupt { path: path.to_owned(), cause: cause.to_string() }
 }
 
-fn open_json<T: DeserializeOwned>(
+fn decode_json<T: DeserializeOwned>(
     path: &Path,
     mut value: serde_json::Value,
 ) -> Result<T, DataDirError> {
     let crc = value.as_object_mut().and_then(|members| members.remove(CRC));
     match crc.as_ref().map(|crc| crc.as_str().unwrap_or_default()) {
-        None => return Err(damaged(path, "its checksum is missing")),
+        None => return Err(corrupt(path, "its checksum is missing")),
         Some(crc) if crc != checksum(&value) => {
-            return Err(damaged(path, "its checksum is wrong"));
+            return Err(corrupt(path, "its checksum is wrong"));
         }
         _ => {}
     }
-    serde_json::from_value(value).map_err(|cause| damaged(path, cause))
+    serde_json::from_value(value).map_err(|cause| corrupt(path, cause))
 }
 
-/// Returns the CRC-32 of `value` as JSON without spaces, with its members sorted by name.
+/// Returns the CRC-32 of `value` as compact JSON with sorted keys.
 fn checksum(value: &serde_json::Value) -> String {
     format!("{:08x}", crc32fast::hash(value.to_string().as_bytes()))
 }
@@ -358,14 +362,14 @@ fn with_checksum(mut value: serde_json::Value) -> serde_json::Value {
     value
 }
 
-fn save_json<T: Serialize>(folder: &Path, file: &str, value: &T) -> Result<(), DataDirError> {
-    let path = folder.join(file);
+fn save_json<T: Serialize>(dir: &Path, file: &str, value: &T) -> Result<(), DataDirError> {
+    let path = dir.join(file);
     let encoded = serde_json::to_value(value)
         .and_then(|value| serde_json::to_vec_pretty(&with_checksum(value)));
     let mut bytes = encoded.map_err(|error| io_error("write", &path)(io::Error::other(error)))?;
     bytes.push(b'\n');
-    files::replace(folder, file, bytes).map_err(io_error("write", &path))?;
-    files::sync_folder(folder)
+    files::replace(dir, file, bytes).map_err(io_error("write", &path))?;
+    files::sync_dir(dir)
 }
 
 #[cfg(test)]
@@ -379,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_keeps_its_identity() {
+    fn identity_survives_reopening() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("data/n1");
         let first = DataDir::open(&path, &name("n1")).unwrap();
@@ -389,7 +393,7 @@ mod tests {
             (FORMAT_OLDEST, None, None)
         );
         identity.raft_id = Some(RaftId(7));
-        identity.cluster_uuid = Some(ClusterUuid(clock::fresh_uuid()));
+        identity.cluster_uuid = Some(ClusterUuid(clock::uuid_v4()));
         first.save_identity(&identity).unwrap();
         assert_eq!(first.identity(), identity);
         assert_eq!(first.store(), path.join("store"));
@@ -398,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wiped_folder_is_another_instance() {
+    fn wiped_dir_is_a_new_instance() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("n1");
         let first = DataDir::open(&path, &name("n1")).unwrap().identity();
@@ -408,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_process_is_told_who_has_the_folder() {
+    fn lock_error_names_the_holder() {
         let temp = tempfile::tempdir().unwrap();
         let held = DataDir::open(temp.path(), &name("n1")).unwrap();
         let error = DataDir::open(temp.path(), &name("n1")).unwrap_err();
@@ -419,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_folder_is_refused_and_left_as_it_was() {
+    fn foreign_dir_is_rejected_and_unchanged() {
         let temp = tempfile::tempdir().unwrap();
         fs::write(temp.path().join("thesis.txt"), "mine").unwrap();
         let error = DataDir::open(temp.path(), &name("n1")).unwrap_err();
@@ -428,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn a_creation_cut_short_is_taken_up_again() {
+    fn interrupted_creation_resumes() {
         let temp = tempfile::tempdir().unwrap();
         fs::write(temp.path().join(LOCK_FILE), "1").unwrap();
         fs::write(temp.path().join("identity.json.tmp"), "{").unwrap();
@@ -437,24 +441,27 @@ mod tests {
     }
 
     #[test]
-    fn an_unfit_identity_is_answered_with_what_to_do() {
-        let sealed = |identity| with_checksum(identity).to_string();
+    fn invalid_identity_gives_a_one_line_error() {
+        let checksummed = |identity| with_checksum(identity).to_string();
         let other = Identity {
             format: FORMAT,
             node: name("n2"),
-            instance: InstanceUuid(clock::fresh_uuid()),
+            instance: InstanceUuid(clock::uuid_v4()),
             cluster_uuid: None,
             raft_id: None,
         };
         let table = [
-            (sealed(serde_json::to_value(other).unwrap()), "belongs to n2, this node is n1"),
+            (checksummed(serde_json::to_value(other).unwrap()), "belongs to n2, this node is n1"),
             (r#"{"format":3,"new":[],"crc32":9}"#.to_owned(), "has format 3, and stegcluster "),
             (
                 r#"{"format":1,"node":"n1"}"#.to_owned(),
-                "identity.json is damaged: its checksum is missing",
+                "identity.json is corrupt: its checksum is missing",
             ),
-            ("{\"format\":1".to_owned(), "identity.json is damaged: EOF"),
-            (sealed(serde_json::json!({"format": 1})), "identity.json is damaged: missing field"),
+            ("{\"format\":1".to_owned(), "identity.json is corrupt: EOF"),
+            (
+                checksummed(serde_json::json!({"format": 1})),
+                "identity.json is corrupt: missing field",
+            ),
         ];
         for (identity, expected) in table {
             let temp = tempfile::tempdir().unwrap();
@@ -466,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_in_the_way_is_named() {
+    fn path_to_a_regular_file_is_rejected() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("file");
         fs::write(&path, "").unwrap();
@@ -477,11 +484,11 @@ mod tests {
     }
 
     #[test]
-    fn a_full_or_unwritable_disk_comes_with_advice() {
+    fn disk_errors_include_a_hint() {
         let table = [
             (io::ErrorKind::StorageFull, "free some space"),
-            (io::ErrorKind::PermissionDenied, "make the folder writable"),
-            (io::ErrorKind::ReadOnlyFilesystem, "make the folder writable"),
+            (io::ErrorKind::PermissionDenied, "make the directory writable"),
+            (io::ErrorKind::ReadOnlyFilesystem, "make the directory writable"),
         ];
         for (kind, expected) in table {
             let error = io_error("write", Path::new("/d"))(kind.into()).to_string();
@@ -490,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn small_files_are_replaced_whole() {
+    fn json_files_are_replaced_atomically() {
         #[derive(Debug, PartialEq, Serialize, Deserialize)]
         struct Peers {
             peers: Vec<u32>,
@@ -505,14 +512,14 @@ mod tests {
         assert!(!temp.path().join("peers.json.tmp").exists());
         fs::write(temp.path().join("peers.json"), "{\"peers\":[4").unwrap();
         let error = dir.load::<Peers>("peers.json").unwrap_err();
-        assert!(matches!(error, DataDirError::Damaged { .. }), "{error}");
+        assert!(matches!(error, DataDirError::Corrupt { .. }), "{error}");
     }
 
-    /// Opens the folder, and retries while it is locked. A child process that another test starts
-    /// inherits the lock until it runs its own program.
-    fn open_alone(folder: &Path) -> Result<DataDir, DataDirError> {
+    /// Opens the directory, retrying while it is locked. A child process of another test inherits
+    /// the lock between `fork` and `exec`.
+    fn open_with_retry(dir: &Path) -> Result<DataDir, DataDirError> {
         loop {
-            match DataDir::open(folder, &name("n1")) {
+            match DataDir::open(dir, &name("n1")) {
                 Err(DataDirError::Locked { .. }) => std::thread::yield_now(),
                 opened => return opened,
             }
@@ -520,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn no_flipped_bit_in_a_small_file_changes_what_it_says() {
+    fn bit_flip_never_changes_the_identity() {
         let temp = tempfile::tempdir().unwrap();
         let dir = DataDir::open(temp.path(), &name("n1")).unwrap();
         dir.save_identity(&Identity { raft_id: Some(RaftId(1)), ..dir.identity() }).unwrap();
@@ -533,10 +540,10 @@ mod tests {
                 let mut flipped = bytes.clone();
                 flipped[at] ^= 1 << bit;
                 fs::write(&path, &flipped).unwrap();
-                match open_alone(temp.path()) {
+                match open_with_retry(temp.path()) {
                     // The flipped bit changed white space only.
                     Ok(dir) => assert_eq!(dir.identity(), identity, "byte {at}, bit {bit}"),
-                    Err(DataDirError::Damaged { .. } | DataDirError::NewerFormat { .. }) => {}
+                    Err(DataDirError::Corrupt { .. } | DataDirError::NewerFormat { .. }) => {}
                     Err(error) => panic!("byte {at}, bit {bit}: {error}"),
                 }
             }
@@ -544,50 +551,50 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_folder_is_remembered_and_exchanged_whenever_the_power_fails() {
+    fn quarantine_resumes_after_a_crash_at_any_step() {
         let temp = tempfile::tempdir().unwrap();
-        let former = DataDir::open(temp.path(), &name("n1")).unwrap().identity();
-        fs::create_dir(temp.path().join(STORE_FOLDER)).unwrap();
+        let previous = DataDir::open(temp.path(), &name("n1")).unwrap().identity();
+        fs::create_dir(temp.path().join(STORE_DIR)).unwrap();
         fs::write(temp.path().join("store/000001.sst"), "bad").unwrap();
-        DataDir::mark_damaged(temp.path(), "a bad block").unwrap();
+        DataDir::mark_corrupt(temp.path(), "a bad block").unwrap();
         let error = DataDir::open(temp.path(), &name("n1")).unwrap_err();
-        assert!(error.to_string().contains("is damaged: a bad block"), "{error}");
-        let mut ward = Ward::open(temp.path(), "something else").unwrap();
-        assert_eq!((ward.cause(), ward.damages().unwrap()), ("a bad block", 0));
-        let instance = InstanceUuid(clock::fresh_uuid());
-        let new = Identity { instance, raft_id: Some(RaftId(4)), ..former };
-        ward.come_back_as(new.clone()).unwrap();
-        drop(ward);
-        // The new identity is known, but the data have not been moved aside yet.
+        assert!(error.to_string().contains("is corrupt: a bad block"), "{error}");
+        let mut quarantine = Quarantine::open(temp.path(), "something else").unwrap();
+        assert_eq!((quarantine.cause(), quarantine.incidents().unwrap()), ("a bad block", 0));
+        let instance = InstanceUuid(clock::uuid_v4());
+        let new = Identity { instance, raft_id: Some(RaftId(4)), ..previous };
+        quarantine.set_new_identity(new.clone()).unwrap();
+        drop(quarantine);
+        // The new identity is saved, but the data is not quarantined yet.
         assert!(DataDir::open(temp.path(), &name("n1")).is_err());
-        let aside = Ward::open(temp.path(), "").unwrap().exchange().unwrap();
-        assert_eq!(fs::read(aside.join("store/000001.sst")).unwrap(), b"bad");
+        let moved = Quarantine::open(temp.path(), "").unwrap().finish().unwrap();
+        assert_eq!(fs::read(moved.join("store/000001.sst")).unwrap(), b"bad");
         let dir = DataDir::open(temp.path(), &name("n1")).unwrap();
-        assert_eq!((dir.identity(), dir.remains()), (new.clone(), Some(aside.clone())));
-        dir.healed().unwrap();
-        assert_eq!((dir.remains(), dir.set_aside()), (None, vec![aside]));
+        assert_eq!((dir.identity(), dir.salvage_dir()), (new.clone(), Some(moved.clone())));
+        dir.clear_marker().unwrap();
+        assert_eq!((dir.salvage_dir(), dir.quarantine_dirs()), (None, vec![moved]));
         drop(dir);
         assert_eq!(DataDir::open(temp.path(), &name("n1")).unwrap().identity(), new);
     }
 
     #[test]
-    fn damage_while_healing_is_healed_too_and_the_first_data_stay_the_ones_to_copy() {
+    fn second_corruption_keeps_the_first_salvage_dir() {
         let temp = tempfile::tempdir().unwrap();
-        let former = DataDir::open(temp.path(), &name("n1")).unwrap().identity();
+        let previous = DataDir::open(temp.path(), &name("n1")).unwrap().identity();
         for content in ["first", "second"] {
-            fs::create_dir(temp.path().join(STORE_FOLDER)).unwrap();
+            fs::create_dir(temp.path().join(STORE_DIR)).unwrap();
             fs::write(temp.path().join("store/000001.sst"), content).unwrap();
-            DataDir::mark_damaged(temp.path(), "a bad block").unwrap();
+            DataDir::mark_corrupt(temp.path(), "a bad block").unwrap();
             let error = DataDir::open(temp.path(), &name("n1")).unwrap_err();
-            assert!(error.to_string().contains("is damaged: a bad block"), "{error}");
-            let mut ward = Ward::open(temp.path(), "").unwrap();
-            let instance = InstanceUuid(clock::fresh_uuid());
-            ward.come_back_as(Identity { instance, ..former.clone() }).unwrap();
-            ward.exchange().unwrap();
+            assert!(error.to_string().contains("is corrupt: a bad block"), "{error}");
+            let mut quarantine = Quarantine::open(temp.path(), "").unwrap();
+            let instance = InstanceUuid(clock::uuid_v4());
+            quarantine.set_new_identity(Identity { instance, ..previous.clone() }).unwrap();
+            quarantine.finish().unwrap();
         }
         let dir = DataDir::open(temp.path(), &name("n1")).unwrap();
-        let remains = dir.remains().unwrap();
-        assert_eq!(fs::read(remains.join("store/000001.sst")).unwrap(), b"first");
-        assert_eq!(dir.set_aside().len(), 2);
+        let salvage_dir = dir.salvage_dir().unwrap();
+        assert_eq!(fs::read(salvage_dir.join("store/000001.sst")).unwrap(), b"first");
+        assert_eq!(dir.quarantine_dirs().len(), 2);
     }
 }

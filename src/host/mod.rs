@@ -1,5 +1,5 @@
-//! Access to the machine: sockets and connections (`net`), the database (`store`), the data folder
-//! (`datadir`), and runtimes and threads (`rt`). This module knows nothing of Raft or pictures.
+//! Host resources: sockets (`net`), the database (`store`), the data directory (`datadir`), and
+//! runtimes and threads (`rt`). This module is independent of Raft and images.
 
 pub mod datadir;
 pub mod net;

@@ -16,24 +16,26 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
-/// Blocks the current thread for `time`. Never call this on a runtime's thread.
-pub fn pause_thread(time: Duration) {
-    // Nobody sends on this channel. It only serves as a timer.
+/// Blocks the current thread for `duration`. Never call this on a runtime's thread.
+pub fn sleep_blocking(duration: Duration) {
+    // The channel stays empty and only serves as a timer.
     let (_sender, never) = std::sync::mpsc::sync_channel::<()>(0);
-    let _ = never.recv_timeout(time);
+    let _ = never.recv_timeout(duration);
 }
 
 /// The runtime for Raft, the detector and the peer port. Nothing on it may block.
-pub type RaftRt = Rt<Raft>;
+pub type RaftRt = Rt<RaftMarker>;
 /// The runtime for the client port.
-pub type ClientRt = Rt<Clients>;
+pub type ClientRt = Rt<ClientMarker>;
 
+/// The type parameter of [`RaftRt`].
 #[derive(Debug, Clone)]
-pub struct Raft;
+pub struct RaftMarker;
+/// The type parameter of [`ClientRt`].
 #[derive(Debug, Clone)]
-pub struct Clients;
+pub struct ClientMarker;
 
-/// A runtime, its tasks, and the token that ends them.
+/// A runtime handle with its tasks and their cancellation token.
 #[derive(Debug, Clone)]
 pub struct Rt<Kind> {
     handle: Handle,
@@ -43,12 +45,13 @@ pub struct Rt<Kind> {
 }
 
 impl<Kind> Rt<Kind> {
+    /// Wraps `handle`, with no tasks yet.
     pub fn new(handle: Handle) -> Self {
         let (tasks, token) = (TaskTracker::new(), CancellationToken::new());
         Self { handle, tasks, token, kind: PhantomData }
     }
 
-    /// Runs `future` to its end, even if the returned handle is dropped.
+    /// Runs `future` to completion, even if the returned handle is dropped.
     pub fn spawn<F>(&self, name: &'static str, future: F) -> JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
@@ -62,7 +65,7 @@ impl<Kind> Rt<Kind> {
         let future = crate::sim::process::hosted(future);
         let task = self.tasks.spawn_on(future, &self.handle);
         #[cfg(sim)]
-        crate::sim::process::ends_with_process(task.abort_handle());
+        crate::sim::process::register_task(task.abort_handle());
         task
     }
 
@@ -89,8 +92,8 @@ impl<Kind> Rt<Kind> {
     {
         #[cfg(not(sim))]
         let running = self.handle.spawn_blocking(job);
-        // Run the job in its own task: like a real blocking job, it then runs to its end even if
-        // nobody waits for it.
+        // Spawn a task, so that the job completes even if the caller is cancelled, as with
+        // `spawn_blocking`.
         #[cfg(sim)]
         let running = {
             crate::sim::disk::delay().await;
@@ -104,26 +107,25 @@ impl<Kind> Rt<Kind> {
         }
     }
 
-    /// Like `blocking`, for a job that sends items to `sink`. The job calls its argument for each
-    /// item. That call blocks while the channel is full, and returns false when the receiver is
-    /// gone.
+    /// Runs a blocking producer. `job` receives a `send` function, which blocks while `sink` is
+    /// full and returns false once it is closed.
     pub async fn produce<T, J>(&self, sink: mpsc::Sender<T>, job: J)
     where
         T: Send + 'static,
         J: FnOnce(&mut dyn FnMut(T) -> bool) + Send + 'static,
     {
-        self.blocking(move || job(&mut |item| give(&sink, item))).await;
+        self.blocking(move || job(&mut |item| send_blocking(&sink, item))).await;
     }
 
-    /// Like `blocking`, for a job that receives items from `source`. The job calls its argument to
-    /// wait for the next item. That call returns `None` at the end.
+    /// Runs a blocking consumer. `job` receives a `recv` function, which blocks while `source` is
+    /// empty and returns `None` once it is closed.
     pub async fn consume<I, T, J>(&self, mut source: mpsc::Receiver<I>, job: J) -> T
     where
         I: Send + 'static,
         T: Send + 'static,
         J: FnOnce(&mut dyn FnMut() -> Option<I>) -> T + Send + 'static,
     {
-        self.blocking(move || job(&mut || take_next(&mut source))).await
+        self.blocking(move || job(&mut || recv_blocking(&mut source))).await
     }
 
     /// Returns the token that is cancelled when the runtime stops.
@@ -131,7 +133,7 @@ impl<Kind> Rt<Kind> {
         &self.token
     }
 
-    /// Tells all tasks to end, and waits for them.
+    /// Cancels the token and waits for all tasks.
     pub async fn stop(&self) {
         self.token.cancel();
         self.tasks.close();
@@ -151,7 +153,7 @@ where
     std::thread::Builder::new().name(name.into()).spawn(work).map(drop)
 }
 
-/// Like the version for real nodes, but the thread ends with its simulated process.
+/// Starts a simulated thread, which exits with its simulated process.
 #[cfg(sim)]
 #[allow(clippy::unnecessary_wraps, reason = "as with real threads")]
 pub fn start_thread<W>(_name: &str, work: W) -> std::io::Result<()>
@@ -162,19 +164,18 @@ where
     Ok(())
 }
 
-/// Blocks the current thread until the next item arrives. Returns `None` at the end.
-pub fn take_next<T>(source: &mut mpsc::Receiver<T>) -> Option<T> {
+/// Blocks the current thread until an item arrives. Returns `None` once the channel is closed.
+pub fn recv_blocking<T>(source: &mut mpsc::Receiver<T>) -> Option<T> {
     #[cfg(not(sim))]
     return source.blocking_recv();
     #[cfg(sim)]
-    return crate::sim::thread::wait(source.recv());
+    return crate::sim::thread::block_on(source.recv());
 }
 
-/// Blocks the current thread until `sink` has room, and sends `item`. Returns false if the receiver
-/// is gone.
-fn give<T>(sink: &mpsc::Sender<T>, item: T) -> bool {
+/// Sends `item`, blocking while `sink` is full. Returns false if the channel is closed.
+fn send_blocking<T>(sink: &mpsc::Sender<T>, item: T) -> bool {
     #[cfg(not(sim))]
     return sink.blocking_send(item).is_ok();
     #[cfg(sim)]
-    return crate::sim::thread::wait(sink.send(item)).is_ok();
+    return crate::sim::thread::block_on(sink.send(item)).is_ok();
 }

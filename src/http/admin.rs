@@ -1,27 +1,27 @@
-//! Handlers for operator commands: injecting and ending faults, handing over leadership, changing
-//! members, and restoring records. `guard` decides who may send them.
+//! Admin handlers: fault injection, leadership transfer, membership changes and restore from a
+//! backup. `auth` authorizes the requests.
 
 use super::body::Upload;
 use super::error::HttpError;
 use super::filters::{self, AdminRequest};
-use super::{Answer, multipart, reply};
+use super::{HttpResult, multipart, reply};
 use crate::api::cluster::{
-    AdminResponse, FailRequest, FormRequest, MarkKeysRequest, MembersRequest, RestoreRequest,
-    RestoreResponse, TransferRequest,
+    AdminResponse, FailRequest, FormRequest, MembersRequest, RestoreRequest, RestoreResponse,
+    TransferRequest, WatermarkKeysRequest,
 };
 use crate::ident::TokenName;
 use crate::limits::RECORDS_PAGE_MAX;
 use crate::record::Record;
-use crate::service::admin::{OperateError, Operation};
-use crate::service::{Kind, ServiceError};
+use crate::service::admin::{AdminError, AdminOp};
+use crate::service::{ServiceError, WorkKind};
 
 /// Largest body of a request to restore records, in bytes. A record takes about 500 bytes.
 const RECORDS_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// Restores records of a backup.
+/// Restores records from a backup.
 ///
 /// Adds each record whose id is not in the ledger yet. Existing records stay unchanged. Safe to
-/// repeat. The body has at most 1000 records, as in the lines of `GET /api/ledger`.
+/// repeat. The body has at most 1000 records, in the format of `GET /api/ledger`.
 #[utoipa::path(
     post, path = "/admin/records", operation_id = "restore_records", tag = "Admin",
     request_body(content((String = "application/jsonl"))),
@@ -30,9 +30,9 @@ const RECORDS_BYTES_MAX: u64 = 4 * 1024 * 1024;
         (status = 500),
     ),
 )]
-pub async fn records(admin: AdminRequest, upload: Upload) -> Answer {
-    let mut permit = filters::admit(&admin.service, &upload, Kind::Other).await?;
-    let body = multipart::whole(&upload, Some(&mut permit), RECORDS_BYTES_MAX).await?;
+pub async fn records(admin: AdminRequest, upload: Upload) -> HttpResult {
+    let mut permit = filters::admit(&admin.service, &upload, WorkKind::Other).await?;
+    let body = multipart::read_body(&upload, Some(&mut permit), RECORDS_BYTES_MAX).await?;
     let lines = body.split(|byte| *byte == b'\n').enumerate();
     let lines = lines.filter(|(_, line)| !line.is_empty());
     let parse = |(number, line): (usize, &[u8])| {
@@ -45,50 +45,50 @@ pub async fn records(admin: AdminRequest, upload: Upload) -> Answer {
         return Err(HttpError::BadRequest(cause));
     }
     let by = admin.by.as_ref().map(TokenName::as_str);
-    tracing::info!(records = records.len(), by, "an operator restores records of a backup");
+    tracing::info!(records = records.len(), by, "restoring records from a backup");
     Ok(reply::ok(&admin.service.restore(records).await?))
 }
 
-/// Restores the keys of a backup's watermarks.
+/// Restores watermark keys from a backup.
 ///
 /// The watermarks of the backup can then be traced. New watermarks still use the first key of this
 /// cluster. Safe to repeat.
 #[utoipa::path(
-    post, path = "/admin/mark-keys", tag = "Admin", request_body = MarkKeysRequest,
+    post, path = "/admin/mark-keys", tag = "Admin", request_body = WatermarkKeysRequest,
     responses((status = 200, description = "Done.", body = AdminResponse), (status = 500)),
 )]
-pub async fn mark_keys(admin: AdminRequest, request: MarkKeysRequest) -> Answer {
-    let keys = admin.service.restore_mark_keys(&request).await?;
+pub async fn watermark_keys(admin: AdminRequest, request: WatermarkKeysRequest) -> HttpResult {
+    let keys = admin.service.restore_watermark_keys(&request).await?;
     let by = admin.by.as_ref().map(TokenName::as_str);
-    tracing::info!(keys, by, "an operator restored the keys of a backup's marks");
-    let node = admin.service.parts().node.clone();
-    let done = "the keys of the marks are in the ledger".to_owned();
+    tracing::info!(keys, by, "restored watermark keys from a backup");
+    let node = admin.service.deps().node.clone();
+    let done = "the watermark keys are in the ledger".to_owned();
     Ok(reply::ok(&AdminResponse { node, done, transfer: None }))
 }
 
 /// Injects a fault into a node.
 ///
-/// The node forwards a request for another node.
+/// A request that targets another node is forwarded.
 #[utoipa::path(
     post, path = "/admin/fail", tag = "Admin", request_body = FailRequest,
     responses((status = 200, description = "Done.", body = AdminResponse)),
 )]
-pub async fn fail(admin: AdminRequest, request: FailRequest) -> Answer {
-    operate(admin, Operation::Fail(request)).await
+pub async fn fail(admin: AdminRequest, request: FailRequest) -> HttpResult {
+    execute(admin, AdminOp::Fail(request)).await
 }
 
 /// Ends the injected faults of a node.
 ///
-/// The node forwards a request for another node.
+/// A request that targets another node is forwarded.
 #[utoipa::path(
     post, path = "/admin/restore", tag = "Admin", request_body = Option<RestoreRequest>,
     responses((status = 200, description = "Done.", body = AdminResponse)),
 )]
-pub async fn restore(admin: AdminRequest, request: RestoreRequest) -> Answer {
-    operate(admin, Operation::Restore(request)).await
+pub async fn restore(admin: AdminRequest, request: RestoreRequest) -> HttpResult {
+    execute(admin, AdminOp::Restore(request)).await
 }
 
-/// Forms the first cluster without some of the configured nodes.
+/// Bootstraps a cluster without some of the configured nodes.
 ///
 /// Accepted by any node that waits for the others. Use this only for nodes that will never start
 /// and never belonged to a cluster. If such a node has records, the new cluster cannot reach them.
@@ -98,52 +98,51 @@ pub async fn restore(admin: AdminRequest, request: RestoreRequest) -> Answer {
     post, path = "/admin/form", tag = "Admin", request_body = FormRequest,
     responses((status = 200, description = "Done.", body = AdminResponse)),
 )]
-pub async fn form(admin: AdminRequest, request: FormRequest) -> Answer {
-    operate(admin, Operation::Form(request)).await
+pub async fn form(admin: AdminRequest, request: FormRequest) -> HttpResult {
+    execute(admin, AdminOp::Form(request)).await
 }
 
 /// Removes a member, or makes a learner a voter.
 ///
 /// Accepted by any node; followers forward the request to the leader. A removed member can never
 /// rejoin with its old data directory. Responds with 400 and changes nothing if there is no such
-/// member, if it is the leader, or if the remaining voters that respond are no majority.
+/// member, if it is the leader, or if the remaining reachable voters are not a majority.
 #[utoipa::path(
     post, path = "/admin/members", tag = "Admin", request_body = MembersRequest,
     responses((status = 200, description = "Done.", body = AdminResponse), (status = 307)),
 )]
-pub async fn members(admin: AdminRequest, request: MembersRequest) -> Answer {
-    operate(admin, Operation::Members(request)).await
+pub async fn members(admin: AdminRequest, request: MembersRequest) -> HttpResult {
+    execute(admin, AdminOp::Members(request)).await
 }
 
 /// Transfers leadership to another node.
 ///
-/// Accepted by any node; followers forward the request to the leader. The response comes when the
-/// new leader leads. Without `to`, the best voter takes over: one that responds, has a healthy
-/// disk, and has the most current log. Responds with 400 if `to` is not a voter. Responds with 503
-/// if no voter can lead now, or if `to` cannot. In that case nothing was changed, unless the
-/// response says otherwise.
+/// Accepted by any node; followers forward the request to the leader. Responds once the new leader
+/// is elected. Without `to`, picks the reachable voter with a healthy disk and the most up-to-date
+/// log. Responds with 400 if `to` is not a voter, and with 503 if no target is eligible. After a
+/// 503 the leader is unchanged, unless the message states otherwise.
 #[utoipa::path(
     post, path = "/admin/transfer-leader", tag = "Admin", request_body = Option<TransferRequest>,
     responses((status = 200, description = "Done.", body = AdminResponse), (status = 307)),
 )]
-pub async fn transfer_leader(admin: AdminRequest, request: TransferRequest) -> Answer {
-    operate(admin, Operation::TransferLeader(request)).await
+pub async fn transfer_leader(admin: AdminRequest, request: TransferRequest) -> HttpResult {
+    execute(admin, AdminOp::TransferLeader(request)).await
 }
 
-/// Passes an operation to the node.
-async fn operate(admin: AdminRequest, operation: Operation) -> Answer {
-    let node = &admin.service.parts().node;
-    match admin.service.operate(operation, admin.by).await {
-        Ok(done) => Ok(reply::ok(&AdminResponse {
-            node: done.by.unwrap_or_else(|| node.clone()),
-            done: done.sentence,
-            transfer: done.transfer,
+/// Executes an operation. Redirects to the leader on [`AdminError::NotLeader`].
+async fn execute(admin: AdminRequest, operation: AdminOp) -> HttpResult {
+    let node = &admin.service.deps().node;
+    match admin.service.execute(operation, admin.by).await {
+        Ok(outcome) => Ok(reply::ok(&AdminResponse {
+            node: outcome.by.unwrap_or_else(|| node.clone()),
+            done: outcome.message,
+            transfer: outcome.transfer,
         })),
-        Err(ServiceError::Operate(OperateError::NotLeader)) => {
+        Err(ServiceError::Admin(AdminError::NotLeader)) => {
             let status = admin.service.status();
             // A node that has just lost the leadership must not redirect clients to itself.
-            let elsewhere = status.leader_id.as_ref() != Some(node);
-            let address = status.leader_address.clone().filter(|_| elsewhere);
+            let is_remote = status.leader_id.as_ref() != Some(node);
+            let address = status.leader_address.clone().filter(|_| is_remote);
             let target = address.as_ref().zip(admin.redirect_path);
             Err(HttpError::NotLeader {
                 leader: status.leader_id.clone(),

@@ -1,5 +1,4 @@
-//! Decides whether a request is allowed, before any route sees it: checks which web page sent it
-//! ([`origin_of`]) and what its token permits ([`allow`]).
+//! Checks each request before routing: its origin ([`check_origin`]) and its token ([`authorize`]).
 
 use std::net::SocketAddr;
 
@@ -7,71 +6,69 @@ use http::header::{AUTHORIZATION, COOKIE, HeaderMap};
 use http::request::Parts;
 use http::{Method, Version};
 
-use super::Context;
+use super::ServerState;
 use super::error::HttpError;
 use super::origin::{self, Origin};
 use super::socket_owner;
-use crate::auth::access::{Holder, Role};
+use crate::auth::access::{Principal, Role};
 use crate::ident::TokenName;
 
-/// Returns the role that a call needs, or `None` if it never needs a token. Without a tokens file,
-/// only calls with [`Role::Admin`] are checked.
-pub(super) fn role_for(method: &Method, path: &str) -> Option<Role> {
-    let reads = method == Method::GET || method == Method::HEAD;
-    // Skip empty parts, so that extra slashes cannot bypass the check.
+/// Returns the role that a route requires, or `None` if the route is public. Without a token file,
+/// only [`Role::Admin`] is enforced.
+pub(super) fn required_role(method: &Method, path: &str) -> Option<Role> {
+    let is_read = method == Method::GET || method == Method::HEAD;
+    // Skip empty segments, so that extra slashes cannot bypass the check.
     let mut parts = path.split('/').filter(|part| !part.is_empty());
     match (parts.next(), parts.next()) {
         (Some("admin"), _) => Some(Role::Admin),
         (Some("api"), Some("capacity" | "trace")) => Some(Role::Read),
-        (Some("api"), _) => Some(if reads { Role::Read } else { Role::Embed }),
+        (Some("api"), _) => Some(if is_read { Role::Read } else { Role::Embed }),
         (Some("cluster" | "metrics"), _) => Some(Role::Read),
         // Health checks, the dashboard's files, and unknown paths.
         _ => None,
     }
 }
 
-/// Returns where the request comes from.
+/// Validates the `Origin` and `Host` headers.
 ///
 /// # Errors
-/// A foreign web page sends more than a plain GET, or the request names an unknown host.
-pub(super) fn origin_of(context: &Context, head: &Parts) -> Result<Origin, HttpError> {
+/// The host is unknown, or a foreign origin sent anything but an anonymous read.
+pub(super) fn check_origin(context: &ServerState, head: &Parts) -> Result<Origin, HttpError> {
     let headers = &head.headers;
-    let public_url = context.service.parts().about.public_url.as_ref();
+    let public_url = context.service.deps().info.public_url.as_ref();
     let origin =
-        public_url.and_then(|url| origin::of_public_page(headers, url)).unwrap_or_else(|| {
-            origin::of(headers, &context.service.status(), context.service.scheme())
+        public_url.and_then(|url| origin::match_public_url(headers, url)).unwrap_or_else(|| {
+            origin::classify(headers, &context.service.status(), context.service.scheme())
         });
-    let looks = head.method == Method::GET || head.method == Method::HEAD;
-    let bare = !headers.contains_key(AUTHORIZATION) && !headers.contains_key(COOKIE);
-    // Prevents DNS rebinding: a foreign page could point its own host name to this node, and then
-    // read every answer. With tokens this is not needed, since such a page has none.
-    if !context.access.asks_for_tokens()
-        && let Some(host) = origin::strange_host(headers, &context.service.status())
+    let is_read = head.method == Method::GET || head.method == Method::HEAD;
+    let is_anonymous = !headers.contains_key(AUTHORIZATION) && !headers.contains_key(COOKIE);
+    // Prevent DNS rebinding: an attacker's page could point its host name at this node and read the
+    // responses. Token authentication already prevents this.
+    if !context.access.requires_tokens()
+        && let Some(host) = origin::unknown_host(headers, &context.service.status())
         && !public_url.and_then(|url| url.host()).is_some_and(|own| own.eq_ignore_ascii_case(&host))
     {
-        return Err(HttpError::StrangeHost { host });
+        return Err(HttpError::UnknownHost { host });
     }
-    let admin = role_for(&head.method, head.uri.path()) == Some(Role::Admin);
+    let admin = required_role(&head.method, head.uri.path()) == Some(Role::Admin);
     match origin {
-        // A plain GET is harmless: the browser hides the answer from the page, because no CORS
-        // header allows it.
-        Origin::Foreign if !(looks && bare) || admin => Err(HttpError::ForeignOrigin),
+        // An anonymous read is harmless: without CORS headers, the page cannot see the response.
+        Origin::Foreign if !(is_read && is_anonymous) || admin => Err(HttpError::ForeignOrigin),
         origin => Ok(origin),
     }
 }
 
-/// Returns true if the client runs on this machine, as root or as the same user as this node. Only
-/// Linux tells the user; elsewhere, every user counts. Requests through a reverse proxy do not
-/// count, because a proxy on this machine also forwards requests from other machines. Our own
-/// commands do not depend on this check: they get the node's admin token over a Unix socket.
-fn is_near(head: &Parts, client: SocketAddr, server: SocketAddr) -> bool {
-    let passed_on = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
+/// Returns true if the client runs on this host, as root or as the node's user. The user is only
+/// checked on Linux. Proxied requests never count as local. The CLI does not rely on this check: it
+/// fetches the admin token over a Unix socket.
+fn is_local_user(head: &Parts, client: SocketAddr, server: SocketAddr) -> bool {
+    let proxy_headers = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
     let user = rustix::process::geteuid().as_raw();
     client.ip().to_canonical().is_loopback()
         // By default, nginx adds none of these headers, but uses HTTP/1.0.
         && head.version != Version::HTTP_10
-        && !passed_on.iter().any(|name| head.headers.contains_key(*name))
-        && socket_owner::of(client, server)
+        && !proxy_headers.iter().any(|name| head.headers.contains_key(*name))
+        && socket_owner::uid(client, server)
             .map_or(cfg!(not(target_os = "linux")), |owner| owner == 0 || owner == user)
 }
 
@@ -79,45 +76,45 @@ fn is_near(head: &Parts, client: SocketAddr, server: SocketAddr) -> bool {
 /// and `server` are the two ends of the connection.
 ///
 /// # Errors
-/// - The token is missing, unknown, or does not permit this call.
-/// - Too many wrong tokens came from this address.
-/// - An operator command came from another machine or user, without the node's own token.
-pub(super) fn allow(
-    context: &Context,
+/// - The token is missing, unknown, or lacks the required role.
+/// - The address is rate-limited after too many invalid tokens.
+/// - An admin request came from another host or user, without the admin token.
+pub(super) fn authorize(
+    context: &ServerState,
     head: &Parts,
     client: SocketAddr,
     server: SocketAddr,
     from_page: bool,
 ) -> Result<Option<TokenName>, HttpError> {
-    let Some(needed) = role_for(&head.method, head.uri.path()) else { return Ok(None) };
-    let asks = context.access.asks_for_tokens();
-    if !asks && needed < Role::Admin {
+    let Some(needed) = required_role(&head.method, head.uri.path()) else { return Ok(None) };
+    let needs_token = context.access.requires_tokens();
+    if !needs_token && needed < Role::Admin {
         return Ok(None);
     }
-    // Local programs need no token, so ignore any token that they send.
-    let has_proxy = context.service.parts().about.public_url.is_some();
-    let is_local = || !has_proxy && is_near(head, client, server);
-    if !asks && !from_page && (context.remote_admin || is_local()) {
+    // Local non-browser clients need no token, so ignore any that they send.
+    let has_proxy = context.service.deps().info.public_url.is_some();
+    let is_local = || !has_proxy && is_local_user(head, client, server);
+    if !needs_token && !from_page && (context.remote_admin || is_local()) {
         return Ok(None);
     }
     match bearer(&head.headers)? {
         Some(token) => {
-            let holder = context.access.holder_of(token);
-            let judged = context.guesses.judge(client.ip(), holder.as_ref());
-            judged.map_err(|wait| HttpError::Guessing { wait })?;
-            match holder {
+            let principal = context.access.authenticate(token);
+            let checked = context.auth_limiter.check(client.ip(), principal.as_ref());
+            checked.map_err(|wait| HttpError::AuthRateLimited { wait })?;
+            match principal {
                 None => Err(HttpError::UnknownToken),
-                Some(Holder { role: has, .. }) if has < needed => {
-                    Err(HttpError::RoleTooSmall { has, needed })
+                Some(Principal { role: has, .. }) if has < needed => {
+                    Err(HttpError::InsufficientRole { has, needed })
                 }
-                Some(holder) => Ok(holder.name),
+                Some(principal) => Ok(principal.name),
             }
         }
-        None if asks => Err(HttpError::NoToken { needed }),
-        // Even a page in a local browser needs the token from this node's data folder. Otherwise a
-        // foreign page could inject faults through DNS rebinding.
+        None if needs_token => Err(HttpError::NoToken { needed }),
+        // Browsers need the admin token even on this host. Otherwise an attacker's page could
+        // inject faults through DNS rebinding.
         None if from_page => {
-            Err(HttpError::NoOwnToken { file: context.access.own_path().to_owned() })
+            Err(HttpError::NoAdminToken { file: context.access.local_token_path().to_owned() })
         }
         None => Err(HttpError::NotLocal),
     }
@@ -137,9 +134,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_call_needs_its_role() {
-        let of =
-            |method: &str, path| role_for(&Method::from_bytes(method.as_bytes()).unwrap(), path);
+    fn each_route_needs_its_role() {
+        let role = |method: &str, path| {
+            required_role(&Method::from_bytes(method.as_bytes()).unwrap(), path)
+        };
         for (method, path, expected) in [
             ("GET", "/", None),
             ("GET", "/app.js", None),
@@ -161,12 +159,12 @@ mod tests {
             ("POST", "/admin/fail", Some(Role::Admin)),
             ("POST", "//admin//fail", Some(Role::Admin)),
         ] {
-            assert_eq!(of(method, path), expected, "{method} {path}");
+            assert_eq!(role(method, path), expected, "{method} {path}");
         }
     }
 
     #[test]
-    fn a_token_is_read_from_its_header_and_nothing_else() {
+    fn only_bearer_tokens_are_parsed() {
         for (value, expected) in [
             ("Bearer abc", Ok(Some("abc"))),
             ("bearer  abc ", Ok(Some("abc"))),

@@ -1,74 +1,73 @@
-//! Slows down clients that guess tokens. Begin with [`Guesses::judge`].
+//! Rate-limits failed authentication, with a leaky bucket per IP address.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::auth::access::Holder;
+use crate::auth::access::Principal;
 use crate::clock::{self, Instant};
-use crate::host::net::conn_limit::household;
-use crate::host::net::rejections::Refusals;
+use crate::host::net::conn_limit::client_key;
+use crate::host::net::rejections::RejectionLog;
 use crate::ident::TokenName;
-use crate::limits::{GUESSERS_MAX, GUESSES_MAX, GUESSES_PAUSE};
+use crate::limits::{AUTH_ADDRESSES_MAX, AUTH_FAILURES_MAX, AUTH_RETRY_INTERVAL};
 
-/// Stands for all clients beyond the first [`GUESSERS_MAX`]. They share one counter.
-const ALL_OTHERS: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+/// Key of the bucket shared by all clients beyond the first [`AUTH_ADDRESSES_MAX`].
+const OVERFLOW_ADDR: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
-/// Counts the wrong tokens from each IP address.
+/// Tracks authentication failures per IP address.
 #[derive(Debug, Default)]
-pub struct Guesses {
-    clients: Mutex<HashMap<IpAddr, Client>>,
-    refusals: Refusals,
+pub struct AuthLimiter {
+    buckets: Mutex<HashMap<IpAddr, Bucket>>,
+    rejections: RejectionLog,
 }
 
 #[derive(Debug)]
-struct Client {
-    /// When all wrong tokens of this client will be forgotten. Each wrong token delays this by
-    /// [`GUESSES_PAUSE`].
-    forgotten: Instant,
-    /// Names of the valid tokens that this address has used. They are always accepted: many people
-    /// may share one address, and one who guesses must not lock out the others.
-    right: BTreeSet<Option<TokenName>>,
+struct Bucket {
+    /// When the bucket will be empty. Each failure adds [`AUTH_RETRY_INTERVAL`].
+    empty_at: Instant,
+    /// Tokens that this address has used successfully. They bypass the limit, so that an attacker
+    /// cannot lock out other users of a shared address.
+    valid_tokens: BTreeSet<Option<TokenName>>,
 }
 
-impl Guesses {
-    /// Decides whether a client may learn if its token is valid. `holder` is `None` for a wrong
-    /// token.
+impl AuthLimiter {
+    /// Records an authentication attempt. `principal` is `None` if the token was invalid.
     ///
     /// # Errors
-    /// Too many wrong tokens came from this address. The error is how long it must wait.
-    pub fn judge(&self, from: IpAddr, holder: Option<&Holder>) -> Result<(), Duration> {
+    /// Returns the backoff if the address is rate-limited. The caller must then not reveal whether
+    /// the token was valid.
+    pub fn check(&self, from: IpAddr, principal: Option<&Principal>) -> Result<(), Duration> {
         let now = clock::now();
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut from = household(from);
-        if clients.len() >= GUESSERS_MAX && !clients.contains_key(&from) {
-            clients.retain(|_, client| client.forgotten > now);
-            if clients.len() >= GUESSERS_MAX {
-                from = ALL_OTHERS;
+        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut from = client_key(from);
+        if buckets.len() >= AUTH_ADDRESSES_MAX && !buckets.contains_key(&from) {
+            buckets.retain(|_, bucket| bucket.empty_at > now);
+            if buckets.len() >= AUTH_ADDRESSES_MAX {
+                from = OVERFLOW_ADDR;
             }
         }
-        let fresh = || Client { forgotten: now, right: BTreeSet::new() };
-        let client = clients.entry(from).or_insert_with(fresh);
-        if holder.is_some_and(|holder| client.right.contains(&holder.name)) {
+        let fresh = || Bucket { empty_at: now, valid_tokens: BTreeSet::new() };
+        let bucket = buckets.entry(from).or_insert_with(fresh);
+        if principal.is_some_and(|principal| bucket.valid_tokens.contains(&principal.name)) {
             return Ok(());
         }
-        let most = GUESSES_PAUSE * GUESSES_MAX;
-        let owed = client.forgotten.saturating_duration_since(now) + GUESSES_PAUSE;
-        if owed > most {
-            return Err(owed - most);
+        let capacity = AUTH_RETRY_INTERVAL * AUTH_FAILURES_MAX;
+        let level = bucket.empty_at.saturating_duration_since(now) + AUTH_RETRY_INTERVAL;
+        if level > capacity {
+            return Err(level - capacity);
         }
-        if let Some(holder) = holder {
-            client.right.insert(holder.name.clone());
+        if let Some(principal) = principal {
+            bucket.valid_tokens.insert(principal.name.clone());
             return Ok(());
         }
-        client.forgotten = now + owed;
-        if owed + GUESSES_PAUSE > most
-            && let Some(others) = self.refusals.count()
+        bucket.empty_at = now + level;
+        if level + AUTH_RETRY_INTERVAL > capacity
+            && let Some(suppressed) = self.rejections.count()
         {
             tracing::warn!(
-                client = %from, others_meanwhile = others,
-                "too many wrong tokens came from one address: it has to wait"
+                client = %from, suppressed,
+                "rate-limiting an address after too many invalid tokens"
             );
         }
         Ok(())
@@ -82,20 +81,20 @@ mod tests {
 
     #[test]
     fn client_with_wrong_tokens_waits_and_others_do_not() {
-        let guesses = Guesses::default();
+        let limiter = AuthLimiter::default();
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
-        let (guesser, other) = (ip("10.0.0.1"), ip("10.0.0.2"));
-        let holder = |name: &str| Holder { role: Role::Read, name: name.parse().ok() };
-        let (known, unknown) = (holder("known"), holder("unknown"));
-        guesses.judge(guesser, Some(&known)).unwrap();
-        for _ in 0..GUESSES_MAX {
-            guesses.judge(guesser, None).unwrap();
+        let (attacker, other) = (ip("10.0.0.1"), ip("10.0.0.2"));
+        let principal = |name: &str| Principal { role: Role::Read, name: name.parse().ok() };
+        let (known, unknown) = (principal("known"), principal("unknown"));
+        limiter.check(attacker, Some(&known)).unwrap();
+        for _ in 0..AUTH_FAILURES_MAX {
+            limiter.check(attacker, None).unwrap();
         }
-        let refused = guesses.judge(guesser, None).unwrap_err();
-        assert!(refused <= GUESSES_PAUSE && !refused.is_zero(), "{refused:?}");
-        assert!(guesses.judge(guesser, Some(&unknown)).is_err(), "it would tell of a right guess");
-        guesses.judge(guesser, Some(&known)).unwrap();
-        guesses.judge(other, None).unwrap();
-        guesses.judge(other, Some(&unknown)).unwrap();
+        let backoff = limiter.check(attacker, None).unwrap_err();
+        assert!(backoff <= AUTH_RETRY_INTERVAL && !backoff.is_zero(), "{backoff:?}");
+        assert!(limiter.check(attacker, Some(&unknown)).is_err(), "revealed a valid token");
+        limiter.check(attacker, Some(&known)).unwrap();
+        limiter.check(other, None).unwrap();
+        limiter.check(other, Some(&unknown)).unwrap();
     }
 }

@@ -1,10 +1,8 @@
-//! Counts the bytes of a request body as they arrive, and reads the body to its end before the
-//! answer is sent. Begin with [`Upload`].
+//! Enforces size and rate limits on request bodies. Begin with [`Upload`].
 //!
-//! This module counts all bytes, not only those in form fields, so that an endless part header or
-//! preamble cannot fill the memory. After a refusal, the rest of the body is read and dropped: most
-//! clients send the whole body before they read the answer, and would otherwise see a reset
-//! connection instead of the reason.
+//! All bytes count, including part headers and the preamble. The body of a rejected request is
+//! drained before the response is sent. Most clients finish sending before they read, and would
+//! otherwise see a connection reset instead of the error.
 
 use std::error::Error;
 use std::pin::Pin;
@@ -20,59 +18,57 @@ use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Body;
 
 use crate::host::net;
-use crate::limits::{PART_HEAD_BYTES_MAX, Pace};
+use crate::limits::{MinRate, PART_HEAD_BYTES_MAX};
 
 type PollChunk = Poll<Option<Result<Bytes, UploadError>>>;
-type Cause = Box<dyn Error + Send + Sync>;
+type BoxError = Box<dyn Error + Send + Sync>;
 
 /// Limits for reading a body.
 #[derive(Debug, Clone, Copy)]
-pub struct BodyBounds {
-    /// Most bytes that the handler may read, including form headers. The server may then read and
-    /// drop as many bytes again.
+pub struct BodyLimits {
+    /// Maximum bytes that the handler may read, including form headers. Draining has a separate
+    /// allowance of the same size.
     pub bytes_max: u64,
-    /// How long reading and dropping the rest may take.
-    pub discard_max: Duration,
+    /// Timeout for draining the unread rest.
+    pub discard_timeout: Duration,
     /// Minimum rate at which the client must send.
-    pub pace: Pace,
+    pub min_rate: MinRate,
 }
 
 /// How much of a body was read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Progress {
-    Untouched,
+enum ReadState {
+    Unread,
     Reading,
-    Whole,
+    Complete,
     Failed(UploadError),
 }
 
-struct Source {
-    body: UnsyncBoxBody<Bytes, Cause>,
-    left_bytes: u64,
-    progress: Progress,
+struct BodyReader {
+    body: UnsyncBoxBody<Bytes, BoxError>,
+    remaining_bytes: u64,
+    state: ReadState,
     /// Measures how fast the client sends.
-    sent: net::min_rate::Progress,
+    rate: net::min_rate::RateMeter,
     /// Set while the header of a form part is read.
-    head: Option<Head>,
+    part_header: Option<PartHeaderLimit>,
 }
 
-/// Limits the header of a form part. The parser reads all available data before it parses them. So
-/// when the limit is reached, the parser gets one chance to parse the data that it has. If it then
-/// asks for more, the header is too long.
+/// Limits the size of a multipart header. The parser buffers all available data before parsing, so
+/// the stream yields once at the limit. If the parser then needs more, the header is too long.
 #[derive(Clone, Copy)]
-struct Head {
-    /// Bytes that the header may still have.
-    left_bytes: u64,
-    /// True once the parser has had its chance to parse.
-    looked: bool,
+struct PartHeaderLimit {
+    remaining_bytes: u64,
+    /// True once the stream has returned `Pending` to let the parser run.
+    has_yielded: bool,
 }
 
-/// The body of a request, which all clones share. The handler reads from one clone. The server then
-/// reads the rest from another.
+/// A shared handle to a request body. The handler reads through one clone, and the server drains
+/// the rest through another.
 #[derive(Clone)]
 pub struct Upload {
-    source: Arc<Mutex<Source>>,
-    bounds: BodyBounds,
+    reader: Arc<Mutex<BodyReader>>,
+    limits: BodyLimits,
     /// The client waits for `100 Continue` before it sends (RFC 9110, section 10.1.1).
     expects_continue: bool,
     declared_bytes: Option<u64>,
@@ -86,29 +82,30 @@ pub enum UploadError {
     TooLarge,
     #[error("the body arrives too slowly")]
     TooSlow,
-    #[error("the head of a part is too long")]
-    HeadTooLong,
-    #[error("the body was cut short")]
-    Broken,
+    #[error("a part header is too long")]
+    HeaderTooLong,
+    #[error("the body was truncated")]
+    Truncated,
 }
 
 impl Upload {
-    pub fn new<B>(headers: &HeaderMap, body: B, bounds: BodyBounds) -> Self
+    /// Wraps `body` without reading from it.
+    pub fn new<B>(headers: &HeaderMap, body: B, limits: BodyLimits) -> Self
     where
         B: Body<Data = Bytes> + Send + 'static,
-        B::Error: Into<Cause>,
+        B::Error: Into<BoxError>,
     {
         let declared_bytes = body.size_hint().exact();
-        let source = Source {
-            left_bytes: bounds.bytes_max,
-            progress: if body.is_end_stream() { Progress::Whole } else { Progress::Untouched },
+        let reader = BodyReader {
+            remaining_bytes: limits.bytes_max,
+            state: if body.is_end_stream() { ReadState::Complete } else { ReadState::Unread },
             body: body.map_err(Into::into).boxed_unsync(),
-            sent: net::min_rate::Progress::default(),
-            head: None,
+            rate: net::min_rate::RateMeter::default(),
+            part_header: None,
         };
         Self {
-            source: Arc::new(Mutex::new(source)),
-            bounds,
+            reader: Arc::new(Mutex::new(reader)),
+            limits,
             expects_continue: headers.contains_key(http::header::EXPECT),
             declared_bytes,
             content_type: headers.get(http::header::CONTENT_TYPE).cloned(),
@@ -120,100 +117,100 @@ impl Upload {
         multer::parse_boundary(self.content_type.as_ref()?.to_str().ok()?).ok()
     }
 
-    /// Returns the body in pieces, as they arrive.
-    pub fn pieces(&self) -> impl Stream<Item = Result<Bytes, UploadError>> + Send + 'static {
+    /// Returns the body as a stream of chunks.
+    pub fn chunks(&self) -> impl Stream<Item = Result<Bytes, UploadError>> + Send + 'static {
         let this = self.clone();
-        stream::poll_fn(move |cx| this.lock().poll_piece(&this.bounds, cx))
+        stream::poll_fn(move |cx| this.lock().poll_chunk(&this.limits, cx))
     }
 
-    /// Returns the length from the request's header, or `None` for a chunked body.
+    /// Returns the `Content-Length`, or `None` for a chunked body.
     ///
     /// # Errors
     /// The length is above the limit.
     pub fn declared_bytes(&self) -> Result<Option<u64>, UploadError> {
         match self.declared_bytes {
-            Some(bytes) if bytes > self.bounds.bytes_max => Err(UploadError::TooLarge),
+            Some(bytes) if bytes > self.limits.bytes_max => Err(UploadError::TooLarge),
             declared => Ok(declared),
         }
     }
 
     /// Sets whether the form parser now reads the header of a part (true) or its content (false).
-    pub fn is_in_head(&self, in_head: bool) {
-        let head = Head { left_bytes: PART_HEAD_BYTES_MAX, looked: false };
-        self.lock().head = in_head.then_some(head);
+    pub fn set_in_header(&self, in_header: bool) {
+        let header = PartHeaderLimit { remaining_bytes: PART_HEAD_BYTES_MAX, has_yielded: false };
+        self.lock().part_header = in_header.then_some(header);
     }
 
     /// Reads and drops the rest of the body. Returns true if the end was reached. Otherwise the
     /// connection cannot be reused.
     pub async fn discard_rest(&self) -> bool {
         {
-            let mut source = self.lock();
-            match source.progress {
-                Progress::Whole => return true,
-                // The client waits for `100 Continue`, which it will not get, so it will not send
-                // the body.
-                Progress::Untouched if self.expects_continue => return false,
-                Progress::Untouched
-                | Progress::Reading
-                | Progress::Failed(UploadError::TooLarge) => {}
-                Progress::Failed(_) => return false,
+            let mut reader = self.lock();
+            match reader.state {
+                ReadState::Complete => return true,
+                // The client sends no body without a `100 Continue`.
+                ReadState::Unread if self.expects_continue => return false,
+                ReadState::Unread
+                | ReadState::Reading
+                | ReadState::Failed(UploadError::TooLarge) => {}
+                ReadState::Failed(_) => return false,
             }
-            source.progress = Progress::Reading;
-            source.left_bytes = self.bounds.bytes_max;
-            source.head = None;
+            reader.state = ReadState::Reading;
+            reader.remaining_bytes = self.limits.bytes_max;
+            reader.part_header = None;
         }
-        let discarding = self.pieces().all(async |piece| piece.is_ok());
-        tokio::time::timeout(self.bounds.discard_max, discarding).await.unwrap_or(false)
+        let discarding = self.chunks().all(async |chunk| chunk.is_ok());
+        tokio::time::timeout(self.limits.discard_timeout, discarding).await.unwrap_or(false)
     }
 
     /// Locks the body for a single poll. There is only one reader at a time.
-    fn lock(&self) -> MutexGuard<'_, Source> {
-        self.source.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, BodyReader> {
+        self.reader.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Source {
+impl BodyReader {
     fn fail(&mut self, error: UploadError) -> PollChunk {
-        self.progress = Progress::Failed(error);
+        self.state = ReadState::Failed(error);
         Poll::Ready(Some(Err(error)))
     }
 
-    fn poll_piece(&mut self, bounds: &BodyBounds, cx: &mut Context<'_>) -> PollChunk {
-        match self.progress {
-            Progress::Untouched | Progress::Reading => self.progress = Progress::Reading,
-            Progress::Whole => return Poll::Ready(None),
-            Progress::Failed(error) => return self.fail(error),
+    fn poll_chunk(&mut self, limits: &BodyLimits, cx: &mut Context<'_>) -> PollChunk {
+        match self.state {
+            ReadState::Unread | ReadState::Reading => self.state = ReadState::Reading,
+            ReadState::Complete => return Poll::Ready(None),
+            ReadState::Failed(error) => return self.fail(error),
         }
-        if let Some(head) = self.head.as_mut().filter(|head| head.left_bytes == 0) {
-            if head.looked {
-                return Poll::Ready(Some(Err(UploadError::HeadTooLong)));
+        if let Some(header) = self.part_header.as_mut().filter(|header| header.remaining_bytes == 0)
+        {
+            if header.has_yielded {
+                return Poll::Ready(Some(Err(UploadError::HeaderTooLong)));
             }
-            head.looked = true;
+            header.has_yielded = true;
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let piece = match Pin::new(&mut self.body).poll_frame(cx) {
-            // Trailers count as an empty piece.
+        let chunk = match Pin::new(&mut self.body).poll_frame(cx) {
+            // Trailers count as an empty chunk.
             Poll::Ready(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
-            Poll::Ready(Some(Err(_))) => return self.fail(UploadError::Broken),
+            Poll::Ready(Some(Err(_))) => return self.fail(UploadError::Truncated),
             Poll::Ready(None) => {
-                self.progress = Progress::Whole;
+                self.state = ReadState::Complete;
                 return Poll::Ready(None);
             }
             Poll::Pending => {
-                std::task::ready!(self.sent.poll_too_slow(&bounds.pace, cx));
+                std::task::ready!(self.rate.poll_too_slow(&limits.min_rate, cx));
                 return self.fail(UploadError::TooSlow);
             }
         };
-        let bytes = piece.len() as u64;
-        self.sent.passed(bytes);
-        let Some(left_bytes) = self.left_bytes.checked_sub(bytes) else {
+        let bytes = chunk.len() as u64;
+        self.rate.record(bytes);
+        let Some(remaining) = self.remaining_bytes.checked_sub(bytes) else {
             return self.fail(UploadError::TooLarge);
         };
-        self.left_bytes = left_bytes;
-        if let Some(head) = &mut self.head {
-            head.left_bytes = head.left_bytes.saturating_sub(bytes);
+        self.remaining_bytes = remaining;
+        if let Some(header) = &mut self.part_header {
+            header.remaining_bytes = header.remaining_bytes.saturating_sub(bytes);
         }
-        Poll::Ready(Some(Ok(piece)))
+        Poll::Ready(Some(Ok(chunk)))
     }
 }

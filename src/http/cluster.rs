@@ -5,7 +5,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::error::HttpError;
-use super::{Answer, reply};
+use super::{HttpResult, reply};
 use crate::api::cluster::{ClusterStatus, NodeReport};
 use crate::ident::NodeName;
 use crate::service::Service;
@@ -24,7 +24,7 @@ struct Readiness {
     status: &'static str,
     #[schema(required)]
     leader: Option<NodeName>,
-    /// The node reaches no quorum, and acknowledges records with the durability `local`.
+    /// True in solo mode, where records are acknowledged with `local` durability.
     solo: bool,
 }
 
@@ -42,8 +42,8 @@ struct Leadership {
         (status = 200, description = "At most one status interval old.", body = ClusterStatus),
     ),
 )]
-pub async fn status(service: Service) -> Answer {
-    service.note_reader();
+pub async fn status(service: Service) -> HttpResult {
+    service.record_status_read();
     Ok(reply::ok(&*service.status()))
 }
 
@@ -52,8 +52,8 @@ pub async fn status(service: Service) -> Answer {
     method(get, head), path = "/cluster/node", tag = "Cluster",
     responses((status = 200, description = "The node's report.", body = NodeReport)),
 )]
-pub async fn node(service: Service) -> Answer {
-    Ok(reply::ok(&service.about().await))
+pub async fn node(service: Service) -> HttpResult {
+    Ok(reply::ok(&service.node_report().await))
 }
 
 /// Checks that the process is alive.
@@ -61,21 +61,21 @@ pub async fn node(service: Service) -> Answer {
     method(get, head), path = "/healthz", tag = "Health",
     responses((status = 200, description = "The check succeeded.", body = Liveness)),
 )]
-pub async fn healthz(service: Service) -> Answer {
-    let node = service.parts().node.clone();
+pub async fn healthz(service: Service) -> HttpResult {
+    let node = service.deps().node.clone();
     Ok(reply::ok(&Liveness { status: "ok", node, version: env!("CARGO_PKG_VERSION") }))
 }
 
-/// Checks that this node can serve, with a quorum or alone.
+/// Checks that this node can serve, with a quorum or in solo mode.
 #[utoipa::path(
     method(get, head), path = "/readyz", tag = "Health",
     responses((status = 200, description = "The node can serve.", body = Readiness)),
 )]
-pub async fn readyz(service: Service) -> Answer {
+pub async fn readyz(service: Service) -> HttpResult {
     let status = service.status();
-    let node = &service.parts().node;
+    let node = &service.deps().node;
     let unhealthy = status.nodes.iter().any(|own| own.id == *node && !own.healthy);
-    if (status.quorum && !unhealthy) || service.serves_alone() {
+    if (status.quorum && !unhealthy) || service.is_solo() {
         let leader = status.leader_id.clone();
         Ok(reply::ok(&Readiness { status: "ready", leader, solo: !status.quorum }))
     } else {
@@ -85,16 +85,16 @@ pub async fn readyz(service: Service) -> Answer {
 
 /// Checks that this node is the leader.
 ///
-/// For load balancers. A 503 response names the leader, if one is known. A node that serves alone
+/// For load balancers. A 503 response names the leader, if one is known. A node in solo mode
 /// also responds with 503. Otherwise a load balancer could send all requests to one side of a
 /// partition.
 #[utoipa::path(
     method(get, head), path = "/leaderz", tag = "Health",
     responses((status = 200, description = "The check succeeded.", body = Leadership)),
 )]
-pub async fn leaderz(service: Service) -> Answer {
-    if service.leads() {
-        return Ok(reply::ok(&Leadership { status: "leader", node: service.parts().node.clone() }));
+pub async fn leaderz(service: Service) -> HttpResult {
+    if service.is_leader() {
+        return Ok(reply::ok(&Leadership { status: "leader", node: service.deps().node.clone() }));
     }
     let status = service.status();
     Err(HttpError::NotLeader {
@@ -109,9 +109,9 @@ pub async fn leaderz(service: Service) -> Answer {
     method(get, head), path = "/metrics", tag = "Health",
     responses((status = 200, description = "Text exposition format 0.0.4.", body = String)),
 )]
-pub async fn metrics(service: Service) -> Answer {
-    let parts = service.parts();
-    parts.metrics.count_messages(&parts.traffic);
-    let text = parts.metrics.render();
+pub async fn metrics(service: Service) -> HttpResult {
+    let deps = service.deps();
+    deps.metrics.sync_traffic(&deps.traffic);
+    let text = deps.metrics.render();
     Ok(reply::bytes(StatusCode::OK, "text/plain; version=0.0.4", text.into()))
 }

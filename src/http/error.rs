@@ -11,15 +11,15 @@ use crate::api::problem::{Code, CoverSize, Problem};
 use crate::auth::access::Role;
 use crate::consensus::solo::JournalError;
 use crate::consensus::submit::SubmitError;
-use crate::host::net::conn_limit::Crowded;
+use crate::host::net::conn_limit::ConnLimitError;
 use crate::host::store::StoreError;
 use crate::ident::NodeName;
 use crate::imaging::ImageError;
 use crate::limits;
 use crate::service::ServiceError;
-use crate::service::admin::OperateError;
+use crate::service::admin::AdminError;
 use crate::stego::StegoError;
-use crate::watermark::MarkError;
+use crate::watermark::WatermarkError;
 
 /// `WWW-Authenticate` of every 401 (RFC 6750, section 3).
 pub const CHALLENGE: &str = "Bearer realm=\"stegcluster\"";
@@ -29,26 +29,26 @@ pub const CHALLENGE: &str = "Bearer realm=\"stegcluster\"";
 pub enum HttpError {
     #[error(transparent)]
     Service(#[from] ServiceError),
-    /// The request is malformed. The text says which part.
+    /// The request is malformed. The message names the invalid part.
     #[error("{0}")]
     BadRequest(String),
     #[error("the request body is larger than {} bytes", limits::BODY_BYTES_MAX)]
     BodyTooLarge,
     #[error(
         "the request body did not arrive within {} s, or came at less than {} bytes in {} s",
-        limits::BODY_READ_MAX.as_secs(),
-        limits::BODY_PACE.bytes_min,
-        limits::BODY_PACE.window.as_secs()
+        limits::BODY_READ_TIMEOUT.as_secs(),
+        limits::BODY_MIN_RATE.bytes_min,
+        limits::BODY_MIN_RATE.window.as_secs()
     )]
     BodyTooSlow,
     #[error("the path and query have more than {} bytes", limits::TARGET_BYTES_MAX)]
     TargetTooLong,
     /// Too many streams are open.
     #[error("{}", match .0 {
-        Crowded::All => "all streams of this node are in use; try again shortly",
-        Crowded::Client => "too many streams from this address; close one first",
+        ConnLimitError::Total => "all streams of this node are in use; try again shortly",
+        ConnLimitError::PerClient => "too many streams from this address; close one first",
     })]
-    Streams(Crowded),
+    TooManyStreams(ConnLimitError),
     #[error(
         "admin requests are accepted only from a host on which a member runs; run `stegcluster` \
          there, as root or as the node's user. For other hosts, start the nodes with --tokens or \
@@ -59,15 +59,15 @@ pub enum HttpError {
         "admin requests from a web page need this node's admin token; it is in {} on the node's machine",
         file.display()
     )]
-    NoOwnToken { file: PathBuf },
-    #[error("this call needs a token with the role {needed}: Authorization: Bearer TOKEN")]
+    NoAdminToken { file: PathBuf },
+    #[error("this route needs a token with the role {needed}: Authorization: Bearer TOKEN")]
     NoToken { needed: Role },
     #[error("this node does not know this token")]
     UnknownToken,
     #[error("too many wrong tokens came from this address; try again in {} s", wait.as_secs() + 1)]
-    Guessing { wait: Duration },
-    #[error("this token has the role {has}; this call needs {needed}")]
-    RoleTooSmall { has: Role, needed: Role },
+    AuthRateLimited { wait: Duration },
+    #[error("this token has the role {has}; this route needs {needed}")]
+    InsufficientRole { has: Role, needed: Role },
     #[error(
         "this web page is not from a node of this cluster; open the dashboard at an address that \
          `stegcluster status` shows"
@@ -75,14 +75,14 @@ pub enum HttpError {
     ForeignOrigin,
     #[error(
         "{host} is not a name of this node; use its IP address, localhost, or its name in --peers. With \
-         --tokens, the node answers to any name. Behind a proxy, set public_url"
+         --tokens, any name is accepted. Behind a proxy, set public_url"
     )]
-    StrangeHost { host: String },
+    UnknownHost { host: String },
     #[error("this node was paused by POST /admin/fail; use another node, or POST /admin/restore")]
     Faulted,
-    #[error("there is nothing at this path; GET /openapi.json lists the routes")]
+    #[error("unknown path; GET /openapi.json lists the routes")]
     NoSuchPath,
-    #[error("this path takes only {allowed}; GET /openapi.json lists the routes")]
+    #[error("this path allows only {allowed}; GET /openapi.json lists the routes")]
     WrongMethod { allowed: &'static str },
     #[error("send the body as multipart/form-data")]
     NotMultipart,
@@ -104,8 +104,8 @@ impl HttpError {
 /// Returns `Retry-After` in seconds. `queue` is the expected wait for a codec thread.
 fn retry_after_s(error: &HttpError, code: Code, queue: Duration) -> u64 {
     let wait = match error {
-        HttpError::Guessing { wait } => *wait,
-        HttpError::Service(ServiceError::Operate(_)) => Duration::ZERO,
+        HttpError::AuthRateLimited { wait } => *wait,
+        HttpError::Service(ServiceError::Admin(_)) => Duration::ZERO,
         HttpError::Service(_) if code == Code::Busy => queue,
         _ => Duration::ZERO,
     };
@@ -121,14 +121,14 @@ fn classify(error: &HttpError) -> (StatusCode, Code) {
         HttpError::BodyTooLarge => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
         HttpError::BodyTooSlow => (S::REQUEST_TIMEOUT, Code::RequestTimeout),
         HttpError::TargetTooLong => (S::URI_TOO_LONG, Code::TooLarge),
-        HttpError::Streams(Crowded::All) => (S::SERVICE_UNAVAILABLE, Code::Busy),
-        HttpError::Guessing { .. } => (S::TOO_MANY_REQUESTS, Code::Busy),
-        HttpError::Streams(Crowded::Client) => (S::TOO_MANY_REQUESTS, Code::Busy),
+        HttpError::TooManyStreams(ConnLimitError::Total) => (S::SERVICE_UNAVAILABLE, Code::Busy),
+        HttpError::AuthRateLimited { .. } => (S::TOO_MANY_REQUESTS, Code::Busy),
+        HttpError::TooManyStreams(ConnLimitError::PerClient) => (S::TOO_MANY_REQUESTS, Code::Busy),
         HttpError::NotLocal
         | HttpError::ForeignOrigin
-        | HttpError::StrangeHost { .. }
-        | HttpError::RoleTooSmall { .. } => (S::FORBIDDEN, Code::Forbidden),
-        HttpError::NoOwnToken { .. } | HttpError::NoToken { .. } | HttpError::UnknownToken => {
+        | HttpError::UnknownHost { .. }
+        | HttpError::InsufficientRole { .. } => (S::FORBIDDEN, Code::Forbidden),
+        HttpError::NoAdminToken { .. } | HttpError::NoToken { .. } | HttpError::UnknownToken => {
             (S::UNAUTHORIZED, Code::Unauthorized)
         }
         HttpError::Faulted => (S::SERVICE_UNAVAILABLE, Code::Faulted),
@@ -144,23 +144,23 @@ fn classify(error: &HttpError) -> (StatusCode, Code) {
 fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
     use StatusCode as S;
     match error {
-        ServiceError::Late { .. } | ServiceError::Stego(StegoError::NoRoom) => {
+        ServiceError::QueueTimeout { .. } | ServiceError::Stego(StegoError::OutOfMemory) => {
             (S::SERVICE_UNAVAILABLE, Code::Busy)
         }
-        ServiceError::TooCostly { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
+        ServiceError::MemoryLimit { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
         ServiceError::IdempotencyConflict { .. } => (S::CONFLICT, Code::IdempotencyConflict),
-        ServiceError::RecordNotFound { .. } | ServiceError::NoSuchPicture { .. } => {
+        ServiceError::RecordNotFound { .. } | ServiceError::NoSuchImage { .. } => {
             (S::NOT_FOUND, Code::NotFound)
         }
-        ServiceError::SealedElsewhere
-        | ServiceError::MarkKey(_)
-        | ServiceError::TooManyMarkKeys { .. } => (S::BAD_REQUEST, Code::BadRequest),
+        ServiceError::WrongSecret
+        | ServiceError::WatermarkKey(_)
+        | ServiceError::TooManyKeys { .. } => (S::BAD_REQUEST, Code::BadRequest),
         ServiceError::Stego(error) => classify_stego(error),
-        ServiceError::Image(error) | ServiceError::Watermark(MarkError::Image(error)) => {
+        ServiceError::Image(error) | ServiceError::Watermark(WatermarkError::Image(error)) => {
             classify_image(error)
         }
-        ServiceError::Watermark(MarkError::TooSmall { .. }) => {
-            (S::UNPROCESSABLE_ENTITY, Code::PictureTooSmall)
+        ServiceError::Watermark(WatermarkError::TooSmall { .. }) => {
+            (S::UNPROCESSABLE_ENTITY, Code::ImageTooSmall)
         }
         ServiceError::Panicked => (S::INTERNAL_SERVER_ERROR, Code::Internal),
         ServiceError::Stopping
@@ -170,20 +170,20 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
             | SubmitError::Draining { .. }
             | SubmitError::Journal(JournalError::Closed),
         )
-        | ServiceError::Operate(OperateError::Unavailable(_) | OperateError::Stopped) => {
+        | ServiceError::Admin(AdminError::Unavailable(_) | AdminError::Stopped) => {
             (S::SERVICE_UNAVAILABLE, Code::NotReady)
         }
         ServiceError::Submit(SubmitError::Journal(JournalError::Full { .. })) => {
             (S::SERVICE_UNAVAILABLE, Code::JournalFull)
         }
         ServiceError::Submit(
-            SubmitError::NoQuorum { .. } | SubmitError::Unwell { .. } | SubmitError::Solo,
+            SubmitError::NoQuorum { .. } | SubmitError::Unhealthy { .. } | SubmitError::Solo,
         ) => (S::SERVICE_UNAVAILABLE, Code::NoQuorum),
         ServiceError::Submit(SubmitError::Journal(JournalError::Store(error)))
         | ServiceError::Store(error) => classify_store(error),
-        ServiceError::Operate(OperateError::Refused(_)) => (S::BAD_REQUEST, Code::BadRequest),
-        ServiceError::Operate(OperateError::NotLeader) => (S::SERVICE_UNAVAILABLE, Code::NotLeader),
-        ServiceError::Operate(OperateError::Busy) => (S::SERVICE_UNAVAILABLE, Code::Busy),
+        ServiceError::Admin(AdminError::Rejected(_)) => (S::BAD_REQUEST, Code::BadRequest),
+        ServiceError::Admin(AdminError::NotLeader) => (S::SERVICE_UNAVAILABLE, Code::NotLeader),
+        ServiceError::Admin(AdminError::Busy) => (S::SERVICE_UNAVAILABLE, Code::Busy),
     }
 }
 
@@ -200,7 +200,7 @@ fn classify_store(error: &StoreError) -> (StatusCode, Code) {
 fn classify_image(error: &ImageError) -> (StatusCode, Code) {
     use StatusCode as S;
     match error {
-        ImageError::NotAPicture { .. } => (S::UNSUPPORTED_MEDIA_TYPE, Code::NotAPicture),
+        ImageError::NotAnImage { .. } => (S::UNSUPPORTED_MEDIA_TYPE, Code::NotAnImage),
         ImageError::TooManyPixels { .. } | ImageError::TooLarge { .. } => {
             (S::PAYLOAD_TOO_LARGE, Code::TooLarge)
         }
@@ -211,16 +211,16 @@ fn classify_stego(error: &StegoError) -> (StatusCode, Code) {
     use StatusCode as S;
     match error {
         StegoError::Image(error) => classify_image(error),
-        StegoError::UnsuitableJpeg { .. } => (S::UNSUPPORTED_MEDIA_TYPE, Code::NotAPicture),
+        StegoError::UnsuitableJpeg { .. } => (S::UNSUPPORTED_MEDIA_TYPE, Code::NotAnImage),
         StegoError::SecretTooLarge { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
-        StegoError::NoRoom => (S::SERVICE_UNAVAILABLE, Code::Busy),
+        StegoError::OutOfMemory => (S::SERVICE_UNAVAILABLE, Code::Busy),
         StegoError::CoverTooSmall { .. } => (S::PAYLOAD_TOO_LARGE, Code::CoverTooSmall),
         StegoError::NoPayload | StegoError::UnsupportedVersion { .. } => {
             (S::UNPROCESSABLE_ENTITY, Code::NoPayload)
         }
         StegoError::UnsupportedMethod
         | StegoError::CoverNotJpeg
-        | StegoError::OtherFormat { .. }
+        | StegoError::FormatMismatch { .. }
         | StegoError::UnsupportedBits { .. }
         | StegoError::OneBitOnly { .. }
         | StegoError::PassphraseLength { .. } => (S::BAD_REQUEST, Code::BadRequest),
@@ -251,7 +251,7 @@ pub fn respond(error: &HttpError, queue: Duration) -> Response {
         }
         HttpError::Service(
             ServiceError::Stego(StegoError::SecretTooLarge { bytes, max_bytes })
-            | ServiceError::TooCostly { bytes, max_bytes },
+            | ServiceError::MemoryLimit { bytes, max_bytes },
         ) => {
             problem.needed_bytes = Some(*bytes);
             problem.available_bytes = Some(*max_bytes);
@@ -303,76 +303,76 @@ mod tests {
     }
 
     /// Returns the status, and whether the response has `Retry-After`.
-    fn answer(error: &HttpError) -> (u16, bool) {
+    fn status_and_retry(error: &HttpError) -> (u16, bool) {
         let response = respond(error, Duration::ZERO);
         (response.status().as_u16(), response.headers().contains_key(RETRY_AFTER))
     }
 
     #[test]
-    fn errors_of_the_request_have_their_status() {
+    fn request_errors_map_to_statuses() {
         for (error, status, retry) in [
             (HttpError::BadRequest("x".into()), 400, false),
             (HttpError::NotMultipart, 400, false),
-            (HttpError::NoOwnToken { file: "admin.token".into() }, 401, false),
+            (HttpError::NoAdminToken { file: "admin.token".into() }, 401, false),
             (HttpError::NoToken { needed: Role::Read }, 401, false),
             (HttpError::UnknownToken, 401, false),
             (HttpError::NotLocal, 403, false),
             (HttpError::ForeignOrigin, 403, false),
-            (HttpError::RoleTooSmall { has: Role::Read, needed: Role::Admin }, 403, false),
+            (HttpError::InsufficientRole { has: Role::Read, needed: Role::Admin }, 403, false),
             (HttpError::NoSuchPath, 404, false),
             (HttpError::WrongMethod { allowed: "GET" }, 405, false),
             (HttpError::BodyTooSlow, 408, false),
             (HttpError::BodyTooLarge, 413, false),
             (HttpError::TargetTooLong, 414, false),
-            (HttpError::Streams(Crowded::All), 503, true),
-            (HttpError::Streams(Crowded::Client), 429, true),
+            (HttpError::TooManyStreams(ConnLimitError::Total), 503, true),
+            (HttpError::TooManyStreams(ConnLimitError::PerClient), 429, true),
             (HttpError::Faulted, 503, true),
             (HttpError::NotReady, 503, true),
             (not_leader(Some("http://127.0.0.1:8082/admin/restore")), 307, false),
             (not_leader(None), 503, true),
         ] {
-            assert_eq!(answer(&error), (status, retry), "{error:?}");
+            assert_eq!(status_and_retry(&error), (status, retry), "{error:?}");
         }
     }
 
     #[test]
-    fn errors_of_the_service_have_their_status() {
+    fn service_errors_map_to_statuses() {
         let id: crate::ident::RecordId = "some".parse().unwrap();
         let waited = Duration::from_secs(8);
         for (error, status, retry) in [
-            (ServiceError::Late { patience: waited }, 503, true),
-            (ServiceError::TooCostly { bytes: 2, max_bytes: 1 }, 413, false),
-            (StegoError::NoRoom.into(), 503, true),
-            (MarkError::TooSmall { width: 1, height: 1 }.into(), 422, false),
-            (MarkError::Image(ImageError::TooLarge { max_bytes: 1 }).into(), 413, false),
+            (ServiceError::QueueTimeout { timeout: waited }, 503, true),
+            (ServiceError::MemoryLimit { bytes: 2, max_bytes: 1 }, 413, false),
+            (StegoError::OutOfMemory.into(), 503, true),
+            (WatermarkError::TooSmall { width: 1, height: 1 }.into(), 422, false),
+            (WatermarkError::Image(ImageError::TooLarge { max_bytes: 1 }).into(), 413, false),
             (ServiceError::IdempotencyConflict { id: id.clone() }, 409, false),
             (ServiceError::RecordNotFound { id }, 404, false),
-            (ServiceError::NoSuchPicture { index: "50".into(), count: 50 }, 404, false),
+            (ServiceError::NoSuchImage { index: "50".into(), count: 50 }, 404, false),
             (SubmitError::NotReady.into(), 503, true),
             (SubmitError::Stopped.into(), 503, true),
             (SubmitError::NoQuorum { waited, leader: None }.into(), 503, true),
-            (SubmitError::Unwell { condition: Condition::StuckDisk }.into(), 503, true),
+            (SubmitError::Unhealthy { condition: Condition::StuckDisk }.into(), 503, true),
             (SubmitError::Solo.into(), 503, true),
             (SubmitError::Draining { records: 1 }.into(), 503, true),
             (SubmitError::Journal(JournalError::Full { records: 1, bytes: 1 }).into(), 503, true),
             (SubmitError::Journal(StoreError::Io("x".into()).into()).into(), 500, false),
-            (OperateError::Refused("x".into()).into(), 400, false),
-            (OperateError::Unavailable("x".into()).into(), 503, true),
-            (OperateError::NotLeader.into(), 503, true),
-            (OperateError::Busy.into(), 503, true),
-            (OperateError::Stopped.into(), 503, true),
+            (AdminError::Rejected("x".into()).into(), 400, false),
+            (AdminError::Unavailable("x".into()).into(), 503, true),
+            (AdminError::NotLeader.into(), 503, true),
+            (AdminError::Busy.into(), 503, true),
+            (AdminError::Stopped.into(), 503, true),
             (ServiceError::Stopping, 503, true),
             (ServiceError::Panicked, 500, false),
         ] {
             let error = HttpError::Service(error);
-            assert_eq!(answer(&error), (status, retry), "{error:?}");
+            assert_eq!(status_and_retry(&error), (status, retry), "{error:?}");
         }
     }
 
     #[test]
-    fn errors_of_the_codec_have_their_status() {
+    fn codec_errors_map_to_statuses() {
         for (error, status) in [
-            (ImageError::NotAPicture { cause: "x".into() }.into(), 415),
+            (ImageError::NotAnImage { cause: "x".into() }.into(), 415),
             (ImageError::TooManyPixels { pixels: 2, max: 1 }.into(), 413),
             (ImageError::TooLarge { max_bytes: 1 }.into(), 413),
             (StegoError::SecretTooLarge { bytes: 2, max_bytes: 1 }, 413),
@@ -385,19 +385,19 @@ mod tests {
             (StegoError::PassphraseLength { bytes: 2, max_bytes: 1 }, 400),
         ] {
             let error = HttpError::Service(error.into());
-            assert_eq!(answer(&error), (status, false), "{error:?}");
+            assert_eq!(status_and_retry(&error), (status, false), "{error:?}");
         }
     }
 
     #[test]
     fn retry_after_matches_the_queue() {
-        let busy = HttpError::Service(ServiceError::Late { patience: Duration::ZERO });
+        let busy = HttpError::Service(ServiceError::QueueTimeout { timeout: Duration::ZERO });
         let after = |error: &HttpError, queue_s: f64| {
             let response = respond(error, Duration::from_secs_f64(queue_s));
             response.headers()[RETRY_AFTER].to_str().unwrap().to_owned()
         };
-        let told = [0.0, 1.0, 1.2, 7.0, 1000.0].map(|queue_s| after(&busy, queue_s));
-        assert_eq!(told, ["1", "1", "2", "7", "30"]);
+        let values = [0.0, 1.0, 1.2, 7.0, 1000.0].map(|queue_s| after(&busy, queue_s));
+        assert_eq!(values, ["1", "1", "2", "7", "30"]);
         assert_eq!(after(&HttpError::NotReady, 7.0), "1");
     }
 

@@ -16,21 +16,21 @@ use tokio_stream::wrappers::{BroadcastStream, errors::BroadcastStreamRecvError};
 use utoipa::IntoParams;
 
 use super::error::HttpError;
-use super::{Answer, reply};
+use super::{HttpResult, reply};
 use crate::api::cluster::{ClusterStatus, NodeStatus, TrafficReport};
 use crate::clock;
-use crate::host::net::conn_limit::Place;
+use crate::host::net::conn_limit::ConnPermit;
 use crate::ident::Term;
 use crate::limits::EVENTS_HISTORY_MAX;
-use crate::observe::events::{Change, Event, Numbered};
+use crate::observe::events::{Change, Event, SequencedEvent};
 use crate::observe::traffic::TrafficWatch;
 use crate::service::Service;
 
-/// Shortest time between two states that differ only in numbers, and between two traffic reports.
-/// Ten updates per second look live, and browsers need not draw every commit.
-const CALM_INTERVAL: Duration = Duration::from_millis(100);
+/// Minimum interval between non-urgent `status` or `traffic` events, so that browsers do not redraw
+/// on every commit.
+const THROTTLE_INTERVAL: Duration = Duration::from_millis(100);
 /// How often to send an empty comment. Proxies would otherwise close an idle connection.
-const COMMENT_INTERVAL: Duration = Duration::from_secs(15);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -55,11 +55,11 @@ fn frame(name: &str, data: &impl Serialize, id: Option<String>) -> Frame {
 
 /// Subscribes to server-sent events.
 ///
-/// The event `status` contains a ClusterStatus as JSON. It is sent at the start, at once after a
-/// change of the leader or of a node's health, and otherwise at most every 100 ms. The event
-/// `change` contains an Event as JSON, and has an `id`. The event `traffic` contains a
-/// TrafficReport as JSON. It is sent every 100 ms if this node sent messages to others, and at once
-/// for election messages.
+/// The `status` event contains a ClusterStatus as JSON. It is sent at the start, immediately after
+/// a change of the leader or of a node's health, and otherwise at most every 100 ms. The event
+/// `change` contains an Event as JSON, and has an `id`. The `traffic` event contains a
+/// TrafficReport as JSON. It is sent every 100 ms if this node sent messages to others, and
+/// immediately for election messages.
 ///
 /// `Last-Event-ID` is the `id` of the last change that the client received. The later changes are
 /// then sent first, and `history` is ignored.
@@ -74,91 +74,91 @@ pub async fn events(
     service: Service,
     headers: HeaderMap,
     query: EventsQuery,
-    place: Place,
-) -> Answer {
+    permit: ConnPermit,
+) -> HttpResult {
     let last = headers.get("last-event-id").and_then(|last| last.to_str().ok());
     let history = query.history.unwrap_or(0);
     if history > EVENTS_HISTORY_MAX {
-        let most = format!("history must be 0 to {EVENTS_HISTORY_MAX}");
-        return Err(HttpError::BadRequest(most));
+        let message = format!("history must be 0 to {EVENTS_HISTORY_MAX}");
+        return Err(HttpError::BadRequest(message));
     }
     let traffic = match query.traffic {
         None | Some(0) => None,
-        Some(1) => Some(traffic_events(service.clone(), service.parts().traffic.watch())),
+        Some(1) => Some(traffic_events(service.clone(), service.deps().traffic.watch())),
         Some(_) => return Err(HttpError::BadRequest("traffic must be 0 or 1".into())),
     };
-    service.note_reader();
+    service.record_status_read();
     let reader = service.clone();
-    let states = statuses(service.parts().status.clone()).inspect(move |_| reader.note_reader());
-    let shown = stream::select(states, stream::iter(traffic).flatten());
+    let states =
+        statuses(service.deps().status.clone()).inspect(move |_| reader.record_status_read());
+    let updates = stream::select(states, stream::iter(traffic).flatten());
     let comments = stream::repeat(()).then(|()| async {
-        tokio::time::sleep(COMMENT_INTERVAL).await;
+        tokio::time::sleep(KEEPALIVE_INTERVAL).await;
         Ok(Bytes::from_static(b":\n\n"))
     });
-    // Send waiting changes before states and traffic.
+    // Give `change` events priority.
     let all = stream::select_with_strategy(
         changes(&service, history, last),
-        stream::select(shown, comments),
+        stream::select(updates, comments),
         |(): &mut ()| stream::PollNext::Left,
     );
-    let stopped = service.parts().rt.token().clone().cancelled_owned();
+    let stopped = service.deps().rt.token().clone().cancelled_owned();
     let all = all.take_until(stopped).inspect(move |_| {
-        let _held = &place;
+        let _permit = &permit;
     });
     let mut response = reply::stream("text/event-stream", all);
     reply::header(&mut response, "cache-control", "no-store");
-    // Otherwise nginx holds events back until its buffer is full.
+    // Disable nginx's response buffering, which would delay events.
     reply::header(&mut response, "x-accel-buffering", "no");
     Ok(response)
 }
 
-/// Returns all changes from now on, preceded by up to `history` earlier ones. If the client names
-/// the last event that it saw (`last`), all later events that are still kept come first instead.
+/// Streams `change` events, after replaying up to `history` past ones. If `last` (`Last-Event-ID`)
+/// is set, replays all retained events after that id instead.
 fn changes(
     service: &Service,
     history: usize,
     last: Option<&str>,
 ) -> impl Stream<Item = Frame> + use<> {
-    let started_ms = service.parts().events.started_ms();
-    // If the client's last event is from before a restart, it has seen no event of this process.
-    let seen = last.and_then(|last| last.split_once('-')).map(|(life, number)| {
-        let ours = life.parse() == Ok(started_ms);
-        if ours { number.parse().unwrap_or(0) } else { 0_u64 }
+    let started_ms = service.deps().events.started_ms();
+    // An id from before a restart precedes all events of this process.
+    let seen = last.and_then(|last| last.split_once('-')).map(|(epoch, number)| {
+        let is_current = epoch.parse() == Ok(started_ms);
+        if is_current { number.parse().unwrap_or(0) } else { 0_u64 }
     });
-    let wanted = if seen.is_some() { EVENTS_HISTORY_MAX } else { history };
-    let (mut past, coming) = service.parts().events.subscribe(wanted);
-    past.retain(|past| seen.is_none_or(|seen| past.number > seen));
+    let count = if seen.is_some() { EVENTS_HISTORY_MAX } else { history };
+    let (mut past, live) = service.deps().events.subscribe(count);
+    past.retain(|past| seen.is_none_or(|seen| past.seq > seen));
     let service = service.clone();
-    let coming = BroadcastStream::new(coming).map(move |event| match event {
-        Ok(event) => (Some(event.number), event.event),
+    let live = BroadcastStream::new(live).map(move |event| match event {
+        Ok(event) => (Some(event.seq), event.event),
         Err(BroadcastStreamRecvError::Lagged(events)) => {
             let missed = Event {
                 time_ms: clock::unix_ms(),
-                reporter: service.parts().node.clone(),
+                reporter: service.deps().node.clone(),
                 term: Term(service.status().term),
                 change: Change::Missed { events },
             };
             (None, missed)
         }
     });
-    let past = stream::iter(past).map(|Numbered { number, event }| (Some(number), event));
-    past.chain(coming).map(move |(number, event)| {
+    let past = stream::iter(past).map(|SequencedEvent { seq, event }| (Some(seq), event));
+    past.chain(live).map(move |(number, event)| {
         frame("change", &event, number.map(|number| format!("{started_ms}-{number}")))
     })
 }
 
-/// Returns the current state, and then each new one. A change of the leader or of a node's health
-/// is sent at once. States that differ only in numbers are sent at most every [`CALM_INTERVAL`].
+/// Streams the current status and its updates. Leader and health changes are sent immediately;
+/// other updates at most once per [`THROTTLE_INTERVAL`].
 ///
-/// The watch channel only keeps the newest state, so a slow client gets fewer states, but never old
-/// ones.
+/// A slow client skips intermediate updates, because the watch channel holds only the latest.
 fn statuses(statuses: watch::Receiver<Arc<ClusterStatus>>) -> impl Stream<Item = Frame> {
     let last: Option<(Arc<ClusterStatus>, clock::Instant)> = None;
     stream::unfold((statuses, last), |(mut statuses, last)| async move {
         if let Some((last, at)) = &last {
-            let due = *at + CALM_INTERVAL;
+            let due = *at + THROTTLE_INTERVAL;
             statuses.changed().await.ok()?;
-            while !is_news(last, &statuses.borrow_and_update()) && clock::now() < due {
+            while !is_urgent(last, &statuses.borrow_and_update()) && clock::now() < due {
                 tokio::select! {
                     () = tokio::time::sleep_until(due) => {}
                     changed = statuses.changed() => changed.ok()?,
@@ -171,15 +171,15 @@ fn statuses(statuses: watch::Receiver<Arc<ClusterStatus>>) -> impl Stream<Item =
     })
 }
 
-/// Returns true if the states differ in something that should be shown at once.
-fn is_news(before: &ClusterStatus, now: &ClusterStatus) -> bool {
+/// Returns true if the change should bypass throttling.
+fn is_urgent(before: &ClusterStatus, now: &ClusterStatus) -> bool {
     fn node(node: &NodeStatus) -> impl PartialEq + '_ {
-        let doing = (&node.role, &node.mode, node.healthy, node.voter, node.raft_id);
-        (&node.id, doing, &node.leader, &node.condition, &node.detector, node.handing_over)
+        let state = (&node.role, &node.mode, node.healthy, node.voter, node.raft_id);
+        (&node.id, state, &node.leader, &node.condition, &node.detector, node.transferring)
     }
-    let whole =
+    let summary =
         |status: &ClusterStatus| (status.term, status.quorum, status.can_lose, status.healthy);
-    whole(before) != whole(now)
+    summary(before) != summary(now)
         || before.leader_id != now.leader_id
         || before.leader_since_ms != now.leader_since_ms
         || before.warnings != now.warnings
@@ -187,10 +187,10 @@ fn is_news(before: &ClusterStatus, now: &ClusterStatus) -> bool {
         || before.nodes.iter().zip(&now.nodes).any(|(before, now)| node(before) != node(now))
 }
 
-/// Reports the messages that this node sent, at most once per [`CALM_INTERVAL`]. Election messages
-/// are reported at once.
+/// Reports the messages that this node sent, at most once per [`THROTTLE_INTERVAL`]. Election
+/// messages are reported immediately.
 fn traffic_events(service: Service, watch: TrafficWatch) -> impl Stream<Item = Frame> {
-    let mut ticks = tokio::time::interval(CALM_INTERVAL);
+    let mut ticks = tokio::time::interval(THROTTLE_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     stream::unfold((service, watch, ticks), |(service, mut watch, mut ticks)| async move {
         let sent = loop {
@@ -198,13 +198,13 @@ fn traffic_events(service: Service, watch: TrafficWatch) -> impl Stream<Item = F
                 _ = ticks.tick() => {}
                 () = watch.urgent() => {}
             }
-            let sent = watch.news();
+            let sent = watch.take_deltas();
             if !sent.is_empty() {
                 break sent;
             }
         };
         let report =
-            TrafficReport { time_ms: clock::unix_ms(), node: service.parts().node.clone(), sent };
+            TrafficReport { time_ms: clock::unix_ms(), node: service.deps().node.clone(), sent };
         let frame = frame("traffic", &report, None);
         Some((frame, (service, watch, ticks)))
     })
@@ -226,12 +226,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn new_leader_is_sent_at_once_and_numbers_later() {
+    async fn new_leader_is_sent_immediately_and_counters_are_throttled() {
         let (publish, receiver) = watch::channel(published(1, 0));
         let mut frames = Box::pin(statuses(receiver));
         assert!(text(&mut frames).await.contains("\"commit\":0"));
         let started = clock::now();
-        // Only the newest of these numbers is sent, at the end of the interval.
+        // Only the last commit index is sent, at the end of the interval.
         for commit in 1..=50 {
             publish.send_replace(published(1, commit));
             let waits = futures_util::poll!(frames.next()).is_pending();
@@ -240,8 +240,8 @@ mod tests {
         }
         assert!(text(&mut frames).await.contains("\"commit\":50"));
         let waited = started.elapsed();
-        assert!(waited >= CALM_INTERVAL && waited < CALM_INTERVAL * 2, "{waited:?}");
-        // A new term is sent at once, even right after another state.
+        assert!(waited >= THROTTLE_INTERVAL && waited < THROTTLE_INTERVAL * 2, "{waited:?}");
+        // A new term is sent immediately, even right after another state.
         publish.send_replace(published(1, 51));
         assert!(futures_util::poll!(frames.next()).is_pending());
         publish.send_replace(published(2, 51));
@@ -256,7 +256,7 @@ mod tests {
         let with = |change: fn(&mut ClusterStatus)| {
             let mut now = (*before).clone();
             change(&mut now);
-            is_news(&before, &now)
+            is_urgent(&before, &now)
         };
         assert!(!with(|_| {}));
         assert!(!with(|now| now.nodes[0].applied = 7));

@@ -1,8 +1,8 @@
 //! The warp filters that extract the arguments of handlers. They reject with an [`HttpError`], and
 //! are boxed to keep the compile time low.
 //!
-//! [`ClientService`] adds itself to a request's extensions only after `guard` has allowed the
-//! request. Handlers have no other way to the [`Service`], so no route can skip the checks.
+//! [`ClientService`] adds itself to a request's extensions only after `auth` has authorized the
+//! request. Handlers get the [`Service`] only from there, so no route can skip the checks.
 
 use std::future::ready;
 
@@ -19,10 +19,10 @@ use super::error::HttpError;
 use super::forms::{FieldNames, field_names};
 use super::multipart::{self, Fields, UNDECLARED_BYTES};
 use crate::api::codec::{DURABILITY, IDEMPOTENCY_KEY};
-use crate::host::net::conn_limit::Place;
+use crate::host::net::conn_limit::ConnPermit;
 use crate::ident::{RecordId, TokenName};
 use crate::record::Durability;
-use crate::service::{Kind, Permit, Service};
+use crate::service::{Permit, Service, WorkKind};
 
 pub use warp::header::headers_cloned as headers;
 
@@ -39,7 +39,7 @@ pub struct WriteOptions {
     /// The record's id, chosen by the client. Requests with the same id and input give one record.
     #[param(rename = "Idempotency-Key", nullable = false)]
     pub id: Option<RecordId>,
-    /// With `quorum`, a node without a quorum responds with 503 instead of acknowledging alone.
+    /// With `quorum`, a node in solo mode responds with 503 instead of acknowledging locally.
     #[param(rename = "X-Durability", required = false, default = "local")]
     pub min_durability: Durability,
     /// The name of the request's token.
@@ -47,7 +47,7 @@ pub struct WriteOptions {
     pub by: Option<TokenName>,
 }
 
-/// What every admin handler needs.
+/// The common arguments of admin handlers.
 pub struct AdminRequest {
     pub service: Service,
     /// The name of the request's token.
@@ -71,15 +71,17 @@ pub fn allow(allowed: &'static str) -> BoxedFilter<()> {
     warp::method().and_then(check).untuple_one().boxed()
 }
 
+/// Extracts the connection's [`ClientService`].
 pub fn connection() -> impl Filter<Extract = (ClientService,), Error = Rejection> + Copy {
     warp::ext::get()
 }
 
+/// Extracts the [`Service`], even while the node is paused.
 pub fn service() -> BoxedFilter<(Service,)> {
     connection().map(|connection: ClientService| connection.context.service.clone()).boxed()
 }
 
-/// Like [`service`], but rejects while the injected fault `pause` lasts.
+/// Like [`service`], but rejects the request while the node is paused.
 pub fn unpaused_service() -> BoxedFilter<(Service,)> {
     let check = |ClientService { context, .. }| {
         or_reject(context.pause.check().map(|()| context.service.clone()))
@@ -87,15 +89,15 @@ pub fn unpaused_service() -> BoxedFilter<(Service,)> {
     connection().and_then(check).boxed()
 }
 
-/// Counts a response stream until the [`Place`] is dropped. Rejects if too many streams are open.
-pub fn stream_place() -> BoxedFilter<(Place,)> {
+/// Acquires a permit for a streaming response. Rejects if too many streams are open.
+pub fn stream_permit() -> BoxedFilter<(ConnPermit,)> {
     let acquire = |ClientService { context, client, .. }| {
-        or_reject(context.streams.enter(client.ip()).map_err(HttpError::Streams))
+        or_reject(context.streams.acquire(client.ip()).map_err(HttpError::TooManyStreams))
     };
     connection().and_then(acquire).boxed()
 }
 
-/// Like [`warp::query()`], but the error says which parameter is wrong.
+/// Like [`warp::query()`], but the error names the invalid parameter.
 pub fn query<T: DeserializeOwned + Send + 'static>() -> BoxedFilter<(T,)> {
     let parse = |query: String| {
         or_reject(serde_urlencoded::from_str(&query).map_err(HttpError::invalid("the query")))
@@ -103,6 +105,7 @@ pub fn query<T: DeserializeOwned + Send + 'static>() -> BoxedFilter<(T,)> {
     warp::query::raw().or(warp::any().map(String::new)).unify().and_then(parse).boxed()
 }
 
+/// Extracts [`WriteOptions`]. Rejects invalid headers with 400.
 pub fn write_options() -> BoxedFilter<(WriteOptions,)> {
     let parse = |headers: HeaderMap, by| {
         let id = headers.get(IDEMPOTENCY_KEY).map(|id| id.to_str().unwrap_or_default().parse());
@@ -117,6 +120,7 @@ pub fn write_options() -> BoxedFilter<(WriteOptions,)> {
     headers().and(warp::ext::optional()).map(parse).and_then(or_reject).boxed()
 }
 
+/// Extracts an [`AdminRequest`].
 pub fn admin_request() -> BoxedFilter<(AdminRequest,)> {
     let collect = |service, by, path, headers: HeaderMap| {
         let redirect_path = (!headers.contains_key("x-forwarded-for")).then_some(path);
@@ -126,12 +130,12 @@ pub fn admin_request() -> BoxedFilter<(AdminRequest,)> {
 }
 
 /// Extracts the unread body stream. [`warp::body::stream`] would take the body away from
-/// [`ClientService`], which must drain it after a refusal.
+/// [`ClientService`], which must drain it after a rejection.
 pub fn upload() -> BoxedFilter<(Upload,)> {
     warp::ext::get().boxed()
 }
 
-/// Extracts a small JSON body. It needs no admission, so that an overloaded node accepts it too.
+/// Extracts a small JSON body. Bypasses admission control, so it works on an overloaded node.
 pub fn json<T: DeserializeOwned + Send + 'static>() -> BoxedFilter<(T,)> {
     upload().then(|upload| read_json(upload, None)).and_then(or_reject).boxed()
 }
@@ -142,7 +146,7 @@ pub fn optional_json<T: DeserializeOwned + Default + Send + 'static>() -> BoxedF
 }
 
 async fn read_json<T: DeserializeOwned>(upload: Upload, empty: Option<T>) -> Result<T, HttpError> {
-    let body = multipart::whole(&upload, None, JSON_BYTES_MAX).await?;
+    let body = multipart::read_body(&upload, None, JSON_BYTES_MAX).await?;
     match empty {
         Some(default) if body.is_empty() => Ok(default),
         _ => serde_json::from_slice(&body).map_err(HttpError::invalid("body")),
@@ -163,12 +167,16 @@ pub async fn read_form(
     known: FieldNames,
 ) -> Result<Form, HttpError> {
     let boundary = upload.boundary().ok_or(HttpError::NotMultipart)?;
-    let mut permit = admit(&service, &upload, Kind::Codec).await?;
+    let mut permit = admit(&service, &upload, WorkKind::Codec).await?;
     let known: Vec<&str> = known.iter().map(String::as_str).collect();
     Ok((Fields::read(&upload, boundary, &mut permit, &known).await?, permit))
 }
 
 /// Waits until the node has memory for the body.
-pub async fn admit(service: &Service, upload: &Upload, kind: Kind) -> Result<Permit, HttpError> {
+pub async fn admit(
+    service: &Service,
+    upload: &Upload,
+    kind: WorkKind,
+) -> Result<Permit, HttpError> {
     Ok(service.admit(kind, upload.declared_bytes()?.unwrap_or(UNDECLARED_BYTES)).await?)
 }

@@ -8,17 +8,19 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 
-use crate::api::codec::WantedFormat;
+use crate::api::codec::OutputFormat;
 use crate::record::{Method, Recipient};
 
+/// The fields that a form accepts.
 pub type FieldNames = Arc<[String]>;
 
+/// Returns the property names in the schema of `T`.
 pub fn field_names<T: ToSchema>() -> FieldNames {
     let RefOr::T(Schema::Object(form)) = T::schema() else { unreachable!("a form is a struct") };
     form.properties.into_keys().collect()
 }
 
-/// Returns the schema of the methods that a client may ask for.
+/// Returns the schema of the `method` parameter.
 pub fn method_schema() -> ObjectBuilder {
     let methods = [Method::Lsb, Method::Spread, Method::Adaptive, Method::Jpeg];
     let default = "Default: `jpeg` for a JPEG. Otherwise `adaptive` if encrypted, or else `lsb`.";
@@ -35,24 +37,24 @@ pub struct Binary(String);
 pub struct EmbedForm {
     /// The secret. The file's name is embedded with it.
     file: Binary,
-    /// PNG, JPEG, WebP or BMP. Default: the node's own cover, enlarged if the secret needs it.
+    /// PNG, JPEG, WebP or BMP. If absent, the default cover is used, and enlarged as needed.
     cover: Option<Binary>,
     /// Encrypts the secret. Without a passphrase, the secret is not encrypted.
     #[schema(max_length = 1024)]
     passphrase: Option<String>,
     #[schema(schema_with = method_schema)]
     method: Option<Method>,
-    /// `auto` returns a JPEG for a JPEG, otherwise a PNG. Without a passphrase, a secret that is
-    /// too large for the JPEG goes into a PNG, and `note` says so. Only a JPEG cover can give a
-    /// JPEG, with the method `jpeg`.
-    #[schema(default = WantedFormat::default, nullable = false)]
-    format: Option<WantedFormat>,
+    /// `auto` returns a JPEG for a JPEG cover, otherwise a PNG. An unencrypted secret that exceeds
+    /// the JPEG's capacity falls back to PNG, with a `note`. `jpeg` requires a JPEG cover and the
+    /// `jpeg` method.
+    #[schema(default = OutputFormat::default, nullable = false)]
+    format: Option<OutputFormat>,
     /// Low bits of each colour sample to use. More than 1 only with `lsb`. Default: 1, or more in
-    /// the node's own cover if the secret needs them.
+    /// the default cover if the secret needs them.
     #[schema(minimum = 1, maximum = 4)]
     bits: Option<u8>,
-    /// Whether to keep the cover's texts, camera data (such as the place) and dates. Default: a
-    /// JPEG keeps them, a PNG does not. A repeated request must have the same value.
+    /// Whether to keep the cover's text, camera data (such as the location) and dates. Default:
+    /// true for a JPEG, false for a PNG. A retry must send the same value.
     keep_metadata: Option<bool>,
     /// Also report the changes, and what steganalysis would find (`quality`). Needs a JSON
     /// response. This takes about as long as decoding and encoding both images.
@@ -102,6 +104,6 @@ pub struct CapacityForm {
 pub struct CompareForm {
     /// The stego image.
     file: Binary,
-    /// Default: the node's own cover.
+    /// If absent, the default cover is used.
     cover: Option<Binary>,
 }

@@ -1,5 +1,5 @@
 //! Handlers for embed, extract, mark, trace, capacity, compare and commit, and for the built-in
-//! pictures.
+//! images.
 
 use std::sync::Arc;
 
@@ -16,19 +16,21 @@ use super::forms::{
 use super::multipart::{self, Fields};
 use super::records::ReadQuery;
 use super::reply::Response;
-use super::{Answer, reply};
+use super::{HttpResult, reply};
 use crate::api::codec::{
-    CapacityResponse, EmbedResponse, ExtractResponse, Format, MarkResponse, RecordView,
-    TraceResponse, WantedFormat,
+    CapacityResponse, EmbedResponse, ExtractResponse, Format, MarkResponse, OutputFormat,
+    RecordView, TraceResponse,
 };
 use crate::api::percent_encode;
 use crate::clock;
-use crate::consensus::submit::Submitted;
+use crate::consensus::submit::Receipt;
 use crate::ident::{NodeName, RecordId};
 use crate::imaging::metadata::Metadata;
 use crate::limits::BODY_BYTES_MAX;
 use crate::record::{Digest, Durability, Method, Record};
-use crate::service::{EmbedRequest, Embedded, Kind, MarkRequest, Marked, Service, ServiceError};
+use crate::service::{
+    EmbedRequest, EmbedResult, MarkRequest, MarkResult, Service, ServiceError, WorkKind,
+};
 use crate::stego::{Passphrase, sniff_mime};
 use crate::watermark::copy_name;
 
@@ -62,15 +64,15 @@ fn passphrase(fields: &mut Fields) -> Result<Option<Passphrase>, HttpError> {
         .map_err(|error| HttpError::Service(ServiceError::Stego(error)))
 }
 
-/// Returns a `Content-Disposition` with a file name as `filename*` (RFC 6266, section 4.1). If the
-/// name has only plain characters, adds it as `filename` too, because some programs only know that.
+/// Returns a `Content-Disposition` value with `filename*` (RFC 6266, section 4.1). Plain ASCII
+/// names also get `filename`, for clients that only support that parameter.
 fn attachment(name: &str) -> String {
     let plain = name.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"\\%".contains(&byte));
-    let first = if plain { format!(" filename=\"{name}\";") } else { String::new() };
-    format!("attachment;{first} filename*=UTF-8\'\'{}", percent_encode(name))
+    let fallback = if plain { format!(" filename=\"{name}\";") } else { String::new() };
+    format!("attachment;{fallback} filename*=UTF-8\'\'{}", percent_encode(name))
 }
 
-/// Adds the headers about the record to an answer that is a picture.
+/// Adds the record's metadata to an image response.
 fn record_headers(
     response: &mut Response,
     service: &Service,
@@ -79,23 +81,21 @@ fn record_headers(
     durability: Durability,
 ) {
     reply::header(response, "x-request-id", &record.id);
-    reply::header(response, "x-node", &service.parts().node);
+    reply::header(response, "x-node", &service.deps().node);
     reply::header(response, "x-durability", durability);
     reply::header(response, "x-stego-sha256", record.stego_sha256);
     reply::header(response, "x-replayed", replayed);
 }
 
-/// Hides a file in an image and commits its record to the ledger.
+/// Embeds a file in an image and commits its record to the ledger.
 ///
-/// Any node accepts the request and does the work itself. Only the record goes to the leader. A
-/// request waits for its turn, by default for at most 30 seconds. Ask for `Accept: image/*` to get
-/// the image itself, with all other values in headers. A client that accepts only `image/png` gets
-/// a PNG. After 503 `no_quorum` the outcome is unknown: retry with the same `Idempotency-Key`. A
-/// node that has reached no quorum for `solo_after` acknowledges records alone, with the
-/// `durability` `local`.
+/// Any node can process the request; only the record goes to the leader. A request may queue for up
+/// to 30 seconds by default. Send `Accept: image/*` to get the raw image, with the metadata in
+/// headers. A client that accepts only `image/png` gets a PNG. After 503 `no_quorum` the outcome is
+/// unknown: retry with the same `Idempotency-Key`. After `solo_after` without a quorum, a node
+/// acknowledges records with `local` durability.
 ///
-/// The response comes after a quorum has stored the record on disk, or only this node if the
-/// durability is `local`.
+/// Responds once the record is on disk: on a quorum, or on this node if the durability is `local`.
 #[utoipa::path(
     post, path = "/api/embed", tag = "Images", params(WriteOptions),
     request_body(content = inline(EmbedForm), content_type = "multipart/form-data"),
@@ -125,13 +125,13 @@ pub async fn embed(
     options: WriteOptions,
     headers: HeaderMap,
     (mut fields, permit): Form,
-) -> Answer {
-    let WriteOptions { id, min_durability: least, by } = options;
+) -> HttpResult {
+    let WriteOptions { id, min_durability, by } = options;
     let [png, jpeg, bytes] = ["image/png", "image/jpeg", "application/octet-stream"]
-        .map(|wanted| reply::prefers(&headers, wanted));
-    let as_picture = png || jpeg || bytes;
+        .map(|media_type| reply::prefers(&headers, media_type));
+    let as_image = png || jpeg || bytes;
     // A client that accepts PNG but not JPEG gets a PNG.
-    let usual = if png && !jpeg && !bytes { WantedFormat::Png } else { WantedFormat::Auto };
+    let default = if png && !jpeg && !bytes { OutputFormat::Png } else { OutputFormat::Auto };
     let request = EmbedRequest {
         id,
         name: fields.file_name("file"),
@@ -139,31 +139,31 @@ pub async fn embed(
         cover: fields.file("cover")?,
         passphrase: passphrase(&mut fields)?,
         method: fields.parsed("method")?,
-        format: fields.parsed("format")?.unwrap_or(usual),
+        format: fields.parsed("format")?.unwrap_or(default),
         bits: fields.parsed("bits")?,
-        metadata: Metadata::wanted(fields.parsed("keep_metadata")?),
-        least,
+        metadata: Metadata::from_keep(fields.parsed("keep_metadata")?),
+        min_durability,
         report: fields.parsed("report")?.unwrap_or(false),
         by,
-        as_json: !as_picture,
+        as_json: !as_image,
     };
-    if as_picture && request.report {
-        let cause = "a report comes as JSON: leave out `report`, or ask for application/json";
+    if as_image && request.report {
+        let cause = "a report requires JSON: omit `report`, or accept application/json";
         return Err(HttpError::BadRequest(cause.into()));
     }
     let embedded = service.embed(request, permit).await?;
-    if as_picture {
-        return Ok(embedded_picture(&service, embedded));
+    if as_image {
+        return Ok(image_response(&service, embedded));
     }
-    let Embedded { record, file, note, cover_info, quality, replayed, durability, memory } =
+    let EmbedResult { record, file, note, cover_info, quality, replayed, durability, memory } =
         embedded;
-    let answer = EmbedResponse {
+    let body = EmbedResponse {
         request_id: record.id,
-        node: service.parts().node.clone(),
+        node: service.deps().node.clone(),
         method: record.method,
         cover_info,
         secret_size_bytes: record.secret_bytes,
-        format: Format::of(record.method),
+        format: Format::for_method(record.method),
         note: note.map(|note| note.to_string()),
         payload_size_bytes: record.stego_bytes,
         stego_image_b64: None,
@@ -172,15 +172,15 @@ pub async fn embed(
         replayed,
         quality,
     };
-    let body = service.blocking(move || reply::json_with_base64(&answer, "stego_image_b64", &file));
-    Ok(reply::held_json(body.await, &memory))
+    let body = service.blocking(move || reply::json_with_base64(&body, "stego_image_b64", &file));
+    Ok(reply::json_with_guard(body.await, &memory))
 }
 
-fn embedded_picture(service: &Service, embedded: Embedded) -> Response {
-    let Embedded { record, file, note, cover_info, quality: _, replayed, durability, memory } =
+fn image_response(service: &Service, embedded: EmbedResult) -> Response {
+    let EmbedResult { record, file, note, cover_info, quality: _, replayed, durability, memory } =
         embedded;
-    let media_type = Format::of(record.method).media_type();
-    let mut response = reply::bytes(StatusCode::OK, media_type, reply::held(file, &memory));
+    let media_type = Format::for_method(record.method).media_type();
+    let mut response = reply::bytes(StatusCode::OK, media_type, reply::with_guard(file, &memory));
     if let Some(note) = note {
         reply::header(&mut response, "x-note", note);
     }
@@ -195,11 +195,11 @@ fn embedded_picture(service: &Service, embedded: Embedded) -> Response {
     response
 }
 
-/// Finds the secret in an image.
+/// Extracts the secret from an image.
 ///
-/// Works on any node, with or without a quorum. A missing payload, a damaged payload and a wrong
-/// passphrase give the same response on purpose. Ask for `Accept: application/octet-stream` to get
-/// the secret itself.
+/// Works on any node, with or without a quorum. A missing payload, a corrupt payload and a wrong
+/// passphrase are deliberately indistinguishable. Send `Accept: application/octet-stream` to get
+/// the raw secret.
 #[utoipa::path(
     post, path = "/api/extract", tag = "Images",
     request_body(content = inline(ExtractForm), content_type = "multipart/form-data"),
@@ -214,48 +214,49 @@ fn embedded_picture(service: &Service, embedded: Embedded) -> Response {
         (status = 422),
     ),
 )]
-pub async fn extract(service: Service, headers: HeaderMap, (mut fields, permit): Form) -> Answer {
-    let picture = fields.required("file")?;
+pub async fn extract(
+    service: Service,
+    headers: HeaderMap,
+    (mut fields, permit): Form,
+) -> HttpResult {
+    let image = fields.required("file")?;
     let passphrase = passphrase(&mut fields)?;
-    let found = service.extract(picture, passphrase, permit).await?;
-    let (secret, mime, memory) = (found.secret, found.mime, Arc::new(found.memory));
-    let request_id: RecordId = clock::fresh_time_ordered_uuid().into();
+    let extracted = service.extract(image, passphrase, permit).await?;
+    let (secret, mime, memory) = (extracted.secret, extracted.mime, Arc::new(extracted.memory));
+    let request_id: RecordId = clock::uuid_v7().into();
     if reply::prefers(&headers, "application/octet-stream") {
-        let secret = reply::held(secret, &memory);
+        let secret = reply::with_guard(secret, &memory);
         let mut response = reply::bytes(StatusCode::OK, "application/octet-stream", secret);
         reply::header(&mut response, "x-request-id", request_id);
         reply::header(&mut response, "x-recovered-mime", mime);
-        // Make browsers download the secret instead of showing it. A web page in the secret would
-        // otherwise look like one of ours.
-        let disposition = match &found.name {
+        // Force a download, so that browsers never render extracted HTML under our origin.
+        let disposition = match &extracted.name {
             Some(name) => attachment(name),
             None => "attachment".to_owned(),
         };
         reply::header(&mut response, "content-disposition", disposition);
         return Ok(response);
     }
-    let answer = ExtractResponse {
+    let body = ExtractResponse {
         request_id,
         recovered_size_bytes: secret.len() as u64,
         recovered_mime: mime.to_owned(),
-        recovered_name: found.name,
+        recovered_name: extracted.name,
         recovered_b64: String::new(),
     };
-    let body = service.blocking(move || reply::json_with_base64(&answer, "recovered_b64", &secret));
-    Ok(reply::held_json(body.await, &memory))
+    let body = service.blocking(move || reply::json_with_base64(&body, "recovered_b64", &secret));
+    Ok(reply::json_with_guard(body.await, &memory))
 }
 
-/// Makes a copy of an image for one recipient, with a watermark.
+/// Creates a watermarked copy of an image for one recipient.
 ///
-/// `POST /api/trace` finds the record of the copy, even after the copy was scaled or cropped, or in
-/// a screenshot. The response is the image itself, unless the client asks for `application/json`.
-/// More copies of the same image take little time. Watermarks are not secret: somebody with several
-/// copies can see that they differ. After 503 `no_quorum` the outcome is unknown: retry with the
-/// same `Idempotency-Key`.
+/// `POST /api/trace` identifies the copy even after scaling, cropping or a screenshot. Returns the
+/// raw image, unless the client prefers `application/json`. Further copies of the same image are
+/// faster. Watermarks are not secret: comparing copies reveals their differences. After 503
+/// `no_quorum` the outcome is unknown: retry with the same `Idempotency-Key`.
 ///
-/// The response comes after a quorum has stored the record on disk, or only this node if the
-/// durability is `local`. A JPEG stays a JPEG with its quality and metadata. All other formats
-/// become PNG.
+/// Responds once the record is on disk: on a quorum, or on this node if the durability is `local`.
+/// A JPEG keeps its format, quality and metadata. All other formats become PNG.
 #[utoipa::path(
     post, path = "/api/mark", tag = "Images", params(WriteOptions),
     request_body(content = inline(MarkForm), content_type = "multipart/form-data"),
@@ -279,37 +280,37 @@ pub async fn mark(
     options: WriteOptions,
     headers: HeaderMap,
     (mut fields, permit): Form,
-) -> Answer {
-    let WriteOptions { id, min_durability: least, by } = options;
-    let as_json = reply::asks_for_json(&headers);
+) -> HttpResult {
+    let WriteOptions { id, min_durability, by } = options;
+    let as_json = reply::prefers_json(&headers);
     let file_name = fields.file_name("file");
     let missing = || HttpError::BadRequest("the field `for` is missing: name the recipient".into());
     let request = MarkRequest {
         id,
-        picture: fields.required("file")?,
+        image: fields.required("file")?,
         recipient: fields.parsed("for")?.ok_or_else(missing)?,
-        least,
+        min_durability,
         as_json,
         by,
     };
-    let Marked { record, file, warnings, replayed, durability, memory } =
+    let MarkResult { record, file, warnings, replayed, durability, memory } =
         service.mark(request, permit).await?;
     let (media_type, memory) = (sniff_mime(&file), Arc::new(memory));
     if as_json {
         let media_type = media_type.to_owned();
         let record = record.into();
-        let answer = MarkResponse {
+        let body = MarkResponse {
             record,
             durability,
             replayed,
             media_type,
             warnings,
-            picture_b64: String::new(),
+            image_b64: String::new(),
         };
-        let json = move || reply::json_with_base64(&answer, "picture_b64", &file);
-        return Ok(reply::held_json(service.blocking(json).await, &memory));
+        let json = move || reply::json_with_base64(&body, "image_b64", &file);
+        return Ok(reply::json_with_guard(service.blocking(json).await, &memory));
     }
-    let mut response = reply::bytes(StatusCode::OK, media_type, reply::held(file, &memory));
+    let mut response = reply::bytes(StatusCode::OK, media_type, reply::with_guard(file, &memory));
     record_headers(&mut response, &service, &record, replayed, durability);
     if !warnings.is_empty() {
         // Headers are ASCII.
@@ -325,11 +326,10 @@ pub async fn mark(
 
 /// Finds the recipient of an image.
 ///
-/// Looks for the exact file, then for a watermark, and then for similar images. A watermark
-/// survives scaling, cropping, turning, recompression and screenshots. A similar image proves
-/// nothing. The search includes every record that a quorum acknowledged before the request. With
-/// `consistency=stale` it includes only the records that this node has, and also works while the
-/// node serves alone.
+/// Searches for the exact file, then for a watermark, and then for similar images. A watermark
+/// survives scaling, cropping, rotation, recompression and screenshots. Similarity is not proof of
+/// origin. The search is linearizable by default. With `consistency=stale` it reads only this
+/// node's records, and also works in solo mode.
 #[utoipa::path(
     post, path = "/api/trace", tag = "Images", params(ReadQuery),
     request_body(content(
@@ -338,26 +338,26 @@ pub async fn mark(
     )),
     responses((status = 200, description = "The records that were found.", body = TraceResponse)),
 )]
-pub async fn trace(service: Service, query: ReadQuery, upload: Upload) -> Answer {
-    let (picture, permit) = if upload.boundary().is_some() {
+pub async fn trace(service: Service, query: ReadQuery, upload: Upload) -> HttpResult {
+    let (image, permit) = if upload.boundary().is_some() {
         let known = forms::field_names::<TraceForm>();
         let (mut fields, permit) = filters::read_form(service.clone(), upload, known).await?;
         (fields.required("file")?, permit)
     } else {
-        let mut permit = filters::admit(&service, &upload, Kind::Codec).await?;
-        (multipart::whole(&upload, Some(&mut permit), BODY_BYTES_MAX).await?, permit)
+        let mut permit = filters::admit(&service, &upload, WorkKind::Codec).await?;
+        (multipart::read_body(&upload, Some(&mut permit), BODY_BYTES_MAX).await?, permit)
     };
-    Ok(reply::ok(&service.trace(picture, query.consistency, permit).await?))
+    Ok(reply::ok(&service.trace(image, query.consistency, permit).await?))
 }
 
-/// Returns the capacity of the node's own cover.
+/// Returns the capacity of the default cover.
 #[utoipa::path(
     get, path = "/api/capacity", tag = "Images", params(CapacityQuery),
     responses((status = 200, description = "The capacity by method.", body = CapacityResponse)),
 )]
-pub async fn own_capacity(service: Service, query: CapacityQuery) -> Answer {
+pub async fn default_capacity(service: Service, query: CapacityQuery) -> HttpResult {
     let CapacityQuery { method, bits, encrypted } = query;
-    Ok(reply::ok(&service.own_capacity(method, bits, encrypted).await?))
+    Ok(reply::ok(&service.default_capacity(method, bits, encrypted).await?))
 }
 
 /// Returns the capacity of a cover.
@@ -366,7 +366,7 @@ pub async fn own_capacity(service: Service, query: CapacityQuery) -> Answer {
     request_body(content = inline(CapacityForm), content_type = "multipart/form-data"),
     responses((status = 200, description = "The capacity by method.", body = CapacityResponse)),
 )]
-pub async fn capacity(service: Service, (mut fields, permit): Form) -> Answer {
+pub async fn capacity(service: Service, (mut fields, permit): Form) -> HttpResult {
     let cover = fields.required("cover")?;
     let (method, bits) = (fields.parsed("method")?, fields.parsed("bits")?);
     let encrypted = fields.parsed("encrypted")?.unwrap_or(false);
@@ -375,8 +375,7 @@ pub async fn capacity(service: Service, (mut fields, permit): Form) -> Answer {
 
 /// Compares an image with its cover.
 ///
-/// The node decodes both images, because two programs may decode the same JPEG slightly
-/// differently.
+/// The node decodes both images itself, because JPEG decoders differ slightly in their output.
 ///
 /// Each pixel of the result is the largest change of its colour samples, at most 255.
 #[utoipa::path(
@@ -391,15 +390,15 @@ pub async fn capacity(service: Service, (mut fields, permit): Form) -> Answer {
             )),
     ),
 )]
-pub async fn compare(service: Service, (mut fields, permit): Form) -> Answer {
-    let picture = fields.required("file")?;
+pub async fn compare(service: Service, (mut fields, permit): Form) -> HttpResult {
+    let image = fields.required("file")?;
     let cover = fields.file("cover")?;
-    let (changes, memory) = service.compare(cover, picture, permit).await?;
+    let (changes, memory) = service.compare(cover, image, permit).await?;
     let Some(changes) = changes else {
-        let cause = "the picture and the cover differ in size or channels";
+        let cause = "the image and the cover differ in size or channels";
         return Err(HttpError::BadRequest(cause.into()));
     };
-    let map = reply::held(changes.map, &Arc::new(memory));
+    let map = reply::with_guard(changes.map, &Arc::new(memory));
     let mut response = reply::bytes(StatusCode::OK, "image/png", map);
     reply::header(&mut response, "x-changed-samples", changes.samples);
     if let Some(psnr_db) = changes.psnr_db {
@@ -419,26 +418,25 @@ pub async fn compare(service: Service, (mut fields, permit): Form) -> Answer {
         (status = 409),
     ),
 )]
-pub async fn commit(service: Service, options: WriteOptions) -> Answer {
-    let WriteOptions { id, min_durability: least, by } = options;
-    let Submitted { mut record, replayed, durability } = service.commit(id, least, by).await?;
-    // Show the current durability. The record may still say `local` although a quorum already
-    // stores it.
+pub async fn commit(service: Service, options: WriteOptions) -> HttpResult {
+    let WriteOptions { id, min_durability, by } = options;
+    let Receipt { mut record, replayed, durability } =
+        service.commit(id, min_durability, by).await?;
+    // Report the current durability: a record from solo mode stays `local` after it is replicated.
     record.durability = durability;
     Ok(reply::ok(&CommitResponse { record: record.into(), replayed }))
 }
 
-/// Returns the node's own cover, which it uses for requests without a cover.
+/// Returns the default cover, which is used for requests without a cover.
 #[utoipa::path(
     get, path = "/api/cover", tag = "Images",
     responses((status = 200, description = "The file, unchanged.", content((Binary = "image/*")))),
 )]
-pub async fn cover(service: Service) -> Answer {
-    let cover = service.parts().default_cover.clone();
+pub async fn cover(service: Service) -> HttpResult {
+    let cover = service.deps().default_cover.clone();
     let media_type = sniff_mime(&cover);
     let mut response = reply::bytes(StatusCode::OK, media_type, cover);
-    // The cover is an arbitrary file from the operator. `sandbox` keeps browsers from running it as
-    // one of our pages.
+    // The cover is an arbitrary file. `sandbox` stops browsers from running it under our origin.
     reply::header(&mut response, "content-security-policy", "sandbox");
     Ok(response)
 }
@@ -448,7 +446,7 @@ pub async fn cover(service: Service) -> Answer {
     get, path = "/api/dataset/{index}", tag = "Images", params(("index" = u8, Path, maximum = 49)),
     responses((status = 200, description = "The image.", content((Binary = "image/png")))),
 )]
-pub async fn dataset(index: String, service: Service) -> Answer {
+pub async fn dataset(index: String, service: Service) -> HttpResult {
     let png = service.dataset(&index).await?;
     Ok(reply::bytes(StatusCode::OK, "image/png", png))
 }

@@ -11,51 +11,58 @@ use tokio::time::Instant;
 
 use super::body::{Upload, UploadError};
 use super::error::HttpError;
-use crate::limits::{BODY_BYTES_MAX, BODY_READ_MAX, FIELD_BYTES_MAX, PART_HEAD_BYTES_MAX};
+use crate::limits::{BODY_BYTES_MAX, BODY_READ_TIMEOUT, FIELD_BYTES_MAX, PART_HEAD_BYTES_MAX};
 use crate::service::{Permit, ServiceError};
 
 /// Memory to reserve at first for a body without a declared length, in bytes.
 pub const UNDECLARED_BYTES: u64 = 64 * 1024;
-/// How long a body may reserve memory for its whole declared length. After that it only holds
-/// memory for the data that have arrived, so that slow senders cannot block memory.
-const QUICK_MAX: Duration = Duration::from_millis(250);
+/// How long a body may reserve its full declared length. The reservation then shrinks to the bytes
+/// received, so that slow senders cannot tie up memory.
+const RESERVATION_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Reads a body, and reserves memory for it while it arrives.
-struct Intake<'a> {
+struct MeteredReader<'a> {
     upload: &'a Upload,
     permit: &'a mut Permit,
     /// Until this time, memory for the whole declared length is reserved.
-    quick_until: Option<Instant>,
+    reserved_until: Option<Instant>,
     read_bytes: u64,
 }
 
-impl<'a> Intake<'a> {
+impl<'a> MeteredReader<'a> {
     fn new(upload: &'a Upload, permit: &'a mut Permit) -> Self {
-        Self { upload, permit, quick_until: Some(Instant::now() + QUICK_MAX), read_bytes: 0 }
+        Self {
+            upload,
+            permit,
+            reserved_until: Some(Instant::now() + RESERVATION_TIMEOUT),
+            read_bytes: 0,
+        }
     }
 
-    /// Waits for the next piece of the body.
-    async fn next<F: Future>(&mut self, piece: F) -> F::Output {
-        let mut piece = std::pin::pin!(piece);
-        if let Some(until) = self.quick_until {
-            if let Ok(piece) = tokio::time::timeout_at(until, piece.as_mut()).await {
-                return piece;
+    /// Waits for the next chunk, and shrinks the reservation if it expires meanwhile.
+    async fn next<F: Future>(&mut self, chunk: F) -> F::Output {
+        let mut chunk = std::pin::pin!(chunk);
+        if let Some(until) = self.reserved_until {
+            if let Ok(chunk) = tokio::time::timeout_at(until, chunk.as_mut()).await {
+                return chunk;
             }
-            self.quick_until = None;
+            self.reserved_until = None;
             self.permit.shrink(self.read_bytes + UNDECLARED_BYTES);
         }
-        piece.await
+        chunk.await
     }
 
-    /// Waits until there is memory for `bytes` more, which have already arrived.
-    async fn take(&mut self, bytes: u64) -> Result<(), HttpError> {
+    /// Counts `bytes` as received, and waits until the permit covers them.
+    async fn reserve(&mut self, bytes: u64) -> Result<(), HttpError> {
         self.read_bytes += bytes;
         if self.read_bytes > self.permit.bytes() {
-            // Reserve half as much again, because growing buffers need it.
-            match self.permit.hold(self.read_bytes + self.read_bytes / 2).await {
-                // No body may have that much.
-                Err(ServiceError::TooCostly { .. }) => self.permit.hold(self.read_bytes).await?,
-                held => held?,
+            // Reserve 50 % extra for buffer growth.
+            match self.permit.grow_to(self.read_bytes + self.read_bytes / 2).await {
+                // The extra exceeds the limit, so reserve the exact size.
+                Err(ServiceError::MemoryLimit { .. }) => {
+                    self.permit.grow_to(self.read_bytes).await?
+                }
+                result => result?,
             }
         }
         Ok(())
@@ -63,7 +70,7 @@ impl<'a> Intake<'a> {
 }
 
 /// Fields that hold a file. All others are short texts.
-const FILES: [&str; 2] = ["file", "cover"];
+const FILE_FIELDS: [&str; 2] = ["file", "cover"];
 
 struct Field {
     bytes: Bytes,
@@ -71,7 +78,7 @@ struct Field {
     file_name: Option<String>,
 }
 
-/// The fields of a form. There is no `Debug`, which would show secrets.
+/// The fields of a form. Does not implement `Debug`, which would leak secrets.
 #[derive(Default)]
 pub struct Fields {
     fields: BTreeMap<String, Field>,
@@ -90,9 +97,11 @@ impl Fields {
         permit: &mut Permit,
         known: &[&str],
     ) -> Result<Self, HttpError> {
-        let form = Multipart::new(upload.pieces(), boundary);
-        let reading =
-            tokio::time::timeout(BODY_READ_MAX, Intake::new(upload, permit).form(form, known));
+        let form = Multipart::new(upload.chunks(), boundary);
+        let reading = tokio::time::timeout(
+            BODY_READ_TIMEOUT,
+            MeteredReader::new(upload, permit).form(form, known),
+        );
         reading.await.map_err(|_| HttpError::BodyTooSlow)?
     }
 
@@ -105,7 +114,7 @@ impl Fields {
     /// Returns the content of an optional file.
     ///
     /// # Errors
-    /// The file has a name but no content, so the client meant to send one.
+    /// The file has a name but is empty.
     pub fn file(&mut self, name: &str) -> Result<Option<Bytes>, HttpError> {
         let Some(field) = self.fields.remove(name) else { return Ok(None) };
         if field.bytes.is_empty() && field.file_name.is_some_and(|name| !name.is_empty()) {
@@ -114,6 +123,8 @@ impl Fields {
         Ok(Some(field.bytes).filter(|bytes| !bytes.is_empty()))
     }
 
+    /// Takes a required field.
+    ///
     /// # Errors
     /// The field is missing.
     pub fn required(&mut self, name: &str) -> Result<Bytes, HttpError> {
@@ -121,13 +132,15 @@ impl Fields {
         bytes.ok_or_else(|| HttpError::BadRequest(format!("the field `{name}` is missing")))
     }
 
+    /// Takes an optional text field.
+    ///
     /// # Errors
     /// The field is not valid UTF-8.
     pub fn text(&mut self, name: &str) -> Result<Option<String>, HttpError> {
         let Some(Field { bytes, .. }) = self.fields.remove(name) else { return Ok(None) };
         String::from_utf8(bytes.into())
             .map(Some)
-            .map_err(|_| HttpError::BadRequest(format!("the field `{name}` is no UTF-8 text")))
+            .map_err(|_| HttpError::BadRequest(format!("the field `{name}` is not valid UTF-8")))
     }
 
     /// Returns a field, parsed as `T`. An empty field counts as missing.
@@ -145,13 +158,13 @@ impl Fields {
     }
 }
 
-impl Intake<'_> {
+impl MeteredReader<'_> {
     async fn form(mut self, mut form: Multipart<'_>, known: &[&str]) -> Result<Fields, HttpError> {
         let mut fields = Fields::default();
         loop {
-            self.upload.is_in_head(true);
+            self.upload.set_in_header(true);
             let part = self.next(form.next_field()).await.map_err(malformed)?;
-            self.upload.is_in_head(false);
+            self.upload.set_in_header(false);
             let Some(part) = part else { return Ok(fields) };
             let given = part.name().unwrap_or_default();
             let Some(name) = known.iter().find(|name| **name == given) else {
@@ -170,18 +183,17 @@ impl Intake<'_> {
     }
 
     async fn part(&mut self, mut part: multer::Field<'_>, name: &str) -> Result<Bytes, HttpError> {
-        let is_file = FILES.contains(&name);
+        let is_file = FILE_FIELDS.contains(&name);
         let mut value = if is_file {
             // The file cannot be longer than the rest of the body. Reserving too much is harmless,
             // because unused pages take no memory.
-            BytesMut::with_capacity(self.to_come()?)
+            BytesMut::with_capacity(self.remaining_bytes()?)
         } else {
-            // Allocate the full size at once: a growing buffer would leave copies of a passphrase
-            // in memory that nobody wipes.
+            // Preallocate: reallocation would leave unzeroed copies of a passphrase in memory.
             BytesMut::with_capacity(FIELD_BYTES_MAX)
         };
-        while let Some(piece) = self.next(part.chunk()).await.map_err(malformed)? {
-            let length = piece.len();
+        while let Some(chunk) = self.next(part.chunk()).await.map_err(malformed)? {
+            let length = chunk.len();
             if self.read_bytes + length as u64 > BODY_BYTES_MAX {
                 return Err(HttpError::BodyTooLarge);
             }
@@ -190,13 +202,13 @@ impl Intake<'_> {
                     "the field `{name}` is longer than {FIELD_BYTES_MAX} bytes"
                 )));
             }
-            self.take(length as u64).await?;
-            value.extend_from_slice(&piece);
+            self.reserve(length as u64).await?;
+            value.extend_from_slice(&chunk);
         }
         Ok(value.freeze())
     }
 
-    fn to_come(&self) -> Result<usize, HttpError> {
+    fn remaining_bytes(&self) -> Result<usize, HttpError> {
         let declared = self.upload.declared_bytes()?.unwrap_or_default();
         Ok(usize::try_from(declared.saturating_sub(self.read_bytes)).unwrap_or_default())
     }
@@ -205,50 +217,50 @@ impl Intake<'_> {
 /// Reads a body that is not a form, up to `bytes_max`. `permit` reserves the memory.
 ///
 /// # Errors
-/// The body is too large, too slow or cut short, or there is not enough memory for it.
-pub async fn whole(
+/// The body is too large, too slow or truncated, or there is not enough memory for it.
+pub async fn read_body(
     upload: &Upload,
     permit: Option<&mut Permit>,
     bytes_max: u64,
 ) -> Result<Bytes, HttpError> {
-    let mut intake = permit.map(|permit| Intake::new(upload, permit));
+    let mut reader = permit.map(|permit| MeteredReader::new(upload, permit));
     let declared = upload.declared_bytes()?.unwrap_or_default();
     if declared > bytes_max {
         return Err(HttpError::BodyTooLarge);
     }
     let reading = async {
-        let mut body = upload.pieces();
+        let mut body = upload.chunks();
         let mut bytes = BytesMut::with_capacity(usize::try_from(declared).unwrap_or_default());
         loop {
             let next = body.try_next();
-            let next = match &mut intake {
-                Some(intake) => intake.next(next).await,
+            let next = match &mut reader {
+                Some(reader) => reader.next(next).await,
                 None => next.await,
             };
-            let Some(piece) = next? else { return Ok(bytes.freeze()) };
-            let length = piece.len();
+            let Some(chunk) = next? else { return Ok(bytes.freeze()) };
+            let length = chunk.len();
             let read_bytes = (bytes.len() + length) as u64;
             if read_bytes > bytes_max {
                 return Err(HttpError::BodyTooLarge);
             }
-            if let Some(intake) = &mut intake {
-                intake.take(length as u64).await?;
+            if let Some(reader) = &mut reader {
+                reader.reserve(length as u64).await?;
             }
-            bytes.extend_from_slice(&piece);
+            bytes.extend_from_slice(&chunk);
         }
     };
-    tokio::time::timeout(BODY_READ_MAX, reading).await.map_err(|_| HttpError::BodyTooSlow)?
+    tokio::time::timeout(BODY_READ_TIMEOUT, reading).await.map_err(|_| HttpError::BodyTooSlow)?
 }
 
-/// Explains why a form could not be read: the body failed, or the form is not valid.
+/// Converts a multipart error, preserving the status of an exceeded limit.
 fn malformed(error: multer::Error) -> HttpError {
     if let multer::Error::StreamReadFailed(cause) = &error
         && let Some(cause) = cause.downcast_ref::<UploadError>()
-        && *cause != UploadError::Broken
+        && *cause != UploadError::Truncated
     {
         return (*cause).into();
     }
-    HttpError::BadRequest(format!("the form is malformed or was cut short: {error}"))
+    HttpError::BadRequest(format!("the form is malformed or truncated: {error}"))
 }
 
 impl From<UploadError> for HttpError {
@@ -256,10 +268,10 @@ impl From<UploadError> for HttpError {
         match error {
             UploadError::TooLarge => Self::BodyTooLarge,
             UploadError::TooSlow => Self::BodyTooSlow,
-            UploadError::HeadTooLong => Self::BadRequest(format!(
+            UploadError::HeaderTooLong => Self::BadRequest(format!(
                 "the header of a form's part may have at most {PART_HEAD_BYTES_MAX} bytes"
             )),
-            UploadError::Broken => Self::BadRequest("the body was cut short".into()),
+            UploadError::Truncated => Self::BadRequest("the body was truncated".into()),
         }
     }
 }
@@ -274,7 +286,7 @@ mod tests {
     use hyper::body::Frame;
 
     use super::*;
-    use crate::service::testing::Bench;
+    use crate::service::testing::TestService;
 
     impl std::fmt::Debug for Fields {
         fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -292,12 +304,12 @@ mod tests {
     async fn read_stream(
         chunks: impl Stream<Item = Bytes> + Send + Sync + 'static,
     ) -> Result<Fields, HttpError> {
-        let bench = Bench::new();
-        let kind = crate::service::Kind::Other;
-        let mut permit = bench.service.admit(kind, UNDECLARED_BYTES).await.unwrap();
+        let fixture = TestService::new();
+        let kind = crate::service::WorkKind::Other;
+        let mut permit = fixture.service.admit(kind, UNDECLARED_BYTES).await.unwrap();
         let frames = chunks.map(|chunk| Ok::<_, Infallible>(Frame::data(chunk)));
         let body = StreamBody::new(Box::pin(frames));
-        let upload = Upload::new(&HeaderMap::new(), body, super::super::body_bounds());
+        let upload = Upload::new(&HeaderMap::new(), body, super::super::body_limits());
         Fields::read(&upload, "B".into(), &mut permit, KNOWN).await
     }
 
@@ -312,15 +324,15 @@ mod tests {
     }
 
     /// Returns the message of a 400 error.
-    fn refusal<T: std::fmt::Debug>(outcome: Result<T, HttpError>) -> String {
+    fn rejection<T: std::fmt::Debug>(outcome: Result<T, HttpError>) -> String {
         match outcome {
-            Err(HttpError::BadRequest(sentence)) => sentence,
-            other => panic!("not refused: {other:?}"),
+            Err(HttpError::BadRequest(message)) => message,
+            other => panic!("not rejected: {other:?}"),
         }
     }
 
     #[tokio::test]
-    async fn fields_are_read_in_any_order_and_in_their_types() {
+    async fn fields_are_parsed_in_any_order() {
         let mut fields = read_parts(&[("bits", "2"), ("file", "abc")]).await.unwrap();
         assert_eq!(fields.required("file").unwrap(), "abc");
         assert_eq!(fields.parsed::<u8>("bits").unwrap(), Some(2));
@@ -328,21 +340,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_unknown_field_is_refused_by_name() {
-        let sentence = refusal(read_parts(&[("file", "abc"), ("pasphrase", "x")]).await);
-        assert!(sentence.contains("pasphrase") && sentence.contains("passphrase, bits"));
+    async fn unknown_field_is_rejected_by_name() {
+        let message = rejection(read_parts(&[("file", "abc"), ("pasphrase", "x")]).await);
+        assert!(message.contains("pasphrase") && message.contains("passphrase, bits"));
     }
 
     #[tokio::test]
     async fn a_missing_field_is_named() {
         let mut fields = read_parts(&[("bits", "2")]).await.unwrap();
-        assert!(refusal(fields.required("file")).contains("`file` is missing"));
+        assert!(rejection(fields.required("file")).contains("`file` is missing"));
     }
 
     #[tokio::test]
-    async fn a_field_given_twice_is_refused() {
-        let sentence = refusal(read_parts(&[("file", "abc"), ("file", "abc")]).await);
-        assert!(sentence.contains("`file` was given twice"), "{sentence}");
+    async fn duplicate_field_is_rejected() {
+        let message = rejection(read_parts(&[("file", "abc"), ("file", "abc")]).await);
+        assert!(message.contains("`file` was given twice"), "{message}");
     }
 
     #[tokio::test]
@@ -350,7 +362,7 @@ mod tests {
         let longest = "x".repeat(FIELD_BYTES_MAX);
         let longer = "x".repeat(FIELD_BYTES_MAX + 1);
         assert!(read_parts(&[("passphrase", &longest), ("file", &longer)]).await.is_ok());
-        assert!(refusal(read_parts(&[("passphrase", &longer)]).await).contains("longer than"));
+        assert!(rejection(read_parts(&[("passphrase", &longer)]).await).contains("longer than"));
     }
 
     #[tokio::test]
@@ -362,25 +374,25 @@ mod tests {
     #[tokio::test]
     async fn a_text_must_be_utf8_and_parse() {
         let mut fields = read_parts(&[("bits", "many")]).await.unwrap();
-        assert!(refusal(fields.parsed::<u8>("bits")).contains("`bits`"));
+        assert!(rejection(fields.parsed::<u8>("bits")).contains("`bits`"));
         let mut body = BytesMut::from(part("passphrase", "").trim_end_matches("\r\n").as_bytes());
         body.extend_from_slice(b"\r\n\r\n\xff\xfe\r\n--B--\r\n");
         let mut fields = read(vec![body.freeze()]).await.unwrap();
-        assert!(refusal(fields.text("passphrase")).contains("UTF-8"));
+        assert!(rejection(fields.text("passphrase")).contains("UTF-8"));
         let mut fields = read_parts(&[("bits", "")]).await.unwrap();
         assert_eq!(fields.parsed::<u8>("bits").unwrap(), None);
     }
 
     #[tokio::test]
-    async fn a_form_cut_short_is_refused() {
-        assert!(refusal(read(vec![part("file", "abc").into()]).await).contains("cut short"));
+    async fn truncated_form_is_rejected() {
+        assert!(rejection(read(vec![part("file", "abc").into()]).await).contains("truncated"));
     }
 
     #[tokio::test]
-    async fn a_body_over_the_limit_is_refused_before_it_is_whole() {
+    async fn oversized_body_is_rejected_early() {
         let chunk = Bytes::from(vec![b'x'; 1024 * 1024]);
         let chunks = usize::try_from(BODY_BYTES_MAX).unwrap() / chunk.len() + 1;
-        // This form never ends, so the error must come before its end.
+        // The stream never ends, so the limit must be enforced while reading.
         let mut body = vec![Bytes::from(part("file", ""))];
         body.extend(std::iter::repeat_n(chunk, chunks));
         let endless = stream::iter(body).chain(stream::pending());
@@ -388,26 +400,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn endless_part_header_is_refused_early() {
+    async fn endless_part_header_is_rejected_early() {
         let head = Bytes::from_static(b"--B\r\nContent-Disposition: form-data; x=\"");
         let filler = Bytes::from(vec![b'x'; 4096]);
-        for begin in [head, Bytes::from_static(b"a preamble ")] {
+        for prefix in [head, Bytes::from_static(b"a preamble ")] {
             let endless =
-                stream::iter([begin]).chain(stream::iter(std::iter::repeat_n(filler.clone(), 20)));
-            let sentence = refusal(read_stream(endless.chain(stream::pending())).await);
-            assert!(sentence.contains("header of a form's part"), "{sentence}");
+                stream::iter([prefix]).chain(stream::iter(std::iter::repeat_n(filler.clone(), 20)));
+            let message = rejection(read_stream(endless.chain(stream::pending())).await);
+            assert!(message.contains("header of a form's part"), "{message}");
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_that_trickles_is_refused() {
-        let drops = stream::unfold((), |()| async {
+    async fn slow_body_is_rejected() {
+        let bytes = stream::unfold((), |()| async {
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;
             Some((Bytes::from_static(b"x"), ()))
         });
-        let trickle = stream::iter([Bytes::from(part("file", ""))]).chain(drops);
+        let trickle = stream::iter([Bytes::from(part("file", ""))]).chain(bytes);
         let started = tokio::time::Instant::now();
         assert!(matches!(read_stream(Box::pin(trickle)).await, Err(HttpError::BodyTooSlow)));
-        assert!(started.elapsed() < BODY_READ_MAX / 4, "{:?}", started.elapsed());
+        assert!(started.elapsed() < BODY_READ_TIMEOUT / 4, "{:?}", started.elapsed());
     }
 }

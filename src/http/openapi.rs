@@ -1,5 +1,5 @@
 //! Generates the OpenAPI description from the handlers' annotations and the types in `api`.
-//! [`description`] adds what follows from rules: security, and the errors that routes share.
+//! [`description`] then adds the security requirements and the common error responses.
 
 use std::io::Read;
 use std::sync::LazyLock;
@@ -8,9 +8,9 @@ use http::{HeaderMap, Method};
 use serde_json::{Value, json};
 use utoipa::{OpenApi, ToSchema};
 
-use super::dashboard::{self, File};
+use super::dashboard::{self, Asset};
 use super::error::{CHALLENGE, HttpError};
-use super::{Answer, CODEC_ROUTES, admin, auth, cluster, events, images, origin, records};
+use super::{CODEC_ROUTES, HttpResult, admin, auth, cluster, events, images, origin, records};
 use crate::api::cluster::TrafficReport;
 use crate::api::codec::BUSY_MS;
 use crate::api::problem::{Code, Problem};
@@ -20,7 +20,7 @@ use crate::service::Service;
 
 #[derive(OpenApi)]
 #[openapi(
-    info(description = "Watermarks images, hides files in images, and keeps a replicated ledger of \
+    info(description = "Watermarks images, embeds files in images, and keeps a replicated ledger of \
         the results. The body of an error is a `Problem`. An unknown path gets 404. An unsupported \
         method gets 405, and `Allow` lists the supported ones. A node that was paused on purpose \
         responds with 503, except on `/admin`, `/healthz`, `/metrics`, `/cluster/node` and \
@@ -33,21 +33,21 @@ use crate::service::Service;
         (name = "Ledger", description = "The ledger's records."),
         (name = "Cluster", description = "The state of the cluster and its nodes."),
         (name = "Health", description = "For load balancers and monitoring."),
-        (name = "Admin", description = "Needs a token, except for programs on the node's machine."),
+        (name = "Admin", description = "Needs a token, except for local non-browser clients."),
         (name = "Dashboard", description = "The dashboard and this description."),
     ),
     paths(
-        images::embed, images::extract, images::mark, images::trace, images::own_capacity,
+        images::embed, images::extract, images::mark, images::trace, images::default_capacity,
         images::capacity, images::compare, images::commit, images::cover, images::dataset,
         records::page, records::record, records::export, events::events,
         cluster::status, cluster::node, cluster::healthz, cluster::readyz, cluster::leaderz,
         cluster::metrics, admin::fail, admin::restore, admin::form, admin::members,
-        admin::transfer_leader, admin::records, admin::mark_keys,
+        admin::transfer_leader, admin::records, admin::watermark_keys,
         dashboard::index, dashboard::file, openapi,
     ),
     components(schemas(Problem, Event, TrafficReport)),
 )]
-struct Annotations;
+struct ApiDoc;
 
 const TOKEN: &str = "A token from the file given with `--tokens`. Without such a file, `/admin` \
     takes the token in `admin.token` in the node's data directory. `x-role` is the role that a \
@@ -60,21 +60,21 @@ const BUSY: &str = "How many milliseconds a large job would now wait for a codec
     method(get, head), path = "/openapi.json", tag = "Dashboard",
     responses((status = 200, description = "OpenAPI 3.1.", body = Object), (status = 304)),
 )]
-pub async fn openapi(service: Service, headers: HeaderMap) -> Answer {
+pub async fn openapi(service: Service, headers: HeaderMap) -> HttpResult {
     static GZIP: LazyLock<Vec<u8>> = LazyLock::new(|| {
         let (text, mut gzip) = (format!("{:#}", description()), Vec::new());
         let mut encoder = flate2::read::GzEncoder::new(text.as_bytes(), Default::default());
         encoder.read_to_end(&mut gzip).expect("reading from memory cannot fail");
         gzip
     });
-    let file = File { name: "openapi.json", packed: &GZIP };
+    let file = Asset { name: "openapi.json", gzip: &GZIP };
     let policy = origin::content_security_policy(&service.status(), service.scheme());
-    dashboard::answer(&file, &dashboard::etag(std::slice::from_ref(&file)), &headers, policy)
+    dashboard::serve(&file, &dashboard::etag(std::slice::from_ref(&file)), &headers, policy)
 }
 
 /// Returns the whole description as JSON.
 pub fn description() -> Value {
-    let mut api = json!(Annotations::openapi());
+    let mut api = json!(ApiDoc::openapi());
     for (path, operations) in entries(&mut api["paths"]) {
         for (method, operation) in entries(operations) {
             let method = method.to_uppercase().parse().expect("paths contain only methods");
@@ -92,10 +92,10 @@ fn entries(object: &mut Value) -> impl Iterator<Item = (&String, &mut Value)> {
     object.as_object_mut().into_iter().flatten()
 }
 
-/// Adds the security and the errors that follow from an operation's path and inputs. Every status
-/// but 200 refers to [`shared_responses`], so annotations only name it.
+/// Adds the security requirement and error responses that an operation's path and inputs imply.
+/// Every response other than 200 becomes a reference to [`shared_responses`].
 fn complete(operation: &mut Value, method: &Method, path: &str) {
-    let role = auth::role_for(method, path);
+    let role = auth::required_role(method, path);
     if let Some(role) = role {
         operation["security"] = json!([{}, { "token": [] }]);
         operation["x-role"] = json!(role);
@@ -152,8 +152,8 @@ fn shared_responses() -> Value {
         (409, &[IdempotencyConflict], "the id belongs to another record"),
         (413, &[TooLarge, CoverTooSmall], "an input exceeds a limit, the memory or the capacity"),
         (414, &[TooLarge], &long),
-        (415, &[NotAPicture], "the file is not a readable image"),
-        (422, &[NoPayload, PictureTooSmall], "no readable payload, or too small for a watermark"),
+        (415, &[NotAnImage], "the file is not a readable image"),
+        (422, &[NoPayload, ImageTooSmall], "no readable payload, or too small for a watermark"),
         (429, &[Busy], "too many streams, connections or wrong tokens came from this client"),
         (500, &[Internal], "a bug, or a disk that cannot be read"),
         (503, &[Busy, NotReady, NoQuorum, JournalFull, NotLeader, Faulted], "retry later"),
@@ -178,8 +178,8 @@ fn shared_responses() -> Value {
     responses
 }
 
-/// utoipa allows an `Option` to be both absent and null. Ours are absent, unless the field has
-/// `#[schema(required)]`.
+/// Removes `null` from the types of optional properties. utoipa makes every `Option` nullable, but
+/// we omit `None` unless the field has `#[schema(required)]`.
 fn forbid_optional_nulls(value: &mut Value) {
     let required = value["required"].as_array().cloned().unwrap_or_default();
     let properties = value.get_mut("properties").into_iter().flat_map(entries);

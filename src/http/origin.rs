@@ -1,8 +1,7 @@
-//! Decides which web pages may call this node (CORS, WHATWG Fetch), and which nodes the dashboard
-//! may call (Content Security Policy).
+//! CORS (WHATWG Fetch) and the dashboard's Content Security Policy.
 //!
-//! The dashboard of one node also calls the other nodes, so that it keeps working when its own node
-//! fails. So pages from all members are allowed, and no others.
+//! The dashboard connects to all nodes, so that it survives the failure of the node that served it.
+//! The allowed origins are therefore those of the cluster's members.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -17,9 +16,9 @@ use crate::api::cluster::{ClusterStatus, NodeStatus};
 const ALLOWED_HEADERS: &str = "accept, authorization, content-type, idempotency-key, last-event-id, x-durability, \
      x-requested-with";
 const ALLOWED_METHODS: &str = "GET, HEAD, POST";
-/// How long a browser may cache both lists, in seconds.
-const REMEMBERED_S: &str = "600";
-/// Response headers that a page may read, besides the ones that are always readable.
+/// How long a browser may cache a preflight response, in seconds.
+const MAX_AGE_S: &str = "600";
+/// Response headers that a page may read, besides the CORS-safelisted ones.
 const EXPOSED_HEADERS: &str = "content-disposition, location, retry-after, www-authenticate, \
      x-busy-ms, x-capacity-bytes, x-changed-samples, x-cover-channels, x-cover-height, x-cover-width, \
      x-durability, x-lsb-per-channel, x-method, x-node, x-note, x-psnr-db, x-recovered-mime, \
@@ -28,51 +27,54 @@ const EXPOSED_HEADERS: &str = "content-disposition, location, retry-after, www-a
 /// Where a request comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
-    /// A program, not a web page.
-    Program,
+    /// The request has no `Origin` header.
+    NonBrowser,
     /// A page from a node of this cluster, with the value of its `Origin` header.
     Page(HeaderValue),
     Foreign,
 }
 
-/// Returns where a request comes from. `status` lists the known nodes, and `members` is the URL
+/// Returns where a request comes from. `status` lists the known nodes, and `node_scheme` is the URL
 /// scheme under which browsers reach them: `http` or `https`.
-pub fn of(headers: &HeaderMap, status: &ClusterStatus, members: &str) -> Origin {
-    let Some(origin) = headers.get(ORIGIN) else { return Origin::Program };
-    let Some((scheme, place)) = origin.to_str().ok().and_then(Place::of_origin) else {
+pub fn classify(headers: &HeaderMap, status: &ClusterStatus, node_scheme: &str) -> Origin {
+    let Some(origin) = headers.get(ORIGIN) else { return Origin::NonBrowser };
+    let Some((scheme, addr)) = origin.to_str().ok().and_then(HostPort::parse_origin) else {
         return Origin::Foreign;
     };
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-    let own = host.and_then(|host| Place::parse(host, port_of(scheme))) == Some(place.clone());
-    let member = || scheme == members && status.nodes.iter().any(|node| Place::of(node) == place);
-    // A proxy may have replaced `Host`. A browser sends this header to another origin only after a
-    // preflight request, which never has the header and so fails for a foreign page.
+    let own =
+        host.and_then(|host| HostPort::parse(host, default_port(scheme))) == Some(addr.clone());
+    let member = || {
+        scheme == node_scheme && status.nodes.iter().any(|node| HostPort::from_node(node) == addr)
+    };
+    // A proxy may rewrite `Host`, so the dashboard also sends a custom header. A foreign page
+    // cannot forge it, because its preflight request would fail.
     let dashboard = headers.get("x-requested-with").is_some_and(|value| value == "stegcluster");
     if own || dashboard || member() { Origin::Page(origin.clone()) } else { Origin::Foreign }
 }
 
-/// Returns the header `Origin` if the request comes from a page at `public_url`.
-pub fn of_public_page(headers: &HeaderMap, public_url: &Uri) -> Option<Origin> {
+/// Returns the `Origin` header if the request comes from a page at `public_url`.
+pub fn match_public_url(headers: &HeaderMap, public_url: &Uri) -> Option<Origin> {
     let origin = headers.get(ORIGIN)?;
-    let (scheme, place) = Place::of_origin(origin.to_str().ok()?)?;
-    let public = Place::parse(public_url.authority()?.as_str(), port_of(scheme))?;
-    (public_url.scheme_str() == Some(scheme) && place == public)
+    let (scheme, addr) = HostPort::parse_origin(origin.to_str().ok()?)?;
+    let public = HostPort::parse(public_url.authority()?.as_str(), default_port(scheme))?;
+    (public_url.scheme_str() == Some(scheme) && addr == public)
         .then(|| Origin::Page(origin.clone()))
 }
 
 /// A host and port in normalised form.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Place {
+struct HostPort {
     host: String,
     port: u16,
 }
 
 /// Returns the default port of a scheme, which browsers leave out.
-fn port_of(scheme: &str) -> u16 {
+fn default_port(scheme: &str) -> u16 {
     if scheme == "https" { 443 } else { 80 }
 }
 
-impl Place {
+impl HostPort {
     fn new(host: &str, port: u16) -> Self {
         let host = host.trim_start_matches('[').trim_end_matches(']').to_ascii_lowercase();
         // Treat `localhost` like `127.0.0.1`: people type the name, while the configuration has the
@@ -84,32 +86,32 @@ impl Place {
         Self { host, port }
     }
 
-    fn of(node: &NodeStatus) -> Self {
+    fn from_node(node: &NodeStatus) -> Self {
         Self::new(&node.ip, node.http_port)
     }
 
-    /// Parses `HOST` or `HOST:PORT`, as in the header `Host`.
-    fn parse(text: &str, usual: u16) -> Option<Self> {
+    /// Parses `HOST` or `HOST:PORT`, as in the `Host` header.
+    fn parse(text: &str, default_port: u16) -> Option<Self> {
         let authority: http::uri::Authority = text.parse().ok()?;
         if authority.as_str().contains('@') || authority.host().is_empty() {
             return None;
         }
-        Some(Self::new(authority.host(), authority.port_u16().unwrap_or(usual)))
+        Some(Self::new(authority.host(), authority.port_u16().unwrap_or(default_port)))
     }
 
     /// Parses `SCHEME://HOST[:PORT]`, as browsers write an origin (RFC 6454, section 6.1).
-    fn of_origin(text: &str) -> Option<(&'static str, Self)> {
+    fn parse_origin(text: &str) -> Option<(&'static str, Self)> {
         let (scheme, rest) = text.split_once("://")?;
         let scheme = ["http", "https"].into_iter().find(|known| *known == scheme)?;
-        Some((scheme, Self::parse(rest, port_of(scheme))?))
+        Some((scheme, Self::parse(rest, default_port(scheme))?))
     }
 }
 
-/// Returns the name in the header `Host`, or `None` if the name is harmless: an IP address, a local
-/// name, or the name of a node of this cluster.
-pub fn strange_host(headers: &HeaderMap, status: &ClusterStatus) -> Option<String> {
+/// Returns the `Host` name if it could be used for DNS rebinding. IP addresses, local names and the
+/// names of cluster members are safe.
+pub fn unknown_host(headers: &HeaderMap, status: &ClusterStatus) -> Option<String> {
     let host = headers.get(HOST)?.to_str().unwrap_or_default();
-    let name = Place::parse(host, 0).map_or_else(|| host.to_owned(), |place| place.host);
+    let name = HostPort::parse(host, 0).map_or_else(|| host.to_owned(), |addr| addr.host);
     // A name without a dot is safe, because nobody on the Internet can own it.
     let known = !name.contains('.')
         || name.parse::<IpAddr>().is_ok()
@@ -118,33 +120,32 @@ pub fn strange_host(headers: &HeaderMap, status: &ClusterStatus) -> Option<Strin
     (!known).then_some(name)
 }
 
-/// Answers a CORS preflight request, in which a browser asks whether a page may send its actual
-/// request. Returns `None` for other requests.
+/// Responds to a CORS preflight request. Returns `None` for other requests.
 pub fn preflight(head: &Parts) -> Option<Response> {
-    let asks = head.method == Method::OPTIONS
+    let is_preflight = head.method == Method::OPTIONS
         && head.headers.contains_key("access-control-request-method");
-    asks.then(|| {
+    is_preflight.then(|| {
         let mut response = Response::default();
         *response.status_mut() = StatusCode::NO_CONTENT;
         reply::header(&mut response, "access-control-allow-methods", ALLOWED_METHODS);
         reply::header(&mut response, "access-control-allow-headers", ALLOWED_HEADERS);
-        reply::header(&mut response, "access-control-max-age", REMEMBERED_S);
+        reply::header(&mut response, "access-control-max-age", MAX_AGE_S);
         response
     })
 }
 
 /// Adds headers that let the page read the response.
-pub fn expose(response: &mut Response, origin: &Origin) {
+pub fn add_cors_headers(response: &mut Response, origin: &Origin) {
     let headers = response.headers_mut();
-    // Always add this header, so that no cache gives the response to another page.
+    // Always set `Vary`, so that caches do not reuse the response for another origin.
     headers.append(VARY, HeaderValue::from_static("origin"));
     let Origin::Page(origin) = origin else { return };
     headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
     reply::header(response, "access-control-expose-headers", EXPOSED_HEADERS);
 }
 
-/// Returns the dashboard's Content Security Policy. The page may only load files from this server,
-/// may contain no inline scripts, and may only call this server and the known nodes, by `scheme`.
+/// Returns the dashboard's Content Security Policy: same-origin resources, no inline scripts, and
+/// connections only to this server and the known nodes.
 pub fn content_security_policy(status: &ClusterStatus, scheme: &str) -> String {
     let mut nodes = String::new();
     // Skip hosts with special characters, which could end the directive.
@@ -175,7 +176,7 @@ mod tests {
     #[test]
     fn pages_of_members_are_accepted_and_others_are_foreign() {
         let status = status(&["10.0.0.1:8081", "127.0.0.1:8082", "[fd00::1]:8083"]);
-        for (host, origin, welcome) in [
+        for (host, origin, is_allowed) in [
             // Pages of this node itself, under any name.
             ("n1.example:8081", "http://n1.example:8081", true),
             ("N1.example:8081", "http://n1.example:8081", true),
@@ -202,26 +203,26 @@ mod tests {
             let headers = [(HOST, host), (ORIGIN, origin)];
             let headers =
                 HeaderMap::from_iter(headers.map(|(name, value)| (name, value.parse().unwrap())));
-            let found = of(&headers, &status, "http");
-            let expected = if welcome {
+            let actual = classify(&headers, &status, "http");
+            let expected = if is_allowed {
                 Origin::Page(HeaderValue::from_str(origin).unwrap())
             } else {
                 Origin::Foreign
             };
-            assert_eq!(found, expected, "{origin} at {host}");
+            assert_eq!(actual, expected, "{origin} at {host}");
         }
-        assert_eq!(of(&HeaderMap::new(), &status, "http"), Origin::Program);
+        assert_eq!(classify(&HeaderMap::new(), &status, "http"), Origin::NonBrowser);
         // If the nodes use TLS, a page that was loaded without TLS is foreign.
         let at = |origin: &str| HeaderMap::from_iter([(ORIGIN, origin.parse().unwrap())]);
         let (safe, plain) = ("https://127.0.0.1:8082", "http://127.0.0.1:8082");
-        assert!(matches!(of(&at(safe), &status, "https"), Origin::Page(_)));
-        assert_eq!(of(&at(plain), &status, "https"), Origin::Foreign);
+        assert!(matches!(classify(&at(safe), &status, "https"), Origin::Page(_)));
+        assert_eq!(classify(&at(plain), &status, "https"), Origin::Foreign);
     }
 
     #[test]
     fn unknown_host_names_are_reported() {
         let status = status(&["stego1.example:8081"]);
-        for (host, strange) in [
+        for (host, is_unknown) in [
             ("127.0.0.1:8081", false),
             ("[::1]:8081", false),
             ("localhost", false),
@@ -231,15 +232,15 @@ mod tests {
             ("127.0.0.1.evil.example", true),
         ] {
             let headers = HeaderMap::from_iter([(HOST, host.parse().unwrap())]);
-            assert_eq!(strange_host(&headers, &status).is_some(), strange, "{host}");
+            assert_eq!(unknown_host(&headers, &status).is_some(), is_unknown, "{host}");
         }
     }
 
     #[test]
-    fn the_page_may_ask_the_nodes_that_are_known() {
+    fn policy_allows_connections_to_known_nodes() {
         let policy = content_security_policy(&status(&["10.0.0.1:8081", "[fd00::1]:8083"]), "http");
-        let asks = "connect-src 'self' http://10.0.0.1:8081 http://[fd00::1]:8083;";
-        assert!(policy.contains(asks), "{policy}");
+        let directive = "connect-src 'self' http://10.0.0.1:8081 http://[fd00::1]:8083;";
+        assert!(policy.contains(directive), "{policy}");
         assert!(!content_security_policy(&ClusterStatus::default(), "http").contains("http"));
     }
 }

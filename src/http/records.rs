@@ -8,9 +8,9 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::error::HttpError;
-use super::{Answer, reply};
+use super::{HttpResult, reply};
 use crate::api::codec::{Consistency, RecordView, RecordsResponse};
-use crate::host::net::conn_limit::Place;
+use crate::host::net::conn_limit::ConnPermit;
 use crate::ident::RecordId;
 use crate::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX, SEARCH_BYTES_MAX};
 use crate::service::Service;
@@ -27,15 +27,14 @@ pub struct PageQuery {
     #[serde(default)]
     #[param(default = Consistency::default)]
     consistency: Consistency,
-    /// Return only matching records. The text may be the beginning of the id, of the image's
-    /// digest, of the cover's digest or of the recipient's name, or the whole name of the node or
-    /// method. One request examines at most 20,000 records. `next` says where to continue, even if
-    /// nothing was found.
+    /// Filters by a prefix of the id, image digest, cover digest or recipient, or by the exact node
+    /// or method. One request scans at most 20,000 records, so follow `next` even if the page is
+    /// empty.
     #[param(max_length = 256)]
     q: Option<String>,
 }
 
-/// The query of calls with the single parameter `consistency`.
+/// The query of routes whose only parameter is `consistency`.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -50,7 +49,7 @@ pub struct ReadQuery {
     get, path = "/api/records", tag = "Ledger", params(PageQuery),
     responses((status = 200, description = "The page.", body = RecordsResponse)),
 )]
-pub async fn page(service: Service, query: PageQuery) -> Answer {
+pub async fn page(service: Service, query: PageQuery) -> HttpResult {
     let after = query.after.map(|after| after.parse()).transpose();
     let after = after.map_err(HttpError::invalid("after"))?;
     let limit = query.limit.unwrap_or(RECORDS_PAGE);
@@ -58,39 +57,38 @@ pub async fn page(service: Service, query: PageQuery) -> Answer {
         return Err(HttpError::BadRequest(format!("limit must be 1 to {RECORDS_PAGE_MAX}")));
     }
     let consistency = query.consistency;
-    let place = service.reading_place().await?;
-    let wanted = query.q.as_deref().map(str::trim).filter(|wanted| !wanted.is_empty());
-    let page = match wanted {
+    let permit = service.page_permit().await?;
+    let text = query.q.as_deref().map(str::trim).filter(|text| !text.is_empty());
+    let page = match text {
         None => service.records(after, limit, consistency).await?,
-        Some(wanted) if wanted.len() > SEARCH_BYTES_MAX => {
+        Some(text) if text.len() > SEARCH_BYTES_MAX => {
             return Err(HttpError::BadRequest(format!(
                 "q may have at most {SEARCH_BYTES_MAX} bytes"
             )));
         }
-        Some(wanted) => service.search(wanted.to_owned(), after, limit, consistency).await?,
+        Some(text) => service.search(text.to_owned(), after, limit, consistency).await?,
     };
-    let answer = reply::to_json(&RecordsResponse {
+    let body = reply::to_json(&RecordsResponse {
         records: page.records.into_iter().map(RecordView::from).collect(),
         next: page.next,
         total: page.total,
         consistency,
     });
-    Ok(reply::held_json(answer, &Arc::new(place)))
+    Ok(reply::json_with_guard(body, &Arc::new(permit)))
 }
 
 /// Exports a snapshot of the whole ledger.
 ///
 /// JSON lines: a header, one line per record in order of id, and a last line with the number of
-/// records and the CRC-32 of all previous lines. If the last line is missing, the body was cut
-/// short.
+/// records and the CRC-32 of all previous lines. A missing last line indicates truncation.
 #[utoipa::path(
     get, path = "/api/ledger", tag = "Ledger", params(ReadQuery),
     responses((status = 200, description = "The ledger.", content((String = "application/jsonl")))),
 )]
-pub async fn export(service: Service, query: ReadQuery, place: Place) -> Answer {
+pub async fn export(service: Service, query: ReadQuery, permit: ConnPermit) -> HttpResult {
     let mut chunks = service.export(query.consistency).await?;
     let chunks = stream::poll_fn(move |task| {
-        let _held = &place;
+        let _permit = &permit;
         chunks.poll_recv(task)
     });
     Ok(reply::stream("application/jsonl", chunks))
@@ -101,7 +99,7 @@ pub async fn export(service: Service, query: ReadQuery, place: Place) -> Answer 
     get, path = "/api/records/{id}", tag = "Ledger", params(("id" = RecordId, Path), ReadQuery),
     responses((status = 200, description = "The record.", body = RecordView)),
 )]
-pub async fn record(id: String, service: Service, query: ReadQuery) -> Answer {
+pub async fn record(id: String, service: Service, query: ReadQuery) -> HttpResult {
     let id = percent_decode_str(&id).decode_utf8_lossy().parse();
     let record = service.record(id.map_err(HttpError::invalid("id"))?, query.consistency).await?;
     Ok(reply::ok(&RecordView::from(record)))

@@ -13,11 +13,11 @@ use http::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use serde::Serialize;
 use warp::Reply;
 
-type Cause = Box<dyn Error + Send + Sync>;
+type BoxError = Box<dyn Error + Send + Sync>;
 pub type Response = warp::reply::Response;
 
-/// Returns true if the header `Accept` rates the media type `wanted` (such as `image/png`) at least
-/// as high as JSON (RFC 9110, section 12.5.1). `*/*` alone does not count.
+/// Returns true if `Accept` ranks the media type `wanted` at least as high as JSON (RFC 9110,
+/// section 12.5.1). Ignores `*/*`.
 pub fn prefers(headers: &HeaderMap, wanted: &str) -> bool {
     let (family, _) = wanted.split_once('/').unwrap_or((wanted, ""));
     let family = format!("{family}/*");
@@ -26,15 +26,15 @@ pub fn prefers(headers: &HeaderMap, wanted: &str) -> bool {
     raw > 0.0 && raw >= json
 }
 
-/// Returns true if the client prefers JSON to a picture. A client that accepts everything gets the
-/// picture.
-pub fn asks_for_json(headers: &HeaderMap) -> bool {
+/// Returns true if the client prefers JSON to an image. A client that accepts everything gets the
+/// image.
+pub fn prefers_json(headers: &HeaderMap) -> bool {
     let json = quality(headers, ACCEPT, |range| range == "application/json");
     json > quality(headers, ACCEPT, |range| range.starts_with("image/"))
 }
 
-/// Returns the highest `q` value of all matching entries of a header such as `Accept`, or 0 if none
-/// matches.
+/// Returns the highest `q` value among the matching entries of a header such as `Accept`, or 0 if
+/// none matches.
 pub fn quality(headers: &HeaderMap, name: HeaderName, matches: impl Fn(&str) -> bool) -> f32 {
     let ranges = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     let ranges = ranges.flat_map(|value| value.split(','));
@@ -47,12 +47,14 @@ pub fn quality(headers: &HeaderMap, name: HeaderName, matches: impl Fn(&str) -> 
     qualities.fold(0.0, f32::max)
 }
 
+/// Returns a JSON response.
 pub fn json<T: Serialize>(status: StatusCode, body: &T) -> Response {
     bytes(status, "application/json", to_json(body).into())
 }
 
+/// Serializes an API type as JSON.
 pub fn to_json<T: Serialize>(body: &T) -> Vec<u8> {
-    serde_json::to_vec(body).expect("answers are plain data, which always fit into JSON")
+    serde_json::to_vec(body).expect("API types serialize to JSON")
 }
 
 /// Returns `body` as JSON with one more field, which contains `data` in base64.
@@ -68,35 +70,37 @@ pub fn json_with_base64<T: Serialize>(body: &T, field: &str, data: &[u8]) -> Vec
     json.extend_from_slice(b"\":\"");
     let mut encoder = EncoderWriter::new(json, &BASE64_STANDARD);
     let written = encoder.write_all(data);
-    let mut json = written.and_then(|()| encoder.finish()).expect("memory takes every write");
+    let mut json = written.and_then(|()| encoder.finish()).expect("Vec writes succeed");
     json.extend_from_slice(b"\"}");
     json
 }
 
 /// Wraps `bytes` so that `memory` stays reserved until they are sent.
-pub fn held<T: Send + Sync + 'static>(bytes: Bytes, memory: &Arc<T>) -> Bytes {
-    struct Held<T> {
+pub fn with_guard<T: Send + Sync + 'static>(bytes: Bytes, memory: &Arc<T>) -> Bytes {
+    struct GuardedBytes<T> {
         bytes: Bytes,
         _memory: Arc<T>,
     }
-    impl<T> AsRef<[u8]> for Held<T> {
+    impl<T> AsRef<[u8]> for GuardedBytes<T> {
         fn as_ref(&self) -> &[u8] {
             &self.bytes
         }
     }
-    Bytes::from_owner(Held { bytes, _memory: Arc::clone(memory) })
+    Bytes::from_owner(GuardedBytes { bytes, _memory: Arc::clone(memory) })
 }
 
 /// Returns a response with a body that is already JSON. `memory` stays reserved until the body is
 /// sent.
-pub fn held_json<T: Send + Sync + 'static>(body: Vec<u8>, memory: &Arc<T>) -> Response {
-    bytes(StatusCode::OK, "application/json", held(body.into(), memory))
+pub fn json_with_guard<T: Send + Sync + 'static>(body: Vec<u8>, memory: &Arc<T>) -> Response {
+    bytes(StatusCode::OK, "application/json", with_guard(body.into(), memory))
 }
 
+/// Returns a JSON response with status 200.
 pub fn ok<T: Serialize>(body: &T) -> Response {
     json(StatusCode::OK, body)
 }
 
+/// Returns a response with a raw body.
 pub fn bytes(status: StatusCode, content_type: &'static str, body: Bytes) -> Response {
     let mut response = Response::new(body.into());
     *response.status_mut() = status;
@@ -104,9 +108,9 @@ pub fn bytes(status: StatusCode, content_type: &'static str, body: Bytes) -> Res
     response
 }
 
-/// Returns a response whose body is sent piece by piece, as it is produced. An error closes the
-/// connection, so that the client notices it.
-pub fn stream<E: Into<Cause> + Send + 'static>(
+/// Returns a streaming response. A stream error closes the connection, so that the client notices
+/// the truncation.
+pub fn stream<E: Into<BoxError> + Send + 'static>(
     content_type: &'static str,
     body: impl Stream<Item = Result<Bytes, E>> + Send + Sync + 'static,
 ) -> Response {
@@ -115,8 +119,7 @@ pub fn stream<E: Into<Cause> + Send + 'static>(
     response
 }
 
-/// Adds a header. A value with characters that are not allowed in headers is silently left out;
-/// callers only pass plain ASCII.
+/// Sets a header, or does nothing if the value is invalid. Callers only pass printable ASCII.
 pub fn header(response: &mut Response, name: &'static str, value: impl ToString) {
     if let Ok(value) = HeaderValue::from_str(&value.to_string()) {
         response.headers_mut().insert(HeaderName::from_static(name), value);
@@ -130,16 +133,16 @@ mod tests {
     #[test]
     fn data_becomes_a_field_in_base64() {
         #[derive(Serialize)]
-        struct Answer {
+        struct Body {
             name: &'static str,
         }
-        let whole: Vec<u8> = (0..=255).collect();
+        let data: Vec<u8> = (0..=255).collect();
         for length in [0, 1, 2, 256] {
-            let answer = Answer { name: "a\"b" };
-            let body = json_with_base64(&answer, "picture", &whole[..length]);
+            let body = Body { name: "a\"b" };
+            let body = json_with_base64(&body, "image", &data[..length]);
             let expected = serde_json::json!({
                 "name": "a\"b",
-                "picture": base64::Engine::encode(&BASE64_STANDARD, &whole[..length]),
+                "image": base64::Engine::encode(&BASE64_STANDARD, &data[..length]),
             });
             let body: serde_json::Value = serde_json::from_slice(&body).unwrap();
             assert_eq!(body, expected, "{length}");

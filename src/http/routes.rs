@@ -10,20 +10,21 @@ use warp::{Filter, Rejection, path};
 use super::error::HttpError;
 use super::filters::{
     admin_request, allow, connection, form, headers, json, optional_json, query, service,
-    stream_place, unpaused_service, upload, write_options,
+    stream_permit, unpaused_service, upload, write_options,
 };
 use super::forms::{CapacityForm, CompareForm, EmbedForm, ExtractForm, MarkForm};
-use super::images::{capacity, commit, compare, embed, extract, mark, own_capacity, trace};
+use super::images::{capacity, commit, compare, default_capacity, embed, extract, mark, trace};
 use super::reply::Response;
 use super::{
-    Answer, ClientService, NO_ROUTE, admin, cluster, dashboard, events, images, openapi, records,
+    ClientService, HttpResult, NO_ROUTE, admin, cluster, dashboard, events, images, openapi,
+    records,
 };
 use crate::clock;
 
-/// Yields the route's label in metrics and logs, and its result. Rejects only other paths.
-type Route = BoxedFilter<((&'static str, Answer),)>;
+/// A filter that yields a metrics label and a handler's result. Rejects only on a path mismatch.
+type Route = BoxedFilter<((&'static str, HttpResult),)>;
 
-/// Responds to every request that `guard` has allowed.
+/// The router for all authorized requests.
 pub static ROUTES: LazyLock<BoxedFilter<(Response,)>> = LazyLock::new(|| {
     let not_found = warp::any().map(|| (NO_ROUTE, Err(HttpError::NoSuchPath))).boxed();
     let routes = all().rfold(not_found, |later, route| route.or(later).unify().boxed());
@@ -47,11 +48,11 @@ fn api_routes() -> Vec<Route> {
     let mark = write().and(headers()).and(form::<MarkForm>()).then(mark);
     let trace = post().and(query()).and(upload()).then(trace);
     let compare = post().and(form::<CompareForm>()).then(compare);
-    let own_capacity = warp::get().and(unpaused_service()).and(query()).then(own_capacity);
+    let default_capacity = warp::get().and(unpaused_service()).and(query()).then(default_capacity);
     let capacity = warp::post().and(unpaused_service()).and(form::<CapacityForm>()).then(capacity);
-    let capacity = allow("GET, POST").and(own_capacity.or(capacity).unify());
+    let capacity = allow("GET, POST").and(default_capacity.or(capacity).unify());
     let record = path!("api" / "records" / String).and(get()).and(query());
-    let export = get().and(query()).and(stream_place()).then(records::export);
+    let export = get().and(query()).and(stream_permit()).then(records::export);
     vec![
         route("api_commit", path!("api" / "commit").and(write()).then(commit)),
         route("api_embed", path!("api" / "embed").and(embed)),
@@ -72,7 +73,7 @@ fn node_routes() -> Vec<Route> {
     let get = || allow("GET, HEAD").and(unpaused_service()).boxed();
     let even_if_paused = || allow("GET, HEAD").and(service()).boxed();
     let with_headers = || get().and(headers()).boxed();
-    let events = with_headers().and(query()).and(stream_place()).then(events::events);
+    let events = with_headers().and(query()).and(stream_permit()).then(events::events);
     vec![
         route("events", path!("cluster" / "events").and(events)),
         route("node", path!("cluster" / "node").and(even_if_paused()).then(cluster::node)),
@@ -95,7 +96,7 @@ fn admin_routes() -> Vec<Route> {
     vec![
         route("admin", post("fail").and(json()).then(admin::fail)),
         route("admin", post("form").and(json()).then(admin::form)),
-        route("admin", post("mark-keys").and(json()).then(admin::mark_keys)),
+        route("admin", post("mark-keys").and(json()).then(admin::watermark_keys)),
         route("admin", post("members").and(json()).then(admin::members)),
         route("admin", post("records").and(upload()).then(admin::records)),
         route("admin", post("restore").and(optional_json()).then(admin::restore)),
@@ -103,11 +104,11 @@ fn admin_routes() -> Vec<Route> {
     ]
 }
 
-/// Labels the result of `filter`. An [`HttpError`] of an extractor is a result too, so that warp
-/// tries no other route after the path has matched.
+/// Labels the result of `filter`. Converts [`HttpError`] rejections into results, so that warp
+/// tries no other route once the path has matched.
 fn route<F>(label: &'static str, filter: F) -> Route
 where
-    F: Filter<Extract = (Answer,), Error = Rejection> + Send + Sync + 'static,
+    F: Filter<Extract = (HttpResult,), Error = Rejection> + Send + Sync + 'static,
 {
     filter
         .map(move |result| (label, result))

@@ -8,20 +8,19 @@ type Socket = (u32, u64);
 /// Returns the id of the user who opened the connection from `client` to `server`. Returns `None`
 /// if the client has closed it, if `/proc` does not list it, and always on systems other than
 /// Linux.
-pub fn of(client: SocketAddr, server: SocketAddr) -> Option<u32> {
+pub fn uid(client: SocketAddr, server: SocketAddr) -> Option<u32> {
     let ends = [client, server].map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
-    let look = || {
+    let lookup = || {
         let tables = ["/proc/net/tcp", "/proc/net/tcp6"];
         tables.iter().find_map(|table| find(&std::fs::read_to_string(table).ok()?, ends))
     };
-    // Look twice: if the client closes its socket while the kernel writes the line, the line may
-    // have the inode, but already root's user id.
-    let (user, inode) = look()?;
-    (look()? == (user, inode)).then_some(user)
+    // Read twice: a socket that closes during the read may appear with its inode and uid 0 (root).
+    let (user, inode) = lookup()?;
+    (lookup()? == (user, inode)).then_some(user)
 }
 
-/// Finds the client's socket in a table of proc_pid_net(5). Its columns are: number, local address,
-/// remote address, state, three others, user id, another, inode.
+/// Finds the client's socket in a proc_pid_net(5) table. The zero-based columns are: 1 local
+/// address, 2 remote address, 7 uid, 9 inode.
 fn find(table: &str, ends: [SocketAddr; 2]) -> Option<Socket> {
     table.lines().skip(1).find_map(|line| {
         let mut fields = line.split_whitespace();
@@ -31,7 +30,7 @@ fn find(table: &str, ends: [SocketAddr; 2]) -> Option<Socket> {
             return None;
         }
         let (user, inode) = (fields.nth(4)?.parse().ok()?, fields.nth(1)?.parse().ok()?);
-        // A closed socket has no inode, and its user id is 0, as if it were root's.
+        // A closed socket has inode 0 and uid 0, and must not be mistaken for root's.
         (inode != 0).then_some((user, inode))
     })
 }
@@ -65,10 +64,10 @@ mod tests {
             let Ok(listener) = TcpListener::bind(local) else { continue };
             let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let (accepted, from) = listener.accept().unwrap();
-            let owner = || of(from, accepted.local_addr().unwrap());
+            let owner = || uid(from, accepted.local_addr().unwrap());
             assert_eq!(owner(), Some(user));
             client.shutdown(Shutdown::Write).unwrap();
-            assert_eq!(owner(), Some(user), "the client still waits for its answer");
+            assert_eq!(owner(), Some(user), "the client still awaits its response");
             drop(client);
             assert_eq!(owner(), None);
         }

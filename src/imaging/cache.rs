@@ -1,6 +1,6 @@
-//! Caches decoded covers, and what is computed from them, within one memory budget.
+//! Caches decoded covers and derived data within one memory budget.
 //!
-//! `quick_cache` evicts by a variant of CLOCK-Pro: covers that were used only once go first.
+//! `quick_cache` uses a variant of CLOCK-Pro: it first evicts covers that were used only once.
 
 use std::any::{Any, TypeId};
 use std::convert::Infallible;
@@ -19,7 +19,7 @@ const ENTRY_OVERHEAD_BYTES: u64 = 1024;
 /// Decides how many keys of evicted entries the cache remembers.
 const ENTRIES_EXPECTED: usize = 1024;
 
-/// A value that [`Covers`] can hold.
+/// A value that [`CoverCache`] can hold.
 pub(crate) trait Cached: Any + Send + Sync {
     /// Returns the heap memory of the value, in bytes. The result must never change.
     fn bytes(&self) -> usize;
@@ -29,16 +29,16 @@ pub(crate) trait Cached: Any + Send + Sync {
 type Key = (TypeId, Digest);
 type Value = Arc<dyn Cached>;
 
-/// The cover cache of embeds and watermarks. Clones share one cache.
+/// The cover cache, shared by steganography and watermarking. Clones refer to the same cache.
 #[derive(Debug, Clone)]
-pub struct Covers {
+pub struct CoverCache {
     entries: Arc<Cache<Key, Value, Accounting, RandomState, Accounting>>,
     accounting: Accounting,
 }
 
-/// Hits, misses and evictions since the last report, and what the cache holds now.
+/// The cache's current size, and its counters since the last [`CoverCache::take_stats`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CoversReport {
+pub struct CacheStats {
     pub hits: u64,
     pub misses: u64,
     /// Includes values that were too large for the cache.
@@ -67,8 +67,8 @@ impl Lifecycle<Key, Value> for Accounting {
     /// The evicted values. They are freed after the cache has released its lock.
     type RequestState = Vec<Value>;
 
-    /// Protects the newest value. A full cache would otherwise evict a large one at once, every
-    /// time, and keep covers that nobody uses any more.
+    /// Pins the newest value. A full cache would otherwise evict each large value immediately, and
+    /// retain stale covers instead.
     fn is_pinned(&self, _: &Key, value: &Value) -> bool {
         Arc::as_ptr(value).addr() == self.newest.load(Relaxed)
     }
@@ -79,11 +79,11 @@ impl Lifecycle<Key, Value> for Accounting {
     }
 }
 
-impl Covers {
-    /// Creates a cache of at most `limit_bytes`. With 0 it holds nothing. A value above the
-    /// limit is loaded again for each request.
+impl CoverCache {
+    /// Creates a cache of at most `limit_bytes`; 0 disables caching. Larger values are never
+    /// cached.
     pub fn new(limit_bytes: u64) -> Self {
-        // Shards divide the budget, and a large cover would fit into none of them.
+        // Use one shard: shards split the budget, so a large cover would not fit into any.
         let options = OptionsBuilder::new()
             .shards(1)
             .weight_capacity(limit_bytes)
@@ -95,9 +95,9 @@ impl Covers {
         Self { entries: Arc::new(entries), accounting }
     }
 
-    /// Returns the counts since the last report, and resets them.
-    pub fn report(&self) -> CoversReport {
-        CoversReport {
+    /// Returns the statistics and resets the counters.
+    pub fn take_stats(&self) -> CacheStats {
+        CacheStats {
             hits: self.accounting.hits.swap(0, Relaxed),
             misses: self.accounting.misses.swap(0, Relaxed),
             evictions: self.accounting.evictions.swap(0, Relaxed),
@@ -121,16 +121,16 @@ impl Covers {
         key: Digest,
         load: impl FnOnce() -> Result<T, E>,
     ) -> Result<Arc<T>, E> {
-        let mut outcome = &self.accounting.hits;
+        let mut counter = &self.accounting.hits;
         let value = self.entries.get_or_insert_with(&(TypeId::of::<T>(), key), || {
-            outcome = &self.accounting.misses;
+            counter = &self.accounting.misses;
             let value = Arc::new(load()?);
             let fits = value.bytes() as u64 + ENTRY_OVERHEAD_BYTES <= self.entries.capacity();
             let address = if fits { Arc::as_ptr(&value).addr() } else { 0 };
             self.accounting.newest.store(address, Relaxed);
             Ok(value)
         });
-        outcome.fetch_add(1, Relaxed);
+        counter.fetch_add(1, Relaxed);
         value.map(downcast)
     }
 
@@ -151,7 +151,7 @@ mod tests {
 
     use super::*;
 
-    /// A value that claims this many MiB.
+    /// A fake value that reports this size in MiB.
     struct Mib(usize);
 
     impl Cached for Mib {
@@ -160,9 +160,9 @@ mod tests {
         }
     }
 
-    fn is_hit(covers: &Covers, number: u8, mib: usize) -> bool {
+    fn is_hit(cache: &CoverCache, number: u8, mib: usize) -> bool {
         let mut is_hit = true;
-        covers.get_or_compute(Digest([number; 32]), || {
+        cache.get_or_compute(Digest([number; 32]), || {
             is_hit = false;
             Mib(mib)
         });
@@ -171,66 +171,66 @@ mod tests {
 
     #[test]
     fn cover_of_nearly_the_whole_budget_is_cached_after_its_first_use() {
-        let covers = Covers::new(256 << 20);
-        assert!(!is_hit(&covers, 1, 240));
-        assert!(is_hit(&covers, 1, 240));
+        let cache = CoverCache::new(256 << 20);
+        assert!(!is_hit(&cache, 1, 240));
+        assert!(is_hit(&cache, 1, 240));
         let bytes = (240 << 20) + ENTRY_OVERHEAD_BYTES;
-        let expected = CoversReport { hits: 1, misses: 1, evictions: 0, entries: 1, bytes };
-        assert_eq!(covers.report(), expected);
-        assert_eq!(covers.report(), CoversReport { hits: 0, misses: 0, ..expected });
+        let expected = CacheStats { hits: 1, misses: 1, evictions: 0, entries: 1, bytes };
+        assert_eq!(cache.take_stats(), expected);
+        assert_eq!(cache.take_stats(), CacheStats { hits: 0, misses: 0, ..expected });
     }
 
     #[test]
     fn cache_without_capacity_still_serves() {
-        let covers = Covers::new(0);
-        assert!(!is_hit(&covers, 1, 0));
-        assert!(!is_hit(&covers, 1, 0));
-        assert_eq!(covers.report().bytes, 0);
+        let cache = CoverCache::new(0);
+        assert!(!is_hit(&cache, 1, 0));
+        assert!(!is_hit(&cache, 1, 0));
+        assert_eq!(cache.take_stats().bytes, 0);
     }
 
     #[test]
     fn full_cache_evicts_old_covers_for_new_ones() {
-        let covers = Covers::new(256 << 20);
+        let cache = CoverCache::new(256 << 20);
         for number in 0..20 {
-            let hits = [(); 3].map(|()| is_hit(&covers, number, 90));
+            let hits = [(); 3].map(|()| is_hit(&cache, number, 90));
             assert_eq!(hits, [false, true, true], "{number}");
-            let report = covers.report();
-            assert!(report.bytes <= 256 << 20);
-            assert_eq!(report.evictions > 0, number >= 2);
+            let stats = cache.take_stats();
+            assert!(stats.bytes <= 256 << 20);
+            assert_eq!(stats.evictions > 0, number >= 2);
         }
-        let alternating = [(); 8].map(|()| [30, 31].map(|number| is_hit(&covers, number, 90)));
+        let alternating = [(); 8].map(|()| [30, 31].map(|number| is_hit(&cache, number, 90)));
         assert_eq!(alternating[7], [true, true], "{alternating:?}");
     }
 
     #[test]
     fn oversized_cover_evicts_no_others() {
-        let covers = Covers::new(256 << 20);
+        let cache = CoverCache::new(256 << 20);
         for expected in [false, true, true] {
-            assert_eq!(is_hit(&covers, 1, 10), expected);
-            assert!(!is_hit(&covers, 2, 300));
+            assert_eq!(is_hit(&cache, 1, 10), expected);
+            assert!(!is_hit(&cache, 2, 300));
         }
     }
 
     #[test]
     fn failed_load_is_not_cached() {
-        let covers = Covers::new(256 << 20);
-        assert!(covers.get_or_load::<Mib, _>(Digest([1; 32]), || Err(())).is_err());
-        assert_eq!(covers.report().entries, 0);
-        assert!(!is_hit(&covers, 1, 1));
+        let cache = CoverCache::new(256 << 20);
+        assert!(cache.get_or_load::<Mib, _>(Digest([1; 32]), || Err(())).is_err());
+        assert_eq!(cache.take_stats().entries, 0);
+        assert!(!is_hit(&cache, 1, 1));
     }
 
     #[test]
     fn concurrent_requests_load_a_cover_once() {
-        let (covers, barrier) = (Covers::new(256 << 20), Barrier::new(4));
+        let (cache, barrier) = (CoverCache::new(256 << 20), Barrier::new(4));
         let slow_load = || Mib(crate::imaging::synthetic::dataset(0).unwrap().len() >> 20);
         std::thread::scope(|scope| {
             for _ in 0..4 {
                 scope.spawn(|| {
                     barrier.wait();
-                    covers.get_or_compute(Digest([1; 32]), slow_load)
+                    cache.get_or_compute(Digest([1; 32]), slow_load)
                 });
             }
         });
-        assert_eq!(covers.report().misses, 1);
+        assert_eq!(cache.take_stats().misses, 1);
     }
 }

@@ -1,6 +1,6 @@
 //! The 8x8 discrete cosine transform of JPEG (ITU-T T.81, A.3.3).
 //!
-//! The basis is constant and all sums have a fixed order, so every processor gets the same result.
+//! The basis is constant and all sums have a fixed order, so every CPU gets the same result.
 //! The functions are always inlined, so that they use the vector instructions of their caller.
 
 /// Samples or DCT coefficients, indexed `[vertical][horizontal]`.
@@ -13,17 +13,16 @@ const TRANSPOSED: Block = basis(true);
 /// Computes the DCT coefficients of samples, without a level shift.
 #[inline(always)]
 pub(crate) fn forward_dct(samples: &Block) -> Block {
-    product(&product(&BASIS, samples), &TRANSPOSED)
+    matmul(&matmul(&BASIS, samples), &TRANSPOSED)
 }
 
 /// Reverses [`forward_dct`]. The samples are neither rounded nor clipped.
 #[inline(always)]
 pub(crate) fn inverse_dct(coefficients: &Block) -> Block {
-    product(&product(&TRANSPOSED, coefficients), &BASIS)
+    matmul(&matmul(&TRANSPOSED, coefficients), &BASIS)
 }
 
-/// Multiplies a JPEG's coefficients by their quantisation steps, and applies [`inverse_dct`]. Both
-/// inputs are in row-major order.
+/// Dequantises a block and applies [`inverse_dct`]. Both inputs are in row-major order.
 #[inline(always)]
 pub(crate) fn decode_block(quantised: &[i16; 64], steps: &[f32; 64]) -> Block {
     let mut coefficients = [[0.0; 8]; 8];
@@ -62,9 +61,8 @@ const fn basis(transposed: bool) -> Block {
     basis
 }
 
-/// Multiplies two matrices.
 #[inline(always)]
-fn product(a: &Block, b: &Block) -> Block {
+fn matmul(a: &Block, b: &Block) -> Block {
     let mut result = [[0.0; 8]; 8];
     for (sums, factors) in result.iter_mut().zip(a) {
         for (factor, row) in factors.iter().zip(b) {
@@ -81,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_coefficient_belongs_to_the_cosines_of_the_standard() {
+    fn basis_matches_t81() {
         let cosine = |frequency: usize, sample: usize| {
             let scale = if frequency == 0 { 0.125_f32.sqrt() } else { 0.5 };
             scale * (((2 * sample + 1) * frequency) as f32 * std::f32::consts::PI / 16.0).cos()

@@ -1,7 +1,7 @@
-//! Selects the metadata of a cover that a PNG made from it keeps.
+//! Selects which of a cover's metadata is copied into an output PNG.
 //!
-//! Chunks are copied and not inflated. Only the resolution and the orientation are adjusted when
-//! the picture is turned.
+//! Chunks are copied without inflating them. Only `pHYs` and `eXIf` are adjusted when the image is
+//! rotated.
 
 use std::io::Write;
 
@@ -12,9 +12,8 @@ use image::metadata::Orientation;
 /// The first bytes of every PNG.
 pub(crate) const SIGNATURE: [u8; 8] = *b"\x89PNG\r\n\x1a\n";
 
-/// Chunks that define colours and the size of a pixel; without them the picture would look
-/// different. The number is the size of the content, if it is fixed. The order is that in which the
-/// `png` crate writes them.
+/// Chunk types that affect rendering, each with its data length if that is fixed. Listed in the
+/// order in which the `png` crate writes them.
 const COLOUR: [(&[u8; 4], Option<usize>); 8] = [
     (b"pHYs", Some(9)),
     (b"sRGB", Some(1)),
@@ -25,7 +24,7 @@ const COLOUR: [(&[u8; 4], Option<usize>); 8] = [
     (b"mDCV", Some(24)),
     (b"cLLI", Some(8)),
 ];
-/// Chunks that can reveal where a picture comes from: text, camera data and time.
+/// Chunks that can reveal where an image comes from: text, camera data and time.
 const IDENTIFYING: [&[u8; 4]; 5] = [b"eXIf", b"tEXt", b"zTXt", b"iTXt", b"tIME"];
 
 /// Whether a stego image keeps the texts, camera data and dates of its cover.
@@ -33,51 +32,51 @@ const IDENTIFYING: [&[u8; 4]; 5] = [b"eXIf", b"tEXt", b"zTXt", b"iTXt", b"tIME"]
 pub enum Metadata {
     /// A JPEG keeps everything, so that it looks untouched. A PNG keeps nothing.
     #[default]
-    Usual,
-    /// Removes everything that could reveal where the picture comes from.
+    Auto,
+    /// Removes everything that could reveal where the image comes from.
     Drop,
+    /// Preserves the metadata in both formats.
     Keep,
 }
 
 impl Metadata {
     /// Converts a client's optional choice to keep or drop metadata.
-    pub fn wanted(keep: Option<bool>) -> Self {
+    pub fn from_keep(keep: Option<bool>) -> Self {
         match keep {
-            None => Self::Usual,
+            None => Self::Auto,
             Some(false) => Self::Drop,
             Some(true) => Self::Keep,
         }
     }
 }
 
-/// The cover's chunks that do not contain samples.
+/// The ancillary PNG chunks of a cover.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Ancillary {
-    /// Complete chunks that every stego image keeps.
+pub(crate) struct AncillaryChunks {
+    /// Encoded [`COLOUR`] chunks, which are always copied.
     colour: Vec<u8>,
-    /// Complete chunks that a stego image keeps only if the client asked for it.
+    /// Encoded [`IDENTIFYING`] chunks, which are copied only on request.
     identifying: Vec<u8>,
 }
 
-impl Ancillary {
-    /// Collects the chunks of a PNG. Damaged and misplaced chunks are left out: the decoder decides
-    /// whether they make the file unreadable. `sides_swapped` is true if width and height are
-    /// swapped when the picture is turned upright.
-    pub fn of_png(file: &[u8], sides_swapped: bool) -> Self {
-        let mut own = Self::default();
+impl AncillaryChunks {
+    /// Collects the ancillary chunks of a PNG, skipping corrupt and misplaced ones. `axes_swapped`
+    /// is true if the EXIF orientation swaps width and height.
+    pub fn from_png(file: &[u8], axes_swapped: bool) -> Self {
+        let mut chunks = Self::default();
         let mut seen: Vec<[u8; 4]> = Vec::new();
-        for chunk in Chunks::of(file.strip_prefix(&SIGNATURE).unwrap_or_default()) {
+        for chunk in ChunkIter::new(file.strip_prefix(&SIGNATURE).unwrap_or_default()) {
             let colour = COLOUR.iter().find(|(kind, _)| **kind == chunk.kind);
-            let kept = match colour {
-                Some(_) if chunk.after_samples => None,
+            let dest = match colour {
+                Some(_) if chunk.after_idat => None,
                 Some((_, size)) => {
                     let fits = size.is_none_or(|size| size == chunk.content.len());
-                    fits.then_some(&mut own.colour)
+                    fits.then_some(&mut chunks.colour)
                 }
-                None if IDENTIFYING.contains(&&chunk.kind) => Some(&mut own.identifying),
+                None if IDENTIFYING.contains(&&chunk.kind) => Some(&mut chunks.identifying),
                 None => None,
             };
-            let Some(kept) = kept else { continue };
+            let Some(dest) = dest else { continue };
             // A file may have many text chunks, but only one of each other type: some readers
             // reject duplicates.
             if !matches!(&chunk.kind, b"tEXt" | b"zTXt" | b"iTXt") {
@@ -86,88 +85,88 @@ impl Ancillary {
                 }
                 seen.push(chunk.kind);
             }
-            write(chunk.kind, kept, |out| push_turned(&chunk, sides_swapped, out));
+            write(chunk.kind, dest, |out| push_reoriented(&chunk, axes_swapped, out));
         }
-        own
+        chunks
     }
 
     /// Creates PNG chunks from the metadata of another format.
-    pub fn of_other(
+    pub fn from_parts(
         is_grey: bool,
         icc_profile: Option<Vec<u8>>,
         exif: Option<Vec<u8>>,
         xmp: Option<Vec<u8>>,
     ) -> Self {
-        let mut own = Self::default();
-        if let Some(profile) = icc_profile.filter(|profile| describes(profile, is_grey)) {
-            write(*b"iCCP", &mut own.colour, |out| {
-                // The name that the `png` crate uses, a zero byte, and compression method 0.
+        let mut chunks = Self::default();
+        if let Some(profile) = icc_profile.filter(|profile| matches_colour_space(profile, is_grey))
+        {
+            write(*b"iCCP", &mut chunks.colour, |out| {
+                // The `png` crate's profile name, a null separator, and compression method 0.
                 out.extend_from_slice(b"_\0\0");
                 let mut encoder = ZlibEncoder::new(out, Compression::default());
                 encoder
                     .write_all(&profile)
                     .and_then(|()| encoder.finish())
-                    .expect("memory takes every write");
+                    .expect("writing to a Vec cannot fail");
             });
         }
         if let Some(exif) = exif {
-            write(*b"eXIf", &mut own.identifying, |out| push_upright(&exif, out));
+            write(*b"eXIf", &mut chunks.identifying, |out| push_exif(&exif, out));
         }
         if let Some(xmp) = xmp.filter(|xmp| std::str::from_utf8(xmp).is_ok()) {
-            write(*b"iTXt", &mut own.identifying, |out| {
+            write(*b"iTXt", &mut chunks.identifying, |out| {
                 // The keyword, then: not compressed, no language, no translation.
                 out.extend_from_slice(b"XML:com.adobe.xmp\0\0\0\0\0");
                 out.extend_from_slice(&xmp);
             });
         }
-        own
+        chunks
     }
 
-    /// Returns the chunks that a PNG keeps, in the order in which to write them.
+    /// Returns the chunks to write under the `metadata` policy, in file order.
     pub fn chunks(&self, metadata: Metadata) -> impl Iterator<Item = Chunk<'_>> {
-        let mut colour: Vec<_> = Chunks::of(&self.colour).collect();
+        let mut colour: Vec<_> = ChunkIter::new(&self.colour).collect();
         colour.sort_by_key(|chunk| COLOUR.iter().position(|(kind, _)| **kind == chunk.kind));
         let identifying = if metadata == Metadata::Keep { &self.identifying[..] } else { &[] };
-        colour.into_iter().chain(Chunks::of(identifying))
+        colour.into_iter().chain(ChunkIter::new(identifying))
     }
 
-    /// Returns the memory that the chunks take.
+    /// Returns the total size of the chunks in bytes.
     pub fn bytes(&self) -> usize {
         self.colour.len() + self.identifying.len()
     }
 }
 
-/// Returns true if an ICC profile is for grey samples (`is_grey`) or for RGB samples (ICC.1,
-/// section 7.2.6). The profile of a CMYK picture does not fit after decoding to RGB.
-fn describes(profile: &[u8], is_grey: bool) -> bool {
+/// Returns true if the ICC profile's colour space (ICC.1, section 7.2.6) matches the decoded
+/// samples. A CMYK profile never matches, because CMYK is decoded to RGB.
+fn matches_colour_space(profile: &[u8], is_grey: bool) -> bool {
     let space = if is_grey { b"GRAY" } else { b"RGB " };
     profile.get(16..20) == Some(space)
 }
 
-/// Appends the content of a chunk, adjusted to samples that were turned upright.
-fn push_turned(chunk: &Chunk<'_>, sides_swapped: bool, out: &mut Vec<u8>) {
+/// Appends a chunk's data, adjusted for the upright image.
+fn push_reoriented(chunk: &Chunk<'_>, axes_swapped: bool, out: &mut Vec<u8>) {
     match (&chunk.kind, chunk.content) {
-        (b"pHYs", [x0, x1, x2, x3, y0, y1, y2, y3, unit]) if sides_swapped => {
+        (b"pHYs", [x0, x1, x2, x3, y0, y1, y2, y3, unit]) if axes_swapped => {
             out.extend_from_slice(&[*y0, *y1, *y2, *y3, *x0, *x1, *x2, *x3, *unit]);
         }
-        (b"eXIf", content) => push_upright(content, out),
+        (b"eXIf", content) => push_exif(content, out),
         (_, content) => out.extend_from_slice(content),
     }
 }
 
 /// Appends EXIF data without its orientation tag.
-fn push_upright(exif: &[u8], out: &mut Vec<u8>) {
+fn push_exif(exif: &[u8], out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(exif);
-    // Data without an orientation, or that cannot be parsed, stays as it is.
+    // This does nothing if the EXIF data is invalid or has no orientation.
     let _removed = Orientation::remove_from_exif_chunk(&mut out[start..]);
 }
 
 /// Appends a chunk. `write_content` appends its content.
 ///
 /// # Panics
-/// If the content has 4 GiB or more. That does not happen: a chunk is smaller than the request
-/// that brought it.
+/// If the content is 4 GiB or larger. The request size limit rules that out.
 pub(crate) fn write(kind: [u8; 4], out: &mut Vec<u8>, write_content: impl FnOnce(&mut Vec<u8>)) {
     out.extend_from_slice(&[0; 4]);
     let start = out.len();
@@ -183,23 +182,22 @@ pub(crate) fn write(kind: [u8; 4], out: &mut Vec<u8>, write_content: impl FnOnce
 pub(crate) struct Chunk<'a> {
     pub kind: [u8; 4],
     pub content: &'a [u8],
-    after_samples: bool,
+    after_idat: bool,
 }
 
-/// Iterates over the chunks with a correct checksum, up to the first place that cannot be parsed.
-/// Skips the samples.
-struct Chunks<'a> {
+/// Iterates over PNG chunks until the first parse error. Skips `IDAT` and chunks with a bad CRC.
+struct ChunkIter<'a> {
     rest: &'a [u8],
-    after_samples: bool,
+    after_idat: bool,
 }
 
-impl<'a> Chunks<'a> {
-    fn of(chunks: &'a [u8]) -> Self {
-        Self { rest: chunks, after_samples: false }
+impl<'a> ChunkIter<'a> {
+    fn new(chunks: &'a [u8]) -> Self {
+        Self { rest: chunks, after_idat: false }
     }
 }
 
-impl<'a> Iterator for Chunks<'a> {
+impl<'a> Iterator for ChunkIter<'a> {
     type Item = Chunk<'a>;
 
     fn next(&mut self) -> Option<Chunk<'a>> {
@@ -211,11 +209,11 @@ impl<'a> Iterator for Chunks<'a> {
             let (kind, content) = checked.split_first_chunk()?;
             self.rest = rest;
             if kind == b"IDAT" {
-                self.after_samples = true;
+                self.after_idat = true;
                 continue;
             }
             if crc32fast::hash(checked) == u32::from_be_bytes(*crc) {
-                return Some(Chunk { kind: *kind, content, after_samples: self.after_samples });
+                return Some(Chunk { kind: *kind, content, after_idat: self.after_idat });
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Reads and writes image files. Knows no payload and no watermark: `stego`, `watermark` and
-//! `steganalysis` build on this module.
+//! Reads and writes image files. `stego`, `watermark` and `steganalysis` build on this module; it
+//! depends on none of them.
 //!
 //! Begin with [`decode`], which turns a file into samples. `png` writes samples, and `jpeg` reads
 //! and writes DCT coefficients.

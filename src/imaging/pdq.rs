@@ -1,95 +1,90 @@
-//! Fingerprints of what a picture looks like.
+//! PDQ perceptual hashes (Facebook, 2019).
 //!
-//! Pictures that look alike have fingerprints that differ in few bits, even after scaling,
-//! recompression or a change of colours. A similar fingerprint means "looks like", never "is the
-//! same". Crops and screenshots are not found.
+//! Similar images have hashes with a small Hamming distance, even after scaling, recompression or
+//! colour changes. A match shows similarity, not identity. Crops and screenshots do not match.
 //!
-//! The method is PDQ, published by Facebook in 2019: scale the brightness to 64x64, split it into
-//! cosine waves, and note which of the 256 lowest frequencies are above their median. Other tools
-//! that use PDQ give nearly the same 64 hex digits.
+//! PDQ scales the luma to 64x64, applies a DCT, and compares 16x16 low-frequency coefficients with
+//! their median. Other PDQ implementations give nearly the same 256 bits.
 
 use std::f32::consts::PI;
 
-use super::decode::{Picture, eight_bits};
-use crate::record::{Digest, Fingerprint};
+use super::decode::{Image, to_8_bit};
+use crate::record::{Digest, PdqHash};
 
-/// Two pictures look alike if at most this many of the 256 bits differ.
+/// The largest Hamming distance, out of 256 bits, at which two images match.
 ///
-/// Measured with 369 photographs and graphics and 12 crops of each: none of 22 million unrelated
-/// pairs was this similar, in any orientation. Of 1,242 pictures that were changed but not cropped,
-/// 4 differed in more bits.
+/// Measured on 369 photos and graphics with 12 crops each: none of 22 million unrelated pairs
+/// matched in any orientation. Of 1,242 edited but uncropped images, 4 failed to match.
 const DISTANCE_MAX: u32 = 40;
 
-/// A picture with a lower quality is too flat: its fingerprint is mostly noise.
+/// Below this quality an image is so flat that its hash is mostly noise.
 const QUALITY_MIN: f32 = 0.2;
 
-/// The brightness is scaled to this width and height.
+/// The width and height of the downscaled luma.
 const SIDE: usize = 64;
 
-/// A fingerprint covers this many waves across, and as many down.
-const WAVES: usize = 16;
+/// The number of DCT frequencies per axis in a hash.
+const FREQS: usize = 16;
 
-/// The strength of each wave, in grey levels. The first index is down, the second across.
-type Waves = [[f32; WAVES]; WAVES];
+/// DCT coefficients in grey levels, indexed `[vertical][horizontal]`.
+type Spectrum = [[f32; FREQS]; FREQS];
 
-/// The fingerprints of one picture, in each of its eight orientations.
+/// The PDQ hashes of an image under all eight rotations and flips.
 #[derive(Clone, Debug)]
-pub struct Looks {
-    /// The first belongs to the picture as it is. For the others, the bits of the index say how the
-    /// picture was changed: 1 mirrors left and right, 2 mirrors top and bottom, 4 then swaps rows
-    /// and columns.
-    pub orientations: [Fingerprint; 8],
-    /// The strength of the median wave, in grey levels. Photographs have 0.3 to 5.
+pub struct DihedralHashes {
+    /// Index 0 is the original orientation. Bit 0 of the index flips horizontally, bit 1 flips
+    /// vertically, and bit 2 then transposes.
+    pub orientations: [PdqHash; 8],
+    /// The median magnitude of the DCT coefficients, in grey levels; 0.3 to 5 for photos.
     pub quality: f32,
 }
 
-impl Looks {
-    /// Computes the fingerprints from the brightness of each pixel, row by row.
+impl DihedralHashes {
+    /// Computes the hashes of row-major luma samples.
     ///
     /// # Panics
-    /// If there are not `width * height` pixels, or none.
-    pub fn of(width: usize, height: usize, brightness: &[u8]) -> Self {
-        assert!(width * height > 0 && width * height == brightness.len(), "one byte per pixel");
-        let waves = waves(&scaled(width, height, brightness));
-        let strengths = waves.as_flattened().iter().map(|wave| wave.abs()).collect();
+    /// If `luma` is empty or its length is not `width * height`.
+    pub fn from_luma(width: usize, height: usize, luma: &[u8]) -> Self {
+        assert!(width * height > 0 && width * height == luma.len(), "one byte per pixel");
+        let spectrum = dct(&downscale(width, height, luma));
+        let magnitudes = spectrum.as_flattened().iter().map(|value| value.abs()).collect();
         Self {
-            orientations: std::array::from_fn(|orientation| fingerprint(&waves, orientation)),
-            quality: median(strengths),
+            orientations: std::array::from_fn(|orientation| oriented_hash(&spectrum, orientation)),
+            quality: median(magnitudes),
         }
     }
 
-    /// Returns the fingerprint of the picture as it is, or `None` if the picture is too flat to
-    /// tell it from others.
-    pub fn fingerprint(&self) -> Option<Fingerprint> {
+    /// Returns the hash of the original orientation, or `None` if the image is too flat.
+    pub fn hash(&self) -> Option<PdqHash> {
         (self.quality >= QUALITY_MIN).then_some(self.orientations[0])
     }
 
-    /// Returns how many bits differ from a known picture's fingerprint, or `None` if the pictures
-    /// do not look alike. Mirrored pictures and quarter turns also look alike.
-    pub fn distance(&self, known: &Fingerprint) -> Option<u32> {
-        let nearest = self.orientations.iter().map(|own| differing(own, known)).min()?;
+    /// Returns the smallest Hamming distance to `known` over all orientations, or `None` if the
+    /// images do not match.
+    pub fn distance(&self, known: &PdqHash) -> Option<u32> {
+        let nearest = self.orientations.iter().map(|own| hamming_distance(own, known)).min()?;
         (nearest <= DISTANCE_MAX && self.quality >= QUALITY_MIN).then_some(nearest)
     }
 }
 
-/// Returns how many bits differ: about 128 for unrelated pictures.
-fn differing(own: &Fingerprint, other: &Fingerprint) -> u32 {
-    let words = |fingerprint: &Fingerprint| -> [u64; 4] {
-        let words = fingerprint.0.0.as_chunks::<8>().0;
+/// Returns how many bits differ: about 128 for unrelated images.
+fn hamming_distance(own: &PdqHash, other: &PdqHash) -> u32 {
+    let words = |hash: &PdqHash| -> [u64; 4] {
+        let words = hash.0.0.as_chunks::<8>().0;
         std::array::from_fn(|i| u64::from_ne_bytes(words[i]))
     };
     words(own).iter().zip(words(other)).map(|(a, b)| (a ^ b).count_ones()).sum()
 }
 
-/// Scales the brightness to `SIDE` x `SIDE`.
-fn scaled(width: usize, height: usize, brightness: &[u8]) -> Vec<[f32; SIDE]> {
-    let columns = cells(width);
+/// Scales the luma to `SIDE` x `SIDE`.
+fn downscale(width: usize, height: usize, luma: &[u8]) -> Vec<[f32; SIDE]> {
+    let columns = tent_kernels(width);
     let mut line = vec![0.0; width];
-    cells(height)
+    tent_kernels(height)
         .iter()
         .map(|(top, weights)| {
             line.fill(0.0);
-            for (row, weight) in brightness[top * width..].chunks_exact(width).zip(weights) {
+            for (row, weight) in luma[top * width..].chunks_exact(width).zip(weights) {
                 line.iter_mut().zip(row).for_each(|(sum, &b)| *sum += weight * f32::from(b));
             }
             std::array::from_fn(|i| {
@@ -100,54 +95,54 @@ fn scaled(width: usize, height: usize, brightness: &[u8]) -> Vec<[f32; SIDE]> {
         .collect()
 }
 
-/// Divides a line of `length` pixels into `SIDE` cells. Returns the first pixel of each cell and
-/// the weights of its pixels, which fall from the centre to the edges and add up to one.
-fn cells(length: usize) -> Vec<(usize, Vec<f32>)> {
+/// Returns tent filters that resample `length` pixels to `SIDE`. Each filter is its first input
+/// pixel and its normalised weights.
+fn tent_kernels(length: usize) -> Vec<(usize, Vec<f32>)> {
     let size = length as f32 / SIDE as f32;
-    let reach = (size / 2.0).max(1.0);
+    let radius = (size / 2.0).max(1.0);
     (0..SIDE)
         .map(|i| {
             let centre = (i as f32 + 0.5) * size - 0.5;
-            let first = (centre - reach).ceil().max(0.0) as usize;
-            let last = ((centre + reach) as usize).min(length - 1);
-            let weight = |pixel: usize| (reach - (pixel as f32 - centre).abs()).max(0.0);
+            let first = (centre - radius).ceil().max(0.0) as usize;
+            let last = ((centre + radius) as usize).min(length - 1);
+            let weight = |pixel: usize| (radius - (pixel as f32 - centre).abs()).max(0.0);
             let sum: f32 = (first..=last).map(weight).sum();
             (first, (first..=last).map(|pixel| weight(pixel) / sum).collect())
         })
         .collect()
 }
 
-/// Splits the scaled picture into cosine waves, without those that are constant in one direction.
-fn waves(picture: &[[f32; SIDE]]) -> Waves {
-    let cosines: [[f32; SIDE]; WAVES] = std::array::from_fn(|wave| {
-        let step = (wave + 1) as f32 * PI / SIDE as f32;
+/// Computes the DCT coefficients for frequencies 1 to `FREQS` on both axes.
+fn dct(image: &[[f32; SIDE]]) -> Spectrum {
+    let cosines: [[f32; SIDE]; FREQS] = std::array::from_fn(|freq| {
+        let step = (freq + 1) as f32 * PI / SIDE as f32;
         std::array::from_fn(|x| (step * (x as f32 + 0.5)).cos() * 2.0 / SIDE as f32)
     });
-    let strength = |line: &[f32; SIDE], wave: usize| -> f32 {
-        line.iter().zip(&cosines[wave]).map(|(b, cosine)| b * cosine).sum()
+    let project = |line: &[f32; SIDE], freq: usize| -> f32 {
+        line.iter().zip(&cosines[freq]).map(|(b, cosine)| b * cosine).sum()
     };
-    let across: [[f32; SIDE]; WAVES] =
-        std::array::from_fn(|wave| std::array::from_fn(|y| strength(&picture[y], wave)));
-    std::array::from_fn(|down| std::array::from_fn(|wave| strength(&across[wave], down)))
+    let rows: [[f32; SIDE]; FREQS] =
+        std::array::from_fn(|freq| std::array::from_fn(|y| project(&image[y], freq)));
+    std::array::from_fn(|v| std::array::from_fn(|freq| project(&rows[freq], v)))
 }
 
-/// Notes which waves are above the median after the picture was mirrored and turned. Mirroring
-/// changes the sign of every other wave. Swapping rows and columns swaps across and down.
-fn fingerprint(waves: &Waves, orientation: usize) -> Fingerprint {
-    let strength = |i: usize| {
-        let (down, across) = match orientation & 4 {
-            0 => (i / WAVES, i % WAVES),
-            _ => (i % WAVES, i / WAVES),
+/// Computes the hash for one orientation. A flip negates the odd frequencies, and a transposition
+/// swaps the axes, so one spectrum serves all orientations.
+fn oriented_hash(spectrum: &Spectrum, orientation: usize) -> PdqHash {
+    let coefficient = |i: usize| {
+        let (v, u) = match orientation & 4 {
+            0 => (i / FREQS, i % FREQS),
+            _ => (i % FREQS, i / FREQS),
         };
-        let odd = (orientation & (across + 1)) ^ (orientation >> 1 & (down + 1));
-        if odd & 1 == 0 { waves[down][across] } else { -waves[down][across] }
+        let odd = (orientation & (u + 1)) ^ (orientation >> 1 & (v + 1));
+        if odd & 1 == 0 { spectrum[v][u] } else { -spectrum[v][u] }
     };
-    let median = median((0..WAVES * WAVES).map(strength).collect());
+    let median = median((0..FREQS * FREQS).map(coefficient).collect());
     let mut bytes = [0; 32];
-    for i in (0..WAVES * WAVES).filter(|&i| strength(i) > median) {
+    for i in (0..FREQS * FREQS).filter(|&i| coefficient(i) > median) {
         bytes[31 - i / 8] |= 1 << (i % 8);
     }
-    Fingerprint(Digest(bytes))
+    PdqHash(Digest(bytes))
 }
 
 /// Returns the upper median.
@@ -156,14 +151,14 @@ fn median(mut values: Vec<f32>) -> f32 {
     *values.select_nth_unstable_by(middle, f32::total_cmp).1
 }
 
-/// Large pictures are sampled, so that at least this many pixels remain on the short side.
+/// Subsampling a large image leaves at least this many pixels on its short side.
 const SIDE_MIN: usize = 1024;
 
-/// Returns the fingerprints of a picture with 1 to 4 samples of 8 bits for each pixel.
-pub(crate) fn looks(width: usize, height: usize, samples: &[u8]) -> Looks {
+/// Hashes row-major 8-bit samples with 1 to 4 interleaved channels.
+pub(crate) fn hash_samples(width: usize, height: usize, samples: &[u8]) -> DihedralHashes {
     let channels = samples.len() / (width * height);
     let step = (width.min(height) / SIDE_MIN).max(1);
-    let brightness = |pixel: &[u8]| match pixel {
+    let to_luma = |pixel: &[u8]| match pixel {
         [red, green, blue, ..] => {
             let sum = 77 * u32::from(*red) + 150 * u32::from(*green) + 29 * u32::from(*blue);
             (sum >> 8) as u8
@@ -171,16 +166,17 @@ pub(crate) fn looks(width: usize, height: usize, samples: &[u8]) -> Looks {
         [grey, ..] => *grey,
         [] => 0,
     };
-    let mut thinned = Vec::with_capacity(width.div_ceil(step) * height.div_ceil(step));
+    let mut luma = Vec::with_capacity(width.div_ceil(step) * height.div_ceil(step));
     for row in samples.chunks_exact(width * channels).step_by(step) {
-        thinned.extend(row.chunks_exact(channels).step_by(step).map(brightness));
+        luma.extend(row.chunks_exact(channels).step_by(step).map(to_luma));
     }
-    Looks::of(width.div_ceil(step), height.div_ceil(step), &thinned)
+    DihedralHashes::from_luma(width.div_ceil(step), height.div_ceil(step), &luma)
 }
 
-pub(crate) fn looks_of(picture: &Picture) -> Looks {
-    let (width, height) = (picture.shape.width as usize, picture.shape.height as usize);
-    looks(width, height, &eight_bits(picture))
+/// Hashes a decoded image of any depth.
+pub(crate) fn hash_image(image: &Image) -> DihedralHashes {
+    let (width, height) = (image.shape.width as usize, image.shape.height as usize);
+    hash_samples(width, height, &to_8_bit(image))
 }
 
 #[cfg(test)]
@@ -190,13 +186,13 @@ mod tests {
     use super::*;
     use crate::imaging::testing::rng;
 
-    /// A smooth picture of random blobs. It looks the same at every size.
-    fn picture(seed: u32, width: usize, height: usize) -> Vec<u8> {
+    /// A smooth image of random blobs. It looks the same at every size.
+    fn image(seed: u32, width: usize, height: usize) -> Vec<u8> {
         let mut rng = rng(seed.into());
         let mut random = || rng.random::<f32>();
         let blobs: Vec<[f32; 3]> =
             (0..40).map(|_| [random(), random(), random() * 200.0 - 100.0]).collect();
-        let brightness = |i: usize| {
+        let luma = |i: usize| {
             let x = ((i % width) as f32 + 0.5) / width as f32;
             let y = ((i / width) as f32 + 0.5) / height as f32;
             let light = |[a, b, level]: &[f32; 3]| {
@@ -204,25 +200,26 @@ mod tests {
             };
             (128.0 + blobs.iter().map(light).sum::<f32>()) as u8
         };
-        (0..width * height).map(brightness).collect()
+        (0..width * height).map(luma).collect()
     }
 
     #[test]
-    fn scaled_and_brighter_picture_is_alike_and_others_are_not() {
-        let known = (0..20).map(|seed| (seed, Looks::of(240, 160, &picture(seed, 240, 160))));
-        let known: Vec<_> = known.map(|(seed, looks)| (seed, looks.orientations[0])).collect();
-        let brighter: Vec<u8> = picture(7, 320, 240).iter().map(|b| b / 2 + 90).collect();
-        let looks = Looks::of(320, 240, &brighter);
-        let found = known.iter().filter(|(_, other)| looks.distance(other).is_some());
-        assert_eq!(found.map(|(seed, _)| *seed).collect::<Vec<_>>(), [7]);
+    fn scaled_and_brightened_image_matches_only_its_original() {
+        let known =
+            (0..20).map(|seed| (seed, DihedralHashes::from_luma(240, 160, &image(seed, 240, 160))));
+        let known: Vec<_> = known.map(|(seed, hashes)| (seed, hashes.orientations[0])).collect();
+        let brighter: Vec<u8> = image(7, 320, 240).iter().map(|b| b / 2 + 90).collect();
+        let hashes = DihedralHashes::from_luma(320, 240, &brighter);
+        let similar = known.iter().filter(|(_, other)| hashes.distance(other).is_some());
+        assert_eq!(similar.map(|(seed, _)| *seed).collect::<Vec<_>>(), [7]);
     }
 
     #[test]
-    fn mirrored_and_turned_pictures_have_the_fingerprints_of_the_orientations() {
+    fn flipped_and_rotated_images_match_the_dihedral_hashes() {
         let (width, height) = (160, 90);
-        let original = picture(1, width, height);
-        let looks = Looks::of(width, height, &original);
-        for (orientation, expected) in looks.orientations.iter().enumerate() {
+        let original = image(1, width, height);
+        let hashes = DihedralHashes::from_luma(width, height, &original);
+        for (orientation, expected) in hashes.orientations.iter().enumerate() {
             let swapped = orientation & 4 != 0;
             let pixel = |i| {
                 let (x, y) =
@@ -231,24 +228,30 @@ mod tests {
                 let y = if orientation & 2 == 0 { y } else { height - 1 - y };
                 original[y * width + x]
             };
-            let turned: Vec<u8> = (0..width * height).map(pixel).collect();
+            let transformed: Vec<u8> = (0..width * height).map(pixel).collect();
             let (width, height) = if swapped { (height, width) } else { (width, height) };
-            let distance = differing(&Looks::of(width, height, &turned).orientations[0], expected);
+            let distance = hamming_distance(
+                &DihedralHashes::from_luma(width, height, &transformed).orientations[0],
+                expected,
+            );
             assert!(distance <= 4, "orientation {orientation}: {distance} bits differ");
         }
     }
 
     #[test]
-    fn flat_picture_looks_like_nothing_not_even_itself() {
-        let looks = Looks::of(100, 100, &[40; 10_000]);
-        assert_eq!(looks.fingerprint(), None);
-        assert_eq!(looks.distance(&looks.orientations[0]), None);
+    fn flat_image_matches_nothing() {
+        let hashes = DihedralHashes::from_luma(100, 100, &[40; 10_000]);
+        assert_eq!(hashes.hash(), None);
+        assert_eq!(hashes.distance(&hashes.orientations[0]), None);
     }
 
     #[test]
-    fn odd_sizes_have_fingerprints() {
+    fn extreme_sizes_can_be_hashed() {
         for (width, height) in [(1, 1), (1, 3_000), (63, 65), (3_000, 20)] {
-            assert!(Looks::of(width, height, &vec![9; width * height]).quality < QUALITY_MIN);
+            assert!(
+                DihedralHashes::from_luma(width, height, &vec![9; width * height]).quality
+                    < QUALITY_MIN
+            );
         }
     }
 }

@@ -1,25 +1,25 @@
 //! Writes PNG files with the `png` crate. The same input always gives the same bytes.
 //!
-//! With [`Filter::Adaptive`], a file is byte for byte what the `image` crate writes by default, so
-//! its structure does not point to this program. [`Tail`] gives that up for speed.
+//! With [`Filter::Adaptive`], the output is identical to the `image` crate's default, so the file
+//! structure does not identify stegcluster. [`DeflatedTail`] is faster, but identifiable.
 
 use bytes::Bytes;
 use png::chunk::{ChunkType, IDAT};
 use png::{BitDepth, ColorType, Compression, Encoder, EncodingError, Filter, Writer};
 
 use super::cache::Cached;
-use super::decode::{Picture, Shape};
+use super::decode::{Image, Shape};
 use super::metadata::Chunk;
 
 /// Encodes an image with its own depth and channels, and without metadata.
-pub(crate) fn encode(image: &Picture) -> Bytes {
+pub(crate) fn encode(image: &Image) -> Bytes {
     encode_with(image, Filter::Adaptive, [])
 }
 
 /// Like [`encode`], with another row filter, and with `chunks` before the samples. Needs memory for
 /// up to 2.5 times the raster.
 pub(crate) fn encode_with<'a>(
-    image: &Picture,
+    image: &Image,
     filter: Filter,
     chunks: impl IntoIterator<Item = Chunk<'a>>,
 ) -> Bytes {
@@ -32,7 +32,7 @@ fn write<'a>(
     chunks: impl IntoIterator<Item = Chunk<'a>>,
     write_samples: impl FnOnce(&mut Writer<&mut Vec<u8>>) -> Result<(), EncodingError>,
 ) -> Bytes {
-    // Enough for samples that do not compress, so that the file is not copied while it grows.
+    // Reserve enough for incompressible samples, to avoid reallocation.
     let scanlines_bytes = (shape.row_bytes() + 1) * shape.height as usize;
     let mut file = Vec::with_capacity(scanlines_bytes + scanlines_bytes / 64);
     let mut encoder = Encoder::new(&mut file, shape.width, shape.height);
@@ -58,26 +58,26 @@ fn write<'a>(
 
 /// The lower rows of an image, compressed once for many files that differ only in their top rows.
 /// No common encoder writes such files, so never use this for a payload that must stay undetected.
-pub(crate) struct Tail {
+pub(crate) struct DeflatedTail {
     /// The shape of the whole image.
     shape: Shape,
     /// The rows as a zlib stream (RFC 1950).
     zlib: Bytes,
 }
 
-impl Tail {
+impl DeflatedTail {
     /// Compresses all rows below the first `top_rows`. At least one row must remain.
-    pub fn new(image: &Picture, top_rows: u32) -> Self {
+    pub fn new(image: &Image, top_rows: u32) -> Self {
         let shape = Shape { height: image.shape.height - top_rows, ..image.shape };
         let rows = &image.raster[top_rows as usize * shape.row_bytes()..];
         // `Sub` does not refer to the row above.
         let file = write(shape, Filter::Sub, [], |writer| writer.write_image_data(rows));
-        // Cut off the signature, `IHDR`, the framing of the only `IDAT`, and `IEND`.
+        // Strip the signature, `IHDR`, the framing of the only `IDAT`, and `IEND`.
         Self { shape: image.shape, zlib: file.slice(41..file.len() - 16) }
     }
 
-    /// Returns a PNG of the samples in `top`, which stay uncompressed, and of the tail below them.
-    /// `top` must have as many rows as [`Self::new`] left out.
+    /// Returns a PNG with the uncompressed rows `top`, followed by this tail. `top` must have the
+    /// `top_rows` given to [`Self::new`].
     pub fn encode<'a>(&self, top: &[u8], chunks: impl IntoIterator<Item = Chunk<'a>>) -> Bytes {
         let row_bytes = self.shape.row_bytes();
         let mut scanlines = Vec::new();
@@ -103,13 +103,13 @@ impl Tail {
     }
 }
 
-impl Cached for Tail {
+impl Cached for DeflatedTail {
     fn bytes(&self) -> usize {
         self.zlib.len()
     }
 }
 
-/// Returns the Adler-32 (RFC 1950, section 8.2) of two concatenated parts from the sum of each.
+/// Combines the Adler-32 checksums (RFC 1950, section 8.2) of two consecutive byte strings.
 fn combine_adler32(sums: [u32; 2], second_bytes: u64) -> u32 {
     const BASE: u64 = 65_521;
     let [(a1, b1), (a2, b2)] = sums.map(|sum| (u64::from(sum & 0xffff), u64::from(sum >> 16)));

@@ -1,17 +1,15 @@
-//! Generates fifty pictures for load tests. Each depends only on its number.
+//! Generates fifty deterministic images for load tests.
 //!
-//! Uses only integers: sines and powers differ between machines in the last bit, and here the
-//! lowest bits matter.
+//! All arithmetic uses integers, because floating-point sines and powers vary between platforms.
 
 use bytes::Bytes;
 
-use super::decode::{Picture, Shape};
+use super::decode::{Image, Shape};
 use super::png;
 
-const PICTURES: u8 = 50;
+const IMAGES: u8 = 50;
 
-/// Width and height in pixels: portrait, landscape, and some sizes that are no multiple of a power
-/// of two.
+/// Width and height in pixels, including portrait, landscape and odd sizes.
 const SIZES: [(u32, u32); 10] = [
     (320, 240),
     (512, 384),
@@ -25,16 +23,15 @@ const SIZES: [(u32, u32); 10] = [
     (1024, 768),
 ];
 
-/// Returns picture `index` (0 to 49) as a PNG, or `None` for a higher number. The pictures show
+/// Returns image `index` (0 to 49) as a PNG, or `None` for a higher number. The images show
 /// clouds and hills, in sizes from 320x240 to 1024x768. Every tenth is grey, the others are RGB.
-/// Each call gives the same bytes. A call takes 10 to 100 ms, so callers should keep pictures that
-/// they need often.
+/// The output is deterministic. Generating it takes 10 to 100 ms, so callers should cache it.
 pub fn dataset(index: u8) -> Option<Bytes> {
-    if index >= PICTURES {
+    if index >= IMAGES {
         return None;
     }
     let (width, height) = SIZES[usize::from(index) % SIZES.len()];
-    // Adding the tens digit combines each kind of picture with several sizes.
+    // Adding the tens digit combines each kind of image with several sizes.
     let kind = (index + index / 10) % 2;
     let colours = if index % 10 == 5 { 1 } else { 3 };
     let scene = Scene { seed: u64::from(index) << 32, height };
@@ -50,7 +47,7 @@ pub fn dataset(index: u8) -> Option<Bytes> {
         }
     }
     let shape = Shape { width, height, colours, alpha: false, sample_bytes: 1 };
-    Some(png::encode(&Picture { shape, raster }))
+    Some(png::encode(&Image { shape, raster }))
 }
 
 struct Scene {
@@ -77,46 +74,47 @@ impl Scene {
     }
 
     fn clouds(&self, x: u32, y: u32) -> [i32; 3] {
-        let cover = (self.fractal(x, y, 7, 1) - 96).clamp(0, 96) * 255 / 96;
-        let sky = [70, 120, 200 - self.down(y) / 6];
-        sky.map(|level| level + (245 - level) * cover / 255)
+        let density = (self.fractal(x, y, 7, 1) - 96).clamp(0, 96) * 255 / 96;
+        let sky = [70, 120, 200 - self.relative_y(y) / 6];
+        sky.map(|level| level + (245 - level) * density / 255)
     }
 
     fn hills(&self, x: u32, y: u32) -> [i32; 3] {
-        let down = self.down(y);
+        let depth = self.relative_y(y);
         // Three ridges. Nearer ones are lower and darker.
         for ridge in (0..3).rev() {
             let crest = 70 + ridge * 45 + self.fractal(x, ridge as u32 * 1000, 7, 6) / 4;
-            if down > crest {
+            if depth > crest {
                 let grass = self.fractal(x, y, 3, 7) / (4 - ridge);
                 return [90 - 25 * ridge + grass / 2, 110 - 15 * ridge + grass, 100 - 32 * ridge];
             }
         }
         let haze = self.fractal(x, y, 8, 8) / 8;
-        [110 + down / 2 + haze, 150 + down / 3 + haze, 225 - down / 8]
+        [110 + depth / 2 + haze, 150 + depth / 3 + haze, 225 - depth / 8]
     }
 
-    /// Returns 0 at the top to 254 at the bottom.
-    fn down(&self, y: u32) -> i32 {
+    /// Scales `y` to the range 0 (top) to 254 (bottom).
+    fn relative_y(&self, y: u32) -> i32 {
         (u64::from(y) * 255 / u64::from(self.height)) as i32
     }
 
     /// Returns value noise from 0 to 255, summed over several scales. The largest features have
     /// `2^octaves` pixels.
     fn fractal(&self, x: u32, y: u32, octaves: u32, layer: u64) -> i32 {
-        let sum: i64 =
-            (1..=octaves).map(|power| i64::from(self.smooth(x, y, power, layer)) << power).sum();
+        let sum: i64 = (1..=octaves)
+            .map(|power| i64::from(self.value_noise(x, y, power, layer)) << power)
+            .sum();
         // The sum of the weights 2^1 to 2^octaves.
         (sum / ((2 << octaves) - 2)) as i32
     }
 
     /// Returns noise from 0 to 255: random at the points of a grid with `2^power` pixels between
     /// them, and smooth in between.
-    fn smooth(&self, x: u32, y: u32, power: u32, layer: u64) -> i32 {
+    fn value_noise(&self, x: u32, y: u32, power: u32, layer: u64) -> i32 {
         let (column, row) = (x >> power, y >> power);
         let corner =
             |dx, dy| (self.hash(column + dx, row + dy, layer << 8 | u64::from(power)) & 255) as i64;
-        let (u, v) = (ease(x, power), ease(y, power));
+        let (u, v) = (smoothstep(x, power), smoothstep(y, power));
         let top = corner(0, 0) * (1024 - u) + corner(1, 0) * u;
         let bottom = corner(0, 1) * (1024 - u) + corner(1, 1) * u;
         ((top * (1024 - v) + bottom * v) >> 20) as i32
@@ -134,8 +132,8 @@ impl Scene {
 }
 
 /// Returns the smoothed position between two grid points, 0 to 1024, by `3t^2 - 2t^3`.
-fn ease(at: u32, power: u32) -> i64 {
-    let t = i64::from(at & ((1 << power) - 1)) << 10 >> power;
+fn smoothstep(pos: u32, power: u32) -> i64 {
+    let t = i64::from(pos & ((1 << power) - 1)) << 10 >> power;
     (3 * t * t - 2 * t * t * t / 1024) >> 10
 }
 
@@ -144,26 +142,26 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::imaging::decode::appraise;
+    use crate::imaging::decode::probe;
     use crate::record::Digest;
 
     #[test]
-    fn ten_thousand_bytes_fit_in_any_of_fifty_different_pictures() {
+    fn all_images_differ_and_hold_10_kb() {
         let mut digests = BTreeSet::new();
-        for index in 0..PICTURES {
-            let picture = dataset(index).unwrap();
-            let info = appraise(&picture).unwrap();
+        for index in 0..IMAGES {
+            let image = dataset(index).unwrap();
+            let info = probe(&image).unwrap();
             // One bit per sample, and a margin for headers.
-            assert!(info.carriers / 8 >= 11_000, "picture {index}: {info:?}");
-            digests.insert(Digest::of(&picture));
+            assert!(info.carriers / 8 >= 11_000, "image {index}: {info:?}");
+            digests.insert(Digest::sha256(&image));
         }
-        assert_eq!(digests.len(), usize::from(PICTURES));
-        assert_eq!(dataset(PICTURES), None);
+        assert_eq!(digests.len(), usize::from(IMAGES));
+        assert_eq!(dataset(IMAGES), None);
         assert_eq!(dataset(u8::MAX), None);
     }
 
     #[test]
-    fn a_picture_is_the_same_each_time() {
+    fn images_are_deterministic() {
         assert_eq!(dataset(3), dataset(3));
     }
 }

@@ -4,7 +4,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 /// A PNG of 512x512 RGB pixels that never was a JPEG.
-pub(crate) const PHOTOGRAPH: &[u8] = include_bytes!("../../assets/astronaut.png");
+pub(crate) const PHOTO: &[u8] = include_bytes!("../../assets/astronaut.png");
 
 /// Returns a generator that gives the same numbers on every platform.
 pub(crate) fn rng(seed: u64) -> Xoshiro256PlusPlus {

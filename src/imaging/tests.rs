@@ -7,51 +7,48 @@ use bytes::Bytes;
 use image::metadata::Orientation;
 use proptest::prelude::*;
 
-use super::decode::{Picture, RowReader, Shape, Source};
-use super::metadata::{Ancillary, Metadata, SIGNATURE, write};
-use super::png::{self, Tail};
+use super::decode::{Image, ImageFile, RowReader, Shape};
+use super::metadata::{AncillaryChunks, Metadata, SIGNATURE, write};
+use super::png::{self, DeflatedTail};
 use super::testing::noise;
 
-/// Returns a picture between a photograph and noise: neighbours differ only a little.
-fn photograph(shape: Shape, seed: u64) -> Picture {
+/// Returns photo-like noise, in which neighbouring samples differ only a little.
+fn photo(shape: Shape, seed: u64) -> Image {
     let row_bytes = shape.row_bytes();
     let mut raster = noise(seed, row_bytes * shape.height as usize);
-    for at in 0..raster.len() {
-        let left = if at % row_bytes >= shape.pixel_bytes() {
-            raster[at - shape.pixel_bytes()]
-        } else {
-            90
-        };
-        let above = if at >= row_bytes { raster[at - row_bytes] } else { left };
-        let step = raster[at] & 7;
-        raster[at] = (left / 2 + above / 2).wrapping_add(step).wrapping_sub(3);
+    for i in 0..raster.len() {
+        let left =
+            if i % row_bytes >= shape.pixel_bytes() { raster[i - shape.pixel_bytes()] } else { 90 };
+        let above = if i >= row_bytes { raster[i - row_bytes] } else { left };
+        let step = raster[i] & 7;
+        raster[i] = (left / 2 + above / 2).wrapping_add(step).wrapping_sub(3);
     }
-    Picture { shape, raster }
+    Image { shape, raster }
 }
 
-/// Returns a picture of coloured rectangles.
-fn flat(shape: Shape) -> Picture {
+/// Returns an image of coloured rectangles.
+fn flat(shape: Shape) -> Image {
     let row_bytes = shape.row_bytes();
     let raster = (0..row_bytes * shape.height as usize)
-        .map(|at| (((at % row_bytes) / 97 * 40) ^ (at / row_bytes / 31 * 77)) as u8)
+        .map(|i| (((i % row_bytes) / 97 * 40) ^ (i / row_bytes / 31 * 77)) as u8)
         .collect();
-    Picture { shape, raster }
+    Image { shape, raster }
 }
 
 fn rgb(width: u32, height: u32) -> Shape {
     Shape { width, height, colours: 3, alpha: false, sample_bytes: 1 }
 }
 
-/// Decodes a file, turns it upright, and writes it as a PNG.
-fn converted(file: &[u8], metadata: Metadata) -> Bytes {
-    let mut source = Source::open(file).unwrap();
+/// Decodes a file, rotates it upright, and writes it as a PNG.
+fn convert(file: &[u8], metadata: Metadata) -> Bytes {
+    let mut source = ImageFile::open(file).unwrap();
     let ancillary = source.ancillary();
     let image = source.decode_upright().unwrap();
     png::encode_with(&image, Filter::Adaptive, ancillary.chunks(metadata))
 }
 
-fn decoded(file: &[u8]) -> Picture {
-    Source::open(file).unwrap().decode().unwrap()
+fn decode(file: &[u8]) -> Image {
+    ImageFile::open(file).unwrap().decode().unwrap()
 }
 
 /// Returns the types and contents of a file's chunks, and checks their checksums.
@@ -93,14 +90,14 @@ fn large_shapes() -> impl Strategy<Value = Shape> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn any_picture_is_written_whole(shape in shapes(), seed: u64, is_flat: bool) {
-        let picture = if is_flat { flat(shape) } else { photograph(shape, seed) };
-        let file = png::encode(&picture);
-        prop_assert_eq!(&decoded(&file), &picture);
+    fn any_image_round_trips(shape in shapes(), seed: u64, is_flat: bool) {
+        let image = if is_flat { flat(shape) } else { photo(shape, seed) };
+        let file = png::encode(&image);
+        prop_assert_eq!(&decode(&file), &image);
         let theirs = image::load_from_memory(&file).unwrap();
         prop_assert_eq!((theirs.width(), theirs.height()), (shape.width, shape.height));
         if shape.sample_bytes == 1 {
-            prop_assert_eq!(theirs.as_bytes(), picture.raster);
+            prop_assert_eq!(theirs.as_bytes(), image.raster);
         }
     }
 }
@@ -111,18 +108,18 @@ proptest! {
     fn tail_with_other_top_rows_is_a_valid_png(
         shape in prop_oneof![shapes(), large_shapes()],
         seed: u64,
-        share in 0.0..1.0_f64,
+        fraction in 0.0..1.0_f64,
         is_noise: bool,
     ) {
-        let mut image = photograph(shape, seed);
+        let mut image = photo(shape, seed);
         if is_noise {
             image.raster = noise(seed, image.raster.len());
         }
-        let rows = (share * f64::from(shape.height)) as u32;
+        let rows = (fraction * f64::from(shape.height)) as u32;
         let top = noise(1, rows as usize * shape.row_bytes());
-        let file = Tail::new(&image, rows).encode(&top, []);
+        let file = DeflatedTail::new(&image, rows).encode(&top, []);
         image.raster[..top.len()].copy_from_slice(&top);
-        prop_assert!(decoded(&file) == image);
+        prop_assert!(decode(&file) == image);
         // Our decoder ignores the Adler-32, but flate2 checks it.
         let idats = chunks(&file).into_iter().filter(|(kind, _)| kind == b"IDAT");
         let zlib: Vec<u8> = idats.flat_map(|(_, content)| content).collect();
@@ -154,12 +151,12 @@ fn with_chunks(file: &[u8], before: &[([u8; 4], &[u8])], after: &[([u8; 4], &[u8
     all
 }
 
-/// EXIF data with a single entry: orientation 6, a turn by 90 degrees.
-const SIDEWAYS: &[u8] = b"II*\0\x08\0\0\0\x01\0\x12\x01\x03\0\x01\0\0\0\x06\0\0\0\0\0\0\0";
+/// EXIF data with a single entry: orientation 6, a rotation by 90 degrees.
+const EXIF_ROTATE_90: &[u8] = b"II*\0\x08\0\0\0\x01\0\x12\x01\x03\0\x01\0\0\0\x06\0\0\0\0\0\0\0";
 
 #[test]
-fn colours_are_kept_and_what_identifies_is_dropped_unless_asked_for() {
-    let plain = png::encode(&photograph(rgb(20, 30), 1));
+fn colour_chunks_are_kept_and_identifying_chunks_are_opt_in() {
+    let plain = png::encode(&photo(rgb(20, 30), 1));
     let profile = b"monitor\0\0\x78\x9c\x03\0\0\0\0\x01";
     let before: [([u8; 4], &[u8]); 9] = [
         (*b"cICP", &[9, 16, 0, 1]),
@@ -168,17 +165,17 @@ fn colours_are_kept_and_what_identifies_is_dropped_unless_asked_for() {
         (*b"gAMA", &[0, 0, 0, 1]),
         (*b"sRGB", &[1, 2]),
         (*b"pHYs", &[0, 0, 0, 1, 0, 0, 0, 2, 1]),
-        (*b"eXIf", SIDEWAYS),
+        (*b"eXIf", EXIF_ROTATE_90),
         (*b"tEXt", b"Author\0somebody"),
         (*b"zzZz", b"private"),
     ];
     let after: [([u8; 4], &[u8]); 3] =
         [(*b"tEXt", b"Comment\0here"), (*b"tIME", &[7, 232, 1, 1, 1, 1, 1]), (*b"cHRM", &[0; 32])];
     let cover = with_chunks(&plain, &before, &after);
-    let upright = converted(&cover, Metadata::Keep);
-    assert_eq!(decoded(&upright).shape.width, 30, "turned upright");
-    let beside = |metadata| {
-        let mut chunks = chunks(&converted(&cover, metadata));
+    let upright = convert(&cover, Metadata::Keep);
+    assert_eq!(decode(&upright).shape.width, 30, "rotated upright");
+    let ancillary = |metadata| {
+        let mut chunks = chunks(&convert(&cover, metadata));
         chunks.retain(|(kind, _)| ![b"IHDR", b"IDAT", b"IEND"].contains(&kind));
         chunks
     };
@@ -189,35 +186,35 @@ fn colours_are_kept_and_what_identifies_is_dropped_unless_asked_for() {
         (*b"iCCP", profile.to_vec()),
         (*b"cICP", vec![9, 16, 0, 1]),
     ];
-    assert_eq!(beside(Metadata::Drop), colour);
-    let kept = beside(Metadata::Keep);
+    assert_eq!(ancillary(Metadata::Drop), colour);
+    let kept = ancillary(Metadata::Keep);
     assert_eq!(kept[..4], colour);
     let kinds: Vec<&[u8; 4]> = kept[4..].iter().map(|(kind, _)| kind).collect();
     assert_eq!(kinds, [b"eXIf", b"tEXt", b"tEXt", b"tIME"]);
     let orientation = Orientation::from_exif_chunk(&kept[4].1);
     assert!(matches!(orientation, None | Some(Orientation::NoTransforms)), "{orientation:?}");
-    // The picture was turned once and is not turned again.
-    assert_eq!(converted(&upright, Metadata::Keep), upright);
+    // A second conversion must not rotate the image again.
+    assert_eq!(convert(&upright, Metadata::Keep), upright);
 }
 
 #[test]
-fn a_jpegs_profile_and_notes_become_chunks() {
+fn jpeg_icc_profile_and_exif_become_chunks() {
     use image::ImageEncoder;
     let mut profile = vec![0; 200];
     profile[16..20].copy_from_slice(b"RGB ");
     let mut file = Vec::new();
     let mut encoder = image::codecs::jpeg::JpegEncoder::new(&mut file);
-    encoder.set_exif_metadata(SIDEWAYS.to_vec()).unwrap();
+    encoder.set_exif_metadata(EXIF_ROTATE_90.to_vec()).unwrap();
     encoder.set_icc_profile(profile.clone()).unwrap();
-    let raster = photograph(rgb(40, 24), 1).raster;
+    let raster = photo(rgb(40, 24), 1).raster;
     encoder.write_image(&raster, 40, 24, image::ExtendedColorType::Rgb8).unwrap();
     let kinds = |metadata| -> Vec<[u8; 4]> {
-        chunks(&converted(&file, metadata)).into_iter().map(|(kind, _)| kind).collect()
+        chunks(&convert(&file, metadata)).into_iter().map(|(kind, _)| kind).collect()
     };
     assert_eq!(kinds(Metadata::Drop)[..3], [*b"IHDR", *b"iCCP", *b"IDAT"]);
     assert_eq!(kinds(Metadata::Keep)[..4], [*b"IHDR", *b"iCCP", *b"eXIf", *b"IDAT"]);
     let mut reader = image::ImageReader::with_format(
-        std::io::Cursor::new(converted(&file, Metadata::Keep)),
+        std::io::Cursor::new(convert(&file, Metadata::Keep)),
         image::ImageFormat::Png,
     )
     .into_decoder()
@@ -227,39 +224,39 @@ fn a_jpegs_profile_and_notes_become_chunks() {
     assert_eq!(reader.orientation().unwrap(), Orientation::NoTransforms);
     // A CMYK profile does not fit RGB samples.
     profile[16..20].copy_from_slice(b"CMYK");
-    let none = Ancillary::of_other(false, Some(profile), None, None);
-    assert_eq!(none, Ancillary::default());
+    let none = AncillaryChunks::from_parts(false, Some(profile), None, None);
+    assert_eq!(none, AncillaryChunks::default());
 }
 
 #[test]
-fn rows_are_read_on_demand_and_no_further() {
-    let picture = photograph(rgb(300, 200), 9);
-    let file = png::encode(&picture);
+fn png_rows_are_decoded_lazily() {
+    let image = photo(rgb(300, 200), 9);
+    let file = png::encode(&image);
     let mut reader = RowReader::open(&file).unwrap();
     for count in [0, 1, 7, 3, 64, 65, 200, 900] {
         let rows = reader.rows(count).unwrap();
         let end = count.min(200) as usize * 900;
-        assert_eq!(rows, &picture.raster[..end], "{count} rows");
+        assert_eq!(rows, &image.raster[..end], "{count} rows");
     }
-    // The rows before the cut can still be read.
+    // The first rows of a truncated file are still readable.
     let mut reader = RowReader::open(&file[..file.len() / 2]).unwrap();
-    assert_eq!(reader.rows(20).unwrap(), &picture.raster[..20 * 900]);
+    assert_eq!(reader.rows(20).unwrap(), &image.raster[..20 * 900]);
     assert!(reader.rows(200).is_err());
     assert!(reader.rows(200).is_err(), "the error must repeat");
-    assert_eq!(reader.rows(20).unwrap(), &picture.raster[..20 * 900]);
+    assert_eq!(reader.rows(20).unwrap(), &image.raster[..20 * 900]);
 }
 
 #[test]
-fn other_formats_are_read_at_once() {
-    let picture = photograph(rgb(33, 21), 9);
+fn row_reader_buffers_other_formats() {
+    let image = photo(rgb(33, 21), 9);
     let mut file = std::io::Cursor::new(Vec::new());
-    image::RgbImage::from_raw(33, 21, picture.raster.clone())
+    image::RgbImage::from_raw(33, 21, image.raster.clone())
         .unwrap()
         .write_to(&mut file, image::ImageFormat::Bmp)
         .unwrap();
     let file = file.into_inner();
     let mut reader = RowReader::open(&file).unwrap();
-    assert_eq!(reader.shape(), picture.shape);
-    assert_eq!(reader.rows(2).unwrap(), &picture.raster[..2 * 99]);
-    assert_eq!(reader.rows(99).unwrap(), picture.raster);
+    assert_eq!(reader.shape(), image.shape);
+    assert_eq!(reader.rows(2).unwrap(), &image.raster[..2 * 99]);
+    assert_eq!(reader.rows(99).unwrap(), image.raster);
 }

@@ -8,15 +8,15 @@ use crate::ident::NodeName;
 use crate::observe::events::Change;
 
 /// Reports changes until the node stops.
-pub async fn report(core: Replica) {
-    let (events, mut views) = (&core.events, core.views.subscribe());
+pub async fn report(replica: Replica) {
+    let (events, mut views) = (&replica.events, replica.views.subscribe());
     let mut before = Arc::new(LeaderView::default());
     loop {
         let view = Arc::clone(&views.borrow_and_update());
         if (view.leader, view.leader.map(|_| view.term))
             != (before.leader, before.leader.map(|_| before.term))
         {
-            leader_changed(&before, &view, &core);
+            leader_changed(&before, &view, &replica);
         }
         if voters(&view) != voters(&before) || view.members.len() != before.members.len() {
             let learners = view.members.iter().filter(|m| !m.voter).map(|m| m.name.clone());
@@ -24,8 +24,8 @@ pub async fn report(core: Replica) {
                 Change::MembershipChanged { voters: voters(&view), learners: learners.collect() };
             events.emit(view.term, change);
         }
-        for gone in before.members.iter().filter(|known| !has(&view, &known.name)) {
-            events.emit(view.term, Change::Removed { node: gone.name.clone() });
+        for removed in before.members.iter().filter(|old| !has_member(&view, &old.name)) {
+            events.emit(view.term, Change::Removed { node: removed.name.clone() });
         }
         before = view;
         if views.changed().await.is_err() {
@@ -34,7 +34,7 @@ pub async fn report(core: Replica) {
     }
 }
 
-fn has(view: &LeaderView, name: &NodeName) -> bool {
+fn has_member(view: &LeaderView, name: &NodeName) -> bool {
     view.members.iter().any(|member| member.name == *name)
 }
 
@@ -42,25 +42,25 @@ fn voters(view: &LeaderView) -> Vec<NodeName> {
     view.voters().map(|voter| voter.name.clone()).collect()
 }
 
-fn leader_changed(before: &LeaderView, view: &LeaderView, core: &Replica) {
-    let events = &core.events;
+fn leader_changed(before: &LeaderView, view: &LeaderView, replica: &Replica) {
+    let events = &replica.events;
     let leader = view.leader_member().map(|leader| leader.name.clone());
     let term = view.term.0;
     match &leader {
-        Some(_) if view.i_lead() => {
+        Some(_) if view.is_leader() => {
             tracing::warn!(term, "won the election: this node is the leader")
         }
-        Some(leader) if before.i_lead() => {
+        Some(leader) if before.is_leader() => {
             tracing::warn!(%leader, term, "stepped down: another node is the leader");
         }
         Some(leader) => tracing::info!(%leader, term, "following the leader"),
-        None if before.i_lead() => tracing::warn!(term, "stepped down: no leader yet"),
+        None if before.is_leader() => tracing::warn!(term, "stepped down: no leader yet"),
         None => tracing::info!(term, "no leader at present"),
     }
     if leader.is_some() {
-        core.metrics.raft_leader_changes_total.inc();
+        replica.metrics.raft_leader_changes_total.inc();
     }
-    if before.i_lead() && !view.i_lead() {
+    if before.is_leader() && !view.is_leader() {
         events.emit(view.term, Change::SteppedDown { node: events.reporter().clone() });
     }
     events.emit(view.term, Change::LeaderChanged { leader });

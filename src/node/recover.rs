@@ -1,5 +1,5 @@
-//! Turns one stopped node into a new cluster, after its old cluster lost its majority for good.
-//! Begin with [`Survivor`], or with [`repair`] for a damaged data folder.
+//! Turns one stopped node into a new cluster, after a permanent loss of quorum.
+//! Begin with [`Survivor`], or with [`repair`] for a corrupt data directory.
 //!
 //! The node gets a new cluster UUID. If lost nodes come back, they belong to another cluster: they
 //! cannot vote in the new one, and get no messages from it.
@@ -14,61 +14,61 @@ use std::path::{Path, PathBuf};
 
 use super::NodeError;
 use crate::consensus::bootstrap;
-use crate::consensus::ledger::apply::rechain;
-use crate::consensus::raft::recover::{Survey, rewrite, survey};
+use crate::consensus::ledger::apply::rebuild_chain;
+use crate::consensus::raft::recover::{RaftSummary, inspect, rewrite};
 use crate::consensus::view::Member;
 use crate::host::datadir::{self, DataDir, DataDirError, Identity};
 use crate::host::store::{Durability, Store, StoreError};
 use crate::ident::{ClusterUuid, NodeName};
 
-/// The locked data folder of a stopped node, and its contents.
+/// The locked data directory of a stopped node, and its contents.
 pub struct Survivor {
     datadir: DataDir,
     pub identity: Identity,
-    pub survey: Survey,
+    pub summary: RaftSummary,
 }
 
 /// The result of a recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Recovered {
+pub struct Recovery {
     pub cluster: ClusterUuid,
-    /// A copy of the folder from before the recovery.
+    /// A copy of the directory from before the recovery.
     pub backup: PathBuf,
-    pub survey: Survey,
+    pub summary: RaftSummary,
 }
 
-/// Why a folder cannot be recovered.
+/// Why a directory cannot be recovered.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    #[error("{} is no data folder of a node: it has no {}", .0.display(), datadir::IDENTITY_FILE)]
-    NoNode(PathBuf),
+    #[error("{} is not a data directory: it has no {}", .0.display(), datadir::IDENTITY_FILE)]
+    NotDataDir(PathBuf),
     #[error("{node} belongs to no cluster yet: there is nothing to recover")]
     NoCluster { node: String },
     #[error("the log of {node} does not list it as a member: it was removed, or never joined")]
-    NoMember { node: String },
-    #[error("{node} is a cluster of one already; start it")]
-    Alone { node: String },
+    NotMember { node: String },
+    #[error("{node} is already a single-node cluster; start it")]
+    SingleNode { node: String },
     #[error(
-        "{}: too little can be read to go on with ({cause}); restore a backup into an empty folder",
-        folder.display()
+        "{}: the data is beyond repair ({cause}); restore a backup into an empty directory",
+        dir.display()
     )]
-    Hopeless { folder: PathBuf, cause: StoreError },
-    #[error("the folder cannot be copied to {}: {cause}", to.display())]
+    Unrecoverable { dir: PathBuf, cause: StoreError },
+    #[error("the directory cannot be copied to {}: {cause}", to.display())]
     Backup { to: PathBuf, cause: io::Error },
     #[error(transparent)]
     Node(#[from] NodeError),
 }
 
 impl Survivor {
-    /// Locks the folder and reads its state. Changes nothing.
+    /// Locks the directory and reads its state. Changes nothing.
     ///
     /// # Errors
-    /// A node is using the folder, or there is nothing to recover in it.
+    /// A node is using the directory, or there is nothing to recover in it.
     pub fn open(path: &Path) -> Result<Self, RecoverError> {
         let (datadir, identity) = lock(path, DataDir::open)?;
-        let survey = open(&datadir.store(), Access::Read).and_then(|store| survey(&*store));
-        let survey = survey.map_err(|cause| store(&datadir, cause))?;
-        let survivor = Self { datadir, identity, survey };
+        let summary = open(&datadir.store(), OpenMode::Read).and_then(|store| inspect(&*store));
+        let summary = summary.map_err(|cause| store_error(&datadir, cause))?;
+        let survivor = Self { datadir, identity, summary };
         survivor.me()?;
         Ok(survivor)
     }
@@ -79,63 +79,62 @@ impl Survivor {
     /// The node is not a member, or is the only member.
     pub fn me(&self) -> Result<&Member, RecoverError> {
         let node = self.identity.node.to_string();
-        let me = self.survey.members.iter().find(|m| Some(m.raft_id) == self.identity.raft_id);
+        let me = self.summary.members.iter().find(|m| Some(m.raft_id) == self.identity.raft_id);
         match me {
-            None => Err(RecoverError::NoMember { node }),
-            Some(_) if self.survey.members.len() == 1 => Err(RecoverError::Alone { node }),
+            None => Err(RecoverError::NotMember { node }),
+            Some(_) if self.summary.members.len() == 1 => Err(RecoverError::SingleNode { node }),
             Some(me) => Ok(me),
         }
     }
 
-    /// Copies the folder to `backup`, then makes this node the only member of a new cluster.
+    /// Copies the directory to `backup`, then makes this node the only member of a new cluster.
     ///
     /// # Errors
     /// The disk failed. If the copy is incomplete, nothing is changed.
-    pub fn recover(self, backup: &Path) -> Result<Recovered, RecoverError> {
+    pub fn recover(self, backup: &Path) -> Result<Recovery, RecoverError> {
         let me = Member { voter: true, ..self.me()?.clone() };
         copy(self.datadir.path(), backup)
             .map_err(|cause| RecoverError::Backup { to: backup.to_owned(), cause })?;
-        let cluster = bootstrap::refound(&self.datadir, &me).map_err(NodeError::from)?;
-        let failed = |cause| store(&self.datadir, cause);
-        let opened = open(&self.datadir.store(), Access::Write).map_err(failed)?;
+        let cluster = bootstrap::force_new_cluster(&self.datadir, &me).map_err(NodeError::from)?;
+        let failed = |cause| store_error(&self.datadir, cause);
+        let opened = open(&self.datadir.store(), OpenMode::Write).map_err(failed)?;
         let batch = rewrite(&*opened, &me).map_err(failed)?;
         opened.write(batch, Durability::Synced).map_err(failed)?;
-        let survey = survey(&*opened).map_err(failed)?;
-        Ok(Recovered { cluster, backup: backup.to_owned(), survey })
+        let summary = inspect(&*opened).map_err(failed)?;
+        Ok(Recovery { cluster, backup: backup.to_owned(), summary })
     }
 }
 
-/// Makes a damaged data folder usable again, with all data that can still be read. The node becomes
-/// a cluster of its own, since it cannot know which votes and entries it had promised to others.
-/// First the folder is copied to `backup`.
+/// Copies a corrupt data directory to `backup`, then repairs it, keeping all readable data. The
+/// node becomes a new single-node cluster, because it may have lost votes and entries.
 ///
 /// # Errors
-/// The disk failed, or too little can be read.
-pub fn repair(path: &Path, backup: &Path) -> Result<Recovered, RecoverError> {
-    let (datadir, identity) = lock(path, DataDir::open_marked)?;
+/// The disk failed, or the data is beyond repair.
+pub fn repair(path: &Path, backup: &Path) -> Result<Recovery, RecoverError> {
+    let (datadir, identity) = lock(path, DataDir::open_allow_corrupt)?;
     let node = identity.node.to_string();
     copy(path, backup).map_err(|cause| RecoverError::Backup { to: backup.to_owned(), cause })?;
-    let hopeless = |cause| RecoverError::Hopeless { folder: path.to_owned(), cause };
-    let store = open(&datadir.store(), Access::Repair).map_err(hopeless)?;
-    let found = survey(&*store).map_err(hopeless)?;
-    let me = found.members.iter().find(|member| Some(member.raft_id) == identity.raft_id);
-    let me = Member { voter: true, ..me.ok_or(RecoverError::NoMember { node })?.clone() };
-    let cluster = bootstrap::refound(&datadir, &me).map_err(NodeError::from)?;
+    let unrecoverable = |cause| RecoverError::Unrecoverable { dir: path.to_owned(), cause };
+    let store = open(&datadir.store(), OpenMode::Repair).map_err(unrecoverable)?;
+    let summary = inspect(&*store).map_err(unrecoverable)?;
+    let me = summary.members.iter().find(|member| Some(member.raft_id) == identity.raft_id);
+    let me = Member { voter: true, ..me.ok_or(RecoverError::NotMember { node })?.clone() };
+    let cluster = bootstrap::force_new_cluster(&datadir, &me).map_err(NodeError::from)?;
     let write = |batch| store.write(batch, Durability::Synced);
-    rechain(&*store).and_then(write).map_err(hopeless)?;
-    rewrite(&*store, &me).and_then(write).map_err(hopeless)?;
-    datadir.healed().map_err(NodeError::from)?;
-    let survey = survey(&*store).map_err(hopeless)?;
-    Ok(Recovered { cluster, backup: backup.to_owned(), survey })
+    rebuild_chain(&*store).and_then(write).map_err(unrecoverable)?;
+    rewrite(&*store, &me).and_then(write).map_err(unrecoverable)?;
+    datadir.clear_marker().map_err(NodeError::from)?;
+    let summary = inspect(&*store).map_err(unrecoverable)?;
+    Ok(Recovery { cluster, backup: backup.to_owned(), summary })
 }
 
-/// Locks the data folder of a stopped node that belongs to a cluster.
+/// Locks the data directory of a stopped node that belongs to a cluster.
 fn lock(
     path: &Path,
     open: fn(&Path, &NodeName) -> Result<DataDir, DataDirError>,
 ) -> Result<(DataDir, Identity), RecoverError> {
     let identity = DataDir::peek(path).map_err(NodeError::from)?;
-    let identity = identity.ok_or_else(|| RecoverError::NoNode(path.to_owned()))?;
+    let identity = identity.ok_or_else(|| RecoverError::NotDataDir(path.to_owned()))?;
     let datadir = open(path, &identity.node).map_err(NodeError::from)?;
     match identity.cluster_uuid {
         Some(_) => Ok((datadir, identity)),
@@ -144,35 +143,37 @@ fn lock(
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Access {
+enum OpenMode {
     Read,
     Write,
-    /// Opens a damaged database and keeps what can be read.
+    /// Opens a corrupt database and keeps what can be read.
     Repair,
 }
 
 #[cfg(not(sim))]
-fn open(folder: &Path, access: Access) -> Result<Box<dyn Store>, StoreError> {
-    use crate::host::store::{Disk, Expected, RocksStore, WatchedStore};
-    let store = match access {
-        Access::Read => RocksStore::open_read_only(folder)?,
-        Access::Write => RocksStore::open_expected(folder, Expected { store: true, guard: false })?,
-        Access::Repair => RocksStore::repair(folder)?,
+fn open(dir: &Path, mode: OpenMode) -> Result<Box<dyn Store>, StoreError> {
+    use crate::host::store::{Disk, RequiredFiles, RocksStore, WatchedStore};
+    let store = match mode {
+        OpenMode::Read => RocksStore::open_read_only(dir)?,
+        OpenMode::Write => {
+            RocksStore::open_requiring(dir, RequiredFiles { store: true, seq_file: false })?
+        }
+        OpenMode::Repair => RocksStore::repair(dir)?,
     };
     Ok(Box::new(WatchedStore::new(store, Disk::default())))
 }
 
 /// Unused in simulations: simulated disks do not outlive their simulation.
 #[cfg(sim)]
-fn open(_folder: &Path, _access: Access) -> Result<Box<dyn Store>, StoreError> {
+fn open(_dir: &Path, _mode: OpenMode) -> Result<Box<dyn Store>, StoreError> {
     Ok(Box::new(crate::host::store::MemoryStore::default()))
 }
 
-fn store(datadir: &DataDir, cause: StoreError) -> NodeError {
-    NodeError::Store { folder: datadir.store(), cause }
+fn store_error(datadir: &DataDir, cause: StoreError) -> NodeError {
+    NodeError::Store { dir: datadir.store(), cause }
 }
 
-/// Copies a folder recursively and makes the copy durable. The lock file is left out.
+/// Copies a directory recursively and makes the copy durable. The lock file is left out.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
     for entry in fs::read_dir(from)? {
@@ -186,6 +187,6 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
         }
     }
     fs::File::open(to)?.sync_all()?;
-    // Sync the parent folder too, so that the copy itself survives a power cut.
+    // Sync the parent directory too, so that the copy itself survives a power cut.
     fs::File::open(to.join(".."))?.sync_all()
 }

@@ -1,10 +1,8 @@
-//! Restarts a node after its disk was full, once there is free space again. A node with damaged
-//! data also restarts in this way, in order to heal. So does a node without a supervisor after a
-//! drill has crashed or stopped it.
+//! Restarts a node in place: after a full disk, after corruption, or when a drill stops an
+//! unsupervised node.
 //!
-//! The process replaces itself with a new run of the same program (`exec`). This reliably gets rid
-//! of the failed database and of threads that may hang in it. The process id stays the same, so a
-//! supervisor does not notice.
+//! The process calls `exec` on its own binary, which discards the failed database and any hung
+//! threads. The process id stays the same, so a supervisor sees no exit.
 
 use std::ffi::OsString;
 use std::io;
@@ -21,52 +19,50 @@ use crate::host::rt;
 use crate::host::store::Disk;
 
 /// How often to check the free space.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// How often the log says that the node still waits.
-const REMIND: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval between log messages while waiting.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Set if an operator stopped the node for a restart. Holds the time after which the node restarts
 /// itself, or `None` if that is left to a supervisor.
 pub type RestartRequest = Arc<OnceLock<Option<Duration>>>;
 
-/// Waits until the disk of `folder` has enough free space. The node serves nobody meanwhile.
-/// Returns false if `stop` is cancelled first.
-pub fn await_room(folder: &Path, disk: &Disk, stop: &CancellationToken) -> bool {
-    let limit_bytes = crate::limits::DISK_ENOUGH_BYTES;
-    let mut reminded = None;
+/// Blocks until the disk of `dir` has enough free space. Returns false if `stop` is cancelled.
+pub fn wait_for_space(dir: &Path, disk: &Disk, stop: &CancellationToken) -> bool {
+    let limit_bytes = crate::limits::DISK_RESUME_BYTES;
+    let mut logged_at = None;
     while !stop.is_cancelled() {
-        if disk.has_enough(folder) {
-            tracing::info!("there is room on the disk again: starting again");
+        if disk.has_enough_space(dir) {
+            tracing::info!("the disk has free space again; restarting");
             return true;
         }
-        if reminded.is_none_or(|at: clock::Instant| at.elapsed() >= REMIND) {
-            reminded = Some(clock::now());
+        if logged_at.is_none_or(|at: clock::Instant| at.elapsed() >= LOG_INTERVAL) {
+            logged_at = Some(clock::now());
             tracing::error!(
-                folder = %folder.display(), limit_bytes,
-                "the disk is full: this node serves nobody and waits for room; free some space"
+                dir = %dir.display(), limit_bytes,
+                "the disk is full: this node has stopped serving; free some space"
             );
         }
-        rt::pause_thread(LOOK_EVERY);
+        rt::sleep_blocking(POLL_INTERVAL);
     }
     false
 }
 
-/// Replaces this process with a new run of the same program and arguments. Returns only if that
-/// fails.
-pub fn start_again() -> io::Error {
+/// Re-executes this binary with the same arguments. Returns only on failure.
+pub fn reexec() -> io::Error {
     exec(std::env::args_os().skip(1))
 }
 
-/// Like [`start_again`], but the node stays down for `downtime`. This is as abrupt as SIGKILL: the
+/// Like [`reexec`], but the node stays down for `downtime`. This is as abrupt as SIGKILL: the
 /// kernel ends all threads and closes all connections, and nothing is flushed.
-pub fn start_again_after(downtime: Duration) -> io::Error {
+pub fn reexec_after(downtime: Duration) -> io::Error {
     let wait = ["_restart", &downtime.as_millis().to_string(), "--"].map(OsString::from);
     exec(wait.into_iter().chain(std::env::args_os().skip(1)))
 }
 
-/// Replaces this process with the same program and other `arguments`. Returns only if that fails.
+/// Re-executes this binary with `arguments`. Returns only on failure.
 pub fn exec(arguments: impl IntoIterator<Item = OsString>) -> io::Error {
-    // If an upgrade or a build has replaced the file, Linux still has the running program.
+    // If the file was replaced, `/proc/self/exe` still refers to the running binary.
     let file = std::env::current_exe().ok().filter(|file| file.exists());
     let mut command = Command::new(file.unwrap_or_else(|| "/proc/self/exe".into()));
     command.arg0(std::env::args_os().next().unwrap_or_default()).args(arguments).exec()

@@ -9,34 +9,35 @@ use crate::host::rt::{self, ClientRt, RaftRt};
 
 /// Two threads are enough for Raft and the messages of peers. More would only add context switches.
 const RAFT_THREADS_MAX: usize = 2;
-/// With at most this many cores, Raft gets a single thread, because two would compete for the same
-/// core. Measured on two cores: one thread commits 10 to 20 % more with 1 and 20 clients, the same
-/// with 100, and an idle node uses a sixth less CPU.
+/// Up to this many cores, Raft uses one thread. On two cores, that commits 10 to 20 % more than two
+/// threads with 1 or 20 clients, and as much with 100. It also saves a sixth of the idle CPU.
 const FEW_CORES: usize = 2;
 const CLIENT_THREADS: usize = 2;
 /// Niceness added to the client runtime's threads: when all cores are busy, Raft goes first.
 #[cfg(target_os = "linux")]
 const CLIENT_NICENESS: i32 = 5;
-/// How long tasks may take to end when the node stops.
-const STOP_MAX: Duration = Duration::from_secs(6);
+/// How long shutdown waits for tasks.
+const STOP_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long the process may take to exit if threads hang. Then it is killed.
-const EXIT_MAX: Duration = Duration::from_secs(2);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Both runtimes. Clones share them.
+/// The Raft and client runtimes, shared between clones.
 #[derive(Clone)]
 pub struct Runtimes {
     pub raft: RaftRt,
     pub client: ClientRt,
-    owned: std::sync::Arc<Owned>,
+    owned: std::sync::Arc<OwnedRuntimes>,
 }
 
-struct Owned {
+struct OwnedRuntimes {
     raft: Runtime,
-    /// Kept only so that the runtime is dropped with this value.
+    /// Keeps the client runtime alive.
     _client: Runtime,
 }
 
 impl Runtimes {
+    /// Starts both runtimes.
+    ///
     /// # Errors
     /// The threads cannot be started.
     pub fn start() -> std::io::Result<Self> {
@@ -48,13 +49,13 @@ impl Runtimes {
         let client = Builder::new_multi_thread()
             .worker_threads(CLIENT_THREADS)
             .thread_name("client")
-            .on_thread_start(yield_to_raft)
+            .on_thread_start(lower_priority)
             .enable_all()
             .build()?;
         Ok(Self {
             raft: RaftRt::new(raft.handle().clone()),
             client: ClientRt::new(client.handle().clone()),
-            owned: std::sync::Arc::new(Owned { raft, _client: client }),
+            owned: std::sync::Arc::new(OwnedRuntimes { raft, _client: client }),
         })
     }
 
@@ -63,20 +64,20 @@ impl Runtimes {
         self.owned.raft.block_on(future)
     }
 
-    /// Ends all tasks: first the clients', then Raft's.
+    /// Stops the client tasks, then the Raft tasks.
     pub fn stop(&self) {
         let stopping = async {
             self.client.stop().await;
             self.raft.stop().await;
         };
-        if self.block_on(async { tokio::time::timeout(STOP_MAX, stopping).await }).is_err() {
-            tracing::warn!("some tasks did not end in time");
+        if self.block_on(async { tokio::time::timeout(STOP_TIMEOUT, stopping).await }).is_err() {
+            tracing::warn!("some tasks did not finish in time");
         }
     }
 
     /// Cancels all tasks without waiting for them, since threads may hang in the kernel.
     pub fn abandon(&self) {
-        // This also closes the ports and connections, so peers notice at once that this node is
+        // This also closes the ports and connections, so peers notice immediately that this node is
         // gone.
         self.client.token().cancel();
         self.raft.token().cancel();
@@ -94,11 +95,11 @@ fn raft_threads() -> usize {
     }
 }
 
-/// Kills this process after [`EXIT_MAX`], in case it hangs in `exit`, where libraries wait for
+/// Kills this process after [`EXIT_TIMEOUT`], in case it hangs in `exit`, where libraries wait for
 /// their threads.
 pub fn kill_later() {
     let killer = std::thread::Builder::new().name("last-resort".into()).spawn(|| {
-        rt::pause_thread(EXIT_MAX);
+        rt::sleep_blocking(EXIT_TIMEOUT);
         let _ = kill_process(getpid(), Signal::KILL);
     });
     if let Err(error) = killer {
@@ -107,11 +108,11 @@ pub fn kill_later() {
 }
 
 #[cfg(target_os = "linux")]
-fn yield_to_raft() {
-    // Ignore errors: everything also works with equal priorities, only less smoothly.
+fn lower_priority() {
+    // Ignore errors: the priority is only an optimization.
     let thread = rustix::thread::gettid();
     let _ = rustix::process::setpriority_process(Some(thread), CLIENT_NICENESS);
 }
 
 #[cfg(not(target_os = "linux"))]
-fn yield_to_raft() {}
+fn lower_priority() {}

@@ -1,12 +1,12 @@
 //! The node's certificates and cluster secret: reads them at the start, reloads certificates when
-//! they change, and warns the operator about problems with them. Begin with [`Trusted`].
+//! they change, and warns the operator about problems with them. Begin with [`NodeCredentials`].
 
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use super::NodeError;
-use crate::auth::tls::Refreshed;
-use crate::auth::{ClusterSecret, Keyring, PeerTrust, SecretText, Tls, TrustError};
+use crate::auth::tls::ReloadOutcome;
+use crate::auth::{ClusterSecret, CredentialError, Keyring, PeerAuth, SecretText, Tls};
 use crate::config::ServeConfig;
 use crate::host::datadir::SECRET_FILE;
 use crate::host::rt::RaftRt;
@@ -14,20 +14,20 @@ use crate::observe::metrics::Metrics;
 
 /// How often to check whether the certificates have changed. The files are small, and a separate
 /// thread reads them.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// After how many checks the log repeats the warnings: about once a day.
-const TELL_EVERY: u32 = 43_200;
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Polls between repeated warnings in the log: about one day.
+const POLLS_PER_REMINDER: u32 = 43_200;
 
 /// Reads the secret that the cluster generated, if there is one yet.
-fn own_secret(config: &ServeConfig) -> Result<Keyring, TrustError> {
+fn generated_secret(config: &ServeConfig) -> Result<Keyring, CredentialError> {
     let file = config.data_dir.join(SECRET_FILE);
     let keyring = Keyring::default();
     if file.exists() {
         let secret = SecretText::read(&file)?;
         if let Err(cause) = secret.repair(&file) {
-            tracing::warn!(%cause, "one of the two copies in {} is damaged", file.display());
+            tracing::warn!(%cause, "one of the two copies in {} is corrupt", file.display());
         }
-        keyring.learn(&secret);
+        keyring.set(&secret);
     }
     Ok(keyring)
 }
@@ -35,8 +35,8 @@ fn own_secret(config: &ServeConfig) -> Result<Keyring, TrustError> {
 /// The certificates and secrets that this node uses, and warnings about them. Clones share their
 /// state.
 #[derive(Clone, Default)]
-pub struct Trusted {
-    pub peers: PeerTrust,
+pub struct NodeCredentials {
+    pub peers: PeerAuth,
     /// The cluster's secret. If nodes have certificates, there may be no secret.
     pub secret: Keyring,
     /// The node's certificates, if it has any.
@@ -46,7 +46,7 @@ pub struct Trusted {
     warnings: Arc<RwLock<Vec<String>>>,
 }
 
-impl Trusted {
+impl NodeCredentials {
     /// Reads the certificates or the secret that `config` names.
     ///
     /// # Errors
@@ -60,27 +60,28 @@ impl Trusted {
         };
         let secret = match &security.secret_file {
             Some(file) => {
-                let (secret, too_open) = ClusterSecret::read(file)?;
-                fixed.extend(too_open);
-                Keyring::given(secret)
+                let (secret, warning) = ClusterSecret::read(file)?;
+                fixed.extend(warning);
+                Keyring::configured(secret)
             }
-            None => own_secret(config)?,
+            None => generated_secret(config)?,
         };
         let peers = match &tls {
-            Some(tls) => PeerTrust::Tls(tls.clone()),
-            None => PeerTrust::Secret(secret.clone()),
+            Some(tls) => PeerAuth::Tls(tls.clone()),
+            None => PeerAuth::Secret(secret.clone()),
         };
         if security.core_dumps {
-            let about =
+            let warning =
                 "core_dumps is on: passphrases and keys can be read in this process's memory";
-            fixed.push(about.to_owned());
+            fixed.push(warning.to_owned());
         }
-        let trusted = Self { peers, secret, tls, fixed: Arc::new(fixed), warnings: Arc::default() };
-        trusted.look();
-        for warning in trusted.warnings() {
+        let credentials =
+            Self { peers, secret, tls, fixed: Arc::new(fixed), warnings: Arc::default() };
+        credentials.update_warnings();
+        for warning in credentials.warnings() {
             tracing::warn!("{warning}");
         }
-        Ok(trusted)
+        Ok(credentials)
     }
 
     /// Returns the current warnings, for the node's status.
@@ -89,46 +90,51 @@ impl Trusted {
     }
 
     /// Updates the warnings and returns the new ones.
-    fn look(&self) -> Vec<String> {
-        let mut now = self.fixed.to_vec();
-        now.extend(self.tls.iter().flat_map(Tls::warnings));
+    fn update_warnings(&self) -> Vec<String> {
+        let mut current = self.fixed.to_vec();
+        current.extend(self.tls.iter().flat_map(Tls::warnings));
         let mut known = self.warnings.write().unwrap_or_else(PoisonError::into_inner);
         // Ignore the remaining time in "expires in ...". Otherwise the same warning would seem new
         // each time.
-        let head = |warning: &String| warning.split(" expires ").next().map(str::to_owned);
-        let heads: Vec<_> = known.iter().map(head).collect();
-        let new = now.iter().filter(|warning| !heads.contains(&head(warning))).cloned().collect();
-        *known = now;
+        let prefix = |warning: &String| warning.split(" expires ").next().map(str::to_owned);
+        let prefixes: Vec<_> = known.iter().map(prefix).collect();
+        let new = current
+            .iter()
+            .filter(|warning| !prefixes.contains(&prefix(warning)))
+            .cloned()
+            .collect();
+        *known = current;
         new
     }
 
     /// Reloads certificates when they change and publishes their expiry, until the node stops.
-    pub async fn keep_fresh(self, rt: RaftRt, metrics: Arc<Metrics>) {
+    pub async fn reload_loop(self, rt: RaftRt, metrics: Arc<Metrics>) {
         let Some(tls) = self.tls.clone() else { return };
-        let mut looks = 0_u32;
+        let mut polls = 0_u32;
         loop {
             for (label, expiry) in tls.expiries() {
                 let seconds = expiry.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
                 let gauges = &metrics.certificate_expiry_timestamp_seconds;
                 gauges.with_label_values(&[label]).set(seconds as i64);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
-            let fresh = tls.clone();
-            match rt.blocking(move || fresh.refresh()).await {
-                Refreshed::Same => {}
-                Refreshed::Renewed(facts) => tracing::info!(
-                    nodes = ?facts.nodes.iter().map(|name| name.as_str()).collect::<Vec<_>>(),
-                    until = %humantime::format_rfc3339_seconds(facts.not_after),
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let shared = tls.clone();
+            match rt.blocking(move || shared.reload()).await {
+                ReloadOutcome::Unchanged => {}
+                ReloadOutcome::Renewed(info) => tracing::info!(
+                    nodes = ?info.nodes.iter().map(|name| name.as_str()).collect::<Vec<_>>(),
+                    until = %humantime::format_rfc3339_seconds(info.not_after),
                     "reloaded the certificates; new connections use them"
                 ),
-                Refreshed::Refused(error) => tracing::error!(
+                ReloadOutcome::Rejected(error) => tracing::error!(
                     cause = %error, "the new certificates cannot be used; the old ones stay in use"
                 ),
             }
-            looks = looks.wrapping_add(1);
-            let new = self.look();
-            let told = if looks.is_multiple_of(TELL_EVERY) { self.warnings() } else { new };
-            for warning in told {
+            polls = polls.wrapping_add(1);
+            let new = self.update_warnings();
+            let to_log =
+                if polls.is_multiple_of(POLLS_PER_REMINDER) { self.warnings() } else { new };
+            for warning in to_log {
                 tracing::warn!("{warning}");
             }
         }

@@ -1,5 +1,5 @@
-//! Decides when this node begins and stops to serve alone, without a quorum. `consensus::solo` has
-//! the rules; this module gathers the facts and announces changes. Begin with [`watch`].
+//! Switches solo mode on and off. `consensus::solo` has the rules; this module supplies
+//! observations and applies transitions. Begin with [`watch`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,83 +10,84 @@ use futures_util::stream::FuturesUnordered;
 use super::Replica;
 use crate::api::cluster::Condition;
 use crate::clock;
-use crate::consensus::detector::Opinion;
-use crate::consensus::solo::{Sight, SoloRules, SoloTimings, Step};
+use crate::consensus::detector::Liveness;
+use crate::consensus::solo::{QuorumSample, SoloRules, SoloTimings, SoloTransition};
 use crate::observe::events::Change;
 
-/// Watches the quorum until the node stops. Returns at once if the configuration forbids serving
-/// alone.
+/// Monitors the quorum until the node stops. Returns immediately if solo mode is disabled.
 ///
 /// # Cancel safety
-/// Safe: it only changes the flag that says whether the node serves alone.
-pub async fn watch(core: Replica) {
-    let Some(after) = core.config.solo_after else { return };
-    let (timings, submitter) = (core.config.timings, core.submitter());
+/// Safe: it only sets the solo flag.
+pub async fn watch(replica: Replica) {
+    let Some(after) = replica.config.solo_after else { return };
+    let (timings, submitter) = (replica.config.timings, replica.submitter());
     let rules = SoloTimings {
         after,
         heartbeat: Duration::from_millis(timings.heartbeat_interval_ms),
-        fresh: Duration::from_millis(timings.election_timeout_max_ms),
+        contact_age_max: Duration::from_millis(timings.election_timeout_max_ms),
     };
-    let answer_max = Duration::from_millis(timings.election_timeout_min_ms);
+    let probe_timeout = Duration::from_millis(timings.election_timeout_min_ms);
     let mut rules = SoloRules::new(rules, clock::now());
-    // Holds at most one request for proof that a quorum can be reached.
-    let mut proofs = FuturesUnordered::new();
+    // Holds at most one quorum probe.
+    let mut probes = FuturesUnordered::new();
     loop {
         let now = clock::now();
-        let sight = sight(&core, now);
-        if let Some(step) = rules.look(now, &sight) {
-            take(&core, step);
+        let observation = observe(&replica, now);
+        if let Some(step) = rules.tick(now, &observation) {
+            apply(&replica, step);
         }
-        if proofs.is_empty() && rules.wants_proof(now, &sight) {
-            let asking = submitter.reaches_quorum(answer_max);
-            proofs.push(async move { (now, asking.await) });
+        if probes.is_empty() && rules.should_probe(now, &observation) {
+            let probe = submitter.probe_quorum(probe_timeout);
+            probes.push(async move { (now, probe.await) });
         }
         tokio::select! {
-            () = tokio::time::sleep_until(rules.next_look(now)) => {}
-            Some((asked, held)) = proofs.next() => {
-                if let Some(step) = rules.proof(asked, held) {
-                    take(&core, step);
+            () = tokio::time::sleep_until(rules.next_tick(now)) => {}
+            Some((sent_at, has_quorum)) = probes.next() => {
+                if let Some(step) = rules.on_probe(sent_at, has_quorum) {
+                    apply(&replica, step);
                 }
             }
         }
     }
 }
 
-fn sight(core: &Replica, now: clock::Instant) -> Sight {
-    let able = core.health.condition() != Condition::StuckDisk;
-    let view = Arc::clone(&core.views.borrow());
-    let Some(consensus) = core.late.get() else {
-        return Sight { heard: None, both_ways: false, able };
+fn observe(replica: &Replica, now: clock::Instant) -> QuorumSample {
+    let can_write = replica.health.condition() != Condition::StuckDisk;
+    let view = Arc::clone(&replica.views.borrow());
+    let Some(consensus) = replica.consensus.get() else {
+        return QuorumSample { last_contact: None, is_leader: false, can_write };
     };
-    if view.i_lead() {
-        let alone = view.voters().count() <= 1;
-        let heard = if alone { Some(now) } else { consensus.quorum_acked_at() };
-        return Sight { heard, both_ways: true, able };
+    if view.is_leader() {
+        let sole_voter = view.voters().count() <= 1;
+        let last_contact = if sole_voter { Some(now) } else { consensus.quorum_acked_at() };
+        return QuorumSample { last_contact, is_leader: true, can_write };
     }
     // A leader that this node considers dead does not count, even if its messages still arrive.
-    let led = view.leader.is_some() && !matches!(core.verdict.opinion(), Opinion::Dead(_));
-    let heard = core.contact.age().filter(|_| led).and_then(|age| now.checked_sub(age));
-    Sight { heard, both_ways: false, able }
+    let has_leader =
+        view.leader.is_some() && !matches!(replica.verdict.liveness(), Liveness::Dead(_));
+    let last_contact =
+        replica.contact.age().filter(|_| has_leader).and_then(|age| now.checked_sub(age));
+    QuorumSample { last_contact, is_leader: false, can_write }
 }
 
-fn take(core: &Replica, step: Step) {
-    let node = core.config.id.clone();
-    let records = core.journal.size().records;
+fn apply(replica: &Replica, step: SoloTransition) {
+    let node = replica.config.id.clone();
+    let records = replica.journal.size().records;
     let change = match step {
-        Step::Begin { alone } => {
+        SoloTransition::Begin { isolated } => {
             tracing::warn!(
-                elapsed_ms = clock::millis(alone),
-                "no quorum: serving alone, and storing records in the journal (solo)"
+                elapsed_ms = clock::millis(isolated),
+                "no quorum: entering solo mode and storing records in the journal"
             );
-            Change::SoloBegan { node }
+            Change::SoloStarted { node }
         }
-        Step::End => {
-            tracing::warn!(records, "a quorum is back: no longer serving alone (solo ended)");
+        SoloTransition::End => {
+            tracing::warn!(records, "quorum restored: leaving solo mode");
             Change::SoloEnded { node, records }
         }
     };
-    let on = matches!(step, Step::Begin { .. });
-    core.metrics.solo.set(i64::from(on));
-    core.solo.set(on);
-    core.tell(change);
+    let on = matches!(step, SoloTransition::Begin { .. });
+    replica.metrics.solo.set(i64::from(on));
+    replica.solo.set(on);
+    replica.emit(change);
 }

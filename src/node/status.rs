@@ -1,6 +1,5 @@
-//! The cluster's status as this node sees it. The node asks the other nodes for their state: a few
-//! times a second while somebody reads the status, and once a second otherwise. Begin with
-//! [`StatusParts::publish`].
+//! This node's view of the cluster status. It polls its peers several times a second while the
+//! status is being read, and once a second otherwise. Begin with [`StatusPublisher::publish`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,228 +10,229 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
 
 use super::Replica;
-use super::security::Trusted;
+use super::security::NodeCredentials;
 use super::usage::update_usage;
-use crate::api::cluster::{Access, ClusterStatus, Condition, Mode, NodeStatus, Role, split_addr};
+use crate::api::cluster::{AuthMode, ClusterStatus, Condition, Mode, NodeStatus, Role, split_addr};
 use crate::clock;
-use crate::consensus::detector::Opinion;
+use crate::consensus::detector::Liveness;
 use crate::consensus::peer::PeerError;
 use crate::consensus::peer::link::Lane;
-use crate::consensus::peer::routes::{Admit, Routes};
+use crate::consensus::peer::routes::{Access, Routes};
 use crate::consensus::raft::Consensus;
 use crate::consensus::view::LeaderView;
 use crate::http::PauseGate;
 use crate::ident::{NodeName, RaftId, Term};
-use crate::observe::activity::Recent;
+use crate::observe::activity::Activity;
 use crate::observe::events::Change;
 use crate::service::RequestStats;
 
 const STATUS: &str = "/node/status";
-/// The route for a node's final status before it ends.
+/// The route for a node's final status before it exits.
 const LAST_STATUS: &str = "/node/last-status";
-/// How long sending the final status may take. Short, because clients wait for another node to take
-/// over.
-const TOLD_MAX: Duration = Duration::from_millis(50);
-/// After somebody has read the status, the other nodes are asked often for this long.
-const READ_WITHIN: Duration = Duration::from_secs(3);
-/// How often each node is asked. The longer interval applies while nobody reads the status, all
-/// nodes answer, and there is a leader.
+/// Timeout for sending the final status. It is short, because it delays the failover.
+const LAST_STATUS_TIMEOUT: Duration = Duration::from_millis(50);
+/// How long fast polling continues after the status was last read.
+const READER_WINDOW: Duration = Duration::from_secs(3);
+/// The fast poll interval: used while the status is being read, a peer is unresponsive, or there is
+/// no leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-const POLL_INTERVAL_CALM: Duration = Duration::from_secs(1);
-const ANSWER_MAX: Duration = Duration::from_millis(300);
-/// A node that leaves a request unanswered for this long is shown as unhealthy.
-const HEALTHY_WITHIN: Duration = Duration::from_millis(500);
-/// How long an unresponsive node is asked often. After that it may be gone for good.
-const TROUBLED_FOR: Duration = Duration::from_secs(2);
-/// How often CPU and memory use are measured. The longer interval applies while nobody reads the
-/// status.
+const POLL_INTERVAL_IDLE: Duration = Duration::from_secs(1);
+const POLL_TIMEOUT: Duration = Duration::from_millis(300);
+/// A peer that does not respond for this long is shown as unhealthy.
+const UNHEALTHY_AFTER: Duration = Duration::from_millis(500);
+/// How long an unresponsive peer causes fast polling. It may be down permanently.
+const FAST_POLL_WINDOW: Duration = Duration::from_secs(2);
+/// Sampling interval for CPU and memory use while the status is being read.
 const USAGE_INTERVAL: Duration = Duration::from_secs(1);
-const USAGE_INTERVAL_CALM: Duration = Duration::from_secs(5);
+const USAGE_INTERVAL_IDLE: Duration = Duration::from_secs(5);
 
-/// The latest news about another node.
+/// The latest poll results for one peer.
 #[derive(Debug, Clone, Default)]
-struct Heard {
+struct PeerStatus {
     status: Option<NodeStatus>,
-    at: Option<clock::Instant>,
-    /// When the oldest request without an answer was sent.
-    waiting: Option<clock::Instant>,
+    received_at: Option<clock::Instant>,
+    /// When the oldest outstanding request was sent.
+    pending_since: Option<clock::Instant>,
     refused: bool,
-    /// Round-trip time of the last answered request.
+    /// Round-trip time of the last successful request.
     rtt: Option<Duration>,
     /// Why the last request failed.
-    trouble: Option<String>,
-    /// This node's detector declared the node dead, and it has not answered since.
+    last_error: Option<String>,
+    /// The failure detector declared the peer dead, and it has not responded since.
     dead: bool,
 }
 
-/// The current leader, and since when this node knows it.
+/// The current leader, and when this node first saw it.
 #[derive(Debug, Clone, Copy)]
-struct Led {
+struct LeaderTenure {
     leader: RaftId,
     term: Term,
     /// Milliseconds since the Unix epoch.
     since_ms: u64,
 }
 
-/// The sources of the status. Clones share their state.
+/// Collects and publishes the cluster status. Clones share their state.
 #[derive(Clone)]
-pub struct StatusParts {
-    core: Replica,
+pub struct StatusPublisher {
+    replica: Replica,
     stats: RequestStats,
     pause: PauseGate,
-    trusted: Trusted,
-    /// Notes when somebody reads the status.
-    readers: Recent,
+    credentials: NodeCredentials,
+    /// Tracks recent reads of the status.
+    readers: Activity,
     started: clock::Instant,
-    led: Arc<Mutex<Option<Led>>>,
-    /// The last status of each other node.
-    heard: Arc<Mutex<BTreeMap<NodeName, Heard>>>,
+    tenure: Arc<Mutex<Option<LeaderTenure>>>,
+    peers: Arc<Mutex<BTreeMap<NodeName, PeerStatus>>>,
     published: watch::Sender<Arc<ClusterStatus>>,
 }
 
-impl StatusParts {
-    pub fn new(core: Replica, stats: RequestStats, pause: PauseGate, trusted: Trusted) -> Self {
-        let parts = Self {
-            core,
+impl StatusPublisher {
+    /// Creates the publisher, with an initial status in which all peers are unknown.
+    pub fn new(
+        replica: Replica,
+        stats: RequestStats,
+        pause: PauseGate,
+        credentials: NodeCredentials,
+    ) -> Self {
+        let publisher = Self {
+            replica,
             stats,
             pause,
-            trusted,
-            readers: Recent::new(READ_WITHIN),
+            credentials,
+            readers: Activity::new(READER_WINDOW),
             started: clock::now(),
-            led: Arc::default(),
-            heard: Arc::default(),
+            tenure: Arc::default(),
+            peers: Arc::default(),
             published: watch::Sender::default(),
         };
-        let own = parts.own();
-        parts.published.send_replace(Arc::new(parts.cluster(own, &BTreeMap::new())));
-        parts
+        let own = publisher.own_status();
+        publisher.published.send_replace(Arc::new(publisher.cluster_status(own, &BTreeMap::new())));
+        publisher
     }
 
-    /// Returns a channel with the newest status, and a [`Recent`] that must be told whenever
-    /// somebody reads it.
-    pub fn for_readers(&self) -> (watch::Receiver<Arc<ClusterStatus>>, Recent) {
+    /// Returns a channel with the latest status, and an [`Activity`] to notify on each read.
+    pub fn subscribe(&self) -> (watch::Receiver<Arc<ClusterStatus>>, Activity) {
         (self.published.subscribe(), self.readers.clone())
     }
 
-    /// Adds the routes on which other nodes ask for this node's status, and send their own final
-    /// status.
+    /// Adds the routes that serve this node's status and receive a peer's final status.
     pub fn mount(&self, routes: &mut Routes) {
-        let parts = self.clone();
-        routes.json(STATUS, Admit::Newcomers, move |_, (): ()| {
-            let own = parts.own();
+        let publisher = self.clone();
+        routes.json(STATUS, Access::Joiners, move |_, (): ()| {
+            let own = publisher.own_status();
             async move { Ok(own) }
         });
-        let parts = self.clone();
-        routes.json(LAST_STATUS, Admit::Members, move |envelope, last: NodeStatus| {
-            parts.heard().entry(envelope.from).or_default().status = Some(last);
+        let publisher = self.clone();
+        routes.json(LAST_STATUS, Access::Members, move |envelope, last: NodeStatus| {
+            publisher.peers().entry(envelope.from).or_default().status = Some(last);
             async { Ok(()) }
         });
     }
 
-    fn heard(&self) -> MutexGuard<'_, BTreeMap<NodeName, Heard>> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeName, PeerStatus>> {
+        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends the final status to the other nodes. They would otherwise not learn why this node
-    /// ends, since they ask only now and then.
-    pub async fn tell_last(&self) {
-        let own = self.own();
-        let telling = self.others().into_values().map(|(_, addr)| {
-            let link = self.core.links.to(addr, Lane::Service);
+    /// Pushes the final status to all peers, so that they learn why this node exits.
+    pub async fn send_last_status(&self) {
+        let own = self.own_status();
+        let requests = self.peer_addrs().into_values().map(|(_, addr)| {
+            let link = self.replica.links.to(addr, Lane::Service);
             let own = &own;
-            async move { link.call::<_, ()>(LAST_STATUS, own, TOLD_MAX).await }
+            async move { link.call::<_, ()>(LAST_STATUS, own, LAST_STATUS_TIMEOUT).await }
         });
         // Ignore errors: a node that misses the message still notices that this one is gone.
-        futures_util::future::join_all(telling).await;
+        futures_util::future::join_all(requests).await;
     }
 
-    /// Publishes a new status after each answer of another node, and whenever the leader, the
-    /// detector's verdict, solo mode or this node's condition changes. Runs until the node stops.
+    /// Publishes a status after each poll, and whenever the leader, the detector's verdict, solo
+    /// mode or this node's condition changes. Runs until the node stops.
     pub async fn publish(self) {
-        let (answered, answers) = watch::channel(());
-        // Run these independently, so that waiting for a silent node does not delay news about a
-        // new leader.
+        let (responded, responses) = watch::channel(());
+        // Run concurrently, so that an unresponsive peer does not delay a leader update.
         tokio::select! {
-            () = self.keep_asking(&answered) => {}
-            () = self.keep_reading_usage() => {}
-            () = self.publish_news(answers) => {}
+            () = self.poll_peers(&responded) => {}
+            () = self.sample_usage() => {}
+            () = self.publish_changes(responses) => {}
         }
     }
 
-    async fn keep_reading_usage(&self) {
-        let mut begins = self.readers.beginnings();
+    async fn sample_usage(&self) {
+        let mut activations = self.readers.subscribe();
         loop {
-            let metrics = Arc::clone(&self.core.metrics);
-            self.core.rt.blocking(move || update_usage(&metrics)).await;
-            let read = clock::now();
-            if !self.readers.is() {
+            let metrics = Arc::clone(&self.replica.metrics);
+            self.replica.rt.blocking(move || update_usage(&metrics)).await;
+            let sampled_at = clock::now();
+            if !self.readers.is_active() {
                 // Ignore the result: a timeout is normal, and `self` keeps the channel open.
-                let _ = tokio::time::timeout(USAGE_INTERVAL_CALM, begins.changed()).await;
+                let _ = tokio::time::timeout(USAGE_INTERVAL_IDLE, activations.changed()).await;
             }
-            tokio::time::sleep_until(read + USAGE_INTERVAL).await;
+            tokio::time::sleep_until(sampled_at + USAGE_INTERVAL).await;
         }
     }
 
-    /// Asks all other nodes at regular intervals. It also asks at once when the leader changes or
-    /// when somebody begins to read the status, because the last answers are old then. It asks all
-    /// nodes in parallel, so a silent node does not delay the others.
-    async fn keep_asking(&self, answered: &watch::Sender<()>) {
-        let mut begins = self.readers.beginnings();
-        let mut asked_at = clock::now();
-        let mut due_at = asked_at;
-        let mut views = self.core.views.subscribe();
-        let mut led = None;
-        let mut asking = FuturesUnordered::new();
-        let mut asked = BTreeSet::new();
+    /// Polls all peers concurrently at regular intervals. Also polls immediately when the leader
+    /// changes or a reader appears.
+    async fn poll_peers(&self, responded: &watch::Sender<()>) {
+        let mut activations = self.readers.subscribe();
+        let mut polled_at = clock::now();
+        let mut due_at = polled_at;
+        let mut views = self.replica.views.subscribe();
+        let mut tenure = None;
+        let mut requests = FuturesUnordered::new();
+        let mut in_flight = BTreeSet::new();
         loop {
             let due = tokio::select! {
                 () = tokio::time::sleep_until(due_at) => true,
-                begun = begins.changed() => begun.is_ok(),
+                activated = activations.changed() => activated.is_ok(),
                 changed = views.changed() => {
                     if changed.is_err() {
                         return;
                     }
                     let view = views.borrow_and_update();
-                    led.replace((view.leader, view.term)) != led
+                    tenure.replace((view.leader, view.term)) != tenure
                 }
-                Some(name) = asking.next() => {
-                    asked.remove(&name);
-                    answered.send_replace(());
-                    due_at = asked_at + self.poll_interval();
+                Some(name) = requests.next() => {
+                    in_flight.remove(&name);
+                    responded.send_replace(());
+                    due_at = polled_at + self.poll_interval();
                     false
                 }
             };
             if due {
-                let others = self.others();
+                let others = self.peer_addrs();
                 let names = others.iter().map(|(name, (_, addr))| (addr.clone(), name.clone()));
-                self.core.links.traffic().set_names(names.collect());
+                self.replica.links.traffic().set_names(names.collect());
                 for (name, (_, addr)) in others {
-                    if asked.insert(name.clone()) {
-                        asking.push(self.ask(name, addr));
+                    if in_flight.insert(name.clone()) {
+                        requests.push(self.poll_peer(name, addr));
                     }
                 }
-                asked_at = clock::now();
-                due_at = asked_at + self.poll_interval();
+                polled_at = clock::now();
+                due_at = polled_at + self.poll_interval();
             }
         }
     }
 
     fn poll_interval(&self) -> Duration {
-        let heard = self.heard();
-        let troubled = |of: &Heard| of.waiting.is_some_and(|since| since.elapsed() < TROUBLED_FOR);
-        let well = self.core.views.borrow().leader.is_some() && !heard.values().any(troubled);
-        if well && !self.readers.is() { POLL_INTERVAL_CALM } else { POLL_INTERVAL }
+        let peers = self.peers();
+        let is_pending = |peer: &PeerStatus| {
+            peer.pending_since.is_some_and(|since| since.elapsed() < FAST_POLL_WINDOW)
+        };
+        let healthy =
+            self.replica.views.borrow().leader.is_some() && !peers.values().any(is_pending);
+        if healthy && !self.readers.is_active() { POLL_INTERVAL_IDLE } else { POLL_INTERVAL }
     }
 
-    async fn publish_news(&self, mut answers: watch::Receiver<()>) {
-        let mut views = self.core.views.subscribe();
-        let mut verdicts = self.core.verdict.changes();
-        let mut solo = self.core.solo.changes();
-        let mut conditions = self.core.health.subscribe();
+    async fn publish_changes(&self, mut responses: watch::Receiver<()>) {
+        let mut views = self.replica.views.subscribe();
+        let mut verdicts = self.replica.verdict.subscribe();
+        let mut solo = self.replica.solo.subscribe();
+        let mut conditions = self.replica.health.subscribe();
         let mut healthy: BTreeMap<NodeName, bool> = BTreeMap::new();
         loop {
             let changed = tokio::select! {
-                answered = answers.changed() => answered,
+                responded = responses.changed() => responded,
                 changed = views.changed() => changed,
                 changed = verdicts.changed() => changed,
                 changed = solo.changed() => changed,
@@ -241,19 +241,19 @@ impl StatusParts {
             if changed.is_err() {
                 return;
             }
-            self.note_dead();
+            self.mark_dead_leader();
             self.update_warnings();
-            let known = self.heard().clone();
-            let status = self.cluster(self.own(), &known);
+            let known = self.peers().clone();
+            let status = self.cluster_status(self.own_status(), &known);
             healthy.retain(|name, _| {
                 let known = status.nodes.iter().any(|node| node.id == *name);
                 if !known {
                     // This fails only if there is no such metric.
-                    let _ = self.core.metrics.peer_healthy.remove_label_values(&[name.as_str()]);
+                    let _ = self.replica.metrics.peer_healthy.remove_label_values(&[name.as_str()]);
                 }
                 known
             });
-            let metrics = &self.core.metrics;
+            let metrics = &self.replica.metrics;
             metrics.cluster_healthy.set(i64::from(status.healthy));
             metrics.cluster_quorum.set(i64::from(status.quorum));
             metrics.cluster_can_lose.set(i64::from(status.can_lose));
@@ -269,100 +269,100 @@ impl StatusParts {
     }
 
     fn update_warnings(&self) {
-        let Some(consensus) = self.core.late.get() else { return };
+        let Some(consensus) = self.replica.consensus.get() else { return };
         if let Some(leader) = consensus.diverged_from() {
             let warning = format!(
                 "the ledgers have diverged: this node has acknowledged records that {leader} \
                  lacks. Keep its data directory, and see \"Diverged ledgers\" in RUNBOOK.md"
             );
-            self.core.warnings.set("diverged", warning);
+            self.replica.warnings.set("diverged", warning);
         }
         let peers = consensus.mtu_black_holes();
         if peers.is_empty() {
-            return self.core.warnings.clear("mtu");
+            return self.replica.warnings.clear("mtu");
         }
         let peers = peers.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ");
         let warning =
             format!("large messages to {peers} are lost, small ones arrive: check the MTU");
-        self.core.warnings.set("mtu", warning);
+        self.replica.warnings.set("mtu", warning);
     }
 
     /// Reports a change of a node's health to the log and the events.
     fn report_health(&self, node: &NodeStatus) {
         let peer = &node.id;
-        match node.condition.filter(|condition| *condition != Condition::Well) {
-            Some(Condition::NotReplicating) if *peer == self.core.config.id => {
+        match node.condition.filter(|condition| *condition != Condition::Healthy) {
+            Some(Condition::NotReplicating) if *peer == self.replica.config.id => {
                 tracing::warn!("the leader reports that this node does not replicate");
             }
-            // The disk watch and the admin requests log this node's other problems.
-            _ if *peer == self.core.config.id => {}
+            // The watchdog and the admin executor log this node's other problems.
+            _ if *peer == self.replica.config.id => {}
             _ if node.healthy => tracing::info!(%peer, "the node is healthy"),
-            _ if !node.responds => tracing::warn!(%peer, "the node does not answer"),
+            _ if !node.responds => tracing::warn!(%peer, "the node does not respond"),
             Some(cause) => tracing::warn!(%peer, %cause, "the node is unhealthy"),
             None => tracing::warn!(%peer, cause = %node.mode, "the node is unhealthy"),
         }
-        self.core.tell(Change::HealthChanged { node: peer.clone(), healthy: node.healthy });
+        self.replica.emit(Change::HealthChanged { node: peer.clone(), healthy: node.healthy });
     }
 
-    /// Marks the leader as dead if the detector says so: this is newer than the leader's last
-    /// answer.
-    fn note_dead(&self) {
-        let Some(leader) = self.core.verdict.condemned() else { return };
-        let name = self.core.views.borrow().member(leader).map(|member| member.name.clone());
+    /// Marks the leader as dead if the failure detector declared it so. That verdict is newer than
+    /// the last poll.
+    fn mark_dead_leader(&self) {
+        let Some(leader) = self.replica.verdict.dead_leader() else { return };
+        let name = self.replica.views.borrow().member(leader).map(|member| member.name.clone());
         if let Some(name) = name {
-            let mut heard = self.heard();
-            heard.entry(name).or_default().dead = true;
+            let mut peers = self.peers();
+            peers.entry(name).or_default().dead = true;
         }
     }
 
     /// Returns the names and the HTTP and Raft addresses of all other nodes: members, and
     /// configured nodes that are not members yet.
-    fn others(&self) -> BTreeMap<NodeName, (String, String)> {
-        let (config, view) = (&self.core.config, self.core.views.borrow());
+    fn peer_addrs(&self) -> BTreeMap<NodeName, (String, String)> {
+        let (config, view) = (&self.replica.config, self.replica.views.borrow());
         let members = view.members.iter().map(|it| (&it.name, &it.http_addr, &it.raft_addr));
         // A member's addresses replace the configured ones.
         let others = config.nodes().chain(members).filter(|(name, ..)| **name != config.id);
         others.map(|(name, http, raft)| (name.clone(), (http.clone(), raft.clone()))).collect()
     }
 
-    /// Asks one node for its status, stores the answer, and returns the node's name.
-    async fn ask(&self, name: NodeName, addr: String) -> NodeName {
-        let link = self.core.links.to(addr, Lane::Service);
-        let asked = clock::now();
-        self.heard().entry(name.clone()).or_default().waiting.get_or_insert(asked);
-        let answer = link.call::<_, NodeStatus>(STATUS, &(), ANSWER_MAX).await;
-        let rtt = Some(asked.elapsed());
-        let mut heard = self.heard();
-        let entry = heard.entry(name.clone()).or_default();
-        entry.refused = matches!(answer, Err(PeerError::Refused { .. }));
-        match answer {
+    /// Polls one peer, stores the result, and returns the peer's name.
+    async fn poll_peer(&self, name: NodeName, addr: String) -> NodeName {
+        let link = self.replica.links.to(addr, Lane::Service);
+        let sent_at = clock::now();
+        self.peers().entry(name.clone()).or_default().pending_since.get_or_insert(sent_at);
+        let response = link.call::<_, NodeStatus>(STATUS, &(), POLL_TIMEOUT).await;
+        let rtt = Some(sent_at.elapsed());
+        let mut peers = self.peers();
+        let entry = peers.entry(name.clone()).or_default();
+        entry.refused = matches!(response, Err(PeerError::Refused { .. }));
+        match response {
             Ok(status) if status.id != name => {
                 entry.refused = true;
-                entry.trouble = Some(format!("{} now belongs to {}", link.addr(), status.id));
+                entry.last_error = Some(format!("{} now belongs to {}", link.addr(), status.id));
             }
             Ok(status) => {
-                let at = Some(clock::now());
+                let received_at = Some(clock::now());
                 let status = Some(status);
-                *entry = Heard { status, at, rtt, ..Heard::default() };
+                *entry = PeerStatus { status, received_at, rtt, ..PeerStatus::default() };
             }
-            Err(error) => entry.trouble = Some(error.to_string()),
+            Err(error) => entry.last_error = Some(error.to_string()),
         }
         name
     }
 
     fn mode(&self, consensus: Option<&Consensus>, view: &LeaderView) -> Mode {
-        if self.pause.is_shut() {
+        if self.pause.is_paused() {
             return Mode::Faulted;
         }
         // Report solo mode even if an injected network fault caused it, because clients need to
         // know.
-        if self.core.solo.is_on() {
+        if self.replica.solo.is_on() {
             return Mode::Solo;
         }
-        if self.core.links.gate().is_shut() {
+        if self.replica.links.faults().is_isolated() {
             return Mode::Faulted;
         }
-        let voter = votes(view);
+        let voter = is_voter(view);
         match consensus {
             None => Mode::Forming,
             Some(_) if voter => Mode::Normal,
@@ -370,24 +370,23 @@ impl StatusParts {
         }
     }
 
-    /// Returns this node's own status.
-    fn own(&self) -> NodeStatus {
-        let view = Arc::clone(&self.core.views.borrow());
-        let consensus = self.core.late.get();
-        let config = &self.core.config;
+    fn own_status(&self) -> NodeStatus {
+        let view = Arc::clone(&self.replica.views.borrow());
+        let consensus = self.replica.consensus.get();
+        let config = &self.replica.config;
         let mut own =
             NodeStatus::unknown(config.id.clone(), &config.advertise, &config.raft_advertise);
         own.mode = self.mode(consensus, &view);
-        let condition = self.core.health.condition();
-        let disk_well = matches!(condition, Condition::Well | Condition::NoQuorum);
-        own.healthy = own.mode != Mode::Faulted && disk_well;
+        let condition = self.replica.health.condition();
+        let disk_healthy = matches!(condition, Condition::Healthy | Condition::NoQuorum);
+        own.healthy = own.mode != Mode::Faulted && disk_healthy;
         own.responds = true;
         own.condition = Some(condition);
         if let Some(consensus) = consensus {
             (own.role, own.quorum_ack_ms) = consensus.role();
             own.write_age_ms =
                 consensus.writing_since().map(|since| clock::millis(since.elapsed()));
-            own.handing_over = consensus.is_handing_over();
+            own.transferring = consensus.is_transferring();
             if !self.has_quorum(&view) {
                 own.denied = consensus.denials();
             }
@@ -396,23 +395,24 @@ impl StatusParts {
         }
         own.last_log = view.last_log;
         own.raft_id = view.me.map(|me| me.0);
-        own.voter = own.mode == Mode::Normal || (own.mode == Mode::Solo && votes(&view));
+        own.voter = own.mode == Mode::Normal || (own.mode == Mode::Solo && is_voter(&view));
         own.term = view.term.0;
         own.leader = view.leader_member().map(|leader| leader.name.clone());
         if own.mode == Mode::Solo {
-            // A solo node leads its clients, unless it waits with others for the first bootstrap.
-            let responds = |peer: &Heard| peer.at.is_some() && peer.trouble.is_none();
-            let waits = consensus.is_none() && self.heard().values().any(responds);
+            // A solo node reports itself as leader, unless it awaits bootstrap with live peers.
+            let responds =
+                |peer: &PeerStatus| peer.received_at.is_some() && peer.last_error.is_none();
+            let waits = consensus.is_none() && self.peers().values().any(responds);
             own.role = if waits { Role::Unknown } else { Role::Leader };
             own.leader = None;
         }
-        own.journal = self.core.journal.size().records;
+        own.journal = self.replica.journal.size().records;
         own.commit = view.committed;
         own.applied = view.applied;
         own.last_contact_ms = Some(0.0);
-        own.fsync_p99_ms = quantile_ms(&self.core.metrics.raft_fsync_seconds, 0.99);
-        own.detector = Some(self.core.verdict.opinion().into());
-        let usage = |resource| self.core.metrics.process_percent.with_label_values(&[resource]);
+        own.fsync_p99_ms = quantile_ms(&self.replica.metrics.raft_fsync_seconds, 0.99);
+        own.detector = Some(self.replica.verdict.liveness().into());
+        let usage = |resource| self.replica.metrics.process_percent.with_label_values(&[resource]);
         (own.cpu_pct, own.mem_pct) = (usage("cpu").get(), usage("memory").get());
         own.qps_1m = self.stats.qps_1m();
         own.p95_ms = self.stats.p95_ms();
@@ -421,15 +421,19 @@ impl StatusParts {
         own
     }
 
-    /// Builds the status of all nodes. This node's view of the log says who leads and who votes.
-    fn cluster(&self, own: NodeStatus, heard: &BTreeMap<NodeName, Heard>) -> ClusterStatus {
-        let view = Arc::clone(&self.core.views.borrow());
-        // A node that serves alone cannot use a leader, even if it still hears one.
+    /// Builds the cluster status. The leader and the voters come from this node's Raft view.
+    fn cluster_status(
+        &self,
+        own: NodeStatus,
+        peers: &BTreeMap<NodeName, PeerStatus>,
+    ) -> ClusterStatus {
+        let view = Arc::clone(&self.replica.views.borrow());
+        // A solo node reports no leader, even if it still receives heartbeats.
         let leader = view.leader_member().filter(|_| own.mode != Mode::Solo);
         let mut nodes = vec![own];
-        for (name, (http_addr, raft_addr)) in self.others() {
-            let heard = heard.get(&name).cloned().unwrap_or_default();
-            nodes.push(other(name, &http_addr, &raft_addr, heard, &view));
+        for (name, (http_addr, raft_addr)) in self.peer_addrs() {
+            let peer = peers.get(&name).cloned().unwrap_or_default();
+            nodes.push(peer_status(name, &http_addr, &raft_addr, peer, &view));
         }
         nodes.sort_by(|a, b| a.id.cmp(&b.id));
         let commit = nodes.iter().map(|node| node.commit).max().unwrap_or(0);
@@ -447,50 +451,60 @@ impl StatusParts {
         let is_healthy = |node: &NodeStatus| node.healthy && node.voter && node.mode != Mode::Solo;
         let healthy =
             quorum && can_lose == spare(view.voters().count()) && nodes.iter().all(is_healthy);
-        let advertised = view.i_lead().then_some(&self.core.config.advertise);
+        let advertised = view.is_leader().then_some(&self.replica.config.advertise);
         ClusterStatus {
-            cluster_name: self.core.config.cluster_name.clone(),
-            cluster_uuid: self.core.links.sender().cluster(),
-            node: Some(self.core.config.id.clone()),
+            cluster_name: self.replica.config.cluster_name.clone(),
+            cluster_uuid: self.replica.links.sender().cluster(),
+            node: Some(self.replica.config.id.clone()),
             term: view.term.0,
             leader_id: leader.map(|leader| leader.name.clone()),
             leader_address: leader.map(|leader| advertised.unwrap_or(&leader.http_addr).clone()),
-            leader_since_ms: self.led_since(leader.map(|leader| leader.raft_id), view.term),
+            leader_since_ms: self.leader_since(leader.map(|leader| leader.raft_id), view.term),
             quorum,
             can_lose,
             healthy,
-            warnings: [self.trusted.warnings(), self.core.warnings.list()].concat(),
-            access: if self.core.config.tokens.is_some() { Access::Tokens } else { Access::Open },
+            warnings: [self.credentials.warnings(), self.replica.warnings.list()].concat(),
+            access: if self.replica.config.tokens.is_some() {
+                AuthMode::Tokens
+            } else {
+                AuthMode::Open
+            },
             nodes,
         }
     }
 
-    fn led_since(&self, leader: Option<RaftId>, term: Term) -> Option<u64> {
+    fn leader_since(&self, leader: Option<RaftId>, term: Term) -> Option<u64> {
         let leader = leader?;
-        let mut led = self.led.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = led.filter(|led| (led.leader, led.term) == (leader, term));
-        let now = known.unwrap_or_else(|| Led { leader, term, since_ms: clock::unix_ms() });
-        *led = Some(now);
+        let mut tenure = self.tenure.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = tenure.filter(|tenure| (tenure.leader, tenure.term) == (leader, term));
+        let now =
+            known.unwrap_or_else(|| LeaderTenure { leader, term, since_ms: clock::unix_ms() });
+        *tenure = Some(now);
         Some(now.since_ms)
     }
 
     fn has_quorum(&self, view: &LeaderView) -> bool {
-        if self.core.links.gate().is_shut() || self.core.solo.is_on() || !view.commits() {
+        if self.replica.links.faults().is_isolated()
+            || self.replica.solo.is_on()
+            || !view.is_committing()
+        {
             return false;
         }
-        let lease_ms = self.core.config.timings.election_timeout_max_ms as f64;
-        match self.core.late.get() {
-            Some(_) if view.i_lead() && self.core.health.condition() == Condition::StuckDisk => {
+        let lease_ms = self.replica.config.timings.election_timeout_max_ms as f64;
+        match self.replica.consensus.get() {
+            Some(_)
+                if view.is_leader() && self.replica.health.condition() == Condition::StuckDisk =>
+            {
                 false
             }
-            Some(consensus) if view.i_lead() => {
+            Some(consensus) if view.is_leader() => {
                 let acked = consensus.role().1.is_some_and(|ms| ms < lease_ms);
                 view.voters().count() <= 1 || acked
             }
             Some(_) => {
-                let dead = matches!(self.core.verdict.opinion(), Opinion::Dead(_));
+                let dead = matches!(self.replica.verdict.liveness(), Liveness::Dead(_));
                 let recent =
-                    self.core.contact.age().is_some_and(|age| clock::millis(age) < lease_ms);
+                    self.replica.contact.age().is_some_and(|age| clock::millis(age) < lease_ms);
                 view.leader.is_some() && !dead && recent
             }
             None => false,
@@ -499,31 +513,30 @@ impl StatusParts {
 }
 
 /// Returns true if this node is a voter.
-fn votes(view: &LeaderView) -> bool {
+fn is_voter(view: &LeaderView) -> bool {
     view.me.and_then(|me| view.member(me)).is_some_and(|member| member.voter)
 }
 
-fn other(
+fn peer_status(
     name: NodeName,
     http_addr: &str,
     raft_addr: &str,
-    heard: Heard,
+    peer: PeerStatus,
     view: &LeaderView,
 ) -> NodeStatus {
-    let age = heard.at.map(|at| at.elapsed());
-    let answers = heard.waiting.is_none_or(|since| since.elapsed() < HEALTHY_WITHIN);
+    let age = peer.received_at.map(|at| at.elapsed());
+    let in_time = peer.pending_since.is_none_or(|since| since.elapsed() < UNHEALTHY_AFTER);
     let mut node =
-        heard.status.unwrap_or_else(|| NodeStatus::unknown(name.clone(), http_addr, raft_addr));
+        peer.status.unwrap_or_else(|| NodeStatus::unknown(name.clone(), http_addr, raft_addr));
     (node.ip, node.http_port) = split_addr(http_addr);
     node.last_contact_ms = age.map(clock::millis);
-    node.rtt_ms = heard.rtt.map(clock::millis);
-    node.trouble = heard.trouble;
-    node.responds = !heard.refused && !heard.dead && answers && age.is_some();
+    node.rtt_ms = peer.rtt.map(clock::millis);
+    node.last_error = peer.last_error;
+    node.responds = !peer.refused && !peer.dead && in_time && age.is_some();
     node.healthy &= node.responds;
     let member = view.members.iter().find(|member| member.name == name);
     node.voter = member.is_some_and(|member| member.voter);
-    // Before this node knows any members, use the id that the other node reported. Later, a node
-    // that is not a member has none.
+    // Use the peer's self-reported Raft id only while the membership is unknown.
     let known = view.members.is_empty().then_some(node.raft_id).flatten();
     node.raft_id = member.map(|member| member.raft_id.0).or(known);
     let leads = member.is_some_and(|member| view.leader == Some(member.raft_id));
@@ -532,7 +545,7 @@ fn other(
     } else if !node.healthy {
         node.role = Role::Unknown;
     } else if node.role == Role::Leader && view.leader.is_some() && node.term <= view.term.0 {
-        // The node answered before the new leader took over.
+        // The peer's status predates the new leader.
         node.role = Role::Follower;
     }
     node
@@ -556,19 +569,23 @@ fn quantile_ms(histogram: &prometheus::Histogram, quantile: f64) -> Option<f64> 
 #[cfg(test)]
 #[cfg(not(sim))]
 mod tests {
-    use super::super::replica::tests::newcomer;
+    use super::super::replica::tests::unjoined_replica;
     use super::*;
     use crate::consensus::view::Member;
 
     #[tokio::test]
     async fn removed_node_leaves_the_metrics() {
-        let folder = tempfile::tempdir().unwrap();
-        let core = newcomer(folder.path(), "127.0.0.1:1".to_owned());
-        let (views, metrics) = (core.views.clone(), Arc::clone(&core.metrics));
-        let status =
-            StatusParts::new(core, Default::default(), Default::default(), Trusted::default());
-        let (_answered, answers) = watch::channel(());
-        let mut publishing = Box::pin(status.publish_news(answers));
+        let dir = tempfile::tempdir().unwrap();
+        let replica = unjoined_replica(dir.path(), "127.0.0.1:1".to_owned());
+        let (views, metrics) = (replica.views.clone(), Arc::clone(&replica.metrics));
+        let status = StatusPublisher::new(
+            replica,
+            Default::default(),
+            Default::default(),
+            NodeCredentials::default(),
+        );
+        let (_responded, responses) = watch::channel(());
+        let mut publishing = Box::pin(status.publish_changes(responses));
         assert!(futures_util::poll!(&mut publishing).is_pending());
         let joined = Member {
             raft_id: RaftId(9),

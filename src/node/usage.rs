@@ -6,8 +6,8 @@ use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
 use crate::observe::metrics::Metrics;
 
-/// Sets the gauges `process_percent`: CPU use since the last call in per cent of one core, and
-/// memory use in per cent of the machine's. Returns `None` if the system does not report them.
+/// Sets the `process_percent` gauges: CPU since the last call (% of one core), and memory (% of
+/// host memory). Returns `None` if the OS does not report them.
 pub fn update_usage(metrics: &Metrics) -> Option<()> {
     static SYSTEM: Mutex<Option<System>> = Mutex::new(None);
     let mut system = SYSTEM.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,11 +1,9 @@
-//! Raises the whole cluster to a new format once every member can read it.
+//! Upgrades the cluster to a new format once every member supports it.
 //!
-//! After an upgrade, a node still writes the old format, to peers and to its disk, so that an
-//! operator can go back to the old program. Every answer to a peer contains the newest format that
-//! the node can read. Once all members can read the new format, the leader commits
-//! [`Command::Upgrade`]. From that entry on, each node writes the new format and refuses messages
-//! in the old one. A node of the old version cannot read that entry, and the other nodes refuse its
-//! messages.
+//! A new binary keeps writing the old format, so that an operator can roll back. Every peer
+//! response advertises the newest supported format. Once all members support it, the leader commits
+//! [`Command::Upgrade`]. From then on, nodes write the new format and reject messages in the old
+//! one. An old binary cannot read that entry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,35 +15,34 @@ use crate::host::datadir::{DataDirError, Identity};
 use crate::ident::FORMAT;
 
 /// How often to check the versions.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How recent a member's last answer must be. A member that is silent for longer may have gone back
-/// to the old version.
-const LATELY: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum age of a member's advertised format. A silent member may have been downgraded.
+const VERSION_MAX_AGE: Duration = Duration::from_secs(3);
 
-/// Checks the cluster's format regularly, and raises it if this node leads. Returns once the
-/// cluster uses the newest format.
+/// Polls the cluster's format, and upgrades it if this node leads. Returns once the cluster uses
+/// the newest format.
 ///
 /// # Cancel safety
-/// Safe: each step may be repeated.
-pub async fn keep(core: Replica, consensus: Consensus) {
+/// Safe: each step is idempotent.
+pub async fn run(replica: Replica, consensus: Consensus) {
     loop {
-        match look(&core, &consensus).await {
+        match try_upgrade(&replica, &consensus).await {
             Ok(true) => return,
             Ok(false) => {}
             Err(cause) => tracing::warn!(%cause, "cannot check the cluster's version yet"),
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Checks once. Returns true when there is nothing left to do.
-async fn look(core: &Replica, consensus: &Consensus) -> Result<bool, String> {
+/// Advances the upgrade by one step. Returns true once it is complete.
+async fn try_upgrade(replica: &Replica, consensus: &Consensus) -> Result<bool, String> {
     let rt = consensus.rt();
     let ledger = consensus.ledger();
     let version = rt.blocking(move || ledger.version()).await.map_err(|e| e.to_string())?;
     if version >= FORMAT {
-        let datadir = Arc::clone(&core.datadir);
-        let raise = move || {
+        let datadir = Arc::clone(&replica.datadir);
+        let upgrade = move || {
             let identity = datadir.identity();
             if identity.format >= FORMAT {
                 return Ok(false);
@@ -53,18 +50,18 @@ async fn look(core: &Replica, consensus: &Consensus) -> Result<bool, String> {
             datadir.save_identity(&Identity { format: FORMAT, ..identity })?;
             Ok(true)
         };
-        let raised: Result<bool, DataDirError> = rt.blocking(raise).await;
-        if raised.map_err(|error| error.to_string())? {
+        let upgraded: Result<bool, DataDirError> = rt.blocking(upgrade).await;
+        if upgraded.map_err(|error| error.to_string())? {
             tracing::info!(
                 version,
                 "all members can read this version's formats: this node writes them from now on, \
-                 and older versions refuse its data folder"
+                 and older versions reject its data directory"
             );
         }
-        core.links.sender().require(FORMAT);
+        replica.links.sender().require_format(FORMAT);
         return Ok(true);
     }
-    if all_can(core, consensus) {
+    if can_upgrade(replica, consensus) {
         match consensus.propose(Command::Upgrade { version: FORMAT }).await {
             Ok(_) | Err(ProposeError::NotLeader) => {}
             Err(ProposeError::Stopped(cause)) => return Err(cause),
@@ -73,14 +70,13 @@ async fn look(core: &Replica, consensus: &Consensus) -> Result<bool, String> {
     Ok(false)
 }
 
-/// Returns true if this node leads and every other member has recently said that it can read
-/// the new format.
-fn all_can(core: &Replica, consensus: &Consensus) -> bool {
+/// Returns true if this node leads and all other members recently advertised the new format.
+fn can_upgrade(replica: &Replica, consensus: &Consensus) -> bool {
     let view = consensus.view();
     let others = || view.members.iter().filter(|member| Some(member.raft_id) != view.me);
-    let can = |addr: &str| {
-        let heard = core.links.heard(addr);
-        heard.is_some_and(|heard| heard.newest >= FORMAT && heard.at.elapsed() < LATELY)
+    let supports = |addr: &str| {
+        let peer = replica.links.peer_version(addr);
+        peer.is_some_and(|peer| peer.newest >= FORMAT && peer.at.elapsed() < VERSION_MAX_AGE)
     };
-    view.i_lead() && others().all(|member| can(&member.raft_addr))
+    view.is_leader() && others().all(|member| supports(&member.raft_addr))
 }

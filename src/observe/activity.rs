@@ -1,5 +1,4 @@
-//! Remembers whether something happened recently. Used for work that a node does less often while
-//! nobody needs it.
+//! Tracks recent activity, so that a node can do less background work while idle.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -8,41 +7,45 @@ use tokio::sync::watch;
 
 use crate::clock::{self, Instant};
 
-/// The last time of one kind of event, and how long it counts as recent. Clones share their state.
+/// A flag that stays active for a time window after each touch. Clones share their state.
 #[derive(Debug, Clone)]
-pub struct Recent {
-    within: Duration,
+pub struct Activity {
+    window: Duration,
     last: Arc<Mutex<Instant>>,
-    /// Counts the events that came after a pause of at least `within`.
-    begun: watch::Sender<u64>,
+    /// Counts transitions from idle to active.
+    activations: watch::Sender<u64>,
 }
 
-impl Recent {
-    /// Starts as if an event had just happened.
-    pub fn new(within: Duration) -> Self {
-        Self { within, last: Arc::new(Mutex::new(clock::now())), begun: watch::Sender::new(0) }
-    }
-
-    /// Notes that the event happened now.
-    pub fn note(&self) {
-        let now = clock::now();
-        let before = {
-            let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-            std::mem::replace(&mut *last, now)
-        };
-        if now.saturating_duration_since(before) >= self.within {
-            self.begun.send_modify(|begun| *begun += 1);
+impl Activity {
+    /// Creates a tracker that starts out active.
+    pub fn new(window: Duration) -> Self {
+        Self {
+            window,
+            last: Arc::new(Mutex::new(clock::now())),
+            activations: watch::Sender::new(0),
         }
     }
 
-    /// Returns true if the event happened within the configured time.
-    pub fn is(&self) -> bool {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).elapsed() < self.within
+    /// Records activity at the current time.
+    pub fn touch(&self) {
+        let now = clock::now();
+        let previous = {
+            let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+            std::mem::replace(&mut *last, now)
+        };
+        if now.saturating_duration_since(previous) >= self.window {
+            self.activations.send_modify(|activations| *activations += 1);
+        }
     }
 
-    /// Returns a receiver that is notified whenever an event ends a pause.
-    pub fn beginnings(&self) -> watch::Receiver<u64> {
-        self.begun.subscribe()
+    /// Returns true if the last touch is within the window.
+    pub fn is_active(&self) -> bool {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner).elapsed() < self.window
+    }
+
+    /// Returns a receiver that is notified on each transition from idle to active.
+    pub fn subscribe(&self) -> watch::Receiver<u64> {
+        self.activations.subscribe()
     }
 }
 
@@ -51,22 +54,22 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn first_event_after_a_pause_is_notified_once() {
-        let recent = Recent::new(Duration::from_secs(2));
-        let mut beginnings = recent.beginnings();
-        let noted = recent.clone();
-        assert!(recent.is());
+    async fn first_touch_after_idle_period_notifies_once() {
+        let activity = Activity::new(Duration::from_secs(2));
+        let mut activations = activity.subscribe();
+        let clone = activity.clone();
+        assert!(activity.is_active());
         for _ in 0..3 {
             tokio::time::advance(Duration::from_millis(1900)).await;
-            assert!(recent.is());
-            noted.note();
+            assert!(activity.is_active());
+            clone.touch();
         }
-        assert!(!beginnings.has_changed().unwrap());
+        assert!(!activations.has_changed().unwrap());
         tokio::time::advance(Duration::from_secs(2)).await;
-        assert!(!recent.is());
-        noted.note();
-        noted.note();
-        assert!(recent.is());
-        assert_eq!(*beginnings.borrow_and_update(), 1);
+        assert!(!activity.is_active());
+        clone.touch();
+        clone.touch();
+        assert!(activity.is_active());
+        assert_eq!(*activations.borrow_and_update(), 1);
     }
 }

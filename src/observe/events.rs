@@ -1,5 +1,4 @@
-//! Events for operators, such as a new leader, sent to all subscribers as they happen. Begin with
-//! [`Events`].
+//! Broadcasts cluster events, such as leader changes, to subscribers. See [`Events`].
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -57,33 +56,33 @@ pub enum Change {
     Removed {
         node: NodeName,
     },
-    /// The leader handed its leadership over on purpose.
-    HandedOver {
+    /// The leader transferred leadership to `to`.
+    Transferred {
         node: NodeName,
         to: NodeName,
         cause: String,
     },
-    /// The node's own condition changed: its disk or its quorum.
+    /// The node's disk or quorum condition changed.
     ConditionChanged {
         node: NodeName,
         condition: String,
     },
-    /// The node reached no quorum for too long, and now serves alone.
-    SoloBegan {
+    /// The node had no quorum for too long and switched to solo mode.
+    SoloStarted {
         node: NodeName,
     },
-    /// The node reaches a quorum again. `records` records still wait in its journal.
+    /// The node regained a quorum. `records` is the size of its undrained journal.
     SoloEnded {
         node: NodeName,
         records: u64,
     },
-    /// All records that the node acknowledged alone are now in the ledger.
+    /// All records acknowledged in solo mode are now in the ledger.
     JournalDrained {
         node: NodeName,
         records: u64,
     },
-    /// Two different embeds were acknowledged with the same id. The second one to enter the ledger
-    /// got a new id.
+    /// Two different embeds were acknowledged with the same id. The one that committed later got a
+    /// new id.
     RecordConflict {
         node: NodeName,
         id: RecordId,
@@ -118,65 +117,69 @@ pub struct Event {
 
 /// An event and its sequence number on the reporting node.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Numbered {
+pub struct SequencedEvent {
     /// Starts at 1 whenever the process starts.
-    pub number: u64,
+    pub seq: u64,
     pub event: Event,
 }
 
 #[derive(Debug, Default)]
-struct History {
-    last_number: u64,
-    kept: VecDeque<Numbered>,
+struct EventBuffer {
+    last_seq: u64,
+    events: VecDeque<SequencedEvent>,
 }
 
-/// Sends events to subscribers. Clones share their subscribers.
+/// The node's event bus. Clones share their subscribers.
 #[derive(Debug, Clone)]
 pub struct Events {
     reporter: NodeName,
     /// Milliseconds since the Unix epoch.
     started_ms: u64,
-    sender: broadcast::Sender<Numbered>,
-    history: Arc<Mutex<History>>,
+    sender: broadcast::Sender<SequencedEvent>,
+    history: Arc<Mutex<EventBuffer>>,
 }
 
 impl Events {
+    /// Creates an event bus for the node `reporter`.
     pub fn new(reporter: NodeName) -> Self {
-        // A slow subscriber loses the oldest events and is told how many (`Change::Missed`).
+        // A slow subscriber loses the oldest events and receives `Change::Missed` instead.
         let (sender, _) = broadcast::channel(EVENTS_MAX);
         Self { reporter, started_ms: clock::unix_ms(), sender, history: Arc::default() }
     }
 
-    /// Sends an event to all subscribers. Never waits.
+    /// Sends an event to all subscribers without blocking.
     pub fn emit(&self, term: Term, change: Change) {
         let event =
             Event { time_ms: clock::unix_ms(), reporter: self.reporter.clone(), term, change };
         let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
-        history.last_number += 1;
-        let numbered = Numbered { number: history.last_number, event };
-        if history.kept.len() >= EVENTS_HISTORY_MAX {
-            history.kept.pop_front();
+        history.last_seq += 1;
+        let sequenced = SequencedEvent { seq: history.last_seq, event };
+        if history.events.len() >= EVENTS_HISTORY_MAX {
+            history.events.pop_front();
         }
-        history.kept.push_back(numbered.clone());
-        // Send under the lock, so that events arrive in the order of their numbers. An error only
-        // means that there are no subscribers.
-        let _ = self.sender.send(numbered);
+        history.events.push_back(sequenced.clone());
+        // Send under the lock to preserve sequence order. This only fails without subscribers.
+        let _ = self.sender.send(sequenced);
     }
 
-    /// Returns up to `history` past events, and a receiver for all later ones. No event is missing
+    /// Returns up to `limit` past events, and a receiver for all later ones. No event is missing
     /// or sent twice.
-    pub fn subscribe(&self, history: usize) -> (Vec<Numbered>, broadcast::Receiver<Numbered>) {
-        let kept = self.history.lock().unwrap_or_else(PoisonError::into_inner);
-        let skipped = kept.kept.len().saturating_sub(history);
-        (kept.kept.iter().skip(skipped).cloned().collect(), self.sender.subscribe())
+    pub fn subscribe(
+        &self,
+        limit: usize,
+    ) -> (Vec<SequencedEvent>, broadcast::Receiver<SequencedEvent>) {
+        let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let skipped = history.events.len().saturating_sub(limit);
+        (history.events.iter().skip(skipped).cloned().collect(), self.sender.subscribe())
     }
 
+    /// Returns the name of this node.
     pub fn reporter(&self) -> &NodeName {
         &self.reporter
     }
 
-    /// Returns when this process started, in milliseconds since the Unix epoch. Together with this
-    /// time, event numbers are unique across restarts.
+    /// Returns the process start time in Unix milliseconds. It disambiguates sequence numbers
+    /// across restarts.
     pub fn started_ms(&self) -> u64 {
         self.started_ms
     }
@@ -186,30 +189,30 @@ impl Events {
 mod tests {
     use super::*;
 
-    fn emit(events: &Events, times: u64) {
-        for term in 1..=times {
+    fn emit(events: &Events, count: u64) {
+        for term in 1..=count {
             events.emit(Term(term), Change::LeaderChanged { leader: None });
         }
     }
 
     #[tokio::test]
-    async fn history_and_what_follows_are_whole_and_bounded() {
+    async fn subscription_has_bounded_history_and_no_gaps() {
         let events = Events::new("n1".parse().unwrap());
-        let numbers = |kept: &[Numbered]| kept.iter().map(|e| e.number).collect::<Vec<_>>();
+        let seqs = |events: &[SequencedEvent]| events.iter().map(|e| e.seq).collect::<Vec<_>>();
         emit(&events, 3);
-        let (past, mut coming) = events.subscribe(2);
-        assert_eq!(numbers(&past), [2, 3]);
+        let (past, mut live) = events.subscribe(2);
+        assert_eq!(seqs(&past), [2, 3]);
         assert!(events.subscribe(0).0.is_empty());
         emit(&events, 1);
-        assert_eq!(coming.recv().await.unwrap().number, 4);
+        assert_eq!(live.recv().await.unwrap().seq, 4);
         emit(&events, EVENTS_HISTORY_MAX as u64);
         let (past, _) = events.subscribe(usize::MAX);
         assert_eq!(past.len(), EVENTS_HISTORY_MAX);
-        assert_eq!(past.last().unwrap().number, EVENTS_HISTORY_MAX as u64 + 4);
+        assert_eq!(past.last().unwrap().seq, EVENTS_HISTORY_MAX as u64 + 4);
     }
 
     #[test]
-    fn the_new_kinds_have_their_names() {
+    fn kind_is_serialized_in_snake_case() {
         let change = Change::SteppedDown { node: "n1".parse().unwrap() };
         let json = serde_json::to_value(change).unwrap();
         assert_eq!(json, serde_json::json!({ "kind": "stepped_down", "node": "n1" }));

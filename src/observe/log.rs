@@ -1,4 +1,4 @@
-//! Log set-up: text for people, or JSON for machines, on standard error. Begin with [`start`].
+//! Sets up text or JSON logging to standard error. See [`init`].
 //!
 //! Fields that many log lines share have fixed names: `node peer leader term index record attempt
 //! elapsed_ms cause`. So a search for `leader=n2` finds every line about that leader.
@@ -21,11 +21,11 @@ pub enum LogFormat {
     Json,
 }
 
-/// Hides most log lines of these crates. openraft logs every internal step, and our own lines
-/// already report what matters. rustls would let any client fill the log with failed handshakes.
-const QUIET: &str = "openraft=error,hyper=warn,rustls=off";
+/// Silences noisy dependencies: openraft logs every internal step, and rustls would let any client
+/// flood the log with failed handshakes.
+const BASE_FILTER: &str = "openraft=error,hyper=warn,rustls=off";
 
-/// Checks that [`start`] would accept `filter`.
+/// Checks that [`init`] would accept `filter`.
 ///
 /// # Errors
 /// The filter does not parse, names a span, or is a single word that is not a level. The parser
@@ -34,10 +34,10 @@ pub fn check_filter(filter: &str) -> Result<(), String> {
     const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
     let is_word = !filter.contains(['=', ',', ':', '[']);
     if is_word && !LEVELS.contains(&filter.to_ascii_lowercase().as_str()) {
-        return Err(format!("{filter:?} is no level; known: {}", LEVELS.join(", ")));
+        return Err(format!("{filter:?} is not a log level; known: {}", LEVELS.join(", ")));
     }
     if filter.contains(['[', '{']) {
-        // The parser would take it for a module's name, and nothing would be logged.
+        // The parser would treat a span as a module name, and nothing would be logged.
         return Err(format!("{filter:?} names a span; known: levels, and MODULE=LEVEL"));
     }
     match Targets::from_str(filter) {
@@ -54,33 +54,33 @@ pub fn check_filter(filter: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// The filter does not parse, or logging was started before.
-pub fn start(format: LogFormat, filter: &str, colour: bool) -> Result<(), String> {
-    let filter = Targets::from_str(&format!("{QUIET},{filter}"))
+pub fn init(format: LogFormat, filter: &str, colour: bool) -> Result<(), String> {
+    let filter = Targets::from_str(&format!("{BASE_FILTER},{filter}"))
         .map_err(|error| format!("log filter {filter:?}: {error}"))?;
-    let lines = fmt::layer().with_target(false);
-    let lines = match format {
+    let layer = fmt::layer().with_target(false);
+    let layer = match format {
         LogFormat::Text => {
-            let writer = move || OneLine { inner: io::stderr(), colour };
-            lines.with_writer(writer).with_ansi(colour).boxed()
+            let writer = move || EscapingWriter { inner: io::stderr(), colour };
+            layer.with_writer(writer).with_ansi(colour).boxed()
         }
         LogFormat::Json => {
-            let lines = lines.with_writer(io::stderr).json().flatten_event(true);
-            lines.with_current_span(false).boxed()
+            let layer = layer.with_writer(io::stderr).json().flatten_event(true);
+            layer.with_current_span(false).boxed()
         }
     };
-    let subscriber = tracing_subscriber::registry().with(lines.with_filter(filter));
+    let subscriber = tracing_subscriber::registry().with(layer.with_filter(filter));
     subscriber.try_init().map_err(|error| error.to_string())
 }
 
-/// Writes each event as a single line and escapes control characters. So text from outside can
-/// neither forge a log line nor control the terminal. JSON has its own escapes.
-struct OneLine<W> {
+/// Escapes control characters in text logs, so that untrusted input can neither forge a log line
+/// nor control the terminal.
+struct EscapingWriter<W> {
     inner: W,
     /// Keep colour codes instead of escaping them.
     colour: bool,
 }
 
-impl<W: Write> Write for OneLine<W> {
+impl<W: Write> Write for EscapingWriter<W> {
     /// Each call gets one whole event, including its newline.
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let text = event.strip_suffix(b"\n").unwrap_or(event);
@@ -89,7 +89,7 @@ impl<W: Write> Write for OneLine<W> {
             self.inner.write_all(event)?;
             return Ok(event.len());
         }
-        let mut line = without_controls(&String::from_utf8_lossy(text), "", self.colour);
+        let mut line = escape_controls(&String::from_utf8_lossy(text), "", self.colour);
         line.push('\n');
         self.inner.write_all(line.as_bytes())?;
         Ok(event.len())
@@ -100,27 +100,27 @@ impl<W: Write> Write for OneLine<W> {
     }
 }
 
-/// Escapes all control characters in `text`, except those in `kept`. Colour codes stay if `colour`
-/// is true.
-pub fn without_controls(text: &str, kept: &str, colour: bool) -> String {
-    let mut plain = String::with_capacity(text.len() + 16);
+/// Escapes the control characters in `text` that are not in `allowed`. Preserves ANSI colour codes
+/// if `colour` is true.
+pub fn escape_controls(text: &str, allowed: &str, colour: bool) -> String {
+    let mut escaped = String::with_capacity(text.len() + 16);
     for (at, character) in text.char_indices() {
-        let is_colour = colour && character == '\u{1b}' && begins_with_colour(&text[at..]);
-        if !character.is_control() || kept.contains(character) || is_colour {
-            plain.push(character);
+        let is_colour = colour && character == '\u{1b}' && starts_with_sgr(&text[at..]);
+        if !character.is_control() || allowed.contains(character) || is_colour {
+            escaped.push(character);
         } else {
-            plain.extend(character.escape_default());
+            escaped.extend(character.escape_default());
         }
     }
-    plain
+    escaped
 }
 
-/// The first UTF-8 byte of U+0080 to U+009F, which are control characters too.
+/// UTF-8 lead byte of the C1 control characters (U+0080 to U+009F).
 const C1_LEAD: u8 = 0xc2;
 
 /// Returns true if `text` begins with a colour code: `ESC [`, digits and semicolons, `m` (ECMA-48,
 /// SGR).
-fn begins_with_colour(text: &str) -> bool {
+fn starts_with_sgr(text: &str) -> bool {
     let Some(rest) = text.strip_prefix("\u{1b}[") else { return false };
     rest.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';').starts_with('m')
 }
@@ -129,8 +129,8 @@ fn begins_with_colour(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn written(event: &str, colour: bool) -> String {
-        let mut line = OneLine { inner: Vec::new(), colour };
+    fn escape(event: &str, colour: bool) -> String {
+        let mut line = EscapingWriter { inner: Vec::new(), colour };
         line.write_all(event.as_bytes()).unwrap();
         String::from_utf8(line.inner).unwrap()
     }
@@ -145,10 +145,10 @@ mod tests {
             ("\u{1b}[2J\u{9b}1m\n", "\\u{1b}[2J\\u{9b}1m\n"),
             ("\u{1b}[31mred\n", "\\u{1b}[31mred\n"),
         ] {
-            assert_eq!(written(event, false), expected, "{event:?}");
+            assert_eq!(escape(event, false), expected, "{event:?}");
         }
         assert_eq!(
-            written("\u{1b}[31mred\u{1b}[0m \u{1b}[2J\n", true),
+            escape("\u{1b}[31mred\u{1b}[0m \u{1b}[2J\n", true),
             "\u{1b}[31mred\u{1b}[0m \\u{1b}[2J\n"
         );
     }

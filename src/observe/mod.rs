@@ -1,5 +1,4 @@
-//! The operator's view of a node: events, message counts, metrics, warnings and the log. All
-//! modules may report here. Begin with `events`.
+//! Observability: events, peer traffic counters, metrics, warnings and logging.
 
 pub mod activity;
 pub mod events;

@@ -1,5 +1,5 @@
 //! Counts the messages that this node sends to its peers, by peer and kind, so that operators can
-//! watch an election live. Begin with [`Traffic`].
+//! watch an election live. See [`Traffic`].
 //!
 //! Counting must be cheap, because every heartbeat is counted: it takes one or two atomic
 //! additions. Each watcher reads the counters at its own pace and computes the difference.
@@ -15,108 +15,111 @@ use utoipa::ToSchema;
 use crate::ident::NodeName;
 use crate::limits::TRAFFIC_PEERS_MAX;
 
-/// Kinds of messages between nodes, as watchers see them.
+/// The kind of a message between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+pub enum RpcKind {
     /// A leader's heartbeat, without entries.
     Heartbeat,
     /// Log entries, or the commit index.
     Append,
-    /// Asks the leader whether it is alive.
+    /// A liveness probe of the leader.
     Probe,
-    /// Asks a peer whether it also considers the leader dead.
-    Preround,
+    /// Checks whether a peer also suspects the leader.
+    SuspicionPoll,
     Prevote,
     Vote,
-    /// Leadership is being handed over.
+    /// A leadership transfer.
     Transfer,
     Snapshot,
-    /// Everything else: forwarded records and reads, status, cluster formation, operator commands.
+    /// Everything else: forwarded records and reads, status, bootstrap, admin requests.
     Other,
 }
 
 /// All kinds, in the order of the enum, with their names in JSON and metrics.
-const KINDS: [(Kind, &str); 9] = [
-    (Kind::Heartbeat, "heartbeat"),
-    (Kind::Append, "append"),
-    (Kind::Probe, "probe"),
-    (Kind::Preround, "preround"),
-    (Kind::Prevote, "prevote"),
-    (Kind::Vote, "vote"),
-    (Kind::Transfer, "transfer"),
-    (Kind::Snapshot, "snapshot"),
-    (Kind::Other, "other"),
+const KINDS: [(RpcKind, &str); 9] = [
+    (RpcKind::Heartbeat, "heartbeat"),
+    (RpcKind::Append, "append"),
+    (RpcKind::Probe, "probe"),
+    (RpcKind::SuspicionPoll, "suspicion_poll"),
+    (RpcKind::Prevote, "prevote"),
+    (RpcKind::Vote, "vote"),
+    (RpcKind::Transfer, "transfer"),
+    (RpcKind::Snapshot, "snapshot"),
+    (RpcKind::Other, "other"),
 ];
 
-impl Kind {
-    /// Returns true for election messages. They are rare, and an election ends quickly, so watchers
-    /// are told at once.
+impl RpcKind {
+    /// Returns true for election messages, which are rare and wake watchers immediately.
     fn is_urgent(self) -> bool {
-        matches!(self, Self::Preround | Self::Prevote | Self::Vote | Self::Transfer)
+        matches!(self, Self::SuspicionPoll | Self::Prevote | Self::Vote | Self::Transfer)
     }
 }
 
-/// How a request to a peer ended.
+/// The outcome of a request to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
-    Answered,
-    /// The connection was refused, or the peer said no.
-    Refused,
-    /// No answer in time, or an unreadable one.
+pub enum RpcOutcome {
+    Responded,
+    /// The connection was refused, or the peer rejected the request.
+    Rejected,
+    /// The request timed out, or the response was invalid.
     Lost,
 }
 
 /// The counters of each kind of message.
 #[derive(Debug, Clone, Copy)]
-enum Count {
+enum Counter {
     Sent,
-    Answered,
-    Refused,
+    Responded,
+    Rejected,
     Lost,
     Granted,
 }
 
-/// One number for each [`Kind`] and [`Count`].
-type Table<T> = [[T; 5]; KINDS.len()];
+/// One number for each [`RpcKind`] and [`Counter`].
+type CounterTable<T> = [[T; 5]; KINDS.len()];
 
 /// The counters of one peer. Clones share them.
 #[derive(Debug, Clone)]
 pub struct PeerCounts {
-    counters: Arc<Table<AtomicU64>>,
+    counters: Arc<CounterTable<AtomicU64>>,
     urgent: watch::Sender<()>,
 }
 
 impl PeerCounts {
-    pub fn sent(&self, kind: Kind) {
-        self.count(kind, Count::Sent);
+    /// Counts a sent request.
+    pub fn sent(&self, kind: RpcKind) {
+        self.count(kind, Counter::Sent);
     }
 
-    pub fn ended(&self, kind: Kind, outcome: Outcome) {
+    /// Counts the outcome of a request.
+    pub fn completed(&self, kind: RpcKind, outcome: RpcOutcome) {
         self.count(
             kind,
             match outcome {
-                Outcome::Answered => Count::Answered,
-                Outcome::Refused => Count::Refused,
-                Outcome::Lost => Count::Lost,
+                RpcOutcome::Responded => Counter::Responded,
+                RpcOutcome::Rejected => Counter::Rejected,
+                RpcOutcome::Lost => Counter::Lost,
             },
         );
     }
 
-    /// Counts a positive answer: a granted vote, or agreement that the leader is dead.
-    pub fn granted(&self, kind: Kind) {
-        self.count(kind, Count::Granted);
+    /// Counts a positive response: a granted vote, or agreement that the leader is dead.
+    pub fn granted(&self, kind: RpcKind) {
+        self.count(kind, Counter::Granted);
     }
 
-    fn count(&self, kind: Kind, count: Count) {
+    fn count(&self, kind: RpcKind, count: Counter) {
         self.counters[kind as usize][count as usize].fetch_add(1, Ordering::Relaxed);
         if kind.is_urgent() {
             self.urgent.send_replace(());
         }
     }
 
-    fn read(&self) -> Table<u64> {
-        self.counters.each_ref().map(|kind| kind.each_ref().map(|one| one.load(Ordering::Relaxed)))
+    fn read(&self) -> CounterTable<u64> {
+        self.counters
+            .each_ref()
+            .map(|kind| kind.each_ref().map(|counter| counter.load(Ordering::Relaxed)))
     }
 }
 
@@ -129,8 +132,8 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Returns the counters for the peer at `addr`. Beyond [`TRAFFIC_PEERS_MAX`] addresses, it
-    /// returns counters that nobody reads.
+    /// Returns the counters for the peer at `addr`. Peers beyond [`TRAFFIC_PEERS_MAX`] get detached
+    /// counters that are never reported.
     pub fn peer(&self, addr: &str) -> PeerCounts {
         let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(counts) = peers.get(addr) {
@@ -148,21 +151,21 @@ impl Traffic {
         *self.names.lock().unwrap_or_else(PoisonError::into_inner) = names;
     }
 
-    /// Returns how many requests since the start had each outcome. The labels are the peer's name,
-    /// the kind of message and the outcome. Peers without a known name are left out.
-    pub fn endings(&self) -> Vec<([String; 3], u64)> {
+    /// Returns cumulative request counts, labelled `[peer, kind, outcome]`. Omits peers whose name
+    /// is unknown.
+    pub fn totals(&self) -> Vec<([String; 3], u64)> {
         let outcomes =
-            [("ok", Count::Answered), ("refused", Count::Refused), ("lost", Count::Lost)];
-        let (names, mut endings) = (self.names(), Vec::new());
+            [("ok", Counter::Responded), ("rejected", Counter::Rejected), ("lost", Counter::Lost)];
+        let (names, mut totals) = (self.names(), Vec::new());
         for (addr, counts) in self.peers() {
             let Some(name) = names.get(&addr) else { continue };
             for ((_, kind), counts) in KINDS.iter().zip(counts.read()) {
-                endings.extend(outcomes.map(|(outcome, count)| {
+                totals.extend(outcomes.map(|(outcome, count)| {
                     ([name.as_str(), kind, outcome].map(str::to_owned), counts[count as usize])
                 }));
             }
         }
-        endings
+        totals
     }
 
     fn peers(&self) -> BTreeMap<String, PeerCounts> {
@@ -177,69 +180,68 @@ impl Traffic {
     pub fn watch(&self) -> TrafficWatch {
         let mut watch = TrafficWatch {
             traffic: self.clone(),
-            before: BTreeMap::new(),
+            previous: BTreeMap::new(),
             urgent: self.urgent.subscribe(),
         };
-        watch.news();
+        watch.take_deltas();
         watch
     }
 }
 
 /// Messages of one kind to one peer, since the previous `traffic` event of the same stream.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Sent {
+pub struct TrafficDelta {
     /// The peer's name, or its address if the name is not known.
     pub to: String,
-    pub kind: Kind,
+    pub kind: RpcKind,
     /// Messages sent.
     pub count: u64,
-    /// Answers received, possibly to messages of an earlier report.
-    pub answered: u64,
-    /// Messages refused by the peer or by its machine, possibly from an earlier report.
-    pub refused: u64,
-    /// Positive answers: granted votes, and agreements that the leader is dead.
+    /// Responses received, possibly to messages of an earlier report.
+    pub responded: u64,
+    /// Messages rejected by the peer or its host, possibly from an earlier report.
+    pub rejected: u64,
+    /// Positive responses: granted votes, and agreements that the leader is dead.
     pub granted: u64,
 }
 
-/// Reports traffic to one watcher. It remembers the counters of its last report.
+/// A subscription that yields counter changes since its last read.
 #[derive(Debug)]
 pub struct TrafficWatch {
     traffic: Traffic,
-    before: BTreeMap<String, Table<u64>>,
+    previous: BTreeMap<String, CounterTable<u64>>,
     urgent: watch::Receiver<()>,
 }
 
 impl TrafficWatch {
-    /// Returns the messages that were sent and answered since the last call.
-    pub fn news(&mut self) -> Vec<Sent> {
-        // A message that is counted during this read is either included below or marks `urgent`
-        // again.
+    /// Returns the traffic since the last call.
+    pub fn take_deltas(&mut self) -> Vec<TrafficDelta> {
+        // Reset before reading, so that a concurrent update cannot be missed.
         self.urgent.mark_unchanged();
         let names = self.traffic.names();
-        let mut news = Vec::new();
+        let mut deltas = Vec::new();
         for (addr, counts) in self.traffic.peers() {
             let now = counts.read();
-            let before = self.before.insert(addr.clone(), now).unwrap_or_default();
+            let previous = self.previous.insert(addr.clone(), now).unwrap_or_default();
             let to = names.get(&addr).map_or(addr, NodeName::to_string);
-            for ((kind, _), (now, before)) in KINDS.iter().zip(now.iter().zip(before)) {
-                let new = |count: Count| now[count as usize] - before[count as usize];
-                let sent = Sent {
+            for ((kind, _), (now, previous)) in KINDS.iter().zip(now.iter().zip(previous)) {
+                let diff = |count: Counter| now[count as usize] - previous[count as usize];
+                let delta = TrafficDelta {
                     to: to.clone(),
                     kind: *kind,
-                    count: new(Count::Sent),
-                    answered: new(Count::Answered),
-                    refused: new(Count::Refused),
-                    granted: new(Count::Granted),
+                    count: diff(Counter::Sent),
+                    responded: diff(Counter::Responded),
+                    rejected: diff(Counter::Rejected),
+                    granted: diff(Counter::Granted),
                 };
-                if sent.count + sent.answered + sent.refused + sent.granted > 0 {
-                    news.push(sent);
+                if delta.count + delta.responded + delta.rejected + delta.granted > 0 {
+                    deltas.push(delta);
                 }
             }
         }
-        news
+        deltas
     }
 
-    /// Waits for an election message, which should be reported at once.
+    /// Waits for an election message, which should be reported immediately.
     ///
     /// # Cancel safety
     /// Safe: it only waits.
@@ -256,9 +258,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_has_the_place_of_its_number() {
-        for (place, (kind, _)) in KINDS.iter().enumerate() {
-            assert_eq!(*kind as usize, place);
+    fn kinds_table_matches_the_enum() {
+        for (index, (kind, _)) in KINDS.iter().enumerate() {
+            assert_eq!(*kind as usize, index);
             assert_eq!(serde_json::to_value(kind).unwrap(), KINDS[*kind as usize].1);
         }
     }
@@ -267,27 +269,27 @@ mod tests {
     fn watcher_reports_each_message_once() {
         let traffic = Traffic::default();
         let n2 = traffic.peer("10.0.0.2:5002");
-        n2.sent(Kind::Heartbeat);
+        n2.sent(RpcKind::Heartbeat);
         let mut watch = traffic.watch();
-        assert_eq!(watch.news(), []);
+        assert_eq!(watch.take_deltas(), []);
         traffic.set_names(BTreeMap::from([("10.0.0.2:5002".to_owned(), "n2".parse().unwrap())]));
-        n2.ended(Kind::Heartbeat, Outcome::Answered);
+        n2.completed(RpcKind::Heartbeat, RpcOutcome::Responded);
         // A second link to the same peer shares its counters.
-        let again = traffic.peer("10.0.0.2:5002");
-        again.sent(Kind::Vote);
-        again.ended(Kind::Vote, Outcome::Refused);
-        traffic.peer("10.0.0.3:5003").sent(Kind::Probe);
-        let sent = |to: &str, kind, count, answered, refused| {
+        let second_link = traffic.peer("10.0.0.2:5002");
+        second_link.sent(RpcKind::Vote);
+        second_link.completed(RpcKind::Vote, RpcOutcome::Rejected);
+        traffic.peer("10.0.0.3:5003").sent(RpcKind::Probe);
+        let delta = |to: &str, kind, count, responded, rejected| {
             let to = to.to_owned();
-            Sent { to, kind, count, answered, refused, granted: 0 }
+            TrafficDelta { to, kind, count, responded, rejected, granted: 0 }
         };
         let expected = [
-            sent("n2", Kind::Heartbeat, 0, 1, 0),
-            sent("n2", Kind::Vote, 1, 0, 1),
-            sent("10.0.0.3:5003", Kind::Probe, 1, 0, 0),
+            delta("n2", RpcKind::Heartbeat, 0, 1, 0),
+            delta("n2", RpcKind::Vote, 1, 0, 1),
+            delta("10.0.0.3:5003", RpcKind::Probe, 1, 0, 0),
         ];
-        assert_eq!(watch.news(), expected);
-        assert_eq!(watch.news(), []);
+        assert_eq!(watch.take_deltas(), expected);
+        assert_eq!(watch.take_deltas(), []);
     }
 
     #[tokio::test]
@@ -295,13 +297,13 @@ mod tests {
         let traffic = Traffic::default();
         let n2 = traffic.peer("n2");
         let mut watch = traffic.watch();
-        n2.sent(Kind::Heartbeat);
+        n2.sent(RpcKind::Heartbeat);
         assert!(futures_util::poll!(Box::pin(watch.urgent())).is_pending());
-        n2.sent(Kind::Vote);
+        n2.sent(RpcKind::Vote);
         watch.urgent().await;
-        n2.granted(Kind::Vote);
+        n2.granted(RpcKind::Vote);
         watch.urgent().await;
-        assert_eq!(watch.news()[1].granted, 1);
+        assert_eq!(watch.take_deltas()[1].granted, 1);
         assert!(futures_util::poll!(Box::pin(watch.urgent())).is_pending());
     }
 
@@ -309,12 +311,12 @@ mod tests {
     fn addresses_beyond_the_bound_are_not_counted() {
         let traffic = Traffic::default();
         for number in 0..=TRAFFIC_PEERS_MAX {
-            traffic.peer(&number.to_string()).sent(Kind::Other);
+            traffic.peer(&number.to_string()).sent(RpcKind::Other);
         }
         let mut watch = traffic.watch();
-        traffic.peer(&TRAFFIC_PEERS_MAX.to_string()).sent(Kind::Other);
-        assert_eq!(watch.news(), []);
-        traffic.peer("0").sent(Kind::Other);
-        assert_eq!(watch.news().len(), 1);
+        traffic.peer(&TRAFFIC_PEERS_MAX.to_string()).sent(RpcKind::Other);
+        assert_eq!(watch.take_deltas(), []);
+        traffic.peer("0").sent(RpcKind::Other);
+        assert_eq!(watch.take_deltas().len(), 1);
     }
 }

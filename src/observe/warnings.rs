@@ -1,5 +1,4 @@
-//! Problems of this node that an operator should fix. The node's status shows them until they are
-//! solved.
+//! Warnings for the operator, which the node's status shows until they are cleared.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,14 +11,15 @@ pub struct Warnings {
 
 impl Warnings {
     /// Sets the warning for `subject`, and logs it if it is new.
-    pub fn set(&self, subject: &'static str, sentence: String) {
+    pub fn set(&self, subject: &'static str, message: String) {
         let mut warnings = self.by_subject.lock().unwrap_or_else(PoisonError::into_inner);
-        if warnings.get(subject) != Some(&sentence) {
-            tracing::warn!("{sentence}");
-            warnings.insert(subject, sentence);
+        if warnings.get(subject) != Some(&message) {
+            tracing::warn!("{message}");
+            warnings.insert(subject, message);
         }
     }
 
+    /// Removes the warning for `subject`, if any.
     pub fn clear(&self, subject: &'static str) {
         self.by_subject.lock().unwrap_or_else(PoisonError::into_inner).remove(subject);
     }

@@ -1,17 +1,17 @@
-//! Commands from an operator to the node that runs this service.
+//! Admin operations, and the channel that carries them to `node`.
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::api::cluster::{
-    FailRequest, FormRequest, MembersRequest, RestoreRequest, TransferRequest, Transferred,
+    FailRequest, FormRequest, MembersRequest, RestoreRequest, TransferReport, TransferRequest,
 };
 use crate::ident::{NodeName, TokenName};
 
-/// A command from an operator to a node.
+/// An operation that changes a node or the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Operation {
+pub enum AdminOp {
     Fail(FailRequest),
     Restore(RestoreRequest),
     TransferLeader(TransferRequest),
@@ -19,8 +19,8 @@ pub enum Operation {
     Form(FormRequest),
 }
 
-impl Operation {
-    /// Returns the node that this operation is for, if the operator named one.
+impl AdminOp {
+    /// Returns the target node, if the request names one.
     pub fn node(&self) -> Option<&NodeName> {
         match self {
             Self::Fail(request) => request.node.as_ref(),
@@ -32,72 +32,75 @@ impl Operation {
 
 /// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Done {
-    /// A sentence for the operator.
-    pub sentence: String,
-    /// Details of the hand-over, if one was requested.
-    pub transfer: Option<Transferred>,
-    /// The node that carried out the operation, if it was another one.
+pub struct AdminOutcome {
+    /// A human-readable description.
+    pub message: String,
+    /// Details of the leadership transfer, if one was requested.
+    pub transfer: Option<TransferReport>,
+    /// The node that executed the operation, if it was forwarded.
     pub by: Option<NodeName>,
 }
 
-impl From<String> for Done {
-    fn from(sentence: String) -> Self {
-        Self { sentence, transfer: None, by: None }
+impl From<String> for AdminOutcome {
+    fn from(message: String) -> Self {
+        Self { message, transfer: None, by: None }
     }
 }
 
-/// Why the node refused.
+/// Why an admin operation failed.
 #[derive(Debug, Clone, Serialize, Deserialize, thiserror::Error)]
-pub enum OperateError {
-    /// The operation makes no sense on this node.
+pub enum AdminError {
+    /// The operation is invalid on this node.
     #[error("{0}")]
-    Refused(String),
-    /// The operation makes sense, but not now.
+    Rejected(String),
+    /// The operation is valid but temporarily impossible.
     #[error("{0}")]
     Unavailable(String),
     #[error("this node is not the leader")]
     NotLeader,
-    #[error("this node is busy with other operator commands; try again")]
+    #[error("this node is busy with other admin requests; try again")]
     Busy,
     #[error("this node is stopping")]
     Stopped,
 }
 
-/// An operation for the module `node`, with a channel for its answer.
+/// A queued operation with its reply channel.
 #[derive(Debug)]
-pub struct OperateJob {
-    pub operation: Operation,
+pub struct AdminJob {
+    pub operation: AdminOp,
     /// The name of the operator's token, if the node requires tokens.
     pub by: Option<TokenName>,
-    pub reply: oneshot::Sender<Result<Done, OperateError>>,
+    pub reply: oneshot::Sender<Result<AdminOutcome, AdminError>>,
 }
 
-/// Sends operations to the module `node`. If its bounded channel is full, the operator must try
-/// again.
+/// Sends operations to `node` over a bounded channel.
 #[derive(Debug, Clone)]
-pub struct Operator {
-    sender: mpsc::Sender<OperateJob>,
+pub struct AdminHandle {
+    sender: mpsc::Sender<AdminJob>,
 }
 
-impl Operator {
-    pub fn channel(capacity: usize) -> (Self, mpsc::Receiver<OperateJob>) {
+impl AdminHandle {
+    /// Creates a handle and its receiver, which queues up to `capacity` operations.
+    pub fn channel(capacity: usize) -> (Self, mpsc::Receiver<AdminJob>) {
         let (sender, receiver) = mpsc::channel(capacity);
         (Self { sender }, receiver)
     }
 
+    /// Queues an operation and waits for its outcome.
+    ///
     /// # Errors
-    /// See [`OperateError`].
-    pub async fn operate(
+    /// [`AdminError::Busy`] if the queue is full, [`AdminError::Stopped`] during shutdown, or the
+    /// operation's own error.
+    pub async fn execute(
         &self,
-        operation: Operation,
+        operation: AdminOp,
         by: Option<TokenName>,
-    ) -> Result<Done, OperateError> {
-        let (reply, answer) = oneshot::channel();
-        self.sender.try_send(OperateJob { operation, by, reply }).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => OperateError::Busy,
-            mpsc::error::TrySendError::Closed(_) => OperateError::Stopped,
+    ) -> Result<AdminOutcome, AdminError> {
+        let (reply, response) = oneshot::channel();
+        self.sender.try_send(AdminJob { operation, by, reply }).map_err(|error| match error {
+            mpsc::error::TrySendError::Full(_) => AdminError::Busy,
+            mpsc::error::TrySendError::Closed(_) => AdminError::Stopped,
         })?;
-        answer.await.map_err(|_| OperateError::Stopped)?
+        response.await.map_err(|_| AdminError::Stopped)?
     }
 }

@@ -1,40 +1,41 @@
-//! Estimates the memory and the work (in pixels) that a request will take, before it starts. The
-//! estimate uses only the headers of the pictures, so it assumes the worst picture with such a
-//! header.
+//! Estimates the memory and CPU work of a job before it starts. The estimates use only image
+//! headers, and assume worst-case content.
 //!
-//! Measured growth of a process's peak memory, in bytes per pixel, with RGB pictures of 3000x2000:
-//! embed into a PNG by `lsb` 9, by `spread` 11, by `adaptive` 20; a report adds 3.6. Extract from a
-//! PNG 3.5, from a JPEG 6.5. Embeds into pure noise take 5 to 6 more. These peaks include freed
-//! pages that the allocator keeps for reuse, which the estimates do not count.
+//! Measured peak memory for 3000x2000 RGB images, in bytes per pixel:
+//! - Embed into a PNG: 9 (`lsb`), 11 (`spread`), 20 (`adaptive`). A report adds 3.6, and a cover of
+//!   pure noise adds 5 to 6.
+//! - Extract: 3.5 (PNG), 6.5 (JPEG).
+//!
+//! Unlike the estimates, these peaks include freed pages that the allocator retains.
 
-use crate::imaging::decode::Appraisal;
-use crate::pool::Need;
+use crate::imaging::decode::ImageInfo;
+use crate::pool::JobCost;
 use crate::record::Method;
 
-/// The work of a job that does not depend on its picture: digests, keys, the ledger's record.
-const BASE: u64 = 20_000;
-/// The memory and the work of a search for a mark, in addition to the decoded picture.
+/// Fixed overhead of every job: digests, keys and the ledger record.
+const BASE_WORK: u64 = 20_000;
+/// Memory and work for watermark detection, excluding the image's decoding.
 const SEARCH_BYTES: u64 = 64 << 20;
 const SEARCH_PIXELS: u64 = 10_000_000;
 
 /// Estimates an embed of `secret_bytes` by `method`, which uses `bits` low bits of each sample.
-pub(super) fn of_embed(
-    cover: &Appraisal,
+pub(super) fn embed(
+    cover: &ImageInfo,
     secret_bytes: u64,
     method: Method,
     bits: u8,
     encrypted: bool,
     report: bool,
-) -> Need {
+) -> JobCost {
     if method == Method::Jpeg {
-        return of_jpeg_embed(cover, secret_bytes, encrypted, report);
+        return jpeg_embed(cover, secret_bytes, encrypted, report);
     }
     let raster = cover.raster_bytes;
     // Work is counted in sixteenths of the cover's pixels.
     let (decoding, decoding_work) =
-        if cover.is_held { (0, 0) } else { (decoding_bytes(cover), 16) };
-    // A plain payload in the top 1/64 of the rows needs no copy of the raster, and reuses the
-    // compressed rows below it. Those may not be cached, so the encoder's memory is always counted.
+        if cover.pixels_cached { (0, 0) } else { (decoding_bytes(cover), 16) };
+    // An unencrypted payload in the top 1/64 of the rows needs no raster copy, and reuses the
+    // compressed rows below it. Count the encoder's memory anyway, in case of a cache miss.
     let carriers = secret_bytes.saturating_mul(8) / u64::from(bits.max(1));
     let is_at_top = !encrypted && carriers < cover.carriers / 64;
     let encoding = encoding_bytes(raster);
@@ -42,153 +43,152 @@ pub(super) fn of_embed(
     let (embedding, embedding_work) = match method {
         Method::Spread => (raster + encoding, 32),
         Method::Adaptive => (raster + encoding + 2 * cover.carriers, 112),
-        _ if is_at_top => (encoding, if cover.is_held { 1 } else { 12 }),
+        _ if is_at_top => (encoding, if cover.pixels_cached { 1 } else { 12 }),
         _ => (raster + encoding, 12),
     };
     let (reporting, reporting_work) = if report { (4 * raster, 128) } else { (0, 0) };
-    Need {
+    JobCost {
         bytes: decoding + embedding + reporting + secret_bytes + key_bytes(encrypted),
-        cost: BASE + cover.pixels * (decoding_work + embedding_work + reporting_work) / 16,
+        work: BASE_WORK + cover.pixels * (decoding_work + embedding_work + reporting_work) / 16,
     }
 }
 
 /// Estimates an embed into the coefficients of a JPEG.
-fn of_jpeg_embed(cover: &Appraisal, secret_bytes: u64, encrypted: bool, report: bool) -> Need {
+fn jpeg_embed(cover: &ImageInfo, secret_bytes: u64, encrypted: bool, report: bool) -> JobCost {
     let (pixels, raster) = (cover.pixels, cover.raster_bytes);
-    // Each coefficient takes two bytes. The cost of changing it is computed from samples of four
-    // bytes each.
-    let reading = if cover.is_read { 0 } else { 3 * raster + 5 * pixels };
+    // Coefficients take two bytes each. Computing their embedding costs takes four per sample.
+    let reading = if cover.dct_cached { 0 } else { 3 * raster + 5 * pixels };
     // The new coefficients, the trellis, and the file, which is at most as large as the samples.
     let bytes = reading + 4 * pixels + 2 * raster + secret_bytes + key_bytes(encrypted);
     let reporting = if report { 6 * raster } else { 0 };
-    let work = pixels * if cover.is_read { 1 } else { 2 } + pixels * if report { 8 } else { 0 };
-    let own = Need { bytes: bytes + reporting, cost: BASE + work };
-    // A JPEG can carry more than one byte per block of 64 pixels. If a larger secret does not fit,
-    // and there is no passphrase, the codec makes a PNG instead.
+    let work = pixels * if cover.dct_cached { 1 } else { 2 } + pixels * if report { 8 } else { 0 };
+    let jpeg = JobCost { bytes: bytes + reporting, work: BASE_WORK + work };
+    // One byte per 8x8 block fits in a JPEG. A larger unencrypted secret may fall back to PNG.
     if encrypted || secret_bytes < pixels / 64 {
-        return own;
+        return jpeg;
     }
-    let png = of_embed(cover, secret_bytes, Method::Lsb, 1, encrypted, report);
-    Need { bytes: own.bytes.max(png.bytes), cost: own.cost.max(png.cost) }
+    let png = embed(cover, secret_bytes, Method::Lsb, 1, encrypted, report);
+    JobCost { bytes: jpeg.bytes.max(png.bytes), work: jpeg.work.max(png.work) }
 }
 
-/// Estimates a look at the whole picture: what is safe to hide in it, and whether it was a JPEG.
-pub(super) fn of_capacity(picture: &Appraisal) -> Need {
-    Need { bytes: decoding_bytes(picture), cost: BASE + picture.pixels / 2 }
+/// Estimates the cost of computing the safe capacity and checking for JPEG artifacts.
+pub(super) fn capacity(image: &ImageInfo) -> JobCost {
+    JobCost { bytes: decoding_bytes(image), work: BASE_WORK + image.pixels / 2 }
 }
 
-/// Estimates a search for a secret in the whole picture.
-pub(super) fn of_extract(picture: &Appraisal, encrypted: bool) -> Need {
-    Need {
-        bytes: decoding_bytes(picture) + 5 * picture.carriers + key_bytes(encrypted),
-        cost: BASE + picture.pixels,
+/// Estimates an extraction that reads the whole image.
+pub(super) fn extract(image: &ImageInfo, encrypted: bool) -> JobCost {
+    JobCost {
+        bytes: decoding_bytes(image) + 5 * image.carriers + key_bytes(encrypted),
+        work: BASE_WORK + image.pixels,
     }
 }
 
-/// Estimates the marking of a picture. `is_ready` is true if the cover was marked recently and is
-/// still in the cache.
+/// Estimates the cost of watermarking. `is_cached` is true if the prepared cover is cached.
 ///
 /// Measured with 12 megapixels: the first copy of a cover takes 17 bytes per pixel, whether it is a
 /// JPEG or a PNG.
-pub(super) fn of_mark(cover: &Appraisal, is_ready: bool) -> Need {
-    let (bytes, cost) = if is_ready { (12, 1) } else { (24, 4) };
-    // With alpha or 16 bits per sample, writing the PNG takes more than that.
-    let rasters = if is_ready { 1 } else { 2 };
+pub(super) fn mark(cover: &ImageInfo, is_cached: bool) -> JobCost {
+    let (bytes, work) = if is_cached { (12, 1) } else { (24, 4) };
+    // With alpha or 16-bit samples, PNG encoding can exceed the per-pixel estimate.
+    let rasters = if is_cached { 1 } else { 2 };
     let png_bytes = rasters * cover.raster_bytes + encoding_bytes(cover.raster_bytes);
-    Need { bytes: png_bytes.max(cover.pixels * bytes), cost: BASE + cover.pixels * cost }
+    JobCost { bytes: png_bytes.max(cover.pixels * bytes), work: BASE_WORK + cover.pixels * work }
 }
 
-/// Estimates a search for marks of several keys. The picture is scaled down first, so most of the
-/// work does not depend on its size.
-pub(super) fn of_trace(picture: &Appraisal, keys: u64) -> Need {
-    Need {
-        bytes: decoding_bytes(picture) + picture.pixels + SEARCH_BYTES,
-        cost: BASE + picture.pixels + SEARCH_PIXELS * keys,
+/// Estimates watermark detection with `keys` keys. The image is downscaled first, so most of the
+/// work is independent of its size.
+pub(super) fn trace(image: &ImageInfo, keys: u64) -> JobCost {
+    JobCost {
+        bytes: decoding_bytes(image) + image.pixels + SEARCH_BYTES,
+        work: BASE_WORK + image.pixels + SEARCH_PIXELS * keys,
     }
 }
 
-/// Estimates a comparison of two pictures: both are decoded, and the map of changes has one byte
+/// Estimates a comparison of two images: both are decoded, and the map of changes has one byte
 /// per pixel.
-pub(super) fn of_compare(cover: &Appraisal, picture: &Appraisal) -> Need {
-    let pixels = cover.pixels + picture.pixels;
-    let map_bytes = picture.pixels + encoding_bytes(picture.pixels);
-    Need { bytes: decoding_bytes(cover) + decoding_bytes(picture) + map_bytes, cost: BASE + pixels }
+pub(super) fn compare(cover: &ImageInfo, image: &ImageInfo) -> JobCost {
+    let pixels = cover.pixels + image.pixels;
+    let map_bytes = image.pixels + encoding_bytes(image.pixels);
+    JobCost {
+        bytes: decoding_bytes(cover) + decoding_bytes(image) + map_bytes,
+        work: BASE_WORK + pixels,
+    }
 }
 
-/// Returns the memory for turning a passphrase into a key (Argon2id uses 19 MiB).
+/// Returns the memory for key derivation (Argon2id uses 19 MiB).
 fn key_bytes(encrypted: bool) -> u64 {
     if encrypted { 20 << 20 } else { 0 }
 }
 
-/// Returns the memory for decoding a picture. Some decoders also hold coefficients of two bytes per
-/// sample, or a second copy of the samples while they rotate the picture.
-fn decoding_bytes(picture: &Appraisal) -> u64 {
-    picture.raster_bytes * if picture.is_by_rows { 1 } else { 3 }
+/// Returns the memory for decoding an image. Some decoders also hold coefficients of two bytes per
+/// sample, or a second copy of the samples while they rotate the image.
+fn decoding_bytes(image: &ImageInfo) -> u64 {
+    image.raster_bytes * if image.is_streaming { 1 } else { 3 }
 }
 
-/// Returns the memory for encoding a PNG, beside its raster. If the samples do not compress, the
-/// `png` crate holds an attempt with up to 12 bits per byte, and an uncompressed stream.
+/// Returns the memory for encoding a PNG, excluding its raster. For incompressible data, the `png`
+/// crate buffers both a deflate stream (up to 12 bits per byte) and an uncompressed fallback.
 pub(super) fn encoding_bytes(raster_bytes: u64) -> u64 {
     raster_bytes * 5 / 2
 }
 
-/// Returns the memory for an answer with a file of `file_bytes`. A JSON answer also holds the file
-/// as base64 while it is written.
-pub(super) fn answer_bytes(file_bytes: u64, as_json: bool) -> u64 {
+/// Returns the memory for a response with a file of `file_bytes`. A JSON response also holds the
+/// file as base64 while it is written.
+pub(super) fn response_bytes(file_bytes: u64, as_json: bool) -> u64 {
     if as_json { file_bytes + file_bytes / 3 * 4 + 4096 } else { file_bytes }
 }
 
-/// Raises the memory in `need`, if necessary, so that it is enough for the answer. Assumes that the
-/// answer's picture file is as large as the cover's samples.
-pub(super) fn with_answer(need: Need, cover: &Appraisal, as_json: bool) -> Need {
-    Need { bytes: need.bytes.max(answer_bytes(cover.raster_bytes, as_json)), ..need }
+/// Raises `cost.bytes` to cover the response. Assumes an output file as large as the raster.
+pub(super) fn with_response(cost: JobCost, cover: &ImageInfo, as_json: bool) -> JobCost {
+    JobCost { bytes: cost.bytes.max(response_bytes(cover.raster_bytes, as_json)), ..cost }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn photograph(is_held: bool) -> Appraisal {
+    fn photo(is_cached: bool) -> ImageInfo {
         let pixels = 2_000_000;
-        Appraisal {
+        ImageInfo {
             pixels,
             raster_bytes: pixels * 3,
             carriers: pixels * 3,
-            is_by_rows: true,
-            is_held,
+            is_streaming: true,
+            pixels_cached: is_cached,
             is_jpeg: false,
-            is_read: false,
+            dct_cached: false,
         }
     }
 
     #[test]
     fn cached_cover_costs_less_and_adaptive_costs_more() {
-        let of = |held, method| of_embed(&photograph(held), 1000, method, 1, false, false);
-        let (new, held) = (of(false, Method::Lsb), of(true, Method::Lsb));
-        assert!(held.cost * 20 < new.cost && held.bytes < new.bytes);
-        let adaptive = of(true, Method::Adaptive);
-        assert!(adaptive.cost > new.cost && adaptive.bytes > 15 * 2_000_000);
-        let large = of_embed(&photograph(true), 700_000, Method::Lsb, 1, false, false);
-        assert!(large.cost > 10 * held.cost && large.bytes > held.bytes + 6_000_000);
-        let report = of_embed(&photograph(true), 1000, Method::Lsb, 1, false, true);
-        assert!(report.cost > new.cost);
+        let estimate = |cached, method| embed(&photo(cached), 1000, method, 1, false, false);
+        let (new, cached) = (estimate(false, Method::Lsb), estimate(true, Method::Lsb));
+        assert!(cached.work * 20 < new.work && cached.bytes < new.bytes);
+        let adaptive = estimate(true, Method::Adaptive);
+        assert!(adaptive.work > new.work && adaptive.bytes > 15 * 2_000_000);
+        let large = embed(&photo(true), 700_000, Method::Lsb, 1, false, false);
+        assert!(large.work > 10 * cached.work && large.bytes > cached.bytes + 6_000_000);
+        let report = embed(&photo(true), 1000, Method::Lsb, 1, false, true);
+        assert!(report.work > new.work);
     }
 
     #[test]
     fn nothing_overflows() {
-        let huge = Appraisal {
+        let huge = ImageInfo {
             pixels: 1 << 26,
             raster_bytes: 1 << 29,
             carriers: 3 << 26,
-            is_by_rows: false,
-            is_held: false,
+            is_streaming: false,
+            pixels_cached: false,
             is_jpeg: true,
-            is_read: false,
+            dct_cached: false,
         };
         for method in [Method::Lsb, Method::Spread, Method::Adaptive, Method::Jpeg] {
-            let estimate = of_embed(&huge, 64 << 20, method, 4, true, true);
+            let estimate = embed(&huge, 64 << 20, method, 4, true, true);
             assert!(estimate.bytes < 1 << 34, "{estimate:?}");
         }
-        assert!(of_extract(&huge, true).bytes < 1 << 33);
+        assert!(extract(&huge, true).bytes < 1 << 33);
     }
 }

@@ -1,5 +1,4 @@
-//! Hides a secret in a cover, and enters a record of it in the ledger before the client gets an
-//! answer.
+//! Embeds a secret in a cover, and commits a record before responding.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,45 +7,43 @@ use bytes::Bytes;
 
 use super::{Permit, Service, ServiceError, cost};
 use crate::api::analysis::Quality;
-use crate::api::codec::{CoverInfo, WantedFormat};
+use crate::api::codec::{CoverInfo, OutputFormat};
 use crate::clock;
-use crate::consensus::submit::Submitted;
+use crate::consensus::submit::Receipt;
 use crate::ident::{RecordId, TokenName};
 use crate::imaging::decode::CoverFile;
 use crate::imaging::metadata::Metadata;
-use crate::pool::Memory;
+use crate::pool::Reservation;
 use crate::record::{Digest, Durability, Method, Record};
 use crate::steganalysis;
-use crate::stego::{self, Codec, EmbedParams, Fit, Note, Passphrase, Stego};
+use crate::stego::{self, Codec, CoverFit, EmbedNote, EmbedParams, Passphrase, StegoImage};
 
-/// Larger files are hashed each time: comparing them would block an async thread for too long.
+/// Maximum file size for the digest cache. Comparing larger files would block the async runtime.
 const CACHED_FILE_BYTES_MAX: usize = 1 << 20;
 
-/// A request to hide a file.
+/// A request to embed a file.
 pub struct EmbedRequest {
-    /// The client's own id, if it sent one. Repeating a request with the same id and input gives
-    /// the same picture and only one record.
+    /// The idempotency key. A retry with the same key and input returns the same image and record.
     pub id: Option<RecordId>,
     pub secret: Bytes,
-    /// The name of the secret's file. It is hidden with the secret and stored nowhere else.
+    /// The secret's file name. It is embedded with the secret and stored nowhere else.
     pub name: Option<String>,
-    /// `None`: the node's own cover, enlarged if the secret needs more room.
+    /// `None` selects the default cover, enlarged as needed.
     pub cover: Option<Bytes>,
     pub passphrase: Option<Passphrase>,
-    /// `None`: `jpeg` for a JPEG; otherwise `adaptive` with a passphrase, and `lsb` without. A very
-    /// large secret in the node's own cover is always hidden with `lsb`.
+    /// Defaults to `jpeg` for a JPEG; otherwise to `adaptive` with a passphrase, and `lsb` without.
+    /// A very large secret in the default cover always uses `lsb`.
     pub method: Option<Method>,
-    pub format: WantedFormat,
-    /// Low bits of each colour sample to use. `None`: 1, or more for a large secret in the node's
-    /// own cover.
+    pub format: OutputFormat,
+    /// LSBs to use per sample. Defaults to 1, or more for a large secret in the default cover.
     pub bits: Option<u8>,
     /// The weakest durability that the client accepts.
-    pub least: Durability,
+    pub min_durability: Durability,
     /// Which of the cover's metadata the stego image keeps.
     pub metadata: Metadata,
-    /// Also report what the embed changed, and what a steganalyst would find.
+    /// Whether to compute a [`Quality`] report.
     pub report: bool,
-    /// The picture will be sent as text in JSON.
+    /// True if the response is JSON, which needs extra memory for base64.
     pub as_json: bool,
     /// The name of the client's token, if the node requires tokens.
     pub by: Option<TokenName>,
@@ -54,11 +51,11 @@ pub struct EmbedRequest {
 
 /// An acknowledged embed.
 #[derive(Debug, Clone)]
-pub struct Embedded {
+pub struct EmbedResult {
     pub record: Record,
     /// The stego image.
     pub file: Bytes,
-    pub note: Option<Note>,
+    pub note: Option<EmbedNote>,
     pub cover_info: CoverInfo,
     /// Present if a report was requested.
     pub quality: Option<Quality>,
@@ -66,81 +63,80 @@ pub struct Embedded {
     pub replayed: bool,
     /// Whether a quorum or only this node acknowledged the record.
     pub durability: Durability,
-    /// The memory reserved for the answer.
-    pub memory: Arc<Memory>,
+    /// The memory reserved for the response.
+    pub memory: Arc<Reservation>,
 }
 
 /// The result of the work on the codec thread.
-struct Made {
-    stego: Stego,
+struct EmbedOutput {
+    stego: StegoImage,
     stego_sha256: Digest,
     quality: Option<Quality>,
-    memory: Memory,
+    memory: Reservation,
 }
 
-/// A cover, and the settings for hiding the secret in it.
-struct Chosen {
+/// The selected cover and embedding parameters.
+struct CoverChoice {
     cover: Bytes,
     sha256: Digest,
-    /// True if many people have the same cover.
+    /// True for the default cover, which anyone can compare with the stego image.
     is_common: bool,
     method: Option<Method>,
     bits: Option<u8>,
 }
 
 impl Service {
-    /// Hides the secret and enters the record in the ledger. If the client hangs up before the
-    /// record is submitted, the work ends and leaves nothing behind. After that, the record is
-    /// entered anyway.
+    /// Embeds the secret and commits its record. Cancellation has no side effects until the record
+    /// is submitted; after that, the commit continues in the background.
     ///
     /// # Errors
-    /// After an error of the codec or the pool, nothing was entered. After an error of the ledger,
-    /// the outcome is unknown, and a retry under the same id is safe.
+    /// A codec or pool error means that nothing was committed. After a ledger error the outcome is
+    /// unknown, and a retry with the same id is safe.
     pub async fn embed(
         &self,
         request: EmbedRequest,
         permit: Permit,
-    ) -> Result<Embedded, ServiceError> {
-        let id = request.id.clone().unwrap_or_else(|| clock::fresh_time_ordered_uuid().into());
-        let (secret_bytes, least) = (request.secret.len() as u64, request.least);
+    ) -> Result<EmbedResult, ServiceError> {
+        let id = request.id.clone().unwrap_or_else(|| clock::uuid_v7().into());
+        let (secret_bytes, min_durability) = (request.secret.len() as u64, request.min_durability);
         let by = request.by.clone();
-        let chosen = self.choose_cover(&request, permit.patience()).await?;
-        let (cover_bytes, cover_sha256) = (chosen.cover.len() as u64, chosen.sha256);
-        let made = self.make(request, chosen, id.clone(), permit.patience()).await?;
-        // The bodies are not needed any more.
+        let choice = self.choose_cover(&request, permit.timeout()).await?;
+        let (cover_bytes, cover_sha256) = (choice.cover.len() as u64, choice.sha256);
+        let output = self.run_embed(request, choice, id.clone(), permit.timeout()).await?;
+        // Release the body's memory before waiting for the commit.
         drop(permit);
         let record = Record {
             id,
             time_ms: clock::unix_ms(),
-            node: self.parts().node.clone(),
-            method: made.stego.method,
+            node: self.deps().node.clone(),
+            method: output.stego.method,
             secret_bytes,
             cover_bytes,
-            stego_bytes: made.stego.file.len() as u64,
+            stego_bytes: output.stego.file.len() as u64,
             cover_sha256,
-            stego_sha256: made.stego_sha256,
+            stego_sha256: output.stego_sha256,
             durability: Durability::Quorum,
             by,
-            looks: made.stego.looks,
+            pdq: output.stego.pdq,
             mark: None,
         };
-        let Submitted { record, replayed, durability } = self.enter(record, least).await?;
-        Ok(Embedded {
+        let Receipt { record, replayed, durability } = self.submit(record, min_durability).await?;
+        Ok(EmbedResult {
             record,
-            file: made.stego.file,
-            note: made.stego.note,
-            cover_info: made.stego.cover_info,
-            quality: made.quality,
+            file: output.stego.file,
+            note: output.stego.note,
+            cover_info: output.stego.cover_info,
+            quality: output.quality,
             replayed,
             durability,
-            memory: Arc::new(made.memory),
+            memory: Arc::new(output.memory),
         })
     }
 
     /// Updates the metrics of the cover cache.
-    pub(super) fn report_covers(&self) {
-        let metrics = &self.parts().metrics;
-        let stats = self.parts().covers.report();
+    pub(super) fn update_cache_metrics(&self) {
+        let metrics = &self.deps().metrics;
+        let stats = self.deps().covers.take_stats();
         let lookups = |outcome| metrics.cover_lookups_total.with_label_values(&[outcome]);
         lookups("hit").inc_by(stats.hits);
         lookups("miss").inc_by(stats.misses);
@@ -149,35 +145,34 @@ impl Service {
         metrics.covers_bytes.set(stats.bytes as i64);
     }
 
-    /// Returns the client's cover, or the node's own cover, enlarged if the secret needs more room.
-    /// If the client asks for a JPEG, the node's own cover is not enlarged, because that would turn
-    /// it into a PNG.
+    /// Returns the client's cover, or the default cover enlarged to fit the secret. JPEG output is
+    /// never enlarged, because enlarging produces a PNG.
     async fn choose_cover(
         &self,
         request: &EmbedRequest,
-        patience: Duration,
-    ) -> Result<Chosen, ServiceError> {
+        timeout: Duration,
+    ) -> Result<CoverChoice, ServiceError> {
         let encrypted = request.passphrase.is_some();
         let (method, bits) = (request.method, request.bits);
-        let wants_jpeg = request.format == WantedFormat::Jpeg || method == Some(Method::Jpeg);
+        let wants_jpeg = request.format == OutputFormat::Jpeg || method == Some(Method::Jpeg);
         let Some(cover) = request.cover.clone() else {
             if wants_jpeg {
-                let (cover, sha256) = self.own_cover(0, patience).await?;
-                return Ok(Chosen { cover, sha256, is_common: true, method, bits });
+                let (cover, sha256) = self.default_cover(0, timeout).await?;
+                return Ok(CoverChoice { cover, sha256, is_common: true, method, bits });
             }
-            let (own, secret_bytes) = (self.parts().default_cover.clone(), request.secret.len());
+            let (default, secret_bytes) = (self.deps().default_cover.clone(), request.secret.len());
             let name = request.name.clone();
-            let look = move || {
-                stego::fit(&own, secret_bytes as u64, name.as_deref(), method, bits, encrypted)
+            let fit = move || {
+                stego::fit(&default, secret_bytes as u64, name.as_deref(), method, bits, encrypted)
             };
-            let Fit { doublings, method, bits } =
-                self.look(self.parts().default_cover.len(), look).await?;
-            let (cover, sha256) = self.own_cover(doublings, patience).await?;
+            let CoverFit { doublings, method, bits } =
+                self.offload_if_large(self.deps().default_cover.len(), fit).await?;
+            let (cover, sha256) = self.default_cover(doublings, timeout).await?;
             let (method, bits) = (Some(method), Some(bits));
-            return Ok(Chosen { cover, sha256, is_common: true, method, bits });
+            return Ok(CoverChoice { cover, sha256, is_common: true, method, bits });
         };
-        let sha256 = self.digest_of(&cover).await;
-        Ok(Chosen {
+        let sha256 = self.digest(&cover).await;
+        Ok(CoverChoice {
             is_common: sha256 == self.inner.default_cover_sha256,
             method,
             bits,
@@ -186,81 +181,79 @@ impl Service {
         })
     }
 
-    /// Returns the digest of an image that a client sent. Covers are often sent again, and
-    /// comparing a file takes a tenth of the time of hashing it.
-    pub(super) async fn digest_of(&self, picture: &Bytes) -> Digest {
-        let cached = self.inner.digests.get(&picture.len());
-        if let Some((_, sha256)) = cached.filter(|(file, _)| file == picture) {
+    /// Returns the SHA-256 of an upload, using a cache. Covers often repeat, and comparing bytes is
+    /// ten times faster than hashing them.
+    pub(super) async fn digest(&self, image: &Bytes) -> Digest {
+        let cached = self.inner.digests.get(&image.len());
+        if let Some((_, sha256)) = cached.filter(|(file, _)| file == image) {
             return sha256;
         }
-        let file = picture.clone();
-        let sha256 = self.look(picture.len(), move || Digest::of(&file)).await;
-        if picture.len() <= CACHED_FILE_BYTES_MAX {
+        let file = image.clone();
+        let sha256 = self.offload_if_large(image.len(), move || Digest::sha256(&file)).await;
+        if image.len() <= CACHED_FILE_BYTES_MAX {
             // Copy the file, because it may be a slice of a much larger body.
-            self.inner.digests.insert(picture.len(), (Bytes::copy_from_slice(picture), sha256));
+            self.inner.digests.insert(image.len(), (Bytes::copy_from_slice(image), sha256));
         }
         sha256
     }
 
-    /// Hides the secret, on a codec thread.
-    async fn make(
+    /// Embeds the secret on a codec thread.
+    async fn run_embed(
         &self,
         request: EmbedRequest,
-        chosen: Chosen,
+        choice: CoverChoice,
         id: RecordId,
-        patience: Duration,
-    ) -> Result<Made, ServiceError> {
-        let cover = CoverFile { bytes: &chosen.cover, sha256: chosen.sha256 };
-        let appraisal = match self.inner.codec.appraise_cached(&cover) {
-            Some(appraisal) => appraisal,
-            None => self.appraise(&chosen.cover).await?,
+        timeout: Duration,
+    ) -> Result<EmbedOutput, ServiceError> {
+        let cover = CoverFile { bytes: &choice.cover, sha256: choice.sha256 };
+        let info = match self.inner.codec.probe_cached(&cover) {
+            Some(info) => info,
+            None => self.probe(&choice.cover).await?,
         };
         let (encrypted, as_json) = (request.passphrase.is_some(), request.as_json);
-        let Chosen { method, bits, .. } = chosen;
-        let method = stego::method_for(appraisal.is_jpeg, method, bits, request.format, encrypted)?;
+        let CoverChoice { method, bits, .. } = choice;
+        let method = stego::method_for(info.is_jpeg, method, bits, request.format, encrypted)?;
         let bits = bits.unwrap_or(1);
         let secret_bytes = request.secret.len() as u64;
-        let need =
-            cost::of_embed(&appraisal, secret_bytes, method, bits, encrypted, request.report);
-        let need = cost::with_answer(need, &appraisal, as_json);
+        let cost = cost::embed(&info, secret_bytes, method, bits, encrypted, request.report);
+        let cost = cost::with_response(cost, &info, as_json);
         let codec = Arc::clone(&self.inner.codec);
-        let job = move |mut memory: Memory| {
-            let (stego, stego_sha256, quality) = hide(&codec, &request, &chosen, &id)?;
-            drop((request, chosen));
-            memory.shrink(cost::answer_bytes(stego.file.len() as u64, as_json));
-            Ok(Made { stego, stego_sha256, quality, memory })
+        let job = move |mut memory: Reservation| {
+            let (stego, stego_sha256, quality) = embed_blocking(&codec, &request, &choice, &id)?;
+            drop((request, choice));
+            memory.shrink(cost::response_bytes(stego.file.len() as u64, as_json));
+            Ok(EmbedOutput { stego, stego_sha256, quality, memory })
         };
-        let made = self.on_codec(need, patience, job).await;
-        self.report_covers();
-        made?
+        let output = self.run_job(cost, timeout, job).await;
+        self.update_cache_metrics();
+        output?
     }
 }
 
-fn hide(
+fn embed_blocking(
     codec: &Codec,
     request: &EmbedRequest,
-    chosen: &Chosen,
+    choice: &CoverChoice,
     id: &RecordId,
-) -> Result<(Stego, Digest, Option<Quality>), ServiceError> {
+) -> Result<(StegoImage, Digest, Option<Quality>), ServiceError> {
     let params = EmbedParams {
-        cover: CoverFile { bytes: &chosen.cover, sha256: chosen.sha256 },
+        cover: CoverFile { bytes: &choice.cover, sha256: choice.sha256 },
         secret: &request.secret,
         name: request.name.as_deref(),
         passphrase: request.passphrase.as_ref(),
-        method: chosen.method,
+        method: choice.method,
         format: request.format,
-        bits: chosen.bits,
+        bits: choice.bits,
         seed: id.as_str().as_bytes(),
         metadata: request.metadata,
-        is_common: chosen.is_common,
+        is_common: choice.is_common,
     };
     let stego = codec.embed(&params)?;
-    let stego_sha256 = Digest::of(&stego.file);
-    // Compare the two files instead of trusting the embed's own numbers: the report must describe
-    // the file that is sent.
+    let stego_sha256 = Digest::sha256(&stego.file);
+    // Measure the encoded file, so that the report describes exactly what the client receives.
     let quality = if request.report {
         let payload_bits = request.secret.len() as u64 * 8;
-        Some(steganalysis::compare(&chosen.cover, &stego.file, payload_bits)?)
+        Some(steganalysis::compare(&choice.cover, &stego.file, payload_bits)?)
     } else {
         None
     };

@@ -1,4 +1,4 @@
-//! Extracts the secret from a picture, and compares pictures. Neither uses the ledger, so both work
+//! Extracts the secret from an image, and compares images. Neither uses the ledger, so both work
 //! on any node, with or without a quorum.
 
 use std::sync::Arc;
@@ -6,80 +6,81 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Permit, Service, ServiceError, cost};
-use crate::pool::Memory;
-use crate::steganalysis::{self, Changes};
+use crate::pool::Reservation;
+use crate::steganalysis::{self, ChangeMap};
 use crate::stego::{self, Passphrase, Secret};
 
-/// A secret that was found. `Debug` does not show it.
-pub struct Extracted {
+/// An extracted secret. `Debug` omits its content.
+pub struct ExtractResult {
     pub secret: Bytes,
-    /// The name of the secret's file, if it was hidden too.
+    /// The secret's file name, if one was embedded.
     pub name: Option<String>,
     /// Guessed from the secret's first bytes.
     pub mime: &'static str,
-    /// The memory reserved for the answer.
-    pub memory: Memory,
+    /// The memory reserved for the response.
+    pub memory: Reservation,
 }
 
-impl std::fmt::Debug for Extracted {
+impl std::fmt::Debug for ExtractResult {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Extracted").field("mime", &self.mime).finish_non_exhaustive()
+        f.debug_struct("ExtractResult").field("mime", &self.mime).finish_non_exhaustive()
     }
 }
 
 impl Service {
+    /// Extracts the secret from `image` on a codec thread.
+    ///
     /// # Errors
-    /// The pool refused the job, or the codec found no secret.
+    /// The pool rejected the job, or the codec found no secret.
     ///
     /// # Cancel safety
     /// Safe: it changes nothing.
     pub async fn extract(
         &self,
-        picture: Bytes,
+        image: Bytes,
         passphrase: Option<Passphrase>,
         permit: Permit,
-    ) -> Result<Extracted, ServiceError> {
-        let appraisal = self.appraise(&picture).await?;
-        let need = cost::of_extract(&appraisal, passphrase.is_some());
+    ) -> Result<ExtractResult, ServiceError> {
+        let info = self.probe(&image).await?;
+        let cost = cost::extract(&info, passphrase.is_some());
         let codec = Arc::clone(&self.inner.codec);
-        let job = move |mut memory: Memory| {
-            let mut room = |bytes| memory.try_grow(bytes);
-            let found = codec.extract_within(&picture, passphrase.as_ref(), &mut room)?;
-            let Secret { name, bytes: secret } = found;
+        let job = move |mut memory: Reservation| {
+            let mut reserve = |bytes| memory.try_grow(bytes);
+            let extracted = codec.extract_bounded(&image, passphrase.as_ref(), &mut reserve)?;
+            let Secret { name, bytes: secret } = extracted;
             let mime = stego::sniff_mime(&secret);
-            drop(picture);
-            // A JSON answer holds the secret twice while it is written. If less memory than that is
-            // reserved, `shrink` keeps all of it.
-            memory.shrink(cost::answer_bytes(secret.len() as u64, true));
-            Ok(Extracted { secret: secret.into(), name, mime, memory })
+            drop(image);
+            // Keep memory for a JSON response, which holds the secret both raw and in base64.
+            memory.shrink(cost::response_bytes(secret.len() as u64, true));
+            Ok(ExtractResult { secret: secret.into(), name, mime, memory })
         };
-        self.on_codec(need, permit.patience(), job).await?
+        self.run_job(cost, permit.timeout(), job).await?
     }
 
-    /// Returns where `picture` differs from `cover`, or `None` if their shapes differ. Without a
-    /// `cover`, compares with the node's own one. Hold the returned memory until the map of changes
-    /// is sent.
+    /// Returns where `image` differs from `cover` (or the default cover), or `None` if their
+    /// dimensions or channels differ. Hold the reservation until the response is sent.
     ///
     /// # Errors
-    /// The pool refused the job, or a picture cannot be read.
+    /// The pool rejected the job, or an image cannot be read.
     pub async fn compare(
         &self,
         cover: Option<Bytes>,
-        picture: Bytes,
+        image: Bytes,
         permit: Permit,
-    ) -> Result<(Option<Changes>, Memory), ServiceError> {
+    ) -> Result<(Option<ChangeMap>, Reservation), ServiceError> {
         let cover = match cover {
             Some(cover) => cover,
             None => {
-                let (own, other) = (self.parts().default_cover.clone(), picture.clone());
-                let look = move || stego::doublings_between(&own, &other);
-                let doublings = self.look(picture.len(), look).await?.unwrap_or_default();
-                self.own_cover(doublings, permit.patience()).await?.0
+                let (default, other) = (self.deps().default_cover.clone(), image.clone());
+                let probe = move || stego::doublings_between(&default, &other);
+                let doublings =
+                    self.offload_if_large(image.len(), probe).await?.unwrap_or_default();
+                self.default_cover(doublings, permit.timeout()).await?.0
             }
         };
-        let (before, after) = (self.appraise(&cover).await?, self.appraise(&picture).await?);
-        let need = cost::of_compare(&before, &after);
-        let compare = move |memory| Ok((steganalysis::changes(&cover, &picture)?, memory));
-        self.on_codec(need, permit.patience(), compare).await?
+        let (before, after) = (self.probe(&cover).await?, self.probe(&image).await?);
+        let cost = cost::compare(&before, &after);
+        let compare = move |memory| Ok((steganalysis::changes(&cover, &image)?, memory));
+        self.run_job(cost, permit.timeout(), compare).await?
     }
 }

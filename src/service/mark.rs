@@ -1,5 +1,4 @@
-//! Marks a picture invisibly for one recipient, and enters a record of it in the ledger before the
-//! client gets the copy.
+//! Watermarks an image for one recipient, and commits a record before responding.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -8,181 +7,190 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::{Permit, Service, ServiceError, cost};
-use crate::api::cluster::{Condition, MarkKeysRequest};
+use crate::api::cluster::{Condition, WatermarkKeysRequest};
 use crate::api::codec::Consistency;
-use crate::auth::MarkKey;
+use crate::auth::WatermarkKey;
 use crate::clock;
-use crate::consensus::ledger::apply::MARK_KEYS_MAX;
-use crate::consensus::submit::{SubmitError, Submitted};
+use crate::consensus::ledger::apply::WATERMARK_KEYS_MAX;
+use crate::consensus::submit::{Receipt, SubmitError};
 use crate::ident::{RecordId, TokenName};
-use crate::limits::SUBMIT_MAX;
-use crate::pool::Memory;
-use crate::record::{Digest, Durability, Mark, MarkId, Method, Recipient, Record};
-use crate::watermark::{Key, MarkCover, MarkError, Marker, Reader};
+use crate::limits::SUBMIT_TIMEOUT;
+use crate::pool::Reservation;
+use crate::record::{Digest, Durability, Method, Recipient, Record, Watermark, WatermarkId};
+use crate::watermark::{Detector, Embedder, HostImage, Key, WatermarkError};
 
-/// A request to mark a picture.
+/// A request to watermark an image.
 pub struct MarkRequest {
-    /// The client's own id, if it sent one. Repeating a request with the same id and input gives
-    /// the same picture and only one record.
+    /// The idempotency key. A retry with the same key and input returns the same image and record.
     pub id: Option<RecordId>,
-    pub picture: Bytes,
+    pub image: Bytes,
     pub recipient: Recipient,
     /// The weakest durability that the client accepts.
-    pub least: Durability,
-    /// The picture will be sent as text in JSON.
+    pub min_durability: Durability,
+    /// True if the response is JSON, which needs extra memory for base64.
     pub as_json: bool,
     /// The name of the client's token, if the node requires tokens.
     pub by: Option<TokenName>,
 }
 
-/// An acknowledged copy.
+/// A watermarked copy with its acknowledged record.
 #[derive(Debug)]
-pub struct Marked {
+pub struct MarkResult {
     pub record: Record,
     /// A JPEG if the client sent one, else a PNG.
     pub file: Bytes,
-    /// Sentences about what may weaken the mark.
+    /// Conditions that may weaken the watermark.
     pub warnings: Vec<String>,
     /// True if the ledger already had the record.
     pub replayed: bool,
     /// Whether a quorum or only this node acknowledged the record.
     pub durability: Durability,
-    /// The memory reserved for the answer.
-    pub memory: Memory,
+    /// The memory reserved for the response.
+    pub memory: Reservation,
 }
 
-/// State that marking and tracing keep between requests.
+/// Caches one [`WatermarkCodec`] per key.
 #[derive(Default)]
-pub(super) struct Marks {
-    tools: Mutex<Vec<(MarkKey, Arc<Tools>)>>,
+pub(super) struct WatermarkCodecs {
+    codecs: Mutex<Vec<(WatermarkKey, Arc<WatermarkCodec>)>>,
 }
 
-/// The tools for one key. Marker and reader are made when first needed, which takes some
-/// milliseconds.
+/// The embedder and detector for one key. Each is built lazily, which takes a few milliseconds.
 #[derive(Default)]
-pub(super) struct Tools {
-    marker: OnceLock<Marker>,
-    reader: OnceLock<Reader>,
+pub(super) struct WatermarkCodec {
+    embedder: OnceLock<Embedder>,
+    detector: OnceLock<Detector>,
 }
 
-impl Marks {
-    pub fn tools(&self, key: &MarkKey) -> Arc<Tools> {
-        let mut tools = self.tools.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, found)) = tools.iter().find(|(known, _)| known == key) {
-            return Arc::clone(found);
+impl WatermarkCodecs {
+    /// Returns the codec for `key`, creating it on first use.
+    pub fn get(&self, key: &WatermarkKey) -> Arc<WatermarkCodec> {
+        let mut codecs = self.codecs.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, codec)) = codecs.iter().find(|(existing, _)| existing == key) {
+            return Arc::clone(codec);
         }
-        let new = Arc::new(Tools::default());
-        tools.push((key.clone(), Arc::clone(&new)));
+        let new = Arc::new(WatermarkCodec::default());
+        codecs.push((key.clone(), Arc::clone(&new)));
         new
     }
 }
 
-impl Tools {
-    fn marker(&self, key: &MarkKey) -> &Marker {
-        self.marker.get_or_init(|| Marker::new(&Key::new(*key.as_bytes())))
+impl WatermarkCodec {
+    fn embedder(&self, key: &WatermarkKey) -> &Embedder {
+        self.embedder.get_or_init(|| Embedder::new(&Key::new(*key.as_bytes())))
     }
 
-    pub fn reader(&self, key: &MarkKey) -> &Reader {
-        self.reader.get_or_init(|| Reader::new(&Key::new(*key.as_bytes())))
+    pub fn detector(&self, key: &WatermarkKey) -> &Detector {
+        self.detector.get_or_init(|| Detector::new(&Key::new(*key.as_bytes())))
     }
 }
 
 /// The input for one copy, apart from the key.
 #[derive(Clone)]
 struct CopyInput {
-    picture: Bytes,
+    image: Bytes,
     sha256: Digest,
-    mark_id: MarkId,
+    mark_id: WatermarkId,
     recipient: Recipient,
     as_json: bool,
 }
 
 /// The result of the work on the codec thread.
-struct Made {
+struct CopyOutput {
     file: Bytes,
     sha256: Digest,
-    mark: Mark,
-    looks: Option<crate::record::Fingerprint>,
+    mark: Watermark,
+    pdq: Option<crate::record::PdqHash>,
     is_small: bool,
-    memory: Memory,
+    memory: Reservation,
 }
 
 impl Service {
-    /// Marks the picture and enters the record in the ledger. If the client hangs up before the
-    /// record is submitted, the work ends and leaves nothing behind. After that, the record is
-    /// entered anyway.
+    /// Watermarks the image and commits its record. Cancellation leaves no record until the record
+    /// is submitted; after that, the commit continues in the background.
     ///
     /// # Errors
-    /// After an error of the codec or the pool, nothing was entered. After an error of the ledger,
-    /// the outcome is unknown, and a retry under the same id is safe.
-    pub async fn mark(&self, request: MarkRequest, permit: Permit) -> Result<Marked, ServiceError> {
-        let MarkRequest { id, picture, recipient, least, as_json, by } = request;
-        let id = id.unwrap_or_else(|| clock::fresh_time_ordered_uuid().into());
-        let (cover_bytes, cover_sha256) = (picture.len() as u64, self.digest_of(&picture).await);
-        let known = self
-            .read(Consistency::Stale, move |books| books.by_stego_digest(&cover_sha256))
+    /// A codec or pool error means that no record was committed. After a ledger error the outcome
+    /// is unknown, and a retry with the same id is safe.
+    pub async fn mark(
+        &self,
+        request: MarkRequest,
+        permit: Permit,
+    ) -> Result<MarkResult, ServiceError> {
+        let MarkRequest { id, image, recipient, min_durability, as_json, by } = request;
+        let id = id.unwrap_or_else(|| clock::uuid_v7().into());
+        let (cover_bytes, cover_sha256) = (image.len() as u64, self.digest(&image).await);
+        let existing = self
+            .read(Consistency::Stale, move |ledger| ledger.by_stego_digest(&cover_sha256))
             .await?;
-        let mark_id = MarkId::of(&id, &cover_sha256, &recipient);
-        let input = CopyInput { picture, sha256: cover_sha256, mark_id, recipient, as_json };
-        let made = self.make_or_repeat_copy(&id, input, least, &permit).await?;
-        // The body is not needed any more.
+        let mark_id = WatermarkId::derive(&id, &cover_sha256, &recipient);
+        let input = CopyInput { image, sha256: cover_sha256, mark_id, recipient, as_json };
+        let output = self.make_or_repeat_copy(&id, input, min_durability, &permit).await?;
+        // Release the body's memory before waiting for the commit.
         drop(permit);
         let mut warnings = Vec::new();
-        if made.is_small {
+        if output.is_small {
             warnings.push(format!(
-                "{}x{} pixels hold a weak mark; from 512 pixels on the long side it survives more",
-                made.mark.width, made.mark.height
+                "{}x{} pixels give a weak watermark; use at least 512 pixels on the long side",
+                output.mark.width, output.mark.height
             ));
         }
-        if let Some(Mark { recipient, .. }) = known.and_then(|record| record.mark) {
+        if let Some(Watermark { recipient, .. }) = existing.and_then(|record| record.mark) {
             warnings.push(format!(
-                "this picture is the copy for {recipient}, and may be traced to either record; mark \
+                "this image is the copy for {recipient}, and may be traced to either record; mark \
                  the original instead"
             ));
         }
         let record = Record {
             id,
             time_ms: clock::unix_ms(),
-            node: self.parts().node.clone(),
+            node: self.deps().node.clone(),
             method: Method::Mark,
             secret_bytes: 0,
             cover_bytes,
-            stego_bytes: made.file.len() as u64,
+            stego_bytes: output.file.len() as u64,
             cover_sha256,
-            stego_sha256: made.sha256,
+            stego_sha256: output.sha256,
             durability: Durability::Quorum,
             by,
-            looks: made.looks,
-            mark: Some(made.mark),
+            pdq: output.pdq,
+            mark: Some(output.mark),
         };
-        let Submitted { record, replayed, durability } = self.enter(record, least).await?;
-        Ok(Marked { record, file: made.file, warnings, replayed, durability, memory: made.memory })
+        let Receipt { record, replayed, durability } = self.submit(record, min_durability).await?;
+        Ok(MarkResult {
+            record,
+            file: output.file,
+            warnings,
+            replayed,
+            durability,
+            memory: output.memory,
+        })
     }
 
-    /// Makes the copy with the first key. A repeated request must give the same file, so it uses
-    /// the key of the earlier copy, which may come from solo mode.
+    /// Creates the copy with the first key. A retry must reproduce the same file, so it uses the
+    /// earlier copy's key, which may have been created in solo mode.
     async fn make_or_repeat_copy(
         &self,
         id: &RecordId,
         input: CopyInput,
-        least: Durability,
+        min_durability: Durability,
         permit: &Permit,
-    ) -> Result<Made, ServiceError> {
-        let mut keys = self.mark_keys().await?.into_iter();
+    ) -> Result<CopyOutput, ServiceError> {
+        let mut keys = self.watermark_keys().await?.into_iter();
         let first = match keys.next() {
             Some(key) => key,
-            None => self.create_mark_key(least).await?,
+            None => self.create_watermark_key(min_durability).await?,
         };
         let id = id.clone();
         if keys.len() > 0
             && let Some(earlier) =
-                self.read(Consistency::Stale, move |books| books.get(&id)).await?
+                self.read(Consistency::Stale, move |ledger| ledger.get(&id)).await?
             && earlier.mark.is_some_and(|mark| mark.id == input.mark_id)
         {
             for key in keys {
-                let made = self.make_copy(input.clone(), key, permit).await?;
-                if made.sha256 == earlier.stego_sha256 {
-                    return Ok(made);
+                let output = self.make_copy(input.clone(), key, permit).await?;
+                if output.sha256 == earlier.stego_sha256 {
+                    return Ok(output);
                 }
             }
         }
@@ -190,60 +198,64 @@ impl Service {
     }
 
     /// Creates the cluster's first key. In solo mode, creates a key in this node's journal instead.
-    async fn create_mark_key(&self, least: Durability) -> Result<MarkKey, ServiceError> {
-        let kept = self.keep_mark_key(MarkKey::fresh(), true).await;
-        if let (Err(ServiceError::Submit(SubmitError::Solo)), Durability::Local) = (&kept, least)
-            && let Some(journal) = self.parts().ledger.journal()
+    async fn create_watermark_key(
+        &self,
+        min_durability: Durability,
+    ) -> Result<WatermarkKey, ServiceError> {
+        let added = self.add_watermark_key(WatermarkKey::generate(), true).await;
+        if let (Err(ServiceError::Submit(SubmitError::Solo)), Durability::Local) =
+            (&added, min_durability)
+            && let Some(journal) = self.deps().ledger.journal()
         {
-            let created = tokio::time::timeout(SUBMIT_MAX, journal.create_mark_key()).await;
-            let stuck = SubmitError::Unwell { condition: Condition::StuckDisk };
+            let created =
+                tokio::time::timeout(SUBMIT_TIMEOUT, journal.create_watermark_key()).await;
+            let stuck = SubmitError::Unhealthy { condition: Condition::StuckDisk };
             return Ok(created.map_err(|_| stuck)?.map_err(SubmitError::from)?);
         }
-        kept?;
-        // If another node was faster, use its key.
-        Ok(self.mark_keys().await?.into_iter().next().ok_or(SubmitError::NotReady)?)
+        added?;
+        // Read the key back, because another node may have won the race.
+        Ok(self.watermark_keys().await?.into_iter().next().ok_or(SubmitError::NotReady)?)
     }
 
-    /// Adds the keys of a backup's marks to the ledger, so that these marks can be read. Returns
-    /// the number of keys in the request.
+    /// Adds a backup's watermark keys to the ledger. Returns the number of keys in the request.
     ///
     /// # Errors
-    /// A key cannot be opened or is invalid, or the ledger did not accept it.
-    pub async fn restore_mark_keys(
+    /// A key is invalid or cannot be decrypted, or the ledger rejected it.
+    pub async fn restore_watermark_keys(
         &self,
-        request: &MarkKeysRequest,
+        request: &WatermarkKeysRequest,
     ) -> Result<usize, ServiceError> {
-        let secret = self.parts().secret.secret();
+        let secret = self.deps().secret.secret();
         let open = |sealed: &String| {
-            let opened = secret.and_then(|secret| MarkKey::open(sealed, secret));
-            opened.ok_or(ServiceError::SealedElsewhere)
+            let key = secret.and_then(|secret| WatermarkKey::open(sealed, secret));
+            key.ok_or(ServiceError::WrongSecret)
         };
         let mut keys = request.sealed.iter().map(open).collect::<Result<Vec<_>, _>>()?;
-        for key in &request.opened {
-            keys.push(MarkKey::try_from(key.clone())?);
+        for key in &request.plain {
+            keys.push(WatermarkKey::try_from(key.clone())?);
         }
         for key in &keys {
-            let known = self.mark_keys().await?;
-            if known.len() >= MARK_KEYS_MAX && !known.contains(key) {
-                return Err(ServiceError::TooManyMarkKeys { max: MARK_KEYS_MAX });
+            let existing = self.watermark_keys().await?;
+            if existing.len() >= WATERMARK_KEYS_MAX && !existing.contains(key) {
+                return Err(ServiceError::TooManyKeys { max: WATERMARK_KEYS_MAX });
             }
-            self.keep_mark_key(key.clone(), false).await?;
+            self.add_watermark_key(key.clone(), false).await?;
         }
         Ok(keys.len())
     }
 
-    /// Returns the keys of this node's ledger and journal. New marks use the first one.
-    pub(super) async fn mark_keys(&self) -> Result<Vec<MarkKey>, ServiceError> {
-        self.read(Consistency::Stale, |books| books.mark_keys()).await
+    /// Returns the keys in this node's ledger and journal. New watermarks use the first one.
+    pub(super) async fn watermark_keys(&self) -> Result<Vec<WatermarkKey>, ServiceError> {
+        self.read(Consistency::Stale, |ledger| ledger.watermark_keys()).await
     }
 
-    /// Adds a key to the ledger, and waits until this node's copy has it. If `first` is true, adds
-    /// the key only if the ledger has none yet.
-    async fn keep_mark_key(&self, key: MarkKey, first: bool) -> Result<(), ServiceError> {
+    /// Commits a key and waits until it is applied locally. With `first`, adds the key only if the
+    /// ledger has none.
+    async fn add_watermark_key(&self, key: WatermarkKey, first: bool) -> Result<(), ServiceError> {
         let service = self.clone();
-        self.detached("mark key", async move {
-            service.parts().ledger.keep_mark_key(key, first).await?;
-            Ok(service.parts().ledger.barrier().await?)
+        self.detached("watermark key", async move {
+            service.deps().ledger.add_watermark_key(key, first).await?;
+            Ok(service.deps().ledger.barrier().await?)
         })
         .await
     }
@@ -252,117 +264,117 @@ impl Service {
     async fn make_copy(
         &self,
         input: CopyInput,
-        key: MarkKey,
+        key: WatermarkKey,
         permit: &Permit,
-    ) -> Result<Made, ServiceError> {
-        let CopyInput { picture, sha256, mark_id, recipient, as_json } = input;
-        let tools = self.inner.marks.tools(&key);
-        let covers = self.parts().covers.clone();
+    ) -> Result<CopyOutput, ServiceError> {
+        let CopyInput { image, sha256, mark_id, recipient, as_json } = input;
+        let codec = self.inner.watermarks.get(&key);
+        let covers = self.deps().covers.clone();
         // The strength of a watermark depends on its key, so each key has its own entry.
-        let cache_key = Digest::of_parts([&sha256.0, key.as_bytes()]);
-        let appraisal = self.appraise(&picture).await?;
-        let need = cost::of_mark(&appraisal, covers.peek::<MarkCover>(cache_key).is_some());
-        let need = cost::with_answer(need, &appraisal, as_json);
-        let job = move |mut memory: Memory| {
-            let marker = tools.marker(&key);
-            let cover = covers.get_or_load(cache_key, || MarkCover::open(&picture, marker))?;
-            let file = cover.marked(marker, mark_id)?;
-            drop(picture);
-            memory.shrink(cost::answer_bytes(file.len() as u64, as_json));
+        let cache_key = Digest::sha256_parts([&sha256.0, key.as_bytes()]);
+        let info = self.probe(&image).await?;
+        let cost = cost::mark(&info, covers.peek::<HostImage>(cache_key).is_some());
+        let cost = cost::with_response(cost, &info, as_json);
+        let job = move |mut memory: Reservation| {
+            let embedder = codec.embedder(&key);
+            let cover = covers.get_or_load(cache_key, || HostImage::open(&image, embedder))?;
+            let file = cover.embed(embedder, mark_id)?;
+            drop(image);
+            memory.shrink(cost::response_bytes(file.len() as u64, as_json));
             let (width, height) = (cover.width, cover.height);
-            let sketch = STANDARD.encode(&cover.sketch);
-            Ok::<_, MarkError>(Made {
-                sha256: Digest::of(&file),
+            let thumbnail = STANDARD.encode(&cover.thumbnail);
+            Ok::<_, WatermarkError>(CopyOutput {
+                sha256: Digest::sha256(&file),
                 file,
-                mark: Mark { id: mark_id, recipient, width, height, sketch },
-                looks: cover.looks,
+                mark: Watermark { id: mark_id, recipient, width, height, thumbnail },
+                pdq: cover.pdq,
                 is_small: cover.is_small(),
                 memory,
             })
         };
-        let made = self.on_codec(need, permit.patience(), job).await;
-        self.report_covers();
-        Ok(made??)
+        let output = self.run_job(cost, permit.timeout(), job).await;
+        self.update_cache_metrics();
+        Ok(output??)
     }
 }
 
 #[cfg(test)]
 #[cfg(not(sim))]
 mod tests {
-    use super::super::Kind;
-    use super::super::testing::Bench;
+    use super::super::WorkKind;
+    use super::super::testing::TestService;
     use super::*;
     use crate::api::codec::Match;
     use crate::stego;
 
     async fn mark(
-        bench: &Bench,
+        fixture: &TestService,
         id: &str,
-        picture: &Bytes,
+        image: &Bytes,
         recipient: &str,
-    ) -> Result<Marked, ServiceError> {
+    ) -> Result<MarkResult, ServiceError> {
         let request = MarkRequest {
             id: Some(id.parse().unwrap()),
-            picture: picture.clone(),
+            image: image.clone(),
             recipient: recipient.parse().unwrap(),
-            least: Durability::Local,
+            min_durability: Durability::Local,
             as_json: false,
             by: None,
         };
-        let permit = bench.service.admit(Kind::Codec, 0).await.unwrap();
-        bench.service.mark(request, permit).await
+        let permit = fixture.service.admit(WorkKind::Codec, 0).await.unwrap();
+        fixture.service.mark(request, permit).await
     }
 
     #[tokio::test]
-    async fn each_recipient_gets_another_copy_and_repeating_gives_the_same() {
-        let bench = Bench::new();
-        let picture = Bytes::from_static(stego::default_cover());
-        let press = mark(&bench, "a", &picture, "press").await.unwrap();
-        let legal = mark(&bench, "b", &picture, "legal").await.unwrap();
+    async fn copies_differ_by_recipient_and_are_idempotent() {
+        let fixture = TestService::new();
+        let image = Bytes::from_static(stego::default_cover());
+        let press = mark(&fixture, "a", &image, "press").await.unwrap();
+        let legal = mark(&fixture, "b", &image, "legal").await.unwrap();
         assert!(press.warnings.is_empty() && press.file != legal.file);
-        let lookups = &bench.service.parts().metrics.cover_lookups_total;
+        let lookups = &fixture.service.deps().metrics.cover_lookups_total;
         assert_eq!(lookups.with_label_values(&["hit"]).get(), 1, "the cover was cached");
-        let again = mark(&bench, "a", &picture, "press").await.unwrap();
+        let again = mark(&fixture, "a", &image, "press").await.unwrap();
         assert!(again.replayed && again.file == press.file && again.record == press.record);
-        let other = mark(&bench, "a", &picture, "legal").await;
+        let other = mark(&fixture, "a", &image, "legal").await;
         assert!(matches!(other, Err(ServiceError::IdempotencyConflict { .. })));
-        assert_eq!(bench.ledger.records().len(), 2);
+        assert_eq!(fixture.ledger.records().len(), 2);
 
-        let marked_twice = mark(&bench, "c", &press.file, "staff").await.unwrap();
+        let marked_twice = mark(&fixture, "c", &press.file, "staff").await.unwrap();
         assert!(marked_twice.warnings[0].contains("the copy for press"));
 
-        let trace = async |picture: &Bytes| {
-            let permit = bench.service.admit(Kind::Codec, 0).await.unwrap();
+        let trace = async |image: &Bytes| {
+            let permit = fixture.service.admit(WorkKind::Codec, 0).await.unwrap();
             let consistency = Consistency::Linearizable;
-            bench.service.trace(picture.clone(), consistency, permit).await.unwrap()
+            fixture.service.trace(image.clone(), consistency, permit).await.unwrap()
         };
         assert_eq!(trace(&legal.file).await.matched, Match::Exact);
-        // Other bytes, but the same pixels.
+        // Change the file's digest, but not its pixels.
         let mut changed = legal.file.to_vec();
         changed.extend_from_slice(b"something behind the end");
         let traced = trace(&changed.into()).await;
         assert_eq!((traced.matched, traced.records), (Match::Mark, vec![legal.record.into()]));
-        assert_eq!(trace(&picture).await.matched, Match::LooksLike);
+        assert_eq!(trace(&image).await.matched, Match::Similar);
     }
 
     #[tokio::test]
-    async fn keys_of_a_backup_are_taken_up_to_a_limit() {
-        let bench = Bench::new();
-        let restore = async |sealed: Vec<String>, opened: Vec<String>| {
-            bench.service.restore_mark_keys(&MarkKeysRequest { sealed, opened }).await
+    async fn backup_keys_are_restored_up_to_a_limit() {
+        let fixture = TestService::new();
+        let restore = async |sealed: Vec<String>, plain: Vec<String>| {
+            fixture.service.restore_watermark_keys(&WatermarkKeysRequest { sealed, plain }).await
         };
         let sealed = restore(vec!["no key".into()], Vec::new()).await;
-        assert!(matches!(sealed, Err(ServiceError::SealedElsewhere)));
+        assert!(matches!(sealed, Err(ServiceError::WrongSecret)));
         assert!(matches!(
             restore(Vec::new(), vec!["no key".into()]).await,
-            Err(ServiceError::MarkKey(_))
+            Err(ServiceError::WatermarkKey(_))
         ));
-        for _ in 0..MARK_KEYS_MAX {
-            let key = String::from(MarkKey::fresh());
+        for _ in 0..WATERMARK_KEYS_MAX {
+            let key = String::from(WatermarkKey::generate());
             assert_eq!(restore(Vec::new(), vec![key.clone()]).await.unwrap(), 1);
             assert_eq!(restore(Vec::new(), vec![key]).await.unwrap(), 1, "repeated");
         }
-        let more = restore(Vec::new(), vec![MarkKey::fresh().into()]).await;
-        assert!(matches!(more, Err(ServiceError::TooManyMarkKeys { .. })));
+        let more = restore(Vec::new(), vec![WatermarkKey::generate().into()]).await;
+        assert!(matches!(more, Err(ServiceError::TooManyKeys { .. })));
     }
 }

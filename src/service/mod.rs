@@ -1,8 +1,8 @@
-//! The use cases of clients: embed, extract, mark, trace and so on. Begin with [`Service`]: each
-//! use case is one of its methods.
+//! The client operations: embed, extract, mark, trace and ledger access. Each is a method of
+//! [`Service`].
 //!
-//! The use cases know neither HTTP nor Raft. Picture work runs on the [`Pool`], records go through
-//! [`LedgerAccess`], and operators' commands go to the [`Operator`].
+//! This layer is independent of HTTP and Raft. Image processing runs on the [`Pool`], records go
+//! through [`LedgerAccess`], and admin requests go to the [`AdminHandle`].
 
 pub mod admin;
 mod admission;
@@ -28,103 +28,103 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-pub use self::admission::{Kind, Permit, body_share};
-pub use self::embed::{EmbedRequest, Embedded};
+pub use self::admission::{Permit, WorkKind, body_share};
+pub use self::embed::{EmbedRequest, EmbedResult};
 pub use self::error::ServiceError;
-pub use self::extract::Extracted;
-pub use self::mark::{MarkRequest, Marked};
+pub use self::extract::ExtractResult;
+pub use self::mark::{MarkRequest, MarkResult};
 pub use self::records::RecordsPage;
-pub use self::stats::{About, RequestStats};
+pub use self::stats::{NodeSettings, RequestStats};
 
-use self::admin::{Done, Operation, Operator};
+use self::admin::{AdminHandle, AdminOp, AdminOutcome};
 use self::admission::Admission;
-use self::mark::Marks;
+use self::mark::WatermarkCodecs;
 use crate::api::cluster::{ClusterStatus, Mode};
 use crate::api::codec::CapacityResponse;
 use crate::auth::Keyring;
 use crate::consensus::submit::LedgerAccess;
 use crate::host::rt::ClientRt;
 use crate::ident::{NodeName, TokenName};
-use crate::imaging::cache::Covers;
-use crate::imaging::decode::{self, Appraisal};
-use crate::observe::activity::Recent;
+use crate::imaging::cache::CoverCache;
+use crate::imaging::decode::{self, ImageInfo};
+use crate::observe::activity::Activity;
 use crate::observe::events::Events;
 use crate::observe::metrics::Metrics;
 use crate::observe::traffic::Traffic;
-use crate::pool::{Memory, Need, Pool, PoolError};
+use crate::pool::{JobCost, Pool, PoolError, Reservation};
 use crate::record::{Digest, Method};
 use crate::stego::Codec;
 use crate::{limits, stego};
 
-/// Files up to this size are hashed and inspected on the async thread, which takes some 20 µs.
-const LOOK_BYTES_MAX: usize = 32 * 1024;
-/// Most files whose digests are cached.
+/// Files up to this size are hashed and probed on the async thread, which takes about 20 µs.
+const INLINE_BYTES_MAX: usize = 32 * 1024;
+/// Capacity of the digest cache.
 const DIGESTS_MAX: usize = 8;
 
-/// Everything that [`Service::new`] needs. The module `node` builds it.
-pub struct ServiceParts {
+/// The dependencies of a [`Service`], assembled by `node`.
+pub struct ServiceDeps {
     /// Runs the service's own tasks. Cancelling its token also ends open event streams.
     pub rt: ClientRt,
     pub node: NodeName,
-    /// Access to the ledger. A real node uses `LedgerOrJournal`.
+    /// Access to the ledger. A real node uses `FallbackLedger`.
     pub ledger: Arc<dyn LedgerAccess>,
     pub pool: Pool,
     /// The cover for requests without one.
     pub default_cover: Bytes,
     /// The cover cache, which embeds and watermarks share.
-    pub covers: Covers,
+    pub covers: CoverCache,
     /// Memory for the bodies of all requests together. The pool has its own memory.
     pub body_bytes: u64,
-    /// How long a request may wait before its work begins. Beyond it: [`ServiceError::Late`].
-    pub patience: Duration,
+    /// How long a request may queue before it fails with [`ServiceError::QueueTimeout`].
+    pub queue_timeout: Duration,
     pub metrics: Arc<Metrics>,
-    /// `http` records each API request here, and `node` reads the figures for its status.
+    /// Request rate and latency. Written by `http`, and read by `node` for the status.
     pub stats: RequestStats,
     pub status: watch::Receiver<Arc<ClusterStatus>>,
-    /// Records when somebody reads the status. `node` then updates the status more often.
-    pub readers: Recent,
-    pub operator: Operator,
+    /// Tracks status reads. `node` refreshes the status more often while it has readers.
+    pub status_reads: Activity,
+    pub admin: AdminHandle,
     pub events: Events,
     /// Counts the messages that this node sends to its peers.
     pub traffic: Traffic,
-    pub about: About,
-    /// The cluster's secret. It encrypts the keys of invisible marks in backups.
+    pub info: NodeSettings,
+    /// The cluster secret, which encrypts the watermark keys in backups.
     pub secret: Keyring,
     /// The file with the nodes' CA certificate; `None` where clients use plain HTTP.
     pub ca: Option<PathBuf>,
 }
 
-/// Everything a client may ask of this node. Cheap to clone.
+/// The operations that this node offers to clients. Cheap to clone.
 #[derive(Clone)]
 pub struct Service {
-    inner: Arc<Inner>,
+    inner: Arc<ServiceState>,
 }
 
-struct Inner {
-    parts: ServiceParts,
+struct ServiceState {
+    deps: ServiceDeps,
     default_cover_sha256: Digest,
     admission: Admission,
-    reading: Arc<Semaphore>,
+    page_permits: Arc<Semaphore>,
     /// Enlarged copies of the default cover and their digests. The key is the number of doublings.
-    own_covers: Mutex<HashMap<u32, (Bytes, Digest)>>,
+    enlarged_covers: Mutex<HashMap<u32, (Bytes, Digest)>>,
     /// Recently received images and their digests. The key is the length of the file.
     digests: quick_cache::sync::Cache<usize, (Bytes, Digest)>,
     codec: Arc<Codec>,
-    marks: Arc<Marks>,
+    watermarks: Arc<WatermarkCodecs>,
 }
 
 impl Service {
-    /// Hashes the default cover, which takes some 100 ms for a large one.
-    pub fn new(parts: ServiceParts) -> Self {
-        let inner = Inner {
-            default_cover_sha256: Digest::of(&parts.default_cover),
-            admission: Admission::new(parts.body_bytes, parts.patience),
-            reading: Arc::new(Semaphore::new(limits::PAGES_AT_ONCE_MAX)),
-            own_covers: Mutex::default(),
+    /// Creates the service. Hashing a large default cover blocks for about 100 ms.
+    pub fn new(deps: ServiceDeps) -> Self {
+        let inner = ServiceState {
+            default_cover_sha256: Digest::sha256(&deps.default_cover),
+            admission: Admission::new(deps.body_bytes, deps.queue_timeout),
+            page_permits: Arc::new(Semaphore::new(limits::CONCURRENT_PAGES_MAX)),
+            enlarged_covers: Mutex::default(),
             digests: quick_cache::sync::Cache::new(DIGESTS_MAX),
-            codec: Arc::new(Codec::new(parts.covers.clone())),
-            marks: Arc::default(),
-            parts,
+            codec: Arc::new(Codec::new(deps.covers.clone())),
+            watermarks: Arc::default(),
+            deps,
         };
         Self { inner: Arc::new(inner) }
     }
@@ -133,10 +133,10 @@ impl Service {
     /// and keep the permit as long as the body is in memory.
     ///
     /// # Errors
-    /// [`ServiceError::Late`], [`ServiceError::TooCostly`].
-    pub async fn admit(&self, kind: Kind, bytes: u64) -> Result<Permit, ServiceError> {
+    /// [`ServiceError::QueueTimeout`], [`ServiceError::MemoryLimit`].
+    pub async fn admit(&self, kind: WorkKind, bytes: u64) -> Result<Permit, ServiceError> {
         let permit = self.inner.admission.admit(kind, bytes).await;
-        self.parts().metrics.requests_held_bytes.set(self.inner.admission.held_bytes() as i64);
+        self.deps().metrics.requests_held_bytes.set(self.inner.admission.reserved_bytes() as i64);
         permit
     }
 
@@ -144,85 +144,88 @@ impl Service {
     /// sent. A page takes up to a megabyte, so the number of pages in memory is limited.
     ///
     /// # Errors
-    /// [`ServiceError::Late`]
-    pub async fn reading_place(&self) -> Result<OwnedSemaphorePermit, ServiceError> {
-        let patience = self.parts().patience;
-        let waiting = Arc::clone(&self.inner.reading).acquire_owned();
-        let place = tokio::time::timeout(patience, waiting).await;
+    /// [`ServiceError::QueueTimeout`]
+    pub async fn page_permit(&self) -> Result<OwnedSemaphorePermit, ServiceError> {
+        let timeout = self.deps().queue_timeout;
+        let waiting = Arc::clone(&self.inner.page_permits).acquire_owned();
+        let permit = tokio::time::timeout(timeout, waiting).await;
         // The semaphore is never closed.
-        place.map_err(|_| ServiceError::Late { patience })?.map_err(|_| ServiceError::Stopping)
+        permit
+            .map_err(|_| ServiceError::QueueTimeout { timeout })?
+            .map_err(|_| ServiceError::Stopping)
     }
 
     /// Estimates how long a new large job would wait for a codec thread.
-    pub fn busy(&self) -> Duration {
-        self.parts().pool.wait()
+    pub fn estimated_wait(&self) -> Duration {
+        self.deps().pool.estimated_wait()
     }
 
-    /// Counts a request that failed with `error`, if it was refused for lack of time or memory.
-    pub fn count_refused(&self, error: &ServiceError) {
+    /// Updates the rejection metric if `error` is a queue timeout or an exceeded memory limit.
+    pub fn count_rejected(&self, error: &ServiceError) {
         let reason = match error {
-            ServiceError::Late { .. } => "late",
-            ServiceError::TooCostly { .. } => "size",
+            ServiceError::QueueTimeout { .. } => "timeout",
+            ServiceError::MemoryLimit { .. } => "size",
             _ => return,
         };
-        self.parts().metrics.requests_refused_total.with_label_values(&[reason]).inc();
+        self.deps().metrics.requests_rejected_total.with_label_values(&[reason]).inc();
     }
 
     /// Runs `job` on a codec thread, once a thread and the needed memory are free.
-    async fn on_codec<T: Send + 'static>(
+    async fn run_job<T: Send + 'static>(
         &self,
-        need: Need,
-        patience: Duration,
-        job: impl FnOnce(Memory) -> T + Send + 'static,
+        cost: JobCost,
+        timeout: Duration,
+        job: impl FnOnce(Reservation) -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
-        self.parts().pool.run(need, patience, job).await.map_err(|error| match error {
-            PoolError::Late => ServiceError::Late { patience: self.parts().patience },
+        self.deps().pool.run(cost, timeout, job).await.map_err(|error| match error {
+            PoolError::TimedOut => {
+                ServiceError::QueueTimeout { timeout: self.deps().queue_timeout }
+            }
             PoolError::TooLarge { max_bytes } => {
-                ServiceError::TooCostly { bytes: need.bytes, max_bytes }
+                ServiceError::MemoryLimit { bytes: cost.bytes, max_bytes }
             }
             PoolError::Panicked => ServiceError::Panicked,
             PoolError::Stopped => ServiceError::Stopping,
         })
     }
 
-    /// Runs `look`, which reads a picture's header or hashes the file. Large files are handled on a
-    /// blocking thread. This includes reading a header, which may follow megabytes of metadata.
-    async fn look<T: Send + 'static>(
+    /// Runs `job` inline for a small file, otherwise on a blocking thread. Even parsing a header
+    /// can be slow, because megabytes of metadata may precede it.
+    async fn offload_if_large<T: Send + 'static>(
         &self,
         file_bytes: usize,
-        look: impl FnOnce() -> T + Send + 'static,
+        job: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        if file_bytes <= LOOK_BYTES_MAX { look() } else { self.blocking(look).await }
+        if file_bytes <= INLINE_BYTES_MAX { job() } else { self.blocking(job).await }
     }
 
-    /// Reads a picture's header, which decides the cost of work on the picture.
-    async fn appraise(&self, picture: &Bytes) -> Result<Appraisal, ServiceError> {
-        let picture = picture.clone();
-        Ok(self.look(picture.len(), move || decode::appraise(&picture)).await?)
+    /// Parses an image's header, for cost estimation.
+    async fn probe(&self, image: &Bytes) -> Result<ImageInfo, ServiceError> {
+        let image = image.clone();
+        Ok(self.offload_if_large(image.len(), move || decode::probe(&image)).await?)
     }
 
-    /// Returns how much the node's own cover can carry with each method. An embed can carry more,
-    /// because it may enlarge this cover.
+    /// Returns the default cover's capacity with each method, without enlargement.
     ///
     /// # Errors
-    /// The picture cannot be read.
-    pub async fn own_capacity(
+    /// The image cannot be read.
+    pub async fn default_capacity(
         &self,
         method: Option<Method>,
         bits: Option<u8>,
         encrypted: bool,
     ) -> Result<CapacityResponse, ServiceError> {
-        let cover = self.parts().default_cover.clone();
-        // Only a client that asks for a JPEG gets one from the node's own cover.
-        let method = method.unwrap_or(stego::usual_method(encrypted));
-        let look = move || stego::capacity(&cover, Some(method), bits, encrypted);
-        Ok(self.look(self.parts().default_cover.len(), look).await?)
+        let cover = self.deps().default_cover.clone();
+        // The default cover uses the `jpeg` method only on explicit request.
+        let method = method.unwrap_or(stego::default_method(encrypted));
+        let job = move || stego::capacity(&cover, Some(method), bits, encrypted);
+        Ok(self.offload_if_large(self.deps().default_cover.len(), job).await?)
     }
 
-    /// Returns how much a cover can carry with each method, and how much of it is safe.
+    /// Returns a cover's maximum and safe capacity with each method.
     ///
     /// # Errors
-    /// The pool refused the job, or the picture cannot be read.
+    /// The pool rejected the job, or the image cannot be read.
     pub async fn capacity(
         &self,
         cover: Bytes,
@@ -231,71 +234,71 @@ impl Service {
         encrypted: bool,
         permit: Permit,
     ) -> Result<CapacityResponse, ServiceError> {
-        let appraisal = self.appraise(&cover).await?;
-        let look = move |_| stego::safe_capacity(&cover, method, bits, encrypted);
-        Ok(self.on_codec(cost::of_capacity(&appraisal), permit.patience(), look).await??)
+        let info = self.probe(&cover).await?;
+        let job = move |_| stego::safe_capacity(&cover, method, bits, encrypted);
+        Ok(self.run_job(cost::capacity(&info), permit.timeout(), job).await??)
     }
 
     /// Returns the URL scheme of this cluster's nodes: `https` or `http`.
     pub fn scheme(&self) -> &'static str {
-        if self.parts().ca.is_some() { "https" } else { "http" }
+        if self.deps().ca.is_some() { "https" } else { "http" }
     }
 
     /// Returns the cluster as this node sees it now.
     pub fn status(&self) -> Arc<ClusterStatus> {
-        Arc::clone(&self.parts().status.borrow())
+        Arc::clone(&self.deps().status.borrow())
     }
 
-    /// Notes that somebody reads the status, so that it is updated more often for a while.
-    pub fn note_reader(&self) {
-        self.parts().readers.note();
+    /// Records a status read, which temporarily raises the status refresh rate.
+    pub fn record_status_read(&self) {
+        self.deps().status_reads.touch();
     }
 
     /// Returns whether this node leads a cluster that has a quorum.
-    pub fn leads(&self) -> bool {
-        let status = self.parts().status.borrow();
-        status.quorum && status.leader_id.as_ref() == Some(&self.parts().node)
+    pub fn is_leader(&self) -> bool {
+        let status = self.deps().status.borrow();
+        status.quorum && status.leader_id.as_ref() == Some(&self.deps().node)
     }
 
-    /// Returns whether this node reaches no quorum but can acknowledge records alone.
-    pub fn serves_alone(&self) -> bool {
-        let status = self.parts().status.borrow();
-        let own = status.nodes.iter().find(|node| node.id == self.parts().node);
+    /// Returns whether this node is in solo mode and healthy.
+    pub fn is_solo(&self) -> bool {
+        let status = self.deps().status.borrow();
+        let own = status.nodes.iter().find(|node| node.id == self.deps().node);
         own.is_some_and(|own| own.mode == Mode::Solo && own.healthy)
     }
 
-    /// Passes an operator's command to the node and waits for the result.
+    /// Sends an admin operation to the node and waits for the outcome.
     ///
     /// # Errors
-    /// [`ServiceError::Operate`]
-    pub async fn operate(
+    /// [`ServiceError::Admin`]
+    pub async fn execute(
         &self,
-        operation: Operation,
+        operation: AdminOp,
         by: Option<TokenName>,
-    ) -> Result<Done, ServiceError> {
-        // The operator will look at the status to see the effect.
-        self.note_reader();
-        Ok(self.parts().operator.operate(operation, by).await?)
+    ) -> Result<AdminOutcome, ServiceError> {
+        // Refresh the status faster, so that the effect is visible promptly.
+        self.record_status_read();
+        Ok(self.deps().admin.execute(operation, by).await?)
     }
 
     /// Runs `job` on a blocking thread, for slow work such as encoding megabytes as base64.
     pub async fn blocking<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> T {
-        self.parts().rt.blocking(job).await
+        self.deps().rt.blocking(job).await
     }
 
-    /// Returns the parts that the service was built from: metrics, events and so on.
-    pub fn parts(&self) -> &ServiceParts {
-        &self.inner.parts
+    /// Returns the service's dependencies.
+    pub fn deps(&self) -> &ServiceDeps {
+        &self.inner.deps
     }
 
-    /// Runs `work` to its end, even if this future is dropped.
+    /// Runs `work` to completion even if this future is dropped.
     async fn detached<T: Send + 'static>(
         &self,
         name: &'static str,
         work: impl Future<Output = Result<T, ServiceError>> + Send + 'static,
     ) -> Result<T, ServiceError> {
-        // A task returns no value if it panics, which is logged, or if its runtime shuts down.
-        let joined = self.parts().rt.spawn(name, work).await;
+        // Joining fails if the task panicked (already logged) or the runtime shut down.
+        let joined = self.deps().rt.spawn(name, work).await;
         joined.unwrap_or_else(|error| {
             Err(if error.is_panic() { ServiceError::Panicked } else { ServiceError::Stopping })
         })

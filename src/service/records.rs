@@ -1,5 +1,4 @@
-//! Reads, searches, exports and adds records. Reads are linearizable unless the client asks for
-//! less.
+//! Reads, searches, exports and commits records. Reads are linearizable by default.
 
 use std::io;
 
@@ -12,7 +11,7 @@ use crate::api::cluster::RestoreResponse;
 use crate::api::codec::Consistency;
 use crate::clock;
 use crate::consensus::solo::KnownRecords;
-use crate::consensus::submit::{SubmitError, Submitted};
+use crate::consensus::submit::{Receipt, SubmitError};
 use crate::host::store::StoreError;
 use crate::ident::{RecordId, TokenName};
 use crate::limits;
@@ -21,11 +20,10 @@ use crate::record::{Digest, Durability, Method, Record};
 /// How many records a search reads at a time.
 const SCAN_PAGE: usize = 1000;
 
-/// How many pieces of an export may wait for the client, some 256 KiB each. At this limit, reading
-/// the ledger pauses.
+/// Number of export chunks (about 256 KiB each) to buffer before applying backpressure.
 const CHUNKS_MAX: usize = 4;
-/// How many records are restored at once. They share the ledger's fsyncs.
-const RESTORED_AT_ONCE: usize = 64;
+/// Number of records restored concurrently, so that they share fsyncs.
+const RESTORE_CONCURRENCY: usize = 64;
 
 /// One page of the ledger, in order of id.
 #[derive(Debug, Clone)]
@@ -34,23 +32,25 @@ pub struct RecordsPage {
     /// The next page's `after`; `None` if nothing follows. After a search, the next page may still
     /// be empty.
     pub next: Option<RecordId>,
-    /// All records in the ledger at the moment of the read.
+    /// Number of records in the ledger at the time of the read.
     pub total: u64,
 }
 
-/// A piece of an export.
+/// A chunk of an export stream.
 pub type Chunk = io::Result<Bytes>;
 
 impl Service {
+    /// Returns the record with this id.
+    ///
     /// # Errors
-    /// [`ServiceError::RecordNotFound`], or the barrier or the store failed.
+    /// [`ServiceError::RecordNotFound`], or the read barrier or the store failed.
     pub async fn record(
         &self,
         id: RecordId,
         consistency: Consistency,
     ) -> Result<Record, ServiceError> {
-        let wanted = id.clone();
-        let found = self.read(consistency, move |books| books.get(&wanted)).await?;
+        let key = id.clone();
+        let found = self.read(consistency, move |ledger| ledger.get(&key)).await?;
         found.ok_or(ServiceError::RecordNotFound { id })
     }
 
@@ -58,7 +58,7 @@ impl Service {
     /// [`limits::RECORDS_PAGE_MAX`] if it is larger.
     ///
     /// # Errors
-    /// The barrier or the store failed.
+    /// The read barrier or the store failed.
     pub async fn records(
         &self,
         after: Option<RecordId>,
@@ -66,8 +66,8 @@ impl Service {
         consistency: Consistency,
     ) -> Result<RecordsPage, ServiceError> {
         let limit = limit.clamp(1, limits::RECORDS_PAGE_MAX);
-        // Read one record more than asked for, to learn whether there is a next page.
-        let read = move |books: &KnownRecords| books.page(after.as_ref(), limit + 1);
+        // Read one extra record to detect whether there is a next page.
+        let read = move |ledger: &KnownRecords| ledger.page(after.as_ref(), limit + 1);
         let (mut records, total) = self.read(consistency, read).await?;
         let more = records.len() > limit;
         records.truncate(limit);
@@ -75,126 +75,122 @@ impl Service {
         Ok(RecordsPage { records, next, total })
     }
 
-    /// Returns records with ids greater than `after` that match `wanted`: the beginning of the id,
-    /// of the picture's digest, of the cover's digest or of the recipient's name, or the whole name
-    /// of the node or method. If `wanted` is a whole id or a picture's whole digest, returns only
-    /// that record.
+    /// Returns matching records with ids greater than `after`. `query` matches a prefix of the id,
+    /// image digest, cover digest or recipient, or the exact node or method. An exact id or image
+    /// digest returns only that record.
     ///
-    /// Reads at most [`limits::SEARCH_RECORDS_MAX`] records. If there are more, `next` says where
-    /// to continue, even if nothing was found.
+    /// Scans at most [`limits::SEARCH_RECORDS_MAX`] records, so even an empty page may have a
+    /// `next` cursor.
     ///
     /// # Errors
-    /// The barrier or the store failed.
+    /// The read barrier or the store failed.
     pub async fn search(
         &self,
-        wanted: String,
+        query: String,
         after: Option<RecordId>,
         limit: usize,
         consistency: Consistency,
     ) -> Result<RecordsPage, ServiceError> {
         let limit = limit.clamp(1, limits::RECORDS_PAGE_MAX);
-        self.read(consistency, move |books| find(books, &wanted, after, limit)).await
+        self.read(consistency, move |ledger| find(ledger, &query, after, limit)).await
     }
 
-    /// Runs `read` on this node's copy of the ledger, on a blocking thread. A linearizable read
-    /// first waits until the copy is up to date. A stale read also sees what this node acknowledged
-    /// alone.
+    /// Runs `read` against the local ledger on a blocking thread. A linearizable read first waits
+    /// for the read barrier. A stale read also sees the solo journal.
     pub(super) async fn read<T: Send + 'static>(
         &self,
         consistency: Consistency,
         read: impl FnOnce(&KnownRecords) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, ServiceError> {
-        let books = self.books(consistency).await?;
-        Ok(self.parts().rt.blocking(move || read(&books)).await?)
+        let ledger = self.ledger_view(consistency).await?;
+        Ok(self.deps().rt.blocking(move || read(&ledger)).await?)
     }
 
     /// Returns this node's copy of the ledger, once the copy is as fresh as `consistency` requires.
-    pub(super) async fn books(
+    pub(super) async fn ledger_view(
         &self,
         consistency: Consistency,
     ) -> Result<KnownRecords, ServiceError> {
         if consistency == Consistency::Linearizable {
-            self.parts().ledger.barrier().await?;
+            self.deps().ledger.barrier().await?;
         }
-        let ledger = self.parts().ledger.ledger().ok_or(SubmitError::NotReady)?;
+        let ledger = self.deps().ledger.ledger().ok_or(SubmitError::NotReady)?;
         let stale = consistency == Consistency::Stale;
-        let journal = if stale { self.parts().ledger.journal() } else { None };
+        let journal = if stale { self.deps().ledger.journal() } else { None };
         Ok(KnownRecords::new(ledger, journal))
     }
 
-    /// Gets `record` acknowledged, or returns the existing record with the same id. `least` is the
-    /// weakest durability that the caller accepts. Runs to its end, even if this future is dropped.
+    /// Stores `record` with at least `min_durability`, or returns the existing record with the same
+    /// id. Runs to completion even if this future is dropped.
     ///
     /// # Errors
     /// [`ServiceError::IdempotencyConflict`] if the existing record describes another embed. After
-    /// an error of the ledger, the outcome is unknown, and a retry under the same id is safe.
-    pub(super) async fn enter(
+    /// a ledger error, the outcome is unknown, and a retry with the same id is safe.
+    pub(super) async fn submit(
         &self,
         record: Record,
-        least: Durability,
-    ) -> Result<Submitted, ServiceError> {
-        let (service, wanted) = (self.clone(), record.clone());
-        let entering = async move { Ok(service.parts().ledger.put(record, least).await?) };
-        let submitted = self.detached("record", entering).await?;
-        if !submitted.record.same_embed(&wanted) {
+        min_durability: Durability,
+    ) -> Result<Receipt, ServiceError> {
+        let (service, expected) = (self.clone(), record.clone());
+        let put = async move { Ok(service.deps().ledger.put(record, min_durability).await?) };
+        let submitted = self.detached("record", put).await?;
+        if !submitted.record.is_same_embed(&expected) {
             return Err(ServiceError::IdempotencyConflict { id: submitted.record.id });
         }
         Ok(submitted)
     }
 
-    /// Enters a record without a picture. `least` is the weakest durability that the caller
-    /// accepts. Runs to its end, even if this future is dropped.
+    /// Commits a record without an image. Runs to completion even if this future is dropped.
     ///
     /// # Errors
-    /// After an error of the ledger, the outcome is unknown, and a retry under the same id is safe.
+    /// After a ledger error, the outcome is unknown, and a retry with the same id is safe.
     pub async fn commit(
         &self,
         id: Option<RecordId>,
-        least: Durability,
+        min_durability: Durability,
         by: Option<TokenName>,
-    ) -> Result<Submitted, ServiceError> {
+    ) -> Result<Receipt, ServiceError> {
         let record = Record {
-            id: id.unwrap_or_else(|| clock::fresh_time_ordered_uuid().into()),
+            id: id.unwrap_or_else(|| clock::uuid_v7().into()),
             time_ms: clock::unix_ms(),
-            node: self.parts().node.clone(),
+            node: self.deps().node.clone(),
             method: Method::None,
             secret_bytes: 0,
             cover_bytes: 0,
             stego_bytes: 0,
-            cover_sha256: Digest::of(b""),
-            stego_sha256: Digest::of(b""),
+            cover_sha256: Digest::sha256(b""),
+            stego_sha256: Digest::sha256(b""),
             durability: Durability::Quorum,
             by,
-            looks: None,
+            pdq: None,
             mark: None,
         };
-        self.enter(record, least).await
+        self.submit(record, min_durability).await
     }
 
-    /// Streams the ledger as of one moment, in the format of
-    /// [`crate::consensus::ledger::transfer`]. A linearizable export first waits until this node's
-    /// copy is up to date. Dropping the receiver ends the export.
+    /// Streams a snapshot of the ledger in the format of [`crate::consensus::ledger::export`]. A
+    /// linearizable export first waits for the read barrier. Dropping the receiver cancels it.
     ///
     /// # Errors
-    /// The barrier failed. After a later failure, the stream ends with an error.
+    /// The read barrier failed. After a later failure, the stream ends with an error.
     pub async fn export(
         &self,
         consistency: Consistency,
     ) -> Result<mpsc::Receiver<Chunk>, ServiceError> {
         if consistency == Consistency::Linearizable {
-            self.parts().ledger.barrier().await?;
+            self.deps().ledger.barrier().await?;
         }
-        let ledger = self.parts().ledger.ledger().ok_or(SubmitError::NotReady)?;
-        let secret = self.parts().secret.secret().cloned();
+        let ledger = self.deps().ledger.ledger().ok_or(SubmitError::NotReady)?;
+        let secret = self.deps().secret.secret().cloned();
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
-        let rt = self.parts().rt.clone();
-        self.parts().rt.spawn("export", async move {
-            rt.produce(sender, move |give| {
+        let rt = self.deps().rt.clone();
+        self.deps().rt.spawn("export", async move {
+            rt.produce(sender, move |send| {
                 if let Err(error) =
-                    ledger.back_up(secret.as_ref(), &mut |chunk| give(Ok(chunk.into())))
+                    ledger.backup(secret.as_ref(), &mut |chunk| send(Ok(chunk.into())))
                 {
-                    tracing::error!(cause = %error, "the ledger could not be read to its end");
-                    give(Err(error.into()));
+                    tracing::error!(cause = %error, "failed to export the ledger");
+                    send(Err(error.into()));
                 }
             })
             .await;
@@ -203,7 +199,7 @@ impl Service {
     }
 
     /// Adds each of `records` whose id is not in the ledger yet. Existing records stay unchanged.
-    /// Runs to its end, even if this future is dropped, and is safe to repeat.
+    /// Runs to completion even if this future is dropped, and is safe to repeat.
     ///
     /// # Errors
     /// A record was not acknowledged by a quorum. Some of the others may be in the ledger.
@@ -211,10 +207,10 @@ impl Service {
         let service = self.clone();
         self.detached("restore", async move {
             let put = async |record: Record| {
-                let put = service.parts().ledger.put(record.clone(), Durability::Quorum);
+                let put = service.deps().ledger.put(record.clone(), Durability::Quorum);
                 Ok::<_, ServiceError>((put.await?, record))
             };
-            let mut outcomes = stream::iter(records).map(put).buffer_unordered(RESTORED_AT_ONCE);
+            let mut outcomes = stream::iter(records).map(put).buffer_unordered(RESTORE_CONCURRENCY);
             let mut response = RestoreResponse::default();
             while let Some(outcome) = outcomes.next().await {
                 let (submitted, record) = outcome?;
@@ -235,47 +231,48 @@ impl Service {
 
 /// See [`Service::search`].
 fn find(
-    books: &KnownRecords,
-    wanted: &str,
+    ledger: &KnownRecords,
+    query: &str,
     mut after: Option<RecordId>,
     limit: usize,
 ) -> Result<RecordsPage, StoreError> {
-    let at_once = match (wanted.parse::<RecordId>(), wanted.parse::<Digest>()) {
-        (_, Ok(digest)) => books.by_stego_digest(&digest)?,
-        (Ok(id), _) => books.get(&id)?,
+    let exact = match (query.parse::<RecordId>(), query.parse::<Digest>()) {
+        (_, Ok(digest)) => ledger.by_stego_digest(&digest)?,
+        (Ok(id), _) => ledger.get(&id)?,
         _ => None,
     };
-    if let Some(record) = at_once {
-        let total = books.page(None, 1)?.1;
+    if let Some(record) = exact {
+        let total = ledger.page(None, 1)?.1;
         let records = if after.is_none() { vec![record] } else { Vec::new() };
         return Ok(RecordsPage { records, next: None, total });
     }
-    let prefix = wanted.to_lowercase();
+    let prefix = query.to_lowercase();
     let mut found = Vec::new();
     for _ in 0..limits::SEARCH_RECORDS_MAX / SCAN_PAGE {
-        let (page, total) = books.page(after.as_ref(), SCAN_PAGE)?;
-        let whole = page.len() == SCAN_PAGE;
+        let (page, total) = ledger.page(after.as_ref(), SCAN_PAGE)?;
+        let is_full = page.len() == SCAN_PAGE;
         for record in page {
             after = Some(record.id.clone());
-            if matches(&record, wanted, &prefix) {
+            if matches(&record, query, &prefix) {
                 found.push(record);
                 if found.len() == limit {
                     return Ok(RecordsPage { records: found, next: after, total });
                 }
             }
         }
-        if !whole {
+        if !is_full {
             return Ok(RecordsPage { records: found, next: None, total });
         }
     }
-    let total = books.page(None, 1)?.1;
+    let total = ledger.page(None, 1)?.1;
     Ok(RecordsPage { records: found, next: after, total })
 }
 
-/// `prefix` is `wanted` in lower case, like digests. Capitals in a recipient's name do not matter.
-fn matches(record: &Record, wanted: &str, prefix: &str) -> bool {
-    record.id.as_str().starts_with(wanted)
-        || record.node.as_str() == wanted
+/// Returns true if `record` matches. `prefix` is `query` in lower case, for case-insensitive
+/// fields.
+fn matches(record: &Record, query: &str, prefix: &str) -> bool {
+    record.id.as_str().starts_with(query)
+        || record.node.as_str() == query
         || record.method.to_string() == prefix
         || record.stego_sha256.to_string().starts_with(prefix)
         || record.cover_sha256.to_string().starts_with(prefix)
@@ -291,32 +288,32 @@ mod tests {
     use super::*;
     use crate::consensus::ledger::apply::tests::record;
     use crate::ident::NodeName;
-    use crate::service::testing::Bench;
+    use crate::service::testing::TestService;
 
     /// Returns the ids that a search finds, and whether there is more to search.
     async fn search(
-        bench: &Bench,
-        wanted: &str,
+        fixture: &TestService,
+        query: &str,
         after: Option<&str>,
         limit: usize,
     ) -> (String, bool) {
         let after = after.map(|after| after.parse().unwrap());
         let stale = Consistency::Stale;
-        let page = bench.service.search(wanted.into(), after, limit, stale).await.unwrap();
+        let page = fixture.service.search(query.into(), after, limit, stale).await.unwrap();
         let ids: Vec<&str> = page.records.iter().map(|record| record.id.as_str()).collect();
         (ids.join(" "), page.next.is_some())
     }
 
     #[tokio::test]
     async fn records_are_found_by_id_digest_node_and_method() {
-        let bench = Bench::new();
+        let fixture = TestService::new();
         for (id, content, node) in [("a1", "x", "n1"), ("a2", "y", "n2"), ("b1", "z", "n1")] {
             let node: NodeName = node.parse().unwrap();
             let record = Record { node, ..record(id, content) };
-            bench.ledger.enter(record).await;
+            fixture.ledger.insert(record).await;
         }
         let digest = record("a2", "y").stego_sha256.to_string();
-        for (wanted, expected) in [
+        for (query, expected) in [
             ("a1", "a1"),
             ("a", "a1 a2"),
             ("n1", "a1 b1"),
@@ -326,14 +323,14 @@ mod tests {
             ("nothing", ""),
         ] {
             assert_eq!(
-                search(&bench, wanted, None, 10).await,
+                search(&fixture, query, None, 10).await,
                 (expected.into(), false),
-                "{wanted}"
+                "{query}"
             );
         }
-        assert_eq!(search(&bench, "n1", None, 1).await, ("a1".into(), true));
-        assert_eq!(search(&bench, "n1", Some("a1"), 10).await, ("b1".into(), false));
+        assert_eq!(search(&fixture, "n1", None, 1).await, ("a1".into(), true));
+        assert_eq!(search(&fixture, "n1", Some("a1"), 10).await, ("b1".into(), false));
         let method = record("a1", "x").method.to_string();
-        assert_eq!(search(&bench, &method, None, 10).await.0, "a1 a2 b1");
+        assert_eq!(search(&fixture, &method, None, 10).await.0, "a1 a2 b1");
     }
 }

@@ -7,34 +7,34 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 
-use super::admin::{OperateJob, Operator};
-use super::{RequestStats, Service, ServiceParts};
+use super::admin::{AdminHandle, AdminJob};
+use super::{RequestStats, Service, ServiceDeps};
 use crate::api::cluster::ClusterStatus;
-use crate::auth::{Keyring, MarkKey};
+use crate::auth::{Keyring, WatermarkKey};
 use crate::consensus::ledger::apply::{Applier, LedgerState};
 use crate::consensus::ledger::query::Ledger;
 use crate::consensus::ledger::{Command, Outcome};
 use crate::consensus::solo::Journal;
-use crate::consensus::submit::{LedgerAccess, LedgerFuture, SubmitError, Submitted};
+use crate::consensus::submit::{LedgerAccess, LedgerFuture, Receipt, SubmitError};
 use crate::host::rt::ClientRt;
 use crate::host::store::{Durability, MemoryStore, Store};
-use crate::imaging::cache::Covers;
-use crate::observe::activity::Recent;
+use crate::imaging::cache::CoverCache;
+use crate::observe::activity::Activity;
 use crate::observe::events::Events;
 use crate::observe::metrics::Metrics;
 use crate::observe::traffic::Traffic;
 use crate::pool::Pool;
 use crate::record::{Durability as Recorded, Record};
 
-/// A cluster of one node that commits at once. It uses the real `apply` on a store in memory.
+/// A cluster of one node that commits immediately. It uses the real `apply` on a store in memory.
 #[derive(Default)]
 pub(crate) struct MemoryLedger {
     store: Arc<MemoryStore>,
-    writing: Mutex<()>,
+    write_lock: Mutex<()>,
     /// While true, every commit and every barrier fails.
     pub(crate) without_quorum: AtomicBool,
     /// If set, each commit waits for a permit of this semaphore.
-    pub(crate) held: Option<tokio::sync::Semaphore>,
+    pub(crate) permits: Option<tokio::sync::Semaphore>,
 }
 
 impl MemoryLedger {
@@ -46,7 +46,7 @@ impl MemoryLedger {
     }
 
     fn apply(&self, command: Command) -> Outcome {
-        let _writing = self.writing.lock().unwrap();
+        let _guard = self.write_lock.lock().unwrap();
         let store = &*self.store;
         let mut applier = Applier::new(store, LedgerState::load(store).unwrap());
         let outcome = applier.apply(command).unwrap();
@@ -54,7 +54,7 @@ impl MemoryLedger {
         outcome
     }
 
-    pub(crate) async fn enter(&self, record: Record) {
+    pub(crate) async fn insert(&self, record: Record) {
         LedgerAccess::put(self, record, Recorded::Quorum).await.unwrap();
     }
 
@@ -64,25 +64,25 @@ impl MemoryLedger {
 }
 
 impl LedgerAccess for MemoryLedger {
-    fn put(&self, record: Record, _least: Recorded) -> LedgerFuture<'_, Submitted> {
+    fn put(&self, record: Record, _min_durability: Recorded) -> LedgerFuture<'_, Receipt> {
         Box::pin(async move {
             self.check()?;
-            if let Some(held) = &self.held {
-                held.acquire().await.map_err(|_| SubmitError::Stopped)?.forget();
+            if let Some(permits) = &self.permits {
+                permits.acquire().await.map_err(|_| SubmitError::Stopped)?.forget();
             }
             match self.apply(Command::Put { record }) {
                 Outcome::Put { record, replayed } => {
-                    Ok(Submitted { record, replayed, durability: Recorded::Quorum })
+                    Ok(Receipt { record, replayed, durability: Recorded::Quorum })
                 }
                 other => panic!("a put had the outcome {other:?}"),
             }
         })
     }
 
-    fn keep_mark_key(&self, key: MarkKey, first: bool) -> LedgerFuture<'_, ()> {
+    fn add_watermark_key(&self, key: WatermarkKey, if_empty: bool) -> LedgerFuture<'_, ()> {
         Box::pin(async move {
             self.check()?;
-            self.apply(Command::KeepMarkKey { key, first });
+            self.apply(Command::AddWatermarkKey { key, if_empty });
             Ok(())
         })
     }
@@ -101,23 +101,23 @@ impl LedgerAccess for MemoryLedger {
 }
 
 /// A service on node `n1`, with the other ends of its channels.
-pub(crate) struct Bench {
+pub(crate) struct TestService {
     pub(crate) service: Service,
     pub(crate) ledger: Arc<MemoryLedger>,
     pub(crate) status: watch::Sender<Arc<ClusterStatus>>,
-    /// Keeps the channel open, so that operators' commands can be sent.
-    _operations: mpsc::Receiver<OperateJob>,
+    /// Keeps the admin channel open.
+    _operations: mpsc::Receiver<AdminJob>,
     pub(crate) rt: ClientRt,
     pub(crate) pool: Pool,
 }
 
-impl Bench {
+impl TestService {
     /// Builds a service that runs on the current runtime.
     pub(crate) fn new() -> Self {
-        Self::over(MemoryLedger::default())
+        Self::with_ledger(MemoryLedger::default())
     }
 
-    pub(crate) fn over(ledger: MemoryLedger) -> Self {
+    pub(crate) fn with_ledger(ledger: MemoryLedger) -> Self {
         let ledger = Arc::new(ledger);
         let metrics = Arc::new(Metrics::new());
         let pool = Pool::new(1, 192 * 1024 * 1024, Arc::clone(&metrics));
@@ -127,32 +127,32 @@ impl Bench {
             node: Some(node.clone()),
             ..ClusterStatus::default()
         }));
-        let (operator, operations) = Operator::channel(4);
-        let service = Service::new(ServiceParts {
+        let (admin, operations) = AdminHandle::channel(4);
+        let service = Service::new(ServiceDeps {
             rt: rt.clone(),
             node: node.clone(),
             ledger: ledger.clone(),
             pool: pool.clone(),
             default_cover: default_cover(),
-            covers: Covers::new(64 * 1024 * 1024),
+            covers: CoverCache::new(64 * 1024 * 1024),
             body_bytes: 64 * 1024 * 1024,
-            patience: Duration::from_secs(10),
+            queue_timeout: Duration::from_secs(10),
             metrics,
             stats: RequestStats::default(),
             status: status_rx,
-            readers: Recent::new(Duration::from_secs(3)),
-            operator,
+            status_reads: Activity::new(Duration::from_secs(3)),
+            admin,
             events: Events::new(node),
             traffic: Traffic::default(),
-            about: super::About::default(),
+            info: super::NodeSettings::default(),
             secret: Keyring::default(),
             ca: None,
         });
         Self { service, ledger, status, _operations: operations, rt, pool }
     }
 
-    /// Publishes that `leader`, if any, leads with a quorum.
-    pub(crate) fn lead(&self, leader: Option<&str>) {
+    /// Publishes a status with this leader. `None` means no quorum.
+    pub(crate) fn set_leader(&self, leader: Option<&str>) {
         self.status.send_modify(|status| {
             let status = Arc::make_mut(status);
             status.term = 3;
@@ -163,7 +163,7 @@ impl Bench {
     }
 }
 
-/// Small, so that tests are quick.
+/// Returns a small cover, to keep the tests fast.
 pub(crate) fn default_cover() -> Bytes {
     crate::imaging::synthetic::dataset(0).unwrap()
 }

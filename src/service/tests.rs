@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 
-use super::testing::{Bench, MemoryLedger};
-use super::{EmbedRequest, Kind, Permit, Service, ServiceError};
-use crate::api::codec::{Consistency, Match, WantedFormat};
+use super::testing::{MemoryLedger, TestService};
+use super::{EmbedRequest, Permit, Service, ServiceError, WorkKind};
+use crate::api::codec::{Consistency, Match, OutputFormat};
 use crate::consensus::submit::SubmitError;
 use crate::imaging::ImageError;
 use crate::imaging::metadata::Metadata;
@@ -15,8 +15,8 @@ use crate::imaging::testing::noise;
 use crate::record::{Digest, Durability, Method};
 use crate::stego::{Passphrase, StegoError};
 
-async fn admitted(service: &Service) -> Permit {
-    service.admit(Kind::Codec, 0).await.unwrap()
+async fn admit(service: &Service) -> Permit {
+    service.admit(WorkKind::Codec, 0).await.unwrap()
 }
 
 fn request(id: Option<&str>, secret: &'static [u8]) -> EmbedRequest {
@@ -26,9 +26,9 @@ fn request(id: Option<&str>, secret: &'static [u8]) -> EmbedRequest {
         cover: None,
         passphrase: None,
         method: Some(Method::Lsb),
-        format: WantedFormat::Auto,
+        format: OutputFormat::Auto,
         bits: Some(1),
-        least: Durability::Local,
+        min_durability: Durability::Local,
         metadata: Metadata::Drop,
         report: false,
         as_json: false,
@@ -38,36 +38,36 @@ fn request(id: Option<&str>, secret: &'static [u8]) -> EmbedRequest {
 }
 
 #[tokio::test]
-async fn an_embed_is_in_the_ledger_and_comes_back_out_of_the_picture() {
-    let bench = Bench::new();
-    let service = &bench.service;
+async fn embed_is_recorded_and_can_be_extracted() {
+    let fixture = TestService::new();
+    let service = &fixture.service;
     let mut with_passphrase = request(None, b"attack at dawn");
     with_passphrase.passphrase = Some(Passphrase::new("open".into()).unwrap());
-    let embedded = service.embed(with_passphrase, admitted(service).await).await.unwrap();
+    let embedded = service.embed(with_passphrase, admit(service).await).await.unwrap();
     assert_eq!(embedded.record.durability, Durability::Quorum);
     let png = embedded.file.clone();
-    assert_eq!(embedded.record.stego_sha256, Digest::of(&png));
-    assert_eq!(bench.ledger.records(), std::slice::from_ref(&embedded.record));
+    assert_eq!(embedded.record.stego_sha256, Digest::sha256(&png));
+    assert_eq!(fixture.ledger.records(), std::slice::from_ref(&embedded.record));
 
     let passphrase = Passphrase::new("open".into()).unwrap();
-    let permit = admitted(service).await;
-    let found = service.extract(png.clone(), Some(passphrase), permit).await.unwrap();
-    assert_eq!(found.secret, "attack at dawn");
-    let wrong = service.extract(png.clone(), None, admitted(service).await).await;
+    let permit = admit(service).await;
+    let extracted = service.extract(png.clone(), Some(passphrase), permit).await.unwrap();
+    assert_eq!(extracted.secret, "attack at dawn");
+    let wrong = service.extract(png.clone(), None, admit(service).await).await;
     assert!(matches!(wrong, Err(ServiceError::Stego(StegoError::NoPayload))));
 
-    let permit = admitted(service).await;
+    let permit = admit(service).await;
     let traced = service.trace(png, Consistency::Linearizable, permit).await.unwrap();
     assert_eq!((traced.matched, traced.records), (Match::Exact, vec![embedded.record.into()]));
 }
 
 #[tokio::test]
-async fn a_report_comes_where_it_was_asked_for() {
-    let bench = Bench::new();
-    let service = &bench.service;
+async fn report_is_returned_only_on_request() {
+    let fixture = TestService::new();
+    let service = &fixture.service;
     let embed = async |report| {
         let request = EmbedRequest { report, ..request(None, b"attack at dawn") };
-        service.embed(request, admitted(service).await).await
+        service.embed(request, admit(service).await).await
     };
     assert_eq!(embed(false).await.unwrap().quality, None);
     let embedded = embed(true).await.unwrap();
@@ -81,72 +81,72 @@ async fn a_report_comes_where_it_was_asked_for() {
 }
 
 #[tokio::test]
-async fn the_same_id_gives_one_record_and_the_same_picture() {
-    let bench = Bench::new();
-    let service = &bench.service;
+async fn the_same_id_gives_one_record_and_the_same_image() {
+    let fixture = TestService::new();
+    let service = &fixture.service;
     let embed =
-        async |secret| service.embed(request(Some("key-1"), secret), admitted(service).await).await;
+        async |secret| service.embed(request(Some("key-1"), secret), admit(service).await).await;
     let first = embed(b"secret").await.unwrap();
     let again = embed(b"secret").await.unwrap();
     assert_eq!((first.replayed, again.replayed), (false, true));
     assert_eq!((&first.file, &first.record), (&again.file, &again.record));
     // The second embed found the cover and its compressed rows in the cache.
-    let lookups = &service.parts().metrics.cover_lookups_total;
+    let lookups = &service.deps().metrics.cover_lookups_total;
     let counted = ["miss", "hit"].map(|outcome| lookups.with_label_values(&[outcome]).get());
     assert_eq!(counted, [2, 2]);
-    assert!(service.parts().metrics.covers_bytes.get() > 0);
+    assert!(service.deps().metrics.covers_bytes.get() > 0);
     let other = embed(b"another secret").await;
     assert!(matches!(other, Err(ServiceError::IdempotencyConflict { .. })));
     let commit = service.commit(Some("key-1".parse().unwrap()), Durability::Local, None).await;
     assert!(matches!(commit, Err(ServiceError::IdempotencyConflict { .. })));
-    assert_eq!(bench.ledger.records().len(), 1);
+    assert_eq!(fixture.ledger.records().len(), 1);
 }
 
 #[tokio::test]
-async fn empty_picture_matches_no_record() {
-    let bench = Bench::new();
-    let service = &bench.service;
+async fn empty_image_matches_no_record() {
+    let fixture = TestService::new();
+    let service = &fixture.service;
     service.commit(None, Durability::Local, None).await.unwrap();
-    let permit = admitted(service).await;
+    let permit = admit(service).await;
     let traced = service.trace(Bytes::new(), Consistency::Linearizable, permit).await;
-    assert!(matches!(traced, Err(ServiceError::Image(ImageError::NotAPicture { .. }))));
+    assert!(matches!(traced, Err(ServiceError::Image(ImageError::NotAnImage { .. }))));
 }
 
 #[tokio::test]
 async fn disconnected_client_leaves_a_complete_record() {
     let mut ledger = MemoryLedger::default();
-    ledger.held = Some(Semaphore::new(0));
-    let bench = Bench::over(ledger);
-    let service = &bench.service;
+    ledger.permits = Some(Semaphore::new(0));
+    let fixture = TestService::with_ledger(ledger);
+    let service = &fixture.service;
     let mut commit =
         Box::pin(service.commit(Some("key-1".parse().unwrap()), Durability::Local, None));
     assert!(futures_util::poll!(&mut commit).is_pending());
     drop(commit);
-    bench.ledger.held.as_ref().unwrap().add_permits(1);
+    fixture.ledger.permits.as_ref().unwrap().add_permits(1);
     // Waits for every task of the service.
-    bench.rt.stop().await;
-    assert_eq!(bench.ledger.records().len(), 1);
+    fixture.rt.stop().await;
+    assert_eq!(fixture.ledger.records().len(), 1);
 }
 
 #[tokio::test]
-async fn without_a_quorum_only_stale_reads_are_answered() {
-    let bench = Bench::new();
-    let service = &bench.service;
+async fn without_a_quorum_only_stale_reads_succeed() {
+    let fixture = TestService::new();
+    let service = &fixture.service;
     let id = "key-1".parse().unwrap();
-    let entered = service.commit(Some(id), Durability::Local, None).await.unwrap().record;
-    bench.ledger.without_quorum.store(true, Ordering::SeqCst);
-    let refused = service.record(entered.id.clone(), Consistency::Linearizable).await;
-    assert!(matches!(refused, Err(ServiceError::Submit(SubmitError::NoQuorum { .. }))));
-    let stale = service.record(entered.id.clone(), Consistency::Stale).await.unwrap();
-    assert_eq!(stale, entered);
-    let refused = service.embed(request(None, b"x"), admitted(service).await).await;
-    assert!(matches!(refused, Err(ServiceError::Submit(SubmitError::NoQuorum { .. }))));
+    let committed = service.commit(Some(id), Durability::Local, None).await.unwrap().record;
+    fixture.ledger.without_quorum.store(true, Ordering::SeqCst);
+    let rejected = service.record(committed.id.clone(), Consistency::Linearizable).await;
+    assert!(matches!(rejected, Err(ServiceError::Submit(SubmitError::NoQuorum { .. }))));
+    let stale = service.record(committed.id.clone(), Consistency::Stale).await.unwrap();
+    assert_eq!(stale, committed);
+    let rejected = service.embed(request(None, b"x"), admit(service).await).await;
+    assert!(matches!(rejected, Err(ServiceError::Submit(SubmitError::NoQuorum { .. }))));
 }
 
 #[tokio::test]
 async fn pages_end_exactly_at_the_last_record() {
-    let bench = Bench::new();
-    let service = &bench.service;
+    let fixture = TestService::new();
+    let service = &fixture.service;
     for number in 0..4 {
         let id = format!("r{number}").parse().unwrap();
         service.commit(Some(id), Durability::Local, None).await.unwrap();
@@ -166,57 +166,57 @@ async fn pages_end_exactly_at_the_last_record() {
 }
 
 #[tokio::test]
-async fn dataset_pictures_are_kept_and_numbers_checked() {
-    let bench = Bench::new();
-    let first = bench.service.dataset("7").await.unwrap();
-    let again = bench.service.dataset("7").await.unwrap();
+async fn dataset_caches_images_and_validates_the_index() {
+    let fixture = TestService::new();
+    let first = fixture.service.dataset("7").await.unwrap();
+    let again = fixture.service.dataset("7").await.unwrap();
     assert_eq!(first.as_ptr(), again.as_ptr(), "made once");
     for bad in ["50", "-1", "x", "300"] {
-        let refused = bench.service.dataset(bad).await;
-        assert!(matches!(refused, Err(ServiceError::NoSuchPicture { .. })), "{bad}");
+        let rejected = fixture.service.dataset(bad).await;
+        assert!(matches!(rejected, Err(ServiceError::NoSuchImage { .. })), "{bad}");
     }
 }
 
 #[tokio::test]
-async fn a_secret_too_large_for_the_clients_cover_is_refused_and_the_nodes_own_grows() {
-    let bench = Bench::new();
-    let service = &bench.service;
-    let available = service.own_capacity(None, None, false).await.unwrap().cover.capacity_bytes;
+async fn large_secret_enlarges_only_the_default_cover() {
+    let fixture = TestService::new();
+    let service = &fixture.service;
+    let available = service.default_capacity(None, None, false).await.unwrap().cover.capacity_bytes;
     // Random bytes, because compression cannot make them smaller.
     let secret = noise(1, available as usize * 3 + 1);
     let mut large = request(None, b"");
     (large.secret, large.bits, large.method) = (secret.clone().into(), None, None);
-    large.cover = Some(service.parts().default_cover.clone());
-    let refused = service.embed(large, admitted(service).await).await;
+    large.cover = Some(service.deps().default_cover.clone());
+    let rejected = service.embed(large, admit(service).await).await;
     let Err(ServiceError::Stego(StegoError::CoverTooSmall {
         needed_bytes, available_bytes, ..
-    })) = refused
+    })) = rejected
     else {
-        panic!("{refused:?}");
+        panic!("{rejected:?}");
     };
     assert_eq!((needed_bytes, available_bytes), (available * 3 + 1, available));
-    assert!(bench.ledger.records().is_empty());
+    assert!(fixture.ledger.records().is_empty());
 
     let mut large = request(None, b"");
     (large.secret, large.bits, large.method) = (secret.clone().into(), None, None);
-    let embedded = service.embed(large, admitted(service).await).await.unwrap();
-    let (picture, permit) = (embedded.file, admitted(service).await);
-    let changes = service.compare(None, picture.clone(), permit).await.unwrap().0;
+    let embedded = service.embed(large, admit(service).await).await.unwrap();
+    let (image, permit) = (embedded.file, admit(service).await);
+    let changes = service.compare(None, image.clone(), permit).await.unwrap().0;
     assert!(changes.is_some(), "the enlarged cover is found again");
-    let found = service.extract(picture, None, admitted(service).await).await.unwrap();
-    assert!(found.secret == secret);
+    let extracted = service.extract(image, None, admit(service).await).await.unwrap();
+    assert!(extracted.secret == secret);
 }
 
 #[tokio::test]
 async fn digest_cache_compares_every_byte_and_is_bounded() {
-    let bench = Bench::new();
+    let fixture = TestService::new();
     for length in (5000..5030).chain([2 << 20]) {
         for changed in [0, 0, 2500, length - 1] {
             let mut file = vec![0; length];
             file[changed] = 1;
-            assert_eq!(Digest::of(&file), bench.service.digest_of(&file.clone().into()).await);
+            assert_eq!(Digest::sha256(&file), fixture.service.digest(&file.clone().into()).await);
         }
-        let digests = &bench.service.inner.digests;
+        let digests = &fixture.service.inner.digests;
         assert_eq!(digests.contains_key(&length), length < 1 << 20);
         assert!(digests.len() <= super::DIGESTS_MAX);
     }

@@ -1,9 +1,8 @@
-//! A single colour channel of a picture. All estimators work on such planes.
+//! A single colour channel of an image. All estimators work on such planes.
 
-use crate::imaging::decode::Picture;
+use crate::imaging::decode::Image;
 
-/// The samples of one channel, row by row: 0 to 255 for 8-bit samples, 0 to 65535 for 16-bit ones.
-/// The estimators examine the lowest bit of both.
+/// The 8-bit or 16-bit samples of one channel, in row-major order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Plane {
     pub width: usize,
@@ -14,10 +13,10 @@ pub(super) struct Plane {
 }
 
 impl Plane {
-    /// Extracts one channel of `picture`: 0 is red or grey, 1 green, 2 blue.
-    pub fn of(picture: &Picture, channel: usize) -> Self {
-        let shape = picture.shape;
-        let pixels = picture.raster.chunks_exact(shape.pixel_bytes());
+    /// Extracts one channel of `image`: 0 is red or grey, 1 green, 2 blue.
+    pub fn from_channel(image: &Image, channel: usize) -> Self {
+        let shape = image.shape;
+        let pixels = image.raster.chunks_exact(shape.pixel_bytes());
         let (samples, max) = if shape.sample_bytes == 2 {
             let at = channel * 2;
             let samples = pixels.map(|pixel| u16::from_be_bytes([pixel[at], pixel[at + 1]]));
@@ -37,13 +36,12 @@ impl Plane {
         &self.samples[y * self.width..(y + 1) * self.width]
     }
 
-    /// Returns true if a sample is usable for the estimators. The two darkest and the two lightest
-    /// values are not. There the camera or the photo editor has cut off darker or lighter values,
-    /// and what the estimators assume about neighbours is no longer true. In saturated colours,
-    /// this alone looked like a payload in a sixth of the samples. Flipping a lowest bit never
-    /// makes a usable sample unusable, or the reverse, so leaving these values out does not bias
-    /// the result.
-    pub fn tells(&self, sample: u16) -> bool {
+    /// Returns false for the two darkest and the two lightest values.
+    ///
+    /// Clipped samples violate the estimators' cover model: saturated colours gave false embedding
+    /// rates of about 1/6. Excluding them adds no bias, because an LSB flip never changes whether a
+    /// sample is usable.
+    pub fn is_usable(&self, sample: u16) -> bool {
         sample > 1 && sample < self.max - 1
     }
 }

@@ -1,21 +1,20 @@
-//! Solves quadratic equations, which all estimators need in the end.
+//! Solves the quadratic equations of the estimators.
 
 /// The solutions of `a x² + b x + c = 0`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Roots {
     /// The lower root comes first. A double root is listed twice.
     Real(f64, f64),
-    /// Noise can make the roots complex. `real` is their real part, where the parabola is nearest
-    /// to 0.
+    /// A complex conjugate pair, which noisy input can produce.
     Complex { real: f64, modulus: f64 },
 }
 
-/// Solves `a x² + b x + c = 0`. Returns 0 if `a` and `b` are both 0, as in a picture without
+/// Solves `a x² + b x + c = 0`. Returns 0 if `a` and `b` are both 0, as in an image without
 /// texture.
 pub(super) fn roots(a: f64, b: f64, c: f64) -> Roots {
     if a == 0.0 {
-        let only = if b == 0.0 { 0.0 } else { -c / b };
-        return Roots::Real(only, only);
+        let root = if b == 0.0 { 0.0 } else { -c / b };
+        return Roots::Real(root, root);
     }
     let half = -b / (2.0 * a);
     let discriminant = half * half - c / a;
@@ -50,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn equations_of_less_than_second_degree_have_an_answer() {
+    fn degenerate_equations_have_a_root() {
         assert_eq!(lower_root(0.0, 2.0, -1.0), 0.5);
         assert_eq!(lower_root(0.0, 0.0, 1.0), 0.0);
         assert_eq!(lower_root(0.0, 0.0, 0.0), 0.0);

@@ -1,41 +1,40 @@
 //! RS analysis: J. Fridrich, M. Goljan, R. Du, "Reliable detection of LSB steganography in
 //! color and grayscale images", ACM Workshop on Multimedia and Security, 2001.
 //!
-//! Each group of four neighbours `a b c d` has a noise `|a−b| + |b−c| + |c−d|`. The analysis flips
-//! the lowest bits of the two samples in the middle (mask 0 1 1 0) and looks at the noise again:
-//! the group is regular if the noise grows, and singular if it shrinks. A second way of flipping
-//! (mask 0 −1 −1 0) swaps 2k − 1 with 2k, instead of 2k with 2k + 1. In a picture without a
-//! payload, both ways give the same surplus of regular groups over singular ones. A payload reduces
-//! the first surplus but not the second.
+//! The noise of a group of four neighbours `a b c d` is `|a−b| + |b−c| + |c−d|`. A group is regular
+//! if flipping the two middle LSBs (mask 0 1 1 0) increases the noise, and singular if it decreases
+//! it. The negative mask (0 −1 −1 0) swaps 2k − 1 with 2k instead of 2k with 2k + 1. In a clean
+//! image, both masks give the same surplus of regular over singular groups. A payload reduces only
+//! the first surplus.
 //!
-//! Let `d0` and `n0` be the surpluses of the picture for the two masks, and `d1` and `n1` those
-//! after all lowest bits are flipped. Then `x` is the root with the smaller magnitude of
+//! Let `d0` and `n0` be the surpluses of the image for the two masks, and `d1` and `n1` those
+//! after all LSBs are flipped. Then `x` is the root with the smaller magnitude of
 //! `2 (d1 + d0) x² + (n0 − n1 − d1 − 3 d0) x + d0 − n0 = 0`, and the rate is `x / (x − ½)`. Groups
 //! do not overlap; they are taken along rows and along columns. A group counts only if all four
-//! samples are usable ([`Plane::tells`]).
+//! samples are usable ([`Plane::is_usable`]).
 
 use super::plane::Plane;
 use super::quadratic::{Roots, roots};
 
-/// The number of regular groups minus the number of singular ones, in the four cases above.
+/// Regular minus singular group counts. The module docs define the four fields.
 #[derive(Debug, Default, Clone, Copy)]
-struct Surplus {
+struct RsCounts {
     d0: i64,
     n0: i64,
     d1: i64,
     n1: i64,
 }
 
-impl Surplus {
+impl RsCounts {
     fn add(&mut self, group: [i32; 4]) {
         let [a, b, c, d] = group;
         let flipped = group.map(flip);
         let [p, q, r, s] = flipped;
-        let (plain, turned) = (noise(group), noise(flipped));
-        self.d0 += sign(noise([a, q, r, d]) - plain);
-        self.n0 += sign(noise([a, shifted_flip(b), shifted_flip(c), d]) - plain);
-        self.d1 += sign(noise([p, b, c, s]) - turned);
-        self.n1 += sign(noise([p, shifted_flip(q), shifted_flip(r), s]) - turned);
+        let (base, flipped_base) = (noise(group), noise(flipped));
+        self.d0 += sign(noise([a, q, r, d]) - base);
+        self.n0 += sign(noise([a, shifted_flip(b), shifted_flip(c), d]) - base);
+        self.d1 += sign(noise([p, b, c, s]) - flipped_base);
+        self.n1 += sign(noise([p, shifted_flip(q), shifted_flip(r), s]) - flipped_base);
     }
 
     fn rate(&self) -> f64 {
@@ -43,11 +42,11 @@ impl Surplus {
         let x = match roots(2.0 * (d1 + d0), n0 - n1 - d1 - 3.0 * d0, d0 - n0) {
             Roots::Real(lower, upper) if lower.abs() <= upper.abs() => lower,
             Roots::Real(_, upper) => upper,
-            // If every sample carries a bit, d0 and d1 are only noise around 0, and this noise
-            // decides whether the two large roots are real. Their size is still meaningful.
+            // At full embedding, d0 and d1 are noise around 0, which can make the roots complex.
+            // Their modulus is still meaningful.
             Roots::Complex { modulus, .. } => -modulus,
         };
-        // At this pole the estimate is more than all samples, so limit it to 1.
+        // Avoid the pole at x = 0.5.
         if x == 0.5 { 1.0 } else { x / (x - 0.5) }
     }
 }
@@ -72,10 +71,10 @@ fn sign(difference: i32) -> i64 {
 
 /// Returns the estimated fraction of samples that carry a payload bit.
 pub(super) fn rate(plane: &Plane) -> f64 {
-    let mut surplus = Surplus::default();
+    let mut counts = RsCounts::default();
     let mut add = |group: [u16; 4]| {
-        if group.iter().all(|&sample| plane.tells(sample)) {
-            surplus.add(group.map(i32::from));
+        if group.iter().all(|&sample| plane.is_usable(sample)) {
+            counts.add(group.map(i32::from));
         }
     };
     for row in plane.rows() {
@@ -89,5 +88,5 @@ pub(super) fn rate(plane: &Plane) -> f64 {
             add(rows.map(|row| row[x]));
         }
     }
-    surplus.rate()
+    counts.rate()
 }

@@ -1,36 +1,36 @@
-//! Turns the estimates into a verdict: is any of them higher than in a clean picture?
+//! Classifies an image by its estimated embedding rates.
 //!
-//! The limits were chosen on clean photographs (`docs/BENCHMARKS.md` has the error rates). WS
-//! decides, because only WS knows its own error. In addition, sample pairs or RS must reach half of
-//! the same limit.
+//! The thresholds were calibrated on clean photos (see `docs/BENCHMARKS.md`). WS is the primary
+//! test, because only WS has a standard error. Sample pairs or RS must also reach half of the WS
+//! threshold.
 
 use crate::api::analysis::{Estimates, Verdict};
 
-/// A clean picture of any size does not reach this WS rate by chance.
+/// Minimum WS rate for a detection. Clean images stay below it.
 const WS_MIN: f64 = 0.015;
-/// WS must also exceed this many of its standard errors. This matters for small and noisy pictures.
+/// Minimum WS rate in standard errors. This matters for small and noisy images.
 const WS_ERRORS_MIN: f64 = 5.0;
-/// If sample pairs and RS both exceed this but WS does not, the verdict is only `Doubtful`: one
-/// clean photograph in thirty has such values.
-const OTHERS_MIN: f64 = 0.05;
-/// With a larger standard error of WS, a payload in a quarter of the samples could go unnoticed.
+/// Sample pair and RS rate above which an image is `Doubtful`. One clean photo in thirty exceeds
+/// it.
+const SPA_RS_MIN: f64 = 0.05;
+/// Maximum WS standard error. Above it, an embedding rate of 0.25 could go undetected.
 const ERROR_MAX: f64 = 0.05;
 
-/// Returns the verdict, and the fraction of samples that carry a bit if something was found.
-pub(super) fn of(estimates: &Estimates) -> (Verdict, Option<f64>) {
+/// Returns the verdict, and the embedding rate if a payload was detected.
+pub(super) fn classify(estimates: &Estimates) -> (Verdict, Option<f64>) {
     let ws = estimates.ws.rate;
     let [pairs, rs] = [estimates.sample_pairs.rate, estimates.rs.rate];
     if estimates.ws_from_top > 0.0 {
         return (Verdict::Found, Some(estimates.ws_from_top));
     }
-    let least = WS_MIN.max(WS_ERRORS_MIN * estimates.ws_error);
-    if ws > least && pairs.max(rs) > least / 2.0 {
+    let threshold = WS_MIN.max(WS_ERRORS_MIN * estimates.ws_error);
+    if ws > threshold && pairs.max(rs) > threshold / 2.0 {
         return (Verdict::Found, Some(ws.min(1.0)));
     }
     if estimates.ws_error > ERROR_MAX {
         return (Verdict::Unreadable, None);
     }
-    if ws > least || pairs.min(rs) > OTHERS_MIN {
+    if ws > threshold || pairs.min(rs) > SPA_RS_MIN {
         return (Verdict::Doubtful, None);
     }
     (Verdict::Nothing, None)

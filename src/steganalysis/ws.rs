@@ -4,21 +4,21 @@
 //! 2008.
 //!
 //! Each sample `x` is predicted from its eight neighbours, named after the points of the compass:
-//! `F(x) = ½ (n + e + s + w) − ¼ (ne + se + sw + nw)`. Let `x̄` be the sample with its lowest bit
+//! `F(x) = ½ (n + e + s + w) − ¼ (ne + se + sw + nw)`. Let `x̄` be the sample with its LSB
 //! flipped. Then the residual `(x − x̄)(x − F(x))` is 0 on average for unchanged samples and 1 for
 //! changed ones. Its weighted mean is the fraction `β` of samples that were changed. The weight is
 //! `1 / (5 + σ²)`, where `σ²` is the variance of the neighbours. A fraction of `2 β` carries a
 //! payload bit, because half of the bits were right before.
 //!
 //! A change also affects the predictions of the neighbours. In flat areas, where neighbours have
-//! the same lowest bit, this nearly doubles the mean. To correct it, let `B` be the weighted mean
-//! of `(x − x̄) F(x̄ − x)` over the picture as it is. The mean of the residuals is then
-//! `β (1 − B / (1 − 2 β))` instead of `β`. The divisor is there because `B` compares lowest bits
+//! the same LSB, this nearly doubles the mean. To correct it, let `B` be the weighted mean
+//! of `(x − x̄) F(x̄ − x)` over the image as it is. The mean of the residuals is then
+//! `β (1 − B / (1 − 2 β))` instead of `β`. The divisor is there because `B` compares LSBs
 //! that were themselves flipped with probability `β`. So `β` is the lower root of
 //! `2 β² − (1 − B + 2 mean) β + mean = 0`. (The paper corrects this effect only to the first order,
 //! and averages over the possible covers of a stego image. This formula assumes one fixed cover.)
 //!
-//! A payload may also fill the picture from the top (the paper's section on sequential embedding).
+//! A payload may also fill the image from the top (the paper's section on sequential embedding).
 //! To find its end, the same residuals are added up row by row. In the filled part they are ½ on
 //! average, and below it 0. The row where the weighted sum of `residual − ¼` is largest is the
 //! least-squares estimate of the end.
@@ -28,17 +28,17 @@ use super::quadratic::lower_root;
 
 /// Weighted sums over one row of a plane.
 #[derive(Debug, Default, Clone, Copy, PartialEq)]
-pub(super) struct Row {
+pub(super) struct RowSums {
     weight: f64,
     /// Sum of the weighted residuals.
     residuals: f64,
-    /// Sum of their squares.
+    /// Sum of the squared weighted residuals.
     squares: f64,
-    /// Sum for `B`.
+    /// Sum of the bias terms (`B` in the module docs).
     bias: f64,
 }
 
-impl Row {
+impl RowSums {
     fn add(&mut self, other: &Self) {
         self.weight += other.weight;
         self.residuals += other.residuals;
@@ -49,33 +49,33 @@ impl Row {
 
 /// Returns the sums for each row except the first and the last, which lack neighbours on one side.
 /// Empty if the plane has fewer than three rows.
-pub(super) fn rows(plane: &Plane) -> Vec<Row> {
+pub(super) fn rows(plane: &Plane) -> Vec<RowSums> {
     (1..plane.height.max(2) - 1).map(|y| row(plane, y)).collect()
 }
 
-fn row(plane: &Plane, y: usize) -> Row {
-    let mut sums = Row::default();
+fn row(plane: &Plane, y: usize) -> RowSums {
+    let mut sums = RowSums::default();
     let rows = [plane.row(y - 1), plane.row(y), plane.row(y + 1)];
     for x in 1..plane.width.max(2) - 1 {
         let window = rows.map(|row| [row[x - 1], row[x], row[x + 1]]);
-        if window.iter().flatten().all(|&sample| plane.tells(sample)) {
+        if window.iter().flatten().all(|&sample| plane.is_usable(sample)) {
             add(&mut sums, window);
         }
     }
     sums
 }
 
-fn add(sums: &mut Row, window: [[u16; 3]; 3]) {
+fn add(sums: &mut RowSums, window: [[u16; 3]; 3]) {
     let samples = window.map(|row| row.map(f32::from));
     // `x̄ − x` for each sample.
-    let turns = window.map(|row| row.map(|sample| if sample & 1 == 1 { -1.0 } else { 1.0 }));
-    let (sample, side) = (samples[1][1], -turns[1][1]);
+    let flips = window.map(|row| row.map(|sample| if sample & 1 == 1 { -1.0 } else { 1.0 }));
+    let (sample, sign) = (samples[1][1], -flips[1][1]);
     let weight = weight(&samples);
-    let residual = weight * side * (sample - prediction(&samples));
+    let residual = weight * sign * (sample - prediction(&samples));
     sums.weight += f64::from(weight);
     sums.residuals += f64::from(residual);
     sums.squares += f64::from(residual * residual);
-    sums.bias += f64::from(weight * side * prediction(&turns));
+    sums.bias += f64::from(weight * sign * prediction(&flips));
 }
 
 fn prediction(window: &[[f32; 3]; 3]) -> f32 {
@@ -84,9 +84,8 @@ fn prediction(window: &[[f32; 3]; 3]) -> f32 {
 }
 
 fn weight(window: &[[f32; 3]; 3]) -> f32 {
-    // Use differences from one neighbour: the squares of 16-bit samples are so large that rounding
-    // would lose the variance. The sample in the middle has no influence on its own weight:
-    // otherwise a changed sample would weigh less, which made the estimate 2 % too low.
+    // Subtract one neighbour to avoid catastrophic cancellation with 16-bit samples. Exclude the
+    // centre sample, which would bias the estimate by -2 %.
     let [[nw, n, ne], [w, _, e], [sw, s, se]] = window;
     let (mut sum, mut squares) = (0.0, 0.0);
     for sample in [n, ne, w, e, sw, s, se] {
@@ -98,9 +97,9 @@ fn weight(window: &[[f32; 3]; 3]) -> f32 {
     1.0 / (5.0 + (squares / 8.0 - mean * mean).max(0.0))
 }
 
-/// Returns the estimated fraction of samples that carry a payload bit, wherever they are.
-pub(super) fn rate(rows: &[Row]) -> f64 {
-    let sums = summed(rows);
+/// Returns the estimated fraction of samples that carry a payload bit.
+pub(super) fn rate(rows: &[RowSums]) -> f64 {
+    let sums = total(rows);
     if sums.weight == 0.0 {
         return 0.0;
     }
@@ -111,44 +110,44 @@ pub(super) fn rate(rows: &[Row]) -> f64 {
 
 /// Returns the standard error of [`rate`], assuming that residuals are independent. 1 if no sample
 /// is usable.
-pub(super) fn error(rows: &[Row]) -> f64 {
-    let sums = summed(rows);
+pub(super) fn std_error(rows: &[RowSums]) -> f64 {
+    let sums = total(rows);
     if sums.weight == 0.0 {
         return 1.0;
     }
     (2.0 * sums.squares.sqrt() / sums.weight).min(1.0)
 }
 
-fn summed(rows: &[Row]) -> Row {
-    let mut sums = Row::default();
+fn total(rows: &[RowSums]) -> RowSums {
+    let mut sums = RowSums::default();
     rows.iter().for_each(|row| sums.add(row));
     sums
 }
 
-/// A filled part must stand out from the noise by this many standard deviations. The value is high
-/// because the largest of many sums is taken.
-const STANDS_OUT: f64 = 6.0;
-/// A filled part may be this many standard deviations below a full one. This excludes payloads that
-/// are spread over most of the samples, because they fill no part completely.
-const FULL: f64 = 3.0;
+/// Detection threshold for a sequential payload, in standard deviations. It is high because the
+/// test takes the maximum of many sums.
+const SIGNIFICANCE_SIGMAS: f64 = 6.0;
+/// How far a sequential payload's rows may fall short of full embedding, in standard deviations.
+/// This rules out payloads that are spread over the image.
+const TOLERANCE_SIGMAS: f64 = 3.0;
 
-/// Returns the fraction of the picture, from the top, that a payload fills. `channels` has the rows
-/// of each channel. Returns 0 if no part stands out from the noise, or if that part is not full.
-pub(super) fn filled_from_top(channels: &[Vec<Row>]) -> f64 {
+/// Returns the fraction of rows, from the top, that a sequential payload fills, or 0 if none is
+/// detected. `channels` holds the row sums of each channel.
+pub(super) fn sequential_rate(channels: &[Vec<RowSums>]) -> f64 {
     let count = channels.first().map_or(0, Vec::len);
-    let mut part = Row::default();
-    let (mut most, mut fullest, mut filled) = (0.0, part, 0);
+    let mut prefix = RowSums::default();
+    let (mut max, mut best, mut filled) = (0.0, prefix, 0);
     for y in 0..count {
         for rows in channels {
-            part.add(&rows[y]);
+            prefix.add(&rows[y]);
         }
-        let sum = part.residuals - part.weight / 4.0;
-        if sum > most {
-            (most, fullest, filled) = (sum, part, y + 1);
+        let sum = prefix.residuals - prefix.weight / 4.0;
+        if sum > max {
+            (max, best, filled) = (sum, prefix, y + 1);
         }
     }
-    let deviation = fullest.squares.sqrt();
-    let stands_out = most > STANDS_OUT * deviation;
-    let full = fullest.residuals + FULL * deviation >= fullest.weight / 2.0;
-    if stands_out && full { filled as f64 / count as f64 } else { 0.0 }
+    let deviation = best.squares.sqrt();
+    let is_significant = max > SIGNIFICANCE_SIGMAS * deviation;
+    let is_full = best.residuals + TOLERANCE_SIGMAS * deviation >= best.weight / 2.0;
+    if is_significant && is_full { filled as f64 / count as f64 } else { 0.0 }
 }

@@ -1,5 +1,5 @@
-//! What embeds into pixels keep in the cover cache: the decoded cover, its cost map, and the
-//! compressed rows below a small plain payload. No output depends on what the cache holds.
+//! The cache entries of the spatial-domain methods: a decoded cover, its cost map, and its
+//! pre-compressed lower rows. Caching never changes the output.
 
 use std::sync::{Arc, OnceLock};
 
@@ -7,80 +7,80 @@ use ::png::Filter;
 use bytes::Bytes;
 
 use super::method::adaptive::{self, CostMap};
-use crate::imaging::cache::{Cached, Covers};
-use crate::imaging::decode::{CoverFile, Picture, Shape, Source};
-use crate::imaging::metadata::{Ancillary, Metadata};
-use crate::imaging::png::{self, Tail};
+use crate::imaging::cache::{Cached, CoverCache};
+use crate::imaging::decode::{CoverFile, Image, ImageFile, Shape};
+use crate::imaging::metadata::{AncillaryChunks, Metadata};
+use crate::imaging::png::{self, DeflatedTail};
 use crate::imaging::{ImageError, jpeg_artifacts, pdq};
-use crate::record::{Digest, Fingerprint};
+use crate::record::{Digest, PdqHash};
 
 /// A decoded, upright cover.
-pub(crate) struct Prepared {
-    pub picture: Picture,
+pub(crate) struct PixelCover {
+    pub image: Image,
     /// The perceptual hash. `None` if the cover has too little detail to be recognised.
-    pub looks: Option<Fingerprint>,
+    pub pdq: Option<PdqHash>,
     sha256: Digest,
-    ancillary: Ancillary,
+    ancillary: AncillaryChunks,
     was_jpeg: OnceLock<bool>,
 }
 
-impl Prepared {
-    /// Decodes a cover and turns it upright.
+impl PixelCover {
+    /// Decodes a cover and applies its EXIF orientation.
     ///
     /// # Errors
     /// If the image cannot be decoded.
     pub fn open(cover: &CoverFile<'_>) -> Result<Self, ImageError> {
-        let mut source = Source::open(cover.bytes)?;
+        let mut source = ImageFile::open(cover.bytes)?;
         let ancillary = source.ancillary();
-        let picture = source.decode_upright()?;
-        let looks = pdq::looks_of(&picture).fingerprint();
-        Ok(Self { picture, looks, sha256: cover.sha256, ancillary, was_jpeg: OnceLock::new() })
+        let image = source.decode_upright()?;
+        let pdq = pdq::hash_image(&image).hash();
+        Ok(Self { image, pdq, sha256: cover.sha256, ancillary, was_jpeg: OnceLock::new() })
     }
 
     /// Returns the HILL cost of each colour sample.
-    pub fn costs(&self, covers: &Covers) -> Arc<CostMap> {
-        covers.get_or_compute(self.sha256, || adaptive::costs(&self.picture))
+    pub fn costs(&self, cache: &CoverCache) -> Arc<CostMap> {
+        cache.get_or_compute(self.sha256, || adaptive::costs(&self.image))
     }
 
     /// Returns true if the cover's samples show that it was decoded from a JPEG.
     pub fn was_jpeg(&self) -> bool {
-        *self.was_jpeg.get_or_init(|| jpeg_artifacts::was_jpeg(&self.picture))
+        *self.was_jpeg.get_or_init(|| jpeg_artifacts::was_jpeg(&self.image))
     }
 
     /// Returns the cover as an ordinary PNG, with `top` in place of its first rows.
     pub fn encode(&self, top: Vec<u8>, metadata: Metadata) -> Bytes {
-        let image = self.extend(top, self.picture.shape.height);
+        let image = self.extend(top, self.image.shape.height);
         png::encode_with(&image, Filter::Adaptive, self.ancillary.chunks(metadata))
     }
 
-    /// Like [`Self::encode`], but faster, and the file's structure may reveal this program. That is
-    /// acceptable only for a plain payload, which begins with a magic number anyway.
-    pub fn encode_plain(&self, top: Vec<u8>, metadata: Metadata, covers: &Covers) -> Bytes {
-        let (shape, chunks) = (self.picture.shape, self.ancillary.chunks(metadata));
+    /// Like [`Self::encode`], but faster, and the file structure may identify stegcluster. Use it
+    /// only for a plain payload, which starts with a magic number anyway.
+    pub fn encode_plain(&self, top: Vec<u8>, metadata: Metadata, cache: &CoverCache) -> Bytes {
+        let (shape, chunks) = (self.image.shape, self.ancillary.chunks(metadata));
         // Round up, so that payloads of similar sizes share a tail.
         let rows = ((top.len() / shape.row_bytes()) as u32).next_power_of_two();
         // Rows above a tail stay uncompressed, so they must be few.
         if rows > shape.height / 32 {
             return png::encode_with(&self.extend(top, shape.height), Filter::Up, chunks);
         }
-        let key = Digest::of_parts([&self.sha256.0[..], &rows.to_be_bytes()]);
-        let tail = covers.get_or_compute(key, || Tail::new(&self.picture, rows));
+        let key = Digest::sha256_parts([&self.sha256.0[..], &rows.to_be_bytes()]);
+        let tail = cache.get_or_compute(key, || DeflatedTail::new(&self.image, rows));
         tail.encode(&self.extend(top, rows).raster, chunks)
     }
 
     /// Appends the cover's next rows to `raster` until it has `height` rows.
-    fn extend(&self, mut raster: Vec<u8>, height: u32) -> Picture {
-        let shape = Shape { height, ..self.picture.shape };
-        let rest = &self.picture.raster[raster.len()..height as usize * shape.row_bytes()];
+    fn extend(&self, mut raster: Vec<u8>, height: u32) -> Image {
+        let shape = Shape { height, ..self.image.shape };
+        let rest = &self.image.raster[raster.len()..height as usize * shape.row_bytes()];
         raster.reserve_exact(rest.len());
         raster.extend_from_slice(rest);
-        Picture { shape, raster }
+        Image { shape, raster }
     }
 }
 
-impl Cached for Prepared {
+impl Cached for PixelCover {
     fn bytes(&self) -> usize {
-        self.picture.raster.capacity() + self.ancillary.bytes()
+        self.image.raster.capacity() + self.ancillary.bytes()
     }
 }
 

@@ -1,5 +1,4 @@
-//! Calculates how much a cover can hold with each method, and suggests alternatives if it is too
-//! small.
+//! Computes a cover's capacity for each method, and suggests alternatives if it is too small.
 
 use super::error::StegoError;
 use super::method::lsb::Bits;
@@ -15,27 +14,25 @@ use crate::record::Method;
 /// from them.
 const SALT_PIXELS_MAX: u64 = 256;
 
-/// The settings of an embed that decide how much fits into a cover.
+/// The embed settings that determine a cover's capacity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Plan {
+pub(crate) struct EmbedPlan {
     pub method: Method,
     pub bits: Bits,
     pub encrypted: bool,
 }
 
-impl Plan {
-    /// Returns the plan for a request. The default method is the one that is hardest to detect if
-    /// there is a passphrase, and otherwise the fastest, because the secret is not protected
-    /// anyway.
+impl EmbedPlan {
+    /// Validates a request's settings. Defaults to one bit and to [`super::default_method`].
     ///
     /// # Errors
-    /// If the method hides no secrets, or does not support `bits`.
+    /// If `method` is not an embedding method, or does not support `bits`.
     pub fn new(
         method: Option<Method>,
         bits: Option<u8>,
         encrypted: bool,
     ) -> Result<Self, StegoError> {
-        let method = method.unwrap_or(super::usual_method(encrypted));
+        let method = method.unwrap_or(super::default_method(encrypted));
         let bits = Bits::new(bits.unwrap_or(1))?;
         match method {
             Method::Lsb => {}
@@ -43,13 +40,13 @@ impl Plan {
             Method::Spread | Method::Adaptive | Method::Jpeg => {
                 return Err(StegoError::OneBitOnly { method, bits: bits.get() });
             }
-            // No embed uses these methods.
+            // These are not steganographic methods.
             Method::Mark | Method::None => return Err(StegoError::UnsupportedMethod),
         }
         Ok(Self { method, bits, encrypted })
     }
 
-    /// Returns all combinations of method and bits that change pixels, the hardest to detect first.
+    /// Returns all spatial-domain plans, least detectable first.
     fn all(encrypted: bool) -> impl Iterator<Item = Self> {
         let plan = move |method, bits| Self { method, bits, encrypted };
         [Method::Adaptive, Method::Spread]
@@ -64,47 +61,49 @@ impl Plan {
     }
 }
 
-/// Returns the number of pixels that the salt is computed from. They are at the top of the picture,
+/// Returns the number of pixels that the salt is computed from. They are at the top of the image,
 /// and keyed payloads leave them unchanged.
 pub(crate) fn salt_pixels(pixels: u64) -> usize {
     // The value is at most 256, so the cast is safe.
     SALT_PIXELS_MAX.min(pixels / 8) as usize
 }
 
-/// How many bytes a cover can hold, and how many of them the payload's own headers take.
+/// A cover's raw capacity, and the part of it that headers and tags take.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Room {
+pub(crate) struct Capacity {
     total_bytes: u64,
     overhead_bytes: u64,
 }
 
-impl Room {
-    pub fn new(shape: &Shape, plan: &Plan) -> Self {
+impl Capacity {
+    /// Computes the capacity of a cover under `plan`.
+    pub fn new(shape: &Shape, plan: &EmbedPlan) -> Self {
         let pixels = match plan.method {
-            // A JPEG has whole blocks.
+            // JPEG pads the image to whole 8x8 blocks.
             Method::Jpeg => {
                 let sides = [shape.width, shape.height].map(|side| side.next_multiple_of(8));
                 u64::from(sides[0]) * u64::from(sides[1])
             }
             _ => shape.pixels(),
         };
-        Self::of_pixels(pixels, shape.colours, plan)
+        Self::from_pixels(pixels, shape.colours, plan)
     }
 
-    pub fn of_pixels(pixels: u64, colours: u8, plan: &Plan) -> Self {
+    /// Computes the capacity of `pixels` pixels with `colours` colour channels.
+    pub fn from_pixels(pixels: u64, colours: u8, plan: &EmbedPlan) -> Self {
         let carriers = pixels * u64::from(colours);
         if plan.is_plain() {
             let head = header::HEADER_BYTES as u64;
-            let total_bytes = in_order(carriers, header::HEADER_CARRIERS as u64, plan.bits);
+            let total_bytes = sequential_bytes(carriers, header::HEADER_CARRIERS as u64, plan.bits);
             return Self { total_bytes, overhead_bytes: head };
         }
-        let field = carriers - salt_pixels(pixels) as u64 * u64::from(colours);
+        let usable = carriers - salt_pixels(pixels) as u64 * u64::from(colours);
         let head = envelope::HEAD_BYTES as u64;
         let total_bytes = match plan.method {
-            Method::Lsb => in_order(field, head * 8, plan.bits),
-            Method::Spread => in_order(field, spread::HEAD_CARRIERS as u64, Bits::ONE),
-            Method::Adaptive => coded(field),
-            Method::Jpeg => coded(pixels / 64 * adaptive::PLACES.len() as u64),
+            Method::Lsb => sequential_bytes(usable, head * 8, plan.bits),
+            Method::Spread => sequential_bytes(usable, spread::HEAD_CARRIERS as u64, Bits::ONE),
+            Method::Adaptive => stc_bytes(usable),
+            Method::Jpeg => stc_bytes(pixels / 64 * adaptive::MODES.len() as u64),
             Method::Mark | Method::None => 0,
         };
         Self { total_bytes, overhead_bytes: head + TAG_BYTES as u64 }
@@ -112,21 +111,28 @@ impl Room {
 
     /// Returns the size of the largest secret that fits, after compression. Zero if not even the
     /// overhead fits.
-    pub fn capacity_bytes(&self) -> u64 {
+    pub fn secret_bytes_max(&self) -> u64 {
         self.total_bytes.saturating_sub(self.overhead_bytes)
     }
 
-    /// Returns the size of the largest body. A body is the secret plus, if it is sealed, its tag.
+    /// Returns the maximum body size: the packed secret plus its authentication tag, if any.
     pub fn body_bytes_max(&self, head_bytes: usize) -> u64 {
         self.total_bytes.saturating_sub(head_bytes as u64)
     }
 
+    /// Checks that a packed secret fits.
+    ///
     /// # Errors
     /// [`StegoError::CoverTooSmall`], with alternatives that would hold the secret.
-    pub fn check(self, packed_bytes: usize, shape: &Shape, plan: &Plan) -> Result<(), StegoError> {
+    pub fn check(
+        self,
+        packed_bytes: usize,
+        shape: &Shape,
+        plan: &EmbedPlan,
+    ) -> Result<(), StegoError> {
         let missing_overhead = self.overhead_bytes.saturating_sub(self.total_bytes);
         let needed_bytes = packed_bytes as u64 + missing_overhead;
-        let available_bytes = self.capacity_bytes();
+        let available_bytes = self.secret_bytes_max();
         if needed_bytes <= available_bytes {
             return Ok(());
         }
@@ -136,34 +142,34 @@ impl Room {
             .collect();
         let pixels_needed = pixels_needed(packed_bytes, shape.colours, plan);
         let (width, height) = (shape.width, shape.height);
-        let larger = pixels_needed.map(|pixels| scaled(width, height, pixels));
+        let larger = pixels_needed.map(|pixels| scale_to(width, height, pixels));
         let method = plan.method;
         Err(StegoError::CoverTooSmall { method, needed_bytes, available_bytes, fits, larger })
     }
 }
 
 /// Returns how many bytes fit if the head uses one bit per carrier and the rest uses `bits`.
-fn in_order(carriers: u64, head_carriers: u64, bits: Bits) -> u64 {
+fn sequential_bytes(carriers: u64, head_carriers: u64, bits: Bits) -> u64 {
     match carriers.checked_sub(head_carriers) {
         Some(rest) => head_carriers / 8 + rest * u64::from(bits.get()) / 8,
         None => carriers / 8,
     }
 }
 
-/// Returns how many bytes of head and body fit if syndrome-trellis codes write them.
-fn coded(carriers: u64) -> u64 {
-    let layout = u32::try_from(carriers).ok().and_then(adaptive::Layout::new);
+/// Returns the capacity for head and body with syndrome-trellis coding.
+fn stc_bytes(carriers: u64) -> u64 {
+    let layout = u32::try_from(carriers).ok().and_then(adaptive::CellLayout::new);
     layout.map_or(0, |layout| envelope::HEAD_BYTES as u64 + layout.body_bytes_max())
 }
 
-/// Returns how much the pixels of a cover can hold with each method, the hardest to detect first.
+/// Returns the capacity for each spatial-domain method, least detectable first.
 pub(crate) fn capacities(shape: &Shape, encrypted: bool) -> impl Iterator<Item = MethodCapacity> {
     let (pixels, colours) = (shape.pixels(), shape.colours);
-    Plan::all(encrypted).map(move |plan| MethodCapacity {
+    EmbedPlan::all(encrypted).map(move |plan| MethodCapacity {
         method: plan.method,
         bits: plan.bits.get(),
-        capacity_bytes: Room::of_pixels(pixels, colours, &plan)
-            .capacity_bytes()
+        capacity_bytes: Capacity::from_pixels(pixels, colours, &plan)
+            .secret_bytes_max()
             .min(limits::SECRET_BYTES_MAX),
         safe_bytes: None,
     })
@@ -171,30 +177,30 @@ pub(crate) fn capacities(shape: &Shape, encrypted: bool) -> impl Iterator<Item =
 
 /// Returns the smallest number of pixels that can hold the secret, or `None` if even the largest
 /// allowed cover cannot.
-fn pixels_needed(packed_bytes: u64, colours: u8, plan: &Plan) -> Option<u64> {
+fn pixels_needed(packed_bytes: u64, colours: u8, plan: &EmbedPlan) -> Option<u64> {
     let holds = |pixels| {
-        let room = Room::of_pixels(pixels, colours, plan);
-        room.total_bytes >= room.overhead_bytes + packed_bytes
+        let capacity = Capacity::from_pixels(pixels, colours, plan);
+        capacity.total_bytes >= capacity.overhead_bytes + packed_bytes
     };
-    // A cover with a few more pixels may hold a few bytes less, because of rounding in the layout.
-    // So this search may miss the minimum by a few pixels, but its result always holds the secret.
-    let (mut short, mut enough) = (0, limits::COVER_PIXELS_MAX);
-    if !holds(enough) {
+    // Rounding makes capacity slightly non-monotonic. The binary search may therefore miss the
+    // minimum by a few pixels, but its result always holds the secret.
+    let (mut low, mut high) = (0, limits::COVER_PIXELS_MAX);
+    if !holds(high) {
         return None;
     }
-    while enough - short > 1 {
-        let middle = short + (enough - short) / 2;
-        if holds(middle) { enough = middle } else { short = middle }
+    while high - low > 1 {
+        let mid = low + (high - low) / 2;
+        if holds(mid) { high = mid } else { low = mid }
     }
-    Some(enough)
+    Some(high)
 }
 
-/// Returns the smallest width and height with the same proportions and at least `pixels` pixels.
-fn scaled(width: u32, height: u32, pixels: u64) -> (u32, u32) {
+/// Returns the smallest width and height with the same aspect ratio and at least `pixels` pixels.
+fn scale_to(width: u32, height: u32, pixels: u64) -> (u32, u32) {
     let factor = (pixels as f64 / (f64::from(width) * f64::from(height))).sqrt();
-    let wide = (f64::from(width) * factor).ceil().max(1.0) as u32;
-    let high = pixels.div_ceil(u64::from(wide)) as u32;
-    (wide, high)
+    let new_width = (f64::from(width) * factor).ceil().max(1.0) as u32;
+    let new_height = pixels.div_ceil(u64::from(new_width)) as u32;
+    (new_width, new_height)
 }
 
 #[cfg(test)]
@@ -205,35 +211,41 @@ mod tests {
         Shape { width, height, colours: 3, alpha: false, sample_bytes: 1 }
     }
 
-    fn plan(method: Method, bits: u8, encrypted: bool) -> Plan {
-        Plan::new(Some(method), Some(bits), encrypted).unwrap()
+    fn plan(method: Method, bits: u8, encrypted: bool) -> EmbedPlan {
+        EmbedPlan::new(Some(method), Some(bits), encrypted).unwrap()
     }
 
     #[test]
     fn the_default_is_adaptive_with_a_passphrase_and_lsb_without() {
-        assert_eq!(Plan::new(None, None, true).unwrap(), plan(Method::Adaptive, 1, true));
-        assert_eq!(Plan::new(None, None, false).unwrap(), plan(Method::Lsb, 1, false));
-        let refused = Plan::new(Some(Method::Spread), Some(2), true);
-        assert_eq!(refused, Err(StegoError::OneBitOnly { method: Method::Spread, bits: 2 }));
-        assert_eq!(Plan::new(None, Some(0), true), Err(StegoError::UnsupportedBits { bits: 0 }));
-        assert_eq!(Plan::new(Some(Method::None), None, true), Err(StegoError::UnsupportedMethod));
+        assert_eq!(EmbedPlan::new(None, None, true).unwrap(), plan(Method::Adaptive, 1, true));
+        assert_eq!(EmbedPlan::new(None, None, false).unwrap(), plan(Method::Lsb, 1, false));
+        let result = EmbedPlan::new(Some(Method::Spread), Some(2), true);
+        assert_eq!(result, Err(StegoError::OneBitOnly { method: Method::Spread, bits: 2 }));
+        assert_eq!(
+            EmbedPlan::new(None, Some(0), true),
+            Err(StegoError::UnsupportedBits { bits: 0 })
+        );
+        assert_eq!(
+            EmbedPlan::new(Some(Method::None), None, true),
+            Err(StegoError::UnsupportedMethod)
+        );
     }
 
     #[test]
-    fn capacities_are_what_the_document_says() {
-        let found: Vec<_> = capacities(&shape(1920, 1080), true)
-            .map(|held| (held.method, held.bits, held.capacity_bytes))
+    fn capacities_match_the_documented_formulas() {
+        let actual: Vec<_> = capacities(&shape(1920, 1080), true)
+            .map(|entry| (entry.method, entry.bits, entry.capacity_bytes))
             .collect();
-        let field = 1920 * 1080 * 3 - 256 * 3;
+        let usable = 1920 * 1080 * 3 - 256 * 3;
         assert_eq!(
-            found,
+            actual,
             [
-                (Method::Adaptive, 1, (field / 32 - 32 * 12) / 2 * 4 - 16),
-                (Method::Spread, 1, (field - 384) / 8 - 16),
-                (Method::Lsb, 1, (field - 384) / 8 - 16),
-                (Method::Lsb, 2, (field - 384) * 2 / 8 - 16),
-                (Method::Lsb, 3, (field - 384) * 3 / 8 - 16),
-                (Method::Lsb, 4, (field - 384) * 4 / 8 - 16),
+                (Method::Adaptive, 1, (usable / 32 - 32 * 12) / 2 * 4 - 16),
+                (Method::Spread, 1, (usable - 384) / 8 - 16),
+                (Method::Lsb, 1, (usable - 384) / 8 - 16),
+                (Method::Lsb, 2, (usable - 384) * 2 / 8 - 16),
+                (Method::Lsb, 3, (usable - 384) * 3 / 8 - 16),
+                (Method::Lsb, 4, (usable - 384) * 4 / 8 - 16),
             ]
         );
         let plain = capacities(&shape(1920, 1080), false).nth(2).unwrap();
@@ -244,11 +256,11 @@ mod tests {
     fn too_small_cover_suggests_what_would_fit() {
         let cover = shape(200, 100);
         let adaptive = plan(Method::Adaptive, 1, true);
-        let refused = Room::new(&cover, &adaptive).check(9000, &cover, &adaptive);
+        let result = Capacity::new(&cover, &adaptive).check(9000, &cover, &adaptive);
         let Err(StegoError::CoverTooSmall { needed_bytes, available_bytes, fits, larger, .. }) =
-            refused
+            result
         else {
-            panic!("{refused:?}");
+            panic!("{result:?}");
         };
         assert_eq!(needed_bytes, 9000);
         assert!((3000..3800).contains(&available_bytes), "{available_bytes}");
@@ -256,11 +268,11 @@ mod tests {
         assert_eq!(fitting, [(Method::Lsb, 2), (Method::Lsb, 3), (Method::Lsb, 4)]);
         let (width, height) = larger.unwrap();
         assert!((310..340).contains(&width) && (150..170).contains(&height), "{width}x{height}");
-        let room = Room::new(&shape(width, height), &adaptive);
-        assert!(room.capacity_bytes() >= 9000);
-        // A cover with four rows and columns less does not hold it.
-        let room = Room::new(&shape(width - 4, height - 4), &adaptive);
-        assert!(room.capacity_bytes() < 9000);
+        let capacity = Capacity::new(&shape(width, height), &adaptive);
+        assert!(capacity.secret_bytes_max() >= 9000);
+        // A slightly smaller cover is too small.
+        let capacity = Capacity::new(&shape(width - 4, height - 4), &adaptive);
+        assert!(capacity.secret_bytes_max() < 9000);
     }
 
     #[test]
@@ -268,9 +280,9 @@ mod tests {
         let cover = shape(10, 10);
         let plan = plan(Method::Spread, 1, true);
         let secret = limits::SECRET_BYTES_MAX as usize;
-        let refused = Room::new(&cover, &plan).check(secret, &cover, &plan);
-        let Err(StegoError::CoverTooSmall { fits, larger, .. }) = refused else {
-            panic!("{refused:?}");
+        let result = Capacity::new(&cover, &plan).check(secret, &cover, &plan);
+        let Err(StegoError::CoverTooSmall { fits, larger, .. }) = result else {
+            panic!("{result:?}");
         };
         assert!(fits.is_empty() && larger.is_none());
     }

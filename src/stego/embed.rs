@@ -1,27 +1,28 @@
-//! Writes a payload into a cover and returns its rows from the top to the last one that changes.
+//! Embeds a payload in a cover's pixels. The `write_*` functions return a prefix of the raster that
+//! contains all changed rows.
 
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
-use super::capacity::{Plan, salt_pixels};
+use super::capacity::{EmbedPlan, salt_pixels};
 use super::error::StegoError;
-use super::method::lsb::{Bits, Field, Lattice};
+use super::method::lsb::{Bits, CarrierRegion, PixelLayout};
 use super::method::{adaptive, spread};
-use super::payload::compress::Packed;
-use super::payload::envelope::{self, Facts, HEAD_BYTES, Sealed, TAG_BYTES};
-use super::payload::header::{HEADER_BYTES, HEADER_CARRIERS, Header};
-use super::payload::keys::{Draws, Master, SALT_BYTES};
-use crate::imaging::decode::{Picture, Shape};
+use super::payload::compress::PackedSecret;
+use super::payload::envelope::{self, Ciphertext, Descriptor, HEAD_BYTES, TAG_BYTES};
+use super::payload::header::{HEADER_BYTES, HEADER_CARRIERS, PlainHeader};
+use super::payload::keys::{Keystream, MasterKey, SALT_BYTES};
+use crate::imaging::decode::{Image, Shape};
 use crate::record::Method;
 
 const SALT_DOMAIN: &[u8] = b"stegcluster/2/salt";
 const FRESH_DOMAIN: &[u8] = b"stegcluster/2/fresh salt";
-/// How many bits of an old payload's head are damaged. The new payload is written over them, and
-/// may repair some by chance, but never so many.
-const DAMAGED_BITS: u32 = 64;
+/// The number of bits to flip in an old head. The new payload may restore a few by chance, but not
+/// this many.
+const INVALIDATED_BITS: u32 = 64;
 
-/// Returns the salt of a picture: a hash of its size and of the colours of its first pixels, which
-/// keyed payloads never change. `rows` are the first rows of the raster, at least [`salt_rows`].
+/// Derives the salt from the image's shape and first pixels, which keyed payloads never change.
+/// `rows` must contain at least the first [`salt_rows`] rows.
 pub(crate) fn salt(shape: &Shape, rows: &[u8]) -> [u8; SALT_BYTES] {
     let mut hash = Sha256::new();
     hash.update(SALT_DOMAIN);
@@ -38,140 +39,144 @@ pub(crate) fn salt(shape: &Shape, rows: &[u8]) -> [u8; SALT_BYTES] {
     salt
 }
 
-/// Changes the low bits of the pixels from which the salt is computed, depending on `seed`. This is
-/// for covers that many people have: if all of them had the same salt, an attacker could use one
-/// precomputed dictionary of passphrases for all.
-pub(crate) fn freshen_salt(shape: &Shape, rows: &mut [u8], seed: &[u8]) {
+/// Overwrites the LSBs of the salt pixels with bits derived from `seed`. Otherwise all users of a
+/// common cover would share a salt, and one precomputed dictionary could attack them all.
+pub(crate) fn randomise_salt(shape: &Shape, rows: &mut [u8], seed: &[u8]) {
     let key = Sha256::new().chain_update(FRESH_DOMAIN).chain_update(seed).finalize();
-    let mut draws = Draws::new(&Zeroizing::new(key.into()));
+    let mut keystream = Keystream::new(&Zeroizing::new(key.into()));
     let carriers = salt_pixels(shape.pixels()) * usize::from(shape.colours);
-    let bits: Vec<u8> = (0..carriers / 8).map(|_| draws.next() as u8).collect();
-    Lattice::of(shape).write(rows, 0, Bits::ONE, &bits);
+    let bits: Vec<u8> = (0..carriers / 8).map(|_| keystream.next() as u8).collect();
+    PixelLayout::new(shape).write(rows, 0, Bits::ONE, &bits);
 }
 
 /// Returns how many rows, from the top, the salt depends on.
 pub(crate) fn salt_rows(shape: &Shape) -> u32 {
-    shape.rows_of_carriers(salt_pixels(shape.pixels()) * usize::from(shape.colours))
+    shape.rows_for_carriers(salt_pixels(shape.pixels()) * usize::from(shape.colours))
 }
 
 /// Returns the carriers that keyed payloads may use: all except those that the salt depends on.
-pub(crate) fn field(shape: &Shape) -> Field {
+pub(crate) fn keyed_region(shape: &Shape) -> CarrierRegion {
     let first = salt_pixels(shape.pixels()) * usize::from(shape.colours);
     let carriers = shape.carriers() - first as u64;
     let carriers = u32::try_from(carriers).expect("COVER_PIXELS_MAX leaves 32 bits for carriers");
-    Field { lattice: Lattice::of(shape), first, carriers }
+    CarrierRegion { layout: PixelLayout::new(shape), first, carriers }
 }
 
-/// Removes the cover's plain payload, because readers would find it before the new payload. Returns
-/// a changed copy of the cover, or `None` if it has no plain payload.
-pub(crate) fn without_plain_payload(cover: &Picture) -> Option<Picture> {
+/// Returns a copy of the cover with its plain payload invalidated, or `None` if it has none.
+/// Extraction would otherwise return that payload instead of the new one.
+pub(crate) fn without_plain_payload(cover: &Image) -> Option<Image> {
     if cover.shape.carriers() < HEADER_CARRIERS as u64 {
         return None;
     }
-    let lattice = Lattice::of(&cover.shape);
-    let header = lattice.read(&cover.raster, 0, Bits::ONE, HEADER_BYTES);
-    // Unknown newer versions are removed too, because readers stop at them.
-    if Header::decode(&header) == Err(StegoError::NoPayload) {
+    let layout = PixelLayout::new(&cover.shape);
+    let header = layout.read(&cover.raster, 0, Bits::ONE, HEADER_BYTES);
+    // Also invalidate unknown versions, because extraction fails on them.
+    if PlainHeader::decode(&header) == Err(StegoError::NoPayload) {
         return None;
     }
     let mut cover = cover.clone();
-    cover.raster[lattice.offset(0)] ^= 1;
+    cover.raster[layout.offset(0)] ^= 1;
     Some(cover)
 }
 
-/// Damages the heads of older payloads with the same key, if readers would find them before the new
-/// payload, which `method` writes.
-fn supersede(rows: &mut [u8], field: &Field, master: &Master, method: Method) {
-    let opens = |head: &[u8; HEAD_BYTES], method| {
+/// Corrupts the heads of old payloads under the same key, so that extraction cannot return one of
+/// them instead of the new payload.
+fn invalidate_old_heads(
+    rows: &mut [u8],
+    region: &CarrierRegion,
+    master: &MasterKey,
+    method: Method,
+) {
+    let decrypts = |head: &[u8; HEAD_BYTES], method| {
         envelope::open_head(master, head, method) != Err(StegoError::NoPayload)
     };
     let mut head = [0; HEAD_BYTES];
-    let in_order = field.lattice.read(rows, field.first, Bits::ONE, HEAD_BYTES);
-    head.copy_from_slice(&in_order);
-    if opens(&head, Method::Lsb) {
-        (0..DAMAGED_BITS).for_each(|carrier| field.step(rows, carrier, true));
+    let sequential = region.layout.read(rows, region.first, Bits::ONE, HEAD_BYTES);
+    head.copy_from_slice(&sequential);
+    if decrypts(&head, Method::Lsb) {
+        (0..INVALIDATED_BITS).for_each(|carrier| region.flip(rows, carrier, true));
     }
     if method == Method::Adaptive
-        && let Some((head, places)) = spread::read_head(rows, field, master)
-        && opens(&head, Method::Spread)
+        && let Some((head, positions)) = spread::read_head(rows, region, master)
+        && decrypts(&head, Method::Spread)
     {
-        let damaged = places.carriers().take(DAMAGED_BITS as usize);
-        damaged.for_each(|carrier| field.step(rows, carrier, true));
+        let carriers = positions.carriers().take(INVALIDATED_BITS as usize);
+        carriers.for_each(|carrier| region.flip(rows, carrier, true));
     }
 }
 
 /// Copies the rows that contain the first `carriers` carriers.
-fn first_rows(cover: &Picture, carriers: usize) -> Vec<u8> {
-    let rows = cover.shape.rows_of_carriers(carriers) as usize;
+fn first_rows(cover: &Image, carriers: usize) -> Vec<u8> {
+    let rows = cover.shape.rows_for_carriers(carriers) as usize;
     cover.raster[..rows * cover.shape.row_bytes()].to_vec()
 }
 
 /// Writes a payload without a key. The payload must fit.
-pub(crate) fn plainly(cover: &Picture, bits: Bits, packed: &Packed<'_>) -> Vec<u8> {
+pub(crate) fn write_plain(cover: &Image, bits: Bits, packed: &PackedSecret<'_>) -> Vec<u8> {
     let body = &packed.bytes;
-    let header = Header {
-        how: packed.how,
+    let header = PlainHeader {
+        flags: packed.flags,
         bits,
         body_bytes: u32::try_from(body.len()).expect("SECRET_BYTES_MAX is far below 4 GiB"),
     };
     let mut rows = first_rows(cover, HEADER_CARRIERS + bits.carriers(body.len()));
-    let lattice = Lattice::of(&cover.shape);
-    lattice.write(&mut rows, 0, Bits::ONE, &header.encode(body));
-    lattice.write(&mut rows, HEADER_CARRIERS, bits, body);
+    let layout = PixelLayout::new(&cover.shape);
+    layout.write(&mut rows, 0, Bits::ONE, &header.encode(body));
+    layout.write(&mut rows, HEADER_CARRIERS, bits, body);
     rows
 }
 
-/// Seals a payload and writes it. The payload must fit. Only `adaptive` calls `costs`, which
-/// returns one value for each carrier of the cover. Each `seed` gives other encryption keys.
-pub(crate) fn keyed<C: AsRef<adaptive::CostMap>>(
-    cover: &Picture,
+/// Encrypts and writes a payload, which must fit. The encryption keys depend on `seed`. `costs`
+/// returns one cost per carrier, and is called only for `adaptive`.
+pub(crate) fn write_keyed<C: AsRef<adaptive::CostMap>>(
+    cover: &Image,
     costs: impl FnOnce() -> C,
-    plan: &Plan,
-    master: &Master,
+    plan: &EmbedPlan,
+    master: &MasterKey,
     seed: &[u8],
-    packed: &Packed<'_>,
+    packed: &PackedSecret<'_>,
 ) -> Vec<u8> {
     let body_bytes = packed.bytes.len() + TAG_BYTES;
-    let facts = Facts {
-        how: packed.how,
+    let descriptor = Descriptor {
+        flags: packed.flags,
         method: plan.method,
         bits: plan.bits,
         body_bytes: u32::try_from(body_bytes).expect("SECRET_BYTES_MAX is far below 4 GiB"),
     };
-    let sealed = envelope::seal(master, seed, &facts, &packed.bytes);
-    place(cover, costs, plan, master, &sealed)
+    let ciphertext = envelope::seal(master, seed, &descriptor, &packed.bytes);
+    write_ciphertext(cover, costs, plan, master, &ciphertext)
 }
 
-/// Writes head and body to the places that the method uses.
-pub(crate) fn place<C: AsRef<adaptive::CostMap>>(
-    cover: &Picture,
+/// Writes an encrypted head and body with `plan.method`.
+pub(crate) fn write_ciphertext<C: AsRef<adaptive::CostMap>>(
+    cover: &Image,
     costs: impl FnOnce() -> C,
-    plan: &Plan,
-    master: &Master,
-    sealed: &Sealed,
+    plan: &EmbedPlan,
+    master: &MasterKey,
+    ciphertext: &Ciphertext,
 ) -> Vec<u8> {
-    let (field, nonce) = (field(&cover.shape), sealed.nonce());
-    let Sealed { head, body } = sealed;
+    let (region, nonce) = (keyed_region(&cover.shape), ciphertext.nonce());
+    let Ciphertext { head, body } = ciphertext;
     match plan.method {
         Method::Spread => {
             let mut rows = cover.raster.to_vec();
-            supersede(&mut rows, &field, master, plan.method);
-            spread::write(&mut rows, &field, master, &nonce, head, body);
+            invalidate_old_heads(&mut rows, &region, master, plan.method);
+            spread::write(&mut rows, &region, master, &nonce, head, body);
             rows
         }
         Method::Adaptive => {
             let costs = costs();
-            let costs = &costs.as_ref()[field.first..];
+            let costs = &costs.as_ref()[region.first..];
             let mut rows = cover.raster.to_vec();
-            supersede(&mut rows, &field, master, plan.method);
-            adaptive::write(&mut rows, &field, costs, master, sealed);
+            invalidate_old_heads(&mut rows, &region, master, plan.method);
+            adaptive::write(&mut rows, &region, costs, master, ciphertext);
             rows
         }
         Method::Lsb | Method::Jpeg | Method::Mark | Method::None => {
-            let begin = field.first + HEAD_BYTES * 8;
-            let mut rows = first_rows(cover, begin + plan.bits.carriers(body.len()));
-            field.lattice.write(&mut rows, field.first, Bits::ONE, head);
-            field.lattice.write(&mut rows, begin, plan.bits, body);
+            let start = region.first + HEAD_BYTES * 8;
+            let mut rows = first_rows(cover, start + plan.bits.carriers(body.len()));
+            region.layout.write(&mut rows, region.first, Bits::ONE, head);
+            region.layout.write(&mut rows, start, plan.bits, body);
             rows
         }
     }
@@ -182,21 +187,21 @@ mod tests {
     use super::*;
     use crate::stego::payload::compress;
 
-    /// A new payload may happen to flip a damaged bit back. So one is not enough.
+    /// One flipped bit is not enough, because the new payload could flip it back.
     #[test]
-    fn old_heads_are_damaged_beyond_repair() {
+    fn invalidation_flips_many_bits_of_old_heads() {
         let shape = Shape { width: 64, height: 64, colours: 3, alpha: false, sample_bytes: 1 };
-        let cover = Picture { shape, raster: vec![100; 64 * 64 * 3] };
-        let (master, field) = (Master::open(), field(&shape));
+        let cover = Image { shape, raster: vec![100; 64 * 64 * 3] };
+        let (master, region) = (MasterKey::well_known(), keyed_region(&shape));
         for method in [Method::Lsb, Method::Spread] {
-            let plan = Plan { method, bits: Bits::ONE, encrypted: true };
+            let plan = EmbedPlan { method, bits: Bits::ONE, encrypted: true };
             let packed = compress::pack(b"old", None, 1000);
-            let old = keyed(&cover, || adaptive::costs(&cover), &plan, &master, b"", &packed);
+            let old = write_keyed(&cover, || adaptive::costs(&cover), &plan, &master, b"", &packed);
             let mut rows = [&old, &cover.raster[old.len()..]].concat();
             let before = rows.clone();
-            supersede(&mut rows, &field, &master, Method::Adaptive);
-            let damaged = rows.iter().zip(&before).filter(|(new, old)| new != old).count();
-            assert!(damaged > 32, "{method}: {damaged}");
+            invalidate_old_heads(&mut rows, &region, &master, Method::Adaptive);
+            let flipped = rows.iter().zip(&before).filter(|(new, old)| new != old).count();
+            assert!(flipped > 32, "{method}: {flipped}");
         }
     }
 }

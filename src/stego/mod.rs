@@ -1,4 +1,4 @@
-//! Steganography: hides bytes in images and extracts them again.
+//! Steganography: embeds secrets in images and extracts them.
 //!
 //! The input and output are bytes in memory: no async, no files, no network. Callers run this code
 //! on a codec thread (`pool`). Begin reading with [`Codec`]. `docs/FORMAT.md` describes the layout
@@ -6,11 +6,11 @@
 //!
 //! # Example
 //! ```
-//! use stegcluster::api::codec::WantedFormat;
-//! use stegcluster::imaging::{cache::Covers, decode::CoverFile, metadata::Metadata};
+//! use stegcluster::api::codec::OutputFormat;
+//! use stegcluster::imaging::{cache::CoverCache, decode::CoverFile, metadata::Metadata};
 //! use stegcluster::stego::{Codec, EmbedParams, Passphrase, StegoError, default_cover};
 //!
-//! let codec = Codec::new(Covers::new(16 << 20));
+//! let codec = Codec::new(CoverCache::new(16 << 20));
 //! let passphrase = Passphrase::new("correct horse".to_owned())?;
 //! let stego = codec.embed(&EmbedParams {
 //!     cover: CoverFile::new(default_cover()),
@@ -18,10 +18,10 @@
 //!     name: None,
 //!     passphrase: Some(&passphrase),
 //!     method: None,
-//!     format: WantedFormat::Auto,
+//!     format: OutputFormat::Auto,
 //!     bits: None,
 //!     seed: b"the id of the record",
-//!     metadata: Metadata::Usual,
+//!     metadata: Metadata::Auto,
 //!     is_common: true,
 //! })?;
 //!
@@ -45,42 +45,42 @@ use std::fmt;
 
 use bytes::Bytes;
 
-pub use self::enlarge::{Fit, doublings_between, enlarged, fit};
+pub use self::enlarge::{CoverFit, doublings_between, enlarge, fit};
 pub use self::error::StegoError;
-pub use self::payload::compress::{Secret, plain_name};
+pub use self::payload::compress::{Secret, sanitise_name};
 pub use self::payload::keys::Passphrase;
 pub use self::payload::mime::sniff_mime;
 
-use self::cache::Prepared;
-use self::capacity::{Plan, Room};
+use self::cache::PixelCover;
+use self::capacity::{Capacity, EmbedPlan};
 use self::method::jpeg::{self, JpegCover, JpegParams};
 use self::method::lsb;
 use self::payload::compress;
-use self::payload::keys::Master;
-use crate::api::codec::{CapacityResponse, CoverInfo, MethodCapacity, WantedFormat};
-use crate::imaging::cache::Covers;
-use crate::imaging::decode::{Appraisal, CoverFile, RowReader, Shape, Source, is_jpeg};
+use self::payload::keys::MasterKey;
+use crate::api::codec::{CapacityResponse, CoverInfo, MethodCapacity, OutputFormat};
+use crate::imaging::cache::CoverCache;
+use crate::imaging::decode::{CoverFile, ImageFile, ImageInfo, RowReader, Shape, is_jpeg};
 use crate::imaging::jpeg::segments;
 use crate::imaging::jpeg_artifacts;
 use crate::imaging::metadata::Metadata;
 use crate::limits;
-use crate::record::{Fingerprint, Method};
+use crate::record::{Method, PdqHash};
 
-/// The parameters of an embed: the secret, the cover, and how to hide one in the other.
+/// The parameters of [`Codec::embed`].
 #[derive(Debug, Clone, Copy)]
 pub struct EmbedParams<'a> {
     pub cover: CoverFile<'a>,
     /// At most [`limits::SECRET_BYTES_MAX`] bytes; may be empty.
     pub secret: &'a [u8],
-    /// The name of the secret's file, to be hidden with it.
+    /// A file name to embed with the secret.
     pub name: Option<&'a str>,
     /// If given, the secret is encrypted and authenticated. With `spread` and `adaptive` the
-    /// passphrase also decides where in the picture the payload is.
+    /// passphrase also decides where in the image the payload is.
     pub passphrase: Option<&'a Passphrase>,
     /// `None` means `jpeg` for a JPEG. For other covers it means `adaptive` with a passphrase and
     /// `lsb` without.
     pub method: Option<Method>,
-    pub format: WantedFormat,
+    pub format: OutputFormat,
     /// Low bits of each colour sample to use: 1 to 4 for `lsb`, 1 for the other methods. `None`
     /// means 1.
     pub bits: Option<u8>,
@@ -88,56 +88,56 @@ pub struct EmbedParams<'a> {
     /// different seed gives different encryption keys.
     pub seed: &'a [u8],
     pub metadata: Metadata,
-    /// True for a cover that many people have, such as the built-in one. Each encrypted secret then
-    /// gets its own salt.
+    /// True for a widely shared cover, such as the built-in one. Each encrypted secret then gets
+    /// its own salt.
     pub is_common: bool,
 }
 
-/// A finished embed.
+/// The result of [`Codec::embed`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stego {
+pub struct StegoImage {
     /// The stego image. With the method `jpeg` it is a JPEG like the cover, otherwise a PNG of the
     /// cover's depth and channels.
     pub file: Bytes,
     /// The method that was used.
     pub method: Method,
-    pub note: Option<Note>,
-    /// The cover that was used. `capacity_bytes` is for the method and bits of this embed.
+    pub note: Option<EmbedNote>,
+    /// The cover's dimensions, and its capacity with this method and bit count.
     pub cover_info: CoverInfo,
-    /// The cover's fingerprint. `None` if the cover has too little detail to be recognised.
-    pub looks: Option<Fingerprint>,
+    /// The cover's perceptual hash. `None` if the cover has too little detail to be recognised.
+    pub pdq: Option<PdqHash>,
 }
 
-/// Advice for the user about a finished embed.
+/// A warning for the user about a successful embed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Note {
+pub enum EmbedNote {
     /// The result is a PNG, because the secret does not fit into the JPEG.
-    PngForRoom { available_bytes: u64 },
+    JpegTooSmall { available_bytes: u64 },
     /// The result is a PNG, because the coefficients of this JPEG cannot be changed.
-    PngForCause { cause: String },
+    JpegUnsuitable { cause: String },
     /// The secret is so large that trained detectors may find it in this JPEG.
-    AboveSafe { packed_bytes: u64, safe_bytes: u64 },
-    /// Changed pixels stand out, because the cover is or was a JPEG.
-    PixelsOfJpeg,
+    AboveSafeSize { packed_bytes: u64, safe_bytes: u64 },
+    /// Pixel changes are easy to detect, because the cover was decoded from a JPEG.
+    DecodedJpeg,
 }
 
-impl fmt::Display for Note {
+impl fmt::Display for EmbedNote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::PngForRoom { available_bytes } => write!(
+            Self::JpegTooSmall { available_bytes } => write!(
                 f,
                 "the result is a PNG, because the JPEG holds only {available_bytes} bytes"
             ),
-            Self::PngForCause { cause } => {
+            Self::JpegUnsuitable { cause } => {
                 write!(f, "the result is a PNG, because the JPEG cannot be changed: {cause}")
             }
-            Self::AboveSafe { packed_bytes, safe_bytes } => write!(
+            Self::AboveSafeSize { packed_bytes, safe_bytes } => write!(
                 f,
                 "trained detectors may notice {packed_bytes} bytes in this JPEG; {safe_bytes} are \
                  safe"
             ),
-            Self::PixelsOfJpeg => f.write_str(
-                "this PNG was made from a JPEG and reveals that it was changed; hide in the JPEG \
+            Self::DecodedJpeg => f.write_str(
+                "this PNG was made from a JPEG and reveals that it was changed; embed in the JPEG \
                  itself, or scale the cover to 70 % first",
             ),
         }
@@ -147,193 +147,204 @@ impl fmt::Display for Note {
 /// Embeds and extracts secrets. Caches covers between requests.
 #[derive(Debug)]
 pub struct Codec {
-    covers: Covers,
+    cache: CoverCache,
 }
 
 impl Codec {
-    pub fn new(covers: Covers) -> Self {
-        Self { covers }
+    /// Creates a codec that stores decoded covers in `cache`.
+    pub fn new(cache: CoverCache) -> Self {
+        Self { cache }
     }
 
-    /// Hides `params.secret` in `params.cover`. Alpha samples do not change. A cached cover is not
-    /// decoded again; the result is the same, byte for byte.
+    /// Embeds `params.secret` in `params.cover`. Never changes alpha samples. The output is
+    /// identical whether or not the cover was cached.
     ///
     /// # Errors
-    /// The cover is unreadable or too small, the secret is too large, or method, bits and format do
-    /// not fit together. Unless the method is `jpeg`, a cover that is too small is refused before
-    /// it is decoded.
-    pub fn embed(&self, params: &EmbedParams<'_>) -> Result<Stego, StegoError> {
+    /// If the cover is unreadable or too small, the secret is too large, or method, bits and format
+    /// conflict. Except for `jpeg`, the capacity is checked before the cover is decoded.
+    pub fn embed(&self, params: &EmbedParams<'_>) -> Result<StegoImage, StegoError> {
         let bytes = params.secret.len() as u64;
         if bytes > limits::SECRET_BYTES_MAX {
             return Err(StegoError::SecretTooLarge { bytes, max_bytes: limits::SECRET_BYTES_MAX });
         }
         let (is_jpeg, encrypted) = (is_jpeg(params.cover.bytes), params.passphrase.is_some());
         let method = method_for(is_jpeg, params.method, params.bits, params.format, encrypted)?;
-        let plan = Plan::new(Some(method), params.bits, encrypted)?;
+        let plan = EmbedPlan::new(Some(method), params.bits, encrypted)?;
         if method != Method::Jpeg {
             return self.embed_in_pixels(params, &plan);
         }
         let note = match self.embed_in_jpeg(params, &plan) {
-            // With a passphrase, the secret must stay unseen, and a PNG would reveal it.
-            done if encrypted || params.method.is_some() || params.format != WantedFormat::Auto => {
-                return done;
+            // Never fall back to PNG with a passphrase: a PNG made from a JPEG is easy to detect.
+            result
+                if encrypted || params.method.is_some() || params.format != OutputFormat::Auto =>
+            {
+                return result;
             }
             Err(StegoError::CoverTooSmall { available_bytes, .. }) => {
-                Note::PngForRoom { available_bytes }
+                EmbedNote::JpegTooSmall { available_bytes }
             }
-            Err(StegoError::UnsuitableJpeg { cause }) => Note::PngForCause { cause },
-            done => return done,
+            Err(StegoError::UnsuitableJpeg { cause }) => EmbedNote::JpegUnsuitable { cause },
+            result => return result,
         };
-        let plan = Plan::new(None, None, encrypted)?;
-        Ok(Stego { note: Some(note), ..self.embed_in_pixels(params, &plan)? })
+        let plan = EmbedPlan::new(None, None, encrypted)?;
+        Ok(StegoImage { note: Some(note), ..self.embed_in_pixels(params, &plan)? })
     }
 
-    fn embed_in_jpeg(&self, params: &EmbedParams<'_>, plan: &Plan) -> Result<Stego, StegoError> {
+    fn embed_in_jpeg(
+        &self,
+        params: &EmbedParams<'_>,
+        plan: &EmbedPlan,
+    ) -> Result<StegoImage, StegoError> {
         let EmbedParams { secret, name, passphrase, seed, is_common, .. } = *params;
         let CoverFile { bytes, sha256 } = params.cover;
-        let cover = self.covers.get_or_load(sha256, || JpegCover::open(bytes))?;
-        let made = cover.embed(&JpegParams { secret, name, passphrase, seed, is_common })?;
+        let cover = self.cache.get_or_load(sha256, || JpegCover::open(bytes))?;
+        let stego = cover.embed(&JpegParams { secret, name, passphrase, seed, is_common })?;
         let file = match params.metadata {
-            Metadata::Drop => segments::without_metadata(&made.file),
-            Metadata::Usual | Metadata::Keep => made.file,
+            Metadata::Drop => segments::strip_metadata(&stego.file),
+            Metadata::Auto | Metadata::Keep => stego.file,
         };
-        let (packed_bytes, safe_bytes) = (made.packed_bytes, cover.safe_bytes());
+        let (packed_bytes, safe_bytes) = (stego.packed_bytes, cover.safe_bytes());
         let is_unsafe = plan.encrypted && packed_bytes > safe_bytes;
         let shape = cover.shape();
-        Ok(Stego {
+        Ok(StegoImage {
             file: file.into(),
             method: plan.method,
-            note: is_unsafe.then_some(Note::AboveSafe { packed_bytes, safe_bytes }),
-            cover_info: cover_info(&shape, plan, &Room::new(&shape, plan)),
-            looks: cover.looks(),
+            note: is_unsafe.then_some(EmbedNote::AboveSafeSize { packed_bytes, safe_bytes }),
+            cover_info: cover_info(&shape, plan, &Capacity::new(&shape, plan)),
+            pdq: cover.pdq(),
         })
     }
 
-    fn embed_in_pixels(&self, params: &EmbedParams<'_>, plan: &Plan) -> Result<Stego, StegoError> {
-        let shape = match self.covers.peek::<Prepared>(params.cover.sha256) {
-            Some(cover) => cover.picture.shape,
-            None => Source::open(params.cover.bytes)?.upright_shape(),
+    fn embed_in_pixels(
+        &self,
+        params: &EmbedParams<'_>,
+        plan: &EmbedPlan,
+    ) -> Result<StegoImage, StegoError> {
+        let shape = match self.cache.peek::<PixelCover>(params.cover.sha256) {
+            Some(cover) => cover.image.shape,
+            None => ImageFile::open(params.cover.bytes)?.upright_shape(),
         };
-        let room = Room::new(&shape, plan);
-        let packed = compress::pack(params.secret, params.name, room.capacity_bytes());
-        room.check(packed.bytes.len(), &shape, plan)?;
+        let capacity = Capacity::new(&shape, plan);
+        let packed = compress::pack(params.secret, params.name, capacity.secret_bytes_max());
+        capacity.check(packed.bytes.len(), &shape, plan)?;
         let cover =
-            self.covers.get_or_load(params.cover.sha256, || Prepared::open(&params.cover))?;
+            self.cache.get_or_load(params.cover.sha256, || PixelCover::open(&params.cover))?;
         let file = if plan.is_plain() {
-            let rows = embed::plainly(&cover.picture, plan.bits, &packed);
-            cover.encode_plain(rows, params.metadata, &self.covers)
+            let rows = embed::write_plain(&cover.image, plan.bits, &packed);
+            cover.encode_plain(rows, params.metadata, &self.cache)
         } else {
-            let cleared = embed::without_plain_payload(&cover.picture);
-            let picture = cleared.as_ref().unwrap_or(&cover.picture);
-            let is_fresh = params.is_common && params.passphrase.is_some();
+            let cleared = embed::without_plain_payload(&cover.image);
+            let image = cleared.as_ref().unwrap_or(&cover.image);
+            let needs_new_salt = params.is_common && params.passphrase.is_some();
             let mut first_rows = Vec::new();
-            if is_fresh {
+            if needs_new_salt {
                 let rows = embed::salt_rows(&shape) as usize;
-                first_rows.extend_from_slice(&picture.raster[..rows * shape.row_bytes()]);
-                embed::freshen_salt(&shape, &mut first_rows, params.seed);
+                first_rows.extend_from_slice(&image.raster[..rows * shape.row_bytes()]);
+                embed::randomise_salt(&shape, &mut first_rows, params.seed);
             }
-            let salted = if is_fresh { &first_rows } else { &picture.raster };
-            let master = Master::new(params.passphrase, &embed::salt(&shape, salted));
+            let salted = if needs_new_salt { &first_rows } else { &image.raster };
+            let master = MasterKey::new(params.passphrase, &embed::salt(&shape, salted));
             // Compute the costs from the original cover. `without_plain_payload` changes at most
             // one low bit, which makes no difference to them.
-            let costs = || cover.costs(&self.covers);
-            let mut rows = embed::keyed(picture, costs, plan, &master, params.seed, &packed);
-            if is_fresh {
-                embed::freshen_salt(&shape, &mut rows, params.seed);
+            let costs = || cover.costs(&self.cache);
+            let mut rows = embed::write_keyed(image, costs, plan, &master, params.seed, &packed);
+            if needs_new_salt {
+                embed::randomise_salt(&shape, &mut rows, params.seed);
             }
             drop(cleared);
             cover.encode(rows, params.metadata)
         };
-        let reveals = plan.encrypted && (is_jpeg(params.cover.bytes) || cover.was_jpeg());
-        Ok(Stego {
+        let is_detectable = plan.encrypted && (is_jpeg(params.cover.bytes) || cover.was_jpeg());
+        Ok(StegoImage {
             file,
             method: plan.method,
-            note: reveals.then_some(Note::PixelsOfJpeg),
-            cover_info: cover_info(&shape, plan, &room),
-            looks: cover.looks,
+            note: is_detectable.then_some(EmbedNote::DecodedJpeg),
+            cover_info: cover_info(&shape, plan, &capacity),
+            pdq: cover.pdq,
         })
     }
 
-    /// Finds the secret that [`Self::embed`] hid, whichever method was used. A payload that was
-    /// sealed with a passphrase opens only with that passphrase. A payload without a passphrase
-    /// opens only if `passphrase` is `None`: a caller who gives one expects that the secret comes
-    /// from someone who knows it.
+    /// Extracts a secret that was embedded with any method.
+    ///
+    /// `passphrase` must match the one used for embedding. If it is `Some`, payloads without a
+    /// passphrase are rejected, because they are not authenticated.
     ///
     /// # Errors
-    /// [`StegoError::NoPayload`] if there is no payload, if it is damaged, or if the passphrase is
-    /// wrong or missing. [`StegoError::UnsupportedVersion`] if a newer program hid the secret.
-    /// Other errors mean that the picture is unreadable or too large. Damage behind the payload may
-    /// go unnoticed, because the picture is read only as far as necessary.
+    /// - [`StegoError::NoPayload`] if the payload is absent or corrupt, or the passphrase is wrong.
+    /// - [`StegoError::UnsupportedVersion`] if a newer release wrote the payload.
+    /// - [`StegoError::Image`] if the image is unreadable or too large. Decoding stops after the
+    ///   payload, so later corruption may go undetected.
     pub fn extract(
         &self,
-        picture: &[u8],
+        image: &[u8],
         passphrase: Option<&Passphrase>,
     ) -> Result<Secret, StegoError> {
-        self.extract_within(picture, passphrase, &mut |_| true)
+        self.extract_bounded(image, passphrase, &mut |_| true)
     }
 
-    /// Like [`Self::extract`], but asks for memory while it decompresses the secret: it calls
-    /// `grant` with the number of additional bytes before it allocates them.
+    /// Like [`Self::extract`], but with a memory budget for decompression. Calls `reserve` with the
+    /// number of additional bytes before each allocation.
     ///
     /// # Errors
-    /// Also [`StegoError::NoRoom`] if `grant` returns false.
-    pub fn extract_within(
+    /// Also [`StegoError::OutOfMemory`] if `reserve` returns false.
+    pub fn extract_bounded(
         &self,
-        picture: &[u8],
+        image: &[u8],
         passphrase: Option<&Passphrase>,
-        grant: &mut dyn FnMut(u64) -> bool,
+        reserve: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Secret, StegoError> {
-        if is_jpeg(picture) {
-            return jpeg::find(picture, passphrase, grant);
+        if is_jpeg(image) {
+            return jpeg::extract(image, passphrase, reserve);
         }
-        extract::payload(&mut RowReader::open(picture)?, passphrase, grant)
+        extract::extract(&mut RowReader::open(image)?, passphrase, reserve)
     }
 
-    /// Returns the properties that decide the cost of an embed into a cached cover, or `None` if
-    /// the cache has neither its pixels nor its DCT coefficients. Does not parse the file.
-    pub fn appraise_cached(&self, cover: &CoverFile<'_>) -> Option<Appraisal> {
-        let pixels = self.covers.peek::<Prepared>(cover.sha256).map(|cover| cover.picture.shape);
-        let coefficients = self.covers.peek::<JpegCover>(cover.sha256).map(|cover| cover.shape());
-        Some(Appraisal {
-            is_held: pixels.is_some(),
-            is_read: coefficients.is_some(),
+    /// Describes a cached cover without parsing its file. Returns `None` if neither its pixels nor
+    /// its DCT coefficients are cached.
+    pub fn probe_cached(&self, cover: &CoverFile<'_>) -> Option<ImageInfo> {
+        let pixels = self.cache.peek::<PixelCover>(cover.sha256).map(|cover| cover.image.shape);
+        let coefficients = self.cache.peek::<JpegCover>(cover.sha256).map(|cover| cover.shape());
+        Some(ImageInfo {
+            pixels_cached: pixels.is_some(),
+            dct_cached: coefficients.is_some(),
             is_jpeg: is_jpeg(cover.bytes),
-            ..Appraisal::new(&pixels.or(coefficients)?, pixels.is_some())
+            ..ImageInfo::new(&pixels.or(coefficients)?, pixels.is_some())
         })
     }
 }
 
-/// Returns the default method for hiding in pixels.
-pub fn usual_method(encrypted: bool) -> Method {
+/// Returns the default spatial-domain method: the least detectable one with a passphrase, and the
+/// fastest one without.
+pub fn default_method(encrypted: bool) -> Method {
     if encrypted { Method::Adaptive } else { Method::Lsb }
 }
 
-/// Returns the method that an embed uses. Without a passphrase, an embed into a JPEG may still give
-/// a PNG: see [`Note`].
+/// Selects the method for an embed. Without a passphrase, `jpeg` may later fall back to PNG output:
+/// see [`EmbedNote`].
 ///
 /// # Errors
-/// If the cover or the method does not allow the wanted format.
+/// If the cover or the method conflicts with `format`.
 pub fn method_for(
     cover_is_jpeg: bool,
     method: Option<Method>,
     bits: Option<u8>,
-    format: WantedFormat,
+    format: OutputFormat,
     encrypted: bool,
 ) -> Result<Method, StegoError> {
-    // Only pixels have several low bits.
+    // The `jpeg` method supports only one bit per carrier.
     let needs_pixels = bits.is_some_and(|bits| bits != 1);
     let method = method.unwrap_or(match format {
-        WantedFormat::Jpeg => Method::Jpeg,
-        WantedFormat::Auto if cover_is_jpeg && !needs_pixels => Method::Jpeg,
-        WantedFormat::Auto | WantedFormat::Png => usual_method(encrypted),
+        OutputFormat::Jpeg => Method::Jpeg,
+        OutputFormat::Auto if cover_is_jpeg && !needs_pixels => Method::Jpeg,
+        OutputFormat::Auto | OutputFormat::Png => default_method(encrypted),
     });
-    let fits = match format {
-        WantedFormat::Auto => true,
-        WantedFormat::Png => method != Method::Jpeg,
-        WantedFormat::Jpeg => method == Method::Jpeg,
+    let is_compatible = match format {
+        OutputFormat::Auto => true,
+        OutputFormat::Png => method != Method::Jpeg,
+        OutputFormat::Jpeg => method == Method::Jpeg,
     };
-    if !fits {
-        return Err(StegoError::OtherFormat { method });
+    if !is_compatible {
+        return Err(StegoError::FormatMismatch { method });
     }
     if method == Method::Jpeg && !cover_is_jpeg {
         return Err(StegoError::CoverNotJpeg);
@@ -341,11 +352,11 @@ pub fn method_for(
     Ok(method)
 }
 
-/// Returns how much `cover` can carry: with the requested method, and with every other one. Reads
-/// only the header, so damage after it is found only by [`Codec::embed`].
+/// Returns the capacity of `cover` in bytes, for the requested method and for all others. Parses
+/// only the header, so it does not detect corrupt image data.
 ///
 /// # Errors
-/// If the method does not support `bits` or this kind of cover, or the picture's header is not
+/// If the method does not support `bits` or this kind of cover, or the image's header is not
 /// valid.
 pub fn capacity(
     cover: &[u8],
@@ -354,16 +365,16 @@ pub fn capacity(
     encrypted: bool,
 ) -> Result<CapacityResponse, StegoError> {
     let is_jpeg = is_jpeg(cover);
-    let method = method_for(is_jpeg, method, bits, WantedFormat::Auto, encrypted)?;
-    let plan = Plan::new(Some(method), bits, encrypted)?;
-    let shape = Source::open(cover)?.upright_shape();
+    let method = method_for(is_jpeg, method, bits, OutputFormat::Auto, encrypted)?;
+    let plan = EmbedPlan::new(Some(method), bits, encrypted)?;
+    let shape = ImageFile::open(cover)?.upright_shape();
     let jpeg = is_jpeg.then(|| {
-        let plan = Plan { method: Method::Jpeg, bits: lsb::Bits::ONE, encrypted };
-        let capacity_bytes = Room::new(&shape, &plan).capacity_bytes();
+        let plan = EmbedPlan { method: Method::Jpeg, bits: lsb::Bits::ONE, encrypted };
+        let capacity_bytes = Capacity::new(&shape, &plan).secret_bytes_max();
         MethodCapacity { method: Method::Jpeg, bits: 1, capacity_bytes, safe_bytes: None }
     });
     Ok(CapacityResponse {
-        cover: cover_info(&shape, &plan, &Room::new(&shape, &plan)),
+        cover: cover_info(&shape, &plan, &Capacity::new(&shape, &plan)),
         method: plan.method,
         encrypted,
         methods: jpeg.into_iter().chain(capacity::capacities(&shape, encrypted)).collect(),
@@ -372,32 +383,32 @@ pub fn capacity(
 }
 
 /// Like [`capacity()`], but decodes the cover, and also fills in `safe_bytes` (for a JPEG) and
-/// `was_jpeg` (for other pictures).
+/// `was_jpeg` (for other images).
 ///
 /// # Errors
-/// See [`capacity()`]. Also if the cover is damaged, or if `method` is `jpeg` and nothing can be
-/// hidden in this JPEG.
+/// See [`capacity()`]. Also if the cover is corrupt, or if `method` is `jpeg` and this kind of JPEG
+/// is unsupported.
 pub fn safe_capacity(
     cover: &[u8],
     method: Option<Method>,
     bits: Option<u8>,
     encrypted: bool,
 ) -> Result<CapacityResponse, StegoError> {
-    let mut answer = capacity(cover, method, bits, encrypted)?;
+    let mut response = capacity(cover, method, bits, encrypted)?;
     if !is_jpeg(cover) {
-        answer.was_jpeg = jpeg_artifacts::was_jpeg(&Source::open(cover)?.decode()?);
-        return Ok(answer);
+        response.was_jpeg = jpeg_artifacts::was_jpeg(&ImageFile::open(cover)?.decode()?);
+        return Ok(response);
     }
     match JpegCover::open(cover) {
-        Ok(jpeg) => answer.methods[0].safe_bytes = Some(jpeg.safe_bytes()),
+        Ok(jpeg) => response.methods[0].safe_bytes = Some(jpeg.safe_bytes()),
         Err(StegoError::UnsuitableJpeg { .. }) if method != Some(Method::Jpeg) => {
-            let usual = method.unwrap_or(usual_method(encrypted));
-            answer = capacity(cover, Some(usual), bits, encrypted)?;
-            answer.methods.remove(0);
+            let fallback = method.unwrap_or(default_method(encrypted));
+            response = capacity(cover, Some(fallback), bits, encrypted)?;
+            response.methods.remove(0);
         }
         Err(error) => return Err(error),
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Returns the cover that is used if neither the request nor the node's configuration provides one.
@@ -406,12 +417,12 @@ pub fn default_cover() -> &'static [u8] {
     include_bytes!("../../assets/astronaut.png")
 }
 
-fn cover_info(shape: &Shape, plan: &Plan, room: &Room) -> CoverInfo {
+fn cover_info(shape: &Shape, plan: &EmbedPlan, capacity: &Capacity) -> CoverInfo {
     CoverInfo {
         width: shape.width,
         height: shape.height,
         channels: shape.colours,
         lsb_per_channel: plan.bits.get(),
-        capacity_bytes: room.capacity_bytes().min(limits::SECRET_BYTES_MAX),
+        capacity_bytes: capacity.secret_bytes_max().min(limits::SECRET_BYTES_MAX),
     }
 }

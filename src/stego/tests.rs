@@ -6,33 +6,34 @@ use bytes::Bytes;
 use image::{DynamicImage, ImageFormat};
 use proptest::prelude::*;
 
-use super::method::lsb::{Bits, Lattice};
+use super::method::lsb::{Bits, PixelLayout};
 use super::payload::envelope;
 use super::payload::header::HEADER_CARRIERS;
 use super::*;
 use crate::imaging::cache::Cached;
-use crate::imaging::decode::{Picture, Source};
+use crate::imaging::decode::{Image, ImageFile};
 use crate::imaging::testing::noise;
 use crate::imaging::{ImageError, png};
 
 /// Shared by all tests. Caches no covers.
-static CODEC: std::sync::LazyLock<Codec> = std::sync::LazyLock::new(|| Codec::new(Covers::new(0)));
+static CODEC: std::sync::LazyLock<Codec> =
+    std::sync::LazyLock::new(|| Codec::new(CoverCache::new(0)));
 
-/// The result of an embed, with the PNG in one piece.
+/// The fields of a [`StegoImage`] that these tests compare.
 #[derive(Debug, PartialEq, Eq)]
-struct Made {
+struct StegoPng {
     png: Bytes,
     method: Method,
     cover_info: CoverInfo,
 }
 
-fn embed(params: &EmbedParams<'_>) -> Result<Made, StegoError> {
-    let Stego { file, method, cover_info, .. } = CODEC.embed(params)?;
-    Ok(Made { png: file, method, cover_info })
+fn embed(params: &EmbedParams<'_>) -> Result<StegoPng, StegoError> {
+    let StegoImage { file, method, cover_info, .. } = CODEC.embed(params)?;
+    Ok(StegoPng { png: file, method, cover_info })
 }
 
-fn extract(picture: &[u8], passphrase: Option<&Passphrase>) -> Result<Vec<u8>, StegoError> {
-    CODEC.extract(picture, passphrase).map(|secret| secret.bytes)
+fn extract(image: &[u8], passphrase: Option<&Passphrase>) -> Result<Vec<u8>, StegoError> {
+    CODEC.extract(image, passphrase).map(|secret| secret.bytes)
 }
 
 /// Returns the capacity with method `lsb`.
@@ -41,7 +42,7 @@ fn capacity(cover: &[u8], bits: u8, encrypted: bool) -> Result<CoverInfo, StegoE
 }
 
 /// Returns the needed and the available bytes from a `CoverTooSmall` error.
-fn shortage(outcome: Result<Made, StegoError>) -> (u64, u64) {
+fn shortfall(outcome: Result<StegoPng, StegoError>) -> (u64, u64) {
     match outcome {
         Err(StegoError::CoverTooSmall { needed_bytes, available_bytes, .. }) => {
             (needed_bytes, available_bytes)
@@ -50,15 +51,15 @@ fn shortage(outcome: Result<Made, StegoError>) -> (u64, u64) {
     }
 }
 
-/// Returns a picture of random samples.
-fn picture(width: u32, height: u32, colours: u8, alpha: bool, sample_bytes: u8) -> Picture {
+/// Returns an image of random samples.
+fn image(width: u32, height: u32, colours: u8, alpha: bool, sample_bytes: u8) -> Image {
     let shape = Shape { width, height, colours, alpha, sample_bytes };
     let count = width as usize * height as usize * shape.pixel_bytes();
-    Picture { shape, raster: noise(u64::from(width) << 32 | u64::from(height), count) }
+    Image { shape, raster: noise(u64::from(width) << 32 | u64::from(height), count) }
 }
 
-fn decoded(file: &[u8]) -> Picture {
-    Source::open(file).unwrap().decode().unwrap()
+fn decode(file: &[u8]) -> Image {
+    ImageFile::open(file).unwrap().decode().unwrap()
 }
 
 fn params<'a>(cover: &'a [u8], secret: &'a [u8], bits: u8) -> EmbedParams<'a> {
@@ -67,7 +68,7 @@ fn params<'a>(cover: &'a [u8], secret: &'a [u8], bits: u8) -> EmbedParams<'a> {
         secret,
         passphrase: None,
         method: Some(Method::Lsb),
-        format: WantedFormat::Auto,
+        format: OutputFormat::Auto,
         bits: Some(bits),
         seed: b"seed",
         metadata: Metadata::Drop,
@@ -76,8 +77,8 @@ fn params<'a>(cover: &'a [u8], secret: &'a [u8], bits: u8) -> EmbedParams<'a> {
     }
 }
 
-fn file(picture: &Picture) -> Bytes {
-    png::encode(picture)
+fn file(image: &Image) -> Bytes {
+    png::encode(image)
 }
 
 fn phrase(text: &str) -> Passphrase {
@@ -93,15 +94,15 @@ fn shapes() -> impl Iterator<Item = (u8, bool, u8)> {
 }
 
 /// Checks that colour samples differ only in their low `bits` bits, and alpha samples not at all.
-fn assert_only_low_bits_changed(before: &Picture, after: &Picture, bits: u8) {
+fn assert_only_low_bits_changed(before: &Image, after: &Image, bits: u8) {
     assert_eq!(before.shape, after.shape);
     let sample = usize::from(before.shape.sample_bytes);
     let colour_bytes = usize::from(before.shape.colours) * sample;
-    for (at, (old, new)) in before.raster.iter().zip(&after.raster).enumerate() {
-        let in_pixel = at % before.shape.pixel_bytes();
+    for (i, (old, new)) in before.raster.iter().zip(&after.raster).enumerate() {
+        let in_pixel = i % before.shape.pixel_bytes();
         let carries = in_pixel < colour_bytes && in_pixel % sample == sample - 1;
         let may_change = if carries { (1 << bits) - 1 } else { 0 };
-        assert_eq!((old ^ new) & !may_change, 0, "byte {at}");
+        assert_eq!((old ^ new) & !may_change, 0, "byte {i}");
     }
 }
 
@@ -110,24 +111,24 @@ fn exactly_the_capacity_fits_and_one_byte_more_does_not() {
     for (colours, alpha, depth) in shapes() {
         for bits in 1..=4 {
             for (width, height) in [(8, 16), (13, 11), (43, 1), (1, 129), (97, 3)] {
-                let cover = file(&picture(width, height, colours, alpha, depth));
-                let room = capacity(&cover, bits, false).unwrap();
-                let available_bytes = room.capacity_bytes;
+                let cover = file(&image(width, height, colours, alpha, depth));
+                let info = capacity(&cover, bits, false).unwrap();
+                let available_bytes = info.capacity_bytes;
                 let secret = noise(7, usize::try_from(available_bytes).unwrap() + 1);
-                let whole = &secret[..secret.len() - 1];
+                let fitting = &secret[..secret.len() - 1];
                 let samples = u64::from(width) * u64::from(height) * u64::from(colours);
                 if samples >= HEADER_CARRIERS as u64 {
                     assert_eq!(available_bytes, (samples - 128) * u64::from(bits) / 8);
-                    let stego = embed(&params(&cover, whole, bits)).unwrap();
-                    assert_eq!(stego.cover_info, room);
-                    assert_only_low_bits_changed(&decoded(&cover), &decoded(&stego.png), bits);
-                    assert_eq!(extract(&stego.png, None), Ok(whole.to_vec()));
-                    let refused = embed(&params(&cover, &secret, bits));
-                    assert_eq!(shortage(refused), (available_bytes + 1, available_bytes));
+                    let stego = embed(&params(&cover, fitting, bits)).unwrap();
+                    assert_eq!(stego.cover_info, info);
+                    assert_only_low_bits_changed(&decode(&cover), &decode(&stego.png), bits);
+                    assert_eq!(extract(&stego.png, None), Ok(fitting.to_vec()));
+                    let result = embed(&params(&cover, &secret, bits));
+                    assert_eq!(shortfall(result), (available_bytes + 1, available_bytes));
                 } else {
                     // Not even an empty secret fits, because the cover is too small for the header.
-                    let refused = embed(&params(&cover, b"", bits));
-                    assert_eq!(shortage(refused), (16 - samples / 8, 0));
+                    let result = embed(&params(&cover, b"", bits));
+                    assert_eq!(shortfall(result), (16 - samples / 8, 0));
                 }
             }
         }
@@ -135,7 +136,7 @@ fn exactly_the_capacity_fits_and_one_byte_more_does_not() {
 }
 
 /// All combinations of method and bits.
-const WAYS: [(Method, u8); 6] = [
+const METHODS: [(Method, u8); 6] = [
     (Method::Adaptive, 1),
     (Method::Spread, 1),
     (Method::Lsb, 1),
@@ -147,25 +148,32 @@ const WAYS: [(Method, u8); 6] = [
 #[test]
 fn exactly_the_capacity_fits_by_every_method() {
     let passphrase = phrase("correct horse");
-    for (method, bits) in WAYS {
+    for (method, bits) in METHODS {
         for passphrase in [None, Some(&passphrase)] {
-            let cover = file(&picture(61, 43, 3, false, 1));
+            let cover = file(&image(61, 43, 3, false, 1));
             let (method, bits) = (Some(method), Some(bits));
-            let told = super::capacity(&cover, method, bits, passphrase.is_some()).unwrap();
-            let available_bytes = told.cover.capacity_bytes;
-            let by_method = told.methods.iter();
+            let response = super::capacity(&cover, method, bits, passphrase.is_some()).unwrap();
+            let available_bytes = response.cover.capacity_bytes;
+            let by_method = response.methods.iter();
             let same =
-                by_method.filter(|held| (Some(held.method), Some(held.bits)) == (method, bits));
-            assert_eq!(same.map(|held| held.capacity_bytes).collect::<Vec<_>>(), [available_bytes]);
+                by_method.filter(|entry| (Some(entry.method), Some(entry.bits)) == (method, bits));
+            assert_eq!(
+                same.map(|entry| entry.capacity_bytes).collect::<Vec<_>>(),
+                [available_bytes]
+            );
             let secret = noise(7, usize::try_from(available_bytes).unwrap() + 1);
-            let asked =
+            let request =
                 |secret| EmbedParams { passphrase, method, bits, ..params(&cover, secret, 1) };
-            let whole = &secret[..secret.len() - 1];
-            let stego = embed(&asked(whole)).unwrap();
-            assert_eq!(stego.cover_info, told.cover);
-            assert_eq!(extract(&stego.png, passphrase), Ok(whole.to_vec()), "{method:?} {bits:?}");
-            let refused = embed(&asked(&secret));
-            assert_eq!(shortage(refused), (available_bytes + 1, available_bytes));
+            let fitting = &secret[..secret.len() - 1];
+            let stego = embed(&request(fitting)).unwrap();
+            assert_eq!(stego.cover_info, response.cover);
+            assert_eq!(
+                extract(&stego.png, passphrase),
+                Ok(fitting.to_vec()),
+                "{method:?} {bits:?}"
+            );
+            let result = embed(&request(&secret));
+            assert_eq!(shortfall(result), (available_bytes + 1, available_bytes));
         }
     }
 }
@@ -173,38 +181,38 @@ fn exactly_the_capacity_fits_by_every_method() {
 #[test]
 fn suggested_methods_and_sizes_hold_the_secret() {
     let passphrase = phrase("correct horse");
-    let cover = file(&picture(60, 40, 3, false, 1));
+    let cover = file(&image(60, 40, 3, false, 1));
     let secret = noise(3, 700);
-    let asked = EmbedParams {
+    let request = EmbedParams {
         passphrase: Some(&passphrase),
         method: None,
         bits: None,
         ..params(&cover, &secret, 1)
     };
-    let Err(StegoError::CoverTooSmall { fits, larger, .. }) = embed(&asked) else { panic!() };
+    let Err(StegoError::CoverTooSmall { fits, larger, .. }) = embed(&request) else { panic!() };
     assert_eq!(fits.len(), 5);
     for fit in fits {
         let (method, bits) = (Some(fit.method), Some(fit.bits));
-        let stego = embed(&EmbedParams { method, bits, ..asked }).unwrap();
+        let stego = embed(&EmbedParams { method, bits, ..request }).unwrap();
         assert_eq!(extract(&stego.png, Some(&passphrase)), Ok(secret.clone()));
     }
     let (width, height) = larger.unwrap();
-    let cover = file(&picture(width, height, 3, false, 1));
-    let stego = embed(&EmbedParams { cover: CoverFile::new(&cover), ..asked }).unwrap();
+    let cover = file(&image(width, height, 3, false, 1));
+    let stego = embed(&EmbedParams { cover: CoverFile::new(&cover), ..request }).unwrap();
     assert_eq!(stego.method, Method::Adaptive);
     assert_eq!(extract(&stego.png, Some(&passphrase)), Ok(secret.clone()));
 }
 
 #[test]
-fn a_single_pixel_says_what_it_lacks() {
-    let cover = file(&picture(1, 1, 3, false, 1));
+fn single_pixel_cover_reports_its_shortfall() {
+    let cover = file(&image(1, 1, 3, false, 1));
     assert_eq!(capacity(&cover, 4, false).unwrap().capacity_bytes, 0);
-    assert_eq!(shortage(embed(&params(&cover, b"", 1))), (16, 0));
+    assert_eq!(shortfall(embed(&params(&cover, b"", 1))), (16, 0));
     let passphrase = phrase("p");
     for method in [Method::Lsb, Method::Spread, Method::Adaptive] {
         let (method, passphrase) = (Some(method), Some(&passphrase));
-        let asked = EmbedParams { method, passphrase, ..params(&cover, b"", 1) };
-        assert_eq!(shortage(embed(&asked)), (64, 0));
+        let request = EmbedParams { method, passphrase, ..params(&cover, b"", 1) };
+        assert_eq!(shortfall(embed(&request)), (64, 0));
     }
     assert_eq!(extract(&cover, Some(&passphrase)), Err(StegoError::NoPayload));
     assert_eq!(extract(&cover, None), Err(StegoError::NoPayload));
@@ -212,15 +220,15 @@ fn a_single_pixel_says_what_it_lacks() {
 
 #[test]
 fn compressible_secret_may_exceed_the_capacity() {
-    let cover = file(&picture(30, 30, 3, false, 1));
+    let cover = file(&image(30, 30, 3, false, 1));
     let secret = vec![b'a'; 50_000];
     let stego = embed(&params(&cover, &secret, 1)).unwrap();
     assert!(stego.cover_info.capacity_bytes < 400);
     assert_eq!(extract(&stego.png, None), Ok(secret));
 }
 
-/// Returns picture sizes of all proportions, including a single row or column.
-fn sides() -> impl Strategy<Value = (u32, u32)> {
+/// Returns image sizes of all proportions, including a single row or column.
+fn dimensions() -> impl Strategy<Value = (u32, u32)> {
     prop_oneof![
         (1..50_u32, 1..50_u32),
         (50..160_u32, 50..120_u32),
@@ -232,34 +240,34 @@ fn sides() -> impl Strategy<Value = (u32, u32)> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(192))]
     #[test]
-    fn what_goes_in_comes_out(
-        (width, height) in sides(),
+    fn any_secret_round_trips(
+        (width, height) in dimensions(),
         colours in prop_oneof![Just(1_u8), Just(3)],
         alpha: bool,
         depth in 1..=2_u8,
-        (method, bits) in prop::sample::select(&WAYS),
+        (method, bits) in prop::sample::select(&METHODS),
         fill in 0.0..=1.0_f64,
         text: bool,
-        even: bool,
+        flat: bool,
     ) {
-        let mut cover = picture(width, height, colours, alpha, depth);
-        if even {
-            // No texture, and no sample can go up.
+        let mut cover = image(width, height, colours, alpha, depth);
+        if flat {
+            // Saturated white has no texture, and no sample can be incremented.
             cover.raster.fill(255);
         }
-        let whole = file(&cover);
+        let encoded = file(&cover);
         let (method, bits) = (Some(method), Some(bits));
-        let room = super::capacity(&whole, method, bits, false).unwrap().cover.capacity_bytes;
-        prop_assume!(room > 0);
-        let size = (room as f64 * fill) as usize;
+        let capacity = super::capacity(&encoded, method, bits, false).unwrap().cover.capacity_bytes;
+        prop_assume!(capacity > 0);
+        let size = (capacity as f64 * fill) as usize;
         let secret = if text {
             b"all work ".iter().copied().cycle().take(size).collect()
         } else {
             noise(1, size)
         };
-        let stego = embed(&EmbedParams { method, bits, ..params(&whole, &secret, 1) }).unwrap();
+        let stego = embed(&EmbedParams { method, bits, ..params(&encoded, &secret, 1) }).unwrap();
         prop_assert_eq!(extract(&stego.png, None), Ok(secret));
-        let changed = decoded(&stego.png);
+        let changed = decode(&stego.png);
         if method == Some(Method::Lsb) {
             assert_only_low_bits_changed(&cover, &changed, bits.unwrap());
         } else {
@@ -269,15 +277,15 @@ proptest! {
 }
 
 /// Checks that colour samples differ by at most one, and alpha samples not at all.
-fn assert_changed_by_one_at_most(before: &Picture, after: &Picture) {
+fn assert_changed_by_one_at_most(before: &Image, after: &Image) {
     assert_eq!(before.shape, after.shape);
     let sample = usize::from(before.shape.sample_bytes);
     let value = |sample: &[u8]| sample.iter().fold(0, |value, &byte| value << 8 | i32::from(byte));
     let channels = before.shape.pixel_bytes() / sample;
     let pairs = before.raster.chunks_exact(sample).zip(after.raster.chunks_exact(sample));
-    for (at, (old, new)) in pairs.enumerate() {
-        let may_change = i32::from(at % channels < usize::from(before.shape.colours));
-        assert!((value(old) - value(new)).abs() <= may_change, "sample {at}");
+    for (i, (old, new)) in pairs.enumerate() {
+        let may_change = i32::from(i % channels < usize::from(before.shape.colours));
+        assert!((value(old) - value(new)).abs() <= may_change, "sample {i}");
     }
 }
 
@@ -285,23 +293,23 @@ proptest! {
     // Each case runs Argon2 twice.
     #![proptest_config(ProptestConfig::with_cases(24))]
     #[test]
-    fn what_is_sealed_opens_with_its_passphrase_only(
+    fn encrypted_secret_needs_its_passphrase(
         words in "\\PC{1,40}",
         other in "\\PC{1,40}",
         secret in prop::collection::vec(any::<u8>(), 0..300),
-        (method, bits) in prop::sample::select(&WAYS),
+        (method, bits) in prop::sample::select(&METHODS),
         alpha: bool,
         depth in 1..=2_u8,
     ) {
         prop_assume!(words != other);
-        let cover = file(&picture(67, 61, 3, alpha, depth));
+        let cover = file(&image(67, 61, 3, alpha, depth));
         let passphrase = phrase(&words);
-        let sealed = EmbedParams {
+        let request = EmbedParams {
             passphrase: Some(&passphrase),
             method: Some(method),
             ..params(&cover, &secret, bits)
         };
-        let stego = embed(&sealed).unwrap();
+        let stego = embed(&request).unwrap();
         prop_assert_eq!(stego.method, method);
         prop_assert_eq!(extract(&stego.png, Some(&passphrase)), Ok(secret));
         prop_assert_eq!(extract(&stego.png, Some(&phrase(&other))), Err(StegoError::NoPayload));
@@ -311,18 +319,18 @@ proptest! {
 
 #[test]
 fn stego_images_with_one_passphrase_have_nothing_in_common() {
-    // Not even a magic number, a size or a salt.
+    // The heads must share no magic number, size or salt.
     let passphrase = phrase("correct horse");
-    let cover = file(&picture(64, 64, 3, false, 1));
-    let begin = 256 * 3;
+    let cover = file(&image(64, 64, 3, false, 1));
+    let start = 256 * 3;
     let heads: Vec<_> = [b"one".as_slice(), b"two", b"three"]
         .into_iter()
         .enumerate()
         .map(|(index, seed)| {
-            let sealed =
+            let request =
                 EmbedParams { passphrase: Some(&passphrase), seed, ..params(&cover, b"x", 1) };
-            let stego = decoded(&embed(&sealed).unwrap().png);
-            (index, Lattice::of(&stego.shape).read(&stego.raster, begin, Bits::ONE, 48))
+            let stego = decode(&embed(&request).unwrap().png);
+            (index, PixelLayout::new(&stego.shape).read(&stego.raster, start, Bits::ONE, 48))
         })
         .collect();
     for (index, head) in &heads {
@@ -336,29 +344,29 @@ fn stego_images_with_one_passphrase_have_nothing_in_common() {
 #[test]
 fn pixels_that_define_the_salt_do_not_change() {
     let passphrase = phrase("correct horse");
-    let cover = picture(80, 64, 3, true, 1);
-    let whole = file(&cover);
-    for (method, bits) in WAYS {
+    let cover = image(80, 64, 3, true, 1);
+    let encoded = file(&cover);
+    for (method, bits) in METHODS {
         let secret = noise(9, 300);
         let (method, bits) = (Some(method), Some(bits));
-        let sealed = EmbedParams {
+        let request = EmbedParams {
             passphrase: Some(&passphrase),
             method,
             bits,
-            ..params(&whole, &secret, 1)
+            ..params(&encoded, &secret, 1)
         };
-        let stego = decoded(&embed(&sealed).unwrap().png);
+        let stego = decode(&embed(&request).unwrap().png);
         assert_eq!(stego.raster[..256 * 4], cover.raster[..256 * 4]);
-        // So the payload can still be read after the alpha channel is removed.
+        // The salt ignores alpha, so the payload survives removal of the alpha channel.
         let shape = Shape { alpha: false, ..stego.shape };
         let raster = stego.raster.chunks_exact(4).flat_map(|pixel| pixel[..3].to_vec()).collect();
-        let opaque = file(&Picture { shape, raster });
+        let opaque = file(&Image { shape, raster });
         assert_eq!(extract(&opaque, Some(&passphrase)), Ok(secret));
     }
 }
 
 #[test]
-fn a_common_cover_has_another_salt_each_time() {
+fn common_cover_gets_a_new_salt_per_seed() {
     let (cover, passphrase) = (super::default_cover(), phrase("open"));
     for method in [Method::Lsb, Method::Spread, Method::Adaptive] {
         let salt = |seed| {
@@ -371,18 +379,18 @@ fn a_common_cover_has_another_salt_each_time() {
             };
             let stego = embed(&common).unwrap().png;
             assert_eq!(extract(&stego, Some(&passphrase)).unwrap(), b"x");
-            let stego = decoded(&stego);
+            let stego = decode(&stego);
             embed::salt(&stego.shape, &stego.raster)
         };
         let salts =
-            [salt(b"1"), salt(b"2"), embed::salt(&decoded(cover).shape, &decoded(cover).raster)];
+            [salt(b"1"), salt(b"2"), embed::salt(&decode(cover).shape, &decode(cover).raster)];
         assert!(salts[0] != salts[1] && salts[1] != salts[2], "{method}");
     }
 }
 
 #[test]
 fn missing_payload_and_wrong_passphrase_give_the_same_error() {
-    let clean = file(&picture(40, 40, 3, false, 1));
+    let clean = file(&image(40, 40, 3, false, 1));
     let plain = embed(&params(&clean, b"secret", 1)).unwrap().png;
     let passphrase = phrase("p");
     assert_eq!(extract(&clean, None), Err(StegoError::NoPayload));
@@ -391,15 +399,15 @@ fn missing_payload_and_wrong_passphrase_give_the_same_error() {
 }
 
 #[test]
-fn the_same_request_gives_the_same_picture() {
+fn the_same_request_gives_the_same_image() {
     let cover = default_cover();
     let (one, two) = (phrase("one"), phrase("two"));
-    let sealed = EmbedParams { passphrase: Some(&one), ..params(cover, b"secret", 2) };
-    let first = embed(&sealed).unwrap();
-    assert_eq!(embed(&sealed).unwrap(), first);
-    assert_ne!(embed(&EmbedParams { seed: b"other", ..sealed }).unwrap().png, first.png);
-    assert_ne!(embed(&EmbedParams { secret: b"Secret", ..sealed }).unwrap().png, first.png);
-    assert_ne!(embed(&EmbedParams { passphrase: Some(&two), ..sealed }).unwrap().png, first.png);
+    let request = EmbedParams { passphrase: Some(&one), ..params(cover, b"secret", 2) };
+    let first = embed(&request).unwrap();
+    assert_eq!(embed(&request).unwrap(), first);
+    assert_ne!(embed(&EmbedParams { seed: b"other", ..request }).unwrap().png, first.png);
+    assert_ne!(embed(&EmbedParams { secret: b"Secret", ..request }).unwrap().png, first.png);
+    assert_ne!(embed(&EmbedParams { passphrase: Some(&two), ..request }).unwrap().png, first.png);
     // Without a passphrase, the seed has no effect.
     let plain = params(cover, b"secret", 2);
     assert_eq!(embed(&plain).unwrap(), embed(&EmbedParams { seed: b"other", ..plain }).unwrap());
@@ -415,27 +423,26 @@ fn a_new_payload_replaces_an_old_one() {
 #[test]
 fn a_new_payload_replaces_one_by_any_other_method() {
     let passphrase = phrase("p");
-    let cover = file(&picture(90, 80, 3, false, 1));
+    let cover = file(&image(90, 80, 3, false, 1));
     for passphrase in [None, Some(&passphrase)] {
-        for (first, _) in WAYS {
-            for (second, _) in WAYS {
-                let by = |cover, secret, method, seed| {
+        for (first, _) in METHODS {
+            for (second, _) in METHODS {
+                let embed_with = |cover, secret, method, seed| {
                     let method = Some(method);
-                    let asked =
+                    let request =
                         EmbedParams { passphrase, method, seed, ..params(cover, secret, 1) };
-                    embed(&asked).unwrap().png
+                    embed(&request).unwrap().png
                 };
-                let once = by(&cover, b"first", first, b"1");
-                let twice = by(&once, b"second", second, b"2");
+                let once = embed_with(&cover, b"first", first, b"1");
+                let twice = embed_with(&once, b"second", second, b"2");
                 assert_eq!(extract(&twice, passphrase), Ok(b"second".to_vec()));
             }
         }
     }
 }
 
-/// Writes a PNG of any colour type and depth. `file` can write only the formats that covers are
-/// decoded to.
-fn foreign_png(
+/// Encodes a PNG of any colour type and depth, including those that `png::encode` cannot write.
+fn custom_png(
     (width, height): (u32, u32),
     color: ::png::ColorType,
     depth: ::png::BitDepth,
@@ -478,14 +485,14 @@ fn every_kind_of_png_keeps_its_colours() {
         (ColorType::Rgba, BitDepth::Sixteen, None, (3, true, 2)),
     ];
     for (color, depth, transparency, (colours, alpha, sample_bytes)) in cases {
-        let cover = foreign_png((37, 23), color, depth, transparency);
+        let cover = custom_png((37, 23), color, depth, transparency);
         let stego = embed(&params(&cover, b"secret", 1)).unwrap();
         assert_eq!(extract(&stego.png, None), Ok(b"secret".to_vec()), "{color:?} {depth:?}");
         let shape = Shape { width: 37, height: 23, colours, alpha, sample_bytes };
-        let before = decoded(&cover);
+        let before = decode(&cover);
         assert_eq!(before.shape, shape, "{color:?} {depth:?}");
-        assert_only_low_bits_changed(&before, &decoded(&stego.png), 1);
-        // The `image` crate sees the same picture in both files, except for the lowest bits.
+        assert_only_low_bits_changed(&before, &decode(&stego.png), 1);
+        // The `image` crate sees the same image in both files, except for the lowest bits.
         let (theirs, ours) = (
             image::load_from_memory(&cover).unwrap().into_rgba16(),
             image::load_from_memory(&stego.png).unwrap().into_rgba16(),
@@ -498,7 +505,7 @@ fn every_kind_of_png_keeps_its_colours() {
 }
 
 #[test]
-fn an_interlaced_cover_is_put_in_order() {
+fn interlaced_cover_is_deinterlaced() {
     // Adam7 (PNG specification, section 8.2), 16x16 grey, no filters.
     let (side, level) = (16, |x: usize, y: usize| (x * 13 + y * 7) as u8);
     let passes = [
@@ -511,10 +518,10 @@ fn an_interlaced_cover_is_put_in_order() {
         (0, 1, 1, 2),
     ];
     let mut rows = Vec::new();
-    for (left, top, across, down) in passes {
-        for y in (top..side).step_by(down) {
+    for (left, top, step_x, step_y) in passes {
+        for y in (top..side).step_by(step_y) {
             rows.push(0);
-            rows.extend((left..side).step_by(across).map(|x| level(x, y)));
+            rows.extend((left..side).step_by(step_x).map(|x| level(x, y)));
         }
     }
     let mut zlib = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::fast());
@@ -530,41 +537,41 @@ fn an_interlaced_cover_is_put_in_order() {
         cover.extend_from_slice(&crc32fast::hash(&chunk).to_be_bytes());
     }
     let expected: Vec<u8> = (0..side).flat_map(|y| (0..side).map(move |x| level(x, y))).collect();
-    assert_eq!(decoded(&cover).raster, expected);
+    assert_eq!(decode(&cover).raster, expected);
     let stego = embed(&params(&cover, b"sixteen bytes ok", 1)).unwrap();
     assert_eq!(extract(&stego.png, None), Ok(b"sixteen bytes ok".to_vec()));
 }
 
-fn foreign_file(format: ImageFormat) -> Vec<u8> {
+fn encode_as(format: ImageFormat) -> Vec<u8> {
     let raster = noise(3, 61 * 47 * 3);
-    let picture = DynamicImage::ImageRgb8(image::RgbImage::from_raw(61, 47, raster).unwrap());
+    let image = DynamicImage::ImageRgb8(image::RgbImage::from_raw(61, 47, raster).unwrap());
     let mut file = Cursor::new(Vec::new());
-    picture.write_to(&mut file, format).unwrap();
+    image.write_to(&mut file, format).unwrap();
     file.into_inner()
 }
 
 #[test]
 fn other_formats_serve_as_covers() {
     for format in [ImageFormat::Jpeg, ImageFormat::WebP, ImageFormat::Bmp] {
-        let cover = foreign_file(format);
+        let cover = encode_as(format);
         let stego = embed(&params(&cover, b"secret", 2)).unwrap();
         assert_eq!(sniff_mime(&stego.png), "image/png");
         assert_eq!(extract(&stego.png, None), Ok(b"secret".to_vec()), "{format:?}");
-        assert_only_low_bits_changed(&decoded(&cover), &decoded(&stego.png), 2);
+        assert_only_low_bits_changed(&decode(&cover), &decode(&stego.png), 2);
     }
-    for foreign in [b"GIF89a".as_slice(), b"", b"hello", b"\x89PNG\r\n\x1a\n"] {
-        let refused = embed(&params(foreign, b"", 1));
+    for invalid in [b"GIF89a".as_slice(), b"", b"hello", b"\x89PNG\r\n\x1a\n"] {
+        let result = embed(&params(invalid, b"", 1));
         assert!(
-            matches!(refused, Err(StegoError::Image(ImageError::NotAPicture { .. }))),
-            "{refused:?}"
+            matches!(result, Err(StegoError::Image(ImageError::NotAnImage { .. }))),
+            "{result:?}"
         );
     }
 }
 
 #[test]
-fn a_photograph_taken_sideways_comes_out_upright() {
+fn exif_orientation_is_applied() {
     use image::ImageEncoder;
-    // EXIF data with a single entry: orientation 6, a turn by 90 degrees.
+    // EXIF data with a single entry: orientation 6, a rotation by 90 degrees.
     let exif = b"II*\0\x08\0\0\0\x01\0\x12\x01\x03\0\x01\0\0\0\x06\0\0\0\0\0\0\0".to_vec();
     let mut cover = Vec::new();
     let mut encoder = image::codecs::jpeg::JpegEncoder::new(&mut cover);
@@ -573,26 +580,26 @@ fn a_photograph_taken_sideways_comes_out_upright() {
     let stego = embed(&params(&cover, b"secret", 1)).unwrap();
     assert_eq!((stego.cover_info.width, stego.cover_info.height), (20, 60));
     assert_eq!(stego.cover_info, capacity(&cover, 1, false).unwrap());
-    assert_eq!(decoded(&stego.png).shape.width, 20);
+    assert_eq!(decode(&stego.png).shape.width, 20);
     assert_eq!(extract(&stego.png, None), Ok(b"secret".to_vec()));
-    let larger = enlarged(&cover, 1).unwrap();
-    assert_eq!(decoded(&larger).shape.width, 40);
+    let larger = enlarge(&cover, 1).unwrap();
+    assert_eq!(decode(&larger).shape.width, 40);
     assert_eq!(doublings_between(&cover, &larger), Ok(Some(1)));
 }
 
 #[test]
-fn a_cost_map_counts_as_soon_as_it_is_in_the_cache() {
-    let codec = Codec::new(Covers::new(100 << 20));
-    let cover = file(&picture(60, 40, 3, false, 1));
+fn cost_map_counts_against_the_cache_budget() {
+    let codec = Codec::new(CoverCache::new(100 << 20));
+    let cover = file(&image(60, 40, 3, false, 1));
     let adaptive = EmbedParams { method: Some(Method::Adaptive), ..params(&cover, b"x", 1) };
     codec.embed(&adaptive).unwrap();
     // One byte for each sample, and two for its cost.
-    assert!(codec.covers.report().bytes >= 60 * 40 * 3 * (1 + 2));
+    assert!(codec.cache.take_stats().bytes >= 60 * 40 * 3 * (1 + 2));
 }
 
 #[test]
 fn cached_cover_gives_the_same_file_and_is_not_parsed_again() {
-    let codec = Codec::new(Covers::new(100 << 20));
+    let codec = Codec::new(CoverCache::new(100 << 20));
     for (seed, bytes) in [(1, 10), (2, 1000), (3, 1001), (4, 10), (5, 9000), (6, 50_000)] {
         let secret = noise(seed, bytes);
         let mut request = params(default_cover(), &secret, 1);
@@ -604,9 +611,9 @@ fn cached_cover_gives_the_same_file_and_is_not_parsed_again() {
     }
 }
 
-/// Neither chunks, zlib header, deflate blocks nor filters may reveal this program or a payload.
+/// The chunks, zlib header, deflate blocks and filters must not identify stegcluster.
 #[test]
-fn png_with_a_passphrase_is_what_the_image_crate_writes_for_its_pixels() {
+fn encrypted_stego_png_matches_the_image_crate_output() {
     use image::ImageEncoder;
     use image::codecs::jpeg::JpegEncoder;
     use image::codecs::png::PngEncoder;
@@ -618,7 +625,7 @@ fn png_with_a_passphrase_is_what_the_image_crate_writes_for_its_pixels() {
     image::load_from_memory(default_cover()).unwrap().write_with_encoder(encoder).unwrap();
     let mut covers = vec![(Bytes::from(jpeg), profile)];
     for (colours, alpha, depth) in shapes() {
-        let mut cover = picture(64, 200, colours, alpha, depth);
+        let mut cover = image(64, 200, colours, alpha, depth);
         cover.raster.iter_mut().for_each(|sample| *sample /= 32);
         covers.push((file(&cover), Vec::new()));
     }
@@ -638,33 +645,33 @@ fn png_with_a_passphrase_is_what_the_image_crate_writes_for_its_pixels() {
 }
 
 #[test]
-fn a_picture_cut_short_at_any_byte_is_refused() {
-    let cover = file(&picture(31, 17, 3, false, 1));
+fn truncated_png_is_rejected() {
+    let cover = file(&image(31, 17, 3, false, 1));
     let secret = noise(2, 120);
     let stego = embed(&params(&cover, &secret, 1)).unwrap().png;
     for end in 0..stego.len() {
         // Extraction reads only as far as the payload.
         match extract(&stego[..end], None) {
-            Ok(found) => assert_eq!(found, secret, "{end}"),
-            Err(refused) => {
+            Ok(extracted) => assert_eq!(extracted, secret, "{end}"),
+            Err(error) => {
                 assert!(
-                    matches!(refused, StegoError::Image(ImageError::NotAPicture { .. })),
-                    "{end}: {refused:?}"
+                    matches!(error, StegoError::Image(ImageError::NotAnImage { .. })),
+                    "{end}: {error:?}"
                 );
             }
         }
-        let refused = embed(&params(&stego[..end], b"x", 1));
+        let result = embed(&params(&stego[..end], b"x", 1));
         assert!(
-            matches!(refused, Err(StegoError::Image(ImageError::NotAPicture { .. }))),
-            "{end}: {refused:?}"
+            matches!(result, Err(StegoError::Image(ImageError::NotAnImage { .. }))),
+            "{end}: {result:?}"
         );
     }
 }
 
 #[test]
-fn other_formats_cut_short_never_panic() {
+fn other_formats_never_panic_when_truncated() {
     for format in [ImageFormat::Jpeg, ImageFormat::WebP, ImageFormat::Bmp] {
-        let cover = foreign_file(format);
+        let cover = encode_as(format);
         for end in (0..cover.len()).step_by(7) {
             // Some decoders accept a truncated file. Then the embed must work too.
             if let Ok(stego) = embed(&params(&cover[..end], b"x", 1)) {
@@ -675,34 +682,34 @@ fn other_formats_cut_short_never_panic() {
 }
 
 #[test]
-fn a_damaged_picture_never_gives_a_wrong_secret() {
-    let cover = file(&picture(31, 17, 3, false, 1));
+fn a_corrupt_image_never_gives_a_wrong_secret() {
+    let cover = file(&image(31, 17, 3, false, 1));
     let secret = noise(2, 120);
     let stego = embed(&params(&cover, &secret, 1)).unwrap().png;
     for bit in (0..stego.len() * 8).step_by(5) {
-        let mut damaged = stego.to_vec();
-        damaged[bit / 8] ^= 1 << (bit % 8);
-        if let Ok(found) = extract(&damaged, None) {
-            assert_eq!(found, secret, "bit {bit}");
+        let mut corrupt = stego.to_vec();
+        corrupt[bit / 8] ^= 1 << (bit % 8);
+        if let Ok(extracted) = extract(&corrupt, None) {
+            assert_eq!(extracted, secret, "bit {bit}");
         }
     }
-    // Now damage single samples in an otherwise valid PNG, so that its checksums do not help.
-    let whole = decoded(&stego);
-    for at in 0..whole.raster.len() {
-        let mut damaged = whole.clone();
-        damaged.raster[at] ^= 1;
-        if let Ok(found) = extract(&file(&damaged), None) {
-            assert_eq!(found, secret, "sample {at}");
+    // Corrupt single samples and re-encode, so that the PNG's own checksums stay valid.
+    let intact = decode(&stego);
+    for i in 0..intact.raster.len() {
+        let mut corrupt = intact.clone();
+        corrupt.raster[i] ^= 1;
+        if let Ok(extracted) = extract(&file(&corrupt), None) {
+            assert_eq!(extracted, secret, "sample {i}");
         }
     }
 }
 
 #[test]
-fn parameters_out_of_range_are_named() {
+fn out_of_range_parameters_are_rejected() {
     for bits in [0, 5, 255] {
-        let refused = StegoError::UnsupportedBits { bits };
-        assert_eq!(embed(&params(default_cover(), b"", bits)), Err(refused.clone()));
-        assert_eq!(capacity(default_cover(), bits, false), Err(refused));
+        let error = StegoError::UnsupportedBits { bits };
+        assert_eq!(embed(&params(default_cover(), b"", bits)), Err(error.clone()));
+        assert_eq!(capacity(default_cover(), bits, false), Err(error));
     }
     let bytes = limits::SECRET_BYTES_MAX + 1;
     let secret = vec![0; usize::try_from(bytes).unwrap()];
@@ -713,7 +720,7 @@ fn parameters_out_of_range_are_named() {
 }
 
 #[test]
-fn the_photograph_holds_what_it_should() {
+fn default_cover_has_the_expected_capacity() {
     let info = capacity(default_cover(), 1, false).unwrap();
     let expected = CoverInfo {
         width: 512,
@@ -741,15 +748,15 @@ fn documented_vectors() -> Vec<std::collections::BTreeMap<&'static str, &'static
 fn unhex(text: &str) -> Vec<u8> {
     let digits: String = text.split_whitespace().collect();
     (0..digits.len() / 2)
-        .map(|at| u8::from_str_radix(&digits[2 * at..2 * at + 2], 16).unwrap())
+        .map(|i| u8::from_str_radix(&digits[2 * i..2 * i + 2], 16).unwrap())
         .collect()
 }
 
 #[test]
-fn the_documented_plain_vectors_hold() {
-    let raster: Vec<u8> = (0..960_u32).map(|at| (at * 37 + 11) as u8).collect();
+fn plain_test_vectors_match() {
+    let raster: Vec<u8> = (0..960_u32).map(|i| (i * 37 + 11) as u8).collect();
     let shape = Shape { width: 16, height: 20, colours: 3, alpha: false, sample_bytes: 1 };
-    let cover = file(&Picture { shape, raster: raster.clone() });
+    let cover = file(&Image { shape, raster: raster.clone() });
     let vectors = documented_vectors();
     assert_eq!(vectors.len(), 2);
     for vector in vectors {
@@ -758,24 +765,24 @@ fn the_documented_plain_vectors_hold() {
         let frame = [unhex(vector["header"]), unhex(vector["body"])].concat();
 
         let mut written = raster.clone();
-        let lattice = Lattice::of(&shape);
-        lattice.write(&mut written, 0, Bits::ONE, &frame[..16]);
-        lattice.write(&mut written, 128, Bits::new(bits).unwrap(), &frame[16..]);
-        let by_hand = file(&Picture { shape, raster: written });
-        assert_eq!(extract(&by_hand, None), Ok(secret.clone()));
+        let layout = PixelLayout::new(&shape);
+        layout.write(&mut written, 0, Bits::ONE, &frame[..16]);
+        layout.write(&mut written, 128, Bits::new(bits).unwrap(), &frame[16..]);
+        let manual = file(&Image { shape, raster: written });
+        assert_eq!(extract(&manual, None), Ok(secret.clone()));
 
         // The output of the deflate encoder may change.
         let compressed = frame[5] & 1 != 0;
         if !compressed {
             let stego = embed(&params(&cover, &secret, bits)).unwrap().png;
             // Compare samples, not files: the files are filtered differently.
-            assert_eq!(decoded(&stego), decoded(&by_hand));
+            assert_eq!(decode(&stego), decode(&manual));
         }
     }
 }
 
 /// Returns the cover for the vectors of keyed payloads: half smooth, half rough.
-fn vector_cover() -> Picture {
+fn vector_cover() -> Image {
     let shape = Shape { width: 96, height: 48, colours: 3, alpha: false, sample_bytes: 1 };
     let mut raster = Vec::new();
     for y in 0..shape.height {
@@ -784,76 +791,75 @@ fn vector_cover() -> Picture {
             raster.extend((0..3).map(|channel| (x + 2 * y + 20 * channel + rough) as u8));
         }
     }
-    Picture { shape, raster }
+    Image { shape, raster }
 }
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Checks the pictures in `docs/vectors/` and the values in `docs/FORMAT.md` that lead to their
-/// secrets. `STEGCLUSTER_REGENERATE=1` writes the pictures again. If the document is out of date,
-/// the failure message contains the text that it should have.
+/// Checks the images in `docs/vectors/` and their intermediate values in `docs/FORMAT.md`.
+/// `STEGCLUSTER_REGENERATE=1` rewrites the images. On failure, prints the expected text.
 #[test]
-fn the_documented_keyed_vectors_hold() {
+fn keyed_test_vectors_match() {
     let cover = vector_cover();
-    let whole = file(&cover);
+    let encoded = file(&cover);
     let correct = phrase("correct horse");
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/vectors");
+    let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/vectors");
     let document = include_str!("../../docs/FORMAT.md");
     let secret = b"Meet at the old mill.";
     let mut missing = String::new();
     for (name, seed, method, bits, passphrase) in [
-        ("lsb-sealed", "n1-0001", Method::Lsb, 2, Some(&correct)),
-        ("spread-sealed", "n1-0002", Method::Spread, 1, Some(&correct)),
+        ("lsb-encrypted", "n1-0001", Method::Lsb, 2, Some(&correct)),
+        ("spread-encrypted", "n1-0002", Method::Spread, 1, Some(&correct)),
         ("spread-open", "n1-0003", Method::Spread, 1, None),
-        ("adaptive-sealed", "n1-0004", Method::Adaptive, 1, Some(&correct)),
+        ("adaptive-encrypted", "n1-0004", Method::Adaptive, 1, Some(&correct)),
         ("adaptive-open", "n1-0005", Method::Adaptive, 1, None),
     ] {
-        let asked = EmbedParams {
+        let request = EmbedParams {
             passphrase,
             method: Some(method),
             seed: seed.as_bytes(),
-            ..params(&whole, secret, bits)
+            ..params(&encoded, secret, bits)
         };
-        let made = embed(&asked).unwrap().png;
-        let path = folder.join(format!("{name}.png"));
+        let stego = embed(&request).unwrap().png;
+        let path = dir.join(format!("{name}.png"));
         if std::env::var_os("STEGCLUSTER_REGENERATE").is_some() {
-            std::fs::create_dir_all(&folder).unwrap();
-            std::fs::write(&path, &made).unwrap();
+            std::fs::create_dir_all(&dir).unwrap();
+            std::fs::write(&path, &stego).unwrap();
         }
-        let kept = std::fs::read(&path).unwrap();
-        assert_eq!(extract(&kept, passphrase), Ok(secret.to_vec()), "{name}");
-        assert!(decoded(&kept) == decoded(&made), "{name}: another picture");
+        let stored = std::fs::read(&path).unwrap();
+        assert_eq!(extract(&stored, passphrase), Ok(secret.to_vec()), "{name}");
+        assert!(decode(&stored) == decode(&stego), "{name}: pixels differ");
 
         let salt = embed::salt(&cover.shape, &cover.raster);
-        let master = Master::new(passphrase, &salt);
-        let facts = envelope::Facts {
-            how: Default::default(),
+        let master = MasterKey::new(passphrase, &salt);
+        let descriptor = envelope::Descriptor {
+            flags: Default::default(),
             method,
             bits: Bits::new(bits).unwrap(),
             body_bytes: 37,
         };
-        let sealed = envelope::seal(&master, seed.as_bytes(), &facts, secret);
-        let mut block = format!("picture: vectors/{name}.png\nseed: {seed}\n");
+        let ciphertext = envelope::seal(&master, seed.as_bytes(), &descriptor, secret);
+        let mut block = format!("image: vectors/{name}.png\nseed: {seed}\n");
         if passphrase.is_some() {
             block += "passphrase: correct horse\n";
             block += &format!("salt: {}\n", hex(&salt));
         }
         block += &format!("master key: {}\n", hex(master.as_bytes()));
         block += &format!("key(\"head\", nonce): {}\n", {
-            hex(master.expand(b"head", &sealed.nonce()).as_slice())
+            hex(master.expand(b"head", &ciphertext.nonce()).as_slice())
         });
-        block += &format!("head: {}\nbody: {}\n", hex(&sealed.head), hex(&sealed.body));
+        block += &format!("head: {}\nbody: {}\n", hex(&ciphertext.head), hex(&ciphertext.body));
         if !document.contains(&block) {
             missing += &format!("```text\n{block}```\n\n");
         }
     }
-    assert!(missing.is_empty(), "docs/FORMAT.md should say:\n\n{missing}");
+    assert!(missing.is_empty(), "docs/FORMAT.md should contain:\n\n{missing}");
 }
 
-/// Files that are made to break a decoder. Each must be refused with a clear error, quickly, and
-/// before memory is allocated for sizes that the file only claims.
+/// Malicious files. Each must be rejected quickly, with a clear error, and without allocating
+/// memory for the size that it declares.
 mod hostile {
     use std::io::Write;
 
@@ -865,7 +871,7 @@ mod hostile {
 
     type Chunk<'a> = ([u8; 4], &'a [u8]);
 
-    fn png_of(chunks: &[Chunk<'_>]) -> Vec<u8> {
+    fn build_png(chunks: &[Chunk<'_>]) -> Vec<u8> {
         let mut file = SIGNATURE.to_vec();
         for (kind, content) in chunks {
             write(*kind, &mut file, |out| out.extend_from_slice(content));
@@ -887,14 +893,14 @@ mod hostile {
     const GREY: [u8; 5] = [8, 0, 0, 0, 0];
 
     /// Returns the results of every function that reads files: embed, extract, decode the whole
-    /// picture, and read it row by row.
-    pub(super) fn verdicts(file: &[u8]) -> [Result<(), StegoError>; 4] {
+    /// image, and read it row by row.
+    pub(super) fn read_all(file: &[u8]) -> [Result<(), StegoError>; 4] {
         let params = EmbedParams {
             cover: CoverFile::new(file),
             secret: b"",
             passphrase: None,
             method: Some(Method::Lsb),
-            format: WantedFormat::Auto,
+            format: OutputFormat::Auto,
             bits: Some(1),
             seed: b"seed",
             metadata: Metadata::Keep,
@@ -902,9 +908,9 @@ mod hostile {
             name: None,
         };
         [
-            Codec::new(Covers::new(0)).embed(&params).map(drop),
-            Codec::new(Covers::new(0)).extract(file, None).map(drop),
-            Source::open(file).and_then(Source::decode).map(drop).map_err(Into::into),
+            Codec::new(CoverCache::new(0)).embed(&params).map(drop),
+            Codec::new(CoverCache::new(0)).extract(file, None).map(drop),
+            ImageFile::open(file).and_then(ImageFile::decode).map(drop).map_err(Into::into),
             RowReader::open(file)
                 .and_then(|mut reader| reader.rows(u32::MAX).map(drop))
                 .map_err(Into::into),
@@ -912,7 +918,7 @@ mod hostile {
     }
 
     #[test]
-    fn broken_pngs_are_refused() {
+    fn malformed_pngs_are_rejected() {
         let good = header(16, 16, GREY);
         let rows = zlib(&[0; 16 * 17]);
         let end: Chunk<'_> = (*b"IEND", b"");
@@ -933,14 +939,14 @@ mod hostile {
             ("too short a header", good[..12].to_vec()),
         ];
         for (name, header) in &headers {
-            let file = png_of(&[(*b"IHDR", header), (*b"IDAT", &rows), end]);
-            for verdict in verdicts(&file) {
-                let refused = matches!(
-                    verdict,
-                    Err(StegoError::Image(ImageError::NotAPicture { .. })
+            let file = build_png(&[(*b"IHDR", header), (*b"IDAT", &rows), end]);
+            for result in read_all(&file) {
+                let is_rejected = matches!(
+                    result,
+                    Err(StegoError::Image(ImageError::NotAnImage { .. })
                         | StegoError::Image(ImageError::TooManyPixels { .. }))
                 );
-                assert!(refused, "{name}: {verdict:?}");
+                assert!(is_rejected, "{name}: {result:?}");
             }
         }
         let mut other_filter = [0; 16 * 17];
@@ -960,65 +966,67 @@ mod hostile {
             ("a header that comes twice", &[head, head, end]),
         ];
         for (name, chunks) in bodies {
-            for verdict in verdicts(&png_of(chunks)) {
+            for result in read_all(&build_png(chunks)) {
                 assert!(
-                    matches!(verdict, Err(StegoError::Image(ImageError::NotAPicture { .. }))),
-                    "{name}: {verdict:?}"
+                    matches!(result, Err(StegoError::Image(ImageError::NotAnImage { .. }))),
+                    "{name}: {result:?}"
                 );
             }
         }
     }
 
     #[test]
-    fn wrong_sample_checksum_is_refused_if_all_samples_are_read() {
+    fn bad_idat_crc_fails_a_full_decode() {
         let rows = zlib(&[0; 16 * 17]);
         let mut file =
-            png_of(&[(*b"IHDR", &header(16, 16, GREY)), (*b"IDAT", &rows), (*b"IEND", b"")]);
-        assert!(Source::open(&file).unwrap().decode().is_ok());
-        let last_of_samples = file.len() - 12 - 1;
-        file[last_of_samples] ^= 1;
+            build_png(&[(*b"IHDR", &header(16, 16, GREY)), (*b"IDAT", &rows), (*b"IEND", b"")]);
+        assert!(ImageFile::open(&file).unwrap().decode().is_ok());
+        let idat_crc = file.len() - 12 - 1;
+        file[idat_crc] ^= 1;
         assert!(matches!(
-            verdicts(&file)[0],
-            Err(StegoError::Image(ImageError::NotAPicture { .. }))
+            read_all(&file)[0],
+            Err(StegoError::Image(ImageError::NotAnImage { .. }))
         ));
     }
 
-    /// The samples inflate to a thousand times the file size, but the header promises only a few rows.
+    /// `IDAT` inflates to a thousand times the file size, but `IHDR` declares only a few rows.
     #[test]
-    fn a_bomb_in_the_samples_is_not_inflated() {
+    fn idat_bomb_is_not_inflated() {
         let bomb = zlib(&vec![0; 64 << 20]);
-        let file = png_of(&[(*b"IHDR", &header(16, 16, GREY)), (*b"IDAT", &bomb), (*b"IEND", b"")]);
+        let file =
+            build_png(&[(*b"IHDR", &header(16, 16, GREY)), (*b"IDAT", &bomb), (*b"IEND", b"")]);
         // The decoder may or may not treat data after the last row as an error.
         let mut reader = RowReader::open(&file).unwrap();
         assert_eq!(reader.rows(16).map(<[u8]>::len), Ok(256));
-        for verdict in verdicts(&file) {
-            let small = matches!(
-                verdict,
+        for result in read_all(&file) {
+            let is_handled = matches!(
+                result,
                 Ok(())
-                    | Err(StegoError::Image(ImageError::NotAPicture { .. }) | StegoError::NoPayload)
+                    | Err(StegoError::Image(ImageError::NotAnImage { .. }) | StegoError::NoPayload)
             );
-            assert!(small, "{verdict:?}");
+            assert!(is_handled, "{result:?}");
         }
     }
 
-    /// The header promises a large picture, but the file is almost empty.
+    /// The header declares a large image, but the file is almost empty.
     #[test]
-    fn a_header_alone_takes_no_memory() {
+    fn huge_header_without_data_is_rejected() {
         for rest in [[16, 6, 0, 0, 0], [1, 0, 0, 0, 0], [8, 3, 0, 0, 1]] {
             let side = 8192;
-            let file = png_of(&[(*b"IHDR", &header(side, side, rest)), (*b"IDAT", &zlib(b"\0"))]);
-            for verdict in verdicts(&file) {
+            let file =
+                build_png(&[(*b"IHDR", &header(side, side, rest)), (*b"IDAT", &zlib(b"\0"))]);
+            for result in read_all(&file) {
                 assert!(
-                    matches!(verdict, Err(StegoError::Image(ImageError::NotAPicture { .. }))),
-                    "{verdict:?}"
+                    matches!(result, Err(StegoError::Image(ImageError::NotAnImage { .. }))),
+                    "{result:?}"
                 );
             }
         }
-        let file = png_of(&[(*b"IHDR", &header(1 << 20, 1 << 20, GREY)), (*b"IEND", b"")]);
-        for verdict in verdicts(&file) {
+        let file = build_png(&[(*b"IHDR", &header(1 << 20, 1 << 20, GREY)), (*b"IEND", b"")]);
+        for result in read_all(&file) {
             assert!(
-                matches!(verdict, Err(StegoError::Image(ImageError::TooManyPixels { .. }))),
-                "{verdict:?}"
+                matches!(result, Err(StegoError::Image(ImageError::TooManyPixels { .. }))),
+                "{result:?}"
             );
         }
     }
@@ -1035,69 +1043,68 @@ mod hostile {
         chunks.extend([(*b"zTXt", text.as_slice()); 20]);
         chunks.extend(std::iter::repeat_n((*b"quit", b"".as_slice()), 100_000));
         chunks.extend([(*b"IDAT", rows.as_slice()), (*b"IEND", b"")]);
-        let file = png_of(&chunks);
-        let [embedded, ..] = verdicts(&file);
+        let file = build_png(&chunks);
+        let [embedded, ..] = read_all(&file);
         assert_eq!(embedded, Ok(()));
-        let cover = Prepared::open(&CoverFile::new(&file)).unwrap();
+        let cover = PixelCover::open(&CoverFile::new(&file)).unwrap();
         assert!(cover.bytes() < 22 * text.len() + (1 << 20));
         // The colour profile stays; the texts are removed.
-        let kept = cover.encode(Vec::new(), Metadata::Drop).len();
-        assert!(kept < profile.len() + 2048, "{kept}");
+        let len = cover.encode(Vec::new(), Metadata::Drop).len();
+        assert!(len < profile.len() + 2048, "{len}");
     }
 
     #[test]
-    fn a_chunk_longer_than_its_file_is_refused() {
-        let mut file = png_of(&[(*b"IHDR", &header(16, 16, GREY))]);
+    fn chunk_longer_than_its_file_is_rejected() {
+        let mut file = build_png(&[(*b"IHDR", &header(16, 16, GREY))]);
         file.extend_from_slice(&0x7fff_ffff_u32.to_be_bytes());
         file.extend_from_slice(b"IDAT");
         for kind in [b"IDAT", b"tEXt", b"eXIf", b"iCCP"] {
-            let at = file.len() - 4;
-            file[at..].copy_from_slice(kind);
-            for verdict in verdicts(&file) {
+            let i = file.len() - 4;
+            file[i..].copy_from_slice(kind);
+            for result in read_all(&file) {
                 assert!(
-                    matches!(verdict, Err(StegoError::Image(ImageError::NotAPicture { .. }))),
-                    "{verdict:?}"
+                    matches!(result, Err(StegoError::Image(ImageError::NotAnImage { .. }))),
+                    "{result:?}"
                 );
             }
         }
     }
 
-    /// Flips single bits and then corrects the checksums. There must be no panic and no hang, and a
-    /// secret that is still found must be the right one.
+    /// Flips single bits in `IDAT` and recomputes its CRC. Decoding must neither panic nor hang.
     #[test]
-    fn flipped_bits_with_correct_checksums_do_no_harm() {
+    fn bit_flips_with_valid_crcs_are_handled() {
         let rows: Vec<u8> =
-            (0..40 * 41_u32).map(|at| if at % 41 == 0 { 4 } else { at as u8 }).collect();
+            (0..40 * 41_u32).map(|i| if i % 41 == 0 { 4 } else { i as u8 }).collect();
         let packed = zlib(&rows);
         let palette: Vec<u8> = (0..=255).cycle().take(768).collect();
         for rest in [[8, 0, 0, 0, 0], [8, 3, 0, 0, 0], [8, 0, 0, 0, 1]] {
             let good = header(40, 40, rest);
             for bit in (0..packed.len() * 8).step_by(3) {
-                let mut damaged = packed.clone();
-                damaged[bit / 8] ^= 1 << (bit % 8);
+                let mut corrupt = packed.clone();
+                corrupt[bit / 8] ^= 1 << (bit % 8);
                 let chunks: [Chunk<'_>; 4] = [
                     (*b"IHDR", &good),
                     (*b"PLTE", &palette),
-                    (*b"IDAT", &damaged),
+                    (*b"IDAT", &corrupt),
                     (*b"IEND", b""),
                 ];
-                for verdict in verdicts(&png_of(&chunks)) {
-                    let fair = matches!(
-                        verdict,
+                for result in read_all(&build_png(&chunks)) {
+                    let is_handled = matches!(
+                        result,
                         Ok(())
-                            | Err(StegoError::Image(ImageError::NotAPicture { .. })
+                            | Err(StegoError::Image(ImageError::NotAnImage { .. })
                                 | StegoError::NoPayload)
                     );
-                    assert!(fair, "{verdict:?}");
+                    assert!(is_handled, "{result:?}");
                 }
             }
         }
     }
 
-    /// Files that begin like each format and then end, or continue with a single repeated byte.
+    /// Each file is a valid signature, followed by nothing or by one repeated byte.
     #[test]
-    fn incomplete_files_of_other_formats_are_refused() {
-        let beginnings: [&[u8]; 6] = [
+    fn incomplete_files_of_other_formats_are_rejected() {
+        let prefixes: [&[u8]; 6] = [
             b"\xff\xd8\xff\xe0\0\x10JFIF\0",
             b"\xff\xd8\xff\xda",
             b"RIFF\xff\xff\xff\x7fWEBPVP8 \xff\xff\xff\x7f",
@@ -1105,17 +1112,17 @@ mod hostile {
             b"BM\xff\xff\xff\x7f\0\0\0\0\x36\0\0\0\x28\0\0\0\xff\xff\0\0\xff\xff\0\0\x01\0\x18\0",
             b"BM",
         ];
-        for beginning in beginnings {
+        for prefix in prefixes {
             for filler in [&[][..], &[0; 4096], &[0xff; 4096]] {
-                for verdict in verdicts(&[beginning, filler].concat()) {
-                    assert!(verdict.is_err(), "{beginning:?}");
+                for result in read_all(&[prefix, filler].concat()) {
+                    assert!(result.is_err(), "{prefix:?}");
                 }
             }
         }
     }
 }
 
-/// Tests of the codec with JPEG covers: which format comes back, and what the user is told.
+/// Tests the output format and the warnings for JPEG covers.
 mod jpeg {
     use image::codecs::jpeg::JpegEncoder;
 
@@ -1123,10 +1130,10 @@ mod jpeg {
     use crate::api::codec::Format;
 
     /// Returns the built-in cover, or its upper left part, as a JPEG.
-    fn photograph(side: u32) -> Vec<u8> {
-        let picture = image::load_from_memory(default_cover()).unwrap().crop_imm(0, 0, side, side);
+    fn photo(side: u32) -> Vec<u8> {
+        let image = image::load_from_memory(default_cover()).unwrap().crop_imm(0, 0, side, side);
         let mut file = Vec::new();
-        picture.write_with_encoder(JpegEncoder::new_with_quality(&mut file, 85)).unwrap();
+        image.write_with_encoder(JpegEncoder::new_with_quality(&mut file, 85)).unwrap();
         file
     }
 
@@ -1137,24 +1144,24 @@ mod jpeg {
             name: None,
             passphrase: None,
             method: None,
-            format: WantedFormat::Auto,
+            format: OutputFormat::Auto,
             bits: None,
             seed: b"seed",
-            metadata: Metadata::Usual,
+            metadata: Metadata::Auto,
             is_common: false,
         }
     }
 
     fn codec() -> Codec {
-        Codec::new(Covers::new(64 << 20))
+        Codec::new(CoverCache::new(64 << 20))
     }
 
     #[test]
-    fn the_result_has_the_covers_format_unless_asked_otherwise() {
-        use WantedFormat::{Auto, Jpeg, Png};
-        let (photograph, codec) = (photograph(256), codec());
+    fn output_format_defaults_to_the_cover_format() {
+        use OutputFormat::{Auto, Jpeg, Png};
+        let (photo, codec) = (photo(256), codec());
         let passphrase = Passphrase::new("open".into()).unwrap();
-        for (method, bits, format, sealed, expected) in [
+        for (method, bits, format, encrypted, expected) in [
             (None, None, Auto, false, Ok(Method::Jpeg)),
             (None, Some(1), Auto, true, Ok(Method::Jpeg)),
             (None, None, Jpeg, true, Ok(Method::Jpeg)),
@@ -1168,170 +1175,170 @@ mod jpeg {
                 None,
                 Jpeg,
                 false,
-                Err(StegoError::OtherFormat { method: Method::Lsb }),
+                Err(StegoError::FormatMismatch { method: Method::Lsb }),
             ),
             (
                 Some(Method::Jpeg),
                 None,
                 Png,
                 true,
-                Err(StegoError::OtherFormat { method: Method::Jpeg }),
+                Err(StegoError::FormatMismatch { method: Method::Jpeg }),
             ),
         ] {
-            let case = format!("{method:?} {bits:?} {format:?} {sealed}");
-            let passphrase = sealed.then_some(&passphrase);
-            let asked =
-                EmbedParams { method, bits, format, passphrase, ..params(&photograph, b"secret") };
-            let made = codec.embed(&asked);
+            let case = format!("{method:?} {bits:?} {format:?} {encrypted}");
+            let passphrase = encrypted.then_some(&passphrase);
+            let request =
+                EmbedParams { method, bits, format, passphrase, ..params(&photo, b"secret") };
+            let stego = codec.embed(&request);
             assert_eq!(
-                made.as_ref().map(|made| made.method).map_err(Clone::clone),
+                stego.as_ref().map(|stego| stego.method).map_err(Clone::clone),
                 expected,
                 "{case}"
             );
-            let Ok(Stego { file, method, note, cover_info, .. }) = made else { continue };
-            assert_eq!(sniff_mime(&file), Format::of(method).media_type(), "{case}");
+            let Ok(StegoImage { file, method, note, cover_info, .. }) = stego else { continue };
+            assert_eq!(sniff_mime(&file), Format::for_method(method).media_type(), "{case}");
             assert_eq!(codec.extract(&file, passphrase).unwrap().bytes, b"secret", "{case}");
             assert_eq!((cover_info.width, cover_info.height), (256, 256));
-            let reveals = sealed && method != Method::Jpeg;
-            assert_eq!(note, reveals.then_some(Note::PixelsOfJpeg), "{case}");
+            let is_detectable = encrypted && method != Method::Jpeg;
+            assert_eq!(note, is_detectable.then_some(EmbedNote::DecodedJpeg), "{case}");
         }
         for (method, format) in [(None, Jpeg), (Some(Method::Jpeg), Auto)] {
-            let asked = EmbedParams { method, format, ..params(default_cover(), b"secret") };
-            assert_eq!(codec.embed(&asked), Err(StegoError::CoverNotJpeg));
+            let request = EmbedParams { method, format, ..params(default_cover(), b"secret") };
+            assert_eq!(codec.embed(&request), Err(StegoError::CoverNotJpeg));
         }
     }
 
     #[test]
     fn secret_too_large_for_a_jpeg_becomes_a_png_only_without_passphrase() {
-        let (photograph, codec) = (photograph(128), codec());
+        let (photo, codec) = (photo(128), codec());
         let secret = noise(1, 2000);
-        let made = codec.embed(&params(&photograph, &secret)).unwrap();
-        assert_eq!(made.method, Method::Lsb);
-        assert!(matches!(made.note, Some(Note::PngForRoom { available_bytes: 100..400 })));
-        assert_eq!(codec.extract(&made.file, None).unwrap().bytes, secret);
+        let stego = codec.embed(&params(&photo, &secret)).unwrap();
+        assert_eq!(stego.method, Method::Lsb);
+        assert!(matches!(stego.note, Some(EmbedNote::JpegTooSmall { available_bytes: 100..400 })));
+        assert_eq!(codec.extract(&stego.file, None).unwrap().bytes, secret);
 
         let passphrase = Passphrase::new("open".into()).unwrap();
-        let sealed = EmbedParams { passphrase: Some(&passphrase), ..params(&photograph, &secret) };
-        let refused = codec.embed(&sealed).unwrap_err();
-        let StegoError::CoverTooSmall { method, available_bytes, ref fits, larger, .. } = refused
+        let request = EmbedParams { passphrase: Some(&passphrase), ..params(&photo, &secret) };
+        let error = codec.embed(&request).unwrap_err();
+        let StegoError::CoverTooSmall { method, available_bytes, ref fits, larger, .. } = error
         else {
-            panic!("{refused:?}");
+            panic!("{error:?}");
         };
         assert_eq!((method, fits[0].method), (Method::Jpeg, Method::Adaptive));
-        assert!(refused.to_string().contains("reveals that it was changed"), "{refused}");
+        assert!(error.to_string().contains("reveals that it was changed"), "{error}");
         let (width, height) = larger.unwrap();
         assert!((300..400).contains(&width) && (300..400).contains(&height), "{width}x{height}");
 
-        let most = EmbedParams { secret: &secret[..available_bytes as usize], ..sealed };
-        let note = codec.embed(&most).unwrap().note;
-        assert!(matches!(note, Some(Note::AboveSafe { packed_bytes, .. }) if packed_bytes > 100));
+        let full = EmbedParams { secret: &secret[..available_bytes as usize], ..request };
+        let note = codec.embed(&full).unwrap().note;
+        assert!(
+            matches!(note, Some(EmbedNote::AboveSafeSize { packed_bytes, .. }) if packed_bytes > 100)
+        );
     }
 
     #[test]
     fn pixels_that_were_a_jpeg_are_recognised() {
-        let photograph = photograph(256);
+        let photo = photo(256);
         let passphrase = Passphrase::new("open".into()).unwrap();
-        let decoded = png::encode(&Source::open(&photograph).unwrap().decode().unwrap());
+        let decoded = png::encode(&ImageFile::open(&photo).unwrap().decode().unwrap());
         for (cover, was_jpeg) in [(&decoded[..], true), (default_cover(), false)] {
-            let sealed = EmbedParams { passphrase: Some(&passphrase), ..params(cover, b"secret") };
-            let made = codec().embed(&sealed).unwrap();
-            assert_eq!(made.note, was_jpeg.then_some(Note::PixelsOfJpeg));
+            let request = EmbedParams { passphrase: Some(&passphrase), ..params(cover, b"secret") };
+            let stego = codec().embed(&request).unwrap();
+            assert_eq!(stego.note, was_jpeg.then_some(EmbedNote::DecodedJpeg));
             assert_eq!(safe_capacity(cover, None, None, true).unwrap().was_jpeg, was_jpeg);
         }
     }
 
     #[test]
-    fn capacity_of_a_jpeg_says_what_is_safe() {
-        let photograph = photograph(512);
-        let answer = safe_capacity(&photograph, None, None, true).unwrap();
-        let jpeg = answer.methods[0];
-        assert_eq!((answer.method, jpeg.method), (Method::Jpeg, Method::Jpeg));
-        assert_eq!(answer.cover.capacity_bytes, jpeg.capacity_bytes);
+    fn jpeg_capacity_reports_the_safe_size() {
+        let photo = photo(512);
+        let response = safe_capacity(&photo, None, None, true).unwrap();
+        let jpeg = response.methods[0];
+        assert_eq!((response.method, jpeg.method), (Method::Jpeg, Method::Jpeg));
+        assert_eq!(response.cover.capacity_bytes, jpeg.capacity_bytes);
         assert!((50..500).contains(&jpeg.safe_bytes.unwrap()), "{jpeg:?}");
-        assert_eq!(answer.methods.len(), 7);
+        assert_eq!(response.methods.len(), 7);
     }
 
     #[test]
     fn a_second_embed_finds_the_coefficients_in_the_cache() {
-        let (photograph, codec) = (photograph(256), codec());
-        let cover = CoverFile::new(&photograph);
-        assert!(codec.appraise_cached(&cover).is_none());
-        let first = codec.embed(&params(&photograph, b"secret")).unwrap();
-        let appraisal = codec.appraise_cached(&cover).unwrap();
-        assert!(appraisal.is_read && !appraisal.is_held);
-        codec.covers.report();
-        assert_eq!(codec.embed(&params(&photograph, b"secret")).unwrap(), first);
-        let report = codec.covers.report();
+        let (photo, codec) = (photo(256), codec());
+        let cover = CoverFile::new(&photo);
+        assert!(codec.probe_cached(&cover).is_none());
+        let first = codec.embed(&params(&photo, b"secret")).unwrap();
+        let info = codec.probe_cached(&cover).unwrap();
+        assert!(info.dct_cached && !info.pixels_cached);
+        codec.cache.take_stats();
+        assert_eq!(codec.embed(&params(&photo, b"secret")).unwrap(), first);
+        let report = codec.cache.take_stats();
         assert_eq!((report.hits, report.misses, report.entries), (1, 0, 1));
         assert_eq!(
-            Codec::new(Covers::new(0)).embed(&params(&photograph, b"secret")).unwrap(),
+            Codec::new(CoverCache::new(0)).embed(&params(&photo, b"secret")).unwrap(),
             first
         );
         // The same file can be in the cache as pixels, too.
-        codec
-            .embed(&EmbedParams { format: WantedFormat::Png, ..params(&photograph, b"x") })
-            .unwrap();
-        let appraisal = codec.appraise_cached(&cover).unwrap();
-        assert!(appraisal.is_read && appraisal.is_held);
+        codec.embed(&EmbedParams { format: OutputFormat::Png, ..params(&photo, b"x") }).unwrap();
+        let info = codec.probe_cached(&cover).unwrap();
+        assert!(info.dct_cached && info.pixels_cached);
     }
 
     #[test]
-    fn a_jpeg_keeps_its_metadata_unless_asked_otherwise() {
-        let plain = photograph(128);
+    fn jpeg_keeps_its_metadata_by_default() {
+        let plain = photo(128);
         let comment = b"\xff\xfe\0\x0fmade in Paris";
         let file = [&plain[..2], comment, &plain[2..]].concat();
         for (metadata, kept) in
-            [(Metadata::Usual, true), (Metadata::Keep, true), (Metadata::Drop, false)]
+            [(Metadata::Auto, true), (Metadata::Keep, true), (Metadata::Drop, false)]
         {
-            let made =
+            let stego =
                 codec().embed(&EmbedParams { metadata, ..params(&file, b"secret") }).unwrap();
-            let made = made.file;
+            let stego = stego.file;
             assert_eq!(
-                made.windows(13).any(|bytes| bytes == b"made in Paris"),
+                stego.windows(13).any(|bytes| bytes == b"made in Paris"),
                 kept,
                 "{metadata:?}"
             );
-            assert_eq!(codec().extract(&made, None).unwrap().bytes, b"secret");
+            assert_eq!(codec().extract(&stego, None).unwrap().bytes, b"secret");
         }
     }
 
     #[test]
-    fn damaged_jpegs_are_refused_or_read() {
-        let photograph = photograph(64);
-        for end in (0..photograph.len()).step_by(97) {
-            hostile::verdicts(&photograph[..end]).into_iter().for_each(drop);
-            let cover = &photograph[..end];
-            let made = codec().embed(&params(cover, b""));
+    fn corrupt_jpegs_are_rejected_or_round_trip() {
+        let photo = photo(64);
+        for end in (0..photo.len()).step_by(97) {
+            hostile::read_all(&photo[..end]).into_iter().for_each(drop);
+            let cover = &photo[..end];
+            let stego = codec().embed(&params(cover, b""));
             assert!(
-                matches!(made, Err(StegoError::Image(ImageError::NotAPicture { .. }))),
-                "{end}: {made:?}"
+                matches!(stego, Err(StegoError::Image(ImageError::NotAnImage { .. }))),
+                "{end}: {stego:?}"
             );
         }
-        for at in (2..photograph.len()).step_by(41) {
-            let mut cover = photograph.clone();
-            cover[at] ^= 0x55;
-            if let Ok(made) = codec().embed(&params(&cover, b"secret")) {
-                assert_eq!(codec().extract(&made.file, None).unwrap().bytes, b"secret");
+        for i in (2..photo.len()).step_by(41) {
+            let mut cover = photo.clone();
+            cover[i] ^= 0x55;
+            if let Ok(stego) = codec().embed(&params(&cover, b"secret")) {
+                assert_eq!(codec().extract(&stego.file, None).unwrap().bytes, b"secret");
             }
         }
     }
 
     #[test]
-    fn the_documented_jpegs_hold_their_secret() {
-        let codec = Codec::new(Covers::new(0));
+    fn jpeg_test_vectors_match() {
+        let codec = Codec::new(CoverCache::new(0));
         let passphrase = Passphrase::new("correct horse".to_owned()).unwrap();
-        let sealed = include_bytes!("../../docs/vectors/jpeg-sealed.jpg");
-        let open = include_bytes!("../../docs/vectors/jpeg-open.jpg");
+        let encrypted = include_bytes!("../../docs/vectors/jpeg-encrypted.jpg");
+        let unencrypted = include_bytes!("../../docs/vectors/jpeg-open.jpg");
         let secret = b"Meet at the old mill.";
-        assert_eq!(codec.extract(sealed, Some(&passphrase)).unwrap().bytes, secret);
-        assert_eq!(codec.extract(open, None).unwrap().bytes, secret);
-        assert_eq!(codec.extract(sealed, None), Err(StegoError::NoPayload));
+        assert_eq!(codec.extract(encrypted, Some(&passphrase)).unwrap().bytes, secret);
+        assert_eq!(codec.extract(unencrypted, None).unwrap().bytes, secret);
+        assert_eq!(codec.extract(encrypted, None), Err(StegoError::NoPayload));
     }
 }
 
-/// Feeds pictures of every kind into every function that reads files: all colour types, depths and
-/// row orders of PNG (like Willem van Schaik's PngSuite), and other formats. Each picture is tried
-/// intact and damaged in every place. It must be read, or refused with the right error.
+/// Runs every decoding path on all PNG colour types, depths and interlace methods (like Willem van
+/// Schaik's PngSuite), and on other formats. Each image, intact or corrupt, must be decoded or
+/// rejected with the right error.
 mod suite {
     use std::io::Write;
     use std::path::Path;
@@ -1339,14 +1346,13 @@ mod suite {
     use flate2::Compression;
     use flate2::write::ZlibEncoder;
 
-    use super::hostile::verdicts;
+    use super::hostile::read_all;
     use crate::imaging::ImageError;
     use crate::imaging::metadata::{SIGNATURE, write};
     use crate::stego::StegoError;
 
     const SIDE: u32 = 13;
-    /// First column, first row, and the distances between columns and between rows, for each pass of an
-    /// interlaced PNG (PNG specification, section 8.2).
+    /// The `(x, y, x step, y step)` of each Adam7 pass (PNG specification, section 8.2).
     const ADAM7: [(u32, u32, u32, u32); 7] = [
         (0, 0, 8, 8),
         (4, 0, 8, 8),
@@ -1389,7 +1395,7 @@ mod suite {
             vec![(*b"IHDR", header.concat()), (*b"gAMA", 45455_u32.to_be_bytes().to_vec())];
         if colour == 3 {
             let entries = 1_usize << depth;
-            chunks.push((*b"PLTE", (0..entries * 3).map(|at| at as u8).collect()));
+            chunks.push((*b"PLTE", (0..entries * 3).map(|i| i as u8).collect()));
             chunks.push((*b"tRNS", vec![7; entries / 2]));
         }
         chunks.push((*b"tEXt", b"Comment\0of no use".to_vec()));
@@ -1400,7 +1406,7 @@ mod suite {
             let bytes = (columns * samples * u32::from(depth)).div_ceil(8);
             for line in 0..lines {
                 rows.push((line % 5) as u8);
-                rows.extend((0..bytes).map(|at| (at * 37 + line * 11) as u8));
+                rows.extend((0..bytes).map(|i| (i * 37 + line * 11) as u8));
             }
         }
         let mut encoder = ZlibEncoder::new(Vec::new(), Compression::default());
@@ -1415,7 +1421,7 @@ mod suite {
     }
 
     /// Returns the file, and the position where each chunk begins.
-    fn file_of(chunks: &Chunks) -> (Vec<u8>, Vec<usize>) {
+    fn build_png(chunks: &Chunks) -> (Vec<u8>, Vec<usize>) {
         let (mut file, mut starts) = (SIGNATURE.to_vec(), Vec::new());
         for (kind, content) in chunks {
             starts.push(file.len());
@@ -1436,81 +1442,80 @@ mod suite {
         })
     }
 
-    /// Checks that every function reads the file, or refuses it with an error that blames the file
-    /// (HTTP 413, 415 or 422).
+    /// Asserts that every decoding path succeeds or returns a client error (HTTP 413, 415 or 422).
     #[track_caller]
-    fn fair(name: &str, file: &[u8]) {
-        for verdict in verdicts(file) {
-            let fair = matches!(
-                verdict,
+    fn assert_handled(name: &str, file: &[u8]) {
+        for result in read_all(file) {
+            let is_handled = matches!(
+                result,
                 Ok(())
-                    | Err(StegoError::Image(ImageError::NotAPicture { .. })
+                    | Err(StegoError::Image(ImageError::NotAnImage { .. })
                         | StegoError::Image(ImageError::TooManyPixels { .. })
                         | StegoError::Image(ImageError::TooLarge { .. })
                         | StegoError::CoverTooSmall { .. }
                         | StegoError::NoPayload)
             );
-            assert!(fair, "{name}: {verdict:?}");
+            assert!(is_handled, "{name}: {result:?}");
         }
     }
 
     #[test]
     fn every_kind_of_png_is_read() {
         for (name, chunks) in all_kinds() {
-            let (file, _) = file_of(&chunks);
-            let [embedded, extracted, decoded, by_rows] = verdicts(&file);
-            assert_eq!((embedded, decoded, by_rows), (Ok(()), Ok(()), Ok(())), "{name}");
+            let (file, _) = build_png(&chunks);
+            let [embedded, extracted, decoded, streamed] = read_all(&file);
+            assert_eq!((embedded, decoded, streamed), (Ok(()), Ok(()), Ok(())), "{name}");
             assert_eq!(extracted, Err(StegoError::NoPayload), "{name}");
         }
     }
 
     #[test]
-    fn a_png_cut_off_anywhere_is_no_picture() {
+    fn png_truncated_anywhere_is_rejected() {
         for (name, chunks) in all_kinds() {
-            let (file, starts) = file_of(&chunks);
+            let (file, starts) = build_png(&chunks);
             let boundaries = starts.iter().flat_map(|start| [*start, start + 4, start + 8]);
-            let places = boundaries.chain((0..file.len()).step_by(5)).chain([file.len() - 1]);
-            for end in places.filter(|end| *end < file.len()) {
-                let [embedded, _, decoded, _] = verdicts(&file[..end]);
-                for verdict in [embedded, decoded] {
-                    let refused =
-                        matches!(verdict, Err(StegoError::Image(ImageError::NotAPicture { .. })));
-                    assert!(refused, "{name}, cut at {end}: {verdict:?}");
+            let positions = boundaries.chain((0..file.len()).step_by(5)).chain([file.len() - 1]);
+            for end in positions.filter(|end| *end < file.len()) {
+                let [embedded, _, decoded, _] = read_all(&file[..end]);
+                for result in [embedded, decoded] {
+                    let is_rejected =
+                        matches!(result, Err(StegoError::Image(ImageError::NotAnImage { .. })));
+                    assert!(is_rejected, "{name}, truncated at {end}: {result:?}");
                 }
-                fair(&name, &file[..end]);
+                assert_handled(&name, &file[..end]);
             }
         }
     }
 
     #[test]
-    fn a_png_with_a_wrong_checksum_or_a_turned_byte_does_no_harm() {
+    fn bad_crcs_and_corrupt_bytes_are_handled() {
         for (name, chunks) in all_kinds() {
-            let (file, starts) = file_of(&chunks);
+            let (file, starts) = build_png(&chunks);
             let mut ends = starts[1..].to_vec();
             ends.push(file.len());
             for (end, (kind, _)) in ends.iter().zip(&chunks) {
-                let mut damaged = file.clone();
-                damaged[end - 1] ^= 1;
-                fair(&name, &damaged);
+                let mut corrupt = file.clone();
+                corrupt[end - 1] ^= 1;
+                assert_handled(&name, &corrupt);
                 if matches!(kind, b"IHDR" | b"PLTE") {
-                    let [_, _, decoded, _] = verdicts(&damaged);
+                    let [_, _, decoded, _] = read_all(&corrupt);
                     assert!(
-                        matches!(decoded, Err(StegoError::Image(ImageError::NotAPicture { .. }))),
+                        matches!(decoded, Err(StegoError::Image(ImageError::NotAnImage { .. }))),
                         "{name}: {kind:?}"
                     );
                 }
             }
-            for at in 0..file.len() {
-                let mut damaged = file.clone();
-                damaged[at] ^= 0x55;
-                fair(&name, &damaged);
+            for i in 0..file.len() {
+                let mut corrupt = file.clone();
+                corrupt[i] ^= 0x55;
+                assert_handled(&name, &corrupt);
             }
         }
     }
 
-    /// The header names a wrong size, and its checksum is correct.
+    /// `IHDR` has wrong dimensions but a valid CRC.
     #[test]
-    fn a_png_of_another_size_than_it_says_does_no_harm() {
+    fn wrong_ihdr_dimensions_are_handled() {
         for (name, chunks) in all_kinds() {
             for (width, height) in [
                 (SIDE + 1, SIDE),
@@ -1528,29 +1533,29 @@ mod suite {
                 let mut chunks = chunks.clone();
                 chunks[0].1[..4].copy_from_slice(&width.to_be_bytes());
                 chunks[0].1[4..8].copy_from_slice(&height.to_be_bytes());
-                fair(&format!("{name}, {width}x{height}"), &file_of(&chunks).0);
+                assert_handled(&format!("{name}, {width}x{height}"), &build_png(&chunks).0);
             }
         }
     }
 
     /// Chunks are missing, repeated, out of order, too long or too short.
     #[test]
-    fn a_png_of_disordered_chunks_does_no_harm() {
+    fn malformed_chunk_sequences_are_handled() {
         for (name, chunks) in all_kinds() {
-            for at in 0..chunks.len() {
+            for i in 0..chunks.len() {
                 let mut missing = chunks.clone();
-                missing.remove(at);
-                fair(&name, &file_of(&missing).0);
+                missing.remove(i);
+                assert_handled(&name, &build_png(&missing).0);
                 let mut twice = chunks.clone();
-                twice.insert(at, chunks[at].clone());
-                fair(&name, &file_of(&twice).0);
+                twice.insert(i, chunks[i].clone());
+                assert_handled(&name, &build_png(&twice).0);
                 let mut swapped = chunks.clone();
-                swapped.swap(at, (at + 1) % chunks.len());
-                fair(&name, &file_of(&swapped).0);
+                swapped.swap(i, (i + 1) % chunks.len());
+                assert_handled(&name, &build_png(&swapped).0);
                 for bytes in [0, 1, 100_000] {
                     let mut resized = chunks.clone();
-                    resized[at].1.resize(bytes, 0xa5);
-                    fair(&name, &file_of(&resized).0);
+                    resized[i].1.resize(bytes, 0xa5);
+                    assert_handled(&name, &build_png(&resized).0);
                 }
             }
         }
@@ -1558,7 +1563,7 @@ mod suite {
 
     /// The first frame of an animation has various sizes and positions, most of them wrong.
     #[test]
-    fn an_animated_png_does_no_harm() {
+    fn animated_pngs_are_handled() {
         let still = chunks((6, 8, 4), false);
         for frame in [
             (SIDE, SIDE, 0, 0),
@@ -1578,15 +1583,15 @@ mod suite {
                 );
                 let samples = chunks.iter().position(|(kind, _)| kind == b"IDAT").unwrap();
                 chunks.insert(samples, (*b"fcTL", control));
-                fair(&format!("{frame:?}"), &file_of(&chunks).0);
+                assert_handled(&format!("{frame:?}"), &build_png(&chunks).0);
             }
         }
     }
 
     /// Returns the seed files of the fuzz targets: small files of every format.
-    fn others() -> Vec<(String, Vec<u8>)> {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/seeds/decode");
-        let mut files: Vec<_> = std::fs::read_dir(folder)
+    fn fuzz_seeds() -> Vec<(String, Vec<u8>)> {
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/seeds/decode");
+        let mut files: Vec<_> = std::fs::read_dir(dir)
             .unwrap()
             .map(|entry| entry.unwrap().path())
             .filter(|path| path.extension().is_none_or(|extension| extension != "png"))
@@ -1598,24 +1603,24 @@ mod suite {
     }
 
     #[test]
-    fn other_formats_cut_off_or_damaged_do_no_harm() {
-        for (name, file) in others() {
-            fair(&name, &file);
-            for at in (0..file.len()).step_by(3) {
-                fair(&name, &file[..at]);
-                let mut damaged = file.clone();
-                damaged[at] ^= 0xff;
-                fair(&name, &damaged);
-                damaged[at] = 0xff;
-                fair(&name, &damaged);
+    fn truncated_or_corrupt_other_formats_are_handled() {
+        for (name, file) in fuzz_seeds() {
+            assert_handled(&name, &file);
+            for i in (0..file.len()).step_by(3) {
+                assert_handled(&name, &file[..i]);
+                let mut corrupt = file.clone();
+                corrupt[i] ^= 0xff;
+                assert_handled(&name, &corrupt);
+                corrupt[i] = 0xff;
+                assert_handled(&name, &corrupt);
             }
         }
     }
 
-    /// Tries unusual and invalid sampling factors and picture sizes.
+    /// Tries unusual and invalid sampling factors and image sizes.
     #[test]
-    fn a_jpeg_of_absurd_sampling_does_no_harm() {
-        for (name, file) in others().into_iter().filter(|(name, _)| name.ends_with("jpg")) {
+    fn invalid_jpeg_frame_headers_are_handled() {
+        for (name, file) in fuzz_seeds().into_iter().filter(|(name, _)| name.ends_with("jpg")) {
             let frame =
                 file.windows(2).position(|pair| matches!(pair, [0xff, 0xc0..=0xc2])).unwrap();
             let components = usize::from(file[frame + 9]);
@@ -1623,7 +1628,7 @@ mod suite {
                 for component in 0..components {
                     let mut odd = file.clone();
                     odd[frame + 11 + component * 3] = factors;
-                    fair(&name, &odd);
+                    assert_handled(&name, &odd);
                 }
             }
             for (width, height) in
@@ -1632,7 +1637,7 @@ mod suite {
                 let mut odd = file.clone();
                 odd[frame + 5..frame + 7].copy_from_slice(&height.to_be_bytes());
                 odd[frame + 7..frame + 9].copy_from_slice(&width.to_be_bytes());
-                fair(&name, &odd);
+                assert_handled(&name, &odd);
             }
         }
     }

@@ -1,5 +1,4 @@
-//! The building blocks of the operators' commands: an HTTP client, local nodes, load, charts, and
-//! the drill that makes nodes fail and measures the effect on clients.
+//! Building blocks of the CLI: an HTTP client, local clusters, load tests, fault drills and charts.
 
 pub mod client;
 pub mod drill;

@@ -1,5 +1,4 @@
-//! Draws SVG charts for reports with `plotters`. A chart has panels with lines, areas and dots over
-//! one x axis, and marks with labels. Begin with [`Figure`].
+//! Draws SVG charts for reports with `plotters`. See [`Figure`].
 
 use std::ops::Range;
 
@@ -11,8 +10,7 @@ use plotters::prelude::*;
 pub use plotters::style::RGBColor as Colour;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
-/// Colours that colour-blind people can tell apart (after Okabe and Ito, "Color Universal Design",
-/// 2008).
+/// A colour-blind safe palette, based on Okabe and Ito, "Color Universal Design", 2008.
 pub mod colours {
     use super::Colour;
 
@@ -26,19 +24,19 @@ pub mod colours {
 }
 use colours::{GREY, INK};
 
-/// A chart with one or more panels, one below the other, over the same x axis.
+/// A chart of vertically stacked panels that share one x axis.
 #[derive(Debug, Clone)]
 pub struct Figure {
     pub title: String,
     /// A line below the title: what was run, and the most important results.
     pub subtitle: String,
-    /// A small line at the bottom: the time and the program's version.
+    /// A small line at the bottom, with the time and version.
     pub footer: String,
     pub x: Axis,
     pub panels: Vec<Panel>,
 }
 
-/// One coordinate system of a figure.
+/// One subplot of a figure.
 #[derive(Debug, Clone)]
 pub struct Panel {
     pub y: Axis,
@@ -46,7 +44,7 @@ pub struct Panel {
     pub height: f32,
     /// Drawn in this order.
     pub series: Vec<Series>,
-    pub marks: Vec<Mark>,
+    pub annotations: Vec<Annotation>,
 }
 
 /// The label, scale and range of an axis.
@@ -58,10 +56,10 @@ pub struct Axis {
     pub log: bool,
     /// Labels for the values 0, 1, 2, ... If empty, the axis shows numbers.
     pub names: Vec<String>,
-    /// The axis shows at least the values `from` and `to`, and all data. `None`: only the data
-    /// count.
-    pub from: Option<f64>,
-    pub to: Option<f64>,
+    /// Extends the range down to this value. The range always includes all data.
+    pub min: Option<f64>,
+    /// Extends the range up to this value.
+    pub max: Option<f64>,
 }
 
 /// A set of points that are drawn in one colour and shape.
@@ -69,7 +67,7 @@ pub struct Axis {
 pub struct Series {
     pub name: String,
     pub colour: Colour,
-    pub shape: Shape,
+    pub style: SeriesStyle,
     /// Pairs of x and y. A y that is not finite, or not positive on a logarithmic axis, leaves a
     /// gap in the line.
     pub points: Vec<(f64, f64)>,
@@ -77,7 +75,7 @@ pub struct Series {
 
 /// How a series is drawn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shape {
+pub enum SeriesStyle {
     Line,
     /// A line, with the area below it lightly filled.
     Area,
@@ -86,16 +84,17 @@ pub enum Shape {
 
 /// A labelled event or limit.
 #[derive(Debug, Clone)]
-pub enum Mark {
+pub enum Annotation {
     /// An event, as a vertical dashed line.
-    At { x: f64, label: String, colour: Colour },
+    Vertical { x: f64, label: String, colour: Colour },
     /// A limit, as a horizontal dashed line.
-    Level { y: f64, label: String, colour: Colour },
+    Horizontal { y: f64, label: String, colour: Colour },
 }
 
 impl Panel {
+    /// Creates an empty panel with relative height 1.
     pub fn new(y: Axis) -> Self {
-        Self { y, height: 1.0, series: Vec::new(), marks: Vec::new() }
+        Self { y, height: 1.0, series: Vec::new(), annotations: Vec::new() }
     }
 }
 
@@ -108,47 +107,47 @@ const HEADING: i32 = 100;
 const X_LABELS: i32 = 180;
 /// Width of the y axis's labels.
 const Y_LABELS: i32 = 130;
-/// Height above the first panel, and below the last one.
-const HEAD: i32 = 270;
-const FOOT: i32 = 85;
-/// The y axis is longer than the largest value by this factor, to leave room for the labels of
-/// events.
-const AIR: f64 = 1.12;
-/// The labels of events are drawn in up to this many rows, so that they do not cover each other.
+/// Height above the first panel.
+const HEADER: i32 = 270;
+const FOOTER: i32 = 85;
+/// Factor by which the y axis exceeds the largest value, to leave space for annotations.
+const HEADROOM: f64 = 1.12;
+/// Maximum number of rows over which annotation labels are staggered to avoid overlap.
 const LABEL_ROWS: i32 = 8;
 const LABEL_HEIGHT: i32 = 50;
 const GRID: Colour = Colour(0xe3, 0xe6, 0xea);
-/// Browsers show an SVG with the first of these fonts that they have.
+/// The CSS font stack.
 const FONT: &str = "Roboto, 'Helvetica Neue', Arial, sans-serif";
 
-type Drawn = Result<(), DrawingAreaErrorKind<std::io::Error>>;
+type DrawResult = Result<(), DrawingAreaErrorKind<std::io::Error>>;
 type Area<'a, Coordinates = Shift> = DrawingArea<SVGBackend<'a>, Coordinates>;
-type Chart<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<Ruler, Ruler>>;
+type Chart<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<AxisScale, AxisScale>>;
 
 impl Axis {
     /// Returns a linear axis that begins at 0.
     pub fn from_zero(label: impl Into<String>) -> Self {
-        Self { label: label.into(), from: Some(0.0), ..Self::default() }
+        Self { label: label.into(), min: Some(0.0), ..Self::default() }
     }
 
+    /// Returns a base-10 logarithmic axis.
     pub fn logarithmic(label: impl Into<String>) -> Self {
         Self { label: label.into(), log: true, ..Self::default() }
     }
 
     /// Returns an axis with names at x = 0, 1, 2, ...
-    pub fn of_names(label: impl Into<String>, names: Vec<String>) -> Self {
-        let (from, to) = (Some(-0.6), Some(names.len().max(1) as f64 - 0.4));
-        Self { label: label.into(), names, from, to, ..Self::default() }
+    pub fn categorical(label: impl Into<String>, names: Vec<String>) -> Self {
+        let (min, max) = (Some(-0.6), Some(names.len().max(1) as f64 - 0.4));
+        Self { label: label.into(), names, min, max, ..Self::default() }
     }
 
     fn can_show(&self, value: f64) -> bool {
         value.is_finite() && (!self.log || value > 0.0)
     }
 
-    /// Returns a ruler that includes all `values`.
-    fn ruler(&self, values: impl Iterator<Item = f64>) -> Ruler {
+    /// Returns a scale that covers all `values`.
+    fn scale(&self, values: impl Iterator<Item = f64>) -> AxisScale {
         let (mut low, mut high) = (f64::INFINITY, f64::NEG_INFINITY);
-        for value in values.chain(self.from).chain(self.to).filter(|value| self.can_show(*value)) {
+        for value in values.chain(self.min).chain(self.max).filter(|value| self.can_show(*value)) {
             (low, high) = (low.min(value), high.max(value));
         }
         if low > high {
@@ -160,28 +159,28 @@ impl Axis {
         } else if low == high {
             high += 1.0;
         }
-        Ruler { low, high, log: self.log, names: self.names.len() }
+        AxisScale { low, high, log: self.log, names: self.names.len() }
     }
 
     fn tick_label(&self, value: f64) -> String {
         match self.names.get(value as usize) {
             Some(name) => name.clone(),
-            // Ticks are round numbers. Rounding to six decimals removes small calculation errors.
+            // Round to six decimals to remove floating-point noise.
             None => ((value * 1e6).round() / 1e6).to_string(),
         }
     }
 }
 
 /// The range of an axis, and its ticks.
-struct Ruler {
+struct AxisScale {
     low: f64,
     high: f64,
     log: bool,
-    /// The number of names along the axis, if it has names.
+    /// Number of categories, or 0 for a numeric axis.
     names: usize,
 }
 
-impl Ranged for Ruler {
+impl Ranged for AxisScale {
     type FormatOption = DefaultFormatting;
     type ValueType = f64;
 
@@ -190,13 +189,13 @@ impl Ranged for Ruler {
     }
 
     fn map(&self, value: &f64, limit: (i32, i32)) -> i32 {
-        let place = |value: f64| if self.log { value.ln() } else { value };
-        RangedCoordf64::from(place(self.low)..place(self.high)).map(&place(*value), limit)
+        let project = |value: f64| if self.log { value.ln() } else { value };
+        RangedCoordf64::from(project(self.low)..project(self.high)).map(&project(*value), limit)
     }
 
     fn key_points<Hint: KeyPointHint>(&self, hint: Hint) -> Vec<f64> {
         if self.names > 0 {
-            return (0..self.names).map(|number| number as f64).collect();
+            return (0..self.names).map(|index| index as f64).collect();
         }
         if !self.log {
             return RangedCoordf64::from(self.range()).key_points(hint);
@@ -209,43 +208,42 @@ impl Ranged for Ruler {
 }
 
 impl Figure {
-    /// Returns an `<svg>` element for a file or a web page. The element names its fonts but does
-    /// not contain them.
+    /// Renders the figure as an `<svg>` element. Fonts are not embedded.
     pub fn svg(&self) -> String {
         let mut text = String::new();
-        self.draw(SVGBackend::with_string(&mut text, SIZE)).expect("memory can be drawn on");
+        self.draw(SVGBackend::with_string(&mut text, SIZE)).expect("cannot fail in memory");
         // Without a fixed size, the chart fills the width of the page.
         text.replacen(&format!("width=\"{}\" height=\"{}\" ", SIZE.0, SIZE.1), "", 1)
     }
 
-    fn draw(&self, backend: SVGBackend<'_>) -> Drawn {
+    fn draw(&self, backend: SVGBackend<'_>) -> DrawResult {
         let root = backend.into_drawing_area();
         root.fill(&WHITE)?;
         let (right, bottom) = (SIZE.0 as i32 - MARGIN, SIZE.1 as i32 - 55);
-        write(&root, (MARGIN, 110), HPos::Left, &bold(98, INK), &self.title)?;
-        write(&root, (MARGIN, 205), HPos::Left, &regular(58, GREY), &self.subtitle)?;
-        write(&root, (right, bottom), HPos::Right, &regular(43, GREY), &self.footer)?;
+        draw_text(&root, (MARGIN, 110), HPos::Left, &bold(98, INK), &self.title)?;
+        draw_text(&root, (MARGIN, 205), HPos::Left, &regular(58, GREY), &self.subtitle)?;
+        draw_text(&root, (right, bottom), HPos::Right, &regular(43, GREY), &self.footer)?;
 
-        let shares: f32 = self.panels.iter().map(|panel| panel.height).sum();
-        let mut below = root.margin(HEAD, FOOT, MARGIN, MARGIN);
+        let total_height: f32 = self.panels.iter().map(|panel| panel.height).sum();
+        let mut below = root.margin(HEADER, FOOTER, MARGIN, MARGIN);
         let height = (below.dim_in_pixel().1 as i32 - X_LABELS) as f32;
-        for (number, panel) in self.panels.iter().enumerate() {
-            let labels = if number + 1 == self.panels.len() { X_LABELS } else { 0 };
+        for (index, panel) in self.panels.iter().enumerate() {
+            let labels = if index + 1 == self.panels.len() { X_LABELS } else { 0 };
             let (area, rest) =
-                below.split_vertically((height * panel.height / shares) as i32 + labels);
-            self.panel(panel, &area, labels)?;
+                below.split_vertically((height * panel.height / total_height) as i32 + labels);
+            self.draw_panel(panel, &area, labels)?;
             below = rest;
         }
         root.present()
     }
 
     /// Draws a panel. `x_labels` is the height of the x axis's labels; 0 hides them.
-    fn panel(&self, panel: &Panel, area: &Area<'_>, x_labels: i32) -> Drawn {
+    fn draw_panel(&self, panel: &Panel, area: &Area<'_>, x_labels: i32) -> DrawResult {
         let line = HEADING / 2;
-        write(area, (0, line), HPos::Left, &bold(54, INK), &panel.y.label)?;
+        draw_text(area, (0, line), HPos::Left, &bold(54, INK), &panel.y.label)?;
         let (mut right, legend) = (area.dim_in_pixel().0 as i32, regular(49, INK));
         for series in panel.series.iter().rev() {
-            write(area, (right, line), HPos::Right, &legend, &series.name)?;
+            draw_text(area, (right, line), HPos::Right, &legend, &series.name)?;
             right -= area.estimate_text_size(&series.name, &legend)?.0 as i32 + 36;
             area.draw(&Circle::new((right, line), 15, series.colour.filled()))?;
             right -= 80;
@@ -253,16 +251,16 @@ impl Figure {
 
         let all = self.panels.iter().flat_map(|panel| &panel.series);
         let xs = all.flat_map(|series| &series.points).map(|(x, _)| *x);
-        let ys = panel.series.iter().flat_map(|series| &series.points).map(|(_, y)| *y * AIR);
-        let levels = panel.marks.iter().filter_map(|mark| match mark {
-            Mark::Level { y, .. } => Some(*y),
-            Mark::At { .. } => None,
+        let ys = panel.series.iter().flat_map(|series| &series.points).map(|(_, y)| *y * HEADROOM);
+        let levels = panel.annotations.iter().filter_map(|annotation| match annotation {
+            Annotation::Horizontal { y, .. } => Some(*y),
+            Annotation::Vertical { .. } => None,
         });
         let mut chart = ChartBuilder::on(area)
             .margin_top(HEADING)
             .x_label_area_size(x_labels)
             .y_label_area_size(Y_LABELS)
-            .build_cartesian_2d(self.x.ruler(xs), panel.y.ruler(ys.chain(levels)))?;
+            .build_cartesian_2d(self.x.scale(xs), panel.y.scale(ys.chain(levels)))?;
         chart
             .configure_mesh()
             .disable_x_mesh()
@@ -273,29 +271,29 @@ impl Figure {
             .label_style(regular(49, GREY))
             .axis_desc_style(regular(54, INK))
             .x_desc(&self.x.label)
-            .x_label_formatter(&|place| self.x.tick_label(*place))
-            .y_label_formatter(&|place| panel.y.tick_label(*place))
+            .x_label_formatter(&|value| self.x.tick_label(*value))
+            .y_label_formatter(&|value| panel.y.tick_label(*value))
             .draw()?;
         for series in &panel.series {
             series.draw(&mut chart, &panel.y)?;
         }
         let mut labels = Vec::new();
-        for mark in &panel.marks {
-            mark.draw(chart.plotting_area(), &mut labels)?;
+        for annotation in &panel.annotations {
+            annotation.draw(chart.plotting_area(), &mut labels)?;
         }
         Ok(())
     }
 }
 
 impl Series {
-    fn draw(&self, chart: &mut Chart<'_, '_>, axis: &Axis) -> Drawn {
+    fn draw(&self, chart: &mut Chart<'_, '_>, axis: &Axis) -> DrawResult {
         let line = self.colour.stroke_width(6);
         for run in self.points.split(|(_, y)| !axis.can_show(*y)) {
             let run = run.iter().copied();
-            if self.shape == Shape::Area {
+            if self.style == SeriesStyle::Area {
                 chart.draw_series(AreaSeries::new(run.clone(), 0.0, self.colour.mix(0.16)))?;
             }
-            if self.shape == Shape::Dots || run.len() == 1 {
+            if self.style == SeriesStyle::Dots || run.len() == 1 {
                 chart.draw_series(run.map(|at| Circle::new(at, 12, self.colour.filled())))?;
             } else {
                 chart.draw_series(LineSeries::new(run, line))?;
@@ -305,18 +303,20 @@ impl Series {
     }
 }
 
-impl Mark {
-    /// Draws the mark, and adds its label to `labels`: the horizontal range of each label, and its
-    /// distance from the top, in pixels.
+impl Annotation {
+    /// Draws the annotation. `labels` collects the x range and y position of each label, in pixels,
+    /// to avoid overlaps.
     fn draw(
         &self,
-        area: &Area<'_, Cartesian2d<Ruler, Ruler>>,
+        area: &Area<'_, Cartesian2d<AxisScale, AxisScale>>,
         labels: &mut Vec<(Range<i32>, i32)>,
-    ) -> Drawn {
+    ) -> DrawResult {
         let (xs, ys) = (area.get_x_range(), area.get_y_range());
         let (line, label, colour) = match self {
-            Self::At { x, label, colour } => ([(*x, ys.end), (*x, ys.start)], label, colour),
-            Self::Level { y, label, colour } => ([(xs.end, *y), (xs.start, *y)], label, colour),
+            Self::Vertical { x, label, colour } => ([(*x, ys.end), (*x, ys.start)], label, colour),
+            Self::Horizontal { y, label, colour } => {
+                ([(xs.end, *y), (xs.start, *y)], label, colour)
+            }
         };
         area.draw(&DashedPathElement::new(line, 14, 12, colour.stroke_width(4)))?;
         let style = bold(46, *colour);
@@ -324,8 +324,8 @@ impl Mark {
         let (left, top) = area.get_base_pixel();
         let (x, y) = area.map_coordinate(&line[0]);
         let (x, right) = (x - left, area.dim_in_pixel().0 as i32);
-        // Draw the label to the right of `x` if there is room.
-        let (range, text_x, side) = if x + width > right {
+        // Draw the label to the right of `x` if it fits.
+        let (range, text_x, anchor) = if x + width > right {
             (x - width..x, x - 16, HPos::Right)
         } else {
             (x..x + width, x + 16, HPos::Left)
@@ -338,20 +338,26 @@ impl Mark {
             })
         };
         let y = match self {
-            Self::Level { .. } => y - top - 30,
-            Self::At { .. } => {
+            Self::Horizontal { .. } => y - top - 30,
+            Self::Vertical { .. } => {
                 let mut rows = (0..LABEL_ROWS).map(|row| 30 + row * LABEL_HEIGHT);
                 rows.find(is_free).unwrap_or(30)
             }
         };
         labels.push((range, y));
-        write(&area.strip_coord_spec(), (text_x, y), side, &style, label)
+        draw_text(&area.strip_coord_spec(), (text_x, y), anchor, &style, label)
     }
 }
 
-fn write(area: &Area<'_>, at: (i32, i32), side: HPos, style: &TextStyle<'_>, words: &str) -> Drawn {
+fn draw_text(
+    area: &Area<'_>,
+    at: (i32, i32),
+    anchor: HPos,
+    style: &TextStyle<'_>,
+    text: &str,
+) -> DrawResult {
     // plotters draws capital letters a little too high, so move the text down.
-    area.draw_text(words, &style.pos(Pos::new(side, VPos::Center)), (at.0, at.1 + 8))
+    area.draw_text(text, &style.pos(Pos::new(anchor, VPos::Center)), (at.0, at.1 + 8))
 }
 
 fn regular(size: u32, colour: Colour) -> TextStyle<'static> {
@@ -367,22 +373,29 @@ mod tests {
     use super::*;
 
     fn figure() -> Figure {
-        let series = |name: &str, shape, value: fn(f64) -> f64| Series {
+        let series = |name: &str, style, value: fn(f64) -> f64| Series {
             name: name.into(),
             colour: colours::BLUE,
-            shape,
+            style,
             points: (0..30).map(|t| (f64::from(t), value(f64::from(t)))).collect(),
         };
-        let mark = |x, label: &str| Mark::At { x, label: label.into(), colour: colours::PURPLE };
+        let annotation = |x, label: &str| Annotation::Vertical {
+            x,
+            label: label.into(),
+            colour: colours::PURPLE,
+        };
         let mut throughput = Panel::new(Axis::from_zero("Requests a second"));
-        throughput.series = vec![series("succeeded", Shape::Area, |t| 1000.0 + t)];
-        throughput.marks =
-            vec![mark(12.4, "n2 leads"), mark(12.9, "n3 leads"), mark(13.3, "n1 leads")];
+        throughput.series = vec![series("succeeded", SeriesStyle::Area, |t| 1000.0 + t)];
+        throughput.annotations = vec![
+            annotation(12.4, "n2 leads"),
+            annotation(12.9, "n3 leads"),
+            annotation(13.3, "n1 leads"),
+        ];
         let mut latency = Panel::new(Axis::logarithmic("Latency, ms"));
-        let with_holes = |t: f64| if t == 12.0 { f64::NAN } else { t };
-        latency.series = vec![series("p99", Shape::Line, with_holes)];
+        let with_gaps = |t: f64| if t == 12.0 { f64::NAN } else { t };
+        latency.series = vec![series("p99", SeriesStyle::Line, with_gaps)];
         let (y, label, colour) = (25.0, "target".into(), colours::RED);
-        latency.marks = vec![Mark::Level { y, label, colour }];
+        latency.annotations = vec![Annotation::Horizontal { y, label, colour }];
         Figure {
             title: "Mostly <embeds> & co".into(),
             subtitle: String::new(),
@@ -393,15 +406,15 @@ mod tests {
     }
 
     #[test]
-    fn svg_has_every_text_and_labels_do_not_cover_each_other() {
+    fn text_is_escaped_and_labels_do_not_overlap() {
         let svg = figure().svg();
         assert!(svg.contains("Mostly &lt;embeds&gt; &amp; co"));
-        let height = |words: &str| {
-            let before = &svg[..svg.find(words).unwrap()];
+        let height = |text: &str| {
+            let before = &svg[..svg.find(text).unwrap()];
             let y = before.rsplit(" y=\"").next().unwrap().split('"').next().unwrap();
             y.parse::<i32>().unwrap()
         };
-        let lower = |words: &str| height(words) - height("n2 leads");
+        let lower = |text: &str| height(text) - height("n2 leads");
         assert_eq!((lower("n3 leads"), lower("n1 leads")), (50, 100));
     }
 
@@ -410,7 +423,7 @@ mod tests {
         let mut figure = figure();
         for panel in &mut figure.panels {
             panel.series.iter_mut().for_each(|series| series.points.clear());
-            panel.marks.clear();
+            panel.annotations.clear();
         }
         assert!(figure.svg().contains("succeeded"));
         figure.panels.clear();
@@ -419,10 +432,10 @@ mod tests {
 
     #[test]
     fn logarithmic_axes_have_ticks_at_1_2_and_5() {
-        let ruler = Axis::logarithmic("").ruler([0.8, 25.0].into_iter());
-        assert_eq!(ruler.key_points(10), [1.0, 2.0, 5.0, 10.0, 20.0]);
-        let names = Axis::of_names("", vec!["crash".into(), "freeze".into()]);
-        let ticks = names.ruler([].into_iter()).key_points(10);
+        let scale = Axis::logarithmic("").scale([0.8, 25.0].into_iter());
+        assert_eq!(scale.key_points(10), [1.0, 2.0, 5.0, 10.0, 20.0]);
+        let names = Axis::categorical("", vec!["crash".into(), "freeze".into()]);
+        let ticks = names.scale([].into_iter()).key_points(10);
         let labels: Vec<String> = ticks.into_iter().map(|tick| names.tick_label(tick)).collect();
         assert_eq!(labels, ["crash", "freeze"]);
     }

@@ -1,9 +1,9 @@
-//! JPEG compression of a marked picture, to see whether the mark survives.
+//! Simulates a JPEG compression attack, to calibrate the embedding strength.
 
 use super::plane::{Plane, vectorised};
 use crate::imaging::dct::{Block, forward_dct, inverse_dct};
 
-/// Luminance table of the JPEG standard, Annex K.
+/// The luminance quantisation table of ITU-T T.81, Annex K.
 const QUANTISATION: [[u8; 8]; 8] = [
     [16, 11, 10, 16, 24, 40, 51, 61],
     [12, 12, 14, 19, 26, 58, 60, 55],
@@ -15,8 +15,8 @@ const QUANTISATION: [[u8; 8]; 8] = [
     [72, 92, 95, 98, 112, 100, 103, 99],
 ];
 
-/// Compresses the brightness like a JPEG of this quality. Skips pixels outside whole blocks.
-pub(super) fn compressed(mut plane: Plane, quality: f32) -> Plane {
+/// Quantises `plane` like a JPEG of this `quality`. Leaves partial blocks unchanged.
+pub(super) fn simulate_jpeg(mut plane: Plane, quality: f32) -> Plane {
     let scale = if quality < 50.0 { 50.0 / quality } else { 2.0 - quality / 50.0 };
     let steps = QUANTISATION.map(|row| row.map(|v| (f32::from(v) * scale).round().max(1.0)));
     let width = plane.width;
@@ -27,13 +27,13 @@ pub(super) fn compressed(mut plane: Plane, quality: f32) -> Plane {
                 for (y, row) in block.iter_mut().enumerate() {
                     row.copy_from_slice(&rows[y * width + x..y * width + x + 8]);
                 }
-                let mut frequencies = forward_dct(&block);
-                for (row, steps) in frequencies.iter_mut().zip(&steps) {
+                let mut coefficients = forward_dct(&block);
+                for (row, steps) in coefficients.iter_mut().zip(&steps) {
                     for (v, step) in row.iter_mut().zip(steps) {
-                        *v = nearest(*v / step) * step;
+                        *v = round_fast(*v / step) * step;
                     }
                 }
-                let block = inverse_dct(&frequencies);
+                let block = inverse_dct(&coefficients);
                 for (y, row) in block.iter().enumerate() {
                     rows[y * width + x..y * width + x + 8].copy_from_slice(row);
                 }
@@ -45,7 +45,7 @@ pub(super) fn compressed(mut plane: Plane, quality: f32) -> Plane {
 
 /// Rounds values below 2^22 to whole numbers.
 #[inline(always)]
-fn nearest(value: f32) -> f32 {
+fn round_fast(value: f32) -> f32 {
     const SHIFT: f32 = 12_582_912.0;
     (value + SHIFT) - SHIFT
 }

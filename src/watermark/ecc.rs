@@ -1,27 +1,28 @@
-//! The error-correcting code: 64 id bits and 16 check bits become 1,024 code bits.
+//! A polar code (E. Arıkan, "Channel polarization", 2009) that encodes a 64-bit id and a 16-bit CRC
+//! into 1,024 bits.
 //!
-//! It is a polar code. The reader passes how sure it is of each code bit as a log-likelihood ratio
-//! (LLR): positive for 0, negative for 1, and near 0 for "don't know". The decoder follows the
-//! [`PATHS`] likeliest ids at once and returns the likeliest one whose check bits are right.
+//! Decoding uses CRC-aided successive cancellation list decoding (I. Tal, A. Vardy, "List decoding
+//! of polar codes", 2015). Its input is one log-likelihood ratio (LLR) per code bit: positive for
+//! 0, negative for 1.
 
-/// A match counts only if its [`chance`] is below this.
-pub(super) const CHANCE_MAX: f64 = 1e-8;
+/// Detection threshold: the maximum false positive probability ([`p_value`]).
+pub(super) const P_VALUE_MAX: f64 = 1e-8;
 pub(super) const CODE_BITS: usize = 1 << LAYERS;
 const LAYERS: usize = 10;
-const CHECK_BITS: usize = 16;
-const INFO_BITS: usize = 64 + CHECK_BITS;
-/// Ids that the decoder follows at once.
-const PATHS: usize = 32;
+const CRC_BITS: usize = 16;
+const INFO_BITS: usize = 64 + CRC_BITS;
+/// Number of paths that the list decoder keeps.
+const LIST_SIZE: usize = 32;
 
 pub(super) type CodeWord = [u64; CODE_BITS / 64];
 
-pub(super) struct Code {
-    /// Positions that carry the id and its check bits. All others are 0.
+pub(super) struct PolarCode {
+    /// Positions of the id and CRC bits. All other bits are frozen to 0.
     info: [u16; INFO_BITS],
     is_info: [bool; CODE_BITS],
 }
 
-impl Code {
+impl PolarCode {
     pub fn new() -> Self {
         let weight = |i: u16| -> f64 {
             (0..LAYERS).filter(|j| i >> j & 1 == 1).map(|j| 2f64.powf(j as f64 / 4.0)).sum()
@@ -38,7 +39,7 @@ impl Code {
 
     /// Returns the code word of an id. Bit `i` is bit `i % 64` of word `i / 64`.
     pub fn encode(&self, id: u64) -> CodeWord {
-        let word = u128::from(id) << CHECK_BITS | u128::from(check(id));
+        let word = u128::from(id) << CRC_BITS | u128::from(crc16(id));
         self.encode_bits(word)
     }
 
@@ -48,7 +49,7 @@ impl Code {
             let position = usize::from(position);
             code[position / 64] |= ((bits >> (INFO_BITS - 1 - i)) as u64 & 1) << (position % 64);
         }
-        // In each round, the first block of every pair becomes the exclusive or of both blocks.
+        // Each butterfly stage XORs the second block of every pair into the first.
         const LOW_HALVES: [u64; 6] = [
             0x5555_5555_5555_5555,
             0x3333_3333_3333_3333,
@@ -73,16 +74,15 @@ impl Code {
         code
     }
 
-    /// Returns the likeliest id whose check bits are right, or `None` if all [`PATHS`] ids have
-    /// wrong ones.
+    /// Returns the likeliest id with a valid CRC, or `None` if no decoder path has one.
     pub fn decode(&self, llr: &[f32; CODE_BITS]) -> Option<u64> {
-        let mut paths = vec![Box::new(Path::new())];
-        let mut forks = Vec::with_capacity(2 * PATHS);
+        let mut paths = vec![Box::new(DecoderPath::new())];
+        let mut forks = Vec::with_capacity(2 * LIST_SIZE);
         for i in 0..CODE_BITS {
-            paths.iter_mut().for_each(|path| path.compute_soft(i, llr));
+            paths.iter_mut().for_each(|path| path.compute_llr(i, llr));
             if !self.is_info[i] {
                 for path in &mut paths {
-                    path.cost += (-path.soft[1]).max(0.0);
+                    path.metric += (-path.soft[1]).max(0.0);
                     path.decide(i, 0);
                 }
                 continue;
@@ -90,49 +90,48 @@ impl Code {
             forks.clear();
             for (p, path) in paths.iter().enumerate() {
                 let soft = path.soft[1];
-                forks.push((path.cost + (-soft).max(0.0), p, 0u8));
-                forks.push((path.cost + soft.max(0.0), p, 1u8));
+                forks.push((path.metric + (-soft).max(0.0), p, 0u8));
+                forks.push((path.metric + soft.max(0.0), p, 1u8));
             }
             forks.sort_by(|a, b| a.0.total_cmp(&b.0));
-            forks.truncate(PATHS);
+            forks.truncate(LIST_SIZE);
             paths = fork(paths, &forks);
             for path in &mut paths {
                 path.decide(i, path.last);
             }
         }
-        paths.sort_by(|a, b| a.cost.total_cmp(&b.cost));
+        paths.sort_by(|a, b| a.metric.total_cmp(&b.metric));
         paths.iter().map(|path| path.info).find_map(|info| {
-            let id = (info >> CHECK_BITS) as u64;
-            (check(id) == info as u16).then_some(id)
+            let id = (info >> CRC_BITS) as u64;
+            (crc16(id) == info as u16).then_some(id)
         })
     }
 }
 
-/// One id that the decoder follows.
+/// One candidate path of the list decoder.
 ///
 /// The code is a binary tree. Layer `l` has `2^l` values, stored at `2^l..2^(l + 1)`. Layer 0 is
 /// the bit that is decided now. Layer [`LAYERS`] is the input: all paths share it, so it is not
 /// stored here.
 #[derive(Clone)]
-struct Path {
-    /// LLRs.
+struct DecoderPath {
+    /// The LLRs of all layers.
     soft: [f32; CODE_BITS],
-    /// Exclusive or of the bits decided so far: first for the left children, then for the right
-    /// ones.
+    /// Partial sums (XOR) of the decided bits, for left and right children.
     sums: [[u8; CODE_BITS]; 2],
     info: u128,
     last: u8,
-    cost: f32,
+    metric: f32,
 }
 
-impl Path {
+impl DecoderPath {
     fn new() -> Self {
         let sums = [[0; CODE_BITS]; 2];
-        Self { soft: [0.0; CODE_BITS], sums, info: 0, last: 0, cost: 0.0 }
+        Self { soft: [0.0; CODE_BITS], sums, info: 0, last: 0, metric: 0.0 }
     }
 
     /// Computes the LLR of bit `i`. Only the layers up to the lowest set bit of `i` changed.
-    fn compute_soft(&mut self, i: usize, llr: &[f32; CODE_BITS]) {
+    fn compute_llr(&mut self, i: usize, llr: &[f32; CODE_BITS]) {
         let top = if i == 0 { LAYERS } else { i.trailing_zeros() as usize + 1 };
         for layer in (0..top).rev() {
             let half = 1 << layer;
@@ -153,7 +152,7 @@ impl Path {
         }
     }
 
-    /// Sets bit `i`, then updates the sums that this bit completes.
+    /// Sets bit `i` and propagates the partial sums.
     fn decide(&mut self, i: usize, bit: u8) {
         self.sums[i & 1][1] = bit;
         for layer in 0..(i.trailing_ones() as usize).min(LAYERS - 1) {
@@ -168,33 +167,33 @@ impl Path {
     }
 }
 
-/// Returns one path for each fork. A fork is (cost, index of the old path, next bit).
-fn fork(paths: Vec<Box<Path>>, forks: &[(f32, usize, u8)]) -> Vec<Box<Path>> {
-    let mut uses = [0; PATHS];
+/// Returns one path for each fork, given as (path metric, parent index, next bit).
+fn fork(paths: Vec<Box<DecoderPath>>, forks: &[(f32, usize, u8)]) -> Vec<Box<DecoderPath>> {
+    let mut uses = [0; LIST_SIZE];
     forks.iter().for_each(|&(_, p, _)| uses[p] += 1);
-    let mut paths: Vec<Option<Box<Path>>> = paths.into_iter().map(Some).collect();
+    let mut paths: Vec<Option<Box<DecoderPath>>> = paths.into_iter().map(Some).collect();
     forks
         .iter()
-        .filter_map(|&(cost, p, bit)| {
+        .filter_map(|&(metric, p, bit)| {
             uses[p] -= 1;
             let mut path = if uses[p] == 0 { paths[p].take() } else { paths[p].clone() }?;
-            (path.cost, path.last, path.info) = (cost, bit, path.info << 1 | u128::from(bit));
+            (path.metric, path.last, path.info) = (metric, bit, path.info << 1 | u128::from(bit));
             Some(path)
         })
         .collect()
 }
 
-/// Returns the CRC-16 of an id. It does not start at 0, because a black picture would then decode
-/// to id 0.
-fn check(id: u64) -> u16 {
+/// Returns the CRC-16 of an id. The nonzero initial value keeps a black image from decoding to id
+/// 0.
+fn crc16(id: u64) -> u16 {
     (0..64).rev().fold(0x9e37, |crc: u16, i| {
         let top = crc >> 15 ^ (id >> i) as u16 & 1;
         crc << 1 ^ if top == 1 { 0x1021 } else { 0 }
     })
 }
 
-/// Returns how well a code word fits the LLRs, in standard deviations of the noise.
-pub(super) fn agreement(word: &CodeWord, llr: &[f32; CODE_BITS]) -> f64 {
+/// Correlates a code word with the LLRs. The result is in standard deviations of the noise.
+pub(super) fn correlation(word: &CodeWord, llr: &[f32; CODE_BITS]) -> f64 {
     let (mut sum, mut power) = (0.0, 1e-9);
     for (i, &v) in llr.iter().enumerate() {
         sum += if word[i / 64] >> (i % 64) & 1 == 0 { v } else { -v };
@@ -203,11 +202,10 @@ pub(super) fn agreement(word: &CodeWord, llr: &[f32; CODE_BITS]) -> f64 {
     f64::from(sum / power.sqrt())
 }
 
-/// Returns the probability that a picture without a mark reaches these two scores, if this many
-/// `hypotheses` are compared. The scores tell how well the pilots and the code word fit, in
-/// standard deviations of the noise.
+/// Returns the false positive probability for the pilot and code word z-scores, with a union bound
+/// over `hypotheses`.
 ///
-/// The key gives every wave a random phase, so the scores are independent and normally distributed.
-pub(super) fn chance(pilots: f64, word: f64, hypotheses: f64) -> f64 {
+/// Carriers have random phases, so the scores of an unmarked image are independent and normal.
+pub(super) fn p_value(pilots: f64, word: f64, hypotheses: f64) -> f64 {
     ((-0.5 * (pilots * pilots + word * word)).exp() / 4.0 * hypotheses).min(1.0)
 }

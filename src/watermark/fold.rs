@@ -1,19 +1,19 @@
-//! Makes the pattern visible in a picture whose map is known: removes the picture's content, cuts
-//! the rest into periods, and adds up all periods.
+//! Recovers the pattern at a known scale: suppresses the image content, then folds all periods onto
+//! one tile.
 
 use std::sync::Arc;
 
 use rustfft::Fft;
 use rustfft::num_complex::Complex32;
 
-use super::align::Values;
+use super::align::Symbols;
 use super::pattern::{Frequency, PERIOD, Pattern};
-use super::plane::{Detail, Plane, stretched, vectorised};
+use super::plane::{HighPass, Plane, upsample, vectorised};
 
-/// Removes the picture's content, which leaves weak noise that is equally strong everywhere.
-pub(super) fn flattened(luma: &Plane) -> Plane {
-    let Detail { mut detail, contrast, factor } = Detail::new(luma, 2.0);
-    let contrast = stretched(&contrast, luma, factor);
+/// Suppresses the image content with a high-pass filter and local contrast normalisation.
+pub(super) fn prefilter(luma: &Plane) -> Plane {
+    let HighPass { mut detail, contrast, factor } = HighPass::new(luma, 2.0);
+    let contrast = upsample(&contrast, luma, factor);
     for y in 0..luma.height {
         let (a, b, weight) = contrast.row(y);
         vectorised(|| {
@@ -25,14 +25,14 @@ pub(super) fn flattened(luma: &Plane) -> Plane {
     detail
 }
 
-/// The spectrum of all periods of a picture, added up. Its origin is the picture's centre.
-pub(super) struct Folded(Vec<Complex32>);
+/// The spectrum of the sum of all periods, with the origin at the image's centre.
+pub(super) struct FoldedSpectrum(Vec<Complex32>);
 
-impl Folded {
+impl FoldedSpectrum {
     /// `fft` is a forward transform of length [`PERIOD`].
-    pub fn new(flat: &Plane, units_per_pixel: [f64; 2], fft: &Arc<dyn Fft<f32>>) -> Self {
-        // A pixel lies between two units, so its value is split between them.
-        let shares = |length: usize, step: f64| {
+    pub fn new(residual: &Plane, units_per_pixel: [f64; 2], fft: &Arc<dyn Fft<f32>>) -> Self {
+        // Split each pixel linearly between its two nearest tile cells.
+        let taps = |length: usize, step: f64| {
             (0..length).map(move |i| {
                 let at = (i as f64 - length as f64 / 2.0) * step;
                 let first = at.floor();
@@ -40,17 +40,18 @@ impl Folded {
                 (index, (index + 1) % PERIOD, (at - first) as f32)
             })
         };
-        let mut rows = Plane::new(flat.width, PERIOD);
-        for (row, (a, b, weight)) in flat.rows().zip(shares(flat.height, units_per_pixel[1])) {
+        let mut rows = Plane::new(residual.width, PERIOD);
+        for (row, (a, b, weight)) in residual.rows().zip(taps(residual.height, units_per_pixel[1]))
+        {
             for (target, share) in [(a, 1.0 - weight), (b, weight)] {
                 let target = rows.row_mut(target);
                 vectorised(|| target.iter_mut().zip(row).for_each(|(t, v)| *t += share * v));
             }
         }
-        let across: Vec<_> = shares(flat.width, units_per_pixel[0]).collect();
+        let horizontal: Vec<_> = taps(residual.width, units_per_pixel[0]).collect();
         let mut tile = vec![Complex32::ZERO; PERIOD * PERIOD];
         for (tile, row) in tile.chunks_exact_mut(PERIOD).zip(rows.rows()) {
-            for (&v, &(a, b, weight)) in row.iter().zip(&across) {
+            for (&v, &(a, b, weight)) in row.iter().zip(&horizontal) {
                 tile[a].re += (1.0 - weight) * v;
                 tile[b].re += weight * v;
             }
@@ -62,12 +63,12 @@ impl Folded {
         Self(columns)
     }
 
-    /// Turns the picture and returns its values at the waves of the pattern.
-    pub fn values(&self, pattern: &Pattern, turn: [[i32; 2]; 2]) -> Values {
+    /// Returns the carrier symbols for the given `orientation` of the image.
+    pub fn symbols(&self, pattern: &Pattern, orientation: [[i32; 2]; 2]) -> Symbols {
         let index = |k: i32| k.rem_euclid(PERIOD as i32) as usize;
-        Values::new(pattern, |Frequency { kx, ky }| {
-            let x = turn[0][0] * kx + turn[1][0] * ky;
-            let y = turn[0][1] * kx + turn[1][1] * ky;
+        Symbols::new(pattern, |Frequency { kx, ky }| {
+            let x = orientation[0][0] * kx + orientation[1][0] * ky;
+            let y = orientation[0][1] * kx + orientation[1][1] * ky;
             self.0[index(x) * PERIOD + index(y)]
         })
     }

@@ -1,36 +1,35 @@
-//! Compares a picture with ids that were given out, if too little is left to decode one.
+//! Correlates against all issued ids when a watermark is too weak to decode.
 
 use super::align::Llr;
-use super::ecc::{CHANCE_MAX, CODE_BITS, Code, CodeWord, chance};
+use super::ecc::{CODE_BITS, CodeWord, P_VALUE_MAX, PolarCode, p_value};
 
-/// Number of tries that share a table, so that their sums are computed together.
+/// Number of candidate warps that share a lookup table and are scored in parallel.
 const LANES: usize = 8;
-/// Ids that are compared at once. Then the part of the table in use stays in the processor's cache.
+/// Ids per batch. Batching keeps the active part of the table in the CPU cache.
 const BLOCK: usize = 256;
-/// The value of one standard deviation in the tables.
+/// Fixed-point scale of the tables, per standard deviation.
 const SCALE: f32 = 600.0;
 
-/// Returns the known id that fits best, the probability of such a fit by chance, and the index of
-/// the try that it fits. Returns `None` if no id fits well enough. `tries` has the LLRs that
-/// different maps gave.
+/// Returns the best match as (id, p-value, candidate index), or `None` if it is not significant.
+/// `candidates` holds the LLRs of each warp.
 ///
-/// The score of an id is the sum of the LLRs, each with the sign of the id's code bit. Tables give
-/// the sum of eight bits, for up to eight tries at once.
-pub(super) fn find(
-    code: &Code,
-    tries: &[&Llr],
+/// An id's score is the correlation of its code word with the LLRs, computed bytewise from lookup
+/// tables.
+pub(super) fn best_match(
+    code: &PolarCode,
+    candidates: &[&Llr],
     ids: impl IntoIterator<Item = u64>,
 ) -> Option<(u64, f64, usize)> {
-    let tables: Vec<Vec<[i16; LANES]>> = tries.chunks(LANES).map(table).collect();
+    let tables: Vec<Vec<[i16; LANES]>> = candidates.chunks(LANES).map(table).collect();
     if tables.is_empty() {
         return None;
     }
-    let words = Words::new(code);
+    let encoder = TableEncoder::new(code);
     let (mut count, mut best) = (0usize, (0i16, 0u64, 0usize));
     let (mut ids, mut block, mut sums) = (ids.into_iter(), Vec::new(), Vec::new());
     loop {
         block.clear();
-        block.extend(ids.by_ref().take(BLOCK).map(|id| (id, words.word(id))));
+        block.extend(ids.by_ref().take(BLOCK).map(|id| (id, encoder.encode(id))));
         if block.is_empty() {
             break;
         }
@@ -60,15 +59,15 @@ pub(super) fn find(
         }
     }
     let (sum, id, index) = best;
-    let agreement = f64::from(sum) / f64::from(SCALE);
-    let chance = chance(0.0, agreement, (count * tries.len()) as f64);
-    (count > 0 && chance < CHANCE_MAX).then_some((id, chance, index))
+    let correlation = f64::from(sum) / f64::from(SCALE);
+    let p_value = p_value(0.0, correlation, (count * candidates.len()) as f64);
+    (count > 0 && p_value < P_VALUE_MAX).then_some((id, p_value, index))
 }
 
-/// Returns the sums for each byte of a code word and each value of that byte.
-fn table(tries: &[&Llr]) -> Vec<[i16; LANES]> {
+/// Precomputes the partial correlations for every byte position and value of a code word.
+fn table(candidates: &[&Llr]) -> Vec<[i16; LANES]> {
     let mut table = vec![[0i16; LANES]; CODE_BITS / 8 * 256];
-    for (lane, llr) in tries.iter().enumerate() {
+    for (lane, llr) in candidates.iter().enumerate() {
         let power: f32 = llr.iter().map(|v| v * v).sum();
         let scale = SCALE / (power + 1e-9).sqrt();
         for (bits, entries) in llr.chunks_exact(8).zip(table.chunks_exact_mut(256)) {
@@ -82,8 +81,8 @@ fn table(tries: &[&Llr]) -> Vec<[i16; LANES]> {
     table
 }
 
-/// Makes code words quickly. The code is linear, so the bytes of an id contribute separately.
-struct Words {
+/// A table-driven polar encoder. The code is linear, so each id byte contributes independently.
+struct TableEncoder {
     zero: CodeWord,
     bytes: Vec<CodeWord>,
 }
@@ -92,14 +91,14 @@ fn xor(a: &CodeWord, b: &CodeWord) -> CodeWord {
     std::array::from_fn(|i| a[i] ^ b[i])
 }
 
-impl Words {
-    fn new(code: &Code) -> Self {
+impl TableEncoder {
+    fn new(code: &PolarCode) -> Self {
         let zero = code.encode(0);
         let ids = (0..8).flat_map(|byte| (0..256u64).map(move |value| value << (8 * byte)));
         Self { zero, bytes: ids.map(|id| xor(&code.encode(id), &zero)).collect() }
     }
 
-    fn word(&self, id: u64) -> CodeWord {
+    fn encode(&self, id: u64) -> CodeWord {
         let bytes = id.to_le_bytes().into_iter().enumerate();
         bytes
             .fold(self.zero, |word, (i, byte)| xor(&word, &self.bytes[i * 256 + usize::from(byte)]))

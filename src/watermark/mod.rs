@@ -1,29 +1,30 @@
-//! The invisible watermark: a 64-bit id in the brightness of a picture.
+//! A blind spread-spectrum watermark that embeds a 64-bit id in an image's luma.
 //!
-//! The mark answers one question: which record does this picture belong to? It survives JPEG,
-//! scaling, cropping, rotation and screenshots. Reading it needs the key, but not the original
-//! picture or its size. Anyone who has the key can also remove or forge a mark.
+//! The id links a copy to its record. It survives JPEG compression, scaling, cropping, rotation and
+//! screenshots. Detection needs the key, but not the original image or its size. Anyone with the
+//! key can also remove or forge a watermark.
 //!
-//! [`Marker`] marks pictures (`embed.rs`), [`Reader`] reads them (`read.rs`). [`MarkCover`] and
-//! [`Suspect`] connect them to image files (`file.rs`).
+//! [`Embedder`] and [`Detector`] work on pixels. [`HostImage`] and [`SuspectImage`] connect them to
+//! image files.
 //!
-//! A mark is a pattern of many weak waves (`pattern.rs`). Some waves, called pilots, are the same
-//! in all marked pictures, so that the reader can find the pattern. The others carry the id.
-//! Lengths are in units: a marked picture has an area of 1,024 × 1,024 units, whatever its size in
-//! pixels. A map is a matrix that turns the pixels of a found picture into units.
+//! # Terms
+//! - The *pattern* is a periodic sum of weak sinusoids, the *carriers* (`pattern.rs`).
+//! - *Pilots* are carriers with known symbols, used for synchronisation. The others carry the id.
+//! - A *unit* is a resolution-independent length: every original has an area of 1,024² units.
+//! - A *warp* is a 2 × 2 matrix from the pixels of a suspect image to units.
 //!
 //! # Example
 //! ```
-//! use stegcluster::record::MarkId;
-//! use stegcluster::watermark::{Key, MarkCover, Marker, Reader, Suspect};
+//! use stegcluster::record::WatermarkId;
+//! use stegcluster::watermark::{Detector, Embedder, HostImage, Key, SuspectImage};
 //!
 //! let key = Key::new([7; 32]); // A real key must be random.
-//! let marker = Marker::new(&key);
+//! let embedder = Embedder::new(&key);
 //! let original = std::fs::read("assets/astronaut.png")?;
-//! let copy = MarkCover::open(&original, &marker)?.marked(&marker, MarkId(42))?;
+//! let copy = HostImage::open(&original, &embedder)?.embed(&embedder, WatermarkId(42))?;
 //!
-//! let leak = Suspect::open(&copy)?;
-//! let detection = Reader::new(&key).read(&leak.picture()?, []);
+//! let leak = SuspectImage::open(&copy)?;
+//! let detection = Detector::new(&key).detect(&leak.image()?, []);
 //! assert_eq!(detection.map(|detection| detection.id), Some(42));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
@@ -45,21 +46,22 @@ mod spectrum;
 #[cfg(test)]
 mod tests;
 
-pub use detect::{Found, How, Reader, View};
-pub use embed::{Change, Marker, Prepared};
-pub use file::{MarkCover, Suspect, copy_name};
-pub use locate::{Located, Thumbnail};
+pub use detect::{Detection, DetectionMethod, Detector, Geometry};
+pub use embed::{Embedder, WatermarkPlan, WatermarkSignal};
+pub use file::{HostImage, SuspectImage, copy_name};
+pub use locate::{SourceRegion, Thumbnail};
 
 use zeroize::{Zeroize, ZeroizeOnDrop};
 
 use crate::imaging::ImageError;
-use crate::imaging::decode::not_a_picture;
+use crate::imaging::decode::not_an_image;
 
 /// The secret from which the pattern is derived. It must be random, not a passphrase.
 #[derive(Clone, Zeroize, ZeroizeOnDrop)]
 pub struct Key([u8; 32]);
 
 impl Key {
+    /// Wraps 32 uniformly random bytes.
     pub fn new(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
@@ -71,21 +73,21 @@ impl std::fmt::Debug for Key {
     }
 }
 
-/// Why a picture cannot be marked.
+/// Why an image cannot be watermarked.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum MarkError {
+pub enum WatermarkError {
     #[error(transparent)]
     Image(#[from] ImageError),
     #[error(
-        "a picture of {width}x{height} pixels cannot hold a mark; send one with at least 256 pixels \
-         on the long side and 64 on the short one, and at most 400 times as long as wide"
+        "an image of {width}x{height} pixels cannot hold a watermark; send one with at least 256 \
+         pixels on the long side and 64 on the short one, and at most 400 times as long as wide"
     )]
     TooSmall { width: usize, height: usize },
 }
 
-/// A picture with 8 bits per sample, rows from top to bottom without gaps.
+/// A borrowed image with interleaved 8-bit samples, in row-major order without padding.
 #[derive(Debug, Clone, Copy)]
-pub struct Picture<'a> {
+pub struct ImageView<'a> {
     width: usize,
     height: usize,
     /// 1 grey, 2 grey and alpha, 3 RGB, 4 RGB and alpha.
@@ -93,13 +95,16 @@ pub struct Picture<'a> {
     samples: &'a [u8],
 }
 
-impl<'a> Picture<'a> {
-    /// Takes grey, grey and alpha, RGB, or RGBA samples. The number of samples tells which.
+impl<'a> ImageView<'a> {
+    /// Wraps grey, grey-alpha, RGB or RGBA samples. The channel count is inferred from the length.
+    ///
+    /// # Errors
+    /// `samples` does not hold exactly 1 to 4 samples per pixel.
     pub fn new(width: usize, height: usize, samples: &'a [u8]) -> Result<Self, ImageError> {
         let pixels = width.saturating_mul(height);
         let channels = samples.len().checked_div(pixels).unwrap_or(0);
         if !(1..=4).contains(&channels) || channels * pixels != samples.len() {
-            return Err(not_a_picture("its samples do not match its size"));
+            return Err(not_an_image("its samples do not match its size"));
         }
         Ok(Self { width, height, channels, samples })
     }

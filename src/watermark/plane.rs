@@ -1,9 +1,8 @@
-//! Planes of numbers, one for each pixel, and the few operations that marking and reading need:
-//! scaling, blurring, interpolating.
+//! Single-channel `f32` images, with downscaling, blurring and interpolation.
 //!
-//! All sums run in a fixed order, so that every processor gets the same result.
+//! Sums run in a fixed order, so that results are identical on all CPUs.
 
-use super::Picture;
+use super::ImageView;
 
 #[derive(Debug, Clone)]
 pub(super) struct Plane {
@@ -12,8 +11,7 @@ pub(super) struct Plane {
     pub values: Vec<f32>,
 }
 
-/// Runs `work` with the vector instructions of this processor. Only loops that are inlined into
-/// `work` become faster.
+/// Runs `work` with this CPU's SIMD features enabled. Only code inlined into `work` benefits.
 #[inline(always)]
 pub(super) fn vectorised<T>(work: impl FnOnce() -> T) -> T {
     pulp::Arch::new().dispatch(work)
@@ -36,35 +34,35 @@ impl Plane {
         &mut self.values[y * self.width..(y + 1) * self.width]
     }
 
-    /// Returns the brightness of a picture, scaled down by `factor`, which is 1 or more.
-    pub fn from_picture(picture: &Picture, factor: f64) -> Self {
-        Self::shrunk(picture.width, picture.height, factor, |y, row| picture.luma_row(y, row))
+    /// Returns the luma of `image`, downscaled by `factor` (at least 1).
+    pub fn from_image(image: &ImageView, factor: f64) -> Self {
+        Self::downscale_rows(image.width, image.height, factor, |y, row| image.luma_row(y, row))
     }
 
-    /// Returns a plane whose pixels are the means of `factor` × `factor` pixels of this one.
-    pub fn smaller(&self, factor: f64) -> Self {
-        Self::shrunk(self.width, self.height, factor, |y, row| {
+    /// Downscales by `factor` with a box filter.
+    pub fn downscale(&self, factor: f64) -> Self {
+        Self::downscale_rows(self.width, self.height, factor, |y, row| {
             row.copy_from_slice(self.row(y));
         })
     }
 
-    /// Returns how many pixels a length has after it is scaled down by `factor`.
-    pub fn length_after(length: usize, factor: f64) -> usize {
+    /// Returns `length` after downscaling by `factor`.
+    pub fn scaled_len(length: usize, factor: f64) -> usize {
         ((length as f64 / factor + 1e-6).floor() as usize).max(1)
     }
 
-    /// Interpolates at a position in pixels, or returns `None` outside the plane.
-    pub fn near(&self, [x, y]: [f64; 2]) -> Option<f64> {
+    /// Interpolates bilinearly at a position in pixels. Returns `None` outside the plane.
+    pub fn sample(&self, [x, y]: [f64; 2]) -> Option<f64> {
         let inside = |v: f64, length: usize| (0.0..=length as f64).contains(&v);
         if !inside(x, self.width) || !inside(y, self.height) {
             return None;
         }
-        let steps = |v: f64, length: usize| {
+        let taps = |v: f64, length: usize| {
             let v = (v - 0.5).clamp(0.0, length as f64 - 1.0);
             (v as usize, (v as usize + 1).min(length - 1), v.fract())
         };
-        let (x0, x1, wx) = steps(x, self.width);
-        let (y0, y1, wy) = steps(y, self.height);
+        let (x0, x1, wx) = taps(x, self.width);
+        let (y0, y1, wy) = taps(y, self.height);
         let row = |y: usize| {
             let row = self.row(y);
             f64::from(row[x0]) * (1.0 - wx) + f64::from(row[x1]) * wx
@@ -72,14 +70,14 @@ impl Plane {
         Some(row(y0) * (1.0 - wy) + row(y1) * wy)
     }
 
-    pub fn part(&self, left: usize, top: usize, width: usize, height: usize) -> Self {
+    pub fn crop(&self, left: usize, top: usize, width: usize, height: usize) -> Self {
         let rows = self.rows().skip(top).take(height);
         let values = rows.flat_map(|row| &row[left..left + width]).copied().collect();
         Self { width, height, values }
     }
 
-    /// Returns the means of `factor` × `factor` pixels. `read_row` provides one row of the input.
-    fn shrunk(
+    /// Like [`Self::downscale`], but streams the input rows from `read_row`.
+    fn downscale_rows(
         width: usize,
         height: usize,
         factor: f64,
@@ -90,30 +88,30 @@ impl Plane {
             (0..height).for_each(|y| read_row(y, out.row_mut(y)));
             return out;
         }
-        let across = Means::new(width, factor);
-        let mut out = Self::new(across.len(), Self::length_after(height, factor));
+        let filter = BoxFilter::new(width, factor);
+        let mut out = Self::new(filter.len(), Self::scaled_len(height, factor));
         let (mut row, mut sums) = (vec![0.0; width], vec![0.0; width]);
         let mut done = 0;
         for y in 0..height {
             read_row(y, &mut row);
             let end = (done + 1) as f64 * factor;
-            // The share of this row that belongs to the current row of means.
-            let part = (end - y as f64).min(1.0) as f32;
-            vectorised(|| sums.iter_mut().zip(&row).for_each(|(sum, v)| *sum += part * v));
+            // The fraction of this input row that falls into the current output row.
+            let weight = (end - y as f64).min(1.0) as f32;
+            vectorised(|| sums.iter_mut().zip(&row).for_each(|(sum, v)| *sum += weight * v));
             if (y + 1) as f64 >= end || y + 1 == height {
                 if done == out.height {
                     break;
                 }
                 let rows = ((y + 1) as f64).min(end) - done as f64 * factor;
-                across.apply(&sums, 1.0 / rows as f32, out.row_mut(done));
-                vectorised(|| sums.iter_mut().zip(&row).for_each(|(s, v)| *s = (1.0 - part) * v));
+                filter.apply(&sums, 1.0 / rows as f32, out.row_mut(done));
+                vectorised(|| sums.iter_mut().zip(&row).for_each(|(s, v)| *s = (1.0 - weight) * v));
                 done += 1;
             }
         }
         out
     }
 
-    /// Returns the plane blurred by a Gaussian. Pixels outside repeat the border.
+    /// Applies a Gaussian blur with replicated borders.
     pub fn blurred(&self, sigma: f64) -> Self {
         let radius = (3.0 * sigma).ceil() as usize;
         let kernel: Vec<f64> = (0..=2 * radius)
@@ -121,21 +119,21 @@ impl Plane {
             .collect();
         let total: f64 = kernel.iter().sum();
         let kernel: Vec<f32> = kernel.iter().map(|k| (k / total) as f32).collect();
-        let mut down = Self::new(self.width, self.height);
+        let mut tmp = Self::new(self.width, self.height);
         let mut out = Self::new(self.width, self.height);
-        let mut wide = vec![0.0; self.width + 2 * radius];
+        let mut padded = vec![0.0; self.width + 2 * radius];
         for y in 0..self.height {
             for (i, &k) in kernel.iter().enumerate() {
-                let from = self.row((y + i).saturating_sub(radius).min(self.height - 1));
-                vectorised(|| down.row_mut(y).iter_mut().zip(from).for_each(|(d, v)| *d += k * v));
+                let src = self.row((y + i).saturating_sub(radius).min(self.height - 1));
+                vectorised(|| tmp.row_mut(y).iter_mut().zip(src).for_each(|(d, v)| *d += k * v));
             }
-            let row = down.row(y);
-            wide[..radius].fill(row[0]);
-            wide[radius..radius + self.width].copy_from_slice(row);
-            wide[radius + self.width..].fill(row[self.width - 1]);
+            let row = tmp.row(y);
+            padded[..radius].fill(row[0]);
+            padded[radius..radius + self.width].copy_from_slice(row);
+            padded[radius + self.width..].fill(row[self.width - 1]);
             for (i, &k) in kernel.iter().enumerate() {
                 vectorised(|| {
-                    out.row_mut(y).iter_mut().zip(&wide[i..]).for_each(|(o, v)| *o += k * v)
+                    out.row_mut(y).iter_mut().zip(&padded[i..]).for_each(|(o, v)| *o += k * v)
                 });
             }
         }
@@ -143,17 +141,17 @@ impl Plane {
     }
 }
 
-/// Means of `factor` neighbours, where `factor` need not be whole.
-struct Means {
-    /// For each result, the position of its first neighbour.
+/// A 1D box filter that downscales by a fractional factor.
+struct BoxFilter {
+    /// The first input index of each output sample.
     first: Vec<u32>,
-    /// `weights[i][r]` is the weight of neighbour `i` in result `r`.
+    /// Filter weights, indexed `[tap][output]`.
     weights: Vec<Vec<f32>>,
 }
 
-impl Means {
+impl BoxFilter {
     fn new(length: usize, factor: f64) -> Self {
-        let results = Plane::length_after(length, factor);
+        let results = Plane::scaled_len(length, factor);
         let first: Vec<u32> = (0..results).map(|i| (i as f64 * factor) as u32).collect();
         let taps = factor.ceil() as usize + 1;
         let weights = (0..taps)
@@ -188,41 +186,40 @@ impl Means {
     }
 }
 
-/// A coarse plane that is interpolated to the size of a picture.
-pub(super) struct Interpolated {
+/// A coarse plane that is interpolated to the size of an image.
+pub(super) struct UpsampledPlane {
     /// The coarse plane, interpolated only horizontally.
     columns: Plane,
-    down: Vec<(u32, u32, f32)>,
+    y_taps: Vec<(u32, u32, f32)>,
 }
 
-impl Interpolated {
-    /// `across` and `down` give the position in `coarse` for each column and row of the result.
-    pub fn new(coarse: &Plane, across: &Steps, down: Steps) -> Self {
-        let mut columns = Plane::new(across.0.len(), coarse.height);
+impl UpsampledPlane {
+    /// `x_taps` and `y_taps` give the position in `coarse` for each column and row of the result.
+    pub fn new(coarse: &Plane, x_taps: &LerpTaps, y_taps: LerpTaps) -> Self {
+        let mut columns = Plane::new(x_taps.0.len(), coarse.height);
         for y in 0..coarse.height {
-            let from = coarse.row(y);
-            for (o, &(a, b, weight)) in columns.row_mut(y).iter_mut().zip(&across.0) {
-                let (a, b) = (from[a as usize], from[b as usize]);
+            let src = coarse.row(y);
+            for (o, &(a, b, weight)) in columns.row_mut(y).iter_mut().zip(&x_taps.0) {
+                let (a, b) = (src[a as usize], src[b as usize]);
                 *o = a + weight * (b - a);
             }
         }
-        Self { columns, down: down.0 }
+        Self { columns, y_taps: y_taps.0 }
     }
 
     /// Returns the two coarse rows around row `y`, and the weight of the second.
     #[inline(always)]
     pub fn row(&self, y: usize) -> (&[f32], &[f32], f32) {
-        let (a, b, weight) = self.down[y];
+        let (a, b, weight) = self.y_taps[y];
         (self.columns.row(a as usize), self.columns.row(b as usize), weight)
     }
 }
 
-/// For each pixel of a row or column: two neighbours in a coarse plane, and the weight of the
-/// second.
-pub(super) struct Steps(Vec<(u32, u32, f32)>);
+/// Linear interpolation taps for each output pixel: two source indices and the second's weight.
+pub(super) struct LerpTaps(Vec<(u32, u32, f32)>);
 
-impl Steps {
-    /// Stretches a plane whose values are means of `factor` pixels.
+impl LerpTaps {
+    /// Returns taps that upsample `coarse` values by `factor` to `length` pixels.
     pub fn stretched(coarse: usize, length: usize, factor: f64) -> Self {
         let last = coarse as f64 - 1.0;
         Self(
@@ -236,7 +233,7 @@ impl Steps {
         )
     }
 
-    /// Repeats a plane of `period` values. Each pixel advances by `step` values.
+    /// Returns taps that wrap around after `period` values, advancing by `step` per pixel.
     pub fn repeated(period: usize, length: usize, step: f64) -> Self {
         Self(
             (0..length)
@@ -250,30 +247,30 @@ impl Steps {
     }
 }
 
-/// Interpolates a plane of means of `factor` × `factor` pixels to the size of `target`.
-pub(super) fn stretched(means: &Plane, target: &Plane, factor: f64) -> Interpolated {
-    let across = Steps::stretched(means.width, target.width, factor);
-    Interpolated::new(means, &across, Steps::stretched(means.height, target.height, factor))
+/// Upsamples a plane that was downscaled by `factor` to the size of `target`.
+pub(super) fn upsample(means: &Plane, target: &Plane, factor: f64) -> UpsampledPlane {
+    let x_taps = LerpTaps::stretched(means.width, target.width, factor);
+    UpsampledPlane::new(means, &x_taps, LerpTaps::stretched(means.height, target.height, factor))
 }
 
-/// The detail that a blur removes from a picture, and the strength of the detail around each pixel.
-pub(super) struct Detail {
+/// An image minus its Gaussian blur, with the local contrast.
+pub(super) struct HighPass {
     pub detail: Plane,
-    /// The local standard deviation, in a plane `factor` times as small as the picture.
+    /// The local standard deviation, downscaled by `factor`.
     pub contrast: Plane,
     pub factor: f64,
 }
 
-impl Detail {
-    pub fn new(picture: &Plane, sigma: f64) -> Self {
-        // Blur a smaller picture: this is faster and makes no visible difference.
+impl HighPass {
+    pub fn new(image: &Plane, sigma: f64) -> Self {
+        // Blur a smaller image: this is faster and makes no visible difference.
         let factor = sigma.floor().max(1.0);
         let sigma = sigma / factor;
-        let blur = stretched(&picture.smaller(factor).blurred(sigma), picture, factor);
-        let mut detail = Plane::new(picture.width, picture.height);
-        let squares = Plane::shrunk(picture.width, picture.height, factor, |y, squares| {
+        let blur = upsample(&image.downscale(factor).blurred(sigma), image, factor);
+        let mut detail = Plane::new(image.width, image.height);
+        let squares = Plane::downscale_rows(image.width, image.height, factor, |y, squares| {
             let (a, b, weight) = blur.row(y);
-            let rows = squares.iter_mut().zip(detail.row_mut(y)).zip(picture.row(y));
+            let rows = squares.iter_mut().zip(detail.row_mut(y)).zip(image.row(y));
             vectorised(|| {
                 for (((square, detail), v), (a, b)) in rows.zip(a.iter().zip(b)) {
                     *detail = v - (a + weight * (b - a));

@@ -1,7 +1,6 @@
-//! The spectrum of a picture: where the search looks for the pattern.
+//! The whitened 2D spectrum of an image, used by the warp search.
 //!
-//! A wave `g` of the pattern (waves per unit) appears in the picture at `transpose(map) · g` (waves
-//! per pixel).
+//! A carrier at `g` cycles per unit appears at `transpose(warp) · g` cycles per pixel.
 
 use realfft::RealFftPlanner;
 use rustfft::FftPlanner;
@@ -9,29 +8,29 @@ use rustfft::num_complex::Complex32;
 
 use super::plane::{Plane, vectorised};
 
-/// A 2 × 2 matrix from pixels to units, both measured from the picture's centre.
-pub(super) type Map = [[f32; 2]; 2];
+/// A 2 × 2 matrix from pixels to units, both measured from the image's centre.
+pub(super) type Warp = [[f32; 2]; 2];
 
-/// The highest frequency that is used, in waves per pixel.
+/// The highest usable frequency, in cycles per pixel.
 pub(super) const FREQUENCY_MAX: f32 = 0.47;
-/// The noise is measured in blocks of this many values across and down.
+/// Side length, in bins, of the blocks over which the noise is estimated.
 const BLOCK: usize = 16;
 
 pub(super) struct Spectrum {
     nx: usize,
     ny: usize,
-    /// Half the long side of the picture, in pixels.
+    /// Half the long side of the image, in pixels.
     pub extent: f32,
-    /// Stored column by column, from horizontal frequency 0. The noise has power 1 everywhere.
+    /// Column-major bins for non-negative horizontal frequencies, whitened to unit noise power.
     values: Vec<Complex32>,
-    /// One level for each 2 × 2 values: their largest power, minus its average in noise, times
-    /// [`LEVEL`]. A last level of 0 stands for all frequencies above [`FREQUENCY_MAX`].
+    /// Peak power of each 2 × 2 bins above the noise floor, times [`LEVEL_SCALE`]. A trailing 0 is
+    /// the sentinel for frequencies above [`FREQUENCY_MAX`].
     levels: Vec<i8>,
 }
 
-/// Returns the smallest length from `least` on for which the transform is fast.
-fn good_length(least: usize) -> usize {
-    (least.div_ceil(2 * BLOCK)..)
+/// Rounds `min` up to a multiple of `2 * BLOCK` whose only prime factors are 2 and 3.
+fn fast_fft_len(min: usize) -> usize {
+    (min.div_ceil(2 * BLOCK)..)
         .find(|&n| {
             let mut n = n;
             while n % 2 == 0 {
@@ -42,39 +41,39 @@ fn good_length(least: usize) -> usize {
             }
             n == 1
         })
-        .map_or(least, |n| 2 * BLOCK * n)
+        .map_or(min, |n| 2 * BLOCK * n)
 }
 
 impl Spectrum {
-    /// Transforms a flattened picture, padded to twice its size so that phases can be interpolated.
-    pub fn new(flat: &Plane) -> Self {
-        let (nx, ny) = (good_length(2 * flat.width), good_length(2 * flat.height));
-        let across = RealFftPlanner::<f32>::new().plan_fft_forward(nx);
-        let down = FftPlanner::<f32>::new().plan_fft_forward(ny);
+    /// Transforms a prefiltered image, zero-padded to twice its size to allow interpolation.
+    pub fn new(residual: &Plane) -> Self {
+        let (nx, ny) = (fast_fft_len(2 * residual.width), fast_fft_len(2 * residual.height));
+        let row_fft = RealFftPlanner::<f32>::new().plan_fft_forward(nx);
+        let column_fft = FftPlanner::<f32>::new().plan_fft_forward(ny);
         let columns = ((nx as f32 * FREQUENCY_MAX) as usize + 2).next_multiple_of(BLOCK);
         let columns = columns.min(nx / 2 / BLOCK * BLOCK);
-        let (fade_x, fade_y) = (fade(flat.width), fade(flat.height));
+        let (taper_x, taper_y) = (taper(residual.width), taper(residual.height));
 
-        // Move the picture's centre to the origin, so that phases vary slowly from one frequency to
+        // Move the image's centre to the origin, so that phases vary slowly from one frequency to
         // the next.
-        let mut rows = vec![Complex32::ZERO; flat.height * columns];
-        let mut row = across.make_input_vec();
-        let mut out = across.make_output_vec();
-        let mut scratch = across.make_scratch_vec();
-        let half = flat.width / 2;
-        for (y, from) in flat.rows().enumerate() {
+        let mut rows = vec![Complex32::ZERO; residual.height * columns];
+        let mut row = row_fft.make_input_vec();
+        let mut out = row_fft.make_output_vec();
+        let mut scratch = row_fft.make_scratch_vec();
+        let half = residual.width / 2;
+        for (y, src) in residual.rows().enumerate() {
             row.fill(0.0);
-            for (x, v) in from.iter().enumerate() {
-                row[if x < half { nx + x - half } else { x - half }] = v * fade_x[x] * fade_y[y];
+            for (x, v) in src.iter().enumerate() {
+                row[if x < half { nx + x - half } else { x - half }] = v * taper_x[x] * taper_y[y];
             }
-            if across.process_with_scratch(&mut row, &mut out, &mut scratch).is_ok() {
+            if row_fft.process_with_scratch(&mut row, &mut out, &mut scratch).is_ok() {
                 rows[y * columns..(y + 1) * columns].copy_from_slice(&out[..columns]);
             }
         }
 
-        let half = flat.height / 2;
+        let half = residual.height / 2;
         let mut values = vec![Complex32::ZERO; columns * ny];
-        let mut scratch = vec![Complex32::ZERO; down.get_inplace_scratch_len()];
+        let mut scratch = vec![Complex32::ZERO; column_fft.get_inplace_scratch_len()];
         let mut noise = Plane::new(ny / BLOCK, columns / BLOCK);
         for (block, target) in values.chunks_exact_mut(BLOCK * ny).enumerate() {
             for (y, row) in rows.chunks_exact(columns).enumerate() {
@@ -83,7 +82,7 @@ impl Spectrum {
                     target[x * ny + y] = *v;
                 }
             }
-            down.process_with_scratch(target, &mut scratch);
+            column_fft.process_with_scratch(target, &mut scratch);
             let noise = noise.row_mut(block);
             for column in target.chunks_exact(ny) {
                 for (sum, cells) in noise.iter_mut().zip(column.chunks_exact(BLOCK)) {
@@ -93,13 +92,13 @@ impl Spectrum {
         }
         whiten(&mut values, ny, &noise);
         let levels = levels(&values, ny);
-        let extent = flat.width.max(flat.height) as f32 / 2.0;
+        let extent = residual.width.max(residual.height) as f32 / 2.0;
         Self { nx, ny, extent, values, levels }
     }
 }
 
-/// Returns a window that fades the borders. Hard borders would show as a cross in the spectrum.
-fn fade(length: usize) -> Vec<f32> {
+/// Returns a window that tapers the borders, to reduce spectral leakage along the axes.
+fn taper(length: usize) -> Vec<f32> {
     let border = length as f32 * 0.01 + 1.0;
     let weight = |i: usize| {
         let inside = (i.min(length - 1 - i) as f32 + 0.5) / border;
@@ -108,9 +107,9 @@ fn fade(length: usize) -> Vec<f32> {
     (0..length).map(weight).collect()
 }
 
-/// Divides each value by the noise around it, and limits the strongest values.
+/// Normalises each bin by the local noise level, and clips outliers.
 fn whiten(values: &mut [Complex32], ny: usize, noise: &Plane) {
-    const STRONGEST: f32 = 2.5;
+    const MAGNITUDE_MAX: f32 = 2.5;
     let blocks = noise.width;
     let mut scale = vec![0.0f32; blocks];
     for (x, columns) in values.chunks_exact_mut(BLOCK * ny).enumerate() {
@@ -129,8 +128,8 @@ fn whiten(values: &mut [Complex32], ny: usize, noise: &Plane) {
             vectorised(|| {
                 for (cells, &scale) in column.as_chunks_mut::<BLOCK>().0.iter_mut().zip(&scale) {
                     for v in cells {
-                        let length = v.norm_sqr().sqrt() * scale;
-                        *v *= scale * (STRONGEST / (length + 1e-9)).min(1.0);
+                        let magnitude = v.norm_sqr().sqrt() * scale;
+                        *v *= scale * (MAGNITUDE_MAX / (magnitude + 1e-9)).min(1.0);
                     }
                 }
             });
@@ -138,8 +137,8 @@ fn whiten(values: &mut [Complex32], ny: usize, noise: &Plane) {
     }
 }
 
-/// Scale of [`Spectrum::levels`].
-const LEVEL: f32 = 20.0;
+/// Fixed-point scale of [`Spectrum::levels`].
+const LEVEL_SCALE: f32 = 20.0;
 
 fn levels(values: &[Complex32], ny: usize) -> Vec<i8> {
     let mut levels = Vec::with_capacity(values.len() / 4 + 1);
@@ -151,24 +150,24 @@ fn levels(values: &[Complex32], ny: usize) -> Vec<i8> {
                 *p = a.norm_sqr().max(b.norm_sqr());
             }
             levels.extend(power.as_chunks::<2>().0.iter().map(|p| {
-                // The largest of 2 × 2 values is 1.6 on average.
-                ((p[0].max(p[1]) - 1.6) * LEVEL) as i8
+                // In pure noise, the peak power of 2 × 2 bins averages 1.6.
+                ((p[0].max(p[1]) - 1.6) * LEVEL_SCALE) as i8
             }));
         });
     }
-    // The last value stands for frequencies that the pixels cannot show.
+    // Sentinel for frequencies above `FREQUENCY_MAX`.
     levels.push(0);
     levels
 }
 
 impl Spectrum {
-    /// Returns the value at a frequency in waves per pixel, or 0 above [`FREQUENCY_MAX`].
+    /// Interpolates the spectrum at `(u, v)` cycles per pixel. Returns 0 above [`FREQUENCY_MAX`].
     #[inline(always)]
     pub fn at(&self, u: f32, v: f32) -> Complex32 {
         if u.abs() > FREQUENCY_MAX || v.abs() > FREQUENCY_MAX {
             return Complex32::ZERO;
         }
-        // Only half of the spectrum is stored; the other half is its mirror image.
+        // Only half of the spectrum is stored; the rest follows from conjugate symmetry.
         let (x, y) = if u < 0.0 { (-u, -v) } else { (u, v) };
         let x = x * self.nx as f32;
         let y = (if y < 0.0 { y + 1.0 } else { y }) * self.ny as f32;
@@ -182,7 +181,7 @@ impl Spectrum {
         if u < 0.0 { value.conj() } else { value }
     }
 
-    /// Returns the level at a frequency, and a count of 1. Above [`FREQUENCY_MAX`], both are 0.
+    /// Returns `(level, 1)` at a frequency, or `(0, 0)` above [`FREQUENCY_MAX`].
     #[inline(always)]
     pub fn level(&self, u: f32, v: f32) -> (i32, i32) {
         let index = self.level_index(u, v);

@@ -1,17 +1,16 @@
-//! Tests admin requests from web pages: which pages a node accepts, and that it forwards a request
-//! that is meant for another node.
+//! Tests admin requests from browsers: origin checks, and forwarding to the target node.
 
 use std::fs;
 
 use stegcluster::api::cluster::AdminResponse;
 
-use crate::support::{Client, Cluster, Node, named};
+use crate::support::{Client, Cluster, Node, find_node};
 
 const JSON: (&str, &str) = ("content-type", "application/json");
 
 /// Returns the `Authorization` header that the dashboard of `node` sends.
 pub fn bearer(node: &Node) -> String {
-    let token = fs::read_to_string(node.data_dir.join("admin.token")).expect("made at the start");
+    let token = fs::read_to_string(node.data_dir.join("admin.token")).unwrap();
     format!("Bearer {}", token.trim())
 }
 
@@ -19,69 +18,69 @@ fn origin(node: &Node) -> String {
     format!("http://{}:{}", node.host.ip, node.http_port)
 }
 
-fn order(client: &Client, path: &str, headers: &[(&str, &str)], body: &str) -> (u16, String) {
+fn post_json(client: &Client, path: &str, headers: &[(&str, &str)], body: &str) -> (u16, String) {
     let headers: Vec<_> = headers.iter().copied().chain([JSON]).collect();
-    let reply = client.post(path, &headers, body.as_bytes()).expect("an answer");
+    let reply = client.post(path, &headers, body.as_bytes()).unwrap();
     (reply.status, reply.text())
 }
 
 #[test]
-fn page_of_a_node_may_isolate_another_node_and_foreign_pages_may_not() {
+fn admin_requests_are_accepted_only_from_member_origins() {
     let cluster = Cluster::formed(3, &[]);
-    let leader = cluster.whole();
-    let asked = &cluster.nodes[0];
-    let target = (1..3).find(|index| *index != leader).expect("two others");
+    let leader = cluster.wait_healthy();
+    let node = &cluster.nodes[0];
+    let target = (1..3).find(|index| *index != leader).unwrap();
     let name = cluster.nodes[target].name.clone();
-    // The page comes from a third node, because it must keep working when the target is cut off.
+    // Use a third node's origin: the dashboard must keep working while the target is isolated.
     let third = &cluster.nodes[3 - target];
-    let (page, token) = (origin(third), bearer(asked));
-    let (page, own) = (("origin", page.as_str()), ("authorization", token.as_str()));
+    let (page, token) = (origin(third), bearer(node));
+    let (page, auth) = (("origin", page.as_str()), ("authorization", token.as_str()));
     let isolate = format!(r#"{{"action":"isolate","node":"{name}"}}"#);
 
     let evil = ("origin", "http://evil.example");
     for (headers, expected) in [
         (&[evil][..], 403),
-        (&[evil, own], 403),
+        (&[evil, auth], 403),
         (&[page], 401),
         (&[page, ("authorization", "Bearer wrong")], 401),
         (&[page, ("authorization", &bearer(third))], 401),
     ] {
-        let (status, text) = order(&asked.client, "/admin/fail", headers, &isolate);
+        let (status, text) = post_json(&node.client, "/admin/fail", headers, &isolate);
         assert_eq!(status, expected, "{headers:?}: {text}");
     }
 
     let preflight = [page, ("access-control-request-method", "POST")];
-    let reply = asked.client.ask("OPTIONS", "/admin/fail", &preflight).expect("an answer");
+    let reply = node.client.request("OPTIONS", "/admin/fail", &preflight).unwrap();
     assert_eq!((reply.status, reply.header("access-control-allow-origin")), (204, page.1));
     assert!(reply.header("access-control-allow-headers").contains("authorization"));
-    let reply = asked.client.ask("GET", "/cluster/status", &[page]).expect("an answer");
+    let reply = node.client.request("GET", "/cluster/status", &[page]).unwrap();
     assert_eq!((reply.status, reply.header("access-control-allow-origin")), (200, page.1));
-    let reply = asked.client.ask("GET", "/cluster/status", &[evil]).expect("an answer");
+    let reply = node.client.request("GET", "/cluster/status", &[evil]).unwrap();
     assert_eq!((reply.status, reply.header("access-control-allow-origin")), (200, ""));
-    let policy = asked.client.ask("GET", "/", &[]).expect("an answer");
+    let policy = node.client.request("GET", "/", &[]).unwrap();
     let policy = policy.header("content-security-policy").to_owned();
     assert!(policy.contains(page.1), "{policy}");
 
-    let (status, text) = order(&asked.client, "/admin/fail", &[page, own], &isolate);
+    let (status, text) = post_json(&node.client, "/admin/fail", &[page, auth], &isolate);
     assert_eq!(status, 200, "{text}");
-    let done: AdminResponse = serde_json::from_str(&text).expect("an AdminResponse");
-    assert_eq!(done.node.as_str(), name);
-    cluster.wait("the node is cut off", |cluster| {
+    let response: AdminResponse = serde_json::from_str(&text).unwrap();
+    assert_eq!(response.node.as_str(), name);
+    cluster.wait("the node is isolated", |cluster| {
         let status = cluster.nodes[0].client.status()?;
-        named(&status, &name).filter(|node| !node.healthy).map(drop)
+        find_node(&status, &name).filter(|member| !member.healthy).map(drop)
     });
     let restore = format!(r#"{{"node":"{name}"}}"#);
-    let (status, text) = order(&asked.client, "/admin/restore", &[page, own], &restore);
-    assert_eq!(status, 200, "an isolated node must still obey orders: {text}");
-    cluster.whole();
+    let (status, text) = post_json(&node.client, "/admin/restore", &[page, auth], &restore);
+    assert_eq!(status, 200, "an isolated node must still accept admin requests: {text}");
+    cluster.wait_healthy();
 
-    let (status, text) = order(&asked.client, "/admin/restore", &[own], r#"{"node":"n9"}"#);
+    let (status, text) = post_json(&node.client, "/admin/restore", &[auth], r#"{"node":"n9"}"#);
     assert_eq!(status, 400, "{text}");
-    assert!(text.contains("n9 is no peer of this node"), "{text}");
-    for node in &cluster.nodes {
-        let log = node.log();
-        assert!(!log.contains(bearer(asked).trim_start_matches("Bearer ")), "the log has a token");
-        assert!(log.contains("admin.token"), "the log says where the token is");
+    assert!(text.contains("n9 is not a peer of this node"), "{text}");
+    for member in &cluster.nodes {
+        let log = member.log();
+        assert!(!log.contains(bearer(node).trim_start_matches("Bearer ")), "the log has a token");
+        assert!(log.contains("admin.token"), "the log has no token path");
     }
 }
 

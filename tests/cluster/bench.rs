@@ -1,5 +1,4 @@
-//! Tests `bench` from end to end: its report and its files, for a healthy node and for one that
-//! stops for a second.
+//! End-to-end tests of `bench`, against a healthy node and one that freezes for a second.
 
 use std::path::Path;
 use std::process::{Child, Output, Stdio};
@@ -18,15 +17,15 @@ fn bench(cluster: &Cluster, args: &str) -> Child {
     let args = format!("bench --servers {} {args}", servers.join(","));
     let args: Vec<String> = args.split_whitespace().map(str::to_owned).collect();
     let child = command(&args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    child.expect("the binary runs")
+    child.unwrap()
 }
 
-/// Waits for the command to end. Returns its report and its output.
-fn finished(child: Child, code: i32) -> (Value, Output) {
-    let output = child.wait_with_output().expect("it ends");
-    let errors = String::from_utf8_lossy(&output.stderr);
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert_eq!(output.status.code(), Some(code), "{said}\n{errors}");
+/// Waits for the command to exit with `code`. Returns its JSON report and raw output.
+fn wait_for_report(child: Child, code: i32) -> (Value, Output) {
+    let output = child.wait_with_output().unwrap();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(code), "{stdout}\n{stderr}");
     let report = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
     (report, output)
 }
@@ -34,8 +33,8 @@ fn finished(child: Child, code: i32) -> (Value, Output) {
 /// Freezes the only node for a second, once the load has committed this many `records`.
 fn freeze_under_load(cluster: &Cluster, records: u64) {
     let node = &cluster.nodes[0];
-    cluster.wait("the load is under way", |cluster| {
-        cluster.own(0).filter(|own| own.records >= records)
+    cluster.wait("the load has started", |cluster| {
+        cluster.own_status(0).filter(|own| own.records >= records)
     });
     node.freeze();
     // The test needs a real pause of this length, so wait for a condition that never holds.
@@ -46,34 +45,33 @@ fn freeze_under_load(cluster: &Cluster, records: u64) {
 #[test]
 fn open_loop_shows_a_pause_of_one_second_in_the_percentiles() {
     let cluster = Cluster::formed(1, &[]);
-    // With two clients, the pause delays only two requests that were sent, but 200 that were due.
+    // The pause stalls only two in-flight requests, but delays 200 scheduled ones.
     let args = "--mode commit --rate 200 --duration 5s --clients 2 --json -";
     let child = bench(&cluster, args);
     freeze_under_load(&cluster, 100);
-    let (report, _) = finished(child, 0);
+    let (report, _) = wait_for_report(child, 0);
     let ms = |part: &str, name: &str| report[part][name].as_f64().unwrap_or_default();
     assert_eq!((report["model"].as_str(), report["requests"].as_u64()), (Some("open"), Some(1000)));
     for name in ["p999", "p9999", "max"] {
-        let found = ms("latency_ms", name);
-        assert!((900.0..1400.0).contains(&found), "{name}: {found}\n{report:#}");
+        let latency = ms("latency_ms", name);
+        assert!((900.0..1400.0).contains(&latency), "{name}: {latency}\n{report:#}");
     }
     assert!(ms("latency_ms", "p90") > 200.0 && ms("latency_ms", "p50") < 200.0, "{report:#}");
     let gap = report["max_gap_ms"].as_f64().unwrap_or_default();
     assert!((900.0..1400.0).contains(&gap), "{report:#}");
-    // The service time excludes the waiting time. It shows the pause in two requests only, so no
-    // percentile changes.
+    // Service time excludes queueing, so the pause affects only two samples and not the p99.
     assert!(ms("service_ms", "p99") < 200.0 && ms("service_ms", "max") > 900.0, "{report:#}");
 }
 
 #[test]
 fn a_mix_is_verified_and_its_files_agree_with_the_report() {
     let cluster = Cluster::formed(1, &[]);
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = |name: &str| folder.path().join(name);
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
     let secrets = path("secrets");
-    std::fs::create_dir(&secrets).expect("a folder in it");
-    std::fs::write(secrets.join("a.txt"), "one").expect("written");
-    std::fs::write(secrets.join("b.bin"), [7; 3000]).expect("written");
+    std::fs::create_dir(&secrets).unwrap();
+    std::fs::write(secrets.join("a.txt"), "one").unwrap();
+    std::fs::write(secrets.join("b.bin"), [7; 3000]).unwrap();
     let args = format!(
         "--mode embed=50,extract=30,roundtrip=10,commit=10 --clients 4 --reqs 15 --verify \
          --secret {} --cover {} --json {} --plot {}",
@@ -82,28 +80,28 @@ fn a_mix_is_verified_and_its_files_agree_with_the_report() {
         path("run.json").display(),
         path("run.svg").display(),
     );
-    let (_, output) = finished(bench(&cluster, &args), 0);
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(said.starts_with("closed loop: embed=50,extract=30"), "{said}");
-    assert!(said.contains("read back and compared: 60 right, 0 wrong"), "{said}");
+    let (_, output) = wait_for_report(bench(&cluster, &args), 0);
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(stdout.starts_with("closed loop: embed=50,extract=30"), "{stdout}");
+    assert!(stdout.contains("read back and compared: 60 right, 0 wrong"), "{stdout}");
 
-    let text = |name: &str| std::fs::read_to_string(path(name)).expect("it was written");
-    let report: Value = serde_json::from_str(&text("run.json")).expect("JSON");
+    let text = |name: &str| std::fs::read_to_string(path(name)).unwrap();
+    let report: Value = serde_json::from_str(&text("run.json")).unwrap();
     assert_eq!((report["ok"].as_u64(), report["verified"].as_u64()), (Some(60), Some(60)));
-    let modes = report["by_mode"].as_object().expect("modes");
-    let of_mode = |mode: &Value| mode["ok"].as_u64().unwrap_or_default();
-    assert_eq!(modes.values().map(of_mode).sum::<u64>(), 60, "{report:#}");
+    let modes = report["by_mode"].as_object().unwrap();
+    let ok_count = |mode: &Value| mode["ok"].as_u64().unwrap_or_default();
+    assert_eq!(modes.values().map(ok_count).sum::<u64>(), 60, "{report:#}");
     assert_eq!(report["per_node"]["n1"]["ok"], 60, "{report:#}");
     assert_eq!((report["covers"].as_u64(), report["secrets"].as_u64()), (Some(1), Some(2)));
 
-    let seconds = report["timeline"].as_array().expect("a timeline");
+    let seconds = report["timeline"].as_array().unwrap();
     assert_eq!(seconds.iter().filter_map(|second| second["ok"].as_u64()).sum::<u64>(), 60);
     let svg = text("run.svg");
     assert!(svg.starts_with("<svg") && svg.contains("60 requests in"), "{svg}");
 }
 
 #[test]
-fn impossible_bench_is_refused_with_a_reason_before_it_starts() {
+fn invalid_bench_fails_early_with_a_reason() {
     let table = [
         ("--json /nonexistent/run.json", "cannot write /nonexistent/run.json"),
         ("--secret /nonexistent/letter", "cannot read /nonexistent/letter"),
@@ -112,9 +110,9 @@ fn impossible_bench_is_refused_with_a_reason_before_it_starts() {
     for (args, expected) in table {
         let args = format!("bench --servers 127.0.0.1:1 {args}");
         let args: Vec<String> = args.split_whitespace().map(str::to_owned).collect();
-        let output = command(&args).output().expect("the binary runs");
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(3), "{errors}");
-        assert!(errors.contains(expected) && errors.lines().count() == 1, "{errors}");
+        let output = command(&args).output().unwrap();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(3), "{stderr}");
+        assert!(stderr.contains(expected) && stderr.lines().count() == 1, "{stderr}");
     }
 }

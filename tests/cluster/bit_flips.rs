@@ -1,6 +1,6 @@
-//! Flips hundreds of bits in the files of a stopped node, in every kind of file. The node must
-//! either read everything correctly or report the damage. It must never use a wrong record, vote or
-//! log entry, or miss one.
+//! Flips random bits in every kind of file of a stopped node. The node must either read all data
+//! correctly or report corruption. It must never silently alter or drop a record, vote or log
+//! entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,37 +10,38 @@ use std::path::{Path, PathBuf};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use stegcluster::host::datadir::{DataDir, DataDirError};
-use stegcluster::host::store::{Column, Disk, Expected, Reader as _, RocksStore, WatchedStore};
+use stegcluster::host::store::{
+    Column, Disk, Reader as _, RequiredFiles, RocksStore, WatchedStore,
+};
 
-use crate::support::{Client, Cluster, PATIENCE, commit_all, copy_folder, poll};
+use crate::support::{Client, Cluster, TIMEOUT, commit_all, copy_dir, poll};
 
-/// Flips for each kind of file that the test itself opens. `STEGCLUSTER_FLIPS` overrides this.
+/// Flips per file kind in the in-process test. `STEGCLUSTER_FLIPS` overrides this.
 const FLIPS: u64 = 60;
-/// Flips in the test with a whole cluster.
+/// Flips in the three-node test.
 const ROUNDS: usize = 12;
 
-fn asked(variable: &str, default: u64) -> u64 {
-    let given = std::env::var(variable).ok().and_then(|number| number.parse().ok());
-    given.unwrap_or(default)
+fn env_or(variable: &str, default: u64) -> u64 {
+    let value = std::env::var(variable).ok().and_then(|number| number.parse().ok());
+    value.unwrap_or(default)
 }
 
 fn seed() -> u64 {
-    asked("STEGCLUSTER_FLIP_SEED", u64::from(std::process::id()))
+    env_or("STEGCLUSTER_FLIP_SEED", u64::from(std::process::id()))
 }
 
-/// Returns a temporary folder, in memory if possible, because the test opens a thousand stores.
-fn folder() -> tempfile::TempDir {
+/// Returns a temporary directory, in memory if possible, because the test opens a thousand stores.
+fn temp_dir() -> tempfile::TempDir {
     let memory = Path::new("/dev/shm");
     let memory = memory.is_dir().then(|| tempfile::tempdir_in(memory).ok()).flatten();
-    memory.unwrap_or_else(|| tempfile::tempdir().expect("a folder"))
+    memory.unwrap_or_else(|| tempfile::tempdir().unwrap())
 }
 
-/// Returns all files below `folder`, by kind.
-fn files(folder: &Path) -> BTreeMap<String, Vec<PathBuf>> {
+fn files_by_kind(dir: &Path) -> BTreeMap<String, Vec<PathBuf>> {
     let mut kinds: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
-    let below = fs::read_dir(folder).into_iter().chain(fs::read_dir(folder.join("store")));
-    for path in below.flatten().flatten().map(|entry| entry.path()) {
-        let name = path.file_name().expect("a name").to_string_lossy().into_owned();
+    let entries = fs::read_dir(dir).into_iter().chain(fs::read_dir(dir.join("store")));
+    for path in entries.flatten().flatten().map(|entry| entry.path()) {
+        let name = path.file_name().unwrap().to_string_lossy().into_owned();
         // The database never reads these files.
         let unread = name == "LOCK" || name.starts_with("LOG") || name.ends_with(".token");
         if path.is_file() && !unread && fs::metadata(&path).is_ok_and(|meta| meta.len() > 0) {
@@ -55,32 +56,32 @@ fn files(folder: &Path) -> BTreeMap<String, Vec<PathBuf>> {
     kinds
 }
 
-fn flip(path: &Path, random: &mut SmallRng) -> String {
-    let mut bytes = fs::read(path).expect("it is there");
-    let (at, bit) = (random.random_range(0..bytes.len()), random.random_range(0..8));
+fn flip(path: &Path, rng: &mut SmallRng) -> String {
+    let mut bytes = fs::read(path).unwrap();
+    let (at, bit) = (rng.random_range(0..bytes.len()), rng.random_range(0..8));
     bytes[at] ^= 1 << bit;
-    fs::write(path, bytes).expect("it can be written");
+    fs::write(path, bytes).unwrap();
     format!("{}, byte {at}, bit {bit}", path.display())
 }
 
-/// Everything that a node reads from its folder.
-type Knowledge = (String, Vec<(Column, Vec<u8>, Vec<u8>)>);
+/// Everything that a node reads from its directory.
+type DiskState = (String, Vec<(Column, Vec<u8>, Vec<u8>)>);
 
-/// Opens the folder as a node does.
-fn know(folder: &Path) -> Result<Knowledge, String> {
-    let node = "n1".parse().expect("a name");
-    let datadir = DataDir::open(folder, &node).map_err(|error| match error {
-        DataDirError::Damaged { .. } | DataDirError::NewerFormat { .. } => error.to_string(),
-        // The flip changed the node's name, so the folder seems to belong to another node.
+/// Opens the directory as a node does.
+fn load_state(dir: &Path) -> Result<DiskState, String> {
+    let node = "n1".parse().unwrap();
+    let datadir = DataDir::open(dir, &node).map_err(|error| match error {
+        DataDirError::Corrupt { .. } | DataDirError::NewerFormat { .. } => error.to_string(),
+        // The flip changed the node's name, so the directory seems to belong to another node.
         DataDirError::OtherNode { .. } => error.to_string(),
         error => panic!("{error}"),
     })?;
     let promises: Option<serde_json::Value> =
-        datadir.load("formation.json").map_err(|error| error.to_string())?;
-    let words = format!("{:?} {promises:?}", datadir.identity());
-    let expected = Expected { store: true, guard: true };
-    let store = RocksStore::open_expected(&datadir.store(), expected).map_err(|error| {
-        assert!(error.is_damage(), "{error}");
+        datadir.load("bootstrap.json").map_err(|error| error.to_string())?;
+    let metadata = format!("{:?} {promises:?}", datadir.identity());
+    let expected = RequiredFiles { store: true, seq_file: true };
+    let store = RocksStore::open_requiring(&datadir.store(), expected).map_err(|error| {
+        assert!(error.is_corruption(), "{error}");
         error.to_string()
     })?;
     let store = WatchedStore::new(store, Disk::default());
@@ -91,99 +92,99 @@ fn know(folder: &Path) -> Result<Knowledge, String> {
             ControlFlow::Continue(())
         };
         store.scan(column, b"", &[0xff; 64], visit).map_err(|error| {
-            assert!(error.is_damage(), "{error}");
+            assert!(error.is_corruption(), "{error}");
             error.to_string()
         })?;
     }
-    Ok((words, pairs))
+    Ok((metadata, pairs))
 }
 
 #[test]
-#[allow(clippy::print_stderr, reason = "the seed and the totals are for people")]
-fn no_flipped_bit_changes_what_a_node_knows() {
-    let folder = folder();
-    let kept = folder.path().join("kept");
+#[allow(clippy::print_stderr, reason = "reports the seed and totals")]
+fn bit_flips_are_detected_or_harmless() {
+    let dir = temp_dir();
+    let original = dir.path().join("original");
     {
         let mut cluster =
             Cluster::formed(1, &["snapshots.every_entries=50", "snapshots.keep_entries=20"]);
-        // Write some records into the database's files, and others into its log.
+        // Restart in between, so that some records are in SST files and others in the WAL.
         commit_all(&[&cluster.nodes[0].client], "first", 120);
         cluster.kill(0);
         cluster.start(0);
-        cluster.whole();
+        cluster.wait_healthy();
         commit_all(&[&cluster.nodes[0].client], "second", 60);
         cluster.kill(0);
-        copy_folder(&cluster.nodes[0].data_dir, &kept);
+        copy_dir(&cluster.nodes[0].data_dir, &original);
     }
-    let whole = folder.path().join("whole");
-    copy_folder(&kept, &whole);
-    let truth = know(&whole).expect("it is whole");
-    assert!(truth.1.len() > 300, "{} pairs", truth.1.len());
+    let intact = dir.path().join("intact");
+    copy_dir(&original, &intact);
+    let expected = load_state(&intact).unwrap();
+    assert!(expected.1.len() > 300, "{} pairs", expected.1.len());
     let seed = seed();
     eprintln!("STEGCLUSTER_FLIP_SEED={seed}");
-    let (mut random, flips) = (SmallRng::seed_from_u64(seed), asked("STEGCLUSTER_FLIPS", FLIPS));
-    let kinds: Vec<String> = files(&kept).into_keys().collect();
+    let (mut rng, flips) = (SmallRng::seed_from_u64(seed), env_or("STEGCLUSTER_FLIPS", FLIPS));
+    let kinds: Vec<String> = files_by_kind(&original).into_keys().collect();
     for kind in kinds {
-        let (mut found, mut harmless) = (0, 0);
+        let (mut detected, mut harmless) = (0, 0);
         for number in 0..flips {
-            let trial = folder.path().join(format!("{kind}-{number}"));
-            copy_folder(&kept, &trial);
-            let paths = &files(&trial)[&kind];
-            let what = flip(&paths[random.random_range(0..paths.len())], &mut random);
-            match know(&trial) {
-                Ok(known) => {
-                    assert!(known == truth, "{what}: wrong data was read without an error");
+            let trial = dir.path().join(format!("{kind}-{number}"));
+            copy_dir(&original, &trial);
+            let paths = &files_by_kind(&trial)[&kind];
+            let location = flip(&paths[rng.random_range(0..paths.len())], &mut rng);
+            match load_state(&trial) {
+                Ok(state) => {
+                    assert!(state == expected, "{location}: wrong data was read without an error");
                     harmless += 1;
                 }
-                Err(_) => found += 1,
+                Err(_) => detected += 1,
             }
-            fs::remove_dir_all(&trial).expect("it can be removed");
+            fs::remove_dir_all(&trial).unwrap();
         }
-        eprintln!("{kind}: {flips} flips, {found} detected, {harmless} without effect");
+        eprintln!("{kind}: {flips} flips, {detected} detected, {harmless} harmless");
     }
 }
 
 #[test]
-#[allow(clippy::print_stderr, reason = "the seed and the totals are for people")]
-fn a_cluster_keeps_everything_whatever_bit_flips_in_one_of_its_nodes() {
+#[allow(clippy::print_stderr, reason = "reports the seed and totals")]
+fn cluster_loses_no_records_after_bit_flips_on_one_node() {
     let mut cluster = Cluster::formed(3, &["solo_after=never"]);
     let seed = seed();
     eprintln!("STEGCLUSTER_FLIP_SEED={seed}");
-    let mut random = SmallRng::seed_from_u64(seed);
+    let mut rng = SmallRng::seed_from_u64(seed);
     let mut acknowledged = BTreeSet::new();
-    let (mut healed, mut well) = (0, 0);
+    let (mut repaired, mut harmless) = (0, 0);
     for round in 0..ROUNDS {
         let all: Vec<&Client> = cluster.nodes.iter().map(|node| &node.client).collect();
         acknowledged.extend(commit_all(&all, &format!("round-{round}"), 15));
-        let node = random.random_range(0..3);
+        let node = rng.random_range(0..3);
         cluster.caught_up(node);
-        let number = cluster.own(node).and_then(|own| own.raft_id);
+        let old_id = cluster.own_status(node).and_then(|own| own.raft_id);
         cluster.kill(node);
-        let kinds: Vec<Vec<PathBuf>> = files(&cluster.nodes[node].data_dir).into_values().collect();
-        let paths = &kinds[random.random_range(0..kinds.len())];
-        let what = flip(&paths[random.random_range(0..paths.len())], &mut random);
+        let kinds: Vec<Vec<PathBuf>> =
+            files_by_kind(&cluster.nodes[node].data_dir).into_values().collect();
+        let paths = &kinds[rng.random_range(0..kinds.len())];
+        let location = flip(&paths[rng.random_range(0..paths.len())], &mut rng);
         cluster.start(node);
-        let refused = poll(PATIENCE, || {
-            let ended = cluster.gone(node, std::time::Duration::ZERO);
+        let exit_code = poll(TIMEOUT, || {
+            let exited = cluster.try_wait_exit(node, std::time::Duration::ZERO);
             let serves = cluster.nodes[node].client.status().is_some();
-            (ended.is_some() || serves).then_some(ended)
+            (exited.is_some() || serves).then_some(exited)
         })
         .flatten();
-        if let Some(code) = refused {
-            // The flip changed the node's name or the format version. No node can recognise that as
-            // damage.
-            assert!(code == 2 && what.contains("identity.json"), "{what}: code {code}");
+        if let Some(code) = exit_code {
+            // A changed node name or format version cannot be recognised as corruption.
+            assert!(code == 2 && location.contains("identity.json"), "{location}: code {code}");
             cluster.wipe(node);
             cluster.start(node);
         }
-        // Some damage shows only when the data is read. The node must recover from that, too.
+        // Some corruption is only detected on read. The node must recover from that, too.
         let read = || cluster.nodes[node].client.get("/api/records?consistency=stale&limit=1000");
-        let served = poll(PATIENCE, || read().ok().filter(|reply| reply.status == 200));
-        assert!(served.is_some(), "{what}: {:?}", read());
-        cluster.whole();
-        cluster.assert_kept(&acknowledged);
-        let now = cluster.own(node).and_then(|own| own.raft_id);
-        if now == number { well += 1 } else { healed += 1 }
+        let served = poll(TIMEOUT, || read().ok().filter(|reply| reply.status == 200));
+        assert!(served.is_some(), "{location}: {:?}", read());
+        cluster.wait_healthy();
+        cluster.assert_replicated(&acknowledged);
+        let new_id = cluster.own_status(node).and_then(|own| own.raft_id);
+        if new_id == old_id { harmless += 1 } else { repaired += 1 }
     }
-    eprintln!("{ROUNDS} flips: {healed} healed as a new member, {well} without effect, 0 lost");
+    eprintln!("{ROUNDS} flips: {repaired} repaired, {harmless} harmless, 0 lost");
 }

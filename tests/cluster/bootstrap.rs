@@ -1,4 +1,4 @@
-//! Tests that nodes form a cluster by themselves.
+//! Tests automatic cluster bootstrap.
 
 use serde_json::Value;
 
@@ -11,7 +11,7 @@ fn three_nodes_form_one_healthy_cluster_with_one_leader() {
         .nodes
         .iter()
         .map(|node| {
-            let status = node.client.status().expect("a formed node answers");
+            let status = node.client.status().unwrap();
             assert_eq!(leaders(&status).len(), 1, "{status:#?}");
             assert_eq!(status.can_lose, 1, "{status:#?}");
             status.cluster_uuid.expect("a formed cluster has an id")
@@ -29,8 +29,8 @@ fn three_nodes_form_one_healthy_cluster_with_one_leader() {
 #[test]
 fn the_status_lists_each_node_with_id_health_and_role() {
     let cluster = Cluster::formed(3, &[]);
-    let status: Value = cluster.nodes[1].client.get("/cluster/status").expect("answers").ok();
-    let nodes = status["nodes"].as_array().expect("nodes is a list");
+    let status: Value = cluster.nodes[1].client.get("/cluster/status").unwrap().ok();
+    let nodes = status["nodes"].as_array().unwrap();
     let mut roles: Vec<&str> = nodes.iter().filter_map(|node| node["role"].as_str()).collect();
     roles.sort_unstable();
     assert_eq!(roles, ["Follower", "Follower", "Leader"], "{status:#}");

@@ -1,5 +1,5 @@
-//! Types the core commands on three hosts, without flags or configuration that name the cluster.
-//! The first test is the owner's deployment guide with its four test scenarios.
+//! Runs the core commands on three hosts, relying on cluster discovery instead of flags. The first
+//! test follows the four scenarios of the deployment guide.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
@@ -13,7 +13,7 @@ use stegcluster::clock;
 use tempfile::TempDir;
 
 use crate::netns::{Lan, address, skip};
-use crate::support::{BINARY, PATIENCE, leaders, poll, turn};
+use crate::support::{BINARY, TIMEOUT, leaders, poll, serial_lock};
 
 const AS_NOBODY: &str = "setpriv --reuid 65534 --regid 65534 --clear-groups";
 const AS_OTHER: &str = "setpriv --reuid 4711 --regid 4711 --clear-groups";
@@ -21,31 +21,29 @@ const AS_OTHER: &str = "setpriv --reuid 4711 --regid 4711 --clear-groups";
 /// Three hosts. Each has its own home directory.
 struct Hosts {
     lan: Lan,
-    directory: TempDir,
+    dir: TempDir,
     processes: Vec<Child>,
 }
 
 fn on_three_hosts(test: impl FnOnce(&mut Hosts)) {
-    let _turn = turn();
-    let lan = match Lan::lay("commands") {
+    let _lock = serial_lock();
+    let lan = match Lan::new("commands") {
         Ok(lan) => lan,
-        Err(why) => return skip("commands", &why),
+        Err(reason) => return skip("commands", &reason),
     };
-    let directory = TempDir::new().expect("a directory");
+    let dir = TempDir::new().unwrap();
     for name in ["", "0", "1", "2"] {
-        let path = directory.path().join(name);
-        fs::create_dir_all(&path).expect("a directory");
-        fs::set_permissions(path, fs::Permissions::from_mode(0o777)).expect("it is ours");
+        let path = dir.path().join(name);
+        fs::create_dir_all(&path).unwrap();
+        fs::set_permissions(path, fs::Permissions::from_mode(0o777)).unwrap();
     }
     // Other users may not be able to reach the build directory.
-    let binary = directory.path().join("stegcluster");
-    fs::hard_link(BINARY, &binary)
-        .or_else(|_| fs::copy(BINARY, &binary).map(drop))
-        .expect("a copy");
-    test(&mut Hosts { lan, directory, processes: Vec::new() });
+    let binary = dir.path().join("stegcluster");
+    fs::hard_link(BINARY, &binary).or_else(|_| fs::copy(BINARY, &binary).map(drop)).unwrap();
+    test(&mut Hosts { lan, dir, processes: Vec::new() });
 }
 
-/// Returns the guide's command for a node.
+/// Returns the deployment guide's `serve` command for a host.
 fn serve(host: usize) -> String {
     let peers = [0, 1, 2].map(|at| format!("n{}={}:{}", at + 1, address(at), 8081 + at));
     format!("stegcluster serve --id n{} --peers {}", host + 1, peers.join(","))
@@ -53,12 +51,12 @@ fn serve(host: usize) -> String {
 
 impl Hosts {
     fn command(&self, host: usize, line: &str) -> Command {
-        let home = self.directory.path().join(host.to_string());
+        let home = self.dir.path().join(host.to_string());
         let path = std::env::var("PATH").unwrap_or_default();
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.lan.spokes[host], "sh", "-c"]);
         command.arg(format!("exec 2>&1; {line}")).env_clear().env("HOME", &home);
-        command.env("PATH", format!("{}:{path}", self.directory.path().display()));
+        command.env("PATH", format!("{}:{path}", self.dir.path().display()));
         command.current_dir(home).stdin(Stdio::null()).stdout(Stdio::piped());
         command
     }
@@ -66,18 +64,18 @@ impl Hosts {
     /// Starts a process in the background, and returns its index in `processes`.
     fn start(&mut self, host: usize, line: &str) -> usize {
         let index = self.processes.len();
-        let log = File::create(self.directory.path().join(format!("{index}.log"))).expect("a log");
+        let log = File::create(self.dir.path().join(format!("{index}.log"))).unwrap();
         let process = self.command(host, &format!("exec {line}")).stdout(log).spawn();
-        self.processes.push(process.expect("ip starts"));
+        self.processes.push(process.unwrap());
         index
     }
 
     fn log(&self, process: usize) -> String {
-        fs::read_to_string(self.directory.path().join(format!("{process}.log"))).expect("a log")
+        fs::read_to_string(self.dir.path().join(format!("{process}.log"))).unwrap()
     }
 
     fn run(&self, host: usize, line: &str, code: i32, parts: &[&str]) -> Result<String, String> {
-        let output = self.command(host, line).output().expect("ip starts");
+        let output = self.command(host, line).output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let flat = text.split_whitespace().collect::<Vec<_>>().join(" ");
         if output.status.code() == Some(code) && parts.iter().all(|part| flat.contains(part)) {
@@ -98,30 +96,30 @@ impl Hosts {
         }
     }
 
-    /// Like `check`, but repeats the command until it has this result.
+    /// Like `check`, but retries until the command gives the expected result.
     #[track_caller]
     fn wait(&self, host: usize, line: &str, code: i32, parts: &[&str]) -> String {
-        match poll(PATIENCE, || self.run(host, line, code, parts).ok()) {
+        match poll(TIMEOUT, || self.run(host, line, code, parts).ok()) {
             Some(text) => text,
             None => self.check(host, line, code, parts),
         }
     }
 
     #[track_caller]
-    fn healthy(&self, host: usize) -> ClusterStatus {
+    fn wait_healthy(&self, host: usize) -> ClusterStatus {
         let json = self.wait(host, "cd / && stegcluster status --json", 0, &[]);
-        serde_json::from_str(&json).expect("a status")
+        serde_json::from_str(&json).unwrap()
     }
 
     fn leader(&self) -> usize {
-        self.healthy(0).nodes.iter().position(|node| node.role == Role::Leader).expect("a leader")
+        self.wait_healthy(0).nodes.iter().position(|node| node.role == Role::Leader).unwrap()
     }
 }
 
 impl Drop for Hosts {
     fn drop(&mut self) {
         for process in &mut self.processes {
-            // Ignore errors: the process may have ended.
+            // Ignore errors: the process may have exited.
             let _ = process.kill();
             let _ = process.wait();
         }
@@ -129,7 +127,7 @@ impl Drop for Hosts {
 }
 
 #[track_caller]
-fn assert_fits(text: &str) {
+fn assert_80_cols(text: &str) {
     assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
 }
 
@@ -137,7 +135,7 @@ fn assert_fits(text: &str) {
 fn deployment_guide_passes_its_four_tests() {
     on_three_hosts(|hosts| {
         let curl = |path| format!("curl -sf http://{}:8081{path}", address(0));
-        // Test 1: a single node starts alone.
+        // Test 1: a single node starts in solo mode.
         hosts.start(0, &serve(0));
         hosts.wait(
             1,
@@ -150,11 +148,11 @@ fn deployment_guide_passes_its_four_tests() {
         // Test 2: the nodes form a cluster. Two of them wait for the third.
         hosts.start(1, &serve(1));
         let waiting = ["not formed yet, waiting for n3", "8081 Unknown solo", "8082 Unknown solo"];
-        assert_fits(&hosts.wait(1, "stegcluster status", 2, &waiting));
+        assert_80_cols(&hosts.wait(1, "stegcluster status", 2, &waiting));
         hosts.start(2, &serve(2));
         for host in 0..3 {
-            assert_fits(&hosts.wait(host, "stegcluster status", 0, &["healthy", "can lose 1"]));
-            assert_eq!(leaders(&hosts.healthy(host)).len(), 1);
+            assert_80_cols(&hosts.wait(host, "stegcluster status", 0, &["healthy", "can lose 1"]));
+            assert_eq!(leaders(&hosts.wait_healthy(host)).len(), 1);
             hosts.check(
                 host,
                 "cd / && stegcluster doctor; test $? -le 1",
@@ -169,28 +167,28 @@ fn deployment_guide_passes_its_four_tests() {
         let bench = hosts.start(old, "stegcluster bench --clients 20 --reqs 200");
         hosts.wait(old, "stegcluster status | grep -E 'ledger: [0-9]{3}'", 0, &[]);
         hosts.check(follower, "stegcluster kill-leader", 0, &["writes resume"]);
-        let ended = hosts.processes[bench].wait().expect("a child");
+        let status = hosts.processes[bench].wait().unwrap();
         let report = hosts.log(bench);
-        assert!(ended.success() && report.contains("ok 4000, failed 0"), "{report}");
+        assert!(status.success() && report.contains("ok 4000, failed 0"), "{report}");
         assert!(
             ["\nn1 ", "\nn2 ", "\nn3 ", "leads from"].iter().all(|it| report.contains(it)),
             "{report}"
         );
 
-        // The dead node's host still finds the cluster, and no command gives up the quorum.
-        assert_fits(&hosts.check(old, "cd / && stegcluster status", 1, &["DEGRADED", "DOWN"]));
+        // Discovery still works on the dead node's host. Breaking the quorum needs `--force`.
+        assert_80_cols(&hosts.check(old, "cd / && stegcluster status", 1, &["DEGRADED", "DOWN"]));
         hosts.check(old, "stegcluster failover-drill", 3, &["target: cluster", "--force"]);
         hosts.check(follower, "stegcluster kill-leader", 1, &["lose its quorum", "--force"]);
         hosts.start(old, &serve(old));
 
         // Test 4: five failovers. The first one hits the node on the command's own host.
-        let (leader, term) = (hosts.leader(), hosts.healthy(old).term);
+        let (leader, term) = (hosts.leader(), hosts.wait_healthy(old).term);
         let drill = "stegcluster failover-drill --iterations 5";
-        let report = hosts.check(leader, drill, 0, &["PASS: 5 of 5", "lost 0, doubled 0"]);
-        assert_fits(&report);
+        let report = hosts.check(leader, drill, 0, &["PASS: 5 of 5", "lost 0, duplicated 0"]);
+        assert_80_cols(&report);
         assert!(report.starts_with("target: cluster stegcluster, n1="), "{report}");
         assert_eq!(report.matches(" -> ").count(), 5, "{report}");
-        assert!(hosts.healthy(0).term >= term + 5);
+        assert!(hosts.wait_healthy(0).term >= term + 5);
         hosts.check(hosts.leader(), "stegcluster kill-leader", 0, &["writes resume"]);
     });
 }
@@ -206,7 +204,7 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
                 &format!("{AS_NOBODY} stegcluster serve --id n{host} --peers {peers} {listen}"),
             );
         }
-        // An unrelated node has the usual port.
+        // An unrelated node listens on the default port.
         hosts.start(2, &format!("{AS_NOBODY} stegcluster serve --data-dir other"));
         hosts.wait(2, "curl -sf localhost:8081/readyz", 0, &[]);
         hosts.wait(2, &format!("{AS_NOBODY} stegcluster status"), 0, &["can lose 1"]);
@@ -223,42 +221,42 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
             let curl = format!("curl -s -d {{}} {}:9100/admin/restore", address(0));
             hosts.check(host, &curl, 0, &["forbidden"]);
         }
-        hosts.check(0, &format!("{AS_NOBODY} {transfer}"), 0, &["handed over"]);
-        hosts.healthy(0);
-        hosts.check(2, &format!("{transfer} {seeds}"), 0, &["handed over"]);
+        hosts.check(0, &format!("{AS_NOBODY} {transfer}"), 0, &["stepped down"]);
+        hosts.wait_healthy(0);
+        hosts.check(2, &format!("{transfer} {seeds}"), 0, &["stepped down"]);
 
-        let term = hosts.healthy(0).term;
+        let term = hosts.wait_healthy(0).term;
         let on_terminal = "echo n | script -qec 'stegcluster failover-drill' /dev/null";
         hosts.check(0, on_terminal, 3, &["[y/N]", "cancelled"]);
-        assert_eq!(hosts.healthy(0).term, term);
+        assert_eq!(hosts.wait_healthy(0).term, term);
         let drill = "stegcluster failover-drill --load 1 --faults term,freeze,isolate --rounds 1";
         hosts.check(0, drill, 0, &["PASS"]);
 
         let drill = "exec stegcluster failover-drill --iterations 99";
-        let mut drill = hosts.command(1, drill).spawn().expect("ip starts");
+        let mut drill = hosts.command(1, drill).spawn().unwrap();
         // Interrupt the drill while a node is down.
         let probes = [0, 1, 2].map(|host| format!("curl -s {}:9100/healthz", address(host)));
         hosts.wait(0, &format!("! ({})", probes.join(" && ")), 0, &[]);
-        kill_process(Pid::from_child(&drill), Signal::INT).expect("it runs");
-        let lines = BufReader::new(drill.stdout.take().expect("a pipe")).lines();
+        kill_process(Pid::from_child(&drill), Signal::INT).unwrap();
+        let lines = BufReader::new(drill.stdout.take().unwrap()).lines();
         let last = lines.map_while(Result::ok).last().unwrap_or_default();
         assert!(
-            drill.wait().expect("a child").code() == Some(3) && last.starts_with("INTERRUPTED"),
+            drill.wait().unwrap().code() == Some(3) && last.starts_with("INTERRUPTED"),
             "{last}"
         );
-        hosts.healthy(0);
+        hosts.wait_healthy(0);
     });
 }
 
 #[test]
-fn commands_name_the_missing_quorum_within_15_s_although_hosts_are_silent() {
+fn commands_report_lost_quorum_within_15_s_despite_unreachable_hosts() {
     on_three_hosts(|hosts| {
         for host in 0..3 {
             hosts.start(host, &format!("{} --solo-after never", serve(host)));
         }
         let last = hosts.leader();
         hosts.check(last, "echo x > x && stegcluster embed x --out a.png", 0, &[]);
-        (1..3).for_each(|step| hosts.lan.cable((last + step) % 3, "down"));
+        (1..3).for_each(|step| hosts.lan.set_link((last + step) % 3, "down"));
         let (hosts, started) = (&*hosts, clock::now());
         std::thread::scope(|scope| {
             for (command, code) in [
@@ -294,16 +292,16 @@ fn drill_starts_temporary_nodes_only_if_no_cluster_is_configured_or_running() {
         // A member has run on this host, and now no node responds.
         let member = hosts.start(1, &serve(1));
         hosts.wait(1, "stegcluster status", 2, &["waiting for"]);
-        hosts.processes[member].kill().expect("a child");
-        hosts.processes[member].wait().expect("a child");
+        hosts.processes[member].kill().unwrap();
+        hosts.processes[member].wait().unwrap();
         hosts.check(1, drill, 3, &["cannot reach the cluster"]);
 
-        // Five nodes on one host can spare the leader even if one of them is down.
+        // Five nodes tolerate the loss of the leader while another node is down.
         let peers = [1, 2, 3, 4, 5].map(|n| format!("n{n}=127.0.0.1:900{n}")).join(",");
         for number in 1..=5 {
             hosts.start(0, &format!("stegcluster serve --id n{number} --peers {peers}"));
         }
-        hosts.healthy(0);
+        hosts.wait_healthy(0);
         hosts.check(0, "stegcluster kill-leader", 0, &["writes resume"]);
         hosts.check(0, drill, 0, &["target: cluster", "PASS", "on 4 nodes"]);
         hosts.check(0, "stegcluster kill-leader", 0, &["writes resume"]);

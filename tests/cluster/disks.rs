@@ -1,5 +1,5 @@
-//! Tests disks that fail under a running node. The library `faulty_io.c` is loaded into the real
-//! process, and makes writes, syncs and reads fail.
+//! Tests disk failures under a running node. `faulty_io.c` is preloaded into the node's process to
+//! inject write, sync and read errors.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,13 +11,13 @@ use stegcluster::api::cluster::Mode;
 use stegcluster::auth::issue;
 use stegcluster::clock;
 
-use crate::support::{Client, Cluster, PATIENCE, commit_all, poll};
+use crate::support::{Client, Cluster, TIMEOUT, commit_all, poll};
 
 const EIO: i32 = 5;
 const EROFS: i32 = 30;
 
 /// Compiles the library once. Prints a warning and returns `None` if there is no C compiler.
-#[allow(clippy::print_stderr, reason = "says that nothing was tested")]
+#[allow(clippy::print_stderr, reason = "reports a skipped test")]
 fn library() -> Option<&'static Path> {
     static LIBRARY: OnceLock<Option<PathBuf>> = OnceLock::new();
     let compile = || {
@@ -39,41 +39,41 @@ fn library() -> Option<&'static Path> {
     LIBRARY.get_or_init(compile).as_deref()
 }
 
-/// Returns three nodes whose disks can be made to fail, or `None` if there is no C compiler.
-fn faulty() -> Option<Cluster> {
+/// Starts three nodes with I/O fault injection. Returns `None` if there is no C compiler.
+fn faulty_cluster() -> Option<Cluster> {
     let library = library()?;
     let mut cluster = Cluster::configured(3, &["solo_after=never"]);
     for index in 0..3 {
-        let control = control(&cluster, index);
+        let control = control_file(&cluster, index);
         cluster.nodes[index].env = vec![("LD_PRELOAD", library.to_owned()), ("FAULTY_IO", control)];
         cluster.start(index);
     }
-    cluster.whole();
+    cluster.wait_healthy();
     Some(cluster)
 }
 
-fn control(cluster: &Cluster, index: usize) -> PathBuf {
-    cluster.folder().join(format!("faults-of-{index}"))
+fn control_file(cluster: &Cluster, index: usize) -> PathBuf {
+    cluster.dir().join(format!("faults-of-{index}"))
 }
 
 /// Applies `rule` to the node's files from now on.
-fn fail(cluster: &Cluster, index: usize, rule: &str) {
-    let file = control(cluster, index);
+fn inject(cluster: &Cluster, index: usize, rule: &str) {
+    let file = control_file(cluster, index);
     let new = file.with_extension("new");
-    fs::write(&new, rule).expect("it can be written");
-    fs::rename(new, file).expect("it can be renamed");
+    fs::write(&new, rule).unwrap();
+    fs::rename(new, file).unwrap();
 }
 
-fn survivors(cluster: &Cluster, but: usize) -> Vec<Client> {
-    let others = cluster.nodes.iter().enumerate().filter(|(index, _)| *index != but);
+fn survivors(cluster: &Cluster, except: usize) -> Vec<Client> {
+    let others = cluster.nodes.iter().enumerate().filter(|(index, _)| *index != except);
     others.map(|(_, node)| node.client.clone()).collect()
 }
 
-/// Commits records through `clients` in turn until ten per client are acknowledged. Single commits
-/// may fail. Returns the acknowledged ids.
+/// Commits round-robin through `clients`, ignoring failures, until ten records per client are
+/// acknowledged. Returns their ids.
 fn commit_some(clients: &[Client], prefix: &str) -> BTreeSet<String> {
     let mut acknowledged = BTreeSet::new();
-    let deadline = clock::now() + PATIENCE;
+    let deadline = clock::now() + TIMEOUT;
     for number in 0.. {
         let id = format!("{prefix}-{number:04}");
         let client = &clients[number % clients.len()];
@@ -88,16 +88,16 @@ fn commit_some(clients: &[Client], prefix: &str) -> BTreeSet<String> {
     acknowledged
 }
 
-/// Makes the leader's disk fail with `rule`. The leader must end and log `said`. Then repairs the
-/// disk.
-fn a_leader_steps_aside(rule: &str, said: &str) {
-    let Some(mut cluster) = faulty() else { return };
-    let old = cluster.whole();
-    let (term, number) = (cluster.term(old), cluster.own(old).and_then(|own| own.raft_id));
+/// Injects `rule` into the leader, which must log `message` and exit. Then clears the fault and
+/// checks that the node rejoins without data loss.
+fn assert_leader_exits(rule: &str, message: &str) {
+    let Some(mut cluster) = faulty_cluster() else { return };
+    let old = cluster.wait_healthy();
+    let (term, old_id) = (cluster.term(old), cluster.own_status(old).and_then(|own| own.raft_id));
     let all: Vec<Client> = cluster.nodes.iter().map(|node| node.client.clone()).collect();
     let mut acknowledged = commit_some(&all, "before");
-    fail(&cluster, old, rule);
-    // Also write through the node with the bad disk: a record that it acknowledges must be kept.
+    inject(&cluster, old, rule);
+    // Also write through the faulty node: any record that it acknowledges must survive.
     for number in 0..20 {
         let id = format!("during-{number}");
         if all[old].commit(&id).is_ok_and(|reply| reply.status == 200) {
@@ -105,177 +105,176 @@ fn a_leader_steps_aside(rule: &str, said: &str) {
         }
     }
     acknowledged.extend(commit_some(&survivors(&cluster, old), "after"));
-    let code = cluster.gone(old, PATIENCE);
+    let code = cluster.try_wait_exit(old, TIMEOUT);
     let log = cluster.nodes[old].log();
-    assert!(code.is_some_and(|code| code != 0), "{rule}: it goes on: {code:?}");
-    assert!(code == Some(-1) || log.contains(said), "{rule}: {log}");
-    fail(&cluster, old, "");
+    assert!(code.is_some_and(|code| code != 0), "{rule}: no error exit: {code:?}");
+    assert!(code == Some(-1) || log.contains(message), "{rule}: {log}");
+    inject(&cluster, old, "");
     cluster.start(old);
-    cluster.whole();
+    cluster.wait_healthy();
     assert!(cluster.term(old) > term, "{rule}");
-    let own = cluster.own(old).and_then(|own| own.raft_id);
-    assert_eq!(own, number, "{rule}: it must return as the same member");
-    cluster.assert_kept(&acknowledged);
+    let new_id = cluster.own_status(old).and_then(|new_id| new_id.raft_id);
+    assert_eq!(new_id, old_id, "{rule}: the Raft id changed");
+    cluster.assert_replicated(&acknowledged);
 }
 
 #[test]
 fn failed_sync_is_never_retried() {
     // A second sync would report success, although the data is not on the disk.
-    a_leader_steps_aside(&format!("sync /store/0 0 1 {EIO}"), "the disk failed");
+    assert_leader_exits(&format!("sync /store/0 0 1 {EIO}"), "the disk failed");
 }
 
 #[test]
-fn a_write_that_fails_ends_the_node() {
-    a_leader_steps_aside(&format!("write /store/0 2 1000000 {EIO}"), "the disk failed");
+fn node_exits_on_a_write_error() {
+    assert_leader_exits(&format!("write /store/0 2 1000000 {EIO}"), "the disk failed");
 }
 
 #[test]
-fn a_disk_that_turns_read_only_ends_the_node() {
+fn node_exits_when_its_disk_turns_read_only() {
     let rule = format!("write /store 0 1000000 {EROFS}\nsync /store 0 1000000 {EROFS}\n");
-    a_leader_steps_aside(&rule, "Read-only file system");
+    assert_leader_exits(&rule, "Read-only file system");
 }
 
 #[test]
-fn a_guard_that_cannot_be_written_acknowledges_nothing() {
-    a_leader_steps_aside(&format!("write store.guard 0 1000000 {EIO}"), "the disk failed");
+fn node_exits_if_the_durable_sequence_cannot_be_written() {
+    assert_leader_exits(&format!("write store.seq 0 1000000 {EIO}"), "the disk failed");
 }
 
 #[test]
 fn write_torn_by_a_crash_loses_no_record() {
-    a_leader_steps_aside("write /store/0 3 1 torn", "it was killed");
+    assert_leader_exits("write /store/0 3 1 torn", "it was killed");
 }
 
 #[test]
-fn unreadable_data_ends_the_node() {
-    let Some(mut cluster) = faulty() else { return };
-    let leader = cluster.whole();
+fn node_exits_on_a_read_error() {
+    let Some(mut cluster) = faulty_cluster() else { return };
+    let leader = cluster.wait_healthy();
     let node = (leader + 1) % 3;
     let acknowledged = commit_some(&survivors(&cluster, node), "before");
     cluster.caught_up(node);
     // Restart the node, so that it must read its records from files.
     cluster.kill(node);
     cluster.start(node);
-    cluster.whole();
-    fail(&cluster, node, &format!("read /store/0 0 1000000 {EIO}"));
+    cluster.wait_healthy();
+    inject(&cluster, node, &format!("read /store/0 0 1000000 {EIO}"));
     let client = cluster.nodes[node].client.clone();
     let served = client.get("/api/records?consistency=stale");
     assert!(served.is_err() || served.is_ok_and(|reply| reply.status >= 500));
-    assert!(cluster.gone(node, PATIENCE).is_some_and(|code| code > 0));
+    assert!(cluster.try_wait_exit(node, TIMEOUT).is_some_and(|code| code > 0));
     let log = cluster.nodes[node].log();
     assert!(log.contains("the disk failed"), "{log}");
-    fail(&cluster, node, "");
+    inject(&cluster, node, "");
     cluster.start(node);
-    cluster.whole();
-    cluster.assert_kept(&acknowledged);
+    cluster.wait_healthy();
+    cluster.assert_replicated(&acknowledged);
 }
 
 #[test]
-fn false_syncs_lose_only_records_that_others_have() {
-    // A follower's disk reports a sync that it did not do, and loses the data in a crash. The test
-    // simulates this: it cuts off the end of the log.
+fn follower_that_lost_synced_writes_rejoins_as_a_new_member() {
+    // Truncate the WAL to simulate a disk that reported an fsync but lost the data in a crash.
     let mut cluster = Cluster::formed(3, &["solo_after=never"]);
-    let node = (cluster.whole() + 1) % 3;
-    let number = cluster.own(node).and_then(|own| own.raft_id);
+    let node = (cluster.wait_healthy() + 1) % 3;
+    let old_id = cluster.own_status(node).and_then(|own| own.raft_id);
     let all: Vec<&Client> = cluster.nodes.iter().map(|node| &node.client).collect();
     let acknowledged = commit_all(&all, "before", 30);
     cluster.caught_up(node);
     cluster.kill(node);
-    let log = newest_log(&cluster.nodes[node].data_dir);
-    let bytes = fs::read(&log).expect("it is there");
-    fs::write(&log, &bytes[..bytes.len() - 3000]).expect("it can be written");
+    let wal = newest_wal(&cluster.nodes[node].data_dir);
+    let bytes = fs::read(&wal).unwrap();
+    fs::write(&wal, &bytes[..bytes.len() - 3000]).unwrap();
     cluster.start(node);
-    cluster.whole();
-    let healed = cluster.wait("it comes back as another member", |cluster| {
-        cluster.own(node).and_then(|own| own.raft_id).filter(|own| Some(*own) != number)
+    cluster.wait_healthy();
+    let new_id = cluster.wait("the node gets a new Raft id", |cluster| {
+        cluster.own_status(node).and_then(|own| own.raft_id).filter(|own| Some(*own) != old_id)
     });
-    assert!(healed > 3);
+    assert!(new_id > 3);
     let log = cluster.nodes[node].log();
     assert!(log.contains("the last writes are lost"), "{log}");
-    cluster.assert_kept(&acknowledged);
-    let aside = fs::read_dir(&cluster.nodes[node].data_dir).expect("a folder").flatten();
-    let aside = aside.filter(|entry| entry.file_name().to_string_lossy().starts_with("damaged-"));
-    let kept: Vec<PathBuf> = aside.map(|entry| entry.path().join("store")).collect();
-    assert!(kept.len() == 1 && kept[0].is_dir(), "nothing is deleted: {kept:?}");
+    cluster.assert_replicated(&acknowledged);
+    let entries = fs::read_dir(&cluster.nodes[node].data_dir).unwrap().flatten();
+    let entries =
+        entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("quarantine-"));
+    let quarantined: Vec<PathBuf> = entries.map(|entry| entry.path().join("store")).collect();
+    assert!(
+        quarantined.len() == 1 && quarantined[0].is_dir(),
+        "the old store must be quarantined: {quarantined:?}"
+    );
 }
 
-pub fn newest_log(data_dir: &Path) -> PathBuf {
-    let files = fs::read_dir(data_dir.join("store")).expect("a store").flatten();
+pub fn newest_wal(data_dir: &Path) -> PathBuf {
+    let files = fs::read_dir(data_dir.join("store")).unwrap().flatten();
     let logs = files.map(|entry| entry.path());
-    logs.filter(|path| path.extension().is_some_and(|extension| extension == "log"))
-        .max()
-        .expect("a log")
+    logs.filter(|path| path.extension().is_some_and(|extension| extension == "log")).max().unwrap()
 }
 
 /// An ext4 file system in an image file. The kernel makes it read-only at the first error.
-struct Fragile {
+struct Ext4Mount {
     image: PathBuf,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
-impl Fragile {
-    fn mount(image: PathBuf, folder: &Path) -> Option<Self> {
-        fs::create_dir_all(folder).expect("a folder");
-        fs::File::create(&image).and_then(|file| file.set_len(256 << 20)).expect("an image");
-        let made = Command::new("mkfs.ext4").arg("-q").arg(&image).status();
-        let this = Self { image, folder: folder.to_owned() };
-        (made.is_ok_and(|status| status.success()) && this.mount_again()).then_some(this)
+impl Ext4Mount {
+    fn mount(image: PathBuf, dir: &Path) -> Option<Self> {
+        fs::create_dir_all(dir).unwrap();
+        fs::File::create(&image).and_then(|file| file.set_len(256 << 20)).unwrap();
+        let mkfs = Command::new("mkfs.ext4").arg("-q").arg(&image).status();
+        let this = Self { image, dir: dir.to_owned() };
+        (mkfs.is_ok_and(|status| status.success()) && this.remount()).then_some(this)
     }
 
-    fn mount_again(&self) -> bool {
+    fn remount(&self) -> bool {
         let mut mount = Command::new("mount");
-        mount.args(["-o", "loop,errors=remount-ro"]).arg(&self.image).arg(&self.folder);
+        mount.args(["-o", "loop,errors=remount-ro"]).arg(&self.image).arg(&self.dir);
         mount.output().is_ok_and(|output| output.status.success())
     }
 
-    /// Tells the kernel that the file system has an error. Returns false if this kernel has no such
-    /// trigger.
-    fn break_down(&self) -> bool {
-        let mounts = fs::read_to_string("/proc/mounts").expect("Linux");
-        let folder = self.folder.to_string_lossy();
-        let line = mounts.lines().find(|line| line.split(' ').nth(1) == Some(&*folder));
+    /// Raises a file system error through sysfs. Returns false if the kernel does not support it.
+    fn trigger_error(&self) -> bool {
+        let mounts = fs::read_to_string("/proc/mounts").unwrap();
+        let dir = self.dir.to_string_lossy();
+        let line = mounts.lines().find(|line| line.split(' ').nth(1) == Some(&*dir));
         let device = line.and_then(|line| line.split(' ').next()?.strip_prefix("/dev/"));
         let Some(device) = device else { return false };
         fs::write(format!("/sys/fs/ext4/{device}/trigger_fs_error"), "by a test\n").is_ok()
     }
 
     fn unmount(&self) {
-        let _ = Command::new("umount").arg(&self.folder).status();
+        let _ = Command::new("umount").arg(&self.dir).status();
     }
 
-    /// Repairs the file system as an operator would.
-    fn mend(&self) {
+    fn repair(&self) {
         self.unmount();
         let _ = Command::new("e2fsck").args(["-p", "-f"]).arg(&self.image).output();
-        assert!(self.mount_again(), "it can be mounted again");
+        assert!(self.remount(), "the remount failed");
     }
 }
 
-impl Drop for Fragile {
+impl Drop for Ext4Mount {
     fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(&self.folder).status();
+        let _ = Command::new("umount").arg("-l").arg(&self.dir).status();
     }
 }
 
 #[test]
-#[allow(clippy::print_stderr, reason = "says that nothing was tested")]
-fn a_file_system_that_the_kernel_makes_read_only_ends_the_node() {
+#[allow(clippy::print_stderr, reason = "reports a skipped test")]
+fn node_exits_when_ext4_remounts_read_only() {
     let mut cluster = Cluster::configured(3, &["solo_after=never"]);
-    let image = cluster.folder().join("image");
-    let Some(fragile) = Fragile::mount(image, &cluster.nodes[0].data_dir) else {
+    let image = cluster.dir().join("image");
+    let Some(ext4) = Ext4Mount::mount(image, &cluster.nodes[0].data_dir) else {
         eprintln!("SKIPPED: mounting an ext4 file system needs root, mkfs.ext4 and a loop device");
         return;
     };
     (0..3).for_each(|index| cluster.start(index));
-    if cluster.whole() != 0 {
-        let order = br#"{"to":"n1"}"#;
-        let told = cluster.nodes[1].client.post("/admin/transfer-leader", &[], order);
-        assert_eq!(told.expect("an answer").status, 200);
+    if cluster.wait_healthy() != 0 {
+        let body = br#"{"to":"n1"}"#;
+        let reply = cluster.nodes[1].client.post("/admin/transfer-leader", &[], body);
+        assert_eq!(reply.unwrap().status, 200);
     }
-    assert_eq!(cluster.whole(), 0);
-    let number = cluster.own(0).and_then(|own| own.raft_id);
+    assert_eq!(cluster.wait_healthy(), 0);
+    let old_id = cluster.own_status(0).and_then(|own| own.raft_id);
     let all: Vec<Client> = cluster.nodes.iter().map(|node| node.client.clone()).collect();
     let mut acknowledged = commit_some(&all, "before");
-    if !fragile.break_down() {
+    if !ext4.trigger_error() {
         eprintln!("SKIPPED: this kernel has no /sys/fs/ext4/*/trigger_fs_error");
         return;
     }
@@ -286,26 +285,26 @@ fn a_file_system_that_the_kernel_makes_read_only_ends_the_node() {
         }
     }
     acknowledged.extend(commit_some(&survivors(&cluster, 0), "after"));
-    let code = cluster.gone(0, PATIENCE);
+    let code = cluster.try_wait_exit(0, TIMEOUT);
     assert!(code.is_some_and(|code| code > 0), "{code:?}");
     assert!(cluster.nodes[0].log().contains("the disk failed"), "{}", cluster.nodes[0].log());
     // The node must not start before the file system is repaired.
     cluster.start(0);
-    assert_eq!(cluster.exit(0), Some(2));
-    assert!(cluster.nodes[0].log().contains("make the folder writable"));
-    fragile.mend();
+    assert_eq!(cluster.wait_exit(0), Some(2));
+    assert!(cluster.nodes[0].log().contains("make the directory writable"));
+    ext4.repair();
     cluster.start(0);
-    cluster.whole();
-    assert_eq!(cluster.own(0).and_then(|own| own.raft_id), number, "the same member");
-    cluster.assert_kept(&acknowledged);
+    cluster.wait_healthy();
+    assert_eq!(cluster.own_status(0).and_then(|own| own.raft_id), old_id, "Raft id changed");
+    cluster.assert_replicated(&acknowledged);
     for index in 0..3 {
         cluster.kill(index);
     }
-    fragile.unmount();
+    ext4.unmount();
 }
 
 #[test]
-fn a_quorum_of_damaged_nodes_forms_no_new_cluster() {
+fn a_quorum_of_corrupt_nodes_forms_no_new_cluster() {
     let mut cluster = Cluster::formed(3, &["solo_after=never"]);
     let all: Vec<&Client> = cluster.nodes.iter().map(|node| &node.client).collect();
     let acknowledged = commit_all(&all, "before", 9);
@@ -315,39 +314,39 @@ fn a_quorum_of_damaged_nodes_forms_no_new_cluster() {
     (0..3).for_each(|index| cluster.kill(index));
     let saved: Vec<(PathBuf, Vec<u8>)> = (0..2)
         .map(|index| {
-            let log = newest_log(&cluster.nodes[index].data_dir);
-            let bytes = fs::read(&log).expect("it is there");
+            let wal = newest_wal(&cluster.nodes[index].data_dir);
+            let bytes = fs::read(&wal).unwrap();
             let mut flipped = bytes.clone();
             flipped[bytes.len() / 2] ^= 16;
-            fs::write(&log, flipped).expect("it can be written");
-            (log, bytes)
+            fs::write(&wal, flipped).unwrap();
+            (wal, bytes)
         })
         .collect();
     (0..3).for_each(|index| cluster.start(index));
     for index in 0..2 {
-        let waits = poll(PATIENCE, || {
+        let waits = poll(TIMEOUT, || {
             cluster.nodes[index].log().contains("waits for a quorum of").then_some(())
         });
         assert!(waits.is_some(), "{}", cluster.nodes[index].log());
-        assert!(cluster.nodes[index].client.status().is_none(), "it serves nobody");
+        assert!(cluster.nodes[index].client.status().is_none(), "a corrupt node must not serve");
     }
-    // The folders are unchanged: if the operator repairs the files, all records are back.
-    for (index, (log, bytes)) in saved.into_iter().enumerate() {
+    // The data directories are untouched, so repairing the files restores all records.
+    for (index, (wal, bytes)) in saved.into_iter().enumerate() {
         assert_eq!(cluster.terminate(index), Some(0));
-        fs::write(&log, bytes).expect("it can be written");
-        fs::remove_file(cluster.nodes[index].data_dir.join("damaged.json")).expect("a mark");
+        fs::write(&wal, bytes).unwrap();
+        fs::remove_file(cluster.nodes[index].data_dir.join("corrupt.json")).unwrap();
         cluster.start(index);
     }
-    cluster.whole();
-    cluster.assert_kept(&acknowledged);
+    cluster.wait_healthy();
+    cluster.assert_replicated(&acknowledged);
 }
 
 #[test]
-fn records_that_a_damaged_node_acknowledged_alone_are_recovered() {
-    // Use a secret, because a damaged node must show it to the others when it rejoins.
-    let outside = tempfile::tempdir().expect("a folder");
-    let secret = outside.path().join("secret");
-    issue::write_new(&secret, b"a secret that all of the nodes have", 0o600).expect("a secret");
+fn solo_records_of_a_corrupt_node_are_recovered() {
+    // Configure a secret file: the corrupt node must authenticate when it rejoins.
+    let dir = tempfile::tempdir().unwrap();
+    let secret = dir.path().join("secret");
+    issue::write_new(&secret, b"a secret that all of the nodes have", 0o600).unwrap();
     let settings = [
         &format!("secret_file={}", secret.display()),
         "solo_after=1200ms",
@@ -357,65 +356,67 @@ fn records_that_a_damaged_node_acknowledged_alone_are_recovered() {
     let mut cluster = Cluster::formed(3, &settings);
     let all: Vec<&Client> = cluster.nodes.iter().map(|node| &node.client).collect();
     let mut acknowledged = commit_all(&all, "together", 9);
-    let number = cluster.own(0).and_then(|own| own.raft_id);
+    let old_id = cluster.own_status(0).and_then(|own| own.raft_id);
     cluster.caught_up(1);
     cluster.caught_up(2);
     cluster.kill(1);
     cluster.kill(2);
-    cluster.wait("it serves alone", |cluster| cluster.own(0).filter(|own| own.mode == Mode::Solo));
-    let alone = commit_all(&[&cluster.nodes[0].client], "alone", 20);
+    cluster.wait("the node enters solo mode", |cluster| {
+        cluster.own_status(0).filter(|own| own.mode == Mode::Solo)
+    });
+    let solo = commit_all(&[&cluster.nodes[0].client], "solo", 20);
     cluster.kill(0);
-    let log = newest_log(&cluster.nodes[0].data_dir);
-    let mut bytes = fs::read(&log).expect("it is there");
-    let late = bytes.len() - 20;
-    bytes[late] ^= 4;
-    fs::write(&log, bytes).expect("it can be written");
+    let wal = newest_wal(&cluster.nodes[0].data_dir);
+    let mut bytes = fs::read(&wal).unwrap();
+    let offset = bytes.len() - 20;
+    bytes[offset] ^= 4;
+    fs::write(&wal, bytes).unwrap();
     for index in [1, 2, 0] {
         cluster.start(index);
     }
-    cluster.whole();
-    let now = cluster.own(0).and_then(|own| own.raft_id);
-    assert!(now.is_some() && now != number, "it came back as another member");
+    cluster.wait_healthy();
+    let new_id = cluster.own_status(0).and_then(|own| own.raft_id);
+    assert!(new_id.is_some() && new_id != old_id, "the node must get a new Raft id");
     // The flipped bit can destroy only the last record.
-    acknowledged.extend(alone.into_iter().filter(|id| id != "alone-0019"));
-    cluster.wait("it handed on what it had", |cluster| {
-        cluster.own(0).filter(|own| own.journal == 0).and_then(|_| {
-            let held = cluster.nodes[0].client.record_ids().ok()?;
-            acknowledged.is_subset(&held).then_some(())
+    acknowledged.extend(solo.into_iter().filter(|id| id != "solo-0019"));
+    cluster.wait("the journal is drained", |cluster| {
+        cluster.own_status(0).filter(|own| own.journal == 0).and_then(|_| {
+            let stored = cluster.nodes[0].client.record_ids().ok()?;
+            acknowledged.is_subset(&stored).then_some(())
         })
     });
-    cluster.assert_kept(&acknowledged);
-    let said = cluster.nodes[0].log();
-    assert!(said.contains("acknowledged alone"), "{said}");
+    cluster.assert_replicated(&acknowledged);
+    let log = cluster.nodes[0].log();
+    assert!(log.contains("drained the journal"), "{log}");
 }
 
 #[test]
-fn lone_node_refuses_damaged_data_and_explains_the_next_step() {
+fn single_node_rejects_corrupt_data_and_explains_recovery() {
     let mut cluster = Cluster::formed(1, &[]);
     commit_all(&[&cluster.nodes[0].client], "before", 20);
     cluster.kill(0);
     let data_dir = cluster.nodes[0].data_dir.clone();
-    let log = newest_log(&data_dir);
-    let mut bytes = fs::read(&log).expect("it is there");
-    let late = bytes.len() - 200;
-    bytes[late] ^= 1;
-    fs::write(&log, bytes).expect("it can be written");
+    let wal = newest_wal(&data_dir);
+    let mut bytes = fs::read(&wal).unwrap();
+    let offset = bytes.len() - 200;
+    bytes[offset] ^= 1;
+    fs::write(&wal, bytes).unwrap();
     for _ in 0..2 {
         cluster.start(0);
-        assert_eq!(cluster.exit(0), Some(8));
+        assert_eq!(cluster.wait_exit(0), Some(8));
     }
-    let said = cluster.nodes[0].log();
-    for word in ["damaged or lost", "stegcluster restore", "--damage-is-accepted"] {
-        assert!(said.contains(word), "{word}: {said}");
+    let log = cluster.nodes[0].log();
+    for part in ["corrupt or lost", "stegcluster restore", "--accept-corruption"] {
+        assert!(log.contains(part), "{part}: {log}");
     }
-    let folder = format!("--data-dir={}", data_dir.display());
-    let args = ["recover", &folder, "--damage-is-accepted"].map(str::to_owned);
-    let output = crate::support::command(&args).output().expect("it runs");
-    let told = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{told}{}", String::from_utf8_lossy(&output.stderr));
+    let dir = format!("--data-dir={}", data_dir.display());
+    let args = ["recover", &dir, "--accept-corruption"].map(str::to_owned);
+    let output = crate::support::command(&args).output().unwrap();
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
     cluster.start(0);
-    cluster.whole();
-    let kept = cluster.caught_up(0);
-    assert!(told.contains(&format!("{} records can be read", kept.len())), "{told}");
-    assert!(kept.len() >= 15, "only the last records may be lost: {kept:?}");
+    cluster.wait_healthy();
+    let recovered = cluster.caught_up(0);
+    assert!(stdout.contains(&format!("{} records can be read", recovered.len())), "{stdout}");
+    assert!(recovered.len() >= 15, "only the last records may be lost: {recovered:?}");
 }

@@ -9,17 +9,17 @@ use std::time::Duration;
 
 use stegcluster::api::cluster::ClusterStatus;
 use stegcluster::clock;
-use stegcluster::host::rt::pause_thread;
+use stegcluster::host::rt::sleep_blocking;
 use tempfile::TempDir;
 
-use crate::netns::{Lan, address, inside, skip};
-use crate::support::{BINARY, Client, PATIENCE, Process, poll, turn};
+use crate::netns::{Lan, address, in_netns, skip};
+use crate::support::{BINARY, Client, Process, TIMEOUT, poll, serial_lock};
 
 const NAME_SERVER: &str = "10.231.0.254";
 const PEERS: &str = "--peers=n1=h1.test:8081,n2=h2.test:8081,n3=h3.test:8081";
 const SERVERS: &str = "--servers=h1.test:8081,h2.test:8081,h3.test:8081";
 
-/// What the name server responds.
+/// The name server's records and response delay.
 #[derive(Default)]
 struct Zone {
     /// The addresses of `h1.test`, `h2.test` and `h3.test`.
@@ -30,13 +30,13 @@ struct Zone {
 impl Zone {
     /// Returns the response to a query for A or AAAA records (RFC 1035 section 4.1).
     fn respond(&self, query: &[u8]) -> Vec<u8> {
-        let end = 12 + query[12..].iter().position(|byte| *byte == 0).expect("a name") + 5;
+        let end = 12 + query[12..].iter().position(|byte| *byte == 0).unwrap() + 5;
         let kind = query[end - 3];
         let host = self.hosts.get(usize::from(query[14].wrapping_sub(b'1')));
         let mut response =
             [&query[..2], &[0x81, 0x80, 0, 1, 0, 0, 0, 0, 0, 0], &query[12..end]].concat();
         for ip in host.into_iter().flatten() {
-            let octets = match (ip.parse().expect("an address"), kind) {
+            let octets = match (ip.parse().unwrap(), kind) {
                 (IpAddr::V4(ip), 1) => ip.octets().to_vec(),
                 (IpAddr::V6(ip), 28) => ip.octets().to_vec(),
                 _ => continue,
@@ -50,61 +50,61 @@ impl Zone {
 }
 
 /// Serves `zone` until it is dropped.
-fn serve_names(socket: &UdpSocket, zone: &Weak<Mutex<Zone>>) {
-    socket.set_read_timeout(Some(Duration::from_millis(100))).expect("a socket");
+fn serve_dns(socket: &UdpSocket, zone: &Weak<Mutex<Zone>>) {
+    socket.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
     let mut query = [0; 512];
     while let Some(zone) = zone.upgrade() {
         let Ok((_, client)) = socket.recv_from(&mut query) else { continue };
-        let zone = zone.lock().expect("no panic");
+        let zone = zone.lock().unwrap();
         let (response, delay) = (zone.respond(&query), zone.delay);
-        let socket = socket.try_clone().expect("a socket");
+        let socket = socket.try_clone().unwrap();
         std::thread::spawn(move || {
-            pause_thread(delay);
+            sleep_blocking(delay);
             socket.send_to(&response, client).is_ok()
         });
     }
 }
 
-/// Three hosts, whose names have no addresses at first.
-struct Site {
+/// Three hosts and a name server whose zone is initially empty.
+struct DnsLan {
     nodes: [Option<Process>; 3],
     zone: Arc<Mutex<Zone>>,
-    directory: TempDir,
+    dir: TempDir,
     lan: Lan,
 }
 
-impl Site {
+impl DnsLan {
     fn new(tag: &str) -> Option<Self> {
-        let lan = Lan::lay(tag).map_err(|why| skip(tag, &why)).ok()?;
-        let socket = inside(&lan.hub, || UdpSocket::bind((NAME_SERVER, 53)).expect("a free port"));
+        let lan = Lan::new(tag).map_err(|reason| skip(tag, &reason)).ok()?;
+        let socket = in_netns(&lan.hub, || UdpSocket::bind((NAME_SERVER, 53)).unwrap());
         let zone = Arc::default();
         let served = Arc::downgrade(&zone);
-        std::thread::spawn(move || serve_names(&socket, &served));
-        let directory = tempfile::tempdir().expect("a directory");
-        let site = Self { nodes: [None, None, None], zone, directory, lan };
+        std::thread::spawn(move || serve_dns(&socket, &served));
+        let dir = tempfile::tempdir().unwrap();
+        let net = Self { nodes: [None, None, None], zone, dir, lan };
         for index in 0..3 {
-            site.write_etc(index, "resolv.conf", &format!("nameserver {NAME_SERVER}\n"));
-            site.write_etc(index, "nsswitch.conf", "hosts: files dns\n");
+            net.write_etc(index, "resolv.conf", &format!("nameserver {NAME_SERVER}\n"));
+            net.write_etc(index, "nsswitch.conf", "hosts: files dns\n");
         }
-        Some(site)
+        Some(net)
     }
 
     /// Replaces a file in `/etc` for one host. See ip-netns(8).
     fn write_etc(&self, index: usize, file: &str, text: &str) {
-        let directory = format!("/etc/netns/{}", self.lan.spokes[index]);
-        fs::create_dir_all(&directory).expect("root may write");
-        fs::write(format!("{directory}/{file}"), text).expect("root may write");
+        let dir = format!("/etc/netns/{}", self.lan.spokes[index]);
+        fs::create_dir_all(&dir).unwrap();
+        fs::write(format!("{dir}/{file}"), text).unwrap();
     }
 
     fn set_zone(&self, delay_s: u64, hosts: impl Fn(usize) -> Vec<String>) {
         let zone = Zone { hosts: [0, 1, 2].map(hosts), delay: Duration::from_secs(delay_s) };
-        *self.zone.lock().expect("no panic") = zone;
+        *self.zone.lock().unwrap() = zone;
     }
 
     fn run(&self, index: usize, args: &[&str]) -> Output {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.lan.spokes[index]]).args(args);
-        command.output().expect("ip runs")
+        command.output().unwrap()
     }
 
     fn shell(&self, index: usize, script: &str) {
@@ -113,7 +113,7 @@ impl Site {
     }
 
     fn start(&mut self, index: usize, flags: &[&str]) {
-        let data = self.directory.path().join(index.to_string());
+        let data = self.dir.path().join(index.to_string());
         let (id, dir) = (format!("--id=n{}", index + 1), format!("--data-dir={}", data.display()));
         let args = [&["serve", &id, &dir, PEERS, "--solo-after=never"], flags].concat();
         let args: Vec<String> = args.into_iter().map(str::to_owned).collect();
@@ -122,55 +122,55 @@ impl Site {
     }
 
     fn log(&self, index: usize) -> String {
-        fs::read_to_string(self.directory.path().join(format!("{index}.log"))).expect("a log")
+        fs::read_to_string(self.dir.path().join(format!("{index}.log"))).unwrap()
     }
 
     fn wait<T>(&self, what: &str, check: impl FnMut() -> Option<T>) -> T {
         let logs = || [0, 1, 2].map(|index| self.log(index)).join("\n");
-        poll(PATIENCE * 2, check).unwrap_or_else(|| panic!("waited until {what}\n{}", logs()))
+        poll(TIMEOUT * 2, check).unwrap_or_else(|| panic!("timed out: {what}\n{}", logs()))
     }
 
     fn status(&self, index: usize) -> Option<ClusterStatus> {
-        inside(&self.lan.spokes[index], || Client::new("127.0.0.1", 8081).status())
+        in_netns(&self.lan.spokes[index], || Client::new("127.0.0.1", 8081).status())
     }
 
-    fn commits(&self, index: usize) -> bool {
-        let commit = || Client::new("127.0.0.1", 8081).commit(&clock::fresh_uuid().to_string());
-        inside(&self.lan.spokes[index], commit).is_ok_and(|reply| reply.status == 200)
+    fn can_commit(&self, index: usize) -> bool {
+        let commit = || Client::new("127.0.0.1", 8081).commit(&clock::uuid_v4().to_string());
+        in_netns(&self.lan.spokes[index], commit).is_ok_and(|reply| reply.status == 200)
     }
 
     /// Waits until each node commits and sees three healthy voters. Returns the leader's index.
-    fn healthy(&self) -> usize {
+    fn wait_healthy(&self) -> usize {
         let leader_at = |index| {
             let status = self.status(index)?;
             let leader = status
                 .leader_id
-                .filter(|_| status.healthy && status.can_lose == 1 && self.commits(index))?;
+                .filter(|_| status.healthy && status.can_lose == 1 && self.can_commit(index))?;
             ["n1", "n2", "n3"].iter().position(|name| *name == leader.as_str())
         };
         self.wait("all are healthy", || leader_at(0).and(leader_at(1)).and(leader_at(2)))
     }
 
-    fn commands_succeed(&self, index: usize) {
+    fn assert_commands_succeed(&self, index: usize) {
         for args in [&[BINARY, "status", SERVERS][..], &[BINARY, "healthcheck"]] {
             let output = self.run(index, args);
             assert!(output.status.success(), "{output:?}");
         }
     }
 
-    /// Kills the leader. The others must notice the crash, and not wait for any timeout.
-    fn fails_over_at_once(&mut self) {
-        let leader = self.healthy();
+    /// Kills the leader. The followers must detect the crash without waiting for a timeout.
+    fn assert_fast_failover(&mut self) {
+        let leader = self.wait_healthy();
         let (survivor, killed_at) = ((leader + 1) % 3, clock::now());
         self.nodes[leader] = None;
-        assert!(self.commits(survivor), "{}", self.log(survivor));
+        assert!(self.can_commit(survivor), "{}", self.log(survivor));
         let log = self.log(survivor);
         assert!(killed_at.elapsed() < Duration::from_millis(900), "{log}");
         assert!(log.contains("attempt=3 cause=\"connection refused\""), "{log}");
     }
 }
 
-impl Drop for Site {
+impl Drop for DnsLan {
     fn drop(&mut self) {
         for spoke in &self.lan.spokes {
             // Ignore errors: the test may have failed before it created the directory.
@@ -181,79 +181,79 @@ impl Drop for Site {
 
 #[test]
 fn slow_dns_delays_the_start_but_not_a_failover() {
-    let _turn = turn();
-    let Some(mut site) = Site::new("slow-dns") else { return };
-    site.set_zone(3, |index| vec![address(index)]);
-    (0..3).for_each(|index| site.start(index, &[]));
-    site.healthy();
-    site.commands_succeed(0);
-    site.fails_over_at_once();
+    let _lock = serial_lock();
+    let Some(mut net) = DnsLan::new("slow-dns") else { return };
+    net.set_zone(3, |index| vec![address(index)]);
+    (0..3).for_each(|index| net.start(index, &[]));
+    net.wait_healthy();
+    net.assert_commands_succeed(0);
+    net.assert_fast_failover();
 }
 
 #[test]
 fn failing_dns_is_reported_and_the_last_addresses_stay_in_use() {
-    let _turn = turn();
-    let Some(mut site) = Site::new("no-dns") else { return };
-    (0..3).for_each(|index| site.start(index, &[]));
-    let blames_dns = |text: String| text.contains("the DNS lookup of h2.test failed");
-    site.wait("n1 blames DNS", || blames_dns(format!("{:?}", site.status(0)?)).then_some(()));
-    let output = site.run(0, &[BINARY, "status", "--servers=h2.test:8081"]);
+    let _lock = serial_lock();
+    let Some(mut net) = DnsLan::new("no-dns") else { return };
+    (0..3).for_each(|index| net.start(index, &[]));
+    let is_dns_error = |text: String| text.contains("the DNS lookup of h2.test failed");
+    net.wait("a DNS error", || is_dns_error(format!("{:?}", net.status(0)?)).then_some(()));
+    let output = net.run(0, &[BINARY, "status", "--servers=h2.test:8081"]);
     assert!(format!("{output:?}").contains("DNS lookup"), "{output:?}");
 
-    site.set_zone(0, |index| vec![address(index)]);
-    site.healthy();
-    site.set_zone(0, |_| Vec::new());
-    let has_failed = |index| site.log(index).matches("still_using=[10.").count() >= 2;
-    site.wait("all lookups have failed", || (0..3).all(has_failed).then_some(()));
-    site.fails_over_at_once();
+    net.set_zone(0, |index| vec![address(index)]);
+    net.wait_healthy();
+    net.set_zone(0, |_| Vec::new());
+    let has_failed = |index| net.log(index).matches("still_using=[10.").count() >= 2;
+    net.wait("all lookups have failed", || (0..3).all(has_failed).then_some(()));
+    net.assert_fast_failover();
 }
 
 #[test]
 fn running_nodes_follow_names_that_swap_their_addresses() {
-    let _turn = turn();
-    let Some(mut site) = Site::new("swap") else { return };
-    site.set_zone(0, |index| vec![address(index)]);
-    (0..3).for_each(|index| site.start(index, &[]));
-    site.healthy();
+    let _lock = serial_lock();
+    let Some(mut net) = DnsLan::new("swap") else { return };
+    net.set_zone(0, |index| vec![address(index)]);
+    (0..3).for_each(|index| net.start(index, &[]));
+    net.wait_healthy();
     let swapped = |index: usize| address([0, 2, 1][index]);
     for index in [1, 2] {
         let new = swapped(index);
-        site.shell(index, &format!("ip addr flush dev eth0; ip addr add {new}/24 dev eth0"));
+        net.shell(index, &format!("ip addr flush dev eth0; ip addr add {new}/24 dev eth0"));
     }
-    (0..3).for_each(|index| site.shell(index, "ip neigh flush all"));
-    site.set_zone(0, |index| vec![swapped(index)]);
-    site.healthy();
+    (0..3).for_each(|index| net.shell(index, "ip neigh flush all"));
+    net.set_zone(0, |index| vec![swapped(index)]);
+    net.wait_healthy();
 }
 
 #[test]
 fn names_may_have_only_ipv4_only_ipv6_or_both() {
-    let _turn = turn();
-    let Some(mut site) = Site::new("families") else { return };
+    let _lock = serial_lock();
+    let Some(mut net) = DnsLan::new("families") else { return };
     let hosts = [vec![address(0)], vec!["fd00::2".into()], vec![address(2), "fd00::3".into()]];
-    site.set_zone(0, |index| hosts[index].clone());
+    net.set_zone(0, |index| hosts[index].clone());
     for index in 0..3 {
-        site.shell(index, &format!("ip addr add fd00::{}/64 dev eth0 nodad", index + 1));
-        site.shell(index, "echo 1 > /proc/sys/net/ipv6/bindv6only");
-        site.start(index, &[]);
+        net.shell(index, &format!("ip addr add fd00::{}/64 dev eth0 nodad", index + 1));
+        net.shell(index, "echo 1 > /proc/sys/net/ipv6/bindv6only");
+        net.start(index, &[]);
     }
-    site.healthy();
-    site.commands_succeed(0);
+    net.wait_healthy();
+    net.assert_commands_succeed(0);
 }
 
 #[test]
 fn unusable_addresses_of_a_name_are_skipped() {
-    let _turn = turn();
-    let Some(mut site) = Site::new("blackhole") else { return };
+    let _lock = serial_lock();
+    let Some(mut net) = DnsLan::new("blackhole") else { return };
     // No host has these IPv6 addresses, but the resolver lists them first.
-    site.set_zone(0, |index| vec!["2001:db8::a".into(), "2001:db8::b".into(), address(index)]);
-    site.shell(0, "ip addr add 2001:db8::1/64 dev eth0 nodad");
-    site.shell(1, "ip addr add 2001:db8::2/64 dev eth0 nodad");
-    site.shell(2, "echo 1 > /proc/sys/net/ipv6/conf/all/disable_ipv6");
-    site.write_etc(1, "hosts", "127.0.1.1 h2.test\n");
-    site.start(0, &[]);
-    site.start(1, &["--listen=h2.test:8081"]);
-    site.start(2, &[]);
-    site.healthy();
-    (0..3).for_each(|index| site.commands_succeed(index));
-    site.fails_over_at_once();
+    net.set_zone(0, |index| vec!["2001:db8::a".into(), "2001:db8::b".into(), address(index)]);
+    net.shell(0, "ip addr add 2001:db8::1/64 dev eth0 nodad");
+    net.shell(1, "ip addr add 2001:db8::2/64 dev eth0 nodad");
+    net.shell(2, "echo 1 > /proc/sys/net/ipv6/conf/all/disable_ipv6");
+    net.write_etc(1, "hosts", "127.0.1.1 h2.test\n");
+    net.start(0, &[]);
+    net.start(1, &["--listen=h2.test:8081"]);
+    net.start(2, &[]);
+    net.wait_healthy();
+    (0..3).for_each(|index| net.assert_commands_succeed(index));
+    net.assert_fast_failover();
 }

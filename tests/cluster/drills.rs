@@ -1,10 +1,10 @@
-//! Tests `failover-drill` from end to end, with every fault once, on its own nodes.
+//! End-to-end test of `failover-drill`: injects each fault once into a temporary cluster.
 
 use std::process::Stdio;
 
 use serde_json::Value;
 
-use crate::support::{command, turn};
+use crate::support::{command, serial_lock};
 
 const FAULTS: [&str; 11] = [
     "disk-full",
@@ -19,31 +19,30 @@ const FAULTS: [&str; 11] = [
     "transfer",
     "wipe",
 ];
-/// Faults that do not replace the leader, or that affect every node in turn. Their reports need not
-/// have the times of an election.
-const STAY: [&str; 3] = ["kill-both-followers", "rolling-restart", "wipe"];
+/// Faults whose reports may lack election timings: they keep the leader, or hit every node in turn.
+const NO_ELECTION: [&str; 3] = ["kill-both-followers", "rolling-restart", "wipe"];
 
 #[test]
 fn a_drill_with_every_fault_loses_nothing_and_reports_each() {
-    let _turn = turn();
+    let _lock = serial_lock();
     let args = "failover-drill --local 3 --faults all --rounds 1 --load 2 --json -";
     let args: Vec<String> = args.split_whitespace().map(str::to_owned).collect();
     let output = command(&args).stdout(Stdio::piped()).stderr(Stdio::piped()).output();
-    let output = output.expect("the binary runs");
-    let (said, errors) = (output.stdout, String::from_utf8_lossy(&output.stderr));
-    let report: Value = serde_json::from_slice(&said).unwrap_or_else(|e| panic!("{e}: {errors}"));
-    assert_eq!(output.status.code(), Some(0), "{report:#}\n{errors}");
+    let output = output.unwrap();
+    let (stdout, stderr) = (output.stdout, String::from_utf8_lossy(&output.stderr));
+    let report: Value = serde_json::from_slice(&stdout).unwrap_or_else(|e| panic!("{e}: {stderr}"));
+    assert_eq!(output.status.code(), Some(0), "{report:#}\n{stderr}");
 
-    let iterations = report["iterations"].as_array().expect("a list");
+    let iterations = report["iterations"].as_array().unwrap();
     let mut faults: Vec<&str> = iterations.iter().filter_map(|i| i["fault"].as_str()).collect();
     faults.sort_unstable();
     assert_eq!(faults, FAULTS, "{report:#}");
     for iteration in iterations {
-        for time in ["client_gap_ms", "first_answer_ms", "rejoin_ms", "caught_up_ms"] {
+        for time in ["client_gap_ms", "first_response_ms", "rejoin_ms", "caught_up_ms"] {
             assert!(iteration[time].is_f64(), "{time}: {iteration:#}");
         }
-        assert!(iteration["timeline"].as_array().is_some_and(|moments| moments.len() > 2));
-        if STAY.iter().any(|fault| iteration["fault"] == *fault) {
+        assert!(iteration["timeline"].as_array().is_some_and(|events| events.len() > 2));
+        if NO_ELECTION.iter().any(|fault| iteration["fault"] == *fault) {
             continue;
         }
         assert_ne!(iteration["old_leader"], iteration["new_leader"], "{iteration:#}");

@@ -1,4 +1,4 @@
-//! Tests the events of `/cluster/events`, which pages use to show an election.
+//! Tests the `/cluster/events` stream, which the dashboard uses to show elections.
 
 use std::io::{BufRead, BufReader};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,28 +9,27 @@ use stegcluster::clock::{self, Instant};
 
 use crate::support::{Client, Cluster};
 
-/// A status must follow the event about the same change within this time. People notice about twice
-/// this delay.
-const AT_ONCE: Duration = Duration::from_millis(100);
+/// Maximum delay from a change event to its status update: about half of what users notice.
+const STATUS_LAG_MAX: Duration = Duration::from_millis(100);
 
 /// One server-sent event.
 #[derive(Debug, Clone)]
-pub struct Frame {
+pub struct SseEvent {
     pub at: Instant,
     pub event: String,
     pub id: String,
     pub data: Value,
 }
 
-/// A stream of events, read by a thread that ends with the stream.
+/// Events collected by a background thread until the stream closes.
 #[derive(Debug, Clone)]
-pub struct Frames(Arc<Mutex<Vec<Frame>>>);
+pub struct EventStream(Arc<Mutex<Vec<SseEvent>>>);
 
-impl Frames {
+impl EventStream {
     pub fn open(client: &Client, path: &str, headers: &[(&str, &str)]) -> Self {
         let body = client.stream(path, headers);
         let frames = Self(Arc::default());
-        let kept = frames.clone();
+        let shared = frames.clone();
         std::thread::spawn(move || {
             let (mut event, mut id, mut data) = (String::new(), String::new(), Value::Null);
             for line in BufReader::new(body).lines().map_while(Result::ok) {
@@ -41,7 +40,7 @@ impl Frames {
                     _ if line.is_empty() && !event.is_empty() => {
                         let event = std::mem::take(&mut event);
                         let (id, data) = (std::mem::take(&mut id), data.take());
-                        kept.lock().push(Frame { at: clock::now(), event, id, data });
+                        shared.lock().push(SseEvent { at: clock::now(), event, id, data });
                     }
                     _ => {}
                 }
@@ -50,20 +49,20 @@ impl Frames {
         frames
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Frame>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<SseEvent>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn find(&self, wanted: impl Fn(&Frame) -> bool) -> Option<Frame> {
-        self.lock().iter().find(|frame| wanted(frame)).cloned()
+    pub fn find(&self, predicate: impl Fn(&SseEvent) -> bool) -> Option<SseEvent> {
+        self.lock().iter().find(|frame| predicate(frame)).cloned()
     }
 
-    fn changes(&self, kind: &str) -> Vec<Frame> {
-        let of_kind = |frame: &&Frame| frame.event == "change" && frame.data["kind"] == kind;
+    fn changes(&self, kind: &str) -> Vec<SseEvent> {
+        let of_kind = |frame: &&SseEvent| frame.event == "change" && frame.data["kind"] == kind;
         self.lock().iter().filter(of_kind).cloned().collect()
     }
 
-    /// Returns the sums of `count`, `answered` and `granted` for all messages of one kind to `to`.
+    /// Sums `count`, `responded` and `granted` over the messages of `kind` sent to node `to`.
     fn sent(&self, kind: &str, to: &str) -> [u64; 3] {
         let frames = self.lock();
         let reports = frames.iter().filter(|frame| frame.event == "traffic");
@@ -71,27 +70,27 @@ impl Frames {
         let sent = sent.filter(|sent| sent["kind"] == kind && sent["to"] == to);
         sent.fold([0; 3], |sums, sent| {
             let number = |key: &str| sent[key].as_u64().unwrap_or_default();
-            [sums[0] + number("count"), sums[1] + number("answered"), sums[2] + number("granted")]
+            [sums[0] + number("count"), sums[1] + number("responded"), sums[2] + number("granted")]
         })
     }
 }
 
 #[test]
-fn an_election_is_seen_as_it_happens_and_afterwards() {
+fn event_stream_reports_elections_live_and_from_history() {
     let mut cluster = Cluster::formed(3, &[]);
-    let old = cluster.whole();
-    let streams: Vec<Frames> = cluster
+    let old = cluster.wait_healthy();
+    let streams: Vec<EventStream> = cluster
         .nodes
         .iter()
-        .map(|node| Frames::open(&node.client, "/cluster/events?history=500&traffic=1", &[]))
+        .map(|node| EventStream::open(&node.client, "/cluster/events?history=500&traffic=1", &[]))
         .collect();
     let name = |index: usize| cluster.nodes[index].name.clone();
     let names: Vec<String> = (0..3).map(name).collect();
     let followers: Vec<usize> = (0..3).filter(|index| *index != old).collect();
 
     cluster.wait("history, heartbeats and probes are seen", |_| {
-        let told = streams[old].changes("leader_changed");
-        told.iter().find(|change| change.data["leader"] == names[old].as_str())?;
+        let changes = streams[old].changes("leader_changed");
+        changes.iter().find(|change| change.data["leader"] == names[old].as_str())?;
         let beats = followers.iter().all(|to| streams[old].sent("heartbeat", &names[*to])[1] > 1);
         let probes = followers.iter().all(|from| streams[*from].sent("probe", &names[old])[1] > 1);
         (beats && probes).then_some(())
@@ -103,19 +102,19 @@ fn an_election_is_seen_as_it_happens_and_afterwards() {
         let leaders: Vec<String> = followers
             .iter()
             .filter_map(|index| {
-                let told = streams[*index].changes("leader_changed");
-                let last = told.last()?.data["leader"].as_str()?.to_owned();
+                let changes = streams[*index].changes("leader_changed");
+                let last = changes.last()?.data["leader"].as_str()?.to_owned();
                 (last != names[old]).then_some(last)
             })
             .collect();
         let agreed = leaders.len() == 2 && leaders[0] == leaders[1];
         cluster.nodes.iter().position(|node| agreed && node.name == leaders[0])
     });
-    let voter = followers.iter().copied().find(|index| *index != new).expect("two survivors");
+    let voter = followers.iter().copied().find(|index| *index != new).unwrap();
     cluster.wait("the streams show the vote and who gave it", |_| {
-        let [asked, answered, granted] = streams[new].sent("vote", &names[voter]);
-        let [rounds, ..] = streams[new].sent("preround", &names[voter]);
-        let seen = asked >= 1 && answered >= 1 && granted >= 1 && rounds >= 1;
+        let [sent, responded, granted] = streams[new].sent("vote", &names[voter]);
+        let [polls, ..] = streams[new].sent("suspicion_poll", &names[voter]);
+        let seen = sent >= 1 && responded >= 1 && granted >= 1 && polls >= 1;
         let voted = streams[voter].changes("voted");
         let voted = voted.iter().any(|change| {
             let data = &change.data;
@@ -129,42 +128,42 @@ fn an_election_is_seen_as_it_happens_and_afterwards() {
     // On each stream, the new status must follow the event quickly.
     for index in [new, voter] {
         let frames = streams[index].lock().split_off(before[index]);
-        let leads = |frame: &&Frame, key: &str| frame.data[key] == names[new].as_str();
+        let leads = |frame: &&SseEvent, key: &str| frame.data[key] == names[new].as_str();
         let event = frames.iter().find(|f| f.event == "change" && leads(f, "leader"));
         let state = frames.iter().find(|f| f.event == "status" && leads(f, "leader_id"));
-        let (event, state) = (event.expect("told"), state.expect("shown"));
-        let behind = state.at.saturating_duration_since(event.at);
-        assert!(behind < AT_ONCE, "the status came {behind:?} after the event");
+        let (event, state) = (event.expect("a change event"), state.expect("a status event"));
+        let lag = state.at.saturating_duration_since(event.at);
+        assert!(lag < STATUS_LAG_MAX, "the status came {lag:?} after the event");
         assert!(state.data["leader_since_ms"].as_u64() > Some(1_700_000_000_000), "{state:?}");
         assert_eq!(state.data["access"], "open");
     }
     cluster.start(old);
-    cluster.whole();
+    cluster.wait_healthy();
 }
 
 #[test]
 fn event_stream_resumes_and_reports_a_step_down() {
     let cluster = Cluster::formed(3, &[]);
-    let old = cluster.whole();
+    let old = cluster.wait_healthy();
     let client = &cluster.nodes[old].client;
-    let first = Frames::open(client, "/cluster/events?history=500", &[]);
+    let first = EventStream::open(client, "/cluster/events?history=500", &[]);
     let last =
-        cluster.wait("an event with a number", |_| first.changes("leader_changed").last().cloned());
+        cluster.wait("an event with an id", |_| first.changes("leader_changed").last().cloned());
     assert!(!last.id.is_empty(), "{last:?}");
-    let reply = client.post("/admin/transfer-leader", &[], b"").expect("an answer");
+    let reply = client.post("/admin/transfer-leader", &[], b"").unwrap();
     assert_eq!(reply.status, 200, "{}", reply.text());
     cluster.wait("the stream reports the step-down", |_| first.changes("stepped_down").pop());
 
-    let resumed = Frames::open(client, "/cluster/events", &[("last-event-id", &last.id)]);
+    let resumed = EventStream::open(client, "/cluster/events", &[("last-event-id", &last.id)]);
     let stepped = cluster.wait("the resumed stream sends the missed event", |_| {
         resumed.find(|frame| frame.data["kind"] == "stepped_down")
     });
     assert_eq!(stepped.data["node"], cluster.nodes[old].name.as_str());
     assert!(resumed.find(|frame| frame.id == last.id).is_none(), "sent twice");
-    let fresh = Frames::open(client, "/cluster/events?history=1", &[]);
+    let fresh = EventStream::open(client, "/cluster/events?history=1", &[]);
     cluster.wait("one earlier event", |_| fresh.find(|frame| frame.event == "change"));
     for bad in ["history=501", "history=x", "traffic=2", "unknown=1"] {
-        let reply = client.get(&format!("/cluster/events?{bad}")).expect("an answer");
+        let reply = client.get(&format!("/cluster/events?{bad}")).unwrap();
         assert_eq!(reply.status, 400, "{bad}");
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::support::{Client, Cluster, PATIENCE, commit_all, leaders, poll};
+use crate::support::{Client, Cluster, TIMEOUT, commit_all, leaders, poll};
 
 const WRITERS_PER_NODE: usize = 2;
 /// Number of records that must be acknowledged before all nodes are killed.
@@ -14,7 +14,7 @@ const ACKNOWLEDGED_MIN: usize = 150;
 #[test]
 fn a_killed_leader_is_replaced_and_catches_up_when_it_returns() {
     let mut cluster = Cluster::formed(3, &[]);
-    let old = cluster.whole();
+    let old = cluster.wait_healthy();
     let term = cluster.term(old);
     let clients: Vec<&Client> = cluster.nodes.iter().map(|node| &node.client).collect();
     let mut acknowledged = commit_all(&clients, "before", 30);
@@ -23,39 +23,39 @@ fn a_killed_leader_is_replaced_and_catches_up_when_it_returns() {
     let new = cluster.wait("the survivors agree on a new leader", |cluster| {
         let status = cluster.running().next()?.client.status()?;
         let leader = status.leader_id.filter(|_| status.quorum && status.term > term)?;
-        cluster.nodes.iter().position(|node| node.name == leader.as_str() && node.runs())
+        cluster.nodes.iter().position(|node| node.name == leader.as_str() && node.is_running())
     });
     assert_ne!(new, old);
-    cluster.assert_kept(&acknowledged);
+    cluster.assert_replicated(&acknowledged);
     let survivors: Vec<&Client> = cluster.running().map(|node| &node.client).collect();
     acknowledged.extend(commit_all(&survivors, "during", 30));
 
     cluster.start(old);
-    cluster.whole();
-    cluster.assert_kept(&acknowledged);
-    let status = cluster.nodes[old].client.status().expect("a restarted node answers");
+    cluster.wait_healthy();
+    cluster.assert_replicated(&acknowledged);
+    let status = cluster.nodes[old].client.status().unwrap();
     assert_eq!(leaders(&status).len(), 1, "{status:#?}");
     assert!(status.term > term, "{status:#?}");
 }
 
-/// Commits one record after the other until `stop`, and collects the acknowledged ids.
+/// Commits in a loop until `stop` is set, and collects the acknowledged ids.
 fn write(client: &Client, prefix: &str, stop: &AtomicBool, acknowledged: &Mutex<BTreeSet<String>>) {
     for number in 0.. {
         if stop.load(Ordering::Relaxed) {
             return;
         }
         let id = format!("{prefix}-{number}");
-        // Without an answer the outcome is unknown: the record may exist or not.
+        // A failed request has an unknown outcome: the record may or may not exist.
         if let Ok(reply) = client.commit(&id)
             && reply.status == 200
         {
-            acknowledged.lock().expect("writers do not panic").insert(id);
+            acknowledged.lock().unwrap().insert(id);
         }
     }
 }
 
 #[test]
-fn every_acknowledged_record_survives_the_death_of_all_nodes_at_once() {
+fn acknowledged_records_survive_a_crash_of_all_nodes() {
     let mut cluster = Cluster::formed(3, &[]);
     let acknowledged = Mutex::default();
     let stop = AtomicBool::new(false);
@@ -69,25 +69,24 @@ fn every_acknowledged_record_survives_the_death_of_all_nodes_at_once() {
             }
         }
         let enough = || {
-            let count = acknowledged.lock().expect("writers do not panic").len();
+            let count = acknowledged.lock().unwrap().len();
             (count >= ACKNOWLEDGED_MIN).then_some(())
         };
-        let enough = poll(PATIENCE, enough);
+        let enough = poll(TIMEOUT, enough);
         for index in 0..clients.len() {
             cluster.kill(index);
         }
         stop.store(true, Ordering::Relaxed);
-        assert!(enough.is_some(), "fewer than {ACKNOWLEDGED_MIN} commits in {PATIENCE:?}");
+        assert!(enough.is_some(), "fewer than {ACKNOWLEDGED_MIN} commits in {TIMEOUT:?}");
     });
 
     for index in 0..clients.len() {
         cluster.start(index);
     }
-    cluster.whole();
-    cluster.assert_kept(&acknowledged.into_inner().expect("writers do not panic"));
+    cluster.wait_healthy();
+    cluster.assert_replicated(&acknowledged.into_inner().unwrap());
 }
 
-/// A follower must learn of a commit at once, and not only with the next heartbeat.
 #[test]
 fn followers_learn_of_a_commit_before_the_next_heartbeat() {
     let timings = [
@@ -97,15 +96,15 @@ fn followers_learn_of_a_commit_before_the_next_heartbeat() {
         "solo_after=100s",
     ];
     let cluster = Cluster::formed(3, &timings);
-    let leader = cluster.whole();
+    let leader = cluster.wait_healthy();
     let followers = cluster.nodes.iter().enumerate().filter(|(index, _)| *index != leader);
     for (round, (_, follower)) in followers.cycle().take(6).enumerate() {
-        // No later entry follows that could carry the news.
+        // Commit a single record, so that no later append can carry the commit index.
         let ids = commit_all(&[&cluster.nodes[leader].client], &format!("last-{round}"), 1);
-        let path = format!("/api/records/{}?consistency=stale", ids.first().expect("one"));
-        let there = poll(Duration::from_secs(5), || {
+        let path = format!("/api/records/{}?consistency=stale", ids.first().unwrap());
+        let reply = poll(Duration::from_secs(5), || {
             follower.client.get(&path).ok().filter(|reply| reply.status == 200)
         });
-        assert!(there.is_some(), "{} does not learn of {path}", follower.name);
+        assert!(reply.is_some(), "{} does not learn of {path}", follower.name);
     }
 }

@@ -1,4 +1,4 @@
-/* Makes input and output fail in a process that preloads this library.
+/* Injects I/O errors into a process that preloads this library.
  *
  * FAULTY_IO names a control file, which may change at any time. Each line is a rule:
  *
@@ -6,7 +6,7 @@
  *
  * CALL is read, write or sync (fsync, fdatasync, sync_file_range). A rule applies to
  * calls on files whose path contains PATTERN. The first AFTER calls succeed, and the next TIMES
- * calls have the EFFECT: the number of an error (5 is EIO, 28 ENOSPC, 30 EROFS), or "torn", which
+ * calls have the EFFECT: an errno (5 is EIO, 28 ENOSPC, 30 EROFS), or "torn", which
  * writes the first half and kills the process, or "lie", which reports a sync but does nothing. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -60,16 +60,16 @@ static void load(void) {
     fclose(file);
 }
 
-/* Copies the effect on this call to `effect`. Returns 0 if there is none. */
-static int strike(const char *call, int fd, char *effect) {
+/* Copies the first matching rule's effect to `effect`. Returns 0 if no rule matches. */
+static int match_rule(const char *call, int fd, char *effect) {
     static __thread int inside;
     if (inside)
         return 0;
     inside = 1;
-    int struck = 0;
+    int matched = 0;
     pthread_mutex_lock(&mutex);
     load();
-    for (int i = 0; i < rule_count && !struck; i++) {
+    for (int i = 0; i < rule_count && !matched; i++) {
         struct rule *rule = &rules[i];
         if (rule->times == 0 || strcmp(rule->call, call) != 0)
             continue;
@@ -87,11 +87,11 @@ static int strike(const char *call, int fd, char *effect) {
         }
         rule->times--;
         strcpy(effect, rule->effect);
-        struck = 1;
+        matched = 1;
     }
     pthread_mutex_unlock(&mutex);
     inside = 0;
-    return struck;
+    return matched;
 }
 
 #define REAL(name) \
@@ -108,7 +108,7 @@ static int strike(const char *call, int fd, char *effect) {
 #define WRITES(name, half, arguments) \
     REAL(name); \
     char effect[16]; \
-    if (strike("write", fd, effect)) { \
+    if (match_rule("write", fd, effect)) { \
         if (strcmp(effect, "torn") == 0) { \
             half; \
             raise(SIGKILL); \
@@ -136,7 +136,7 @@ ssize_t writev(int fd, const struct iovec *parts, int count) {
 #define READS(name, arguments) \
     REAL(name); \
     char effect[16]; \
-    if (strike("read", fd, effect)) \
+    if (match_rule("read", fd, effect)) \
         FAIL(effect); \
     return real arguments
 
@@ -155,7 +155,7 @@ ssize_t pread64(int fd, void *bytes, size_t count, off64_t at) {
 #define SYNCS(name, arguments) \
     REAL(name); \
     char effect[16]; \
-    if (strike("sync", fd, effect)) { \
+    if (match_rule("sync", fd, effect)) { \
         if (strcmp(effect, "lie") == 0) \
             return 0; \
         FAIL(effect); \

@@ -1,17 +1,17 @@
-//! Runs the commands of documentation pages in order, on three hosts in a separate network.
-//! Compares their output with the page, except for numbers.
+//! Runs the shell examples of the documentation on three hosts in network namespaces, and compares
+//! their output with the documented output. Numbers are ignored.
 //!
-//! The words after `sh` at the start of a code block say where and how it runs:
+//! Attributes after `sh` in a code fence control where and how the block runs:
 //!
 //! - `n1`, `n2`, `n3` or `all`: the machine.
-//! - `stays`: the command is a node and keeps running.
+//! - `stays`: the command starts a node, which keeps running.
 //! - `beside`: the command runs in the background while the next blocks run.
-//! - `joins`: first wait for the background command to end.
+//! - `joins`: first wait for the background command to exit.
 //! - `until`: repeat the block until it prints the content of the next `text` block.
 //!
 //! A block that begins with `text as logged by n2` lists messages that must be in the logs.
 //!
-//! All commands on one machine share variables and the current folder, as in one terminal.
+//! All commands on one machine share variables and the current directory, as in one terminal.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -22,22 +22,23 @@ use tempfile::TempDir;
 
 use crate::netns::{Lan, address, skip};
 use crate::pages::{Block, blocks};
-use crate::support::{BINARY, PATIENCE, poll, turn};
+use crate::support::{BINARY, TIMEOUT, poll, serial_lock};
 
 const GETTING_STARTED: &str = include_str!("../../docs/GETTING_STARTED.md");
 const README: &str = include_str!("../../README.md");
 const OPERATE: &str = include_str!("../../docs/OPERATE.md");
 const LEARN_RAFT: &str = include_str!("../../docs/LEARN_RAFT.md");
-/// The photograph that the reader of the page is told to use.
+/// The `photo.jpg` of the examples.
 const PHOTO: &[u8] = include_bytes!("../../assets/dandelions.jpg");
 const MACHINES: [&str; 3] = ["n1", "n2", "n3"];
-/// Tools that the pages use, besides our own.
+/// External tools that the examples use.
 const TOOLS: [&str; 3] = ["curl", "jq", "openssl"];
 
-/// Output whose numbers must match exactly: if the page has one of these, the output must too.
-const PROMISES: [&str; 4] = ["failed 0 ", "lost 0,", "doubled 0", "0 records not linearizable"];
+/// Output fragments that must match exactly, including their numbers.
+const EXACT_OUTPUT: [&str; 4] =
+    ["failed 0 ", "lost 0,", "duplicated 0", "0 records not linearizable"];
 
-/// Hides parts that differ between runs: ids, numbers, and the width of spaces.
+/// Masks the parts that vary between runs: ids, numbers and whitespace.
 fn masked(text: &str) -> Vec<String> {
     let word = |word: &str| {
         let is_id = word.len() >= 36 && word.chars().filter(|c| *c == '-').count() >= 4;
@@ -61,37 +62,37 @@ fn masked(text: &str) -> Vec<String> {
     text.lines().map(line).collect()
 }
 
-fn agree(page: &str, printed: &str) -> bool {
-    let promised = PROMISES.iter().filter(|promise| page.contains(*promise));
-    masked(page) == masked(printed) && promised.into_iter().all(|promise| printed.contains(promise))
+fn output_matches(page: &str, stdout: &str) -> bool {
+    let exact = EXACT_OUTPUT.iter().filter(|part| page.contains(*part));
+    masked(page) == masked(stdout) && exact.into_iter().all(|part| stdout.contains(part))
 }
 
 /// Three machines and their processes.
 struct Machines<'a> {
     lan: &'a Lan,
-    folder: TempDir,
+    dir: TempDir,
     nodes: Vec<Child>,
-    beside: Option<Child>,
+    background: Option<Child>,
 }
 
 impl Machines<'_> {
     fn home(&self, machine: &str) -> PathBuf {
-        self.folder.path().join(machine)
+        self.dir.path().join(machine)
     }
 
     fn command(&self, machine: &str, script: &str) -> Command {
-        let index = MACHINES.iter().position(|name| *name == machine).expect("a machine");
+        let index = MACHINES.iter().position(|name| *name == machine).unwrap();
         // The machines share a disk, so `cp` does what `scp` would do.
         let mut script = script.replace("scp ", "cp ");
         for (index, machine) in MACHINES.iter().enumerate() {
             let host = format!("10.0.0.{}", &machine[1..]);
-            let folder = self.home(machine).join("stegcluster").display().to_string();
-            script = script.replace(&format!("{host}:stegcluster"), &folder);
+            let dir = self.home(machine).join("stegcluster").display().to_string();
+            script = script.replace(&format!("{host}:stegcluster"), &dir);
             script = script.replace(&host, &address(index));
         }
-        let earlier = "[ ! -f .environment ] || { . ./.environment; cd \"$PWD\"; }";
-        let script = format!("{earlier}\n{script}");
-        let bin = Path::new(BINARY).parent().expect("it lies in a folder");
+        let restore_env = "[ ! -f .environment ] || { . ./.environment; cd \"$PWD\"; }";
+        let script = format!("{restore_env}\n{script}");
+        let bin = Path::new(BINARY).parent().unwrap();
         let path = std::env::var("PATH").unwrap_or_default();
         let mut command = Command::new("ip");
         command
@@ -108,21 +109,20 @@ impl Machines<'_> {
         let environment = self.home(machine).join(".environment");
         // `-a` exports every variable, so that `export -p` shows it.
         let script = format!("set -ea\n{script}\nexport -p > {}", environment.display());
-        self.command(machine, &script).output().expect("ip and bash start")
+        self.command(machine, &script).output().unwrap()
     }
 
-    fn stays(&mut self, machine: &str, script: &str) {
+    fn start_node(&mut self, machine: &str, script: &str) {
         let log = File::options().create(true).append(true).open(self.home(machine).join("log"));
         // `exec` replaces the shell, so that a signal to the process reaches the node.
         let mut command = self.command(machine, &format!("exec {}", script.trim()));
-        self.nodes
-            .push(command.stderr(log.expect("a log file")).spawn().expect("ip and bash start"));
+        self.nodes.push(command.stderr(log.unwrap()).spawn().unwrap());
     }
 
     fn join(&mut self) {
-        let mut load = self.beside.take().expect("something runs beside");
-        let status = load.wait().expect("a child");
-        assert!(status.success(), "the background command ended with {status}: {}", self.logs());
+        let mut load = self.background.take().expect("a background command is running");
+        let status = load.wait().unwrap();
+        assert!(status.success(), "the background command exited with {status}: {}", self.logs());
     }
 
     fn logs(&self) -> String {
@@ -133,10 +133,10 @@ impl Machines<'_> {
 
 impl Drop for Machines<'_> {
     fn drop(&mut self) {
-        for child in self.nodes.iter_mut().chain(&mut self.beside) {
+        for child in self.nodes.iter_mut().chain(&mut self.background) {
             let _ = kill_process(Pid::from_child(child), Signal::TERM);
         }
-        for child in self.nodes.iter_mut().chain(&mut self.beside) {
+        for child in self.nodes.iter_mut().chain(&mut self.background) {
             let _ = child.wait();
         }
     }
@@ -148,33 +148,34 @@ fn run(machines: &mut Machines<'_>, page: &str, block: &Block, expected: Option<
     if block.is("joins") {
         machines.join();
     }
-    let on = MACHINES.iter().filter(|machine| block.is(machine) || block.is("all"));
-    for machine in on {
+    let targets = MACHINES.iter().filter(|machine| block.is(machine) || block.is("all"));
+    for machine in targets {
         if block.is("stays") {
-            machines.stays(machine, &block.text);
+            machines.start_node(machine, &block.text);
         } else if block.is("beside") {
             let load = machines.command(machine, &block.text).spawn();
-            machines.beside = Some(load.expect("ip and bash start"));
+            machines.background = Some(load.unwrap());
         } else {
             let mut last = None;
-            let good = |output: &Output| {
-                let printed = String::from_utf8_lossy(&output.stdout);
-                output.status.success() && expected.is_none_or(|page| agree(&page.text, &printed))
+            let is_expected = |output: &Output| {
+                let stdout = String::from_utf8_lossy(&output.stdout);
+                output.status.success()
+                    && expected.is_none_or(|page| output_matches(&page.text, &stdout))
             };
-            let mut once = || {
+            let mut attempt = || {
                 let output = machines.run(machine, &block.text);
-                let done = good(&output);
+                let done = is_expected(&output);
                 last = Some(output);
                 done.then_some(())
             };
-            let done = if block.is("until") { poll(PATIENCE, once) } else { once() };
+            let done = if block.is("until") { poll(TIMEOUT, attempt) } else { attempt() };
             let Some(last) = last else { unreachable!("it ran at least once") };
-            let said = String::from_utf8_lossy(&last.stderr).into_owned();
-            let printed = String::from_utf8_lossy(&last.stdout);
+            let stderr = String::from_utf8_lossy(&last.stderr).into_owned();
+            let stdout = String::from_utf8_lossy(&last.stdout);
             let logs = machines.logs();
             assert!(
                 done.is_some(),
-                "{page} line {line} on {machine}: {}\n{printed}{said}\nexpected:\n{}\n{logs}",
+                "{page} line {line} on {machine}: {}\n{stdout}{stderr}\nexpected:\n{}\n{logs}",
                 last.status,
                 expected.map_or("", |expected| &expected.text)
             );
@@ -182,8 +183,8 @@ fn run(machines: &mut Machines<'_>, page: &str, block: &Block, expected: Option<
     }
 }
 
-/// Runs all blocks of a page that name a machine. Returns their number.
-fn walk(machines: &mut Machines<'_>, name: &str, page: &str) -> usize {
+/// Runs every block that specifies a machine. Returns the number of blocks run.
+fn run_page(machines: &mut Machines<'_>, name: &str, page: &str) -> usize {
     let blocks = blocks(page);
     let mut commands = 0;
     for (index, block) in blocks.iter().enumerate() {
@@ -203,62 +204,61 @@ fn walk(machines: &mut Machines<'_>, name: &str, page: &str) -> usize {
     commands
 }
 
-/// Runs `test` with three machines that have empty folders. Prints the reason if this is
-/// impossible.
+/// Runs `test` on three fresh machines. Skips it if tools or namespaces are unavailable.
 fn on_three_machines(name: &str, test: impl FnOnce(&mut Machines<'_>)) {
-    let _turn = turn();
+    let _lock = serial_lock();
     let has = |tool: &&str| Command::new(tool).arg("--version").output().is_ok();
     if let Some(missing) = TOOLS.iter().find(|tool| !has(tool)) {
-        return skip(name, &format!("there is no {missing}"));
+        return skip(name, &format!("{missing} is not installed"));
     }
-    let lan = match Lan::lay("guide") {
+    let lan = match Lan::new("guide") {
         Ok(lan) => lan,
-        Err(why) => return skip(name, &why),
+        Err(reason) => return skip(name, &reason),
     };
-    let folder = TempDir::new().expect("a temporary folder");
-    let mut machines = Machines { lan: &lan, folder, nodes: Vec::new(), beside: None };
+    let dir = TempDir::new().unwrap();
+    let mut machines = Machines { lan: &lan, dir, nodes: Vec::new(), background: None };
     for machine in MACHINES {
-        fs::create_dir(machines.home(machine)).expect("a folder");
-        fs::write(machines.home(machine).join("photo.jpg"), PHOTO).expect("a photograph");
+        fs::create_dir(machines.home(machine)).unwrap();
+        fs::write(machines.home(machine).join("photo.jpg"), PHOTO).unwrap();
     }
     test(&mut machines);
 }
 
 #[test]
-fn getting_started_does_what_it_says() {
+fn getting_started_examples_work() {
     on_three_machines("getting started", |machines| {
-        let commands = walk(machines, "GETTING_STARTED.md", GETTING_STARTED);
+        let commands = run_page(machines, "GETTING_STARTED.md", GETTING_STARTED);
         assert!(commands >= 12, "only {commands} blocks of commands were found");
     });
 }
 
 #[test]
-fn readme_does_what_it_says() {
+fn readme_examples_work() {
     on_three_machines("README", |machines| {
-        let commands = walk(machines, "README.md", README);
+        let commands = run_page(machines, "README.md", README);
         assert!(commands >= 4, "only {commands} blocks of commands were found");
     });
 }
 
 #[test]
-fn learn_raft_does_what_it_says() {
+fn learn_raft_examples_work() {
     on_three_machines("LEARN_RAFT", |machines| {
-        let commands = walk(machines, "LEARN_RAFT.md", LEARN_RAFT);
+        let commands = run_page(machines, "LEARN_RAFT.md", LEARN_RAFT);
         assert!(commands >= 12, "only {commands} blocks of commands were found");
     });
 }
 
-/// This page continues with the cluster that GETTING_STARTED.md starts.
+/// OPERATE.md uses the cluster that GETTING_STARTED.md starts.
 #[test]
-fn operate_does_what_it_says() {
+fn operate_examples_work() {
     on_three_machines("OPERATE", |machines| {
         let blocks = blocks(GETTING_STARTED);
-        let last_start = blocks.iter().rposition(|block| block.is("stays")).expect("nodes start");
+        let last_start = blocks.iter().rposition(|block| block.is("stays")).unwrap();
         let starts = blocks[..=last_start].iter().filter(|block| !block.words.is_empty());
         for block in starts {
             run(machines, "GETTING_STARTED.md", block, None);
         }
-        let commands = walk(machines, "OPERATE.md", OPERATE);
+        let commands = run_page(machines, "OPERATE.md", OPERATE);
         assert!(commands >= 4, "only {commands} blocks of commands were found");
     });
 }

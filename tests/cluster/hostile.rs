@@ -1,5 +1,5 @@
-//! Sends bytes over raw sockets that no honest client sends. The node must refuse each request with
-//! the right status, and keep serving.
+//! Sends malformed and abusive requests over raw sockets. The node must reject each one with the
+//! right status and keep serving.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -8,44 +8,43 @@ use std::time::Duration;
 use stegcluster::clock;
 use stegcluster::limits;
 
-use crate::support::{Cluster, PATIENCE, poll};
+use crate::support::{Cluster, TIMEOUT, poll};
 
-/// Longer than any answer takes.
-const ANSWER_MAX: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn connect(port: u16) -> TcpStream {
-    let stream = TcpStream::connect(("127.0.0.1", port)).expect("the port is open");
-    stream.set_read_timeout(Some(ANSWER_MAX)).expect("a timeout is set");
-    stream.set_write_timeout(Some(ANSWER_MAX)).expect("a timeout is set");
+    let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).unwrap();
+    stream.set_write_timeout(Some(RESPONSE_TIMEOUT)).unwrap();
     stream
 }
 
-/// Reads everything until the other side closes the connection.
-fn rest(stream: &mut TcpStream) -> String {
+/// Reads until the server closes the connection.
+fn read_to_end(stream: &mut TcpStream) -> String {
     let mut bytes = Vec::new();
-    // A reset arrives after the data that was sent before it, so ignore the error.
+    // Ignore a reset: the data sent before it has been read.
     let _ = stream.read_to_end(&mut bytes);
     String::from_utf8_lossy(&bytes).into()
 }
 
-/// Returns the status of the first answer to `request` (0 if there is none), and all received text.
-fn ask(port: u16, request: &[u8]) -> (u16, String) {
+/// Sends raw bytes. Returns the first response's status (0 if none) and all received text.
+fn send(port: u16, request: &[u8]) -> (u16, String) {
     let mut stream = connect(port);
     // The server may close the connection before it has read everything.
     let _ = stream.write_all(request);
-    let answer = rest(&mut stream);
-    (status(&answer), answer)
+    let response = read_to_end(&mut stream);
+    (status(&response), response)
 }
 
-fn status(answer: &str) -> u16 {
-    answer.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0)
+fn status(response: &str) -> u16 {
+    response.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0)
 }
 
 fn get(path: &str, headers: &str) -> String {
     format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{headers}\r\n")
 }
 
-/// Returns the head of a form with a body of this length.
+/// Returns the head of a multipart request with the given `Content-Length`.
 fn form_head(length: usize) -> String {
     format!(
         "POST /api/embed HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-type: \
@@ -55,8 +54,8 @@ fn form_head(length: usize) -> String {
 
 const PART: &str = "--B\r\nContent-Disposition: form-data; name=\"file\"\r\n\r\n";
 
-/// Returns requests with a name and the expected status.
-fn table() -> Vec<(&'static str, Vec<u8>, u16)> {
+/// Returns the test cases as (name, request, expected status).
+fn cases() -> Vec<(&'static str, Vec<u8>, u16)> {
     let long = |bytes: usize| "a".repeat(bytes);
     let many = "x-y: z\r\n".repeat(limits::HEADERS_MAX + 1);
     let chunked = "POST /api/trace HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\
@@ -65,29 +64,29 @@ fn table() -> Vec<(&'static str, Vec<u8>, u16)> {
     let preamble = long(200_000);
     let parts: String = (0..20).map(|_| PART).collect();
     let nul = "--B\r\nContent-Disposition: form-data; name=\"passphrase\"\r\n\r\na\0b\r\n--B--";
-    let mut table = vec![
-        ("a usual request", get("/healthz", ""), 200),
-        ("a request line without end", format!("GET /{}", long(1 << 20)), 431),
+    let mut cases = vec![
+        ("a valid request", get("/healthz", ""), 200),
+        ("an endless request line", format!("GET /{}", long(1 << 20)), 431),
         ("a long path", get(&format!("/{}", long(5000)), ""), 414),
         ("a long query", get(&format!("/api/records?after={}", long(5000)), ""), 414),
         ("a query of many parameters", get(&format!("/api/records?{parameters}"), ""), 400),
         ("a header of 64 KiB", get("/healthz", &format!("x: {}\r\n", long(65536))), 431),
-        ("a header without end", format!("GET / HTTP/1.1\r\nx: {}", long(1 << 20)), 431),
+        ("an endless header", format!("GET / HTTP/1.1\r\nx: {}", long(1 << 20)), 431),
         ("many headers", get("/healthz", &many), 431),
         ("a NUL in a header", get("/healthz", "x: a\0b\r\n"), 400),
         ("no HTTP", "\0\x01\x02 hello\r\n\r\n".into(), 400),
         ("TLS", "\x16\x03\x01\x02\0\x01\0\x01\u{fc}\x03\x03".into(), 400),
-        ("an id with a line end in it", get("/api/records/a%0Ab", ""), 400),
-        ("an id with a NUL in it", get("/api/records/a%00b", ""), 400),
+        ("a newline in an id", get("/api/records/a%0Ab", ""), 400),
+        ("a NUL in an id", get("/api/records/a%00b", ""), 400),
         ("a long id", get(&format!("/api/records/{}", long(129)), ""), 400),
-        ("a limit beyond numbers", get("/api/records?limit=99999999999999999999", ""), 400),
-        ("a limit of nothing", get("/api/records?limit=0", ""), 400),
-        ("a picture beyond the last", get("/api/dataset/50", ""), 404),
-        ("a picture beyond numbers", get("/api/dataset/99999999999999999999", ""), 404),
-        ("a picture before the first", get("/api/dataset/-1", ""), 404),
-        ("a body said to be too large", form_head(1 << 40), 413),
+        ("an overflowing limit", get("/api/records?limit=99999999999999999999", ""), 400),
+        ("a zero limit", get("/api/records?limit=0", ""), 400),
+        ("an index out of range", get("/api/dataset/50", ""), 404),
+        ("an overflowing index", get("/api/dataset/99999999999999999999", ""), 404),
+        ("a negative index", get("/api/dataset/-1", ""), 404),
+        ("an oversized length", form_head(1 << 40), 413),
         (
-            "a length beyond numbers",
+            "an overflowing length",
             "POST /api/trace HTTP/1.1\r\nhost: x\r\ncontent-length: \
             99999999999999999999\r\n\r\n"
                 .into(),
@@ -112,12 +111,12 @@ fn table() -> Vec<(&'static str, Vec<u8>, u16)> {
                 .into(),
             400,
         ),
-        ("a chunk that is no number", format!("{chunked}\r\nxyz\r\n"), 400),
-        ("a chunk beyond numbers", format!("{chunked}\r\nfffffffffffffffffff\r\n"), 400),
-        ("a trailer without end", format!("{chunked}\r\n0\r\nx: {}", long(1 << 20)), 400),
-        ("a preamble without end", format!("{}{preamble}", form_head(preamble.len())), 400),
+        ("an invalid chunk size", format!("{chunked}\r\nxyz\r\n"), 400),
+        ("an overflowing chunk size", format!("{chunked}\r\nfffffffffffffffffff\r\n"), 400),
+        ("an endless trailer", format!("{chunked}\r\n0\r\nx: {}", long(1 << 20)), 400),
+        ("an endless preamble", format!("{}{preamble}", form_head(preamble.len())), 400),
         (
-            "a part's head without end",
+            "an endless part header",
             format!("{}--B\r\nx: {preamble}", form_head(preamble.len() + 8)),
             400,
         ),
@@ -128,42 +127,42 @@ fn table() -> Vec<(&'static str, Vec<u8>, u16)> {
     deep.insert_str(0, &format!(
         "POST /admin/fail HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", 100_000
     ));
-    table.push(("JSON of 100 kB on an admin call", deep, 413));
+    cases.push(("JSON of 100 kB on an admin route", deep, 413));
     let nested = "[".repeat(10_000);
-    table.push(("JSON nested 10,000 deep", format!(
+    cases.push(("JSON nested 10,000 deep", format!(
         "POST /admin/fail HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: 10000\r\n\r\n{nested}"
     ), 400));
-    table.into_iter().map(|(name, request, status)| (name, request.into_bytes(), status)).collect()
+    cases.into_iter().map(|(name, request, status)| (name, request.into_bytes(), status)).collect()
 }
 
 #[test]
-fn malformed_requests_are_refused_and_the_node_keeps_serving() {
+fn malformed_requests_are_rejected_and_the_node_keeps_serving() {
     let cluster = Cluster::formed(1, &[]);
     let node = &cluster.nodes[0];
-    let mut wrong = Vec::new();
-    for (name, request, expected) in table() {
+    let mut failures = Vec::new();
+    for (name, request, expected) in cases() {
         let started = clock::now();
-        let (status, answer) = ask(node.http_port, &request);
+        let (status, response) = send(node.http_port, &request);
         if status != expected || started.elapsed() > Duration::from_secs(8) {
-            let answer: String = answer.chars().take(200).collect();
-            wrong.push(format!(
-                "{name}: {status}, not {expected}, {:?}: {answer}",
+            let response: String = response.chars().take(200).collect();
+            failures.push(format!(
+                "{name}: {status}, not {expected}, {:?}: {response}",
                 started.elapsed()
             ));
         }
-        // The server must not treat the rest of a refused request as a new request.
-        let answers = answer.matches("HTTP/1.1 ").count();
-        if answers > 1 {
-            wrong.push(format!("{name}: {answers} answers"));
+        // The server must not parse the rest of a rejected request as a new request.
+        let responses = response.matches("HTTP/1.1 ").count();
+        if responses > 1 {
+            failures.push(format!("{name}: {responses} responses"));
         }
     }
-    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
-    assert_eq!(node.client.commit("after-all-that").expect("an answer").status, 200);
+    assert!(failures.is_empty(), "\n{}", failures.join("\n"));
+    assert_eq!(node.client.commit("after-all-that").unwrap().status, 200);
     assert!(!node.log().contains("panicked"), "{}", node.log());
 }
 
-/// A request with two lengths is ambiguous: the bytes after it may be a second request to this
-/// server, but part of the first body to a proxy. The server must not answer them.
+/// Request smuggling: given both `Content-Length` and `Transfer-Encoding`, a proxy and the server
+/// may disagree on where the body ends. The server must ignore the bytes that follow.
 #[test]
 fn nothing_is_smuggled_behind_a_body_with_two_lengths() {
     let cluster = Cluster::formed(1, &[]);
@@ -176,9 +175,9 @@ fn nothing_is_smuggled_behind_a_body_with_two_lengths() {
             "POST /api/trace HTTP/1.1\r\nhost: x\r\n{both}\r\n0\r\n\r\nGET /healthz HTTP/1.1\r\n\
              host: x\r\n\r\n"
         );
-        let (_, answer) = ask(port, request.as_bytes());
-        assert_eq!(answer.matches("HTTP/1.1 ").count(), 1, "{both}: {answer}");
-        assert!(answer.contains("connection: close"), "{both}: {answer}");
+        let (_, response) = send(port, request.as_bytes());
+        assert_eq!(response.matches("HTTP/1.1 ").count(), 1, "{both}: {response}");
+        assert!(response.contains("connection: close"), "{both}: {response}");
     }
 }
 
@@ -190,140 +189,143 @@ fn slow_senders_and_readers_are_disconnected() {
         scope.spawn(|| {
             let started = clock::now();
             let mut silent = connect(port);
-            assert_eq!(rest(&mut silent), "", "a silent connection gets no answer");
-            assert!(started.elapsed() < limits::HEADER_READ_MAX * 3 / 2);
+            assert_eq!(read_to_end(&mut silent), "", "a silent connection gets no response");
+            assert!(started.elapsed() < limits::HEADER_READ_TIMEOUT * 3 / 2);
         });
         scope.spawn(|| {
             let mut idle = connect(port);
-            idle.write_all(b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n").expect("it is sent");
+            idle.write_all(b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
             let started = clock::now();
-            assert_eq!(status(&rest(&mut idle)), 200, "the first request is answered");
-            assert!(started.elapsed() < limits::HEADER_READ_MAX * 3 / 2);
+            assert_eq!(status(&read_to_end(&mut idle)), 200, "the first request succeeds");
+            assert!(started.elapsed() < limits::HEADER_READ_TIMEOUT * 3 / 2);
         });
-        scope.spawn(|| dribbles(port, "GET /healthz HTTP/1.1\r\nx: ", limits::HEADER_READ_MAX, 0));
+        scope.spawn(|| {
+            send_slowly(port, "GET /healthz HTTP/1.1\r\nx: ", limits::HEADER_READ_TIMEOUT, 0)
+        });
         scope.spawn(|| {
             let head = form_head(1 << 20) + PART;
-            dribbles(port, &head, limits::BODY_PACE.window * 2, 408);
+            send_slowly(port, &head, limits::BODY_MIN_RATE.window * 2, 408);
         });
         scope.spawn(|| {
             let mut reader = connect(port);
-            // Ask for more than all buffers can hold, and read nothing.
-            let ask = "GET /api/dataset/3 HTTP/1.1\r\nhost: x\r\n\r\n".repeat(64);
-            let _ = reader.write_all(ask.as_bytes());
-            let within = limits::ANSWER_PACE.window * 3;
-            let closed = poll(within, || reader.write_all(b"GET").is_err().then_some(()));
-            assert!(closed.is_some(), "a reader that takes nothing still has its connection");
+            // Request more data than the socket buffers hold, and never read it.
+            let requests = "GET /api/dataset/3 HTTP/1.1\r\nhost: x\r\n\r\n".repeat(64);
+            let _ = reader.write_all(requests.as_bytes());
+            let timeout = limits::RESPONSE_MIN_RATE.window * 3;
+            let closed = poll(timeout, || reader.write_all(b"GET").is_err().then_some(()));
+            assert!(closed.is_some(), "a stalled reader is still connected");
         });
     });
-    assert_eq!(cluster.nodes[0].client.commit("after-all-that").expect("an answer").status, 200);
+    assert_eq!(cluster.nodes[0].client.commit("after-all-that").unwrap().status, 200);
 }
 
-/// Sends `head`, and then single bytes slowly. The server must answer with the status `expected`.
-/// If that is 0, it must close the connection without an answer.
-fn dribbles(port: u16, head: &str, within: Duration, expected: u16) {
+/// Sends `head`, then trickles single bytes. The server must respond with status `expected`, or
+/// close the connection silently if `expected` is 0.
+fn send_slowly(port: u16, head: &str, timeout: Duration, expected: u16) {
     let mut stream = connect(port);
-    stream.write_all(head.as_bytes()).expect("it is sent");
-    stream.set_read_timeout(Some(Duration::from_millis(300))).expect("a timeout is set");
+    stream.write_all(head.as_bytes()).unwrap();
+    stream.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
     let started = clock::now();
-    let mut answer = Vec::new();
-    let ended = poll(within * 2, || {
-        let mut piece = [0; 1024];
+    let mut response = Vec::new();
+    let closed = poll(timeout * 2, || {
+        let mut buffer = [0; 1024];
         let written = stream.write_all(b"x").is_ok();
-        match stream.read(&mut piece) {
+        match stream.read(&mut buffer) {
             Ok(0) => Some(()),
             Ok(bytes) => {
-                answer.extend_from_slice(&piece[..bytes]);
+                response.extend_from_slice(&buffer[..bytes]);
                 None
             }
             Err(_) => (!written).then_some(()),
         }
     });
-    let answer = String::from_utf8_lossy(&answer).into_owned();
-    // After an answer, the connection may stay open for a moment.
-    let refused = ended.is_some() || expected > 0;
-    assert!(refused, "{head:?}: still connected after {:?}", started.elapsed());
-    assert_eq!(status(&answer), expected, "{answer}");
+    let response = String::from_utf8_lossy(&response).into_owned();
+    // The connection may linger after a response.
+    let rejected = closed.is_some() || expected > 0;
+    assert!(rejected, "{head:?}: still connected after {:?}", started.elapsed());
+    assert_eq!(status(&response), expected, "{response}");
 }
 
 #[test]
-fn connections_and_streams_of_one_client_are_counted() {
+fn connections_and_streams_are_limited_per_client() {
     let settings = ["connections_max=200", "connections_per_client_max=150"];
     let cluster = Cluster::formed(1, &settings);
     let port = cluster.nodes[0].http_port;
     let mut streams = Vec::new();
-    let mut refused = String::new();
+    let mut rejected = String::new();
     for _ in 0..=limits::STREAMS_PER_ADDRESS_MAX {
         let mut stream = connect(port);
-        stream.write_all(b"GET /cluster/events HTTP/1.1\r\nhost: x\r\n\r\n").expect("it is sent");
-        let mut begin = [0; 512];
-        let bytes = stream.read(&mut begin).expect("an answer");
-        refused = String::from_utf8_lossy(&begin[..bytes]).into();
+        stream.write_all(b"GET /cluster/events HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
+        let mut buffer = [0; 512];
+        let bytes = stream.read(&mut buffer).unwrap();
+        rejected = String::from_utf8_lossy(&buffer[..bytes]).into();
         streams.push(stream);
     }
-    assert_eq!(status(&refused), 429, "{refused}");
-    assert!(refused.contains("retry-after"), "{refused}");
+    assert_eq!(status(&rejected), 429, "{rejected}");
+    assert!(rejected.contains("retry-after"), "{rejected}");
 
     let idle: Vec<_> = (0..60).map(|_| connect(port)).collect();
-    let told = poll(PATIENCE, || {
-        let (status, answer) = ask(port, b"");
-        (status == 429).then_some(answer)
+    let rejection = poll(TIMEOUT, || {
+        let (status, response) = send(port, b"");
+        (status == 429).then_some(response)
     });
-    let told = told.expect("one connection more is refused");
-    assert!(told.contains("retry-after: 1") && told.contains("\"code\":\"busy\""), "{told}");
+    let rejection = rejection.expect("the excess connection is rejected");
+    assert!(
+        rejection.contains("retry-after: 1") && rejection.contains("\"code\":\"busy\""),
+        "{rejection}"
+    );
     drop((streams, idle));
-    let again = || ask(port, get("/healthz", "").as_bytes()).0 == 200;
-    poll(PATIENCE, || again().then_some(())).expect("there is room again");
+    let is_served = || send(port, get("/healthz", "").as_bytes()).0 == 200;
+    poll(TIMEOUT, || is_served().then_some(())).expect("the node accepts connections again");
 }
 
-/// Nodes authenticate with their cluster's secret. Others must be refused before the server waits
-/// for their body.
 #[test]
-fn the_raft_port_refuses_strangers_before_their_body() {
+fn raft_port_rejects_unauthenticated_peers_before_reading_the_body() {
     let cluster = Cluster::formed(3, &[]);
     let port = cluster.nodes[0].raft_port;
     let from = "x-stegcluster-wire: 1\r\nx-stegcluster-from: n2\r\n";
-    for path in ["/api/embed", "/raft/append", "/raft/snapshot", "/formation/join", "/node/order"] {
+    for path in ["/api/embed", "/raft/append", "/raft/snapshot", "/bootstrap/join", "/node/admin"] {
         let head =
             format!("POST {path} HTTP/1.1\r\nhost: x\r\n{from}content-length: {}\r\n\r\n", 1 << 30);
         let started = clock::now();
-        let (status, answer) = ask(port, head.as_bytes());
-        assert_eq!(status, 403, "{path}: {answer}");
-        assert!(answer.contains("for nodes only"), "{path}: {answer}");
+        let (status, response) = send(port, head.as_bytes());
+        assert_eq!(status, 403, "{path}: {response}");
+        assert!(response.contains("for nodes only"), "{path}: {response}");
         assert!(started.elapsed() < Duration::from_secs(5), "{path}: {:?}", started.elapsed());
     }
-    assert_eq!(cluster.nodes[0].client.commit("after-all-that").expect("an answer").status, 200);
+    assert_eq!(cluster.nodes[0].client.commit("after-all-that").unwrap().status, 200);
 }
 
-/// Returns an empty picture: a file of some kilobytes with megabytes of samples.
-fn blank(width: u32, height: u32) -> Vec<u8> {
+/// Returns a black PNG: a few kilobytes that decode to megabytes.
+fn blank_png(width: u32, height: u32) -> Vec<u8> {
     let mut file = Vec::new();
     let mut encoder = png::Encoder::new(&mut file, width, height);
     encoder.set_color(png::ColorType::Rgb);
-    let mut writer = encoder.write_header().expect("a header is written");
+    let mut writer = encoder.write_header().unwrap();
     let samples = vec![0; width as usize * height as usize * 3];
-    writer.write_image_data(&samples).expect("samples are written");
-    writer.finish().expect("the end is written");
+    writer.write_image_data(&samples).unwrap();
+    writer.finish().unwrap();
     file
 }
 
-/// Sends more large pictures at once than fit into memory, and small requests at the same time.
+/// Sends more concurrent large images than fit in memory, mixed with small requests.
 #[cfg(target_os = "linux")]
 #[test]
-fn large_pictures_stay_within_memory_and_do_not_block_small_requests() {
+fn large_images_stay_within_memory_and_do_not_block_small_requests() {
     const MEMORY_MIB: u64 = 320;
     let memory = format!("memory_mib={MEMORY_MIB}");
     let cluster = Cluster::formed(1, &[&memory, "cover_cache_mib=0", "codec_threads=2"]);
     let node = &cluster.nodes[0];
-    let too_large = blank(8000, 8000);
-    let refused = node.client.form("/api/embed", &[], &[("file", b"x"), ("cover", &too_large)]);
-    let refused = refused.expect("an answer");
-    assert_eq!(refused.status, 413, "{}", refused.text());
-    assert!(refused.text().contains("memory_mib"), "{}", refused.text());
+    let too_large = blank_png(8000, 8000);
+    let rejected = node.client.form("/api/embed", &[], &[("file", b"x"), ("cover", &too_large)]);
+    let rejected = rejected.unwrap();
+    assert_eq!(rejected.status, 413, "{}", rejected.text());
+    assert!(rejected.text().contains("memory_mib"), "{}", rejected.text());
 
-    let covers: Vec<_> = (0..8).map(|more| blank(3000, 2000 + more)).collect();
-    let tally = std::sync::Mutex::new(std::collections::BTreeMap::new());
+    let covers: Vec<_> = (0..8).map(|more| blank_png(3000, 2000 + more)).collect();
+    let counts = std::sync::Mutex::new(std::collections::BTreeMap::new());
     let count = |kind: &'static str, status: u16| {
-        *tally.lock().expect("nobody panicked").entry((kind, status)).or_insert(0) += 1;
+        *counts.lock().unwrap().entry((kind, status)).or_insert(0) += 1;
     };
     std::thread::scope(|scope| {
         for cover in &covers {
@@ -332,7 +334,7 @@ fn large_pictures_stay_within_memory_and_do_not_block_small_requests() {
                     let fields: [(&str, &[u8]); 2] = [("file", b"x"), ("cover", cover)];
                     let fields =
                         if path == "/api/embed" { &fields[..] } else { &[("file", &cover[..])] };
-                    let reply = node.client.form(path, &[], fields).expect("an answer");
+                    let reply = node.client.form(path, &[], fields).unwrap();
                     count("large", reply.status);
                 }
             });
@@ -344,16 +346,16 @@ fn large_pictures_stay_within_memory_and_do_not_block_small_requests() {
                     0 => node.client.commit(&format!("beside-{number}")),
                     _ => node.client.form("/api/embed", &[], &[("file", b"small")]),
                 };
-                count("small", small.expect("an answer").status);
+                count("small", small.unwrap().status);
                 assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
             }
         });
     });
-    let tally = tally.into_inner().expect("nobody panicked");
-    assert_eq!(tally.get(&("small", 200)), Some(&40), "{tally:?}");
-    let odd = tally.keys().find(|(_, status)| !matches!(status, 200 | 422 | 429 | 503));
-    assert_eq!(odd, None, "{tally:?}");
-    assert!(tally.get(&("large", 200)).is_some_and(|served| *served > 0), "{tally:?}");
+    let counts = counts.into_inner().unwrap();
+    assert_eq!(counts.get(&("small", 200)), Some(&40), "{counts:?}");
+    let unexpected = counts.keys().find(|(_, status)| !matches!(status, 200 | 422 | 429 | 503));
+    assert_eq!(unexpected, None, "{counts:?}");
+    assert!(counts.get(&("large", 200)).is_some_and(|served| *served > 0), "{counts:?}");
     let peak = node.peak_mib();
-    assert!(peak <= MEMORY_MIB, "{peak} MiB: {tally:?}");
+    assert!(peak <= MEMORY_MIB, "{peak} MiB: {counts:?}");
 }

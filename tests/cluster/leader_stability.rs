@@ -1,8 +1,7 @@
-//! Tests that no leader is replaced by mistake: a leader that a quorum can reach keeps its term,
-//! even if one node considers it dead.
+//! Tests that a leader keeps its term while a quorum can reach it, even if one node suspects it.
 //!
-//! A wall clock that jumps needs no test here: `tests/it/tidy.rs` checks that the modules which
-//! decide who leads never read it.
+//! Wall-clock jumps need no test here: `tests/it/tidy.rs` checks that the election code never reads
+//! the wall clock.
 
 use std::collections::BTreeSet;
 use std::net::TcpStream;
@@ -15,29 +14,28 @@ use stegcluster::clock;
 
 use crate::support::{Client, Cluster, commit_all};
 
-/// Longer than the longest election timeout (2 s). A node that hears no leader for this long stands
-/// for election.
-const LONG: Duration = Duration::from_millis(2300);
+/// Exceeds the maximum election timeout (2 s), so a disconnected follower has time to campaign.
+const OBSERVATION_TIME: Duration = Duration::from_millis(2300);
 
-/// Commits records through `servers` for [`LONG`], and watches all nodes. Fails if a node has
-/// another term than `term`, or if `leader` does not lead. Returns the committed ids.
-fn stays(
+/// Commits through `servers` for [`OBSERVATION_TIME`], and asserts that the leader and term do not
+/// change on any node. Returns the committed ids.
+fn assert_stable(
     cluster: &Cluster,
     (leader, term): (usize, u64),
     servers: &[usize],
     prefix: &str,
 ) -> BTreeSet<String> {
     let clients: Vec<&Client> = servers.iter().map(|index| &cluster.nodes[*index].client).collect();
-    let until = clock::now() + LONG;
+    let deadline = clock::now() + OBSERVATION_TIME;
     let mut committed = BTreeSet::new();
     for round in 0.. {
         committed.extend(commit_all(&clients, &format!("{prefix}-{round}"), clients.len()));
         for index in 0..cluster.nodes.len() {
-            let Some(own) = cluster.own(index) else { panic!("{index} does not answer") };
+            let Some(own) = cluster.own_status(index) else { panic!("{index} is unreachable") };
             assert_eq!(own.term, term, "{prefix}: the term of {}", own.id);
             assert_eq!(own.role == Role::Leader, index == leader, "{prefix}: {} leads", own.id);
         }
-        if clock::now() >= until {
+        if clock::now() >= deadline {
             break;
         }
     }
@@ -45,68 +43,73 @@ fn stays(
 }
 
 #[test]
-fn a_leader_whose_listener_closed_is_left_in_place() {
+fn leader_with_a_closed_listener_is_not_deposed() {
     let cluster = Cluster::formed(3, &[]);
-    let leader = cluster.whole();
+    let leader = cluster.wait_healthy();
     let term = cluster.term(leader);
     let node = &cluster.nodes[leader];
     node.client.fail(r#"{"action":"deafen"}"#);
     let dial = || TcpStream::connect(("127.0.0.1", node.raft_port));
     cluster.wait("the Raft port is closed", |_| dial().is_err().then_some(()));
-    let mut committed = stays(&cluster, (leader, term), &[leader], "deaf");
-    assert!(dial().is_err(), "the Raft port was closed all the time");
+    let mut committed = assert_stable(&cluster, (leader, term), &[leader], "closed");
+    assert!(dial().is_err(), "the Raft port must stay closed");
 
     node.client.restore();
     cluster.wait("the Raft port is open again", |_| dial().ok());
-    assert_eq!((cluster.whole(), cluster.term(leader)), (leader, term));
+    assert_eq!((cluster.wait_healthy(), cluster.term(leader)), (leader, term));
     committed.extend(commit_all(&[&node.client], "after", 5));
-    cluster.assert_kept(&committed);
+    cluster.assert_replicated(&committed);
 }
 
 #[test]
-fn a_leader_that_one_follower_cannot_reach_is_left_in_place() {
+fn leader_unreachable_by_one_follower_is_not_deposed() {
     let cluster = Cluster::formed(3, &[]);
-    let leader = cluster.whole();
+    let leader = cluster.wait_healthy();
     let term = cluster.term(leader);
-    let [other, lonely] = [1, 2].map(|step| (leader + step) % 3);
-    let name = &cluster.nodes[lonely].name;
+    let [other, isolated] = [1, 2].map(|step| (leader + step) % 3);
+    let name = &cluster.nodes[isolated].name;
     let mut committed = BTreeSet::new();
-    let noticed = || cluster.nodes[lonely].log().matches("failed to reach the leader").count();
+    let detections = || cluster.nodes[isolated].log().matches("failed to reach the leader").count();
     for direction in ["both", "in", "out"] {
-        let before = noticed();
+        let before = detections();
         let fault =
             format!(r#"{{"action":"isolate","peers":["{name}"],"direction":"{direction}"}}"#);
         cluster.nodes[leader].client.fail(&fault);
-        committed.extend(stays(&cluster, (leader, term), &[leader, other], direction));
-        // Make sure that the node noticed the fault. Otherwise this test would prove nothing.
-        assert!(noticed() > before, "{direction}: {name} did not miss its leader");
+        committed.extend(assert_stable(&cluster, (leader, term), &[leader, other], direction));
+        // Sanity check: the follower must have detected the fault.
+        assert!(detections() > before, "{direction}: {name} did not detect the fault");
         cluster.nodes[leader].client.restore();
-        assert_eq!((cluster.whole(), cluster.term(lonely)), (leader, term), "{direction}");
+        assert_eq!((cluster.wait_healthy(), cluster.term(isolated)), (leader, term), "{direction}");
     }
-    cluster.assert_kept(&committed);
+    cluster.assert_replicated(&committed);
 }
 
 #[test]
 fn node_that_returns_with_an_older_log_does_not_depose_the_leader() {
     let mut cluster = Cluster::formed(3, &[]);
-    let leader = cluster.whole();
+    let leader = cluster.wait_healthy();
     let term = cluster.term(leader);
-    let [other, late] = [1, 2].map(|step| (leader + step) % 3);
-    cluster.kill(late);
+    let [other, lagging] = [1, 2].map(|step| (leader + step) % 3);
+    cluster.kill(lagging);
     let clients = [leader, other].map(|index| cluster.nodes[index].client.clone());
     let mut committed = commit_all(&clients.each_ref(), "missed", 300);
-    cluster.start(late);
-    assert_eq!(cluster.whole(), leader);
-    committed.extend(stays(&cluster, (leader, term), &[leader, other, late], "returned"));
-    cluster.assert_kept(&committed);
+    cluster.start(lagging);
+    assert_eq!(cluster.wait_healthy(), leader);
+    committed.extend(assert_stable(
+        &cluster,
+        (leader, term),
+        &[leader, other, lagging],
+        "returned",
+    ));
+    cluster.assert_replicated(&committed);
 }
 
-/// Keeps every core busy, with spinning threads and with pictures.
+/// Saturates every core with spinning threads and embed requests.
 #[test]
-fn a_leader_on_a_saturated_machine_is_left_in_place() {
+fn leader_on_a_saturated_host_is_not_deposed() {
     const SECRET: &[u8] = &[7; 4096];
     let cluster = Cluster::formed(3, &[]);
-    let leader = cluster.whole();
+    let leader = cluster.wait_healthy();
     let term = cluster.term(leader);
     let cores = available_parallelism().map_or(2, usize::from);
     let stop = AtomicBool::new(false);
@@ -123,18 +126,18 @@ fn a_leader_on_a_saturated_machine_is_left_in_place() {
         for client in clients.iter().cycle().take(2 * cores.max(3)) {
             scope.spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
-                    // The request may be slow or refused. Only the leader matters here.
+                    // Ignore the result: these requests only generate load.
                     let _ = client.form("/api/embed", &[], &[("file", SECRET)]);
                 }
             });
         }
         let _guard = StopOnDrop(stop);
-        stays(&cluster, (leader, term), &[0, 1, 2], "busy")
+        assert_stable(&cluster, (leader, term), &[0, 1, 2], "busy")
     });
-    assert_eq!((cluster.whole(), cluster.term(leader)), (leader, term));
+    assert_eq!((cluster.wait_healthy(), cluster.term(leader)), (leader, term));
     for index in 0..3 {
-        let held = cluster.caught_up(index);
-        assert!(committed.is_subset(&held), "{} lost records", cluster.nodes[index].name);
+        let stored = cluster.caught_up(index);
+        assert!(committed.is_subset(&stored), "{} lost records", cluster.nodes[index].name);
     }
 }
 

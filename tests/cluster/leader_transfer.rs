@@ -1,5 +1,4 @@
-//! Tests planned handovers of the leadership while clients write: by a command to any node, and
-//! when a leader is told to stop.
+//! Tests leadership transfer under write load, triggered by an admin request or by SIGTERM.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -8,29 +7,29 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use stegcluster::api::cluster::AdminResponse;
 use stegcluster::api::problem::{Code, Problem};
 
-use crate::support::{Client, Cluster, PATIENCE, command, commit_all, poll};
+use crate::support::{Client, Cluster, TIMEOUT, command, commit_all, poll};
 
 const WRITERS_PER_NODE: usize = 2;
 
-/// The results that the writers share.
+/// State shared by the writer threads.
 #[derive(Default)]
-struct Seen {
+struct Workload {
     acknowledged: Mutex<BTreeSet<String>>,
-    refused: Mutex<Vec<String>>,
+    errors: Mutex<Vec<String>>,
     stop: AtomicBool,
     commits: AtomicUsize,
 }
 
-impl Seen {
+impl Workload {
     /// Waits until `count` more commits were acknowledged.
     fn await_commits(&self, count: usize) {
         let goal = self.commits.load(Ordering::Relaxed) + count;
         let reached =
-            poll(PATIENCE, || (self.commits.load(Ordering::Relaxed) >= goal).then_some(()));
-        assert!(reached.is_some(), "not {count} commits in {PATIENCE:?}");
+            poll(TIMEOUT, || (self.commits.load(Ordering::Relaxed) >= goal).then_some(()));
+        assert!(reached.is_some(), "fewer than {count} commits in {TIMEOUT:?}");
     }
 
-    /// Writes one record after the other. Each must be acknowledged at the first attempt.
+    /// Commits in a loop without retries, and records each outcome.
     fn write(&self, client: &Client, prefix: &str) {
         for number in 0.. {
             if self.stop.load(Ordering::Relaxed) {
@@ -39,107 +38,107 @@ impl Seen {
             let id = format!("{prefix}-{number}");
             match client.commit(&id) {
                 Ok(reply) if reply.status == 200 => {
-                    self.acknowledged.lock().expect("writers do not panic").insert(id);
+                    self.acknowledged.lock().unwrap().insert(id);
                     self.commits.fetch_add(1, Ordering::Relaxed);
                 }
                 other => {
                     let text = other.map_or_else(|error| error, |reply| reply.text());
-                    self.refused.lock().expect("writers do not panic").push(text);
+                    self.errors.lock().unwrap().push(text);
                 }
             }
         }
     }
 }
 
-/// Calls `act` while clients write through the nodes `through`. Fails if any write fails. Returns
-/// the acknowledged ids.
-fn without_a_failed_request(
+/// Runs `action` while clients write through `nodes`. Panics if any write fails. Returns the
+/// acknowledged ids.
+fn under_write_load(
     cluster: &Cluster,
-    through: &[usize],
-    act: impl FnOnce(&Cluster),
+    nodes: &[usize],
+    action: impl FnOnce(&Cluster),
 ) -> BTreeSet<String> {
-    let seen = Seen::default();
+    let workload = Workload::default();
     std::thread::scope(|scope| {
-        for node in through {
+        for node in nodes {
             for writer in 0..WRITERS_PER_NODE {
                 let client = &cluster.nodes[*node].client;
                 let prefix = format!("w{node}.{writer}");
-                let seen = &seen;
-                scope.spawn(move || seen.write(client, &prefix));
+                let workload = &workload;
+                scope.spawn(move || workload.write(client, &prefix));
             }
         }
         let run = std::panic::AssertUnwindSafe(|| {
-            seen.await_commits(50);
-            act(cluster);
-            seen.await_commits(50);
+            workload.await_commits(50);
+            action(cluster);
+            workload.await_commits(50);
         });
         let outcome = std::panic::catch_unwind(run);
-        seen.stop.store(true, Ordering::Relaxed);
+        workload.stop.store(true, Ordering::Relaxed);
         if let Err(panic) = outcome {
             std::panic::resume_unwind(panic);
         }
     });
-    let refused = seen.refused.into_inner().expect("writers do not panic");
-    assert!(refused.is_empty(), "{} requests failed: {refused:?}", refused.len());
-    seen.acknowledged.into_inner().expect("writers do not panic")
+    let errors = workload.errors.into_inner().unwrap();
+    assert!(errors.is_empty(), "{} requests failed: {errors:?}", errors.len());
+    workload.acknowledged.into_inner().unwrap()
 }
 
 fn transfer(client: &Client, body: &str) -> AdminResponse {
-    client.post("/admin/transfer-leader", &[], body.as_bytes()).expect("an answer").ok()
+    client.post("/admin/transfer-leader", &[], body.as_bytes()).unwrap().ok()
 }
 
 #[test]
 fn leadership_moves_by_command_without_a_failed_request() {
     let cluster = Cluster::formed(3, &[]);
-    let first = cluster.whole();
+    let first = cluster.wait_healthy();
     let (second, third) = ((first + 1) % 3, (first + 2) % 3);
-    let kept = without_a_failed_request(&cluster, &[0, 1, 2], |cluster| {
+    let acknowledged = under_write_load(&cluster, &[0, 1, 2], |cluster| {
         let names = |index: usize| cluster.nodes[index].name.clone();
-        // Send the order to the leader, and name the new leader.
+        // Send the request to the leader, with an explicit target.
         let body = format!("{{\"to\":\"{}\"}}", names(second));
-        let transfer_1 = transfer(&cluster.nodes[first].client, &body).transfer.expect("a report");
+        let transfer_1 = transfer(&cluster.nodes[first].client, &body).transfer.unwrap();
         assert_eq!(transfer_1.old_leader.as_str(), names(first));
         assert_eq!(transfer_1.new_leader.as_str(), names(second));
-        // Send the order to a follower, which forwards it.
-        let transfer_2 = transfer(&cluster.nodes[third].client, "").transfer.expect("a report");
+        // Send the request to a follower, which forwards it.
+        let transfer_2 = transfer(&cluster.nodes[third].client, "").transfer.unwrap();
         assert_eq!(transfer_2.old_leader.as_str(), names(second));
         assert_ne!(transfer_2.new_leader.as_str(), names(second));
         assert_eq!(transfer_2.term, transfer_1.term + 1, "each transfer takes one election");
     });
-    cluster.whole();
-    cluster.assert_kept(&kept);
+    cluster.wait_healthy();
+    cluster.assert_replicated(&acknowledged);
 }
 
 #[test]
 fn stopping_leader_fails_no_request_that_any_node_accepted() {
     let mut cluster = Cluster::formed(3, &[]);
-    let old = cluster.whole();
+    let old = cluster.wait_healthy();
     let term = cluster.term(old);
     let others: Vec<usize> = (0..3).filter(|index| *index != old).collect();
-    let kept = without_a_failed_request(&cluster, &others, |cluster| {
-        let own = &cluster.nodes[old].client;
-        // The leader must answer every request that it accepts from its own clients.
+    let acknowledged = under_write_load(&cluster, &others, |cluster| {
+        let client = &cluster.nodes[old].client;
+        // The stopping leader must complete every request that it accepts.
         let outcome: Vec<_> = std::thread::scope(|scope| {
             let writers: Vec<_> = (0..4)
-                .map(|writer| scope.spawn(move || commits_until_refused(own, writer)))
+                .map(|writer| scope.spawn(move || commit_until_error(client, writer)))
                 .collect();
             cluster.nodes[old].terminate();
-            writers.into_iter().map(|writer| writer.join().expect("no panic")).collect()
+            writers.into_iter().map(|writer| writer.join().unwrap()).collect()
         });
-        for (acknowledged, end) in outcome {
-            assert!(end.contains("refused"), "after {acknowledged} commits: {end}");
+        for (acknowledged, error) in outcome {
+            assert!(error.contains("refused"), "after {acknowledged} commits: {error}");
         }
     });
-    assert_eq!(cluster.exit(old), Some(0), "it must stop cleanly");
-    let status = cluster.running().next().and_then(|node| node.client.status()).expect("answers");
+    assert_eq!(cluster.wait_exit(old), Some(0), "unclean shutdown");
+    let status = cluster.running().next().and_then(|node| node.client.status()).unwrap();
     assert_eq!(status.term, term + 1, "only the planned election: {status:#?}");
     cluster.start(old);
-    cluster.whole();
-    cluster.assert_kept(&kept);
+    cluster.wait_healthy();
+    cluster.assert_replicated(&acknowledged);
 }
 
 /// Commits until a request fails. Returns the number of acknowledged commits, and the error.
-fn commits_until_refused(client: &Client, writer: usize) -> (usize, String) {
+fn commit_until_error(client: &Client, writer: usize) -> (usize, String) {
     for number in 0.. {
         match client.commit(&format!("own{writer}-{number}")) {
             Ok(reply) if reply.status == 200 => {}
@@ -147,38 +146,36 @@ fn commits_until_refused(client: &Client, writer: usize) -> (usize, String) {
             Err(error) => return (number, error),
         }
     }
-    unreachable!("the numbers do not end")
+    unreachable!("the loop is unbounded")
 }
 
 #[test]
-fn invalid_transfer_orders_are_refused_with_a_reason() {
+fn invalid_transfer_requests_are_rejected_with_a_reason() {
     let mut cluster = Cluster::formed(3, &[]);
-    let leader = cluster.whole();
+    let leader = cluster.wait_healthy();
     let (down, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    for asked in [leader, other] {
-        let client = &cluster.nodes[asked].client;
-        let reply =
-            client.post("/admin/transfer-leader", &[], b"{\"to\":\"n9\"}").expect("an answer");
+    for index in [leader, other] {
+        let client = &cluster.nodes[index].client;
+        let reply = client.post("/admin/transfer-leader", &[], b"{\"to\":\"n9\"}").unwrap();
         assert_eq!(reply.status, 400, "{}", reply.text());
         assert!(reply.json::<Problem>().error.contains("the voters are n1, n2, n3"));
     }
     cluster.kill(down);
     let body = format!("{{\"to\":\"{}\"}}", cluster.nodes[down].name);
     let client = &cluster.nodes[leader].client;
-    let reply = client.post("/admin/transfer-leader", &[], body.as_bytes()).expect("an answer");
+    let reply = client.post("/admin/transfer-leader", &[], body.as_bytes()).unwrap();
     assert_eq!(reply.status, 503, "{}", reply.text());
     let problem: Problem = reply.json();
     assert_eq!(problem.code, Code::NotReady);
     assert!(problem.error.contains("cannot lead now"), "{}", problem.error);
-    // The node still leads, because it refused the order before it gave anything up.
+    // The rejected transfer must not have affected the leader.
     commit_all(&[client], "after", 5);
 
     let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[other].http_port);
-    let output = command(&["transfer-leader".to_owned(), servers, "--json=-".to_owned()])
-        .output()
-        .expect("the command runs");
+    let output =
+        command(&["transfer-leader".to_owned(), servers, "--json=-".to_owned()]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(report["old_leader"], cluster.nodes[leader].name, "{report}");
     assert_eq!(report["new_leader"], cluster.nodes[other].name, "{report}");
 }

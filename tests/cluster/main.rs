@@ -1,8 +1,9 @@
-//! Tests whole clusters of real processes on this machine. They are formed, used, killed and
-//! restarted.
+//! Integration tests on local clusters of real node processes.
 //!
-//! `support` starts the processes, waits for conditions and speaks HTTP. Each test has its own
-//! ports and folder. Clusters run one at a time, because the tests depend on timings.
+//! `support` starts the processes, waits for conditions and sends HTTP requests. Each test has its
+//! own ports and directory. Clusters run one at a time, because the tests are timing-sensitive.
+
+#![allow(clippy::unwrap_used, reason = "test code")]
 
 mod admin;
 mod admin_origin;

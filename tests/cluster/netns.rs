@@ -1,5 +1,5 @@
-//! Tests pulled cables. The nodes run in separate network namespaces that are joined by a bridge.
-//! This needs root and `ip` (iproute2); without them, the tests print a note and do nothing.
+//! Tests link failures, with each node in its own network namespace on a shared bridge. The tests
+//! are skipped without root and iproute2.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -13,25 +13,24 @@ use stegcluster::api::cluster::{Condition, Role};
 
 use crate::support::{Client, Cluster, Host, commit_all};
 
-/// An address that no host has, so that packets to it are lost.
-const NOWHERE: &str = "02:00:00:00:de:ad";
-/// How long to wait for a node that must not acknowledge anything.
-const HASTY: Duration = Duration::from_millis(700);
+/// An unassigned MAC address. Packets sent to it are lost.
+const BLACKHOLE_MAC: &str = "02:00:00:00:de:ad";
+/// Timeout for requests that must not be acknowledged.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// Prevents nodes from serving alone, which other tests cover.
-const NEVER_ALONE: &[&str] = &["solo_after=never"];
+/// Disables solo mode, which other tests cover.
+const NO_SOLO: &[&str] = &["solo_after=never"];
 
-/// Three namespaces, each with one cable to a hub. They are removed when dropped.
+/// Three network namespaces, each linked to a hub by a veth pair. Deleted on drop.
 pub struct Lan {
     pub hub: String,
     pub spokes: Vec<String>,
 }
 
 impl Lan {
-    /// # Errors
-    /// The reason why this machine cannot create them.
-    pub fn lay(tag: &str) -> Result<Self, String> {
-        let name = |place: &str| format!("stegcluster-{}-{tag}-{place}", std::process::id());
+    /// Creates the namespaces, or returns the error output of `ip`.
+    pub fn new(tag: &str) -> Result<Self, String> {
+        let name = |suffix: &str| format!("stegcluster-{}-{tag}-{suffix}", std::process::id());
         let spokes = ["n1", "n2", "n3"].map(name).to_vec();
         let lan = Self { hub: name("hub"), spokes };
         ip(&["netns", "add", &lan.hub])?;
@@ -63,31 +62,31 @@ impl Lan {
         self.spokes.iter().enumerate().map(host).collect()
     }
 
-    /// Pulls the cable of one node, or plugs it in again.
-    pub fn cable(&self, index: usize, state: &str) {
-        ip(&["-n", &self.hub, "link", "set", &port(index), state]).expect("the link is there");
+    /// Sets a node's link `"up"` or `"down"`.
+    pub fn set_link(&self, index: usize, state: &str) {
+        ip(&["-n", &self.hub, "link", "set", &port(index), state]).unwrap();
     }
 
     /// Drops everything that `from` sends to `to`. Neither side gets an error.
-    fn mute(&self, from: usize, to: usize) {
+    fn block(&self, from: usize, to: usize) {
         let to = address(to);
-        let neighbour = ["neigh", "replace", &to, "lladdr", NOWHERE, "nud", "permanent"];
+        let neighbour = ["neigh", "replace", &to, "lladdr", BLACKHOLE_MAC, "nud", "permanent"];
         let args = [&["-n", &self.spokes[from]], &neighbour[..], &["dev", "eth0"]].concat();
-        ip(&args).expect("the link is there");
+        ip(&args).unwrap();
     }
 
-    /// Makes the cable of one node drop large packets. Its host still assumes the old MTU.
+    /// Lowers the MTU of a node's bridge port. The node's host still assumes the old MTU.
     fn limit_mtu(&self, index: usize, bytes: &str) {
         for spoke in &self.spokes {
             // The MTU does not apply to packets that the kernel has not segmented yet.
-            ip(&["-n", spoke, "link", "set", "eth0", "gso_max_segs", "1"]).expect("a link");
+            ip(&["-n", spoke, "link", "set", "eth0", "gso_max_segs", "1"]).unwrap();
         }
-        ip(&["-n", &self.hub, "link", "set", &port(index), "mtu", bytes]).expect("a link");
+        ip(&["-n", &self.hub, "link", "set", &port(index), "mtu", bytes]).unwrap();
     }
 
-    fn unmute(&self, from: usize, to: usize) {
+    fn unblock(&self, from: usize, to: usize) {
         let to = address(to);
-        ip(&["-n", &self.spokes[from], "neigh", "del", &to, "dev", "eth0"]).expect("it was muted");
+        ip(&["-n", &self.spokes[from], "neigh", "del", &to, "dev", "eth0"]).unwrap();
     }
 }
 
@@ -114,16 +113,15 @@ fn ip(args: &[&str]) -> Result<(), String> {
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(format!("ip {}: {}", args.join(" "), said.trim()))
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    Err(format!("ip {}: {}", args.join(" "), stderr.trim()))
 }
 
 /// Runs `body` inside the namespace. Uses a new thread, so that the caller stays outside.
-pub fn inside<T: Send>(netns: &str, body: impl FnOnce() -> T + Send) -> T {
+pub fn in_netns<T: Send>(netns: &str, body: impl FnOnce() -> T + Send) -> T {
     let enter = || {
-        let file = File::open(format!("/run/netns/{netns}")).expect("ip made it");
-        move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))
-            .expect("root may enter");
+        let file = File::open(format!("/run/netns/{netns}")).unwrap();
+        move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
     };
     let run = || {
         enter();
@@ -133,30 +131,29 @@ pub fn inside<T: Send>(netns: &str, body: impl FnOnce() -> T + Send) -> T {
     joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// Prints that a test did nothing, and why. Writes directly to standard error, because the test
-/// harness hides printed output of tests that pass.
-pub fn skip(tag: &str, why: &str) {
-    let said = format!("{tag}: skipped: namespaces need root and iproute2: {why}\n");
-    std::io::stderr().write_all(said.as_bytes()).expect("standard error is open");
+/// Reports a skipped test. Writes directly to stderr to bypass the harness's output capture.
+pub fn skip(tag: &str, reason: &str) {
+    let message = format!("{tag}: skipped: namespaces need root and iproute2: {reason}\n");
+    std::io::stderr().write_all(message.as_bytes()).unwrap();
 }
 
-/// Runs `test` from the hub with a formed cluster, or prints why this is impossible.
-pub fn on_a_lan(tag: &str, settings: &[&str], test: impl FnOnce(&Lan, &mut Cluster) + Send) {
-    let lan = match Lan::lay(tag) {
+/// Starts a cluster and runs `test` in the hub's namespace. Skips it without namespaces.
+pub fn with_lan(tag: &str, settings: &[&str], test: impl FnOnce(&Lan, &mut Cluster) + Send) {
+    let lan = match Lan::new(tag) {
         Ok(lan) => lan,
-        Err(why) => return skip(tag, &why),
+        Err(reason) => return skip(tag, &reason),
     };
-    inside(&lan.hub, || {
-        let mut cluster = Cluster::on(&lan.hosts(), settings);
+    in_netns(&lan.hub, || {
+        let mut cluster = Cluster::on_hosts(&lan.hosts(), settings);
         (0..lan.spokes.len()).for_each(|index| cluster.start(index));
-        cluster.whole();
+        cluster.wait_healthy();
         test(&lan, &mut cluster);
     });
 }
 
-/// Sends a few records at the same time. Fails if one is acknowledged.
-fn refuses_to_acknowledge(client: &Client, prefix: &str) {
-    let client = client.hasty(HASTY);
+/// Sends four concurrent commits, and asserts that none is acknowledged.
+fn assert_no_acks(client: &Client, prefix: &str) {
+    let client = client.with_timeout(SHORT_TIMEOUT);
     std::thread::scope(|scope| {
         for number in 0..4 {
             let (client, id) = (&client, format!("{prefix}-{number}"));
@@ -171,10 +168,15 @@ fn refuses_to_acknowledge(client: &Client, prefix: &str) {
 
 /// Waits for a leader other than `old`, and commits through all other nodes. Returns the new term
 /// and the committed ids.
-fn succeeded(cluster: &Cluster, old: usize, term: u64, prefix: &str) -> (u64, BTreeSet<String>) {
+fn wait_for_new_leader(
+    cluster: &Cluster,
+    old: usize,
+    term: u64,
+    prefix: &str,
+) -> (u64, BTreeSet<String>) {
     let survivors: Vec<usize> = (0..cluster.nodes.len()).filter(|index| *index != old).collect();
-    let new_term = cluster.wait("the others have a leader of their own", |cluster| {
-        let own = survivors.iter().map(|index| cluster.own(*index));
+    let new_term = cluster.wait("the majority elects a leader", |cluster| {
+        let own = survivors.iter().map(|index| cluster.own_status(*index));
         let own: Vec<_> = own.collect::<Option<_>>()?;
         let leader = own.iter().find(|own| own.role == Role::Leader && own.term > term)?;
         own.iter().all(|own| own.term == leader.term).then_some(leader.term)
@@ -185,72 +187,71 @@ fn succeeded(cluster: &Cluster, old: usize, term: u64, prefix: &str) -> (u64, BT
 }
 
 /// Waits until `old` is a follower in `term` or later.
-fn steps_down(cluster: &Cluster, old: usize, term: u64) {
+fn wait_for_step_down(cluster: &Cluster, old: usize, term: u64) {
     cluster.wait("the old leader follows", |cluster| {
-        cluster.own(old).filter(|own| own.role == Role::Follower && own.term >= term)
+        cluster.own_status(old).filter(|own| own.role == Role::Follower && own.term >= term)
     });
-    cluster.whole();
+    cluster.wait_healthy();
 }
 
 #[test]
-fn a_leader_whose_cable_is_pulled_is_replaced_and_acknowledges_nothing() {
-    on_a_lan("pull", NEVER_ALONE, |lan, cluster| {
-        let old = cluster.whole();
+fn leader_whose_link_goes_down_is_replaced_and_acknowledges_nothing() {
+    with_lan("pull", NO_SOLO, |lan, cluster| {
+        let old = cluster.wait_healthy();
         let term = cluster.term(old);
         let clients: Vec<&Client> = cluster.nodes.iter().map(|node| &node.client).collect();
         let mut acknowledged = commit_all(&clients, "before", 30);
-        let alone = cluster.nodes[old].client.clone();
+        let isolated = cluster.nodes[old].client.clone();
 
-        lan.cable(old, "down");
+        lan.set_link(old, "down");
         std::thread::scope(|scope| {
-            // Only a client on the same machine can reach the old leader. It must not get an
-            // acknowledgement.
-            let offered =
-                scope.spawn(|| inside(&lan.spokes[old], || refuses_to_acknowledge(&alone, "cut")));
-            let (new_term, during) = succeeded(cluster, old, term, "during");
+            // Only local clients can reach the old leader. It must not acknowledge their writes.
+            let writer =
+                scope.spawn(|| in_netns(&lan.spokes[old], || assert_no_acks(&isolated, "cut")));
+            let (new_term, during) = wait_for_new_leader(cluster, old, term, "during");
             acknowledged.extend(during);
-            offered.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-            inside(&lan.spokes[old], || refuses_to_acknowledge(&alone, "still-cut"));
-            lan.cable(old, "up");
-            steps_down(cluster, old, new_term);
+            writer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            in_netns(&lan.spokes[old], || assert_no_acks(&isolated, "still-cut"));
+            lan.set_link(old, "up");
+            wait_for_step_down(cluster, old, new_term);
         });
-        cluster.assert_kept(&acknowledged);
+        cluster.assert_replicated(&acknowledged);
     });
 }
 
 #[test]
-fn leader_cut_off_in_one_direction_is_replaced_and_acknowledges_nothing() {
-    on_a_lan("mute", NEVER_ALONE, |lan, cluster| {
+fn leader_in_a_one_way_partition_is_replaced_and_acknowledges_nothing() {
+    with_lan("oneway", NO_SOLO, |lan, cluster| {
         let mut acknowledged = BTreeSet::new();
-        for deaf in [false, true] {
-            let old = cluster.whole();
+        for inbound in [false, true] {
+            let old = cluster.wait_healthy();
             let term = cluster.term(old);
             let survivors = [1, 2].map(|step| (old + step) % 3);
-            let ways = survivors.map(|other| if deaf { (other, old) } else { (old, other) });
-            let word = if deaf { "deaf" } else { "mute" };
-            for (from, to) in ways {
-                lan.mute(from, to);
+            let links = survivors.map(|other| if inbound { (other, old) } else { (old, other) });
+            let label = if inbound { "inbound" } else { "outbound" };
+            for (from, to) in links {
+                lan.block(from, to);
             }
-            let (new_term, during) = succeeded(cluster, old, term, word);
+            let (new_term, during) = wait_for_new_leader(cluster, old, term, label);
             acknowledged.extend(during);
             // The hub can still reach the old leader.
-            refuses_to_acknowledge(&cluster.nodes[old].client, &format!("{word}-cut"));
-            for (from, to) in ways {
-                lan.unmute(from, to);
+            assert_no_acks(&cluster.nodes[old].client, &format!("{label}-cut"));
+            for (from, to) in links {
+                lan.unblock(from, to);
             }
-            steps_down(cluster, old, new_term);
+            wait_for_step_down(cluster, old, new_term);
         }
-        cluster.assert_kept(&acknowledged);
+        cluster.assert_replicated(&acknowledged);
     });
 }
 
 #[test]
 fn leader_behind_an_mtu_black_hole_steps_down_and_is_reported() {
-    on_a_lan("mtu", NEVER_ALONE, |lan, cluster| {
-        let old = cluster.whole();
+    with_lan("mtu", NO_SOLO, |lan, cluster| {
+        let old = cluster.wait_healthy();
         let term = cluster.term(old);
         lan.limit_mtu(old, "1400");
-        let (new_term, acknowledged) = succeeded(cluster, old, term, "during");
+        let (new_term, acknowledged) = wait_for_new_leader(cluster, old, term, "during");
         let other = &cluster.nodes[(old + 1) % 3].client;
         let status = cluster.wait("the status names the node and the cause", |_| {
             let status = other.status()?;
@@ -264,21 +265,21 @@ fn leader_behind_an_mtu_black_hole_steps_down_and_is_reported() {
             cluster.nodes[old].client.get("/readyz").ok().filter(|reply| reply.status == 503)
         });
         lan.limit_mtu(old, "1500");
-        steps_down(cluster, old, new_term);
-        cluster.assert_kept(&acknowledged);
+        wait_for_step_down(cluster, old, new_term);
+        cluster.assert_replicated(&acknowledged);
     });
 }
 
 #[test]
 fn black_hole_for_jumbo_frames_is_reported() {
-    on_a_lan("jumbo", NEVER_ALONE, |lan, cluster| {
+    with_lan("jumbo", NO_SOLO, |lan, cluster| {
         for (index, spoke) in lan.spokes.iter().enumerate() {
             cluster.kill(index);
             ip(&["-n", spoke, "link", "set", "eth0", "mtu", "9000"]).unwrap();
             lan.limit_mtu(index, "9000");
         }
         (0..3).for_each(|index| cluster.start(index));
-        let leader = cluster.whole();
+        let leader = cluster.wait_healthy();
         lan.limit_mtu((leader + 1) % 3, "8950");
         cluster.wait("the leader names the cause", |cluster| {
             let status = cluster.nodes[leader].client.status()?;

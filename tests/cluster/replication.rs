@@ -1,4 +1,4 @@
-//! Tests nodes that come back with old data or at new addresses, and the reports on their health.
+//! Tests nodes that restart with rolled-back data or new addresses, and their health reports.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -6,22 +6,22 @@ use std::process::Command;
 use crate::support::{Client, Cluster, commit_all, free_port};
 
 fn copy(from: &Path, to: &Path) {
-    assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("cp runs").success());
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }
 
-/// Restarts a node, and returns a copy of its data directory from in between.
+/// Stops a node, copies its data directory, and restarts it. Returns the copy's path.
 fn snapshot(cluster: &mut Cluster, index: usize) -> PathBuf {
-    let snapshot = cluster.folder().join("snapshot");
+    let snapshot = cluster.dir().join("snapshot");
     cluster.terminate(index);
     copy(&cluster.nodes[index].data_dir, &snapshot);
     cluster.start(index);
-    cluster.whole();
+    cluster.wait_healthy();
     snapshot
 }
 
 fn restore(cluster: &mut Cluster, index: usize, snapshot: &Path) {
     cluster.kill(index);
-    std::fs::remove_dir_all(&cluster.nodes[index].data_dir).expect("the node has stopped");
+    std::fs::remove_dir_all(&cluster.nodes[index].data_dir).unwrap();
     copy(snapshot, &cluster.nodes[index].data_dir);
     cluster.start(index);
 }
@@ -32,23 +32,25 @@ fn rolled_back_node_rejoins_as_a_new_member_each_time() {
     let snapshot = snapshot(&mut cluster, 1);
     let mut acknowledged = commit_all(&[&cluster.nodes[0].client], "before", 5);
     for _ in 0..2 {
-        let old_id = cluster.own(1).unwrap().raft_id;
+        let old_id = cluster.own_status(1).unwrap().raft_id;
         restore(&mut cluster, 1, &snapshot);
-        cluster.wait("a new Raft id", |cluster| cluster.own(1).filter(|own| own.raft_id > old_id));
-        cluster.whole();
+        cluster.wait("a new Raft id", |cluster| {
+            cluster.own_status(1).filter(|own| own.raft_id > old_id)
+        });
+        cluster.wait_healthy();
     }
     cluster.kill(2);
-    cluster.whole();
+    cluster.wait_healthy();
     acknowledged.extend(commit_all(&[&cluster.nodes[0].client], "after", 5));
-    cluster.assert_kept(&acknowledged);
+    cluster.assert_replicated(&acknowledged);
 }
 
 #[test]
-fn rolled_back_node_waits_for_the_node_that_has_its_forgotten_records() {
+fn rolled_back_node_waits_for_the_peer_that_has_its_lost_records() {
     let mut cluster = Cluster::formed(3, &["solo_after=never"]);
     let snapshot = snapshot(&mut cluster, 1);
     cluster.terminate(2);
-    cluster.whole();
+    cluster.wait_healthy();
     let acknowledged = commit_all(&[&cluster.nodes[0].client], "forgotten", 5);
     cluster.kill(0);
     restore(&mut cluster, 1, &snapshot);
@@ -58,25 +60,25 @@ fn rolled_back_node_waits_for_the_node_that_has_its_forgotten_records() {
         (log.contains("older copy") && log.contains("waits for a quorum")).then_some(())
     });
     cluster.start(0);
-    cluster.whole();
-    cluster.assert_kept(&acknowledged);
+    cluster.wait_healthy();
+    cluster.assert_replicated(&acknowledged);
 }
 
 #[test]
-fn node_keeps_its_records_if_a_rollback_had_no_witness() {
+fn node_keeps_its_records_after_an_undetected_rollback_of_a_peer() {
     let mut cluster = Cluster::formed(3, &["solo_after=never"]);
-    let intact = cluster.whole();
+    let intact = cluster.wait_healthy();
     let (restored, behind) = ((intact + 1) % 3, (intact + 2) % 3);
     cluster.kill(behind);
-    let snapshot = cluster.folder().join("snapshot");
+    let snapshot = cluster.dir().join("snapshot");
     cluster.nodes[restored].freeze();
     copy(&cluster.nodes[restored].data_dir, &snapshot);
     cluster.nodes[restored].thaw();
-    let forgotten = commit_all(&[&cluster.nodes[intact].client], "forgotten", 3);
+    let lost = commit_all(&[&cluster.nodes[intact].client], "forgotten", 3);
     cluster.kill(intact);
     restore(&mut cluster, restored, &snapshot);
     cluster.start(behind);
-    cluster.whole();
+    cluster.wait_healthy();
     commit_all(&[&cluster.nodes[behind].client], "later", 6);
     cluster.start(intact);
     let client = &cluster.nodes[intact].client;
@@ -84,7 +86,7 @@ fn node_keeps_its_records_if_a_rollback_had_no_witness() {
         client.status().filter(|status| status.warnings.concat().contains("diverged"))
     });
     assert!(!status.healthy);
-    assert_eq!(client.record_ids().unwrap(), forgotten);
+    assert_eq!(client.record_ids().unwrap(), lost);
 }
 
 #[test]
@@ -100,18 +102,18 @@ fn nodes_may_move_or_swap_addresses_while_the_others_keep_running() {
             node.client = Client::new(&node.host.ip, node.http_port);
         }
         (0..count).for_each(|index| cluster.start(index));
-        cluster.whole();
+        cluster.wait_healthy();
         let clients: Vec<&Client> = cluster.nodes.iter().map(|node| &node.client).collect();
         acknowledged.extend(commit_all(&clients, &format!("moved-{count}-{swap}"), 3));
         assert_eq!(clients[2].status().unwrap().nodes[0].http_port, cluster.nodes[0].http_port);
     }
-    cluster.assert_kept(&acknowledged);
+    cluster.assert_replicated(&acknowledged);
 }
 
 #[test]
-fn node_with_a_slow_disk_is_unhealthy_but_not_called_silent() {
+fn node_with_a_slow_disk_is_unhealthy_but_not_unreachable() {
     let cluster = Cluster::formed(3, &[]);
-    let leader = cluster.whole();
+    let leader = cluster.wait_healthy();
     let slow = &cluster.nodes[(leader + 1) % 3];
     slow.client.fail(r#"{"action":"disk-stall"}"#);
     cluster.wait("the leader reports the disk", |cluster| {
@@ -119,5 +121,5 @@ fn node_with_a_slow_disk_is_unhealthy_but_not_called_silent() {
         let logged = cluster.nodes[leader].log().contains("the node is unhealthy");
         (logged && status.can_lose == 0 && !status.healthy).then_some(())
     });
-    assert!(!slow.log().contains(&format!("does not answer peer={}", slow.name)));
+    assert!(!slow.log().contains(&format!("does not respond peer={}", slow.name)));
 }

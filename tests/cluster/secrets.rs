@@ -1,7 +1,5 @@
-//! Tests that no secret appears where others may see it. Sends marked secrets through a cluster
-//! that logs everything, and then searches all its output and files for them.
-
-#![allow(clippy::unwrap_used, reason = "a panic is how a test says that something went wrong")]
+//! Tests that secrets do not leak. Sends canary values through a cluster that logs at trace level,
+//! then searches all output and files for them.
 
 use std::path::Path;
 
@@ -10,12 +8,12 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use stegcluster::auth::issue;
-use stegcluster::tools::client::Stop;
-use stegcluster::tools::fleet::{Fleet, FleetPlan};
+use stegcluster::tools::client::StopSignal;
+use stegcluster::tools::fleet::{Fleet, FleetConfig};
 use tempfile::TempDir;
 
 use crate::support::{
-    BINARY, Client, Cluster, Field, PATIENCE, Reply, command, multipart, poll, turn,
+    BINARY, Client, Cluster, Field, Reply, TIMEOUT, command, multipart, poll, serial_lock,
 };
 
 const SECRET: &str = "S3CR3T-content-that-nobody-may-read-but-its-owner";
@@ -27,90 +25,92 @@ const EMBED: &str = "emb3d-token-of-who-may-hide";
 const ADMIN: &str = "adm1n-token-of-who-may-fail-nodes";
 /// A token that this cluster does not know.
 const UNKNOWN: &str = "unkn0wn-token-that-no-node-has";
-/// A token that is sent in the wrong place.
+/// A token sent in a query string.
 const MISPLACED: &str = "m1splaced-token-in-a-query";
-/// A token in a file that is not valid.
+/// A token on an invalid line of the token file.
 const BROKEN: &str = "br0ken-token-in-a-line-that-is-none";
 
-/// Returns a text in every encoding in which it could appear.
-fn forms(marker: &str) -> Vec<Vec<u8>> {
-    let mut forms = vec![marker.as_bytes().to_vec()];
-    let hex: String = marker.bytes().map(|byte| format!("{byte:02x}")).collect();
-    forms.push(hex.to_uppercase().into());
-    forms.push(hex.into());
+/// Returns `canary` in every encoding in which it could leak.
+fn encodings(canary: &str) -> Vec<Vec<u8>> {
+    let mut encodings = vec![canary.as_bytes().to_vec()];
+    let hex: String = canary.bytes().map(|byte| format!("{byte:02x}")).collect();
+    encodings.push(hex.to_uppercase().into());
+    encodings.push(hex.into());
     // The format of byte slices in Rust's `Debug`.
-    let list: Vec<String> = marker.bytes().map(|byte| byte.to_string()).collect();
-    forms.push(list.join(", ").into());
+    let list: Vec<String> = canary.bytes().map(|byte| byte.to_string()).collect();
+    encodings.push(list.join(", ").into());
     for skipped in 0..3 {
-        // The base64 form depends on the position of the text, and its first and last characters
-        // depend on the bytes around the text.
-        let bytes = [&b"###"[..skipped], marker.as_bytes()].concat();
+        // Cover all three base64 alignments. Trim both ends, which depend on adjacent bytes.
+        let bytes = [&b"###"[..skipped], canary.as_bytes()].concat();
         for engine in [&STANDARD, &URL_SAFE_NO_PAD] {
             let text = engine.encode(&bytes);
             let text = text.trim_end_matches('=');
-            forms.push(text.as_bytes()[4..text.len() - 4].to_vec());
+            encodings.push(text.as_bytes()[4..text.len() - 4].to_vec());
         }
     }
-    forms
+    encodings
 }
 
-fn has(place: &[u8], form: &[u8]) -> bool {
-    place.windows(form.len()).any(|window| window == form)
+fn contains(haystack: &[u8], needle: &[u8]) -> bool {
+    haystack.windows(needle.len()).any(|window| window == needle)
 }
 
-/// Adds the path and content of every file below `folder` to `found`.
-fn files(folder: &Path, found: &mut Vec<(String, Vec<u8>)>) {
-    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+/// Adds the path and content of every file below `dir` to `outputs`.
+fn collect_files(dir: &Path, outputs: &mut Vec<(String, Vec<u8>)>) {
+    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.is_dir() {
-            files(&path, found);
+            collect_files(&path, outputs);
         } else if let Ok(bytes) = std::fs::read(&path) {
-            found.push((path.display().to_string(), bytes));
+            outputs.push((path.display().to_string(), bytes));
         }
     }
 }
 
-/// Fails if `said` contains any of `markers` in any encoding.
-fn assert_nowhere(markers: &[&str], said: &[(String, Vec<u8>)]) {
-    for marker in markers {
-        for form in forms(marker) {
-            for (place, bytes) in said {
-                let shown = String::from_utf8_lossy(&form);
-                assert!(!has(bytes, &form), "{marker} is in {place}, as {shown}");
+/// Fails if `outputs` contains any of `canaries` in any encoding.
+fn assert_no_leak(canaries: &[&str], outputs: &[(String, Vec<u8>)]) {
+    for canary in canaries {
+        for needle in encodings(canary) {
+            for (source, bytes) in outputs {
+                let shown = String::from_utf8_lossy(&needle);
+                assert!(!contains(bytes, &needle), "{canary} is in {source}, as {shown}");
             }
         }
     }
 }
 
-/// Checks that the searched output includes the logs with all details.
-fn assert_traced(said: &[(String, Vec<u8>)]) {
-    let traced = |bytes: &[u8]| has(bytes, b"TRACE") && has(bytes, b"DEBUG");
-    assert!(said.iter().any(|(place, bytes)| place.ends_with(".log") && traced(bytes)));
-    assert!(said.iter().any(|(place, _)| place.contains("/n1/")), "the data folder is searched");
+/// Asserts that `outputs` includes trace-level logs and a data directory.
+fn assert_has_trace_logs(outputs: &[(String, Vec<u8>)]) {
+    let traced = |bytes: &[u8]| contains(bytes, b"TRACE") && contains(bytes, b"DEBUG");
+    assert!(outputs.iter().any(|(source, bytes)| source.ends_with(".log") && traced(bytes)));
+    assert!(
+        outputs.iter().any(|(source, _)| source.contains("/n1/")),
+        "the data directory is searched"
+    );
 }
 
 #[test]
 fn no_secret_is_found_in_logs_data_metrics_records_or_errors() {
-    let _turn = turn();
-    let outside = TempDir::new().unwrap();
-    let secret_file = outside.path().join("cluster-secret");
+    let _lock = serial_lock();
+    let dir = TempDir::new().unwrap();
+    let secret_file = dir.path().join("cluster-secret");
     issue::write_new(&secret_file, CLUSTER_SECRET.as_bytes(), 0o600).unwrap();
-    let plan = FleetPlan {
+    let plan = FleetConfig {
         binary: Some(BINARY.into()),
         extra_args: ["--log", "trace", "--secret-file", &secret_file.display().to_string()]
             .map(Into::into)
             .to_vec(),
-        ..FleetPlan::new(3)
+        ..FleetConfig::new(3)
     };
-    let mut fleet = Fleet::new(plan, &Stop::new()).unwrap();
+    let mut fleet = Fleet::new(plan, &StopSignal::new()).unwrap();
     fleet.start_all().unwrap();
-    fleet.wait_formed(PATIENCE, &Stop::new()).unwrap();
-    let mut said: Vec<(String, Vec<u8>)> = Vec::new();
+    fleet.wait_formed(TIMEOUT, &StopSignal::new()).unwrap();
+    let mut outputs: Vec<(String, Vec<u8>)> = Vec::new();
     for (number, server) in fleet.servers().iter().enumerate() {
         let port = server.address().rsplit(':').next().unwrap().parse().unwrap();
-        said.extend(use_one(number, &Client::new("127.0.0.1", port)));
+        outputs.extend(exercise_node(number, &Client::new("127.0.0.1", port)));
     }
-    // The node must not write core dumps, because these would contain its memory.
+    // Core dumps must be disabled, because they would contain secrets.
     #[cfg(target_os = "linux")]
     for number in 0..fleet.len() {
         let limits = format!("/proc/{}/limits", fleet.pid(number).unwrap());
@@ -119,40 +119,40 @@ fn no_secret_is_found_in_logs_data_metrics_records_or_errors() {
         assert_eq!(core.split_whitespace().nth(4), Some("0"), "{core}");
     }
     let servers = fleet.servers().iter().map(|server| server.address()).collect::<Vec<_>>();
-    for question in ["status", "doctor"] {
-        let args = [question, "--json", "--servers", &servers.join(",")];
+    for subcommand in ["status", "doctor"] {
+        let args = [subcommand, "--json", "--servers", &servers.join(",")];
         let output = command(&args.map(str::to_owned)).output().unwrap();
-        said.push((question.to_owned(), [output.stdout, output.stderr].concat()));
+        outputs.push((subcommand.to_owned(), [output.stdout, output.stderr].concat()));
     }
     for number in 0..fleet.len() {
-        assert!(fleet.stop(number, PATIENCE).unwrap(), "the node stops by itself");
+        assert!(fleet.stop(number, TIMEOUT).unwrap(), "the node stops by itself");
     }
-    files(fleet.folder(), &mut said);
-    assert_traced(&said);
-    assert_nowhere(&[SECRET, PASSPHRASE, FILE_NAME, CLUSTER_SECRET], &said);
+    collect_files(fleet.dir(), &mut outputs);
+    assert_has_trace_logs(&outputs);
+    assert_no_leak(&[SECRET, PASSPHRASE, FILE_NAME, CLUSTER_SECRET], &outputs);
 }
 
-/// Embeds and extracts through one node, with success and with errors. Returns all its output
-/// except the secret itself.
-fn use_one(number: usize, client: &Client) -> Vec<(String, Vec<u8>)> {
+/// Sends valid and invalid embed and extract requests to a node. Returns the responses that must
+/// not contain secrets.
+fn exercise_node(number: usize, client: &Client) -> Vec<(String, Vec<u8>)> {
     let (secret, passphrase) = (SECRET.as_bytes(), PASSPHRASE.as_bytes());
     let post = |path: &str, accept: &str, fields: &[(&str, &str, &[u8])]| {
         let (content_type, body) = multipart(fields);
         let headers = [("content-type", content_type.as_str()), ("accept", accept)];
         client.post(path, &headers, &body).unwrap()
     };
-    let hide = [("file", FILE_NAME, secret), ("passphrase", "", passphrase)];
-    let hidden = post("/api/embed", "image/png", &hide);
-    assert_eq!(hidden.status, 200, "{}", hidden.text());
-    let picture = hidden.body.as_slice();
-    let find = [("file", FILE_NAME, picture), ("passphrase", "", passphrase)];
-    let found = post("/api/extract", "application/octet-stream", &find);
-    assert_eq!(found.body, secret, "the markers do pass through the node");
+    let embed = [("file", FILE_NAME, secret), ("passphrase", "", passphrase)];
+    let embedded = post("/api/embed", "image/png", &embed);
+    assert_eq!(embedded.status, 200, "{}", embedded.text());
+    let image = embedded.body.as_slice();
+    let extract = [("file", FILE_NAME, image), ("passphrase", "", passphrase)];
+    let extracted = post("/api/extract", "application/octet-stream", &extract);
+    assert_eq!(extracted.body, secret, "the canary must pass through the node");
     // Random data, which cannot be compressed.
     let large: Vec<u8> = SmallRng::seed_from_u64(1).random_iter().take(4 << 20).collect();
     let wrong = [PASSPHRASE, "-and-more"].concat();
     let cases: [(&str, u16, &[Field<'_>]); 6] = [
-        ("/api/embed", 200, &hide),
+        ("/api/embed", 200, &embed),
         // Without a passphrase, the secret takes another path through the code.
         ("/api/embed", 200, &[("file", FILE_NAME, secret)]),
         (
@@ -161,36 +161,32 @@ fn use_one(number: usize, client: &Client) -> Vec<(String, Vec<u8>)> {
             &[
                 ("file", FILE_NAME, &large),
                 ("passphrase", "", passphrase),
-                ("cover", FILE_NAME, picture),
+                ("cover", FILE_NAME, image),
             ],
         ),
         ("/api/embed", 415, &[("file", FILE_NAME, secret), ("cover", FILE_NAME, secret)]),
-        (
-            "/api/extract",
-            422,
-            &[("file", FILE_NAME, picture), ("passphrase", "", wrong.as_bytes())],
-        ),
+        ("/api/extract", 422, &[("file", FILE_NAME, image), ("passphrase", "", wrong.as_bytes())]),
         ("/api/extract", 415, &[("file", FILE_NAME, secret), ("passphrase", "", passphrase)]),
     ];
-    let mut said = Vec::new();
+    let mut outputs = Vec::new();
     for (case, (path, status, fields)) in cases.iter().enumerate() {
         let reply = post(path, "application/json", fields);
         assert_eq!(reply.status, *status, "{path}, case {case}: {}", reply.text());
-        // A picture without a passphrase contains its secret, so do not search it.
+        // An image without a passphrase contains its secret, so do not search it.
         if case != 1 {
-            said.push((format!("{path} of n{}, case {case}", number + 1), reply.body));
+            outputs.push((format!("{path} of n{}, case {case}", number + 1), reply.body));
         }
     }
     for path in ["/metrics", "/api/records?limit=1000", "/cluster/status", "/cluster/node"] {
-        said.push((path.to_owned(), client.get(path).unwrap().body));
+        outputs.push((path.to_owned(), client.get(path).unwrap().body));
     }
-    said
+    outputs
 }
 
 #[test]
 fn no_token_is_found_in_logs_data_metrics_or_errors() {
-    let outside = TempDir::new().unwrap();
-    let tokens = outside.path().join("tokens");
+    let dir = TempDir::new().unwrap();
+    let tokens = dir.path().join("tokens");
     let lines = format!("read r {READ}\nembed e {EMBED}\nadmin a {ADMIN}\n");
     issue::write_new(&tokens, lines.as_bytes(), 0o600).unwrap();
     let setting = format!("tokens={}", tokens.display());
@@ -199,13 +195,13 @@ fn no_token_is_found_in_logs_data_metrics_or_errors() {
         cluster.nodes[index].client = cluster.nodes[index].client.with_token(READ);
         cluster.start(index);
     }
-    cluster.whole();
-    let mut said = Vec::new();
+    cluster.wait_healthy();
+    let mut outputs = Vec::new();
     for node in &cluster.nodes {
-        said.extend(use_tokens(&node.name, &node.client));
+        outputs.extend(exercise_tokens(&node.name, &node.client));
     }
-    said.extend(orders(&cluster));
-    for (token, question) in [
+    outputs.extend(exercise_admin(&cluster));
+    for (token, subcommand) in [
         (READ, &["status", "--json"][..]),
         (READ, &["doctor", "--json"]),
         (EMBED, &["records", "list"]),
@@ -216,51 +212,51 @@ fn no_token_is_found_in_logs_data_metrics_or_errors() {
     ] {
         let servers: Vec<_> =
             cluster.nodes.iter().map(|node| format!("127.0.0.1:{}", node.http_port)).collect();
-        let args: Vec<String> = question.iter().map(|arg| (*arg).to_owned()).collect();
+        let args: Vec<String> = subcommand.iter().map(|arg| (*arg).to_owned()).collect();
         let mut command =
             command(&[args, vec![format!("--servers={}", servers.join(","))]].concat());
         let output = command.env("STEGCLUSTER_TOKEN", token).output().unwrap();
-        said.push((format!("{question:?}"), [output.stdout, output.stderr].concat()));
+        outputs.push((format!("{subcommand:?}"), [output.stdout, output.stderr].concat()));
     }
     // Add an invalid line. The old tokens must stay valid, and no message may show the line.
     std::fs::write(&tokens, format!("{lines}root x {BROKEN}\n")).unwrap();
     for node in &cluster.nodes {
         let warned = || node.client.status().filter(|status| !status.warnings.is_empty());
-        let status = poll(PATIENCE, warned).expect("the status warns of the file");
-        said.push(("a warning".to_owned(), serde_json::to_vec(&status).unwrap()));
+        let status = poll(TIMEOUT, warned).expect("the status warns about the token file");
+        outputs.push(("a warning".to_owned(), serde_json::to_vec(&status).unwrap()));
     }
     (0..3).for_each(|index| assert_eq!(cluster.terminate(index), Some(0)));
-    files(cluster.folder(), &mut said);
-    assert_traced(&said);
-    assert_nowhere(&[READ, EMBED, ADMIN, UNKNOWN, MISPLACED, BROKEN], &said);
+    collect_files(cluster.dir(), &mut outputs);
+    assert_has_trace_logs(&outputs);
+    assert_no_leak(&[READ, EMBED, ADMIN, UNKNOWN, MISPLACED, BROKEN], &outputs);
 }
 
-/// Sends valid and invalid tokens to a node, and returns its answers.
-fn use_tokens(node: &str, client: &Client) -> Vec<(String, Vec<u8>)> {
-    let mut said = Vec::new();
-    let mut tell = |what: &str, expected: u16, reply: Reply| {
+/// Sends valid and invalid tokens to a node, and returns the responses.
+fn exercise_tokens(node: &str, client: &Client) -> Vec<(String, Vec<u8>)> {
+    let mut outputs = Vec::new();
+    let mut check = |what: &str, expected: u16, reply: Reply| {
         assert_eq!(reply.status, expected, "{what}: {}", reply.text());
         let mut bytes = reply.body;
         for (name, value) in &reply.headers {
             bytes.extend([name.as_str().as_bytes(), value.as_bytes()].concat());
         }
-        said.push((format!("{what} of {node}"), bytes));
+        outputs.push((format!("{what} of {node}"), bytes));
     };
-    for (token, read, commit, order) in [
+    for (token, read, commit, admin) in [
         (READ, 200, 403, 403),
         (EMBED, 200, 200, 403),
         (ADMIN, 200, 200, 200),
         (UNKNOWN, 401, 401, 401),
     ] {
         let client = client.with_token(token);
-        tell("/api/records", read, client.get("/api/records").unwrap());
-        tell("/metrics", read, client.get("/metrics").unwrap());
-        tell("/api/commit", commit, client.post("/api/commit", &[], &[]).unwrap());
-        tell("/admin/restore", order, client.post("/admin/restore", &[], &[]).unwrap());
+        check("/api/records", read, client.get("/api/records").unwrap());
+        check("/metrics", read, client.get("/metrics").unwrap());
+        check("/api/commit", commit, client.post("/api/commit", &[], &[]).unwrap());
+        check("/admin/restore", admin, client.post("/admin/restore", &[], &[]).unwrap());
         let path = format!("/api/records?q={MISPLACED}");
-        tell("a query", read, client.get(&path).unwrap());
+        check("a query", read, client.get(&path).unwrap());
     }
-    let open = client.without_token();
+    let anonymous = client.without_token();
     for header in [
         ("authorization", format!("Basic {ADMIN}")),
         ("authorization", ADMIN.to_owned()),
@@ -269,28 +265,25 @@ fn use_tokens(node: &str, client: &Client) -> Vec<(String, Vec<u8>)> {
         ("x-token", ADMIN.to_owned()),
     ] {
         let headers = [(header.0, header.1.as_str())];
-        tell("a header", 401, open.ask("GET", "/api/records", &headers).unwrap());
+        check("a header", 401, anonymous.request("GET", "/api/records", &headers).unwrap());
     }
-    let headers = [("origin", "http://stranger.example"), ("authorization", "Bearer x")];
-    tell("a page", 403, open.ask("GET", "/api/records", &headers).unwrap());
-    said
+    let headers = [("origin", "http://evil.example"), ("authorization", "Bearer x")];
+    check("a page", 403, anonymous.request("GET", "/api/records", &headers).unwrap());
+    outputs
 }
 
-/// Sends a node an invalid order, and orders that it must pass on to another node. Returns the
-/// answers.
-fn orders(cluster: &Cluster) -> Vec<(String, Vec<u8>)> {
+/// Sends one invalid and two forwarded admin requests. Returns the responses.
+fn exercise_admin(cluster: &Cluster) -> Vec<(String, Vec<u8>)> {
     let admin = cluster.nodes[0].client.with_token(ADMIN);
     let json = [("content-type", "application/json")];
-    let mut said = Vec::new();
-    for order in [&br#"{"action":"isolate","node":"n2"}"#[..], br#"{"action":"nonsense"}"#] {
-        said.push((
-            "/admin/fail".to_owned(),
-            admin.post("/admin/fail", &json, order).unwrap().body,
-        ));
+    let mut outputs = Vec::new();
+    for body in [&br#"{"action":"isolate","node":"n2"}"#[..], br#"{"action":"nonsense"}"#] {
+        outputs
+            .push(("/admin/fail".to_owned(), admin.post("/admin/fail", &json, body).unwrap().body));
     }
     let restore = admin.post("/admin/restore", &json, br#"{"node":"n2"}"#).unwrap();
     assert_eq!(restore.status, 200, "{}", restore.text());
-    said.push(("/admin/restore".to_owned(), restore.body));
-    cluster.whole();
-    said
+    outputs.push(("/admin/restore".to_owned(), restore.body));
+    cluster.wait_healthy();
+    outputs
 }

@@ -5,46 +5,46 @@ use stegcluster::api::cluster::Role;
 use crate::support::{Client, Cluster, commit_all};
 
 #[test]
-fn a_node_without_peers_is_a_cluster_of_one_and_remembers() {
+fn single_node_cluster_persists_records_across_restarts() {
     let mut cluster = Cluster::configured(1, &[]);
     cluster.start(0);
-    cluster.whole();
-    let own = cluster.own(0).expect("answers");
+    cluster.wait_healthy();
+    let own = cluster.own_status(0).unwrap();
     assert_eq!((own.role, own.healthy), (Role::Leader, true));
     let mut acknowledged = commit_all(&[&cluster.nodes[0].client], "first", 10);
 
-    assert_eq!(cluster.terminate(0), Some(0), "it must stop cleanly");
+    assert_eq!(cluster.terminate(0), Some(0), "unclean shutdown");
     let log = cluster.nodes[0].log();
-    assert!(!log.contains("could not be handed over"), "there is nobody to hand over to: {log}");
+    assert!(!log.contains("leadership transfer failed"), "{log}");
     cluster.start(0);
-    cluster.whole();
-    cluster.assert_kept(&acknowledged);
+    cluster.wait_healthy();
+    cluster.assert_replicated(&acknowledged);
 
     acknowledged.extend(commit_all(&[&cluster.nodes[0].client], "second", 10));
     cluster.kill(0);
     cluster.start(0);
-    cluster.whole();
-    cluster.assert_kept(&acknowledged);
+    cluster.wait_healthy();
+    cluster.assert_replicated(&acknowledged);
 }
 
 #[test]
-fn a_leader_told_to_stop_hands_over_first() {
+fn leader_transfers_leadership_on_sigterm() {
     let mut cluster = Cluster::formed(3, &[]);
-    let old = cluster.whole();
+    let old = cluster.wait_healthy();
     let term = cluster.term(old);
     let clients: Vec<&Client> = cluster.nodes.iter().map(|node| &node.client).collect();
     let mut acknowledged = commit_all(&clients, "before", 15);
 
-    assert_eq!(cluster.terminate(old), Some(0), "it must stop cleanly");
-    assert!(cluster.nodes[old].log().contains("handing leadership over"));
+    assert_eq!(cluster.terminate(old), Some(0), "unclean shutdown");
+    assert!(cluster.nodes[old].log().contains("transferring leadership"));
     // Do not wait here: there must be a new leader before the old one has stopped.
-    let status = cluster.running().next().and_then(|node| node.client.status()).expect("answers");
+    let status = cluster.running().next().and_then(|node| node.client.status()).unwrap();
     assert_eq!(status.term, term + 1, "only the planned election: {status:#?}");
     assert!(status.quorum, "{status:#?}");
     let survivors: Vec<&Client> = cluster.running().map(|node| &node.client).collect();
     acknowledged.extend(commit_all(&survivors, "after", 15));
 
     cluster.start(old);
-    cluster.whole();
-    cluster.assert_kept(&acknowledged);
+    cluster.wait_healthy();
+    cluster.assert_replicated(&acknowledged);
 }

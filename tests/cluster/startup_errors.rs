@@ -1,5 +1,4 @@
-//! Tests mistakes in starting a node: the exit code must be 2, and one line must explain the
-//! mistake.
+//! Tests startup errors: the node must exit with code 2 and a one-line explanation.
 
 use std::fs;
 use std::io::Read as _;
@@ -9,30 +8,29 @@ use std::process::Stdio;
 
 use tempfile::TempDir;
 
-use crate::support::{Cluster, PATIENCE, command, free_port, poll};
+use crate::support::{Cluster, TIMEOUT, command, free_port, poll};
 
 /// Runs the command until it exits. Returns its exit code and its standard error.
 fn run(args: &[String]) -> (Option<i32>, String) {
-    let mut child =
-        command(args).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("binary starts");
-    let exited = poll(PATIENCE, || child.try_wait().expect("a child can be waited for"));
+    let mut child = command(args).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    let exited = poll(TIMEOUT, || child.try_wait().unwrap());
     if exited.is_none() {
-        child.kill().expect("a child that was not waited for can be killed");
+        child.kill().unwrap();
     }
-    let mut errors = String::new();
-    let mut stderr = child.stderr.take().expect("it is piped");
-    stderr.read_to_string(&mut errors).expect("errors are text");
-    let status = exited.unwrap_or_else(|| panic!("{args:?} keeps running: {errors}"));
-    (status.code(), errors)
+    let mut stderr = String::new();
+    let mut pipe = child.stderr.take().unwrap();
+    pipe.read_to_string(&mut stderr).unwrap();
+    let status = exited.unwrap_or_else(|| panic!("{args:?} keeps running: {stderr}"));
+    (status.code(), stderr)
 }
 
-/// Checks that the command is refused with a single line that contains each of `parts`.
-fn refused(args: &[String], parts: &[&str]) {
-    let (code, errors) = run(args);
-    assert_eq!(code, Some(2), "{errors}");
-    assert_eq!(errors.lines().count(), 1, "{errors}");
+/// Asserts that the command exits with code 2 and a one-line error that contains all `parts`.
+fn assert_fails(args: &[String], parts: &[&str]) {
+    let (code, stderr) = run(args);
+    assert_eq!(code, Some(2), "{stderr}");
+    assert_eq!(stderr.lines().count(), 1, "{stderr}");
     for part in parts {
-        assert!(errors.contains(part), "no {part:?} in: {errors}");
+        assert!(stderr.contains(part), "no {part:?} in: {stderr}");
     }
 }
 
@@ -45,70 +43,73 @@ fn serve(data_dir: &Path, client_port: u16, raft_port: u16) -> Vec<String> {
     ]
 }
 
-fn folder() -> TempDir {
-    tempfile::Builder::new().prefix("stegcluster-").tempdir().expect("a folder")
+fn temp_dir() -> TempDir {
+    tempfile::Builder::new().prefix("stegcluster-").tempdir().unwrap()
 }
 
 #[test]
 fn address_in_use_is_reported_with_its_port() {
-    let folder = folder();
+    let dir = temp_dir();
     let (taken, free) = (free_port(), free_port());
-    let _listener = TcpListener::bind(("127.0.0.1", taken)).expect("the port was free");
+    let _listener = TcpListener::bind(("127.0.0.1", taken)).unwrap();
     let address = format!("127.0.0.1:{taken}");
-    refused(&serve(&folder.path().join("a"), taken, free), &[&address, "client port"]);
+    assert_fails(&serve(&dir.path().join("a"), taken, free), &[&address, "client port"]);
     // A node without peers has no Raft port.
-    let mut with_peer = serve(&folder.path().join("b"), free, taken);
+    let mut with_peer = serve(&dir.path().join("b"), free, taken);
     let others = "n2=127.0.0.1:8082,n3=127.0.0.1:8083";
     with_peer.push(format!("--peers=n1=127.0.0.1:{free}/{taken},{others}"));
-    refused(&with_peer, &[&address, "Raft port"]);
+    assert_fails(&with_peer, &[&address, "Raft port"]);
 }
 
 #[test]
-fn a_data_folder_in_use_is_refused_and_its_node_lives_on() {
+fn locked_data_dir_is_rejected_and_its_owner_keeps_running() {
     let mut cluster = Cluster::configured(1, &[]);
     cluster.start(0);
-    cluster.whole();
+    cluster.wait_healthy();
     let data_dir = &cluster.nodes[0].data_dir;
-    let shown = data_dir.display().to_string();
-    refused(&serve(data_dir, free_port(), free_port()), &[&shown, "in use by process"]);
-    cluster.whole();
+    let path = data_dir.display().to_string();
+    assert_fails(&serve(data_dir, free_port(), free_port()), &[&path, "in use by process"]);
+    cluster.wait_healthy();
 }
 
 #[test]
-fn a_folder_of_somebody_else_is_refused_and_left_alone() {
-    let folder = folder();
-    fs::write(folder.path().join("thesis.txt"), "do not touch").expect("a file is written");
-    let shown = folder.path().display().to_string();
-    refused(&serve(folder.path(), free_port(), free_port()), &[&shown, "--data-dir"]);
-    let left = fs::read_dir(folder.path()).expect("the folder is there").count();
-    assert_eq!(left, 1);
+fn foreign_dir_is_rejected_and_unmodified() {
+    let dir = temp_dir();
+    fs::write(dir.path().join("thesis.txt"), "do not touch").unwrap();
+    let path = dir.path().display().to_string();
+    assert_fails(&serve(dir.path(), free_port(), free_port()), &[&path, "--data-dir"]);
+    let entries = fs::read_dir(dir.path()).unwrap().count();
+    assert_eq!(entries, 1);
 }
 
 #[test]
-fn a_data_folder_of_another_node_is_refused() {
+fn data_dir_of_another_node_is_rejected() {
     let mut cluster = Cluster::configured(1, &[]);
     cluster.start(0);
-    cluster.whole();
+    cluster.wait_healthy();
     cluster.kill(0);
     let mut args = serve(&cluster.nodes[0].data_dir, free_port(), free_port());
     args.push("--id=other".to_owned());
-    refused(&args, &["belongs to n1", "other"]);
+    assert_fails(&args, &["belongs to n1", "other"]);
 }
 
 #[test]
-fn an_unreadable_configuration_is_refused_with_its_name() {
-    let folder = folder();
-    let missing = folder.path().join("missing.yaml").display().to_string();
-    refused(&["serve".into(), format!("--config={missing}")], &[&missing]);
-    let wrong = folder.path().join("cluster.yaml");
-    fs::write(&wrong, "timings:\n  probe_interval: soon\n").expect("a file is written");
-    refused(&["serve".into(), format!("--config={}", wrong.display())], &["cluster.yaml line 2"]);
+fn unreadable_config_is_reported_by_name() {
+    let dir = temp_dir();
+    let missing = dir.path().join("missing.yaml").display().to_string();
+    assert_fails(&["serve".into(), format!("--config={missing}")], &[&missing]);
+    let wrong = dir.path().join("cluster.yaml");
+    fs::write(&wrong, "timings:\n  probe_interval: soon\n").unwrap();
+    assert_fails(
+        &["serve".into(), format!("--config={}", wrong.display())],
+        &["cluster.yaml line 2"],
+    );
 }
 
 /// The message comes from clap and has several lines, because it also shows the usage.
 #[test]
-fn an_unknown_flag_is_refused_with_its_name() {
-    let (code, errors) = run(&["serve".into(), "--no-such-flag".into()]);
-    assert_eq!(code, Some(2), "{errors}");
-    assert!(errors.lines().next().is_some_and(|line| line.contains("--no-such-flag")), "{errors}");
+fn unknown_flag_is_reported_by_name() {
+    let (code, stderr) = run(&["serve".into(), "--no-such-flag".into()]);
+    assert_eq!(code, Some(2), "{stderr}");
+    assert!(stderr.lines().next().is_some_and(|line| line.contains("--no-such-flag")), "{stderr}");
 }

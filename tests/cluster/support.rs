@@ -16,36 +16,35 @@ use rustix::process::{Pid, Signal, kill_process};
 use stegcluster::api::cluster::{ClusterStatus, Mode, NodeStatus, Role};
 use stegcluster::api::codec::RecordsResponse;
 use stegcluster::clock;
-use stegcluster::host::rt::pause_thread;
+use stegcluster::host::rt::sleep_blocking;
 use tempfile::TempDir;
 
-pub use dir::copy_folder;
+pub use dir::copy_dir;
 pub use form::{Field, multipart};
 
 pub const BINARY: &str = env!("CARGO_BIN_EXE_stegcluster");
 /// How long to wait for a condition.
-pub const PATIENCE: Duration = Duration::from_secs(15);
+pub const TIMEOUT: Duration = Duration::from_secs(15);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-const ANSWER_MAX: Duration = Duration::from_secs(12);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(12);
 const BODY_BYTES_MAX: u64 = 64 << 20;
 const LOG_LINES_SHOWN: usize = 40;
-const PAGE: usize = 1000;
+const PAGE_SIZE: usize = 1000;
 
-/// These ports are below the ephemeral range. From that range, the system could give a killed
-/// node's port to another process.
+/// Below the ephemeral range, so that the kernel never reassigns a killed node's port.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 
-static TURN: Mutex<()> = Mutex::new(());
+static SERIAL_LOCK: Mutex<()> = Mutex::new(());
 static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
 
-/// Waits until no other cluster runs. Hold the result while a cluster runs.
-pub fn turn() -> MutexGuard<'static, ()> {
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+/// Serialises the tests. Hold the guard while a cluster is running.
+pub fn serial_lock() -> MutexGuard<'static, ()> {
+    SERIAL_LOCK.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Returns a local port that no process uses. Test processes that start at the same time begin
-/// their search at different ports.
+/// Returns an unused local port. The search offset depends on the PID, to avoid collisions between
+/// concurrent test processes.
 pub fn free_port() -> u16 {
     let first = (std::process::id() % 400) as u16 * 30;
     for _ in PORTS {
@@ -58,21 +57,21 @@ pub fn free_port() -> u16 {
     panic!("no free port in {PORTS:?}");
 }
 
-/// Calls `look` until it finds something. Returns `None` after `within`.
-pub fn poll<T>(within: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
-    let deadline = clock::now() + within;
+/// Calls `check` until it returns `Some`. Returns `None` after `timeout`.
+pub fn poll<T>(timeout: Duration, mut check: impl FnMut() -> Option<T>) -> Option<T> {
+    let deadline = clock::now() + timeout;
     loop {
-        if let Some(found) = look() {
-            return Some(found);
+        if let Some(value) = check() {
+            return Some(value);
         }
         if clock::now() >= deadline {
             return None;
         }
-        pause_thread(POLL_INTERVAL);
+        sleep_blocking(POLL_INTERVAL);
     }
 }
 
-/// An HTTP answer with any status.
+/// An HTTP response with any status.
 #[derive(Debug)]
 pub struct Reply {
     pub status: u16,
@@ -101,12 +100,12 @@ impl Reply {
     }
 }
 
-/// Creates an agent that opens a new connection for each request. A kept connection to a killed
-/// process would make the first request to the restarted node fail.
-fn agent(answer_max: Duration) -> ureq::Agent {
+/// Creates an agent without connection pooling, because a pooled connection goes stale when its
+/// node restarts.
+fn agent(timeout: Duration) -> ureq::Agent {
     let config = ureq::Agent::config_builder()
         .http_status_as_error(false)
-        .timeout_global(Some(answer_max))
+        .timeout_global(Some(timeout))
         .max_idle_connections(0)
         .proxy(None)
         .build();
@@ -121,7 +120,7 @@ fn read(response: Result<http::Response<ureq::Body>, ureq::Error>) -> Result<Rep
     Ok(Reply { status, headers, body: body.map_err(|error| error.to_string())? })
 }
 
-/// A client of one node. Its methods return an error if there is no answer.
+/// An HTTP client for one node. Returns errors only for transport failures.
 #[derive(Debug, Clone)]
 pub struct Client {
     agent: ureq::Agent,
@@ -133,12 +132,12 @@ pub struct Client {
 impl Client {
     pub fn new(ip: &str, http_port: u16) -> Self {
         let base = format!("http://{ip}:{http_port}");
-        Self { agent: agent(ANSWER_MAX), base, authorization: None }
+        Self { agent: agent(RESPONSE_TIMEOUT), base, authorization: None }
     }
 
-    /// Returns a client that waits only `answer_max` for an answer.
-    pub fn hasty(&self, answer_max: Duration) -> Self {
-        Self { agent: agent(answer_max), ..self.clone() }
+    /// Returns a client with this request timeout.
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { agent: agent(timeout), ..self.clone() }
     }
 
     /// Returns a client that sends this token.
@@ -150,51 +149,56 @@ impl Client {
         Self { authorization: None, ..self.clone() }
     }
 
-    fn own_headers(&self) -> impl Iterator<Item = (&str, &str)> {
+    fn auth_headers(&self) -> impl Iterator<Item = (&str, &str)> {
         self.authorization.iter().map(|token| ("authorization", token.as_str()))
     }
 
     /// Injects a fault into the node. `request` is the body of `/admin/fail`.
     pub fn fail(&self, request: &str) {
         let json = [("content-type", "application/json")];
-        let reply = self.post("/admin/fail", &json, request.as_bytes()).expect("an answer");
+        let reply = self.post("/admin/fail", &json, request.as_bytes()).unwrap();
         assert_eq!(reply.status, 200, "{request}: {}", reply.text());
     }
 
     pub fn restore(&self) {
-        let reply = self.post("/admin/restore", &[], &[]).expect("an answer");
+        let reply = self.post("/admin/restore", &[], &[]).unwrap();
         assert_eq!(reply.status, 200, "{}", reply.text());
     }
 
     pub fn get(&self, path: &str) -> Result<Reply, String> {
-        self.ask("GET", path, &[])
+        self.request("GET", path, &[])
     }
 
     /// Sends a request without a body.
-    pub fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)]) -> Result<Reply, String> {
+    pub fn request(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<Reply, String> {
         let mut request =
             http::Request::builder().method(method).uri(format!("{}{path}", self.base));
-        for (name, value) in headers.iter().copied().chain(self.own_headers()) {
+        for (name, value) in headers.iter().copied().chain(self.auth_headers()) {
             request = request.header(name, value);
         }
-        read(self.agent.run(request.body(()).expect("a request")))
+        read(self.agent.run(request.body(()).unwrap()))
     }
 
-    /// Opens a stream without a time limit.
+    /// Opens a streaming response without a timeout.
     pub fn stream(&self, path: &str, headers: &[(&str, &str)]) -> ureq::BodyReader<'static> {
         let request = self.agent.get(format!("{}{path}", self.base));
         let mut request = request.config().timeout_global(None).build();
-        for (name, value) in headers.iter().copied().chain(self.own_headers()) {
+        for (name, value) in headers.iter().copied().chain(self.auth_headers()) {
             request = request.header(name, value);
         }
-        let response = request.call().expect("a stream begins");
+        let response = request.call().unwrap();
         assert_eq!(response.status(), 200, "{path}");
         response.into_body().into_reader()
     }
 
     pub fn post(&self, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Result<Reply, String> {
         let mut request = self.agent.post(format!("{}{path}", self.base));
-        for (name, value) in headers.iter().copied().chain(self.own_headers()) {
+        for (name, value) in headers.iter().copied().chain(self.auth_headers()) {
             request = request.header(name, value);
         }
         read(request.send(body))
@@ -207,9 +211,9 @@ impl Client {
         headers: &[(&str, &str)],
         fields: &[(&str, &[u8])],
     ) -> Result<Reply, String> {
-        let named = |name: &str| if matches!(name, "file" | "cover") { "upload" } else { "" };
+        let filename = |name: &str| if matches!(name, "file" | "cover") { "upload" } else { "" };
         let fields: Vec<Field<'_>> =
-            fields.iter().map(|(name, value)| (*name, named(name), *value)).collect();
+            fields.iter().map(|(name, value)| (*name, filename(name), *value)).collect();
         let (form, body) = multipart(&fields);
         let headers: Vec<_> =
             headers.iter().copied().chain([("content-type", form.as_str())]).collect();
@@ -229,7 +233,7 @@ impl Client {
         let mut ids = BTreeSet::new();
         let mut after = String::new();
         loop {
-            let path = format!("/api/records?consistency=stale&limit={PAGE}{after}");
+            let path = format!("/api/records?consistency=stale&limit={PAGE_SIZE}{after}");
             let page: RecordsResponse = self.get(&path)?.ok();
             ids.extend(page.records.iter().map(|view| view.record.id.to_string()));
             match page.next {
@@ -240,48 +244,47 @@ impl Client {
     }
 }
 
-/// An environment variable for a process.
-pub type Variable = (&'static str, PathBuf);
+pub type EnvVar = (&'static str, PathBuf);
 
-/// A process that is killed when the test is over.
+/// A child process that is killed on drop.
 #[derive(Debug)]
 pub struct Process(Child);
 
 impl Process {
     /// Runs the binary, in the network namespace `netns` if there is one. Appends its output to
     /// `log`.
-    pub fn start(args: &[String], log: &Path, netns: Option<&str>, env: &[Variable]) -> Self {
-        let log = File::options().create(true).append(true).open(log).expect("log opens");
-        let errors = log.try_clone().expect("log opens twice");
+    pub fn start(args: &[String], log: &Path, netns: Option<&str>, env: &[EnvVar]) -> Self {
+        let log = File::options().create(true).append(true).open(log).unwrap();
+        let stderr = log.try_clone().unwrap();
         let mut command = match netns {
             None => command(args),
             // `ip` replaces itself with the binary, so signals reach the node.
-            Some(netns) => clean("ip", &["netns", "exec", netns, BINARY], args),
+            Some(netns) => clean_command("ip", &["netns", "exec", netns, BINARY], args),
         };
         command.envs(env.iter().map(|(name, value)| (name, value)));
-        let child = command.stdout(log).stderr(errors).spawn().expect("binary starts");
+        let child = command.stdout(log).stderr(stderr).spawn().unwrap();
         Self(child)
     }
 
-    /// Sends SIGKILL, and waits until the process is gone.
+    /// Sends SIGKILL, and waits for the process to exit.
     pub fn kill(&mut self) {
-        self.0.kill().expect("a child that was not waited for can be killed");
-        self.0.wait().expect("a killed child ends");
+        self.0.kill().unwrap();
+        self.0.wait().unwrap();
     }
 
-    /// Sends a signal, and returns at once.
+    /// Sends a signal without waiting.
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.0), signal).expect("it runs");
+        kill_process(Pid::from_child(&self.0), signal).unwrap();
     }
 
-    pub fn exit(&mut self, within: Duration) -> Option<ExitStatus> {
-        poll(within, || self.0.try_wait().expect("a child can be waited for"))
+    pub fn wait_exit(&mut self, timeout: Duration) -> Option<ExitStatus> {
+        poll(timeout, || self.0.try_wait().unwrap())
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Ignore errors: the process may have ended already.
+        // Ignore errors: the process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -289,12 +292,12 @@ impl Drop for Process {
 
 /// Returns a command that runs the binary. Removes the caller's `STEGCLUSTER_` variables.
 pub fn command(args: &[String]) -> Command {
-    clean(BINARY, &[], args)
+    clean_command(BINARY, &[], args)
 }
 
-fn clean(program: &str, first: &[&str], args: &[String]) -> Command {
+fn clean_command(program: &str, prefix: &[&str], args: &[String]) -> Command {
     let mut command = Command::new(program);
-    command.args(first).args(args).stdin(Stdio::null()).env("NO_COLOR", "1");
+    command.args(prefix).args(args).stdin(Stdio::null()).env("NO_COLOR", "1");
     // A backtrace would hide the panic message, because only the last lines of a log are shown.
     command.env("RUST_BACKTRACE", "0");
     for (name, _) in std::env::vars_os() {
@@ -305,11 +308,10 @@ fn clean(program: &str, first: &[&str], args: &[String]) -> Command {
     command
 }
 
-/// The place where a node runs.
+/// A node's IP address and network namespace.
 #[derive(Debug, Clone)]
 pub struct Host {
     pub ip: String,
-    /// The name of a network namespace.
     pub netns: Option<String>,
 }
 
@@ -327,7 +329,7 @@ pub struct Node {
     pub client: Client,
     pub data_dir: PathBuf,
     /// Environment variables that are added when the node starts.
-    pub env: Vec<Variable>,
+    pub env: Vec<EnvVar>,
     log: PathBuf,
     process: Option<Process>,
 }
@@ -337,21 +339,21 @@ impl Node {
         fs::read(&self.log).map(|log| String::from_utf8_lossy(&log).into()).unwrap_or_default()
     }
 
-    pub fn runs(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         self.process.is_some()
     }
 
-    /// Returns the highest memory use of the process so far, in MiB, as Linux counts it.
+    /// Returns the process's peak resident set size (`VmHWM`), in MiB.
     pub fn peak_mib(&self) -> u64 {
         let process = self.process.as_ref().expect("the node was started");
         let status = fs::read_to_string(format!("/proc/{}/status", process.0.id()));
-        let status = status.expect("it runs");
+        let status = status.unwrap();
         let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
         let kib = peak.and_then(|peak| peak.split_whitespace().next()?.parse::<u64>().ok());
-        kib.expect("the kernel says so") / 1024
+        kib.unwrap() / 1024
     }
 
-    /// Sends SIGTERM, and returns at once.
+    /// Sends SIGTERM without waiting.
     pub fn terminate(&self) {
         self.signal(Signal::TERM);
     }
@@ -361,7 +363,7 @@ impl Node {
         self.signal(Signal::HUP);
     }
 
-    /// Stops the whole process until [`Node::thaw`].
+    /// Sends SIGSTOP. [`Node::thaw`] resumes the process.
     pub fn freeze(&self) {
         self.signal(Signal::STOP);
     }
@@ -375,24 +377,24 @@ impl Node {
     }
 }
 
-/// Nodes that are configured as peers. They may be running or not.
+/// A set of nodes configured as peers, each running or stopped.
 pub struct Cluster {
     pub nodes: Vec<Node>,
     settings: Vec<String>,
-    folder: TempDir,
-    _turn: MutexGuard<'static, ()>,
+    dir: TempDir,
+    _lock: MutexGuard<'static, ()>,
 }
 
 impl Cluster {
     /// Creates `size` nodes `n1`, `n2`, ... without starting them. `settings` are `KEY=VALUE`.
     pub fn configured(size: usize, settings: &[&str]) -> Self {
-        Self::on(&vec![Host::local(); size], settings)
+        Self::on_hosts(&vec![Host::local(); size], settings)
     }
 
     /// Creates a node on each of `hosts` without starting them.
-    pub fn on(hosts: &[Host], settings: &[&str]) -> Self {
-        let turn = turn();
-        let folder = tempfile::Builder::new().prefix("stegcluster-").tempdir().expect("a folder");
+    pub fn on_hosts(hosts: &[Host], settings: &[&str]) -> Self {
+        let lock = serial_lock();
+        let dir = tempfile::Builder::new().prefix("stegcluster-").tempdir().unwrap();
         let node = |(host, number): (&Host, usize)| {
             let name = format!("n{number}");
             let http_port = free_port();
@@ -401,8 +403,8 @@ impl Cluster {
                 http_port,
                 raft_port: free_port(),
                 client: Client::new(&host.ip, http_port),
-                data_dir: folder.path().join(&name),
-                log: folder.path().join(format!("{name}.log")),
+                data_dir: dir.path().join(&name),
+                log: dir.path().join(format!("{name}.log")),
                 env: Vec::new(),
                 name,
                 process: None,
@@ -410,7 +412,7 @@ impl Cluster {
         };
         let nodes = hosts.iter().zip(1..).map(node).collect();
         let settings = settings.iter().map(|&setting| setting.to_owned()).collect();
-        Self { nodes, settings, folder, _turn: turn }
+        Self { nodes, settings, dir, _lock: lock }
     }
 
     /// Starts `size` nodes, and waits until they have formed a cluster.
@@ -419,7 +421,7 @@ impl Cluster {
         for index in 0..size {
             cluster.start(index);
         }
-        cluster.whole();
+        cluster.wait_healthy();
         cluster
     }
 
@@ -447,119 +449,117 @@ impl Cluster {
     pub fn start(&mut self, index: usize) {
         let args = self.args(index);
         let node = &mut self.nodes[index];
-        assert!(!node.runs(), "{} runs already", node.name);
+        assert!(!node.is_running(), "{} is already running", node.name);
         let netns = node.host.netns.as_deref();
         node.process = Some(Process::start(&args, &node.log, netns, &node.env));
     }
 
-    /// Returns a folder that is deleted with the cluster.
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    /// Returns a directory that is deleted with the cluster.
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
-    /// Waits until a node has ended. Returns its exit code, -1 after a signal, or `None` after
-    /// `within`.
-    pub fn gone(&mut self, index: usize, within: Duration) -> Option<i32> {
+    /// Waits for a node to exit. Returns its exit code (-1 for a signal), or `None` on timeout.
+    pub fn try_wait_exit(&mut self, index: usize, timeout: Duration) -> Option<i32> {
         let process = self.nodes[index].process.as_mut()?;
-        let status = process.exit(within)?;
+        let status = process.wait_exit(timeout)?;
         self.nodes[index].process = None;
         Some(status.code().unwrap_or(-1))
     }
 
-    /// Sends SIGKILL to a node, and waits until it is gone.
+    /// Sends SIGKILL to a node, and waits for it to exit.
     pub fn kill(&mut self, index: usize) {
         let mut process = self.nodes[index].process.take().expect("the node was started");
         process.kill();
     }
 
-    /// Empties the data folder of a stopped node. Keeps the cluster's secret, because an operator
-    /// would copy it from another node.
+    /// Empties a stopped node's data directory. Keeps the cluster secret, which an operator would
+    /// copy from another node.
     pub fn wipe(&self, index: usize) {
-        let folder = &self.nodes[index].data_dir;
-        let secret = folder.join("cluster.secret");
-        let kept = std::fs::read(&secret).expect("each member has the secret");
-        std::fs::remove_dir_all(folder).expect("a data folder can be removed");
-        std::fs::create_dir(folder).expect("it can be made again");
-        std::fs::write(secret, kept).expect("the secret can be written");
+        let dir = &self.nodes[index].data_dir;
+        let secret = dir.join("cluster.secret");
+        let bytes = std::fs::read(&secret).unwrap();
+        std::fs::remove_dir_all(dir).unwrap();
+        std::fs::create_dir(dir).unwrap();
+        std::fs::write(secret, bytes).unwrap();
     }
 
     /// Sends SIGTERM to a node. Returns its exit code.
     pub fn terminate(&mut self, index: usize) -> Option<i32> {
         self.nodes[index].terminate();
-        self.exit(index)
+        self.wait_exit(index)
     }
 
-    /// Waits until a node ends. Returns its exit code.
-    pub fn exit(&mut self, index: usize) -> Option<i32> {
+    /// Waits for a node to exit. Returns its exit code.
+    pub fn wait_exit(&mut self, index: usize) -> Option<i32> {
         let mut process = self.nodes[index].process.take().expect("the node was started");
-        process.exit(PATIENCE).expect("the node ends").code()
+        process.wait_exit(TIMEOUT).expect("the node exits").code()
     }
 
-    /// Calls `look` until it finds something. Panics with `what` after [`PATIENCE`].
-    pub fn wait<T>(&self, what: &str, look: impl Fn(&Self) -> Option<T>) -> T {
-        poll(PATIENCE, || look(self)).unwrap_or_else(|| {
+    /// Calls `check` until it returns `Some`. Panics with `what` after [`TIMEOUT`].
+    pub fn wait<T>(&self, what: &str, check: impl Fn(&Self) -> Option<T>) -> T {
+        poll(TIMEOUT, || check(self)).unwrap_or_else(|| {
             let statuses: BTreeMap<_, _> =
                 self.running().map(|node| (&node.name, node.client.status())).collect();
-            panic!("{what}: not within {PATIENCE:?}; the nodes say {statuses:#?}")
+            panic!("{what}: timed out after {TIMEOUT:?}; statuses: {statuses:#?}")
         })
     }
 
     pub fn running(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.iter().filter(|node| node.runs())
+        self.nodes.iter().filter(|node| node.is_running())
     }
 
     /// Waits until all running nodes agree that they are healthy voters and follow one leader.
     /// Returns the leader's index.
-    pub fn whole(&self) -> usize {
-        // A node reports what it last heard from the others. So it may show for a moment that
-        // another node is still forming.
+    pub fn wait_healthy(&self) -> usize {
+        // Peer statuses are cached, so a peer may briefly still appear as forming.
         let settled = |node: &NodeStatus| {
-            let takes_part = matches!(node.role, Role::Leader | Role::Follower);
-            node.healthy && node.voter && takes_part && node.mode == Mode::Normal
+            let is_active = matches!(node.role, Role::Leader | Role::Follower);
+            node.healthy && node.voter && is_active && node.mode == Mode::Normal
         };
         self.wait("all running nodes are healthy voters under one leader", |cluster| {
             let mut leaders = BTreeSet::new();
             for node in cluster.running() {
                 let status = node.client.status().filter(|status| status.quorum)?;
-                let good =
-                    cluster.running().all(|other| named(&status, &other.name).is_some_and(settled));
+                let good = cluster
+                    .running()
+                    .all(|other| find_node(&status, &other.name).is_some_and(settled));
                 let good = good && (status.healthy || !status.nodes.iter().all(settled));
                 leaders.insert(status.leader_id.filter(|_| good)?.to_string());
             }
             let leader = leaders.pop_first().filter(|_| leaders.is_empty())?;
-            cluster.nodes.iter().position(|node| node.name == leader && node.runs())
+            cluster.nodes.iter().position(|node| node.name == leader && node.is_running())
         })
     }
 
     /// Returns the status that a node reports about itself.
-    pub fn own(&self, index: usize) -> Option<NodeStatus> {
+    pub fn own_status(&self, index: usize) -> Option<NodeStatus> {
         let node = &self.nodes[index];
-        node.client.status().and_then(|status| named(&status, &node.name).cloned())
+        node.client.status().and_then(|status| find_node(&status, &node.name).cloned())
     }
 
     pub fn term(&self, index: usize) -> u64 {
-        self.own(index).map_or(0, |own| own.term)
+        self.own_status(index).map_or(0, |own| own.term)
     }
 
-    /// Waits until a node has everything acknowledged so far. Returns the ids of its records.
+    /// Waits until a node serves a linearizable read. Returns the ids of its records.
     pub fn caught_up(&self, index: usize) -> BTreeSet<String> {
         let node = &self.nodes[index];
         self.wait(&format!("{} reads linearizably", node.name), |_| {
             node.client.get("/api/records?limit=1").ok().filter(|reply| reply.status == 200)
         });
-        node.client.record_ids().expect("a node that serves lists its records")
+        node.client.record_ids().unwrap()
     }
 
-    /// Fails unless all running nodes hold the same records, and these include all of
-    /// `acknowledged`.
-    pub fn assert_kept(&self, acknowledged: &BTreeSet<String>) {
+    /// Asserts that all running nodes store the same records, including all of `acknowledged`.
+    pub fn assert_replicated(&self, acknowledged: &BTreeSet<String>) {
         let mut first: Option<BTreeSet<String>> = None;
-        for (index, node) in self.nodes.iter().enumerate().filter(|(_, node)| node.runs()) {
-            let held = self.caught_up(index);
-            let lost: Vec<_> = acknowledged.difference(&held).collect();
+        for (index, node) in self.nodes.iter().enumerate().filter(|(_, node)| node.is_running()) {
+            let stored = self.caught_up(index);
+            let lost: Vec<_> = acknowledged.difference(&stored).collect();
             assert!(lost.is_empty(), "{} lost {} records: {lost:?}", node.name, lost.len());
-            let first = first.get_or_insert_with(|| held.clone());
-            assert_eq!(*first, held, "{} differs from the first node", node.name);
+            let first = first.get_or_insert_with(|| stored.clone());
+            assert_eq!(*first, stored, "{} differs from the first node", node.name);
         }
     }
 }
@@ -578,17 +578,17 @@ impl Drop for Cluster {
     }
 }
 
-pub fn named<'a>(status: &'a ClusterStatus, name: &str) -> Option<&'a NodeStatus> {
+pub fn find_node<'a>(status: &'a ClusterStatus, name: &str) -> Option<&'a NodeStatus> {
     status.nodes.iter().find(|node| node.id.as_str() == name)
 }
 
 /// Returns the names of all nodes that `status` shows as leaders.
 pub fn leaders(status: &ClusterStatus) -> Vec<&str> {
-    let leads = |node: &&NodeStatus| node.role == Role::Leader;
-    status.nodes.iter().filter(leads).map(|node| node.id.as_str()).collect()
+    let is_leader = |node: &&NodeStatus| node.role == Role::Leader;
+    status.nodes.iter().filter(is_leader).map(|node| node.id.as_str()).collect()
 }
 
-/// Commits `count` records through `clients` in turn. All must be acknowledged. Returns their ids.
+/// Commits `count` records round-robin through `clients`. Returns their ids, or panics on failure.
 pub fn commit_all(clients: &[&Client], prefix: &str, count: usize) -> BTreeSet<String> {
     let ids: Vec<String> = (0..count).map(|number| format!("{prefix}-{number:04}")).collect();
     for (id, client) in ids.iter().zip(clients.iter().cycle()) {
@@ -598,9 +598,9 @@ pub fn commit_all(clients: &[&Client], prefix: &str, count: usize) -> BTreeSet<S
     ids.into_iter().collect()
 }
 
-/// Does the TLS handshake with a server on 127.0.0.1, without a client certificate.
+/// Performs a TLS handshake with a server on 127.0.0.1, without a client certificate.
 pub fn tls_handshake(
-    roots: &stegcluster::auth::Roots,
+    roots: &stegcluster::auth::RootCerts,
     mut stream: std::net::TcpStream,
 ) -> std::io::Result<rustls::StreamOwned<rustls::ClientConnection, std::net::TcpStream>> {
     let mut store = rustls::RootCertStore::empty();

@@ -1,5 +1,5 @@
-//! Tests that a node refuses the data folder of a newer version and does not change it. `make
-//! upgrade-test` upgrades a whole cluster.
+//! Tests that a node rejects a data directory from a newer version without modifying it. See `make
+//! upgrade-test` for the upgrade of a whole cluster.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,15 +9,15 @@ use stegcluster::ident::FORMAT;
 
 use crate::support::Cluster;
 
-fn contents(folder: &Path) -> BTreeSet<(PathBuf, Vec<u8>)> {
+fn contents(dir: &Path) -> BTreeSet<(PathBuf, Vec<u8>)> {
     let mut files = BTreeSet::new();
-    let mut folders = vec![folder.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for path in fs::read_dir(folder).expect("a folder").flatten().map(|entry| entry.path()) {
+    let mut dirs = vec![dir.to_owned()];
+    while let Some(dir) = dirs.pop() {
+        for path in fs::read_dir(dir).unwrap().flatten().map(|entry| entry.path()) {
             if path.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else if path.file_name().is_some_and(|name| name != "LOCK") {
-                let bytes = fs::read(&path).expect("it can be read");
+                let bytes = fs::read(&path).unwrap();
                 files.insert((path, bytes));
             }
         }
@@ -26,24 +26,23 @@ fn contents(folder: &Path) -> BTreeSet<(PathBuf, Vec<u8>)> {
 }
 
 #[test]
-fn a_newer_folder_is_refused_and_left_as_it_is() {
+fn newer_data_dir_is_rejected_and_unmodified() {
     let mut cluster = Cluster::formed(1, &[]);
-    let folder = cluster.nodes[0].data_dir.clone();
+    let dir = cluster.nodes[0].data_dir.clone();
     cluster.kill(0);
-    let identity = folder.join("identity.json");
+    let identity = dir.join("identity.json");
     let newer = format!("\"format\": {}", FORMAT + 1);
-    let text = fs::read_to_string(&identity).expect("it is there");
-    fs::write(&identity, text.replace(&format!("\"format\": {FORMAT}"), &newer))
-        .expect("it can be written");
-    let before = contents(&folder);
+    let text = fs::read_to_string(&identity).unwrap();
+    fs::write(&identity, text.replace(&format!("\"format\": {FORMAT}"), &newer)).unwrap();
+    let before = contents(&dir);
     cluster.start(0);
-    assert_eq!(cluster.exit(0), Some(2));
+    assert_eq!(cluster.wait_exit(0), Some(2));
     let log = cluster.nodes[0].log();
-    let both = format!(
-        "has format {}, and stegcluster {} knows up to {FORMAT}",
+    let expected = format!(
+        "has format {}, and stegcluster {} supports up to {FORMAT}",
         FORMAT + 1,
         env!("CARGO_PKG_VERSION")
     );
-    assert!(log.contains(&both), "{log}");
-    assert!(contents(&folder) == before, "it was changed");
+    assert!(log.contains(&expected), "{log}");
+    assert!(contents(&dir) == before, "the directory was modified");
 }

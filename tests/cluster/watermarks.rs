@@ -1,4 +1,4 @@
-//! Tests marked copies on real nodes, from the marked picture to the record of a leaked part.
+//! Tests watermarking on real nodes: marks copies, crops them, and traces them to their records.
 
 use std::io::Cursor;
 use std::process::{Output, Stdio};
@@ -7,20 +7,20 @@ use stegcluster::api::codec::{Match, TraceResponse};
 
 use crate::support::{Client, Cluster, command};
 
-/// Runs a command against one node. Returns its exit code and all that it printed.
-fn run(cluster: &Cluster, arguments: &[&str]) -> (Option<i32>, String) {
+/// Runs a command against the first node. Returns its exit code and combined output.
+fn run(cluster: &Cluster, args: &[&str]) -> (Option<i32>, String) {
     let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[0].http_port);
-    let all = arguments.iter().map(|argument| (*argument).to_owned()).chain([servers]);
+    let all = args.iter().map(|arg| (*arg).to_owned()).chain([servers]);
     let mut command = command(&all.collect::<Vec<_>>());
     let output = command.stdout(Stdio::piped()).stderr(Stdio::piped()).output();
-    let Output { status, stdout, stderr } = output.expect("the binary runs");
+    let Output { status, stdout, stderr } = output.unwrap();
     (status.code(), String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned())
 }
 
 fn mark(client: &Client, recipient: &str) -> Vec<u8> {
-    let picture = stegcluster::stego::default_cover();
-    let fields: [(&str, &[u8]); 2] = [("file", picture), ("for", recipient.as_bytes())];
-    let reply = client.form("/api/mark", &[("accept", "*/*")], &fields).expect("an answer");
+    let image = stegcluster::stego::default_cover();
+    let fields: [(&str, &[u8]); 2] = [("file", image), ("for", recipient.as_bytes())];
+    let reply = client.form("/api/mark", &[("accept", "*/*")], &fields).unwrap();
     assert_eq!(
         (reply.status, reply.header("content-type")),
         (200, "image/png"),
@@ -30,84 +30,84 @@ fn mark(client: &Client, recipient: &str) -> Vec<u8> {
     reply.body
 }
 
-/// Returns the middle of a PNG, three quarters as wide and high.
-fn middle(png: &[u8]) -> Vec<u8> {
-    let mut reader = png::Decoder::new(Cursor::new(png)).read_info().expect("a PNG");
-    let mut samples = vec![0; reader.output_buffer_size().expect("a size")];
-    let frame = reader.next_frame(&mut samples).expect("a picture");
+/// Crops a PNG to the central 75 % of its width and height.
+fn crop(png: &[u8]) -> Vec<u8> {
+    let mut reader = png::Decoder::new(Cursor::new(png)).read_info().unwrap();
+    let mut samples = vec![0; reader.output_buffer_size().unwrap()];
+    let frame = reader.next_frame(&mut samples).unwrap();
     let (width, height) = (frame.width as usize, frame.height as usize);
     let pixel_bytes = frame.line_size / width;
     let rows = samples.chunks_exact(frame.line_size).skip(height / 8).take(height * 3 / 4);
     let columns = width / 8 * pixel_bytes..(width / 8 + width * 3 / 4) * pixel_bytes;
-    let part: Vec<u8> = rows.flat_map(|row| row[columns.clone()].to_vec()).collect();
+    let cropped: Vec<u8> = rows.flat_map(|row| row[columns.clone()].to_vec()).collect();
     let mut file = Vec::new();
     let mut encoder = png::Encoder::new(&mut file, frame.width * 3 / 4, frame.height * 3 / 4);
     encoder.set_color(frame.color_type);
-    let mut writer = encoder.write_header().expect("a header");
-    writer.write_image_data(&part).expect("it fits");
-    writer.finish().expect("it ends");
+    let mut writer = encoder.write_header().unwrap();
+    writer.write_image_data(&cropped).unwrap();
+    writer.finish().unwrap();
     file
 }
 
-fn traced(client: &Client, picture: &[u8], query: &str) -> TraceResponse {
-    client.post(&format!("/api/trace{query}"), &[], picture).expect("an answer").ok()
+fn trace(client: &Client, image: &[u8], query: &str) -> TraceResponse {
+    client.post(&format!("/api/trace{query}"), &[], image).unwrap().ok()
 }
 
 #[track_caller]
-fn is_for(traced: &TraceResponse, matched: Match, recipient: &str) {
-    assert_eq!(traced.matched, matched, "{traced:?}");
-    let mark = traced.records[0].record.mark.as_ref().expect("the record has a mark");
-    assert_eq!(mark.recipient.as_str(), recipient);
+fn assert_match(response: &TraceResponse, matched: Match, recipient: &str) {
+    assert_eq!(response.matched, matched, "{response:?}");
+    let watermark = response.records[0].record.mark.as_ref().expect("the record has a watermark");
+    assert_eq!(watermark.recipient.as_str(), recipient);
 }
 
 #[test]
-fn a_part_of_a_copy_leads_to_its_record_on_every_node_even_without_a_quorum() {
+fn cropped_copy_is_traced_on_every_node_even_without_a_quorum() {
     let mut cluster = Cluster::formed(3, &[]);
-    // Make the first two marks of a cluster at the same time: both must use the same key.
+    // Embed the cluster's first two watermarks concurrently: both must use the same key.
     let copies: Vec<Vec<u8>> = std::thread::scope(|scope| {
         let pairs = cluster.nodes.iter().zip(["press", "legal"]);
         let marking = pairs.map(|(node, name)| scope.spawn(|| mark(&node.client, name)));
         let marking: Vec<_> = marking.collect();
-        marking.into_iter().map(|copy| copy.join().expect("it is marked")).collect()
+        marking.into_iter().map(|copy| copy.join().unwrap()).collect()
     });
     let last = cluster.nodes[2].client.clone();
-    is_for(&traced(&last, &copies[0], ""), Match::Exact, "press");
+    assert_match(&trace(&last, &copies[0], ""), Match::Exact, "press");
     for (copy, recipient) in copies.iter().zip(["press", "legal"]) {
-        let found = traced(&last, &middle(copy), "");
-        is_for(&found, Match::Mark, recipient);
-        let view = found.view.expect("a mark tells what was done");
+        let response = trace(&last, &crop(copy), "");
+        assert_match(&response, Match::Mark, recipient);
+        let view = response.view.expect("a watermark match reports its geometry");
         assert!((view.part - 0.5625).abs() < 0.05 && (view.scale - 1.0).abs() < 0.02, "{view:?}");
     }
     let original = stegcluster::stego::default_cover();
-    assert_eq!(traced(&last, original, "").matched, Match::LooksLike);
+    assert_eq!(trace(&last, original, "").matched, Match::Similar);
 
     cluster.kill(0);
     cluster.kill(1);
-    is_for(&traced(&last, &middle(&copies[1]), "?consistency=stale"), Match::Mark, "legal");
+    assert_match(&trace(&last, &crop(&copies[1]), "?consistency=stale"), Match::Mark, "legal");
 }
 
 #[test]
-fn marks_are_traced_after_a_restore_if_the_secret_is_there() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = |name: &str| folder.path().join(name).display().to_string();
-    let part = {
+fn watermarks_are_traced_after_a_restore_with_the_old_secret() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let cropped = {
         let cluster = Cluster::formed(3, &[]);
         let copy = mark(&cluster.nodes[0].client, "press");
         let (code, text) = run(&cluster, &["backup", "--out", &path("ledger.jsonl")]);
         assert_eq!(code, Some(0), "{text}");
         assert!(text.contains("sealed with the cluster's secret"), "{text}");
         let secret = cluster.nodes[0].data_dir.join("cluster.secret");
-        std::fs::copy(secret, path("old.secret")).expect("the cluster made a secret");
-        middle(&copy)
+        std::fs::copy(secret, path("old.secret")).unwrap();
+        crop(&copy)
     };
-    std::fs::write(path("part.png"), &part).expect("written");
+    std::fs::write(path("part.png"), &cropped).unwrap();
 
     let cluster = Cluster::formed(3, &[]);
     let client = &cluster.nodes[0].client;
     let (code, text) = run(&cluster, &["restore", &path("ledger.jsonl")]);
     assert_eq!(code, Some(1), "{text}");
     assert!(text.contains("1 added") && text.contains("--secret-file"), "{text}");
-    assert_ne!(traced(client, &part, "").matched, Match::Mark);
+    assert_ne!(trace(client, &cropped, "").matched, Match::Mark);
 
     let secret = format!("--secret-file={}", path("old.secret"));
     let (code, text) = run(&cluster, &["restore", &path("ledger.jsonl"), &secret]);
@@ -131,19 +131,19 @@ fn copies_marked_before_the_first_bootstrap_are_traced_on_every_node() {
         group.clone().for_each(|index| cluster.start(index));
         for index in group {
             let (client, name) = (&cluster.nodes[index].client, cluster.nodes[index].name.clone());
-            let copy = cluster.wait("a lone node marks", |_| request(client, &name, "local")).body;
+            let copy = cluster.wait("a solo node marks", |_| request(client, &name, "local")).body;
             assert!(request(client, "strict", "quorum").is_none());
-            is_for(&traced(client, &middle(&copy), "?consistency=stale"), Match::Mark, &name);
+            assert_match(&trace(client, &crop(&copy), "?consistency=stale"), Match::Mark, &name);
             copies.push((name, copy));
             cluster.kill(index);
         }
     }
     (0..5).for_each(|index| cluster.start(index));
-    cluster.whole();
+    cluster.wait_healthy();
     cluster.wait("the journals are drained", |it| (it.caught_up(0).len() == 5).then_some(()));
     for (index, (name, copy)) in copies.iter().enumerate() {
         let other = &cluster.nodes[(index + 1) % 5].client;
-        is_for(&traced(other, &middle(copy), ""), Match::Mark, name);
+        assert_match(&trace(other, &crop(copy), ""), Match::Mark, name);
         let repeated = request(other, name, "quorum").expect("a repeated request succeeds");
         assert!(repeated.body == *copy, "{name} got another copy");
     }

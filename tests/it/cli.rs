@@ -3,14 +3,14 @@
 use std::process::{Command, Output};
 
 /// Runs the binary without the caller's `STEGCLUSTER_` variables.
-pub(crate) fn stegcluster(arguments: &[&str], environment: &[(&str, &str)]) -> Output {
+pub(crate) fn stegcluster(args: &[&str], environment: &[(&str, &str)]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_stegcluster"));
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("STEGCLUSTER_") {
             command.env_remove(name);
         }
     }
-    command.args(arguments).envs(environment.iter().copied()).output().unwrap()
+    command.args(args).envs(environment.iter().copied()).output().unwrap()
 }
 
 pub(crate) fn stdout(output: &Output) -> String {
@@ -21,19 +21,18 @@ pub(crate) fn stderr(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).unwrap()
 }
 
-/// Checks that a call fails with exit code 2 and a single line on standard error. Returns that
-/// line.
-fn usage_error(arguments: &[&str], environment: &[(&str, &str)]) -> String {
-    let output = stegcluster(arguments, environment);
+/// Asserts that the command exits with 2 and prints one line to stderr. Returns that line.
+fn usage_error(args: &[&str], environment: &[(&str, &str)]) -> String {
+    let output = stegcluster(args, environment);
     let text = stderr(&output);
-    assert_eq!(output.status.code(), Some(2), "{arguments:?}: {text}");
-    assert_eq!(text.lines().count(), 1, "{arguments:?}: {text}");
-    assert_eq!(stdout(&output), "", "{arguments:?}");
+    assert_eq!(output.status.code(), Some(2), "{args:?}: {text}");
+    assert_eq!(text.lines().count(), 1, "{args:?}: {text}");
+    assert_eq!(stdout(&output), "", "{args:?}");
     text.trim_end().to_owned()
 }
 
 /// The arguments, the environment variables, and the expected message.
-type Wrong<'a> = (&'a [&'a str], &'a [(&'a str, &'a str)], &'a str);
+type ErrorCase<'a> = (&'a [&'a str], &'a [(&'a str, &'a str)], &'a str);
 
 #[test]
 fn version_names_version_commit_and_target() {
@@ -52,16 +51,16 @@ fn version_names_version_commit_and_target() {
 
 #[test]
 fn each_command_has_help_with_examples() {
-    let whole = stdout(&stegcluster(&["--help"], &[]));
-    let commands = whole.lines().skip_while(|line| *line != "Commands:").skip(1);
+    let help = stdout(&stegcluster(&["--help"], &[]));
+    let commands = help.lines().skip_while(|line| *line != "Commands:").skip(1);
     let commands: Vec<_> = commands
         .take_while(|line| !line.is_empty())
         .filter(|line| line.starts_with("  ") && !line.starts_with("   "))
         .filter_map(|line| line.split_whitespace().next())
         .filter(|name| *name != "help")
         .collect();
-    assert!(commands.contains(&"serve"), "{whole}");
-    assert!(!whole.contains("_thaw") && !whole.contains("generate"), "{whole}");
+    assert!(commands.contains(&"serve"), "{help}");
+    assert!(!help.contains("_thaw") && !help.contains("generate"), "{help}");
     for command in commands {
         let output = stegcluster(&[command, "--help"], &[]);
         let text = stdout(&output);
@@ -72,7 +71,7 @@ fn each_command_has_help_with_examples() {
 }
 
 #[test]
-fn wrong_usage_ends_with_2_and_a_hint() {
+fn usage_error_exits_with_2_and_a_hint() {
     let table: &[(&[&str], &str)] = &[
         (&["serv"], "a similar subcommand exists: 'serve'"),
         (&["serve", "--peer", "x"], "a similar argument exists: '--peers'"),
@@ -80,31 +79,31 @@ fn wrong_usage_ends_with_2_and_a_hint() {
         (&["serve", "--listen"], "a value is required for '--listen"),
         (&[], "Usage: stegcluster"),
     ];
-    for (arguments, expected) in table {
-        let output = stegcluster(arguments, &[]);
+    for (args, expected) in table {
+        let output = stegcluster(args, &[]);
         let text = stderr(&output);
-        assert_eq!(output.status.code(), Some(2), "{arguments:?}: {text}");
-        assert!(text.contains(expected), "{arguments:?}: {text}");
+        assert_eq!(output.status.code(), Some(2), "{args:?}: {text}");
+        assert!(text.contains(expected), "{args:?}: {text}");
     }
 }
 
 #[test]
-fn a_wrong_configuration_is_one_line_and_code_2() {
-    let table: &[Wrong] = &[
+fn invalid_config_prints_one_line_and_exits_with_2() {
+    let table: &[ErrorCase] = &[
         (
             &["serve", "--listen", "8081"],
             &[],
-            "stegcluster: --listen: listen: \"8081\" is no HOST:PORT, such as 127.0.0.1:8081",
+            "stegcluster: --listen: listen: \"8081\" is not HOST:PORT, such as 127.0.0.1:8081",
         ),
         (
             &["serve", "--solo-after", "5"],
             &[],
-            "stegcluster: --solo-after: solo_after: \"5\" is no time with a unit, such as 5s or 1500ms, nor never",
+            "stegcluster: --solo-after: solo_after: \"5\" is not a duration, such as 5s or 1500ms, or never",
         ),
         (
             &["serve"],
             &[("STEGCLUSTER_CODEC_THREADS", "many")],
-            "stegcluster: STEGCLUSTER_CODEC_THREADS: codec_threads: \"many\" is no whole number from 1 to 1024",
+            "stegcluster: STEGCLUSTER_CODEC_THREADS: codec_threads: \"many\" is not an integer from 1 to 1024",
         ),
         (
             &["serve", "--config", "/nowhere/cluster.yaml"],
@@ -116,8 +115,8 @@ fn a_wrong_configuration_is_one_line_and_code_2() {
             &["serve", "--set", "timings.probe_interval_ms=400"],
             &[],
             "stegcluster: --set: timings.probe_interval_ms: probe_misses * (probe_interval_ms + \
-             probe_timeout_ms) = 1350 must be under election_timeout_min_ms = 1000, or the slow \
-             timer beats the detector",
+             probe_timeout_ms) = 1350 must be under election_timeout_min_ms = 1000, or the election \
+             timer fires before the detector",
         ),
         (
             &["serve", "--id", "n3", "--peers", "n1=10.0.0.1:8081"],
@@ -127,8 +126,8 @@ fn a_wrong_configuration_is_one_line_and_code_2() {
              others connect to",
         ),
     ];
-    for (arguments, environment, expected) in table {
-        assert_eq!(usage_error(arguments, environment), *expected);
+    for (args, environment, expected) in table {
+        assert_eq!(usage_error(args, environment), *expected);
     }
 }
 
@@ -143,38 +142,38 @@ fn unreachable_servers_give_code_4_and_are_named() {
 }
 
 #[test]
-fn a_data_folder_that_cannot_be_made_is_named() {
+fn error_names_the_uncreatable_data_dir() {
     let text = usage_error(&["serve", "--data-dir", "/dev/null/x"], &[]);
-    assert!(text.contains("cannot create data folder /dev/null/x"), "{text}");
+    assert!(text.contains("cannot create data directory /dev/null/x"), "{text}");
 }
 
 #[test]
-fn a_folder_that_is_not_ours_is_left_alone() {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("thesis.txt"), "mine").unwrap();
-    let path = folder.path().to_str().unwrap();
+fn foreign_dir_is_not_modified() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("thesis.txt"), "mine").unwrap();
+    let path = dir.path().to_str().unwrap();
     let text = usage_error(&["serve", "--listen", "127.0.0.1:0", "--data-dir", path], &[]);
-    assert!(text.contains("is not empty and no data folder of stegcluster"), "{text}");
-    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+    assert!(text.contains("is not empty and not a data directory"), "{text}");
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
 }
 
 #[test]
 fn extract_continues_after_a_failure_and_keeps_each_file() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     for name in ["one", "two"] {
         std::fs::create_dir(path(name)).unwrap();
         let secret = path(&format!("{name}/letter.txt"));
         std::fs::write(&secret, name).unwrap();
-        let picture = path(&format!("{name}.png"));
-        let output = stegcluster(&["embed", "--offline", &secret, "--out", &picture], &[]);
+        let image = path(&format!("{name}.png"));
+        let output = stegcluster(&["embed", "--offline", &secret, "--out", &image], &[]);
         assert!(output.status.success(), "{}", stderr(&output));
     }
-    let pictures = ["missing.png", "one.png", "two.png"].map(path);
-    let [missing, one, two] = pictures.each_ref().map(String::as_str);
+    let images = ["missing.png", "one.png", "two.png"].map(path);
+    let [missing, one, two] = images.each_ref().map(String::as_str);
     let out = path("");
-    let arguments = ["extract", "--offline", "--force", "--out", &out, missing, one, two];
-    let output = stegcluster(&arguments, &[]);
+    let args = ["extract", "--offline", "--force", "--out", &out, missing, one, two];
+    let output = stegcluster(&args, &[]);
     let text = stderr(&output);
     assert_eq!(output.status.code(), Some(1), "{text}");
     assert!(text.contains("cannot read") && text.contains("was just written"), "{text}");
@@ -182,14 +181,14 @@ fn extract_continues_after_a_failure_and_keeps_each_file() {
 }
 
 #[test]
-fn an_address_in_use_is_one_line_and_code_2() {
+fn address_in_use_prints_one_line_and_exits_with_2() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("n1");
-    let arguments = ["serve", "--listen", &address, "--raft-listen", "127.0.0.1:0", "--data-dir"];
-    let arguments = [&arguments[..], &[path.to_str().unwrap()]].concat();
-    let output = stegcluster(&arguments, &[]);
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("n1");
+    let args = ["serve", "--listen", &address, "--raft-listen", "127.0.0.1:0", "--data-dir"];
+    let args = [&args[..], &[path.to_str().unwrap()]].concat();
+    let output = stegcluster(&args, &[]);
     let text = stderr(&output);
     assert_eq!(output.status.code(), Some(2), "{text}");
     let last = text.lines().last().unwrap();

@@ -1,8 +1,7 @@
-//! Checks the exact output of the command line: the help of every command, and common errors. The
-//! expected texts are files in `tests/it/cli_output`.
+//! Snapshot tests for the help texts and common errors. The snapshots are in `tests/it/cli_output`.
 //!
-//! `STEGCLUSTER_REGENERATE=1 cargo test --test it cli_output` writes the files again. Review the changes
-//! afterwards.
+//! Update them with `STEGCLUSTER_REGENERATE=1 cargo test --test it cli_output`, and review the
+//! diff.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -11,25 +10,25 @@ use std::{env, fs};
 
 use crate::cli::{stderr, stdout, stegcluster};
 
-fn folder() -> PathBuf {
+fn snapshot_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/cli_output")
 }
 
-/// Compares a text with its file, or writes the file.
-fn check(name: &str, said: &str) {
-    let file = folder().join(name);
+/// Compares `actual` with the snapshot `name`. `STEGCLUSTER_REGENERATE` updates the snapshot first.
+fn check(name: &str, actual: &str) {
+    let file = snapshot_dir().join(name);
     if env::var_os("STEGCLUSTER_REGENERATE").is_some() {
-        fs::create_dir_all(folder()).unwrap();
-        fs::write(&file, said).unwrap();
+        fs::create_dir_all(snapshot_dir()).unwrap();
+        fs::write(&file, actual).unwrap();
     }
     let expected = fs::read_to_string(&file).unwrap_or_default();
     assert_eq!(
-        said, expected,
+        actual, expected,
         "{name} changed; if intended, run STEGCLUSTER_REGENERATE=1 cargo test --test it cli_output"
     );
 }
 
-/// Returns the names in the list of commands of a help text.
+/// Returns the subcommands listed in a help text.
 fn commands(help: &str) -> Vec<String> {
     let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
     lines
@@ -42,13 +41,13 @@ fn commands(help: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_help_of_every_command() {
+fn help_matches_snapshots() {
     let mut todo: Vec<Vec<String>> = vec![Vec::new()];
     let mut files = BTreeSet::new();
     while let Some(path) = todo.pop() {
-        let mut arguments: Vec<&str> = path.iter().map(String::as_str).collect();
-        arguments.push("--help");
-        let output = stegcluster(&arguments, &[]);
+        let mut args: Vec<&str> = path.iter().map(String::as_str).collect();
+        args.push("--help");
+        let output = stegcluster(&args, &[]);
         assert!(output.status.success(), "{path:?}: {}", stderr(&output));
         let help = stdout(&output);
         for command in commands(&help) {
@@ -59,96 +58,97 @@ fn the_help_of_every_command() {
         files.insert(name);
     }
     files.insert("errors.txt".to_owned());
-    for entry in fs::read_dir(folder()).unwrap() {
+    for entry in fs::read_dir(snapshot_dir()).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
         assert!(files.contains(&name), "no command uses {name}, so remove it");
     }
 }
 
-/// An address that no server uses: port 1 of this machine.
-const NOBODY: &str = "--servers=127.0.0.1:1";
+/// Points the client at a port on which nothing listens.
+const NO_SERVER: &str = "--servers=127.0.0.1:1";
 
 #[test]
-fn the_errors_that_people_meet() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
-    fs::write(path("there.png"), "no picture").unwrap();
+fn common_errors_match_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
+    fs::write(path("there.png"), "no image").unwrap();
     fs::write(path("cluster.yaml"), "nodes:\n  n1: 10.0.0.1:8081\nnode: n1\n").unwrap();
-    let (there, absent, yaml) = (path("there.png"), path("absent.png"), path("cluster.yaml"));
-    let (pattern, taken) = (path("*.gif"), format!("--out={there}"));
+    let (existing, absent, yaml) = (path("there.png"), path("absent.png"), path("cluster.yaml"));
+    let (pattern, taken) = (path("*.gif"), format!("--out={existing}"));
     let out = format!("--out={}", path("out.bin"));
     let data = format!("--data-dir={}", path(""));
-    let calls: &[&[&str]] = &[
+    let cases: &[&[&str]] = &[
         &["statsu"],
         &["status", "--server", "x"],
         &["status", "--servers", "ftp://a:1"],
         &["status", "--servers", "localhost"],
         &["status", "--interval-ms", "5"],
-        &["status", NOBODY],
+        &["status", NO_SERVER],
         &["doctor", "--id", "n9", "--peers", "n1=127.0.0.1:8081"],
         &["kill-leader", "--signal", "hup"],
-        &["kill-leader", NOBODY],
-        &["transfer-leader", NOBODY],
+        &["kill-leader", NO_SERVER],
+        &["transfer-leader", NO_SERVER],
         &["members", "remvoe", "n2"],
         &["members", "add", "n4"],
-        &["members", "list", NOBODY],
-        &["members", "remove", NOBODY, "n2"],
-        &["embed", NOBODY, &there, &taken],
-        &["embed", NOBODY, &pattern, &out],
-        &["embed", NOBODY, &there, &there, &out],
-        &["embed", "--offline", "--cover", &there, &there, &out],
-        &["extract", "--offline", &there, &out],
+        &["members", "list", NO_SERVER],
+        &["members", "remove", NO_SERVER, "n2"],
+        &["embed", NO_SERVER, &existing, &taken],
+        &["embed", NO_SERVER, &pattern, &out],
+        &["embed", NO_SERVER, &existing, &existing, &out],
+        &["embed", "--offline", "--cover", &existing, &existing, &out],
+        &["extract", "--offline", &existing, &out],
         &["extract", "--offline", &absent, &out],
-        &["capacity", "--offline", "--cover", &there],
-        &["restore", NOBODY, &there],
-        &["backup", NOBODY, &taken],
-        &["backup", NOBODY, &out],
+        &["capacity", "--offline", "--cover", &existing],
+        &["restore", NO_SERVER, &existing],
+        &["backup", NO_SERVER, &taken],
+        &["backup", NO_SERVER, &out],
         &["recover", &data],
         &["recover"],
         &["serve", "--config", &yaml],
     ];
-    let root = folder.path().to_str().unwrap();
-    let mut said = String::new();
-    for call in calls {
-        let output = stegcluster(call, &[]);
-        let shown = call.join(" ").replace(root, "DIR");
+    let root = dir.path().to_str().unwrap();
+    let mut actual = String::new();
+    for args in cases {
+        let output = stegcluster(args, &[]);
+        let command = args.join(" ").replace(root, "DIR");
         let code = output.status.code().unwrap();
         let errors = stderr(&output).replace(root, "DIR");
-        assert!(!errors.contains("panicked"), "{shown}: {errors}");
-        writeln!(said, "$ stegcluster {shown}\n{errors}exit code {code}\n").unwrap();
+        assert!(!errors.contains("panicked"), "{command}: {errors}");
+        writeln!(actual, "$ stegcluster {command}\n{errors}exit code {code}\n").unwrap();
     }
-    check("errors.txt", &said);
+    check("errors.txt", &actual);
 }
 
 #[test]
 fn servers_come_from_the_flag_the_environment_the_file_or_the_default() {
-    let folder = tempfile::tempdir().unwrap();
-    let yaml = folder.path().join("cluster.yaml");
+    let dir = tempfile::tempdir().unwrap();
+    let yaml = dir.path().join("cluster.yaml");
     fs::write(&yaml, "nodes:\n  n1: 127.0.0.1:2\n  n2: 127.0.0.1:3\n").unwrap();
     let file = ("STEGCLUSTER_CONFIG", yaml.to_str().unwrap());
     let variable = ("STEGCLUSTER_SERVERS", "127.0.0.1:4");
-    let asked = |arguments: &[&str], environment: &[(&str, &str)]| {
-        let arguments = [&["status", "--timeout-ms=200"], arguments].concat();
-        stderr(&stegcluster(&arguments, environment))
+    let status_errors = |args: &[&str], environment: &[(&str, &str)]| {
+        let args = [&["status", "--timeout-ms=200"], args].concat();
+        stderr(&stegcluster(&args, environment))
     };
-    let flag = asked(&["--servers=127.0.0.1:5"], &[variable, file]);
+    let flag = status_errors(&["--servers=127.0.0.1:5"], &[variable, file]);
     assert!(flag.contains(":5: ") && !flag.contains(":4: "), "{flag}");
-    let by_variable = asked(&[], &[variable, file]);
+    let by_variable = status_errors(&[], &[variable, file]);
     assert!(by_variable.contains(":4: ") && !by_variable.contains(":2: "), "{by_variable}");
-    let by_file = asked(&[], &[file]);
+    let by_file = status_errors(&[], &[file]);
     assert!(by_file.contains(":2: ") && by_file.contains(":3: "), "{by_file}");
-    let wrong = folder.path().join("wrong.yaml");
-    fs::write(&wrong, "nodes: 7\n").unwrap();
-    let wrong = asked(&[], &[("STEGCLUSTER_CONFIG", wrong.to_str().unwrap())]);
-    assert!(wrong.contains("wrong.yaml") && wrong.contains("nodes"), "{wrong}");
+    let invalid = dir.path().join("wrong.yaml");
+    fs::write(&invalid, "nodes: 7\n").unwrap();
+    let invalid = status_errors(&[], &[("STEGCLUSTER_CONFIG", invalid.to_str().unwrap())]);
+    assert!(invalid.contains("wrong.yaml") && invalid.contains("nodes"), "{invalid}");
 }
 
 #[test]
 fn colours_are_for_terminals_only() {
     for environment in [&[][..], &[("NO_COLOR", "1")], &[("TERM", "xterm-256color")]] {
-        for call in [&["status", NOBODY][..], &["doctor", NOBODY, "--timeout-ms=200"], &["--help"]]
+        for args in
+            [&["status", NO_SERVER][..], &["doctor", NO_SERVER, "--timeout-ms=200"], &["--help"]]
         {
-            let output = stegcluster(call, environment);
+            let output = stegcluster(args, environment);
             assert!(!stdout(&output).contains('\x1b') && !stderr(&output).contains('\x1b'));
         }
     }

@@ -2,14 +2,14 @@
 
 use std::process::{Command, Output};
 
-fn serve(arguments: &[&str]) -> Output {
+fn serve(args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_stegcluster"));
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("STEGCLUSTER_") {
             command.env_remove(name);
         }
     }
-    command.arg("serve").args(arguments).output().unwrap()
+    command.arg("serve").args(args).output().unwrap()
 }
 
 const FILE: &str = "\
@@ -25,14 +25,14 @@ timings:
 
 #[test]
 fn the_printed_configuration_shows_values_and_sources_and_can_be_read_back() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("cluster.yaml");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("cluster.yaml");
     std::fs::write(&file, FILE).unwrap();
     let path = file.to_str().unwrap();
     let output = serve(&["--config", path, "--id", "n2", "--codec-threads", "3", "--print-config"]);
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{text}");
-    let shown: Vec<(String, String)> = text
+    let entries: Vec<(String, String)> = text
         .lines()
         .filter_map(|line| line.split_once(" # "))
         .map(|(value, source)| (value.trim().to_owned(), source.replace(path, "FILE")))
@@ -49,14 +49,14 @@ fn the_printed_configuration_shows_values_and_sources_and_can_be_read_back() {
         ("probe_misses: 4", "FILE line 8"),
         ("probe_interval_ms: 25", "default"),
     ] {
-        assert!(shown.contains(&(value.to_owned(), source.to_owned())), "{value}: {text}");
+        assert!(entries.contains(&(value.to_owned(), source.to_owned())), "{value}: {text}");
     }
-    let again = folder.path().join("again.yaml");
-    std::fs::write(&again, &text).unwrap();
-    let output = serve(&["--config", again.to_str().unwrap(), "--print-config"]);
+    let printed = dir.path().join("again.yaml");
+    std::fs::write(&printed, &text).unwrap();
+    let output = serve(&["--config", printed.to_str().unwrap(), "--print-config"]);
     let values = |text: &str| -> Vec<String> {
-        // In a file, the default data directory is relative to that file.
-        text.replace(folder.path().to_str().unwrap(), ".")
+        // Once read from a file, `./data` is resolved against that file's directory.
+        text.replace(dir.path().to_str().unwrap(), ".")
             .lines()
             .filter_map(|line| line.split(" #").next())
             .map(|s| s.trim_end().to_owned())
@@ -70,18 +70,18 @@ fn invalid_file_is_reported_with_line_and_field() {
     let table = [
         ("cluster: a\n  id: b\n", "line 2: this is not valid YAML"),
         ("cluster: a\nlisten_on: b\n", "line 2: unknown key `listen_on`; known here: cluster, id,"),
-        ("nodes:\n  n1: 10.0.0.1\n", "line 2: node n1: \"10.0.0.1\" is no HOST:PORT"),
+        ("nodes:\n  n1: 10.0.0.1\n", "line 2: node n1: \"10.0.0.1\" is not HOST:PORT"),
         (
             "timings:\n  probe_misses: none\n",
-            "line 2: timings.probe_misses: \"none\" is no whole number",
+            "line 2: timings.probe_misses: \"none\" is not an integer",
         ),
         (
             "id: n7\nnodes:\n  n1: a:8081\n",
             "line 1: node `n7` is not among the configured nodes (n1)",
         ),
     ];
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("cluster.yaml");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("cluster.yaml");
     for (yaml, expected) in table {
         std::fs::write(&file, yaml).unwrap();
         let output = serve(&["--config", file.to_str().unwrap()]);
@@ -95,13 +95,13 @@ fn invalid_file_is_reported_with_line_and_field() {
 
 #[test]
 fn paths_in_a_file_are_relative_to_that_file() {
-    let directory = tempfile::tempdir().unwrap();
-    let file = directory.path().join("cluster.yaml");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("cluster.yaml");
     let yaml = "data_dir: state/{id}\ntls: {dir: ., ca: /ca.pem}\ntokens: ../t\nsecret_file: s\n";
     std::fs::write(&file, yaml).unwrap();
     let output = serve(&["--config", file.to_str().unwrap(), "--cover=c.png", "--print-config"]);
     let text = String::from_utf8(output.stdout).unwrap();
-    let text = text.replace(directory.path().to_str().unwrap(), "DIR");
+    let text = text.replace(dir.path().to_str().unwrap(), "DIR");
     for setting in [
         "data_dir: DIR/state/n1 ",
         " dir: DIR ",
@@ -118,8 +118,8 @@ fn paths_in_a_file_are_relative_to_that_file() {
 fn the_systemd_unit_respects_data_dir() {
     let unit = include_str!("../../packaging/systemd/stegcluster@.service").replace("%i", "n1");
     let values = |key: &'static str| unit.lines().filter_map(move |line| line.strip_prefix(key));
-    let directory = tempfile::tempdir().unwrap();
-    let file = directory.path().join("cluster.yaml");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("cluster.yaml");
     std::fs::write(&file, "data_dir: /srv/steg/{id}\n").unwrap();
     let start = values("ExecStart=").next().unwrap();
     let start = start.replace("/etc/stegcluster/cluster.yaml", file.to_str().unwrap());

@@ -15,19 +15,19 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Returns all files below `folder` with one of these endings, except build results.
-fn files(folder: &str, endings: &[&str]) -> Vec<PathBuf> {
+/// Returns all files under `dir` with one of these extensions, skipping build output.
+fn files(dir: &str, extensions: &[&str]) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    let mut folders = vec![root().join(folder)];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).unwrap() {
+    let mut dirs = vec![root().join(dir)];
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
             let name = path.file_name().unwrap().to_str().unwrap();
             if path.is_dir() {
                 if !name.starts_with('.') && !["target", "node_modules"].contains(&name) {
-                    folders.push(path);
+                    dirs.push(path);
                 }
-            } else if endings.iter().any(|ending| name.ends_with(ending)) {
+            } else if extensions.iter().any(|extension| name.ends_with(extension)) {
                 found.push(path);
             }
         }
@@ -45,7 +45,7 @@ fn name(path: &Path) -> String {
     path.strip_prefix(root()).unwrap().display().to_string()
 }
 
-/// Returns a page with the lines of its code blocks emptied.
+/// Returns `page` with its code blocks replaced by blank lines.
 fn prose(page: &str) -> String {
     let mut fenced = false;
     let mut out = String::new();
@@ -60,8 +60,7 @@ fn prose(page: &str) -> String {
     out
 }
 
-/// Returns the texts between backticks. They may continue on the next line, but not over an empty
-/// line.
+/// Returns the inline code spans. A span may cross lines, but not paragraphs.
 fn spans(prose: &str) -> Vec<String> {
     let paragraphs = prose.split("\n\n").map(|text| text.replace('\n', " "));
     paragraphs
@@ -97,7 +96,7 @@ fn anchors(page: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_link_leads_somewhere() {
+fn every_link_resolves() {
     let mut broken = Vec::new();
     let mut checked = 0;
     for (path, page) in pages() {
@@ -172,40 +171,39 @@ fn commands(line: &str, variables: &BTreeMap<String, String>) -> Vec<Vec<String>
 fn shell(block: &Block) -> Vec<String> {
     let text = block.text.replace("\\\n", " ");
     let all = block.language == "sh";
-    let mut document = None;
+    let mut heredoc = None;
     let mut lines = Vec::new();
     for line in text.lines() {
-        if document.as_deref() == Some(line) {
-            document = None;
-        } else if document.is_none() {
+        if heredoc.as_deref() == Some(line) {
+            heredoc = None;
+        } else if heredoc.is_none() {
             let line = if all { Some(line) } else { line.strip_prefix("$ ") };
             let Some(line) = line else { continue };
-            document = line.split_once("<<").map(|(_, end)| end.trim_matches('\'').to_owned());
+            heredoc = line.split_once("<<").map(|(_, end)| end.trim_matches('\'').to_owned());
             lines.push(line.to_owned());
         }
     }
     lines
 }
 
-/// Returns the error in these arguments of `stegcluster`, if any. If `mention` is true, they come
-/// from running text and may lack required arguments.
-fn complaint(arguments: &[String], mention: bool) -> Option<String> {
+/// Returns clap's error for `args`, if any. Inline mentions may omit required arguments.
+fn parse_error(args: &[String], is_inline: bool) -> Option<String> {
     // In the documentation, N stands for any number.
     let number = |word: &'_ String| if word == "N" { "1".to_owned() } else { word.clone() };
-    let words = std::iter::once("stegcluster".to_owned()).chain(arguments.iter().map(number));
+    let words = std::iter::once("stegcluster".to_owned()).chain(args.iter().map(number));
     let error = reference::public_command().try_get_matches_from(words).err()?;
-    let fine = match error.kind() {
+    let is_allowed = match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => true,
         ErrorKind::MissingRequiredArgument
         | ErrorKind::MissingSubcommand
-        | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => mention,
+        | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => is_inline,
         // Allow `bench --rate` without its value.
-        ErrorKind::InvalidValue => mention && error.to_string().contains("a value is required"),
-        // The argument names a file of the reader, which does not exist here.
+        ErrorKind::InvalidValue => is_inline && error.to_string().contains("a value is required"),
+        // Files named in examples do not exist here.
         ErrorKind::ValueValidation => error.to_string().contains("No such file or directory"),
         _ => false,
     };
-    (!fine).then(|| format!("stegcluster {}: {error}", arguments.join(" ")))
+    (!is_allowed).then(|| format!("stegcluster {}: {error}", args.join(" ")))
 }
 
 #[test]
@@ -214,18 +212,18 @@ fn every_command_in_the_pages_parses() {
         .get_subcommands()
         .map(|command| command.get_name().to_owned())
         .collect();
-    let (mut wrong, mut checked) = (Vec::new(), 0);
-    let mut check = |page: &Path, arguments: &[String], mention: bool| {
+    let (mut errors, mut checked) = (Vec::new(), 0);
+    let mut check = |page: &Path, args: &[String], is_inline: bool| {
         checked += 1;
-        let complaint = complaint(arguments, mention);
-        wrong.extend(complaint.map(|complaint| format!("{}: {complaint}", name(page))));
+        let error = parse_error(args, is_inline);
+        errors.extend(error.map(|error| format!("{}: {error}", name(page))));
     };
     for (path, page) in pages() {
         let mut variables = BTreeMap::new();
         let prose = prose(&page);
         // Four spaces at the start of a line also mark code.
-        let set_in = prose.lines().filter_map(|line| line.strip_prefix("    "));
-        for line in blocks(&page).iter().flat_map(shell).chain(set_in.map(str::to_owned)) {
+        let indented = prose.lines().filter_map(|line| line.strip_prefix("    "));
+        for line in blocks(&page).iter().flat_map(shell).chain(indented.map(str::to_owned)) {
             for mut words in commands(&line, &variables) {
                 // Words like NAME=VALUE set variables.
                 while let Some((variable, value)) = words.first().and_then(|w| w.split_once('=')) {
@@ -247,23 +245,22 @@ fn every_command_in_the_pages_parses() {
             }
         }
     }
-    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
+    assert!(errors.is_empty(), "\n{}", errors.join("\n"));
     assert!(checked > 60, "only {checked} commands were found");
 }
 
-/// `tests/cluster/guide.rs` explains the words after `sh`. A block with a wrong word would never
-/// run.
+/// `tests/cluster/guide.rs` runs `sh` blocks by their tags, and would skip a mistyped one.
 #[test]
-fn every_block_to_be_run_says_where_and_how() {
+fn runnable_blocks_have_valid_tags() {
     let machines = ["n1", "n2", "n3", "all"];
-    let ways = ["stays", "until", "beside", "joins"];
+    let modes = ["stays", "until", "beside", "joins"];
     for (path, page) in pages() {
         for block in blocks(&page).iter().filter(|block| block.language == "sh") {
-            let place = format!("{} line {}", name(&path), block.line);
-            let known = |word: &String| [&machines[..], &ways].concat().contains(&word.as_str());
-            assert!(block.words.iter().all(known), "{place}: {:?}", block.words);
-            let somewhere = machines.iter().any(|machine| block.is(machine));
-            assert!(block.words.is_empty() || somewhere, "{place}: it names no machine");
+            let location = format!("{} line {}", name(&path), block.line);
+            let known = |word: &String| [&machines[..], &modes].concat().contains(&word.as_str());
+            assert!(block.words.iter().all(known), "{location}: {:?}", block.words);
+            let has_machine = machines.iter().any(|machine| block.is(machine));
+            assert!(block.words.is_empty() || has_machine, "{location}: it names no machine");
         }
     }
 }
@@ -289,24 +286,23 @@ fn every_command_in_packaging_parses() {
     let launchd = read("launchd/stegcluster.n1.plist");
     let strings = launchd.split("<key>ProgramArguments</key>").nth(1).unwrap();
     let strings = strings.split("</array>").next().unwrap().replace("<string>", "\n");
-    let arguments: Vec<_> =
+    let args: Vec<_> =
         strings.lines().filter_map(|line| line.strip_suffix("</string>")).skip(1).collect();
-    let agent = arguments.join(" ");
+    let agent = args.join(" ");
     found.extend(image.iter().chain(&services).map(String::as_str).chain([agent.as_str()]));
     assert_eq!(found.len(), 6, "{found:?}");
     for command in found {
         let words: Vec<_> = command.split_whitespace().map(str::to_owned).collect();
-        assert_eq!(complaint(&words, false), None);
+        assert_eq!(parse_error(&words, false), None);
     }
 }
 
 // --- names ---------------------------------------------------------------
 
-/// Returns the words in `text` that begin with `prefix` and consist of characters that `belongs`
-/// accepts.
-fn words_with<'a>(text: &'a str, prefix: &str, belongs: fn(char) -> bool) -> Vec<&'a str> {
+/// Returns the words in `text` that start with `prefix`.
+fn words_with<'a>(text: &'a str, prefix: &str, is_word_char: fn(char) -> bool) -> Vec<&'a str> {
     let starts = text.match_indices(prefix).map(|(start, _)| &text[start..]);
-    let word = |rest: &'a str| rest.split(|c| !belongs(c)).next().unwrap_or_default();
+    let word = |rest: &'a str| rest.split(|c| !is_word_char(c)).next().unwrap_or_default();
     starts.map(word).filter(|word| word.len() > prefix.len()).collect()
 }
 
@@ -314,8 +310,8 @@ fn words_with<'a>(text: &'a str, prefix: &str, belongs: fn(char) -> bool) -> Vec
 fn every_metric_that_is_named_exists() {
     let table = fs::read_to_string(root().join("src/observe/metrics.rs")).unwrap();
     let exists = |metric: &str| {
-        let ends = ["", "_bucket", "_sum", "_count"];
-        ends.iter().filter_map(|end| metric.strip_suffix(end)).any(|metric| {
+        let suffixes = ["", "_bucket", "_sum", "_count"];
+        suffixes.iter().filter_map(|end| metric.strip_suffix(end)).any(|metric| {
             let bare = metric.strip_prefix("stegcluster_").unwrap();
             table.contains(&format!("    {bare}: "))
         })
@@ -342,28 +338,28 @@ fn every_metric_that_is_named_exists() {
 #[test]
 fn every_variable_that_is_named_exists() {
     let manual = files("man", &[".1"]);
-    let code = ["src", "tests", "benches", ".ci"]
-        .map(|folder| files(folder, &[".rs", ".py", "run", ".sh"]));
+    let code =
+        ["src", "tests", "benches", ".ci"].map(|dir| files(dir, &[".rs", ".py", "run", ".sh"]));
     let sources = manual.into_iter().chain(code.into_iter().flatten());
     let known: String = sources.map(|path| fs::read_to_string(path).unwrap()).collect();
     // roff writes a hyphen as \-.
     let known = known.replace('\\', "") + &fs::read_to_string(root().join("Makefile")).unwrap();
     for (path, page) in pages() {
-        let belongs = |c: char| c.is_ascii_uppercase() || c == '_';
-        for variable in words_with(&page, "STEGCLUSTER_", belongs) {
+        let is_word_char = |c: char| c.is_ascii_uppercase() || c == '_';
+        for variable in words_with(&page, "STEGCLUSTER_", is_word_char) {
             assert!(known.contains(variable), "{}: no code reads {variable}", name(&path));
         }
     }
 }
 
 #[test]
-fn packages_have_the_version_of_the_program() {
+fn package_version_matches_the_crate() {
     let changes = fs::read_to_string(root().join("packaging/debian/changelog")).unwrap();
     let first = changes.lines().next().unwrap();
-    let wanted = concat!("stegcluster (", env!("CARGO_PKG_VERSION"), "-1) ");
+    let expected = concat!("stegcluster (", env!("CARGO_PKG_VERSION"), "-1) ");
     assert!(
-        first.starts_with(wanted),
-        "packaging/debian/changelog begins {first:?}, not {wanted:?}"
+        first.starts_with(expected),
+        "packaging/debian/changelog begins {first:?}, not {expected:?}"
     );
 }
 
@@ -376,11 +372,11 @@ fn shell_lines_are_split_into_commands() {
         ("A=1 b && c; d &", &[&["A=1", "b"], &["c"], &["d"]]),
         ("a '<0.1%' < in", &[&["a", "<0.1%"]]),
     ];
-    for (line, wanted) in table {
-        assert_eq!(commands(line, &variables), *wanted, "{line}");
+    for (line, expected) in table {
+        assert_eq!(commands(line, &variables), *expected, "{line}");
     }
-    assert!(complaint(&["serve".into(), "--nonsense".into()], true).is_some());
-    assert!(complaint(&["nonsense".into()], true).is_some());
-    assert!(complaint(&["bench".into(), "--clients".into(), "many".into()], true).is_some());
+    assert!(parse_error(&["serve".into(), "--nonsense".into()], true).is_some());
+    assert!(parse_error(&["nonsense".into()], true).is_some());
+    assert!(parse_error(&["bench".into(), "--clients".into(), "many".into()], true).is_some());
     assert_eq!(anchors("# A `b`, c?\n## D\n# D\n```\n# e\n```\n"), ["a-b-c", "d", "d-1"]);
 }

@@ -1,15 +1,14 @@
-//! Checks that no files of `src` import each other in a circle. A `mod.rs` and the files below it
-//! may import each other, because a module may use what its parent defines.
+//! Checks that `src` has no import cycles. Imports between a module and its ancestors are exempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use crate::lexer::{Kind, Token, without_tests};
+use crate::lexer::{Token, TokenKind, without_tests};
 use crate::tidy::{is_test_file, rust_files};
 
 /// For each module, the modules that it imports.
-type Imports = BTreeMap<String, BTreeSet<String>>;
+type ImportGraph = BTreeMap<String, BTreeSet<String>>;
 
 #[test]
 fn no_files_import_each_other() {
@@ -18,8 +17,8 @@ fn no_files_import_each_other() {
     let files = files.iter().filter(|file| file.starts_with("src/") && !is_test_file(file));
     let texts: BTreeMap<String, String> =
         files.map(|file| (module_of(file), fs::read_to_string(root.join(file)).unwrap())).collect();
-    let circles = circles(&imports(&texts));
-    assert!(circles.is_empty(), "these import each other:\n{}", circles.join("\n"));
+    let cycles = cycles(&imports(&texts));
+    assert!(cycles.is_empty(), "these import each other:\n{}", cycles.join("\n"));
 }
 
 /// Returns the name of a file's module: `http` for `src/http/mod.rs`.
@@ -28,7 +27,7 @@ fn module_of(file: &str) -> String {
     path.replace('/', "::")
 }
 
-fn imports(texts: &BTreeMap<String, String>) -> Imports {
+fn imports(texts: &BTreeMap<String, String>) -> ImportGraph {
     let modules: BTreeSet<&str> = texts.keys().map(String::as_str).collect();
     let imports_of = |(module, text): (&String, &String)| {
         let (tokens, _) = without_tests(text);
@@ -38,7 +37,7 @@ fn imports(texts: &BTreeMap<String, String>) -> Imports {
             expand(&tokens[at + 1..], &mut Vec::new(), &mut paths);
         }
         let found = paths.iter().filter_map(|path| resolve(module, path, &modules));
-        let others = found.filter(|other| !is_family(module, other));
+        let others = found.filter(|other| !is_nested(module, other));
         (module.clone(), others.collect())
     };
     texts.iter().map(imports_of).collect()
@@ -50,19 +49,19 @@ fn expand(tokens: &[Token], prefix: &mut Vec<String>, paths: &mut Vec<Vec<String
     while let Some(token) = tokens.get(at) {
         at += 1;
         match &token.kind {
-            Kind::Word(word) => prefix.push(word.clone()),
-            Kind::Mark('{') => {
+            TokenKind::Word(word) => prefix.push(word.clone()),
+            TokenKind::Punct('{') => {
                 while !tokens[at - 1].is('}') {
                     at += expand(&tokens[at..], prefix, paths);
                 }
                 prefix.truncate(length);
                 return at + 1;
             }
-            Kind::Mark(',' | ';' | '}') => break,
-            Kind::PathSep | Kind::Text(_) | Kind::Mark(_) => {}
+            TokenKind::Punct(',' | ';' | '}') => break,
+            TokenKind::PathSep | TokenKind::Str(_) | TokenKind::Punct(_) => {}
         }
     }
-    // Nothing follows the last comma of a group.
+    // A trailing comma in a group adds no path.
     if prefix.len() > length {
         paths.push(prefix.clone());
         prefix.truncate(length);
@@ -70,57 +69,57 @@ fn expand(tokens: &[Token], prefix: &mut Vec<String>, paths: &mut Vec<Vec<String
     at
 }
 
-/// Returns the module that a path leads to. `None` stands for another crate.
+/// Resolves a `use` path to a module. Returns `None` for an external crate.
 fn resolve(module: &str, path: &[String], modules: &BTreeSet<&str>) -> Option<String> {
-    let mut place: Vec<&str> = module.split("::").collect();
+    let mut segments: Vec<&str> = module.split("::").collect();
     let mut path = path.iter().map(String::as_str).peekable();
     match path.next()? {
-        "crate" => place.clear(),
+        "crate" => segments.clear(),
         "self" => {}
-        "super" => drop(place.pop()),
+        "super" => drop(segments.pop()),
         _ => return None,
     }
     while path.next_if_eq(&"super").is_some() {
-        place.pop();
+        segments.pop();
     }
-    place.extend(path);
-    while !place.is_empty() {
-        let name = place.join("::");
+    segments.extend(path);
+    while !segments.is_empty() {
+        let name = segments.join("::");
         if modules.contains(name.as_str()) {
             return Some(name);
         }
-        place.pop();
+        segments.pop();
     }
     None
 }
 
 /// Returns true if both names are the same module, or if one module contains the other.
-fn is_family(one: &str, other: &str) -> bool {
-    let holds = |parent: &str, child: &str| {
+fn is_nested(one: &str, other: &str) -> bool {
+    let contains = |parent: &str, child: &str| {
         child.strip_prefix(parent).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
     };
-    holds(one, other) || holds(other, one)
+    contains(one, other) || contains(other, one)
 }
 
-/// Returns a line for each circle of imports.
-fn circles(imports: &Imports) -> Vec<String> {
+/// Returns each import cycle, formatted as `a -> b -> a`.
+fn cycles(imports: &ImportGraph) -> Vec<String> {
     let mut found = Vec::new();
     for start in imports.keys() {
-        // Search breadth-first, which finds the shortest circle.
-        let mut ways = vec![vec![start]];
+        // Breadth-first search finds the shortest cycle.
+        let mut queue = vec![vec![start]];
         let mut seen = BTreeSet::new();
-        while let Some(way) = (!ways.is_empty()).then(|| ways.remove(0)) {
-            for next in imports.get(way[way.len() - 1]).into_iter().flatten() {
-                let mut longer = way.clone();
+        while let Some(path) = (!queue.is_empty()).then(|| queue.remove(0)) {
+            for next in imports.get(path[path.len() - 1]).into_iter().flatten() {
+                let mut longer = path.clone();
                 longer.push(next);
-                // Report each circle only once, from its first module.
-                if next == start && way.iter().all(|module| *module >= start) {
+                // Report each cycle once, starting at its alphabetically first module.
+                if next == start && path.iter().all(|module| *module >= start) {
                     found.push(longer.iter().map(|m| m.as_str()).collect::<Vec<_>>().join(" -> "));
-                    ways.clear();
+                    queue.clear();
                     break;
                 }
                 if next != start && seen.insert(next) {
-                    ways.push(longer);
+                    queue.push(longer);
                 }
             }
         }
@@ -129,7 +128,7 @@ fn circles(imports: &Imports) -> Vec<String> {
 }
 
 #[test]
-fn circles_are_found_through_every_form_of_import() {
+fn detects_cycles_through_every_form_of_import() {
     let texts = [
         ("a::b", "use crate::{c::D, x::Y};"),
         ("c", "use std::fmt;\nuse crate::a::{E, b::{F, G}};"),
@@ -139,5 +138,5 @@ fn circles_are_found_through_every_form_of_import() {
         ("a", "use self::b::J;"),
     ];
     let texts = texts.map(|(module, text)| (module.to_owned(), text.to_owned())).into();
-    assert_eq!(circles(&imports(&texts)), ["a::b -> c -> a::b"]);
+    assert_eq!(cycles(&imports(&texts)), ["a::b -> c -> a::b"]);
 }

@@ -4,30 +4,30 @@
 /// A token and the line on which it begins, counted from 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Token {
-    pub kind: Kind,
+    pub kind: TokenKind,
     pub line: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Kind {
+pub enum TokenKind {
     Word(String),
     /// The text of a string literal, as written between its quotes.
-    Text(String),
+    Str(String),
     /// `::`
     PathSep,
-    Mark(char),
+    Punct(char),
 }
 
 impl Token {
     pub fn word(&self) -> Option<&str> {
         match &self.kind {
-            Kind::Word(word) => Some(word),
-            Kind::Text(_) | Kind::PathSep | Kind::Mark(_) => None,
+            TokenKind::Word(word) => Some(word),
+            TokenKind::Str(_) | TokenKind::PathSep | TokenKind::Punct(_) => None,
         }
     }
 
-    pub fn is(&self, mark: char) -> bool {
-        self.kind == Kind::Mark(mark)
+    pub fn is(&self, punct: char) -> bool {
+        self.kind == TokenKind::Punct(punct)
     }
 }
 
@@ -50,7 +50,7 @@ impl Lexer<'_> {
         self.rest = &self.rest[bytes..];
     }
 
-    fn emit(&mut self, kind: Kind, bytes: usize) {
+    fn emit(&mut self, kind: TokenKind, bytes: usize) {
         self.tokens.push(Token { kind, line: self.line });
         self.advance(bytes);
     }
@@ -63,19 +63,19 @@ impl Lexer<'_> {
         } else if rest.starts_with("/*") {
             self.advance(block_comment(rest));
         } else if let Some((text, length)) = string(rest) {
-            self.emit(Kind::Text(text.to_owned()), length);
+            self.emit(TokenKind::Str(text.to_owned()), length);
         } else if let Some(length) = char_literal(rest) {
             self.advance(length);
         } else if first.is_alphanumeric() || first == '_' {
             let end = rest.find(|c: char| !(c.is_alphanumeric() || c == '_'));
             let word = &rest[..end.unwrap_or(rest.len())];
-            self.emit(Kind::Word(word.to_owned()), word.len());
+            self.emit(TokenKind::Word(word.to_owned()), word.len());
         } else if rest.starts_with("::") {
-            self.emit(Kind::PathSep, 2);
+            self.emit(TokenKind::PathSep, 2);
         } else if first.is_whitespace() {
             self.advance(first.len_utf8());
         } else {
-            self.emit(Kind::Mark(first), first.len_utf8());
+            self.emit(TokenKind::Punct(first), first.len_utf8());
         }
         true
     }
@@ -175,15 +175,15 @@ fn end_of_item(tokens: &[Token], at: usize) -> usize {
     let mut depth = 0_usize;
     for (offset, token) in tokens[at..].iter().enumerate() {
         match token.kind {
-            Kind::Mark('{' | '(' | '[') => depth += 1,
-            Kind::Mark('}' | ')' | ']') => {
+            TokenKind::Punct('{' | '(' | '[') => depth += 1,
+            TokenKind::Punct('}' | ')' | ']') => {
                 depth = depth.saturating_sub(1);
                 if depth == 0 && token.is('}') {
                     return at + offset + 1;
                 }
             }
-            Kind::Mark(';') if depth == 0 => return at + offset + 1,
-            Kind::Mark(_) | Kind::Word(_) | Kind::Text(_) | Kind::PathSep => {}
+            TokenKind::Punct(';') if depth == 0 => return at + offset + 1,
+            TokenKind::Punct(_) | TokenKind::Word(_) | TokenKind::Str(_) | TokenKind::PathSep => {}
         }
     }
     tokens.len()
@@ -193,18 +193,18 @@ fn end_of_item(tokens: &[Token], at: usize) -> usize {
 mod tests {
     use super::*;
 
-    fn shown(source: &str) -> String {
+    fn format(source: &str) -> String {
         let word = |token: &Token| match &token.kind {
-            Kind::Word(word) => word.clone(),
-            Kind::Text(text) => format!("{text:?}"),
-            Kind::PathSep => "::".to_owned(),
-            Kind::Mark(mark) => mark.to_string(),
+            TokenKind::Word(word) => word.clone(),
+            TokenKind::Str(text) => format!("{text:?}"),
+            TokenKind::PathSep => "::".to_owned(),
+            TokenKind::Punct(punct) => punct.to_string(),
         };
         tokens(source).iter().map(word).collect::<Vec<_>>().join(" ")
     }
 
     #[test]
-    fn comments_vanish_and_strings_stay_whole() {
+    fn skips_comments_and_preserves_strings() {
         let table = [
             ("a::b // c::d", "a :: b"),
             ("a /* b /* c */ d */ e", "a e"),
@@ -214,12 +214,12 @@ mod tests {
             ("b\"x\" br\"y\" bread", "\"x\" \"y\" bread"),
         ];
         for (source, expected) in table {
-            assert_eq!(shown(source), expected, "{source}");
+            assert_eq!(format(source), expected, "{source}");
         }
     }
 
     #[test]
-    fn tests_are_cut_out() {
+    fn strips_test_items() {
         let source = "a\n#[cfg(test)]\nmod tests {\n  b { c }\n}\nd\n#[cfg(test)]\nmod t;\ne\n\
             #[cfg(all(test, not(sim)))]\nmod f { g }\n#[cfg(not(test))]\nh";
         let (kept, lines) = without_tests(source);

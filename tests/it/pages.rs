@@ -1,6 +1,6 @@
-//! Finds the code blocks of Markdown pages, for all tests that read pages.
+//! Parses the fenced code blocks of a Markdown page.
 
-/// A code block: its language, the words after the language, its text, and its line number.
+/// A fenced code block. `words` holds the tags that follow the language in the info string.
 pub(crate) struct Block {
     pub(crate) language: String,
     pub(crate) words: Vec<String>,

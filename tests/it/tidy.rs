@@ -1,17 +1,17 @@
-//! Checks rules of the source tree that the compiler does not know: which module may import which,
-//! which files may name a crate, how long a file may be, and that each file is used.
+//! Lints the source tree: module layering, where each crate may be used, file length, test layout
+//! and orphaned files.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::lexer::{Kind, Token, tokens, without_tests};
+use crate::lexer::{Token, TokenKind, tokens, without_tests};
 
 /// The main modules, lowest layer first. A module may import only from lower layers. Modules of the
 /// first layer may import each other.
 const LAYERS: &[&[&str]] = &[
     &["api", "clock", "ident", "limits", "observe", "record", "sim", "view"],
-    &["imaging", "rt", "auth"],
+    &["auth", "imaging", "rt"],
     &["config", "datadir", "net", "plot", "pool", "steganalysis", "stego", "store", "watermark"],
     &["client", "ledger", "peer"],
     &["detector", "fleet", "load", "solo"],
@@ -23,16 +23,16 @@ const LAYERS: &[&[&str]] = &[
     &["cli"],
 ];
 
-/// The folder of the module `sim`. It is compiled into the library only for simulations.
+/// The directory of the module `sim`. It is compiled into the library only for simulations.
 const SIM: &str = "tests/sim/machine/";
 
-/// Folders that only group main modules.
+/// Directories that only group main modules.
 const GROUPS: [&str; 3] = ["consensus", "host", "tools"];
 
 /// The modules of the server. They must not import `tools`, although it is in a lower layer.
 const SERVER: [&str; 3] = ["http", "node", "service"];
 
-/// Crates that only these files may name, so that a crate is easy to replace.
+/// The paths that may use each crate. Confining a crate keeps it easy to replace.
 const CRATES: &[(&str, &[&str])] = &[
     ("anyhow", &["src/cli/"]),
     ("argon2", &["src/stego/"]),
@@ -64,13 +64,13 @@ const CRATES: &[(&str, &[&str])] = &[
     ("x509_parser", &["src/auth/certificates.rs"]),
 ];
 
-/// Names of the wall clock, and the modules that must not use them. These modules help to decide
-/// who leads, which must not depend on a clock that can jump. They use the monotonic `clock::now`.
+/// Wall-clock APIs, which the `MONOTONIC_ONLY` modules must not use. Leader election must not
+/// depend on a clock that can jump.
 const WALL_CLOCK: [&str; 3] = ["unix_ms", "SystemTime", "UNIX_EPOCH"];
-const TIMELESS: [&str; 9] =
-    ["detector", "bootstrap", "ledger", "net", "peer", "raft", "rt", "store", "submit"];
+const MONOTONIC_ONLY: [&str; 9] =
+    ["bootstrap", "detector", "ledger", "net", "peer", "raft", "rt", "store", "submit"];
 
-/// The most lines that a file may have, without tests. Split longer files.
+/// Maximum number of lines per file, excluding tests.
 const LINES_MAX: usize = 600;
 
 /// Macros that mark unfinished work.
@@ -83,7 +83,7 @@ fn the_tree_is_tidy() {
     let mut problems = Vec::new();
     for file in &files {
         let text = fs::read_to_string(root.join(file)).unwrap();
-        problems.extend(problems_of(file, &text));
+        problems.extend(check_file(file, &text));
     }
     problems.extend(orphans(root, &files));
     problems.extend(missing_modules(&files));
@@ -93,26 +93,29 @@ fn the_tree_is_tidy() {
 /// Returns the path of every source file, relative to the root.
 pub fn rust_files(root: &Path) -> BTreeSet<String> {
     let mut files = BTreeSet::new();
-    let mut folders: Vec<PathBuf> = ["src", "tests", "benches"].map(|name| root.join(name)).into();
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).into_iter().flatten() {
+    let mut dirs: Vec<PathBuf> = ["src", "tests", "benches"].map(|name| root.join(name)).into();
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(&dir).into_iter().flatten() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
-                let below = path.strip_prefix(root).unwrap();
-                files.insert(below.to_str().unwrap().replace('\\', "/"));
+                let relative = path.strip_prefix(root).unwrap();
+                files.insert(relative.to_str().unwrap().replace('\\', "/"));
             }
         }
     }
     files
 }
 
-/// Returns the broken rules in one file.
-fn problems_of(file: &str, text: &str) -> Vec<String> {
+/// Returns the rule violations in one file.
+fn check_file(file: &str, text: &str) -> Vec<String> {
     let mut problems = Vec::new();
     if !text.starts_with("//!") {
         problems.push(format!("{file}: must begin with a //! comment that says what it is for"));
+    }
+    if file.ends_with("_tests.rs") {
+        problems.push(format!("{file}: unit tests belong inline or in tests.rs"));
     }
     if let Some(word) = tokens(text).iter().find(|token| !in_library(file) && sleeps(token)) {
         problems.push(format!("{file}:{}: a test sleeps; wait for a condition", word.line));
@@ -147,9 +150,7 @@ fn sleeps(token: &Token) -> bool {
 /// Returns true if the file's name shows that it is compiled only for tests.
 pub fn is_test_file(file: &str) -> bool {
     let name = file.rsplit('/').next().unwrap_or(file);
-    ["tests.rs", "testing.rs"].contains(&name)
-        || name.ends_with("_tests.rs")
-        || file.contains("/tests/")
+    ["tests.rs", "testing.rs"].contains(&name) || file.contains("/tests/")
 }
 
 /// Returns the module of a file in `src/`, or `None` for `lib.rs` and `main.rs`.
@@ -174,13 +175,13 @@ fn imports(file: &str, tokens: &[Token]) -> Vec<String> {
         return vec![format!("{file}: module {module} is not in the table of layers")];
     };
     let mut problems = Vec::new();
-    // This many `super` in a row also lead to the root of the crate.
+    // A chain of `depth` times `super` is equivalent to `crate`.
     let depth = file.trim_end_matches("/mod.rs").matches('/').count();
     for (at, token) in tokens.iter().enumerate() {
         let path = tokens[..=at].iter().rev().step_by(2);
         let supers = path.take_while(|token| token.word() == Some("super")).count();
         let is_root = (token.word() == Some("crate") || supers == depth)
-            && tokens.get(at + 1).is_some_and(|next| next.kind == Kind::PathSep);
+            && tokens.get(at + 1).is_some_and(|next| next.kind == TokenKind::PathSep);
         if !is_root {
             continue;
         }
@@ -218,10 +219,10 @@ fn first_names(tokens: &[Token]) -> Vec<&str> {
     let mut at_start = false;
     for token in tokens {
         match &token.kind {
-            Kind::Mark('{') => depth += 1,
-            Kind::Mark('}') => depth -= 1,
-            Kind::Word(word) if at_start && depth == 1 => names.push(word.as_str()),
-            Kind::Word(_) | Kind::Text(_) | Kind::PathSep | Kind::Mark(_) => {}
+            TokenKind::Punct('{') => depth += 1,
+            TokenKind::Punct('}') => depth -= 1,
+            TokenKind::Word(word) if at_start && depth == 1 => names.push(word.as_str()),
+            TokenKind::Word(_) | TokenKind::Str(_) | TokenKind::PathSep | TokenKind::Punct(_) => {}
         }
         if depth == 0 {
             break;
@@ -231,26 +232,27 @@ fn first_names(tokens: &[Token]) -> Vec<&str> {
     names
 }
 
-/// Returns the crates that are named in a file that must not name them.
+/// Reports uses of a crate outside the paths that [`CRATES`] allows.
 fn crates(file: &str, tokens: &[Token]) -> Vec<String> {
     let mut problems = Vec::new();
     for (at, token) in tokens.iter().enumerate() {
         let Some(word) = token.word() else { continue };
-        let Some((name, places)) = CRATES.iter().find(|(name, _)| *name == word) else { continue };
-        let inside = at > 0 && tokens[at - 1].kind == Kind::PathSep;
+        let Some((name, allowed)) = CRATES.iter().find(|(name, _)| *name == word) else { continue };
+        let inside = at > 0 && tokens[at - 1].kind == TokenKind::PathSep;
         let follows = tokens.get(at + 1);
-        let is_path = follows.is_some_and(|next| next.kind == Kind::PathSep);
+        let is_path = follows.is_some_and(|next| next.kind == TokenKind::PathSep);
         let is_use = at > 0 && tokens[at - 1].word() == Some("use");
-        if !inside && (is_path || is_use) && !places.iter().any(|place| file.starts_with(place)) {
+        if !inside && (is_path || is_use) && !allowed.iter().any(|prefix| file.starts_with(prefix))
+        {
             let line = token.line;
-            problems.push(format!("{file}:{line}: only {} may name {name}", places.join(" and ")));
+            problems.push(format!("{file}:{line}: only {} may name {name}", allowed.join(" and ")));
         }
     }
     problems
 }
 
 fn wall_clock(file: &str, tokens: &[Token]) -> Vec<String> {
-    let Some(module) = module_of(file).filter(|module| TIMELESS.contains(module)) else {
+    let Some(module) = module_of(file).filter(|module| MONOTONIC_ONLY.contains(module)) else {
         return Vec::new();
     };
     let named = tokens.iter().filter_map(|token| Some((token.word()?, token.line)));
@@ -258,7 +260,7 @@ fn wall_clock(file: &str, tokens: &[Token]) -> Vec<String> {
     named.map(|(word, line)| format!("{file}:{line}: {module} must not use {word}")).collect()
 }
 
-/// Returns files that no `mod` declaration names, so that they are never compiled.
+/// Reports files that are never compiled, because no `mod` declaration reaches them.
 fn orphans(root: &Path, files: &BTreeSet<String>) -> Vec<String> {
     let mut reached = BTreeSet::new();
     let is_root = |file: &str| {
@@ -267,23 +269,23 @@ fn orphans(root: &Path, files: &BTreeSet<String>) -> Vec<String> {
             || (file.starts_with("tests/") && file.split('/').count() == 2)
             || (file.starts_with("tests/") && file.ends_with("/main.rs"))
     };
-    let mut open: Vec<String> = files.iter().filter(|file| is_root(file)).cloned().collect();
-    while let Some(file) = open.pop() {
+    let mut pending: Vec<String> = files.iter().filter(|file| is_root(file)).cloned().collect();
+    while let Some(file) = pending.pop() {
         if !reached.insert(file.clone()) {
             continue;
         }
         let text = fs::read_to_string(root.join(&file)).unwrap_or_default();
-        open.extend(children(&file, &text).into_iter().filter(|child| files.contains(child)));
+        pending.extend(children(&file, &text).into_iter().filter(|child| files.contains(child)));
     }
     let orphans = files.difference(&reached);
     orphans.map(|file| format!("{file}: no mod declaration reaches it")).collect()
 }
 
-/// Returns the paths where Rust looks for the modules that a file declares.
+/// Returns the candidate paths of the modules that a file declares.
 fn children(file: &str, text: &str) -> Vec<String> {
-    let (folder, name) = file.rsplit_once('/').unwrap_or(("", file));
+    let (dir, name) = file.rsplit_once('/').unwrap_or(("", file));
     let own = match name {
-        "mod.rs" | "lib.rs" | "main.rs" => folder.to_owned(),
+        "mod.rs" | "lib.rs" | "main.rs" => dir.to_owned(),
         _ => file.trim_end_matches(".rs").to_owned(),
     };
     let tokens = tokens(text);
@@ -291,13 +293,13 @@ fn children(file: &str, text: &str) -> Vec<String> {
     for window in tokens.windows(3) {
         let [first, second, third] = window else { continue };
         match (first.word(), second.word(), &third.kind) {
-            (Some("mod"), Some(name), Kind::Mark(';')) => {
+            (Some("mod"), Some(name), TokenKind::Punct(';')) => {
                 children.push(format!("{own}/{name}.rs"));
                 children.push(format!("{own}/{name}/mod.rs"));
             }
-            // The path in `#[path = "..."]` is relative to the file's own folder.
-            (Some("path"), None, Kind::Text(path)) if second.is('=') => {
-                children.push(normal(&format!("{folder}/{path}")));
+            // The path in `#[path = "..."]` is relative to the file's own directory.
+            (Some("path"), None, TokenKind::Str(path)) if second.is('=') => {
+                children.push(normalize(&format!("{dir}/{path}")));
             }
             _ => {}
         }
@@ -306,7 +308,7 @@ fn children(file: &str, text: &str) -> Vec<String> {
 }
 
 /// Resolves `..` in a path.
-fn normal(path: &str) -> String {
+fn normalize(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
         if part == ".." {
@@ -366,22 +368,23 @@ fn each_rule_finds_a_violation() {
             "fn a() -> u64 { crate::clock::unix_ms() }",
             "src/consensus/raft/a.rs:2: raft must not use unix_ms",
         ),
+        ("src/http/a_tests.rs", "", "unit tests belong inline or in tests.rs"),
         ("src/pool.rs", "fn a() { todo!() }", "src/pool.rs:2: todo! is unfinished work"),
         ("src/pool.rs", "fn a() {\n dbg!(1); }", "src/pool.rs:3: dbg! is unfinished work"),
         ("tests/it/a.rs", "fn a() { std::thread::sleep(d) }", "tests/it/a.rs:2: a test sleeps"),
     ];
     for (file, source, expected) in table {
-        let problems = problems_of(file, &format!("{head}{source}\n"));
+        let problems = check_file(file, &format!("{head}{source}\n"));
         assert!(
             problems.iter().any(|problem| problem.contains(expected)),
             "{source}: {problems:?}"
         );
         assert_eq!(problems.len(), 1, "{source}: {problems:?}");
     }
-    let headless = problems_of("src/pool.rs", "use std::fs;\n");
+    let headless = check_file("src/pool.rs", "use std::fs;\n");
     assert!(headless[0].contains("must begin with a //!"), "{headless:?}");
     let long = format!("{head}{}", "fn a() {}\n".repeat(LINES_MAX));
-    assert!(problems_of("src/pool.rs", &long)[0].contains("601 lines"));
+    assert!(check_file("src/pool.rs", &long)[0].contains("601 lines"));
 }
 
 #[test]
@@ -391,7 +394,7 @@ fn image_modules_build_on_imaging_and_never_import_each_other() {
         for other in modules {
             for root in ["crate", "super::super"] {
                 let source = format!("//! A head.\nuse {root}::{other}::X;\n");
-                let problems = problems_of(&format!("src/{module}/a.rs"), &source);
+                let problems = check_file(&format!("src/{module}/a.rs"), &source);
                 let is_allowed = other == module || other == "imaging";
                 assert_eq!(problems.is_empty(), is_allowed, "{module}: {source}");
             }
@@ -400,7 +403,7 @@ fn image_modules_build_on_imaging_and_never_import_each_other() {
 }
 
 #[test]
-fn the_rules_let_good_source_pass() {
+fn valid_source_passes() {
     let head = "//! A head, which may speak of crate::node.\n";
     let table = [
         ("src/consensus/raft/a.rs", "use crate::consensus::detector::X; use openraft::Raft;"),
@@ -418,15 +421,15 @@ fn the_rules_let_good_source_pass() {
         ),
     ];
     for (file, source) in table {
-        let problems = problems_of(file, &format!("{head}{source}\n"));
+        let problems = check_file(file, &format!("{head}{source}\n"));
         assert!(problems.is_empty(), "{source}: {problems:?}");
     }
     let lines = format!("{head}#[cfg(test)]\nmod t {{\n{}}}\n", "fn a() {}\n".repeat(LINES_MAX));
-    assert!(problems_of("src/pool.rs", &lines).is_empty());
+    assert!(check_file("src/pool.rs", &lines).is_empty());
 }
 
 #[test]
-fn module_files_are_found_where_rust_looks() {
+fn module_paths_resolve_like_rustc() {
     let found = children("src/a/b.rs", "mod c;\n#[path = \"../d.rs\"]\nmod e;\nmod f { }");
     assert!(found.contains(&"src/a/b/c.rs".to_owned()) && found.contains(&"src/d.rs".to_owned()));
     assert!(!found.iter().any(|file| file.contains("/f")), "{found:?}");

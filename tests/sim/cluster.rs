@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use stegcluster::config::Snapshots;
+use stegcluster::config::SnapshotConfig;
 use stegcluster::ident::NodeName;
 use stegcluster::sim::{hooks, net, process};
 use tokio::task::JoinHandle;
 
-use crate::host::{Host, Ports, Settings};
+use crate::host::{Host, HostSettings, Ports};
 use crate::properties::Checks;
 
-/// All hosts of a run, with the checks that watch them.
+/// The hosts of a run and their property checkers.
 pub struct Cluster {
     pub hosts: Vec<Arc<Host>>,
     /// Number of members at the start. The cluster never has fewer.
@@ -20,15 +20,15 @@ pub struct Cluster {
     pub checks: Arc<Checks>,
     /// How often each kind of fault happened.
     pub faults: Mutex<BTreeMap<String, u32>>,
-    /// Each removal of a member holds a clone, also after the operator has stopped waiting.
+    /// Reference-counts the member removals in progress, including those that timed out.
     pub removals: Arc<()>,
-    /// Writes that the run itself started.
-    pub writing: Mutex<Vec<JoinHandle<()>>>,
+    /// Background writes started by the harness.
+    pub write_tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl Cluster {
     /// Creates one host for each element of `solo_after`.
-    pub fn new(solo_after: &[Option<Duration>], snapshots: Snapshots) -> Self {
+    pub fn new(solo_after: &[Option<Duration>], snapshots: SnapshotConfig) -> Self {
         Self::with_spares(solo_after, 0, snapshots)
     }
 
@@ -36,13 +36,14 @@ impl Cluster {
     pub fn with_spares(
         solo_after: &[Option<Duration>],
         spares: usize,
-        snapshots: Snapshots,
+        snapshots: SnapshotConfig,
     ) -> Self {
         let checks: Arc<Checks> = Arc::default();
         let ports = Ports::default();
         let count = (solo_after.len() - spares, solo_after.len());
         let host = |(index, solo_after): (usize, &Option<Duration>)| {
-            let settings = Settings { snapshots, solo_after: *solo_after, spare: index >= count.0 };
+            let settings =
+                HostSettings { snapshots, solo_after: *solo_after, spare: index >= count.0 };
             Arc::new(Host::new(index, count, settings, Arc::clone(&ports), Arc::clone(&checks)))
         };
         let hosts: Vec<_> = solo_after.iter().enumerate().map(host).collect();
@@ -53,7 +54,7 @@ impl Cluster {
             checks,
             faults: Mutex::default(),
             removals: Arc::default(),
-            writing: Mutex::default(),
+            write_tasks: Mutex::default(),
         }
     }
 
@@ -66,7 +67,7 @@ impl Cluster {
     pub fn leader(&self) -> Option<usize> {
         let views = self.hosts.iter().filter_map(|host| host.running());
         let newest = views
-            .map(|running| running.core.views.borrow().clone())
+            .map(|running| running.replica.views.borrow().clone())
             .filter(|view| view.leader.is_some())
             .max_by_key(|view| view.term)?;
         let name: NodeName = newest.leader_member()?.name.clone();
@@ -76,28 +77,28 @@ impl Cluster {
     /// Returns how many journal entries the running processes have moved to the ledger.
     pub fn drained(&self) -> u64 {
         let running = self.hosts.iter().filter_map(|host| host.running());
-        running.map(|running| running.core.metrics.journal_drained_total.get()).sum()
+        running.map(|running| running.replica.metrics.journal_drained_total.get()).sum()
     }
 
-    /// Restarts processes that ended, as a supervisor does.
-    pub fn restart_ended(&self) {
+    /// Restarts exited processes, as a supervisor would.
+    pub fn restart_exited(&self) {
         for host in self.hosts.iter().filter(|host| !host.is_started()) {
             host.start();
         }
     }
 
-    /// Cuts the connection from `a` to `b`, in this direction only.
-    pub fn cut(&self, a: usize, b: usize) {
-        net::cut(self.hosts[a].ip, self.hosts[b].ip);
+    /// Blocks traffic from `a` to `b`, in this direction only.
+    pub fn partition(&self, a: usize, b: usize) {
+        net::partition(self.hosts[a].ip, self.hosts[b].ip);
     }
 
-    pub fn mend(&self, a: usize, b: usize) {
-        self.checks.everyone_may_be_heard();
-        net::mend(self.hosts[a].ip, self.hosts[b].ip);
+    pub fn heal(&self, a: usize, b: usize) {
+        self.checks.on_reconnect();
+        net::heal(self.hosts[a].ip, self.hosts[b].ip);
     }
 
-    /// Returns all pairs of different hosts.
-    pub fn directions(&self) -> impl Iterator<Item = (usize, usize)> {
+    /// Returns all ordered pairs of distinct hosts.
+    pub fn links(&self) -> impl Iterator<Item = (usize, usize)> {
         let hosts = self.hosts.len();
         (0..hosts).flat_map(move |a| (0..hosts).map(move |b| (a, b))).filter(|(a, b)| a != b)
     }
@@ -108,13 +109,13 @@ fn watch_acknowledgements(hosts: &[Arc<Host>], checks: Arc<Checks>) {
     let hosts: Vec<Weak<Host>> = hosts.iter().map(Arc::downgrade).collect();
     hooks::on_acknowledged(move |entry| {
         let hosts: Vec<_> = hosts.iter().filter_map(Weak::upgrade).collect();
-        hosts.iter().for_each(|host| host.note_disk());
+        hosts.iter().for_each(|host| host.register_disk());
         let leader = hosts.iter().find(|host| host.ip == process::host());
         let Some(running) = leader.and_then(|host| host.running()) else { return };
-        let Some(consensus) = running.core.late.get() else { return };
+        let Some(consensus) = running.replica.consensus.get() else { return };
         let (cluster, me, sets) = (consensus.cluster(), consensus.me(), consensus.voter_sets());
         let mut checks = checks.lock();
-        let found = checks.stable.acknowledged(cluster, me, &sets, entry);
-        checks.report(found);
+        let violation = checks.durability.acknowledged(cluster, me, &sets, entry);
+        checks.report(violation);
     });
 }

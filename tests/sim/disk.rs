@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use stegcluster::host::store::{
-    Batch, Column, Durability, MemoryStore, Reader, Store, StoreError, Visit,
+    Batch, Column, Durability, MemoryStore, Reader, Store, StoreError, Visitor,
 };
 use stegcluster::sim::disk;
 
@@ -12,7 +12,7 @@ use stegcluster::sim::disk;
 pub struct SimStore(Arc<MemoryStore>);
 
 impl SimStore {
-    /// Returns the contents for the checks. This takes no time, and works while the disk fails.
+    /// Returns the underlying store, which bypasses simulated latency and faults.
     pub fn contents(&self) -> &Arc<MemoryStore> {
         &self.0
     }
@@ -43,7 +43,7 @@ impl Reader for SimStore {
         column: Column,
         from: &[u8],
         to: &[u8],
-        visit: &mut Visit<'_>,
+        visit: &mut Visitor<'_>,
     ) -> Result<(), StoreError> {
         check()?;
         self.0.scan(column, from, to, visit)

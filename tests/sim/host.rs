@@ -9,13 +9,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::Value;
-use stegcluster::config::{PeerConfig, ServeConfig, Snapshots, Timings};
+use stegcluster::config::{PeerConfig, ServeConfig, SnapshotConfig, Timings};
 use stegcluster::consensus::ledger::Command;
 use stegcluster::consensus::ledger::apply::LedgerState;
 use stegcluster::consensus::ledger::query::Ledger;
 use stegcluster::consensus::peer::routes::Routes;
 use stegcluster::consensus::raft::recover;
-use stegcluster::consensus::submit::LedgerOrJournal;
+use stegcluster::consensus::submit::FallbackLedger;
 use stegcluster::consensus::view::Member;
 use stegcluster::host::datadir::DataDir;
 use stegcluster::host::rt::RaftRt;
@@ -35,45 +35,42 @@ use crate::trace;
 const RAFT_PORT: u16 = 5001;
 const CLIENT_PORT: u16 = 8081;
 
-/// A running process: its core, and a way to stop it.
+/// A handle to a running node.
 #[derive(Clone)]
-pub struct Running {
-    pub core: Replica,
-    /// The ledger, as clients reach it.
-    pub ledger: LedgerOrJournal,
+pub struct NodeHandle {
+    pub replica: Replica,
+    /// The ledger interface that clients use.
+    pub ledger: FallbackLedger,
     pub stop: CancellationToken,
 }
 
-/// The state of a host's process.
 #[derive(Default)]
-struct Process {
-    running: Option<Running>,
-    /// Incremented at each start, so that the end of an old process is not mistaken for the end of
-    /// the new one.
-    number: u64,
+struct ProcessState {
+    running: Option<NodeHandle>,
+    /// Incremented at each start, so that the exit of an earlier process can be ignored.
+    generation: u64,
     started: bool,
     /// The machine has no power.
     off: bool,
-    /// The host belongs to no cluster: it is a spare that was not added yet, or its cluster removed
-    /// it and has all its records.
-    out: bool,
-    /// The disk is an older copy, and the node has not noticed yet.
+    /// The host is not a member: either an unused spare, or removed with its journal drained.
+    outside: bool,
+    /// The disk was rolled back, and the node has not detected it yet.
     rolled_back: bool,
-    /// The node has noticed a rollback, and starts again as a new member.
-    repairs: bool,
+    /// The node detected a rollback, and must restart as a new member.
+    needs_repair: bool,
 }
 
 /// Settings that can differ between hosts.
 #[derive(Debug, Clone, Copy)]
-pub struct Settings {
-    pub snapshots: Snapshots,
+pub struct HostSettings {
+    pub snapshots: SnapshotConfig,
     pub solo_after: Option<Duration>,
-    /// The host joins later, and the configuration of the others does not name it.
+    /// The host joins later and is not in the other hosts' configuration.
     pub spare: bool,
 }
 
-/// The Raft ports of the hosts that have moved. A host keeps its IP address, by which the simulation
-/// knows its disk and process.
+/// The Raft ports of readdressed hosts. Only the port changes, because the simulation identifies a
+/// host by its IP address.
 pub type Ports = Arc<Mutex<BTreeMap<NodeName, u16>>>;
 
 /// A copy of a host's database and small files.
@@ -87,7 +84,7 @@ pub struct Host {
     ports: Ports,
     others: Vec<IpAddr>,
     store: Mutex<Arc<SimStore>>,
-    process: Arc<Mutex<Process>>,
+    process: Arc<Mutex<ProcessState>>,
     /// True if the operator wants the host to be a member.
     wanted: AtomicBool,
     checks: Arc<Checks>,
@@ -115,14 +112,14 @@ impl Host {
     pub fn new(
         index: usize,
         (founders, hosts): (usize, usize),
-        settings: Settings,
+        settings: HostSettings,
         ports: Ports,
         checks: Arc<Checks>,
     ) -> Self {
         let me = peer(index);
         let ip = ip_of(index);
         let config = ServeConfig {
-            patience: stegcluster::limits::PATIENCE,
+            queue_timeout: stegcluster::limits::QUEUE_TIMEOUT,
             cluster_name: "sim".into(),
             id: me.name.clone(),
             listen: SocketAddr::new(ip, CLIENT_PORT),
@@ -155,7 +152,10 @@ impl Host {
             ports,
             others: (0..hosts).filter(|other| *other != index).map(ip_of).collect(),
             store: Mutex::default(),
-            process: Arc::new(Mutex::new(Process { out: settings.spare, ..Process::default() })),
+            process: Arc::new(Mutex::new(ProcessState {
+                outside: settings.spare,
+                ..ProcessState::default()
+            })),
             wanted: AtomicBool::new(!settings.spare),
             checks,
         }
@@ -167,12 +167,12 @@ impl Host {
     }
 
     /// Sets whether the operator wants the host to be a member.
-    pub fn want(&self, wanted: bool) {
+    pub fn set_wanted(&self, wanted: bool) {
         self.wanted.store(wanted, Ordering::Relaxed);
     }
 
-    /// Returns the process from the moment when its data folder is open until it ends.
-    pub fn running(&self) -> Option<Running> {
+    /// Returns the node's handle, or `None` if the node is down or still opening its data.
+    pub fn running(&self) -> Option<NodeHandle> {
         self.process.lock().unwrap().running.clone()
     }
 
@@ -182,7 +182,7 @@ impl Host {
         LedgerState::load(&**store.contents()).unwrap().generation
     }
 
-    /// Returns true if the process was started and has not ended.
+    /// Returns true if the process was started and has not exited.
     pub fn is_started(&self) -> bool {
         self.process.lock().unwrap().started
     }
@@ -190,82 +190,81 @@ impl Host {
     /// Returns the cluster and the member id of this process, once it belongs to a cluster.
     fn member(&self) -> Option<(ClusterUuid, RaftId)> {
         let running = self.running()?;
-        let consensus = running.core.late.get()?;
+        let consensus = running.replica.consensus.get()?;
         Some((consensus.cluster(), consensus.me()))
     }
 
-    /// Tells the checks which member this disk belongs to.
-    pub fn note_disk(&self) {
+    /// Registers this host's disk with the durability checker.
+    pub fn register_disk(&self) {
         if let Some((cluster, me)) = self.member() {
             let disk = Arc::clone(&self.store.lock().unwrap());
-            self.checks.lock().stable.belongs(cluster, me, &disk);
+            self.checks.lock().durability.register(cluster, me, &disk);
         }
     }
 
     /// Returns the number of records that are still in this host's journal.
-    pub fn journal(&self) -> usize {
-        journalled(self.store.lock().unwrap().contents()).len()
+    pub fn journal_len(&self) -> usize {
+        journal_records(self.store.lock().unwrap().contents()).len()
     }
 
     /// Returns true if the host belongs to no cluster.
-    pub fn is_out(&self) -> bool {
-        self.process.lock().unwrap().out
+    pub fn is_outside(&self) -> bool {
+        self.process.lock().unwrap().outside
     }
 
-    /// Starts the process, unless it runs already or the machine has no power. A host that the
-    /// cluster removed starts as a new node if it should be a member, else not at all.
+    /// Starts the process, unless it is running or powered off. A removed host starts only if
+    /// [`Self::is_wanted`], and then with an empty disk.
     pub fn start(&self) {
-        if self.is_out() {
+        if self.is_outside() {
             if !self.is_wanted() {
                 return;
             }
-            self.empty(&[]);
+            self.erase(&[]);
         }
-        if self.process.lock().unwrap().repairs {
+        if self.process.lock().unwrap().needs_repair {
             self.wipe();
         }
-        let number = {
+        let generation = {
             let mut process = self.process.lock().unwrap();
             if process.started || process.off {
                 return;
             }
             process.started = true;
-            process.number += 1;
-            process.number
+            process.generation += 1;
+            process.generation
         };
         trace::line(format_args!("{} starts", self.name));
         let store = Arc::clone(&self.store.lock().unwrap());
-        let main = Main {
+        let main = NodeTask {
             others: self.others.clone(),
             config: self.config.lock().unwrap().clone(),
             store: Arc::clone(&store),
             process: Arc::clone(&self.process),
-            number,
+            generation,
             checks: Arc::clone(&self.checks),
         };
         let main = process::spawn_on(self.ip, main.run());
         let (name, ip, shared) = (self.name.clone(), self.ip, Arc::clone(&self.process));
         let checks = Arc::clone(&self.checks);
-        // This task does not belong to the host's process, because it must see the process end.
-        #[allow(clippy::disallowed_methods, reason = "a task of the simulation's own")]
+        // Spawn outside the simulated process, so that this task survives its exit.
+        #[allow(clippy::disallowed_methods, reason = "a harness task")]
         tokio::spawn(async move {
-            let ended = main.await;
-            let removed = matches!(ended, Ok(Err(NodeError::Removed { .. })));
+            let result = main.await;
+            let removed = matches!(result, Ok(Err(NodeError::Removed { .. })));
             let mut process = shared.lock().unwrap();
-            if process.number == number && process.started {
-                // If records are left in the journal, the process must start again with the same
-                // folder.
-                process.out = removed && journalled(store.contents()).is_empty();
-                if let Ok(Err(NodeError::Damaged { cause, .. })) = &ended {
-                    process.repairs = true;
+            if process.generation == generation && process.started {
+                // A removed node must restart with the same directory until its journal is empty.
+                process.outside = removed && journal_records(store.contents()).is_empty();
+                if let Ok(Err(NodeError::Corrupt { cause, .. })) = &result {
+                    process.needs_repair = true;
                     if !process.rolled_back {
-                        checks.violation(format!("{name} wrongly gave up its data: {cause}"));
+                        checks.violation(format!("{name} falsely reported corruption: {cause}"));
                     }
                 }
-                match ended {
+                match result {
                     Ok(Ok(())) => trace::line(format_args!("{name} stopped")),
                     Ok(Err(error)) => trace::line(format_args!("{name} failed: {error}")),
-                    Err(error) => trace::line(format_args!("{name} ended: {error}")),
+                    Err(error) => trace::line(format_args!("{name} exited: {error}")),
                 }
                 process.started = false;
                 process.running = None;
@@ -275,7 +274,7 @@ impl Host {
         });
     }
 
-    /// Sends SIGTERM: the process hands over and then ends.
+    /// Sends SIGTERM: the node transfers leadership and exits.
     pub fn stop(&self) {
         if let Some(running) = self.running() {
             running.stop.cancel();
@@ -284,7 +283,7 @@ impl Host {
 
     /// Sends SIGKILL. The kernel keeps running and refuses connections.
     pub fn kill(&self) {
-        self.note_disk();
+        self.register_disk();
         {
             let mut process = self.process.lock().unwrap();
             process.started = false;
@@ -303,21 +302,21 @@ impl Host {
 
     pub fn power_on(&self) {
         self.process.lock().unwrap().off = false;
-        self.checks.everyone_may_be_heard();
+        self.checks.on_reconnect();
         sim::net::power_on(self.ip);
     }
 
-    /// Replaces the disk with an empty one. The process must not run.
+    /// Replaces the disk with an empty one. The process must be stopped.
     pub fn wipe(&self) {
-        let lost = journalled(self.store.lock().unwrap().contents());
-        self.empty(&lost);
+        let lost = journal_records(self.store.lock().unwrap().contents());
+        self.erase(&lost);
     }
 
     pub fn copy_disk(&self) -> DiskCopy {
         DiskCopy(self.store.lock().unwrap().copy(), disk::files(self.ip))
     }
 
-    /// Replaces the disk with an older copy. The process must not run.
+    /// Replaces the disk with an older copy. The process must be stopped.
     pub fn roll_back(&self, DiskCopy(store, files): DiskCopy) {
         self.wipe();
         *self.store.lock().unwrap() = Arc::new(store);
@@ -325,18 +324,18 @@ impl Host {
         self.process.lock().unwrap().rolled_back = true;
     }
 
-    /// Returns true from a rollback until the node has given up that copy.
+    /// Returns true while the node still has rolled-back data.
     pub fn is_rolled_back(&self) -> bool {
         self.process.lock().unwrap().rolled_back
     }
 
-    /// Gives the host a new address, which no configuration has yet.
+    /// Assigns the host a new address without updating any configuration.
     pub fn change_address(&self) {
         *self.ports.lock().unwrap().entry(self.name.clone()).or_insert(RAFT_PORT) += 1;
     }
 
     /// Puts the current addresses of all hosts into this host's configuration.
-    pub fn correct_addresses(&self) {
+    pub fn update_addresses(&self) {
         let (mut config, ports) = (self.config.lock().unwrap(), self.ports.lock().unwrap());
         let port = |name: &NodeName| ports.get(name).copied().unwrap_or(RAFT_PORT);
         config.raft_listen.set_port(port(&self.name));
@@ -347,33 +346,34 @@ impl Host {
         }
     }
 
-    /// Empties the disk. Acknowledged records may be lost only if they are in `excused`.
-    fn empty(&self, excused: &[Record]) {
+    /// Empties the disk. Acknowledged records may be lost only if they are in `allowed_losses`.
+    fn erase(&self, allowed_losses: &[Record]) {
         disk::replace(self.ip);
         *self.store.lock().unwrap() = Arc::default();
         {
             let mut process = self.process.lock().unwrap();
-            (process.out, process.rolled_back, process.repairs) = (!self.is_wanted(), false, false);
+            (process.outside, process.rolled_back, process.needs_repair) =
+                (!self.is_wanted(), false, false);
         }
-        self.correct_addresses();
+        self.update_addresses();
         let mut checks = self.checks.lock();
-        checks.records.wiped(self.name.as_str(), excused);
+        checks.records.wiped(self.name.as_str(), allowed_losses);
         checks.reads.forget(self.name.as_str());
     }
 
-    /// Runs `stegcluster recover`: all other disks are lost, and this host continues alone. The
-    /// process must not run.
+    /// Simulates `stegcluster recover`, which makes this host the only member. The process must be
+    /// stopped.
     pub fn recover(&self) {
         let store = Arc::clone(&self.store.lock().unwrap());
         let before = all_records(store.contents());
         let cluster = process::enter(self.ip, || {
-            let directory = self.config.lock().unwrap().data_dir.clone();
-            let datadir = DataDir::open(&directory, &self.name).unwrap();
-            let survey = recover::survey(&**store.contents()).unwrap();
+            let dir = self.config.lock().unwrap().data_dir.clone();
+            let datadir = DataDir::open(&dir, &self.name).unwrap();
+            let survey = recover::inspect(&**store.contents()).unwrap();
             let me = datadir.identity().raft_id;
             let me = survey.members.iter().find(|member| Some(member.raft_id) == me).unwrap();
             let me = Member { voter: true, ..me.clone() };
-            let cluster = bootstrap::refound(&datadir, &me).unwrap();
+            let cluster = bootstrap::force_new_cluster(&datadir, &me).unwrap();
             let batch = recover::rewrite(&**store.contents(), &me).unwrap();
             store.write(batch, Durability::Synced).unwrap();
             cluster
@@ -385,12 +385,12 @@ impl Host {
         checks.report(
             lost.map(|lost| format!("{} lost {} while it was recovered", self.name, lost.id)),
         );
-        checks.only_one_is_left(cluster, &after);
+        checks.on_recover(cluster, &after);
     }
 }
 
 /// Returns the records in a disk's journal. No process may have the journal open.
-fn journalled(store: &Arc<MemoryStore>) -> Vec<Record> {
+fn journal_records(store: &Arc<MemoryStore>) -> Vec<Record> {
     let mut records = Vec::new();
     let read = store.scan(Column::Journal, b"r", b"s", &mut |_, json| {
         records.push(serde_json::from_slice(json).unwrap());
@@ -402,7 +402,7 @@ fn journalled(store: &Arc<MemoryStore>) -> Vec<Record> {
 
 /// Returns all records on a disk: in its ledger, its log and its journal.
 fn all_records(store: &Arc<MemoryStore>) -> Vec<Record> {
-    let mut records = journalled(store);
+    let mut records = journal_records(store);
     let (from, to) = (0_u64.to_be_bytes(), u64::MAX.to_be_bytes());
     let read = store.scan(Column::Log, &from, &to, &mut |_, json| {
         let entry: Value = serde_json::from_slice(json).unwrap();
@@ -419,61 +419,62 @@ fn all_records(store: &Arc<MemoryStore>) -> Vec<Record> {
     records
 }
 
-/// The arguments of the process's main function.
-struct Main {
+/// The main task of a simulated node.
+struct NodeTask {
     others: Vec<IpAddr>,
     config: ServeConfig,
     store: Arc<SimStore>,
-    process: Arc<Mutex<Process>>,
-    number: u64,
+    process: Arc<Mutex<ProcessState>>,
+    generation: u64,
     checks: Arc<Checks>,
 }
 
-impl Main {
+impl NodeTask {
     async fn run(self) -> Result<(), NodeError> {
         let rt = RaftRt::new(tokio::runtime::Handle::current());
         let listener = net::listen(self.config.raft_listen, "Raft port").await?;
-        // Opening a database takes about this long.
-        sim::pass(Duration::from_millis(5)).await;
+        // Simulate the latency of opening the database.
+        sim::advance(Duration::from_millis(5)).await;
         let datadir = Arc::new(DataDir::open(&self.config.data_dir, &self.config.id)?);
         let disk = Arc::clone(&self.store);
-        let core = Replica::open(&self.config, rt, self.store, datadir)?;
+        let replica = Replica::open(&self.config, rt, self.store, datadir)?;
         let mut routes = Routes::default();
-        core.mount(&mut routes);
+        replica.mount(&mut routes);
         let stop = CancellationToken::new();
         {
             let mut process = self.process.lock().unwrap();
-            if process.number == self.number && process.started {
-                process.running =
-                    Some(Running { core: core.clone(), ledger: core.ledger(), stop: stop.clone() });
+            if process.generation == self.generation && process.started {
+                process.running = Some(NodeHandle {
+                    replica: replica.clone(),
+                    ledger: replica.ledger(),
+                    stop: stop.clone(),
+                });
             }
         }
         #[allow(clippy::disallowed_methods, reason = "a task of the harness, not of the node")]
-        tokio::spawn(observe(self.config, self.others, disk, core.clone(), self.checks));
-        core.start(Some(listener), routes);
-        let result = core.run(&stop).await;
-        core.hand_over("this node stops").await;
-        core.shutdown().await.and(result)
+        tokio::spawn(observe(self.config, self.others, disk, replica.clone(), self.checks));
+        replica.start(Some(listener), routes);
+        let result = replica.run(&stop).await;
+        replica.transfer_leadership("shutdown").await;
+        replica.shutdown().await.and(result)
     }
 }
 
-/// Reports every view that the node publishes to the checks, and each change between serving alone
-/// and having a quorum.
+/// Reports the node's view changes and solo mode transitions to the checkers.
 async fn observe(
     config: ServeConfig,
     others: Vec<IpAddr>,
     disk: Arc<SimStore>,
-    core: Replica,
+    replica: Replica,
     checks: Arc<Checks>,
 ) {
     let (node, ip) = (&config.id, config.raft_listen.ip());
-    // Returns true if nothing from another host can reach this one.
-    let is_deaf = || !others.iter().any(|other| sim::net::passes(*other, ip));
-    let (mut views, mut solo) = (core.views.subscribe(), core.solo.changes());
-    // Drop `core` below: it holds a sender that would keep the channel open.
-    let (links, metrics) = (core.links.clone(), Arc::clone(&core.metrics));
-    drop(core);
-    checks.lock().alone.left(node);
+    let is_unreachable = || !others.iter().any(|other| sim::net::is_reachable(*other, ip));
+    let (mut views, mut solo) = (replica.views.subscribe(), replica.solo.subscribe());
+    // Drop `replica` below: it holds a sender that would keep the channel open.
+    let (links, metrics) = (replica.links.clone(), Arc::clone(&replica.metrics));
+    drop(replica);
+    checks.lock().solo.on_leave(node);
     loop {
         tokio::select! {
             biased;
@@ -483,24 +484,24 @@ async fn observe(
                 }
                 let (view, cluster) = (views.borrow_and_update().clone(), links.sender().cluster());
                 if let (Some(cluster), Some(me)) = (cluster, view.me) {
-                    checks.lock().stable.belongs(cluster, me, &disk);
+                    checks.lock().durability.register(cluster, me, &disk);
                 }
-                checks.saw(node, cluster, &view);
+                checks.observe(node, cluster, &view);
             }
             Ok(()) = solo.changed() => {
                 let on = *solo.borrow_and_update();
-                let what = if on { "serves alone" } else { "has a quorum" };
-                trace::line(format_args!("{node} {what}"));
-                let alone = &mut checks.lock().alone;
+                let state = if on { "is in solo mode" } else { "has a quorum" };
+                trace::line(format_args!("{node} {state}"));
+                let checker = &mut checks.lock().solo;
                 if on {
-                    alone.began(node, &views, is_deaf());
+                    checker.on_enter(node, &views, is_unreachable());
                 } else {
-                    alone.left(node);
+                    checker.on_leave(node);
                 }
             }
         }
     }
     let mut checks = checks.lock();
-    checks.alone.left(node);
-    checks.alone.drained += metrics.journal_drained_total.get();
+    checks.solo.on_leave(node);
+    checks.solo.drained += metrics.journal_drained_total.get();
 }

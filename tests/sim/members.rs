@@ -1,4 +1,4 @@
-//! Tests removed members: the cluster must keep the records that they acknowledged alone.
+//! Tests member removal: records acknowledged in solo mode must still reach the ledger.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,77 +13,74 @@ use crate::host::Host;
 use crate::properties::liveness;
 use crate::run::scenario;
 
-/// Records that the member acknowledges while it is cut off.
-const ALONE: usize = 50;
+/// Records that the member acknowledges while it is isolated.
+const SOLO_RECORDS: usize = 50;
 
-/// A member that acknowledged records while it was cut off, and was then removed. It does not know
-/// yet that it was removed.
-struct Removed {
+/// An isolated member with records in its journal. It has been removed, but does not know yet.
+struct RemovedMember {
     cluster: Arc<Cluster>,
     /// The index of the removed member.
-    gone: usize,
+    index: usize,
     leader: Arc<Host>,
 }
 
-impl Removed {
+impl RemovedMember {
     async fn new() -> Self {
         let solo_after = Some(Duration::from_secs(5));
         let cluster = Arc::new(Cluster::new(&[solo_after; 3], Default::default()));
         cluster.hosts.iter().for_each(|host| host.start());
-        liveness::await_whole(&cluster).await;
+        liveness::await_healthy(&cluster).await;
         let leader = cluster.leader().unwrap();
-        let gone = (leader + 1) % 3;
-        let (host, leader) = (&cluster.hosts[gone], Arc::clone(&cluster.hosts[leader]));
-        Fault::Isolate(gone).begin(&cluster).await;
-        while !host.running().unwrap().core.solo.is_on() {
-            sim::pass(Duration::from_millis(50)).await;
+        let index = (leader + 1) % 3;
+        let (host, leader) = (&cluster.hosts[index], Arc::clone(&cluster.hosts[leader]));
+        Fault::Isolate(index).begin(&cluster).await;
+        while !host.running().unwrap().replica.solo.is_on() {
+            sim::advance(Duration::from_millis(50)).await;
         }
-        for _ in 0..ALONE {
-            let told = clients::put_new(&cluster, host, Durability::Local).await;
-            assert_eq!(told, Some(Durability::Local));
+        for _ in 0..SOLO_RECORDS {
+            let durability = clients::put_new(&cluster, host, Durability::Local).await;
+            assert_eq!(durability, Some(Durability::Local));
         }
-        let (name, core) = (host.name.clone(), leader.running().unwrap().core);
-        let removing =
-            process::spawn_on(
-                leader.ip,
-                async move { core.late.get().unwrap().remove(&name).await },
-            );
+        let (name, replica) = (host.name.clone(), leader.running().unwrap().replica);
+        let removing = process::spawn_on(leader.ip, async move {
+            replica.consensus.get().unwrap().remove(&name).await
+        });
         removing.await.unwrap().unwrap();
-        Self { cluster, gone, leader }
+        Self { cluster, index, leader }
     }
 
     fn host(&self) -> &Host {
-        &self.cluster.hosts[self.gone]
+        &self.cluster.hosts[self.index]
     }
 
-    /// Returns how many records from the removed member the cluster has.
-    fn kept(&self) -> usize {
+    /// Counts the removed member's records in the leader's ledger.
+    fn drained(&self) -> usize {
         let (_, records) = clients::ledger_of(&self.leader).unwrap();
         records.iter().filter(|record| record.node == self.host().name).count()
     }
 
-    async fn await_end(&self) {
+    async fn await_exit(&self) {
         while self.host().is_started() {
-            sim::pass(Duration::from_millis(10)).await;
+            sim::advance(Duration::from_millis(10)).await;
         }
     }
 
     fn check(&self) {
-        let kept = self.kept();
-        if kept != ALONE {
-            let what = format!("{ALONE} records were acknowledged alone, {kept} are in the ledger");
-            self.cluster.checks.violation(what);
+        let drained = self.drained();
+        if drained != SOLO_RECORDS {
+            let message = format!("{drained} of {SOLO_RECORDS} solo records are in the ledger");
+            self.cluster.checks.violation(message);
         }
     }
 }
 
 #[test]
-fn a_member_that_is_removed_while_it_is_cut_off_hands_over_what_it_acknowledged() {
+fn member_removed_while_isolated_drains_its_journal() {
     for seed in 1..=10 {
         let outcome = scenario(seed, None, |_| async {
-            let removed = Removed::new().await;
-            Fault::Isolate(removed.gone).end(&removed.cluster).await;
-            removed.await_end().await;
+            let removed = RemovedMember::new().await;
+            Fault::Isolate(removed.index).end(&removed.cluster).await;
+            removed.await_exit().await;
             removed.check();
             (removed.cluster, Duration::ZERO)
         });
@@ -92,24 +89,24 @@ fn a_member_that_is_removed_while_it_is_cut_off_hands_over_what_it_acknowledged(
 }
 
 #[test]
-fn removed_member_that_is_cut_off_again_hands_over_the_rest_when_it_restarts() {
+fn removed_member_resumes_an_interrupted_drain_on_restart() {
     for seed in 1..=10 {
         let outcome = scenario(seed, None, |_| async {
-            let removed = Removed::new().await;
-            Fault::Isolate(removed.gone).end(&removed.cluster).await;
-            while removed.kept() == 0 {
-                sim::pass(Duration::from_millis(1)).await;
+            let removed = RemovedMember::new().await;
+            Fault::Isolate(removed.index).end(&removed.cluster).await;
+            while removed.drained() == 0 {
+                sim::advance(Duration::from_millis(1)).await;
             }
-            Fault::Isolate(removed.gone).begin(&removed.cluster).await;
-            removed.await_end().await;
-            Fault::Isolate(removed.gone).end(&removed.cluster).await;
+            Fault::Isolate(removed.index).begin(&removed.cluster).await;
+            removed.await_exit().await;
+            Fault::Isolate(removed.index).end(&removed.cluster).await;
             removed.host().start();
-            removed.await_end().await;
+            removed.await_exit().await;
             removed.check();
             (removed.cluster, Duration::ZERO)
         });
-        let told = "records that it acknowledged alone are only in /data/";
-        assert!(outcome.trace.iter().any(|line| line.contains(told)), "seed {seed}");
+        let expected = "records from solo mode are only in /data/";
+        assert!(outcome.trace.iter().any(|line| line.contains(expected)), "seed {seed}");
         assert!(outcome.violations.is_empty(), "{}", crate::seeds::report(seed, &outcome));
     }
 }

@@ -1,80 +1,80 @@
-//! Plants bugs on purpose. The checks must catch each of them, or they would prove nothing.
+//! Mutation tests: the property checkers must catch each injected bug.
 
 use stegcluster::sim::mutation::Bug;
 
-use crate::run::{Options, run};
-use crate::schedule::Mix;
+use crate::run::{RunOptions, run};
+use crate::schedule::FaultMix;
 
-/// The most seeds to try until a bug shows.
-const TRIES: u64 = 1000;
+/// Maximum number of seeds to try per bug.
+const SEEDS_MAX: u64 = 1000;
 
 /// Runs seeds with the bug until one fails in the expected way.
-fn is_caught(bug: Bug, mix: Mix, expected: &[&str]) {
-    for seed in 1..=TRIES {
-        let outcome = run(seed, Options { mix, bug: Some(bug) });
+fn assert_caught(bug: Bug, mix: FaultMix, expected: &[&str]) {
+    for seed in 1..=SEEDS_MAX {
+        let outcome = run(seed, RunOptions { mix, bug: Some(bug) });
         if let Some(first) = outcome.violations.first() {
             assert!(
                 expected.iter().any(|part| first.contains(part)),
-                "{bug:?} shows in another way: {}",
+                "{bug:?} caused an unexpected violation: {}",
                 crate::seeds::report(seed, &outcome)
             );
             println!("{bug:?} was caught by seed {seed}: {first}");
             return;
         }
     }
-    panic!("{bug:?} was not caught by {TRIES} seeds");
+    panic!("{bug:?} was not caught by {SEEDS_MAX} seeds");
 }
 
 #[test]
 fn a_vote_without_evidence_is_caught() {
-    is_caught(Bug::VoteWithoutEvidence, Mix::Silence, &["did not hold dead"]);
+    assert_caught(Bug::VoteWithoutEvidence, FaultMix::Partitions, &["did not suspect"]);
 }
 
 #[test]
 fn an_acknowledgement_before_the_fsync_is_caught() {
-    // The lost data can be a record or a vote, so the bug shows in different ways.
+    // Either a record or a vote can be lost, so several violations are possible.
     let expected = ["on stable storage at", "lost", "missed", "log reversion", "two leaders"];
-    is_caught(Bug::AcknowledgeBeforeFsync, Mix::Power, &expected);
+    assert_caught(Bug::AcknowledgeBeforeFsync, FaultMix::Power, &expected);
 }
 
 #[test]
 fn a_drain_under_new_ids_is_caught() {
     let expected = ["nobody submitted", "lost", "missed"];
-    is_caught(Bug::DrainUnderNewIds, Mix::Alone, &expected);
+    assert_caught(Bug::DrainUnderNewIds, FaultMix::Solo, &expected);
 }
 
 #[test]
 fn a_read_without_a_read_index_is_caught() {
-    is_caught(Bug::ReadWithoutIndex, Mix::Silence, &["a linearizable read"]);
+    assert_caught(Bug::ReadWithoutIndex, FaultMix::Partitions, &["a linearizable read"]);
 }
 
 #[test]
 fn entries_that_count_before_they_are_synced_are_caught() {
-    is_caught(Bug::CountUnsyncedEntries, Mix::Moments, &["on stable storage at"]);
+    assert_caught(Bug::CountUnsyncedEntries, FaultMix::BriefOutages, &["on stable storage at"]);
 }
 
 #[test]
 fn two_snapshots_in_one_generation_are_caught() {
     let expected = ["lost", "missed", "not the same", "counts"];
-    is_caught(Bug::ReuseGeneration, Mix::Snapshots, &expected);
+    assert_caught(Bug::ReuseGeneration, FaultMix::Snapshots, &expected);
 }
 
 #[test]
 fn a_voter_that_has_not_caught_up_is_caught() {
-    is_caught(Bug::AdmitEarly, Mix::Members, &["became a voter"]);
+    assert_caught(Bug::AdmitEarly, FaultMix::Members, &["became a voter"]);
 }
 
 #[test]
 fn a_removed_node_that_keeps_its_journal_is_caught() {
-    is_caught(Bug::LeaveWithJournal, Mix::Members, &["not whole"]);
+    assert_caught(Bug::LeaveWithJournal, FaultMix::Members, &["not healthy"]);
 }
 
 #[test]
 fn a_second_cluster_is_caught() {
-    is_caught(Bug::FormByMajority, Mix::Members, &["two clusters", "not whole"]);
+    assert_caught(Bug::FormByMajority, FaultMix::Members, &["two clusters", "not healthy"]);
 }
 
 #[test]
 fn health_that_comes_from_heartbeats_is_caught() {
-    is_caught(Bug::HealthFromHeartbeats, Mix::Silence, &["can lose"]);
+    assert_caught(Bug::HealthFromHeartbeats, FaultMix::Partitions, &["can lose"]);
 }

@@ -12,33 +12,33 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::run::{Options, Outcome, Stats, run};
-use crate::schedule::Mix;
+use crate::run::{RunOptions, RunResult, RunStats, run};
+use crate::schedule::FaultMix;
 
 /// The default number of runs.
 const RUNS: u64 = 2000;
 /// Print the progress after this many runs.
-const PRINTED: u64 = 250;
+const PROGRESS_INTERVAL: u64 = 250;
 /// With this many runs, every kind of fault must occur.
-const ENOUGH: u64 = 150;
-/// Number of kinds of faults that `schedule` draws.
-const KINDS: usize = 28;
+const COVERAGE_RUNS: u64 = 150;
+/// Number of `Fault` variants that `schedule` generates.
+const FAULT_KINDS: usize = 28;
 /// Number of trace lines to show for a failed run.
-const SHOWN: usize = 60;
+const TRACE_TAIL_LINES: usize = 60;
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name}={text:?} is not a number")))
 }
 
-#[allow(clippy::disallowed_methods, reason = "real time, of the harness")]
+#[allow(clippy::disallowed_methods, reason = "the harness measures real time")]
 fn real_time() -> std::time::Instant {
     std::time::Instant::now()
 }
 
 /// Describes a failed run.
-pub fn report(seed: u64, outcome: &Outcome) -> String {
-    let from = outcome.trace.len().saturating_sub(SHOWN);
+pub fn report(seed: u64, outcome: &RunResult) -> String {
+    let from = outcome.trace.len().saturating_sub(TRACE_TAIL_LINES);
     let lines = outcome.trace[from..].join("\n");
     format!(
         "\nseed {seed} failed:\n  {}\nthe end of its trace:\n{lines}\n",
@@ -50,89 +50,88 @@ pub fn report(seed: u64, outcome: &Outcome) -> String {
 #[derive(Default)]
 struct Totals {
     runs: u64,
-    stats: Stats,
+    stats: RunStats,
 }
 
 impl Totals {
-    fn add(&mut self, stats: &Stats, took: Duration) {
+    fn add(&mut self, stats: &RunStats, elapsed: Duration) {
         self.runs += 1;
-        if self.runs.is_multiple_of(PRINTED) {
-            println!("{} runs in {:.0} s", self.runs, took.as_secs_f64());
+        if self.runs.is_multiple_of(PROGRESS_INTERVAL) {
+            println!("{} runs in {:.0} s", self.runs, elapsed.as_secs_f64());
         }
         let total = &mut self.stats;
         total.acked += stats.acked;
         total.unknown += stats.unknown;
         total.solos += stats.solos;
-        total.acked_alone += stats.acked_alone;
+        total.acked_solo += stats.acked_solo;
         total.drained += stats.drained;
         total.conflicts += stats.conflicts;
-        total.refused_reads += stats.refused_reads;
-        total.hermits += stats.hermits;
+        total.rejected_reads += stats.rejected_reads;
+        total.solo_checks += stats.solo_checks;
         total.reads += stats.reads;
         total.elections += stats.elections;
         total.losses += stats.losses;
         total.votes += stats.votes;
-        total.calm_times += stats.calm_times;
-        total.looked_for += stats.looked_for;
+        total.stable_periods += stats.stable_periods;
+        total.durability_checks += stats.durability_checks;
         total.snapshots += stats.snapshots;
         total.simulated += stats.simulated;
-        total.healed_within = total.healed_within.max(stats.healed_within);
+        total.recovery_max = total.recovery_max.max(stats.recovery_max);
         for (kind, times) in &stats.faults {
             *total.faults.entry(kind.clone()).or_default() += times;
         }
     }
 
-    fn print(&self, took: Duration) {
+    fn print(&self, elapsed: Duration) {
         let Self { runs, stats } = self;
         println!(
-            "{runs} runs in {:.1} s ({:.0} a minute), {:.0} s simulated: {} records acknowledged by a \
-             quorum, {} unknown, {} entries looked for on disks, {} snapshots, {} linearizable \
-             reads, {} elections, {} votes, {} calm periods, {} tests of \"can lose\", \
-             healed within {:.1} s, faults {:?}; nodes served alone {} times and acknowledged {} \
-             records, {} drained, {} of them under another id; they refused {} linearizable reads, \
-             and their Raft state was checked {} times",
-            took.as_secs_f64(),
-            *runs as f64 * 60.0 / took.as_secs_f64(),
+            "{runs} runs in {:.1} s ({:.0} per minute), {:.0} s simulated: {} records acknowledged \
+             by a quorum, {} unknown, {} durability checks, {} snapshots, {} linearizable reads, \
+             {} elections, {} votes, {} stable periods, {} \"can lose\" checks, recovered within \
+             {:.1} s, faults {:?}; solo mode: {} activations, {} records acknowledged, {} drained, \
+             {} id conflicts, {} linearizable reads rejected, {} Raft state checks",
+            elapsed.as_secs_f64(),
+            *runs as f64 * 60.0 / elapsed.as_secs_f64(),
             stats.simulated.as_secs_f64(),
             stats.acked,
             stats.unknown,
-            stats.looked_for,
+            stats.durability_checks,
             stats.snapshots,
             stats.reads,
             stats.elections,
             stats.votes,
-            stats.calm_times,
+            stats.stable_periods,
             stats.losses,
-            stats.healed_within.as_secs_f64(),
+            stats.recovery_max.as_secs_f64(),
             stats.faults,
             stats.solos,
-            stats.acked_alone,
+            stats.acked_solo,
             stats.drained,
             stats.conflicts,
-            stats.refused_reads,
-            stats.hermits,
+            stats.rejected_reads,
+            stats.solo_checks,
         );
     }
 }
 
 #[test]
-fn every_property_holds_whatever_the_seed() {
-    if let Some(seed) = number("STEGCLUSTER_SIM_SEED") {
-        let outcome = run(seed, Options { mix: Mix::of(seed), bug: None });
+fn every_property_holds_for_all_seeds() {
+    if let Some(seed) = env_number("STEGCLUSTER_SIM_SEED") {
+        let outcome = run(seed, RunOptions { mix: FaultMix::from_seed(seed), bug: None });
         println!("{}", outcome.trace.join("\n"));
         println!("{:?}", outcome.stats);
         assert!(outcome.violations.is_empty(), "{}", report(seed, &outcome));
         return;
     }
-    let minutes = number("STEGCLUSTER_SIM_MINUTES");
-    let from = number("STEGCLUSTER_SIM_FROM").unwrap_or(1);
+    let minutes = env_number("STEGCLUSTER_SIM_MINUTES");
+    let from = env_number("STEGCLUSTER_SIM_FROM").unwrap_or(1);
     let runs = match minutes {
         Some(_) => u64::MAX - from,
-        None => number("STEGCLUSTER_SIM_RUNS").unwrap_or(RUNS),
+        None => env_number("STEGCLUSTER_SIM_RUNS").unwrap_or(RUNS),
     };
     let keep_going = std::env::var_os("STEGCLUSTER_SIM_KEEP_GOING").is_some();
-    let began = real_time();
-    let over = || minutes.is_some_and(|m| began.elapsed() > Duration::from_secs(60 * m));
+    let started = real_time();
+    let is_expired = || minutes.is_some_and(|m| started.elapsed() > Duration::from_secs(60 * m));
     let next = AtomicU64::new(0);
     let failed = AtomicBool::new(false);
     let failures = Mutex::new(Vec::new());
@@ -141,14 +140,15 @@ fn every_property_holds_whatever_the_seed() {
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
-                while !failed.load(Ordering::Relaxed) && !over() {
+                while !failed.load(Ordering::Relaxed) && !is_expired() {
                     let number = next.fetch_add(1, Ordering::Relaxed);
                     if number >= runs {
                         break;
                     }
                     let seed = from + number;
-                    let outcome = run(seed, Options { mix: Mix::of(seed), bug: None });
-                    totals.lock().unwrap().add(&outcome.stats, began.elapsed());
+                    let outcome =
+                        run(seed, RunOptions { mix: FaultMix::from_seed(seed), bug: None });
+                    totals.lock().unwrap().add(&outcome.stats, started.elapsed());
                     if !outcome.violations.is_empty() {
                         failed.store(!keep_going, Ordering::Relaxed);
                         println!("seed {seed}: {}", outcome.violations[0]);
@@ -160,19 +160,19 @@ fn every_property_holds_whatever_the_seed() {
         }
     });
     let totals = totals.into_inner().unwrap();
-    totals.print(began.elapsed());
+    totals.print(started.elapsed());
     let failures = failures.into_inner().unwrap();
     assert!(failures.is_empty(), "{}", failures.concat());
-    // Checks prove nothing if they never had anything to check.
+    // Verify that the checkers were exercised.
     let stats = totals.stats;
-    assert!(stats.acked > 0 && stats.reads > 0 && stats.votes > 0 && stats.calm_times > 0);
-    if totals.runs >= ENOUGH {
+    assert!(stats.acked > 0 && stats.reads > 0 && stats.votes > 0 && stats.stable_periods > 0);
+    if totals.runs >= COVERAGE_RUNS {
         assert!(
-            stats.solos > 0 && stats.acked_alone > 0 && stats.drained > 0,
-            "nobody served alone"
+            stats.solos > 0 && stats.acked_solo > 0 && stats.drained > 0,
+            "solo mode was never exercised"
         );
-        assert!(stats.conflicts > 0 && stats.refused_reads > 0 && stats.hermits > 0);
+        assert!(stats.conflicts > 0 && stats.rejected_reads > 0 && stats.solo_checks > 0);
         assert!(stats.losses > 0, "\"can lose\" was never tested");
-        assert_eq!(stats.faults.len(), KINDS, "not every kind of fault: {:?}", stats.faults);
+        assert_eq!(stats.faults.len(), FAULT_KINDS, "not every kind of fault: {:?}", stats.faults);
     }
 }

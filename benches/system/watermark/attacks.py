@@ -1,12 +1,12 @@
-"""Changes to pictures before they leak. An attack is a list of steps; each takes and returns BGR
+"""Attacks on watermarked images. An attack is a list of steps; each takes and returns BGR
 pixels."""
 
 import cv2
 import numpy as np
 
 
-def compress(ending, flag, quality):
-    return lambda picture: cv2.imdecode(cv2.imencode(ending, picture, [flag, quality])[1], cv2.IMREAD_COLOR)
+def compress(extension, flag, quality):
+    return lambda image: cv2.imdecode(cv2.imencode(extension, image, [flag, quality])[1], cv2.IMREAD_COLOR)
 
 
 def jpeg(quality):
@@ -21,15 +21,15 @@ def resize(across, down=None):
     """Scales by these factors."""
     down = down or across
     method = cv2.INTER_AREA if min(across, down) < 1 else cv2.INTER_CUBIC
-    return lambda picture: cv2.resize(picture, None, fx=across, fy=down, interpolation=method)
+    return lambda image: cv2.resize(image, None, fx=across, fy=down, interpolation=method)
 
 
 def fit(side):
     """Scales down until the long side has at most this many pixels."""
 
-    def step(picture):
-        factor = side / max(picture.shape[:2])
-        return resize(factor)(picture) if factor < 1 else picture
+    def step(image):
+        factor = side / max(image.shape[:2])
+        return resize(factor)(image) if factor < 1 else image
 
     return step
 
@@ -37,23 +37,23 @@ def fit(side):
 def crop(area, left=0.5, top=0.5):
     """Keeps this share of the area. `left` and `top` say how much of the lost part lies there: 0.5 keeps the centre."""
 
-    def step(picture):
-        height, width = (int(length * area**0.5) for length in picture.shape[:2])
-        y, x = int((picture.shape[0] - height) * top), int((picture.shape[1] - width) * left)
-        return picture[y : y + height, x : x + width]
+    def step(image):
+        height, width = (int(length * area**0.5) for length in image.shape[:2])
+        y, x = int((image.shape[0] - height) * top), int((image.shape[1] - width) * left)
+        return image[y : y + height, x : x + width]
 
     return step
 
 
 def rotate(degrees):
-    """Turns the picture and cuts off the corners that this leaves empty."""
+    """Rotates the image and cuts off the corners that this leaves empty."""
 
-    def step(picture):
-        height, width = picture.shape[:2]
-        turn = cv2.getRotationMatrix2D((width / 2, height / 2), degrees, 1)
-        turned = cv2.warpAffine(picture, turn, (width, height), flags=cv2.INTER_CUBIC)
+    def step(image):
+        height, width = image.shape[:2]
+        rotation = cv2.getRotationMatrix2D((width / 2, height / 2), degrees, 1)
+        rotated = cv2.warpAffine(image, rotation, (width, height), flags=cv2.INTER_CUBIC)
         lost = 1.1 * np.sin(np.radians(abs(degrees))) * max(height, width) / min(height, width)
-        return crop(max(1 - lost, 0.3) ** 2)(turned)
+        return crop(max(1 - lost, 0.3) ** 2)(rotated)
 
     return step
 
@@ -61,36 +61,36 @@ def rotate(degrees):
 def tones(change):
     """Applies `change` to each brightness, from 0 to 1."""
     table = np.clip(255 * change(np.arange(256) / 255), 0, 255).astype(np.uint8)
-    return lambda picture: cv2.LUT(picture, table)
+    return lambda image: cv2.LUT(image, table)
 
 
-def grey(picture):
-    return cv2.cvtColor(cv2.cvtColor(picture, cv2.COLOR_BGR2GRAY), cv2.COLOR_GRAY2BGR)
+def grey(image):
+    return cv2.cvtColor(cv2.cvtColor(image, cv2.COLOR_BGR2GRAY), cv2.COLOR_GRAY2BGR)
 
 
 def blur(radius):
-    return lambda picture: cv2.GaussianBlur(picture, (0, 0), radius)
+    return lambda image: cv2.GaussianBlur(image, (0, 0), radius)
 
 
 def noise(strength):
-    def step(picture):
-        grain = np.random.default_rng(1).normal(0, strength, picture.shape)
-        return np.clip(picture + grain, 0, 255).astype(np.uint8)
+    def step(image):
+        grain = np.random.default_rng(1).normal(0, strength, image.shape)
+        return np.clip(image + grain, 0, 255).astype(np.uint8)
 
     return step
 
 
 def screenshot(scale=0.7371, left=61.37, top=88.61):
-    """Shows the picture in a window, scaled by an odd factor and shifted by a fraction of a pixel."""
+    """Shows the image in a window, scaled by an odd factor and shifted by a fraction of a pixel."""
 
-    def step(picture):
-        shown = fit(1400)(picture)
+    def step(image):
+        shown = fit(1400)(image)
         height, width = (int(length * scale) for length in shown.shape[:2])
         window = np.full((height + 150, width + 120, 3), 32, np.uint8)
         window[:40] = 225
-        place = np.float32([[scale, 0, left], [0, scale, top]])
+        position = np.float32([[scale, 0, left], [0, scale, top]])
         return cv2.warpAffine(
-            shown, place, window.shape[1::-1], dst=window, flags=cv2.INTER_LINEAR, borderMode=cv2.BORDER_TRANSPARENT
+            shown, position, window.shape[1::-1], dst=window, flags=cv2.INTER_LINEAR, borderMode=cv2.BORDER_TRANSPARENT
         )
 
     return step
@@ -99,33 +99,33 @@ def screenshot(scale=0.7371, left=61.37, top=88.61):
 def perspective(share):
     """Moves three corners inwards by up to this share of the width and height."""
 
-    def step(picture):
-        height, width = picture.shape[:2]
+    def step(image):
+        height, width = image.shape[:2]
         corners = np.float32([[0, 0], [1, 0], [1, 1], [0, 1]])
         moved = corners + share * np.float32([[1, 1], [-0.3, 0], [0, -0.7], [0, 0]])
         size = np.float32([width, height])
-        bend = cv2.getPerspectiveTransform(corners * size, moved * size)
-        return cv2.warpPerspective(picture, bend, (width, height), flags=cv2.INTER_CUBIC)
+        homography = cv2.getPerspectiveTransform(corners * size, moved * size)
+        return cv2.warpPerspective(image, homography, (width, height), flags=cv2.INTER_CUBIC)
 
     return step
 
 
-def mirror(picture):
-    return picture[:, ::-1]
+def mirror(image):
+    return image[:, ::-1]
 
 
-def write_on(picture):
+def write_on(image):
     """Puts a white bar with text across the lower part."""
-    picture = picture.copy()
-    height, width = picture.shape[:2]
-    picture[int(0.75 * height) : int(0.9 * height)] = 250
-    place = (width // 20, int(0.85 * height))
-    return cv2.putText(picture, "LEAKED: see who did it", place, cv2.FONT_HERSHEY_DUPLEX, height / 500, (0, 0, 0), 2)
+    image = image.copy()
+    height, width = image.shape[:2]
+    image[int(0.75 * height) : int(0.9 * height)] = 250
+    position = (width // 20, int(0.85 * height))
+    return cv2.putText(image, "LEAKED: see who did it", position, cv2.FONT_HERSHEY_DUPLEX, height / 500, (0, 0, 0), 2)
 
 
-def collage(picture):
-    """Puts a mirrored and darkened part of the picture next to it."""
-    return np.hstack([picture, picture[:, ::-2] // 2])
+def collage(image):
+    """Puts a mirrored and darkened part of the image next to it."""
+    return np.hstack([image, image[:, ::-2] // 2])
 
 
 # Everyday attacks: 99 % must be found.
@@ -161,7 +161,7 @@ HARDER = {
     "grey": [grey],
     "blur 1.5 px": [blur(1.5)],
     "blur 3 px": [blur(3)],
-    "median 5 px": [lambda picture: cv2.medianBlur(picture, 5)],
+    "median 5 px": [lambda image: cv2.medianBlur(image, 5)],
     "noise of 10 levels": [noise(10)],
     "height 95 %": [resize(1, 0.95)],
     "perspective 1.5 %": [perspective(0.015)],
@@ -171,7 +171,7 @@ HARDER = {
     "crop to 25 %, half size, JPEG 50": [crop(0.25, 0.6, 0.4), resize(0.5), jpeg(50)],
 }
 
-# The mark was not tuned on these.
+# The watermark was not tuned on these.
 UNSEEN = {
     "crop to 35 % at a corner, JPEG 60": [crop(0.35, 0, 0), jpeg(60)],
     "resize to 33 %, JPEG 75": [resize(0.33), jpeg(75)],
@@ -188,7 +188,7 @@ UNSEEN = {
 }
 
 
-def apply(steps, picture):
+def apply(steps, image):
     for step in steps:
-        picture = step(picture)
-    return np.ascontiguousarray(picture)
+        image = step(image)
+    return np.ascontiguousarray(image)

@@ -1,4 +1,4 @@
-"""Tests two other tools with the same attacks. They need pictures in the original size, so each is scaled back to it.
+"""Tests two other tools with the same attacks. They need images in the original size, so each is scaled back to it.
 
 `pip install --no-deps blind-watermark invisible-watermark PyWavelets` installs them. `invisible-watermark` then
 works without PyTorch, which only its method rivaGan needs.
@@ -24,14 +24,14 @@ class BlindWatermark:
         blind_watermark.bw_notes.close()
         self.new = lambda: blind_watermark.WaterMark(password_img=1, password_wm=1, processes=1)
 
-    def mark(self, picture, bits):
+    def mark(self, image, bits):
         tool = self.new()
-        tool.read_img(img=picture.copy())
+        tool.read_img(img=image.copy())
         tool.read_wm(list(bits), mode="bit")
         return np.clip(np.rint(tool.embed()), 0, 255).astype(np.uint8)
 
-    def read(self, picture):
-        return np.array(self.new().extract(embed_img=picture, wm_shape=BITS, mode="bit")) > 0.5
+    def read(self, image):
+        return np.array(self.new().extract(embed_img=image, wm_shape=BITS, mode="bit")) > 0.5
 
 
 class InvisibleWatermark:
@@ -43,28 +43,28 @@ class InvisibleWatermark:
 
         self.package = imwatermark
 
-    def mark(self, picture, bits):
+    def mark(self, image, bits):
         encoder = self.package.WatermarkEncoder()
         encoder.set_watermark("bits", [int(bit) for bit in bits])
-        return encoder.encode(picture, "dwtDctSvd")
+        return encoder.encode(image, "dwtDctSvd")
 
-    def read(self, picture):
-        return np.array(self.package.WatermarkDecoder("bits", BITS).decode(picture, "dwtDctSvd")) > 0
+    def read(self, image):
+        return np.array(self.package.WatermarkDecoder("bits", BITS).decode(image, "dwtDctSvd")) > 0
 
 
 TOOLS = [BlindWatermark, InvisibleWatermark]
 
 
-def column(kind, pictures, chosen):
-    """Returns the title, the PSNR of each picture, and for each picture and attack whether every bit was right."""
+def column(kind, images, chosen):
+    """Returns the title, the PSNR of each image, and for each image and attack whether every bit was right."""
     tool, levels, found = kind(), [], []
-    for i, picture in enumerate(pictures):
+    for i, image in enumerate(images):
         bits = np.random.default_rng(i).random(BITS) > 0.5
-        marked = tool.mark(picture, bits)
-        levels.append(cv2.PSNR(picture, marked))
+        marked = tool.mark(image, bits)
+        levels.append(cv2.PSNR(image, marked))
         found.append([])
         for steps in chosen.values():
-            attacked = cv2.resize(attacks.apply(steps, marked), picture.shape[1::-1], interpolation=cv2.INTER_CUBIC)
+            attacked = cv2.resize(attacks.apply(steps, marked), image.shape[1::-1], interpolation=cv2.INTER_CUBIC)
             found[-1].append(np.array_equal(tool.read(attacked), bits))
-        print(f"{tool.title}: {i + 1} of {len(pictures)} photographs", flush=True)
+        print(f"{tool.title}: {i + 1} of {len(images)} photos", flush=True)
     return tool.title, levels, found

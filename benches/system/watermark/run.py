@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""Marks photographs, attacks them, traces them, and prints how many were found as a Markdown table.
+"""Marks photos, attacks them, traces them, and prints how many were found as a Markdown table.
 
-    run.py --photos DIR                  the 36 attacks, on every photograph
-    run.py --photos DIR --quick          four photographs, the everyday attacks
-    run.py --photos DIR --unseen         attacks that the mark was not tuned on
-    run.py --photos DIR --baselines 5    also two other tools, on five of the photographs
-    run.py --photos DIR --unmarked 10000 only counts false matches, in changed parts of unmarked photographs
-    run.py --photos DIR --sheet FILE     only draws attacked pictures, for docs/TRACING.md
+    run.py --photos DIR                  the 36 attacks, on every photo
+    run.py --photos DIR --quick          four photos, the everyday attacks
+    run.py --photos DIR --unseen         attacks that the watermark was not tuned on
+    run.py --photos DIR --baselines 5    also two other tools, on five of the photos
+    run.py --photos DIR --unmarked 10000 only counts false matches, in edited crops of unmarked photos
+    run.py --photos DIR --sheet FILE     only draws attacked images, for docs/TRACING.md
 """
 
 import argparse
@@ -21,13 +21,13 @@ import cv2
 import numpy as np
 
 import attacks
-import program
+import cli
 
 FAST_PNG = [cv2.IMWRITE_PNG_COMPRESSION, 1]
 
 
-def save(path, picture):
-    cv2.imwrite(str(path), picture, FAST_PNG)
+def save(path, image):
+    cv2.imwrite(str(path), image, FAST_PNG)
     return path
 
 
@@ -35,25 +35,25 @@ def open_photo(path, side):
     return attacks.fit(side)(cv2.imread(str(path)))
 
 
-def survivors(path, chosen, side, folder):
-    """Marks a photograph, saves it in the folder after each attack, and traces it.
+def attack_and_trace(path, chosen, side, directory):
+    """Marks a photo, saves it in the directory after each attack, and traces it.
 
-    Returns the PSNR of the marked photograph, whether each attack was survived, and the attacks
+    Returns the PSNR of the marked photo, whether each attack was survived, and the attacks
     after which somebody else's copy was reported.
     """
     photo = open_photo(path, side)
-    marked_file, expected = program.mark(save(folder / "photo.png", photo), "press")
+    marked_file, expected = cli.mark(save(directory / "photo.png", photo), "press")
     marked = cv2.imread(str(marked_file))
-    files = [save(folder / f"{i}.png", attacks.apply(steps, marked)) for i, steps in enumerate(chosen.values())]
-    found = program.trace(files)
-    wrong = [name for name, who in zip(chosen, found) if who not in (None, expected)]
-    return cv2.PSNR(photo, marked), [who == expected for who in found], wrong
+    files = [save(directory / f"{i}.png", attacks.apply(steps, marked)) for i, steps in enumerate(chosen.values())]
+    found = cli.trace(files)
+    wrong = [name for name, record_id in zip(chosen, found) if record_id not in (None, expected)]
+    return cv2.PSNR(photo, marked), [record_id == expected for record_id in found], wrong
 
 
 def test(path, chosen, side):
-    """Calls `survivors` and prints which attacks the mark did not survive."""
-    with tempfile.TemporaryDirectory() as folder:
-        level, survived, wrong = survivors(path, chosen, side, pathlib.Path(folder))
+    """Calls `attack_and_trace` and prints which attacks the watermark did not survive."""
+    with tempfile.TemporaryDirectory() as directory:
+        level, survived, wrong = attack_and_trace(path, chosen, side, pathlib.Path(directory))
     lost = [attack for attack, was_found in zip(chosen, survived) if not was_found]
     wrong = f"; WRONG COPY: {', '.join(wrong)}" if wrong else ""
     print(f"{path.name}: {level:.1f} dB, lost: {', '.join(lost) or 'nothing'}{wrong}", flush=True)
@@ -61,7 +61,7 @@ def test(path, chosen, side):
 
 
 def print_table(chosen, columns):
-    """Prints one row for each attack. A column is (title, PSNR of each photograph, found per photograph)."""
+    """Prints one row for each attack. A column is (title, PSNR of each photo, found per photo)."""
     print("\n| | " + " | ".join(title for title, _, _ in columns) + " |")
     print("|---|" + "---|" * len(columns))
     levels = [f"{np.mean(db):.1f} ({min(db):.1f})" for _, db, _ in columns]
@@ -74,25 +74,25 @@ def print_table(chosen, columns):
 
 
 def count_false_matches(photos, count, side):
-    """Traces unmarked parts of the photographs, each changed by one attack. One command traces 250 files."""
+    """Traces unmarked parts of the photos, each changed by one attack. One command traces 250 files."""
     random, steps = np.random.default_rng(1), list((attacks.EVERYDAY | attacks.HARDER).values())
     opened = functools.lru_cache(maxsize=32)(open_photo)
     false = 0
     for start in range(0, count, 250):
-        with tempfile.TemporaryDirectory() as folder:
+        with tempfile.TemporaryDirectory() as directory:
             files = []
             for i in range(start, min(start + 250, count)):
                 photo = opened(photos[i // 50 % len(photos)], side)
                 part = attacks.crop(random.uniform(0.15, 1), random.random(), random.random())(photo)
                 changed = attacks.apply(steps[random.integers(len(steps))], part)
-                files.append(save(f"{folder}/{i}.png", changed))
-            false += sum(who is not None for who in program.trace(files))
+                files.append(save(f"{directory}/{i}.png", changed))
+            false += sum(record_id is not None for record_id in cli.trace(files))
         if (start + 250) % 1000 == 0 or start + 250 >= count:
-            print(f"{min(start + 250, count)} unmarked pictures: {false} false matches", flush=True)
+            print(f"{min(start + 250, count)} unmarked images: {false} false matches", flush=True)
 
 
 def draw_sheet(path, target, side):
-    """Draws a marked photograph after some attacks, and writes below each whether the mark was found."""
+    """Draws a marked photo after some attacks, and writes below each whether the watermark was found."""
     from PIL import Image, ImageDraw, ImageFont
 
     everything = attacks.EVERYDAY | attacks.HARDER | attacks.UNSEEN
@@ -105,11 +105,11 @@ def draw_sheet(path, target, side):
     width, height, line = 300, 185, 30
     sheet = Image.new("RGB", (4 * width, 3 * (height + line)), "white")
     draw, font = ImageDraw.Draw(sheet), ImageFont.load_default(15)
-    with tempfile.TemporaryDirectory() as folder:
-        _, found, _ = survivors(path, chosen, side, pathlib.Path(folder))
+    with tempfile.TemporaryDirectory() as directory:
+        _, found, _ = attack_and_trace(path, chosen, side, pathlib.Path(directory))
         for i, (name, was_found) in enumerate(zip(chosen, found)):
             x, y = i % 4 * width, i // 4 * (height + line)
-            tile = Image.open(f"{folder}/{i}.png")
+            tile = Image.open(f"{directory}/{i}.png")
             tile.thumbnail((width - 10, height - 6))
             sheet.paste(tile, (x + (width - tile.width) // 2, y + (height - tile.height) // 2))
             text, colour = (f"{name}: found", "black") if was_found else (f"{name}: lost", "red")
@@ -120,7 +120,7 @@ def draw_sheet(path, target, side):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--photos", type=pathlib.Path, required=True)
-    parser.add_argument("--side", type=int, default=1920, help="scale photographs down to this long side first")
+    parser.add_argument("--side", type=int, default=1920, help="scale photos down to this long side first")
     parser.add_argument("--quick", action="store_true")
     parser.add_argument("--unseen", action="store_true")
     parser.add_argument("--only", default="", metavar="REGEX", help="only attacks whose name matches")
@@ -148,11 +148,11 @@ def main():
         import baselines
 
         some = photos[:: -(-len(photos) // options.baselines)]
-        pictures = [open_photo(photo, options.side) for photo in some]
-        columns += [baselines.column(tool, pictures, chosen) for tool in baselines.TOOLS]
+        images = [open_photo(photo, options.side) for photo in some]
+        columns += [baselines.column(tool, images, chosen) for tool in baselines.TOOLS]
     print_table(chosen, columns)
     if options.baselines:
-        print("\n¹ Told the original size, which a real reader does not know.")
+        print("\n¹ Given the original size, which a real reader does not know.")
 
 
 if __name__ == "__main__":

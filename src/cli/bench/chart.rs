@@ -1,37 +1,37 @@
-//! Draws a chart of a load: throughput, latencies, and changes of leader over time.
+//! Plots a benchmark's throughput, latency and leader changes over time.
 
 use super::text::title;
 use crate::cli::output::ms;
 use crate::tools::load::BenchReport;
-use crate::tools::load::timeline::Second;
-use crate::tools::plot::{Axis, Colour, Figure, Mark, Panel, Series, Shape, colours};
+use crate::tools::load::timeline::TimeBucket;
+use crate::tools::plot::{Annotation, Axis, Colour, Figure, Panel, Series, SeriesStyle, colours};
 
-/// Runs up to this many seconds are drawn in slices of 0.1 s, if each slice has enough requests for
-/// percentiles.
+/// Maximum run length, in seconds, that is plotted at 100 ms resolution.
 const FINE_S_MAX: f64 = 30.0;
+/// Minimum average number of requests per 100 ms bucket for meaningful percentiles.
 const FINE_REQUESTS_MIN: f64 = 10.0;
 
-/// A row of the timeline, and how many seconds of the run it covers.
-type Row<'a> = (&'a Second, f64);
+/// A timeline bucket and its length in seconds.
+type Row<'a> = (&'a TimeBucket, f64);
 
-pub(super) fn figure(report: &BenchReport, slices: &[Second]) -> Figure {
+pub(super) fn figure(report: &BenchReport, slices: &[TimeBucket]) -> Figure {
     let rows = rows(report, slices);
-    let label = "Seconds since the load began".to_owned();
+    let label = "Elapsed time (s)".to_owned();
     // Round up, so that the axis of a run of 9.98 s ends at 10 s.
-    let to = Some((report.duration_s * 10.0).ceil() / 10.0);
-    let x = Axis { label, from: Some(0.0), to, ..Axis::default() };
+    let max = Some((report.duration_s * 10.0).ceil() / 10.0);
+    let x = Axis { label, min: Some(0.0), max, ..Axis::default() };
     Figure {
         title: title(report),
         subtitle: subtitle(report),
-        footer: format!("stegcluster {} bench · {}", report.version, began(report)),
+        footer: format!("stegcluster {} bench · {}", report.version, start_time(report)),
         x,
         panels: vec![throughput(report, &rows), latency(report, &rows)],
     }
 }
 
 fn throughput(report: &BenchReport, rows: &[Row<'_>]) -> Panel {
-    let mut panel = Panel::new(Axis::from_zero("Requests a second"));
-    let area = Shape::Area;
+    let mut panel = Panel::new(Axis::from_zero("Requests per second"));
+    let area = SeriesStyle::Area;
     let ok = series(rows, "succeeded", colours::BLUE, area, |(row, s)| row.ok as f64 / s);
     panel.series.push(ok);
     if report.counts.failed > 0 {
@@ -40,25 +40,25 @@ fn throughput(report: &BenchReport, rows: &[Row<'_>]) -> Panel {
     }
     if let Some(rate) = report.rate_rps {
         let label = format!("due: {rate} a second");
-        panel.marks.push(Mark::Level { y: rate, label, colour: colours::GREY });
+        panel.annotations.push(Annotation::Horizontal { y: rate, label, colour: colours::GREY });
     }
-    panel.marks.extend(leaders(report, true));
+    panel.annotations.extend(leader_markers(report, true));
     panel
 }
 
 fn latency(report: &BenchReport, rows: &[Row<'_>]) -> Panel {
-    let rule = if report.rate_rps.is_some() { "due" } else { "sent" };
-    let label = format!("Latency in ms, from when a request was {rule}");
+    let origin = if report.rate_rps.is_some() { "due" } else { "sent" };
+    let label = format!("Latency in ms, from when a request was {origin}");
     let mut panel = Panel::new(Axis::logarithmic(label));
     panel.height = 1.25;
-    let line = Shape::Line;
-    // A second without an answer leaves a gap in the line.
+    let line = SeriesStyle::Line;
+    // A bucket without responses is NaN, which leaves a gap in the line.
     panel.series = vec![
         series(rows, "max", colours::ORANGE, line, |(row, _)| row.max_ms.unwrap_or(f64::NAN)),
         series(rows, "p90", colours::RED, line, |(row, _)| row.p90_ms.unwrap_or(f64::NAN)),
         series(rows, "p50", colours::GREEN, line, |(row, _)| row.p50_ms.unwrap_or(f64::NAN)),
     ];
-    panel.marks = leaders(report, false);
+    panel.annotations = leader_markers(report, false);
     panel
 }
 
@@ -66,24 +66,23 @@ fn series(
     rows: &[Row<'_>],
     name: &str,
     colour: Colour,
-    shape: Shape,
+    style: SeriesStyle,
     y: fn(&Row<'_>) -> f64,
 ) -> Series {
     let points = rows.iter().map(|row| (row.0.t_s + row.1 / 2.0, y(row))).collect();
-    Series { name: name.into(), colour, shape, points }
+    Series { name: name.into(), colour, style, points }
 }
 
-/// Returns marks for the changes of leader during the run. `worded` adds labels; one panel with
-/// labels is enough.
-fn leaders(report: &BenchReport, worded: bool) -> Vec<Mark> {
+/// Returns a vertical line for each leader change, with the leader's name if `labelled`.
+fn leader_markers(report: &BenchReport, labelled: bool) -> Vec<Annotation> {
     let run = 0.0..=report.duration_s;
-    let within = report.leader_changes.iter().filter(|change| run.contains(&change.t_s));
-    let mark = |change: &crate::tools::load::report::LeaderChangeReport| {
-        let words = format!("{} leads", change.leader);
-        let label = if worded { words } else { String::new() };
-        Mark::At { x: change.t_s, label, colour: colours::PURPLE }
+    let changes = report.leader_changes.iter().filter(|change| run.contains(&change.t_s));
+    let marker = |change: &crate::tools::load::report::LeaderChangeReport| {
+        let text = format!("{} leads", change.leader);
+        let label = if labelled { text } else { String::new() };
+        Annotation::Vertical { x: change.t_s, label, colour: colours::PURPLE }
     };
-    within.map(mark).collect()
+    changes.map(marker).collect()
 }
 
 fn subtitle(report: &BenchReport) -> String {
@@ -107,18 +106,17 @@ fn subtitle(report: &BenchReport) -> String {
     parts.join(" · ")
 }
 
-fn began(report: &BenchReport) -> String {
-    let since_epoch = std::time::Duration::from_millis(report.begun_unix_ms);
+fn start_time(report: &BenchReport) -> String {
+    let since_epoch = std::time::Duration::from_millis(report.started_unix_ms);
     humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + since_epoch).to_string()
 }
 
-fn rows<'a>(report: &'a BenchReport, slices: &'a [Second]) -> Vec<Row<'a>> {
-    let each = report.requests as f64 / slices.len().max(1) as f64;
-    let fine = report.duration_s <= FINE_S_MAX && each >= FINE_REQUESTS_MIN;
+fn rows<'a>(report: &'a BenchReport, slices: &'a [TimeBucket]) -> Vec<Row<'a>> {
+    let per_slice = report.requests as f64 / slices.len().max(1) as f64;
+    let fine = report.duration_s <= FINE_S_MAX && per_slice >= FINE_REQUESTS_MIN;
     let (rows, length_s) = if fine { (slices, 0.1) } else { (&report.timeline[..], 1.0) };
-    // The last row may be shorter. Skip it if less than half of it is covered: its rate would be
-    // unreliable.
-    let row = |row: &'a Second| (row, (report.duration_s - row.t_s).min(length_s));
+    // Drop a final bucket that is at most half as long as the others, because its rate is noisy.
+    let row = |row: &'a TimeBucket| (row, (report.duration_s - row.t_s).min(length_s));
     rows.iter().map(row).filter(|(_, covered_s)| *covered_s > length_s / 2.0).collect()
 }
 
@@ -127,13 +125,13 @@ mod tests {
     use super::*;
     use crate::tools::load::report::LeaderChangeReport;
 
-    fn seconds(count: usize, length_s: f64, ok: u64) -> Vec<Second> {
-        let row = |n: usize| Second {
+    fn seconds(count: usize, length_s: f64, ok: u64) -> Vec<TimeBucket> {
+        let row = |n: usize| TimeBucket {
             t_s: n as f64 * length_s,
             ok,
             p50_ms: Some(2.0),
             p99_ms: Some(n as f64),
-            ..Second::default()
+            ..TimeBucket::default()
         };
         (0..count).map(row).collect()
     }
@@ -145,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn short_runs_are_drawn_finely() {
+    fn short_runs_use_100_ms_slices() {
         let short = report(3.04);
         let slices = seconds(31, 0.1, 50);
         let drawn = rows(&short, &slices);
@@ -156,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_picture_names_the_leaders_and_the_rule() {
+    fn chart_labels_leader_changes_and_latency_origin() {
         let change = |t_s, leader: &str| LeaderChangeReport { t_s, leader: leader.into(), term: 2 };
         let leader_changes = vec![change(-1.0, "n1"), change(2.5, "n2")];
         let mut run = BenchReport { leader_changes, rate_rps: Some(500.0), ..report(9.0) };

@@ -1,4 +1,4 @@
-//! Reads covers and secrets from files and folders before the load begins.
+//! Loads the covers and secrets for a benchmark into memory.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,13 +7,13 @@ use anyhow::Context as _;
 
 use super::BenchArgs;
 use crate::cli::embed::passphrase;
-use crate::cli::files::{self, is_picture};
-use crate::tools::load::Material;
+use crate::cli::files::{self, is_image};
+use crate::tools::load::Corpus;
 
-pub(super) fn material(args: &BenchArgs) -> anyhow::Result<Material> {
-    let covers = read_all(&args.cover, is_picture).context("--cover")?;
+pub(super) fn load_corpus(args: &BenchArgs) -> anyhow::Result<Corpus> {
+    let covers = read_all(&args.cover, is_image).context("--cover")?;
     let secrets = read_all(&args.secret, |_| true).context("--secret")?;
-    Ok(Material {
+    Ok(Corpus {
         covers: Arc::new(covers),
         secrets: Arc::new(secrets),
         passphrase: passphrase(args.passphrase_file.as_ref())?.map(|text| text.to_string()),
@@ -22,21 +22,21 @@ pub(super) fn material(args: &BenchArgs) -> anyhow::Result<Material> {
     })
 }
 
-/// Reads the files in `paths`. For a folder, reads its files that are `wanted`, sorted by name, but
-/// not its subfolders.
-fn read_all(paths: &[PathBuf], wanted: fn(&Path) -> bool) -> anyhow::Result<Vec<Vec<u8>>> {
-    let mut named = Vec::new();
+/// Reads the files in `paths`. A directory expands, non-recursively, to the files that match
+/// `filter`.
+fn read_all(paths: &[PathBuf], filter: fn(&Path) -> bool) -> anyhow::Result<Vec<Vec<u8>>> {
+    let mut inputs = Vec::new();
     for path in paths {
         if path.is_dir() {
-            let mut found = files::list(path, false, wanted)?;
-            found.retain(|file| file.is_file());
-            anyhow::ensure!(!found.is_empty(), "no such file in folder {}", path.display());
-            named.extend(found);
+            let mut entries = files::list(path, false, filter)?;
+            entries.retain(|file| file.is_file());
+            anyhow::ensure!(!entries.is_empty(), "no usable file in directory {}", path.display());
+            inputs.extend(entries);
         } else {
-            named.push(path.clone());
+            inputs.push(path.clone());
         }
     }
-    named.iter().map(|file| files::read(file)).collect()
+    inputs.iter().map(|file| files::read(file)).collect()
 }
 
 #[cfg(test)]
@@ -44,25 +44,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_give_their_files_in_order_and_covers_only_pictures() {
-        let folder = tempfile::tempdir().unwrap();
+    fn directories_expand_to_sorted_and_filtered_files() {
+        let dir = tempfile::tempdir().unwrap();
         for name in ["b.png", "a.JPG", "notes.txt"] {
-            std::fs::write(folder.path().join(name), name).unwrap();
+            std::fs::write(dir.path().join(name), name).unwrap();
         }
-        std::fs::create_dir(folder.path().join("c.png")).unwrap();
-        let paths = [folder.path().to_owned()];
-        let covers = read_all(&paths, is_picture).unwrap();
+        std::fs::create_dir(dir.path().join("c.png")).unwrap();
+        let paths = [dir.path().to_owned()];
+        let covers = read_all(&paths, is_image).unwrap();
         assert_eq!(covers, [b"a.JPG".to_vec(), b"b.png".to_vec()]);
         assert_eq!(read_all(&paths, |_| true).unwrap().len(), 3);
-        let one = read_all(&[folder.path().join("notes.txt")], is_picture).unwrap();
+        let one = read_all(&[dir.path().join("notes.txt")], is_image).unwrap();
         assert_eq!(one, [b"notes.txt".to_vec()]);
     }
 
     #[test]
-    fn what_cannot_be_read_is_named() {
-        let folder = tempfile::tempdir().unwrap();
-        let refused = |path: PathBuf| format!("{:#}", read_all(&[path], is_picture).unwrap_err());
-        assert!(refused(folder.path().join("x")).contains("cannot read /"));
-        assert!(refused(folder.path().to_owned()).contains("no such file in folder"));
+    fn errors_name_the_unreadable_path() {
+        let dir = tempfile::tempdir().unwrap();
+        let error = |path: PathBuf| format!("{:#}", read_all(&[path], is_image).unwrap_err());
+        assert!(error(dir.path().join("x")).contains("cannot read /"));
+        assert!(error(dir.path().to_owned()).contains("no usable file in directory"));
     }
 }

@@ -1,6 +1,5 @@
-//! `stegcluster bench`: sends many requests to the cluster, and reports latencies and errors.
-//! `files` reads covers and secrets, `progress` shows the progress, and `text` and `picture` render
-//! the report.
+//! `stegcluster bench`: load-tests the cluster. `files` loads the inputs, `progress` shows live
+//! statistics, and `text` and `chart` render the report.
 
 mod chart;
 mod files;
@@ -14,45 +13,42 @@ use std::time::Duration;
 use anyhow::Context as _;
 use rustix::process::{Resource, getrlimit};
 
-use super::files::is_std;
-use super::servers::{GroundArgs, REFUSED_MAX, interrupt};
+use super::files::is_stdio;
+use super::servers::{OUTAGE_TIMEOUT, TargetArgs, interrupt};
 use super::{exit, output, process};
 use crate::record::Method;
-use crate::tools::client::{Client, Interrupt, Patience, Stop};
-use crate::tools::drill::Ground;
-use crate::tools::load::meter::Totals;
+use crate::tools::client::{Client, Interrupt, RetryPolicy, StopSignal};
+use crate::tools::drill::DrillTarget;
+use crate::tools::load::meter::LoadStats;
 use crate::tools::load::{
-    BenchReport, LoadError, LoadPlan, Meter, Mix, Mode, Monitor, fresh_prefix, generator,
+    BenchReport, LeaderMonitor, LoadError, LoadMode, LoadPlan, Meter, RequestMix, fresh_prefix,
+    generator,
 };
 
 /// How long local nodes may take to form a cluster.
-const FORM_MAX: Duration = Duration::from_secs(30);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Default number of clients for a closed loop.
 const CLIENTS_CLOSED: u32 = 20;
-/// Default number of requests of each client in a closed loop.
+/// Default number of requests per client in a closed loop.
 const REQUESTS: u64 = 200;
-/// Default number of clients for an open loop. Up to 256 requests a second, this is enough to send
-/// every request on time, even if the cluster pauses for a second.
+/// Default number of clients for an open loop. Sustains 256 requests/s through a one-second stall.
 const CLIENTS_OPEN: u32 = 256;
-/// Maximum number of clients. Each client is a thread, and more threads would measure this machine
-/// and not the cluster.
+/// Each client is a thread. Beyond this limit, the load generator becomes the bottleneck.
 const CLIENTS_MAX: u32 = 10_000;
-/// If there are more clients than this, each client sends its requests to only one server. This
-/// saves connections.
-const ROUND_MAX: usize = 64;
-/// Open files that the program needs besides its connections, for instance for the logs and pipes
-/// of local nodes.
-const OTHER_FILES: u64 = 128;
+/// Above this number of clients, each client sticks to one server to save connections.
+const ROUND_ROBIN_MAX: usize = 64;
+/// File descriptors reserved for other uses, such as the logs and pipes of local nodes.
+const RESERVED_FDS: u64 = 128;
 
-/// Put load on the cluster, and report latencies, errors and the longest gap
+/// Load-test the cluster, and report latency, errors and the longest gap
 ///
-/// By default the loop is closed: each client waits for an answer before it sends the next request,
-/// and latency counts from when a request was sent. With --rate the loop is open: requests are due
-/// at a steady rate, even if earlier ones are late, and latency counts from when a request was due.
-/// So the latencies show an outage in every request that it delayed.
+/// The default is a closed loop: each client waits for a response before it sends the next request,
+/// and latency is measured from the send time. --rate selects an open loop: requests are scheduled
+/// at a fixed rate, and latency is measured from the scheduled time, which avoids coordinated
+/// omission.
 ///
-/// A request that fails is retried on another node under the same id, and its latency includes all
-/// attempts. Ctrl-C ends the load with the report so far.
+/// A failed request is retried on another node with the same id, and its latency includes all
+/// attempts. Ctrl-C stops the run and prints a partial report.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster bench --local 3 --clients 20 --reqs 200
@@ -60,86 +56,84 @@ const OTHER_FILES: u64 = 128;
   stegcluster bench --mode embed=70,extract=30 --cover photos/ --secret letters/ --verify")]
 pub struct BenchArgs {
     #[command(flatten)]
-    ground: GroundArgs,
+    target: TargetArgs,
     /// Number of clients; with --rate, the maximum [default: 20; 256 with --rate]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(CLIENTS_MAX)))]
     clients: Option<u32>,
-    /// Requests of each client [default: 200, or as many as --duration allows]
+    /// Requests per client [default: 200, or as many as --duration allows]
     #[arg(long, value_name = "N", conflicts_with = "rate")]
     reqs: Option<u64>,
-    /// Open loop: requests per second, from all clients together
-    #[arg(long, value_name = "N", value_parser = rate, requires = "duration")]
+    /// Run an open loop at this total number of requests per second
+    #[arg(long, value_name = "N", value_parser = parse_rate, requires = "duration")]
     rate: Option<f64>,
-    /// Duration of the load without the warm-up, such as 30s or 5m
-    #[arg(long, value_name = "TIME", value_parser = some_time)]
+    /// Duration of the run, excluding warm-up, such as 30s or 5m
+    #[arg(long, value_name = "TIME", value_parser = nonzero_duration)]
     duration: Option<Duration>,
-    /// Length of the warm-up, such as 2s; its requests do not count
+    /// Warm-up time, such as 2s; excluded from the results
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, default_value = "0s")]
     warm_up: Duration,
-    /// The kind of requests: embed, extract, roundtrip or commit, or a mix such as
-    /// embed=70,extract=30
-    #[arg(long, value_name = "MODE", default_value_t = Mix::from(Mode::Embed))]
-    mode: Mix,
-    /// Do not retry: a request that a node refuses or does not answer counts as failed
+    /// Request type: embed, extract, roundtrip or commit, or a mix such as embed=70,extract=30
+    #[arg(long, value_name = "MODE", default_value_t = RequestMix::from(LoadMode::Embed))]
+    mode: RequestMix,
+    /// Do not retry; count every rejection or timeout as a failure
     #[arg(long)]
     no_retry: bool,
-    /// Read each result back through another node, and compare; this does not count as latency
+    /// Verify each result by reading it back from another node; excluded from latency
     #[arg(long)]
     verify: bool,
-    /// Hide secrets in this picture, or in the pictures of this folder [default: the node's own
-    /// picture]
+    /// Cover image, or a directory of cover images [default: the node's default cover]
     #[arg(long, value_name = "PATH")]
     cover: Vec<PathBuf>,
-    /// Hide this file, or the files of this folder [default: random bytes]
+    /// File to embed, or a directory of files [default: random bytes]
     #[arg(long, value_name = "PATH", conflicts_with = "secret_bytes")]
     secret: Vec<PathBuf>,
     /// Size of each random secret
     #[arg(long, value_name = "BYTES", default_value_t = 1024)]
     secret_bytes: usize,
-    /// How to hide secrets: lsb, spread, adaptive or jpeg [default: the node chooses]
+    /// Steganography method: lsb, spread, adaptive or jpeg [default: chosen by the node]
     #[arg(long, value_name = "METHOD")]
     method: Option<Method>,
-    /// Low bits of each colour sample to use, 1 to 4; more than 1 for lsb only
+    /// Payload bits per sample, 1 to 4; only lsb supports more than 1
     #[arg(long, value_name = "N")]
     bits: Option<u8>,
     /// Encrypt with the passphrase on the first line of this file
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// The same seed gives the same secrets
+    /// Seed for the random secrets
     #[arg(long, value_name = "SEED", default_value_t = 0)]
     seed: u64,
     /// Also write the report as JSON; `-` is standard output
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Also draw an SVG chart of throughput, latencies and changes of leader over time
+    /// Also write an SVG chart of throughput, latency and leader changes over time
     #[arg(long, value_name = "FILE.svg", value_parser = output::svg_path)]
     plot: Option<PathBuf>,
 }
 
-fn rate(text: &str) -> Result<f64, String> {
+fn parse_rate(text: &str) -> Result<f64, String> {
     let rate = text.parse().ok().filter(|rate: &f64| (0.001..=1e6).contains(rate));
     rate.ok_or_else(|| "a rate is a number of requests a second, up to 1000000".to_owned())
 }
 
-fn some_time(text: &str) -> Result<Duration, String> {
+fn nonzero_duration(text: &str) -> Result<Duration, String> {
     let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     if time.is_zero() { Err("must be longer than 0 s".to_owned()) } else { Ok(time) }
 }
 
-/// Runs a load and reports the result.
+/// Runs the benchmark and prints its report.
 ///
 /// # Errors
-/// Never. Problems are printed, and set the exit code.
+/// None: failures are printed and mapped to the exit code.
 pub fn run(args: BenchArgs) -> anyhow::Result<ExitCode> {
     Ok(load(&args).unwrap_or_else(|error| output::fail(exit::COULD_NOT_RUN, &format!("{error:#}"))))
 }
 
 fn load(args: &BenchArgs) -> anyhow::Result<ExitCode> {
     let interrupt = interrupt()?;
-    // Check the output files first: an error after the load would waste the run.
+    // Fail early if an output file is not writable, instead of after the run.
     args.check_outputs()?;
     let (report, totals) = measure(args, &interrupt)?;
-    if !args.json.as_deref().is_some_and(is_std) {
+    if !args.json.as_deref().is_some_and(is_stdio) {
         output::print(&text::render(&report));
     }
     args.write_outputs(&report, &totals)?;
@@ -151,14 +145,14 @@ fn load(args: &BenchArgs) -> anyhow::Result<ExitCode> {
 impl BenchArgs {
     fn check_outputs(&self) -> anyhow::Result<()> {
         let all = [&self.json, &self.plot];
-        for path in all.into_iter().flatten().filter(|path| !is_std(path)) {
+        for path in all.into_iter().flatten().filter(|path| !is_stdio(path)) {
             let opened = std::fs::File::options().append(true).create(true).open(path);
             opened.with_context(|| format!("cannot write {}", path.display()))?;
         }
         Ok(())
     }
 
-    fn write_outputs(&self, report: &BenchReport, totals: &Totals) -> anyhow::Result<()> {
+    fn write_outputs(&self, report: &BenchReport, totals: &LoadStats) -> anyhow::Result<()> {
         if let Some(path) = &self.json {
             output::write_json(path, report)?;
         }
@@ -169,80 +163,80 @@ impl BenchArgs {
     }
 }
 
-fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<(BenchReport, Totals)> {
+fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<(BenchReport, LoadStats)> {
     let plan = plan(args)?;
-    // Keep `ground` until the load is over: dropping it stops the local nodes.
-    let mut ground = match args.ground.local {
-        Some(nodes) => args.ground.start_local(nodes, &interrupt.clean)?,
+    // Keep `target` until the load is over: dropping it stops the local nodes.
+    let mut target = match args.target.local {
+        Some(nodes) => args.target.start_local(nodes, &interrupt.graceful)?,
         None => {
-            let cluster = args.ground.servers.cluster()?;
+            let cluster = args.target.servers.cluster()?;
             cluster.status()?;
-            for node in cluster.unreached() {
-                output::say(&format!(
+            for node in cluster.unreachable() {
+                output::eprint(&format!(
                     "{} does not respond to this host, and gets no load",
                     node.id
                 ));
             }
-            Ground::Remote(cluster.servers(), None)
+            DrillTarget::Remote(cluster.servers(), None)
         }
     };
-    allow_files(&plan, ground.servers().len())?;
-    if let Ground::Local(fleet) = &mut ground {
-        output::note("waiting for the local nodes to form a cluster");
-        fleet.wait_formed(FORM_MAX, &interrupt.clean)?;
+    ensure_fd_limit(&plan, target.servers().len())?;
+    if let DrillTarget::Local(fleet) = &mut target {
+        output::progress("waiting for the local nodes to form a cluster");
+        fleet.wait_formed(BOOTSTRAP_TIMEOUT, &interrupt.graceful)?;
     }
     let attempts_max = if args.no_retry { 1 } else { u32::MAX };
-    let usual = match plan.mix.has(Mode::Embed) || plan.mix.has(Mode::Extract) {
-        true => Patience::for_pictures(),
-        false => Patience::default(),
+    let default = match plan.mix.has(LoadMode::Embed) || plan.mix.has(LoadMode::Extract) {
+        true => RetryPolicy::for_images(),
+        false => RetryPolicy::default(),
     };
-    let patience = Patience { attempts_max, refused_max: Some(REFUSED_MAX), ..usual };
-    let client = Client::new(ground.servers().clone(), patience, interrupt.at_once.clone());
-    let mut monitor = Monitor::default();
+    let policy = RetryPolicy { attempts_max, outage_timeout: Some(OUTAGE_TIMEOUT), ..default };
+    let client = Client::new(target.servers().clone(), policy, interrupt.forced.clone());
+    let mut monitor = LeaderMonitor::default();
     monitor.poll(&client);
-    anyhow::ensure!(monitor.first_term.is_some(), "no server answered: {}", client.servers());
-    let (meter, done) = (Meter::start(), Stop::new());
+    anyhow::ensure!(monitor.first_term.is_some(), "no server responded: {}", client.servers());
+    let (meter, done) = (Meter::start(), StopSignal::new());
     std::thread::scope(|scope| -> Result<(), LoadError> {
-        let _guard = done.trip_on_drop();
+        let _guard = done.drop_guard();
         scope.spawn(|| monitor.watch(&client, &meter, &done));
         scope.spawn(|| progress::show(&meter, &done));
-        generator::run(&client, &plan, &interrupt.clean, &meter)
+        generator::run(&client, &plan, &interrupt.graceful, &meter)
     })?;
     monitor.poll(&client);
     if let Some(outage) = client.outage() {
-        output::complain(&format!("the load ended early: {outage}"));
+        output::error(&format!("the load ended early: {outage}"));
     }
-    let interrupted = interrupt.clean.is_tripped();
+    let interrupted = interrupt.graceful.is_triggered();
     let totals = meter.totals();
     let report = BenchReport::new(&client, &plan, &totals, &monitor, interrupted);
     Ok((report, totals))
 }
 
 fn plan(args: &BenchArgs) -> anyhow::Result<LoadPlan> {
-    let usual = if args.rate.is_some() { CLIENTS_OPEN } else { CLIENTS_CLOSED };
-    let clients = args.clients.unwrap_or(usual) as usize;
-    let usual = args.duration.is_none().then_some(REQUESTS);
+    let default = if args.rate.is_some() { CLIENTS_OPEN } else { CLIENTS_CLOSED };
+    let clients = args.clients.unwrap_or(default) as usize;
+    let default = args.duration.is_none().then_some(REQUESTS);
     Ok(LoadPlan {
         mix: args.mode.clone(),
         clients,
-        requests: args.reqs.or(usual),
+        requests: args.reqs.or(default),
         duration: args.duration,
         warm_up: args.warm_up,
         rate_rps: args.rate,
-        sticky: clients > ROUND_MAX,
+        sticky: clients > ROUND_ROBIN_MAX,
         verify: args.verify,
         secret_bytes: args.secret_bytes,
-        material: files::material(args)?,
+        corpus: files::load_corpus(args)?,
         seed: args.seed,
         id_prefix: fresh_prefix("bench"),
     })
 }
 
-/// Raises the limit of open files. Fails if the clients may need more than the system permits.
-fn allow_files(plan: &LoadPlan, servers: usize) -> anyhow::Result<()> {
-    let each = if plan.sticky { 2 } else { servers.max(1) };
-    let needed = (plan.clients * each) as u64 + OTHER_FILES;
-    process::open_more_files();
+/// Raises the open file limit, and fails if it is still too low for `plan`.
+fn ensure_fd_limit(plan: &LoadPlan, servers: usize) -> anyhow::Result<()> {
+    let per_client = if plan.sticky { 2 } else { servers.max(1) };
+    let needed = (plan.clients * per_client) as u64 + RESERVED_FDS;
+    process::raise_fd_limit();
     let allowed = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     anyhow::ensure!(
         allowed >= needed,
@@ -260,31 +254,31 @@ mod tests {
     use super::*;
 
     #[derive(Debug, Parser)]
-    struct Line {
+    struct TestCli {
         #[command(flatten)]
         bench: BenchArgs,
     }
 
-    fn parsed(line: &str) -> Result<BenchArgs, String> {
-        let words = std::iter::once("bench").chain(line.split_whitespace());
-        Line::try_parse_from(words).map(|line| line.bench).map_err(|error| error.to_string())
+    fn parse(line: &str) -> Result<BenchArgs, String> {
+        let args = std::iter::once("bench").chain(line.split_whitespace());
+        TestCli::try_parse_from(args).map(|line| line.bench).map_err(|error| error.to_string())
     }
 
     #[test]
     fn a_closed_loop_has_requests_or_a_duration_or_both() {
-        let of = |line: &str| plan(&parsed(line).unwrap()).unwrap();
-        let plain = of("");
+        let plan_for = |line: &str| plan(&parse(line).unwrap()).unwrap();
+        let plain = plan_for("");
         assert_eq!((plain.clients, plain.requests, plain.duration), (20, Some(200), None));
-        let timed = of("--duration 30s --warm-up 2s");
+        let timed = plan_for("--duration 30s --warm-up 2s");
         assert_eq!((timed.requests, timed.duration), (None, Some(Duration::from_secs(30))));
         assert_eq!(timed.warm_up, Duration::from_secs(2));
-        assert_eq!(of("--duration 30s --reqs 7").requests, Some(7));
-        assert!(of("--clients 2000").sticky && !plain.sticky);
+        assert_eq!(plan_for("--duration 30s --reqs 7").requests, Some(7));
+        assert!(plan_for("--clients 2000").sticky && !plain.sticky);
     }
 
     #[test]
     fn an_open_loop_has_a_rate_and_a_duration() {
-        let open = plan(&parsed("--rate 500 --duration 1m").unwrap()).unwrap();
+        let open = plan(&parse("--rate 500 --duration 1m").unwrap()).unwrap();
         assert_eq!((open.rate_rps, open.clients, open.requests), (Some(500.0), 256, None));
         for (line, reason) in [
             ("--rate 500", "--duration"),
@@ -298,8 +292,8 @@ mod tests {
             ("--mode embed=1,embed=2", "given twice"),
             ("--secret x --secret-bytes 9", "cannot be used with"),
         ] {
-            let refused = parsed(line).unwrap_err();
-            assert!(refused.contains(reason), "{line}: {refused}");
+            let error = parse(line).unwrap_err();
+            assert!(error.contains(reason), "{line}: {error}");
         }
     }
 }

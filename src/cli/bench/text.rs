@@ -3,18 +3,17 @@
 use crate::cli::output::{ms, table};
 use crate::tools::load::BenchReport;
 use crate::tools::load::histogram::Percentiles;
-use crate::tools::load::meter::Counts;
-use crate::tools::load::report::PartReport;
+use crate::tools::load::meter::RequestCounts;
+use crate::tools::load::report::GroupReport;
 
-/// Report send delays that are longer than this, in milliseconds: inexact timers alone do not cause
-/// them.
-const DELAY_MS: f64 = 5.0;
-/// At most this many changes of leader are listed. The JSON report has all of them.
-const CHANGES_SHOWN: usize = 10;
+/// Warn if the p99 send delay exceeds this. Shorter delays may be timer jitter.
+const SEND_DELAY_WARN_MS: f64 = 5.0;
+/// Maximum number of leader changes to list. The JSON report has all of them.
+const LEADER_CHANGES_MAX: usize = 10;
 
 pub(super) fn render(report: &BenchReport) -> String {
-    let mut text = head(report);
-    let Counts { ok, failed, unknown, retried, verified, mismatched } = report.counts;
+    let mut text = header(report);
+    let RequestCounts { ok, failed, unknown, retried, verified, mismatched } = report.counts;
     let percent = report.error_rate * 100.0;
     text += &format!(
         "ok {ok}, failed {failed} ({percent:.2} %), unknown {unknown}, retried {retried}\n"
@@ -27,21 +26,21 @@ pub(super) fn render(report: &BenchReport) -> String {
     let gap = ms(Some(report.max_gap_ms));
     let elections = report.elections;
     text += &format!("longest gap without a success {gap} ms, elections {elections}\n");
-    for change in report.leader_changes.iter().take(CHANGES_SHOWN) {
+    for change in report.leader_changes.iter().take(LEADER_CHANGES_MAX) {
         let (at, leader, term) = (change.t_s, &change.leader, change.term);
         text += &format!("  {leader} leads from {at:.3} s on (term {term})\n");
     }
     if report.by_mode.len() > 1 {
-        text += &format!("\n{}", parts("MODE", &report.by_mode));
+        text += &format!("\n{}", breakdown("MODE", &report.by_mode));
     }
-    text += &format!("\n{}", parts("NODE", &report.per_node));
+    text += &format!("\n{}", breakdown("NODE", &report.per_node));
     for (failure, times) in &report.failures {
         text += &format!("failed {times} times: {failure}\n");
     }
     text
 }
 
-/// Describes the load: open or closed loop, kind of requests, and clients.
+/// Describes the workload: loop type, request mix and number of clients.
 pub(super) fn title(report: &BenchReport) -> String {
     let mode = &report.mode;
     let clients = match report.clients {
@@ -54,7 +53,7 @@ pub(super) fn title(report: &BenchReport) -> String {
     }
 }
 
-fn head(report: &BenchReport) -> String {
+fn header(report: &BenchReport) -> String {
     let from = if report.rate_rps.is_some() { "due" } else { "sent" };
     format!(
         "{}; latency from when a request was {from}\n{} requests in {:.1} s, {:.1} a second{}\n",
@@ -82,8 +81,8 @@ fn open_loop(report: &BenchReport) -> String {
     let (Some(service), Some(delay)) = (&report.service_ms, &report.send_delay_ms) else {
         return String::new();
     };
-    let mut text = format!("from sending on: {}\n", percentiles(service));
-    if delay.p99.is_some_and(|p99| p99 > DELAY_MS) {
+    let mut text = format!("service time ms: {}\n", percentiles(service));
+    if delay.p99.is_some_and(|p99| p99 > SEND_DELAY_WARN_MS) {
         text += &format!(
             "sent late: p99 {} ms, max {} (no client was free, or this machine was busy)\n",
             ms(delay.p99),
@@ -93,14 +92,17 @@ fn open_loop(report: &BenchReport) -> String {
     text
 }
 
-fn parts<'a>(head: &str, all: impl IntoIterator<Item = (&'a String, &'a PartReport)>) -> String {
-    let row = |(name, part): (&String, &PartReport)| {
+fn breakdown<'a>(
+    header: &str,
+    all: impl IntoIterator<Item = (&'a String, &'a GroupReport)>,
+) -> String {
+    let row = |(name, part): (&String, &GroupReport)| {
         let latency = &part.latency_ms;
         let (ok, failed) = (part.ok.to_string(), part.failed.to_string());
         vec![name.clone(), ok, failed, ms(latency.p50), ms(latency.p99), ms(latency.max)]
     };
     let rows: Vec<Vec<String>> = all.into_iter().map(row).collect();
-    table(&[head, "OK", "FAILED", "P50 MS", "P99 MS", "MAX MS"], &rows)
+    table(&[header, "OK", "FAILED", "P50 MS", "P99 MS", "MAX MS"], &rows)
 }
 
 #[cfg(test)]
@@ -108,14 +110,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_report_says_by_which_rule_latency_was_counted_in_80_columns() {
+    fn report_states_the_latency_origin() {
         let latency_ms =
             Percentiles { p50: Some(1.24), p99: Some(900.0), ..Percentiles::default() };
         let closed =
             BenchReport { mode: "embed".into(), clients: 20, latency_ms, ..Default::default() };
         let text = render(&closed);
         assert!(text.starts_with("closed loop: embed by 20 clients; latency from when"), "{text}");
-        assert!(text.contains("was sent\n") && !text.contains("from sending on"), "{text}");
+        assert!(text.contains("was sent\n") && !text.contains("service time ms"), "{text}");
         let open = BenchReport {
             mode: "embed=70,extract=30".into(),
             rate_rps: Some(500.0),
@@ -124,7 +126,7 @@ mod tests {
             ..closed
         };
         let text = render(&open);
-        assert!(text.contains("was due\n") && text.contains("from sending on: p50 1.2"), "{text}");
+        assert!(text.contains("was due\n") && text.contains("service time ms: p50 1.2"), "{text}");
         assert!(text.contains("sent late: p99 900 ms"), "{text}");
     }
 }

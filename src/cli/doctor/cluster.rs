@@ -1,45 +1,42 @@
-//! Checks the nodes, using their reports about themselves and about each other.
+//! Cluster-wide checks, based on the status and report of each node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use itertools::Itertools as _;
 
-use super::host::{FSYNCS_OF_A_FAILOVER, open_files, room};
-use super::{Findings, Level, Seen, election};
+use super::host::{FSYNCS_PER_FAILOVER, free_space, open_files};
+use super::{Findings, NodeProbe, Severity, election};
 use crate::api::cluster::{ClusterStatus, Condition, Mode, NodeReport};
 use crate::cli::discovery::Cluster;
 use crate::cli::health::address;
-use crate::cli::output::span;
+use crate::cli::output::duration;
 use crate::clock;
-use crate::host::datadir::Space;
+use crate::host::datadir::DiskSpace;
 use crate::tools::client::{Client, ClientError, Server};
 
-/// Each node is asked this many times. The fastest answer gives the best estimate of the node's
-/// clock and round trip.
-const QUESTIONS: usize = 3;
-/// Warn if two clocks differ by more than this. Each record has the time of the node that made it,
-/// so if the clocks differ, these times do not show which record came first.
+/// Requests per node for estimating clock skew. The sample with the lowest RTT is used.
+const CLOCK_SAMPLES: usize = 3;
+/// Warn above this clock skew, which makes record timestamps from different nodes incomparable.
 const SKEW_MAX_MS: f64 = 1000.0;
-/// Warn if a round trip takes more than this share of the probe timeout: a short delay would then
-/// make probes fail.
+/// Warn if the RTT exceeds this fraction of the probe timeout, because jitter may then fail probes.
 const RTT_SHARE_MAX: f64 = 0.5;
 /// An fsync on a healthy disk takes less than this.
 const FSYNC_SLOW_MS: f64 = 50.0;
 
-/// Asks all servers at the same time. Each question may take at most `within`.
-pub fn ask(client: &Client, cluster: &Cluster, within: Duration) -> Vec<Seen> {
+/// Probes all servers concurrently. `timeout` applies to each request.
+pub fn probe_all(client: &Client, cluster: &Cluster, timeout: Duration) -> Vec<NodeProbe> {
     std::thread::scope(|scope| {
         let servers = client.servers().iter();
-        let asking: Vec<_> = servers
-            .map(|server| scope.spawn(move || ask_one(client, cluster, server, within)))
+        let threads: Vec<_> = servers
+            .map(|server| scope.spawn(move || probe_node(client, cluster, server, timeout)))
             .collect();
-        // Ignore threads that panicked: the panic was printed, and the other answers still count.
-        asking.into_iter().filter_map(|asked| asked.join().ok()).collect()
+        // Skip threads that panicked. The panic message has already been printed.
+        threads.into_iter().filter_map(|thread| thread.join().ok()).collect()
     })
 }
 
-fn ask_one(client: &Client, cluster: &Cluster, server: &Server, within: Duration) -> Seen {
+fn probe_node(client: &Client, cluster: &Cluster, server: &Server, timeout: Duration) -> NodeProbe {
     let status = cluster.nodes.iter().find(|(known, _)| known == server);
     let failure = cluster.failures.iter().find(|(known, _)| known == server);
     let status = match (status, failure) {
@@ -47,75 +44,76 @@ fn ask_one(client: &Client, cluster: &Cluster, server: &Server, within: Duration
         (_, Some((_, error))) if !matches!(error, ClientError::Untrusted { .. }) => {
             Err(error.clone())
         }
-        // Discovery drops the responses of other programs and other clusters.
-        _ => client.status(server, within),
+        // Query again, because discovery discards responses from other services and clusters.
+        _ => client.status(server, timeout),
     };
-    let mut seen =
-        Seen { server: server.clone(), status, report: None, rtt_ms: None, skew_ms: None };
-    if seen.status.is_err() {
-        return seen;
+    let mut probe =
+        NodeProbe { server: server.clone(), status, report: None, rtt_ms: None, skew_ms: None };
+    if probe.status.is_err() {
+        return probe;
     }
-    for _ in 0..QUESTIONS {
-        let (asked, asked_unix) = (clock::now(), clock::unix_ms());
-        let Ok(report) = client.report(server, within) else { break };
-        let rtt = clock::millis(asked.elapsed());
-        if seen.rtt_ms.is_none_or(|best| rtt < best) {
+    for _ in 0..CLOCK_SAMPLES {
+        let (sent, sent_unix) = (clock::now(), clock::unix_ms());
+        let Ok(report) = client.report(server, timeout) else { break };
+        let rtt = clock::millis(sent.elapsed());
+        if probe.rtt_ms.is_none_or(|best| rtt < best) {
             // Assume that the server read its clock in the middle of the round trip, as NTP does
             // (RFC 5905, section 8).
-            seen.skew_ms = Some(report.time_ms as f64 - asked_unix as f64 - rtt / 2.0);
-            seen.rtt_ms = Some(rtt);
+            probe.skew_ms = Some(report.time_ms as f64 - sent_unix as f64 - rtt / 2.0);
+            probe.rtt_ms = Some(rtt);
         }
-        seen.report = Some(report);
+        probe.report = Some(report);
     }
-    seen
+    probe
 }
 
-/// Checks the answers of all servers.
-pub fn look(seen: &[Seen], findings: &mut Findings) {
-    let names = names(seen);
-    seen.iter().for_each(|seen| answers(seen, &names, findings));
-    raft_ports(seen, findings);
-    distances(seen, findings);
-    clocks(seen, findings);
-    versions(seen, findings);
-    settings(seen, findings);
-    warnings(seen, findings);
-    seen.iter().for_each(|seen| machines(seen, findings));
-    election::look(seen, findings);
+/// Runs all cluster checks, and adds their results to `findings`.
+pub fn check(probes: &[NodeProbe], findings: &mut Findings) {
+    let names = names(probes);
+    probes.iter().for_each(|probe| reachability(probe, &names, findings));
+    raft_ports(probes, findings);
+    peer_rtts(probes, findings);
+    clocks(probes, findings);
+    versions(probes, findings);
+    settings(probes, findings);
+    warnings(probes, findings);
+    probes.iter().for_each(|probe| node_health(probe, findings));
+    election::check(probes, findings);
 }
 
 /// Returns the name and the status of each node that responded.
-fn statuses(seen: &[Seen]) -> impl Iterator<Item = (&str, &ClusterStatus)> {
-    seen.iter().filter_map(|seen| Some((seen.name()?, seen.status.as_ref().ok()?)))
+fn statuses(probes: &[NodeProbe]) -> impl Iterator<Item = (&str, &ClusterStatus)> {
+    probes.iter().filter_map(|probe| Some((probe.name()?, probe.status.as_ref().ok()?)))
 }
 
-/// Returns the name of the node at each client address, as the nodes report it.
-fn names(seen: &[Seen]) -> BTreeMap<String, String> {
-    let nodes = statuses(seen).flat_map(|(_, status)| &status.nodes);
+/// Maps client addresses to node names.
+fn names(probes: &[NodeProbe]) -> BTreeMap<String, String> {
+    let nodes = statuses(probes).flat_map(|(_, status)| &status.nodes);
     nodes.map(|node| (address(node, node.http_port), node.id.to_string())).collect()
 }
 
-fn answers(seen: &Seen, names: &BTreeMap<String, String>, findings: &mut Findings) {
-    match &seen.status {
+fn reachability(probe: &NodeProbe, names: &BTreeMap<String, String>, findings: &mut Findings) {
+    match &probe.status {
         Ok(status) => {
             let name = status.node.as_ref().map_or("a node", |node| node.as_str());
-            let rtt = seen.rtt_ms.map_or(String::new(), |ms| format!(" in {}", span(Some(ms))));
-            findings.ok(format!("{name} at {}", seen.server.address()), format!("answers{rtt}"));
+            let rtt =
+                probe.rtt_ms.map_or(String::new(), |ms| format!(" in {}", duration(Some(ms))));
+            findings.ok(format!("{name} at {}", probe.server.address()), format!("responds{rtt}"));
         }
         Err(error) => {
             let advice = match error {
                 ClientError::NotSent { cause, .. } if cause.contains("refused") => {
-                    "nobody listens there: start the node, or correct the address"
+                    "nothing is listening: start the node, or correct the address"
                 }
                 ClientError::NotSent { .. } => {
                     "is the machine up, and does a firewall let the client port through?"
                 }
-                ClientError::NoAnswer { .. } => {
+                ClientError::NoResponse { .. } => {
                     "the process is frozen or overloaded, or something else listens there"
                 }
                 _ => "is this a stegcluster node, and of the same version?",
             };
-            let address = seen.server.address();
+            let address = probe.server.address();
             let subject = match names.get(address) {
                 Some(name) => format!("{name} at {address}"),
                 None => address.to_owned(),
@@ -127,49 +125,50 @@ fn answers(seen: &Seen, names: &BTreeMap<String, String>, findings: &mut Finding
 
 fn cause(error: &ClientError) -> String {
     match error {
-        ClientError::NotSent { cause, .. } | ClientError::NoAnswer { cause, .. } => cause.clone(),
+        ClientError::NotSent { cause, .. } | ClientError::NoResponse { cause, .. } => cause.clone(),
         other => other.to_string(),
     }
 }
 
-/// Checks whether the nodes report that they reach each other's Raft ports.
-fn raft_ports(seen: &[Seen], findings: &mut Findings) {
-    let mut silent: BTreeMap<String, Vec<String>> = BTreeMap::new();
+/// Checks Raft port connectivity, as reported by the nodes.
+fn raft_ports(probes: &[NodeProbe], findings: &mut Findings) {
+    let mut unreachable: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut reached = BTreeSet::new();
-    for (reporter, status) in statuses(seen) {
+    for (reporter, status) in statuses(probes) {
         for node in status.nodes.iter().filter(|node| node.id.as_str() != reporter) {
             let port = format!("{}, {}", node.id, address(node, node.raft_port));
-            if let Some(trouble) = &node.trouble {
-                silent.entry(port).or_default().push(format!("{reporter} ({trouble})"));
+            if let Some(last_error) = &node.last_error {
+                unreachable.entry(port).or_default().push(format!("{reporter} ({last_error})"));
             } else if node.rtt_ms.is_some() {
                 reached.insert((port, node.id.as_str()));
             }
         }
     }
-    for (port, by) in &silent {
+    for (port, by) in &unreachable {
         let text = format!("not reached by {}", by.join(", "));
         let advice = "start that node, or open this port between the nodes; the client port \
                       alone is not enough";
         findings.problem(format!("Raft port of {port}"), text, advice);
     }
-    let well = reached.iter().filter(|(port, _)| !silent.contains_key(port)).map(|(_, id)| *id);
-    let well: Vec<&str> = well.collect();
-    if !well.is_empty() {
-        findings.ok("Raft ports", format!("the other nodes reach {}", well.join(", ")));
+    let reachable =
+        reached.iter().filter(|(port, _)| !unreachable.contains_key(port)).map(|(_, id)| *id);
+    let reachable: Vec<&str> = reachable.collect();
+    if !reachable.is_empty() {
+        findings.ok("Raft ports", format!("the other nodes reach {}", reachable.join(", ")));
     }
 }
 
-fn distances(seen: &[Seen], findings: &mut Findings) {
-    let round_trips = statuses(seen).flat_map(|(reporter, status)| {
+fn peer_rtts(probes: &[NodeProbe], findings: &mut Findings) {
+    let round_trips = statuses(probes).flat_map(|(reporter, status)| {
         let healthy = status.nodes.iter().filter(|node| node.healthy);
         healthy.filter_map(move |node| Some((node.rtt_ms?, reporter, &node.id)))
     });
     let Some((rtt, from, to)) = round_trips.max_by(|a, b| a.0.total_cmp(&b.0)) else { return };
-    let timeout = seen
+    let timeout = probes
         .iter()
-        .filter_map(|seen| seen.report.as_ref()?.settings.get("timings.probe_timeout_ms"))
+        .filter_map(|probe| probe.report.as_ref()?.settings.get("timings.probe_timeout_ms"))
         .find_map(|text| text.parse::<f64>().ok());
-    let text = format!("at most {}, from {from} to {to}", span(Some(rtt)));
+    let text = format!("at most {}, from {from} to {to}", duration(Some(rtt)));
     match timeout {
         Some(timeout) if rtt > timeout * RTT_SHARE_MAX => findings.warn(
             "round trips",
@@ -180,33 +179,34 @@ fn distances(seen: &[Seen], findings: &mut Findings) {
     }
 }
 
-fn clocks(seen: &[Seen], findings: &mut Findings) {
-    let skews = seen.iter().filter_map(|seen| Some((seen.skew_ms?, seen.name()?)));
-    let Some((least, most)) = skews.minmax().into_option() else { return };
-    let apart = most.0 - least.0;
-    if apart > SKEW_MAX_MS {
-        let text = format!("{} is {} ahead of {}", most.1, span(Some(apart)), least.1);
+fn clocks(probes: &[NodeProbe], findings: &mut Findings) {
+    let skews = probes.iter().filter_map(|probe| Some((probe.skew_ms?, probe.name()?)));
+    let Some((min, max)) = skews.minmax().into_option() else { return };
+    let skew = max.0 - min.0;
+    if skew > SKEW_MAX_MS {
+        let text = format!("{} is {} ahead of {}", max.1, duration(Some(skew)), min.1);
         let advice = "run an NTP client on every machine; elections work without it, but the times \
                       in the records are wrong";
         findings.warn("clocks", text, advice);
     } else {
-        findings.ok("clocks", format!("within {} of each other", span(Some(apart.max(1.0)))));
+        findings.ok("clocks", format!("within {} of each other", duration(Some(skew.max(1.0)))));
     }
 }
 
-fn versions(seen: &[Seen], findings: &mut Findings) {
-    let mut versions = seen.iter().filter_map(|seen| Some((&*seen.own()?.version, seen.name()?)));
-    if let Some(differing) = differing(versions.clone()) {
+fn versions(probes: &[NodeProbe], findings: &mut Findings) {
+    let mut versions =
+        probes.iter().filter_map(|probe| Some((&*probe.own()?.version, probe.name()?)));
+    if let Some(mismatch) = mismatch(versions.clone()) {
         let advice = "upgrade all nodes to one version, one after the other, the leader last";
-        findings.warn("versions", differing, advice);
+        findings.warn("versions", mismatch, advice);
     } else if let Some((version, _)) = versions.next() {
         findings.ok("versions", format!("all run {version}"));
     }
 }
 
-fn settings(seen: &[Seen], findings: &mut Findings) {
+fn settings(probes: &[NodeProbe], findings: &mut Findings) {
     let reports: Vec<(&str, &NodeReport)> =
-        seen.iter().filter_map(|seen| Some((seen.name()?, seen.report.as_ref()?))).collect();
+        probes.iter().filter_map(|probe| Some((probe.name()?, probe.report.as_ref()?))).collect();
     if reports.len() < 2 {
         return;
     }
@@ -217,64 +217,64 @@ fn settings(seen: &[Seen], findings: &mut Findings) {
         let values = reports.iter().map(|(name, report)| {
             (report.settings.get(key).map_or("nothing", String::as_str), *name)
         });
-        if let Some(differing) = differing(values) {
+        if let Some(mismatch) = mismatch(values) {
             equal = false;
             let advice = "use the same value on all nodes, ideally with one cluster.yaml for all";
-            findings.warn(format!("setting {key}"), differing, advice);
+            findings.warn(format!("setting {key}"), mismatch, advice);
         }
     }
     if equal {
-        findings.ok("settings", "equal on all nodes, where they must be");
+        findings.ok("settings", "consistent across all nodes");
     }
 }
 
-/// Takes pairs of a value and the node that has it. If the values differ, returns a text that says
-/// which nodes have which value.
-fn differing<'a>(values: impl Iterator<Item = (&'a str, &'a str)>) -> Option<String> {
+/// Formats `(value, node)` pairs as `a on n1; b on n2, n3`. Returns `None` if all values are equal.
+fn mismatch<'a>(values: impl Iterator<Item = (&'a str, &'a str)>) -> Option<String> {
     let groups = values.into_group_map().into_iter().sorted();
     let mut list = groups.map(|(value, nodes)| format!("{value} on {}", nodes.join(", ")));
     (list.len() > 1).then(|| list.join("; "))
 }
 
 /// Adds the warnings that the nodes themselves report.
-fn warnings(seen: &[Seen], findings: &mut Findings) {
-    for (name, status) in statuses(seen) {
+fn warnings(probes: &[NodeProbe], findings: &mut Findings) {
+    for (name, status) in statuses(probes) {
         for warning in &status.warnings {
-            findings.add(Level::Warning, format!("{name} warns"), warning, None);
+            findings.add(Severity::Warning, format!("{name} warns"), warning, None);
         }
     }
 }
 
 /// Checks a node's disk, open files, health and journal.
-fn machines(seen: &Seen, findings: &mut Findings) {
-    let (Some(name), Some(own)) = (seen.name(), seen.own()) else { return };
-    if let Some(report) = &seen.report {
+fn node_health(probe: &NodeProbe, findings: &mut Findings) {
+    let (Some(name), Some(own)) = (probe.name(), probe.own()) else { return };
+    if let Some(report) = &probe.report {
         if let (Some(free), Some(total)) = (report.disk_free_bytes, report.disk_bytes) {
-            room(format!("free space of {name}"), Space { free, total }, findings);
+            free_space(format!("free space of {name}"), DiskSpace { free, total }, findings);
         }
         open_files(format!("open files of {name}"), report.open_files_max, findings);
     }
     if let Some(p99) = own.fsync_p99_ms {
-        let failover = span(Some(p99 * FSYNCS_OF_A_FAILOVER));
+        let failover = duration(Some(p99 * FSYNCS_PER_FAILOVER));
         let subject = format!("fsync of {name}");
         // `p99` is the upper end of a histogram bucket; the true value is lower.
-        let text = format!("p99 up to {}; a failover waits for five: {failover}", span(Some(p99)));
+        let text =
+            format!("p99 up to {}; a failover waits for five: {failover}", duration(Some(p99)));
         if p99 > FSYNC_SLOW_MS {
             findings.warn(subject, text, "see what else uses this disk, or use a faster one");
         } else {
             findings.ok(subject, text);
         }
     }
-    if let Some(condition) = own.condition.filter(|condition| *condition != Condition::Well) {
+    if let Some(condition) = own.condition.filter(|condition| *condition != Condition::Healthy) {
         let advice = match condition {
             Condition::NotReplicating => "check its link to the leader (MTU, firewall) and its log",
-            _ => "see its log and the kernel log; until it is well, other nodes lead",
+            _ => "see its log and the kernel log; until it is healthy, other nodes lead",
         };
         findings.problem(format!("health of {name}"), condition.to_string(), advice);
     }
     if own.mode == Mode::Faulted {
-        let advice = format!("POST /admin/restore on {name} ends faults made on purpose");
-        findings.problem(format!("health of {name}"), "faulted on purpose", advice);
+        let advice = format!("POST /admin/restore on {name} clears injected faults");
+        findings.problem(format!("health of {name}"), "a fault is injected", advice);
     }
     if own.journal > 0 {
         let text = format!("{} records are only on this node's disk", own.journal);

@@ -1,19 +1,19 @@
-//! Reports who leads, or why there is no leader.
+//! Reports the current leader, or diagnoses why there is none.
 
 use itertools::Itertools as _;
 
-use super::{Findings, Seen};
+use super::{Findings, NodeProbe};
 use crate::api::cluster::{ClusterStatus, DenialReason, NodeStatus};
-use crate::cli::health::{Health, judge_seen};
+use crate::cli::health::{Health, classify};
 
 /// Reports the leader and how many more nodes may fail, or what prevents an election.
-pub fn look(seen: &[Seen], findings: &mut Findings) {
-    let said: Vec<&ClusterStatus> =
-        seen.iter().filter_map(|seen| seen.status.as_ref().ok()).collect();
-    let Some((health, best)) = judge_seen(&said) else {
+pub fn check(probes: &[NodeProbe], findings: &mut Findings) {
+    let statuses: Vec<&ClusterStatus> =
+        probes.iter().filter_map(|probe| probe.status.as_ref().ok()).collect();
+    let Some((health, best)) = classify(&statuses) else {
         findings.problem(
             "leader",
-            "no node answers, so nothing is known",
+            "unknown: no node responds",
             "start the nodes; a majority of them is enough",
         );
         return;
@@ -24,12 +24,12 @@ pub fn look(seen: &[Seen], findings: &mut Findings) {
             "two leaders of one term, nodes of different clusters, or different ledgers",
             "see stegcluster status; back up a node before you give it a new data directory",
         ),
-        Health::Healthy | Health::Degraded => led(best, findings),
-        Health::NoQuorum | Health::Unreachable => unled(best, &said, findings),
+        Health::Healthy | Health::Degraded => report_leader(best, findings),
+        Health::NoQuorum | Health::Unreachable => report_no_leader(best, &statuses, findings),
     }
 }
 
-fn led(best: &ClusterStatus, findings: &mut Findings) {
+fn report_leader(best: &ClusterStatus, findings: &mut Findings) {
     let leader = best.leader_id.as_ref().map_or("nobody", |leader| leader.as_str());
     let voters = best.nodes.iter().filter(|node| node.voter).count();
     let text = match voters {
@@ -51,29 +51,29 @@ fn led(best: &ClusterStatus, findings: &mut Findings) {
     }
 }
 
-fn unled(best: &ClusterStatus, said: &[&ClusterStatus], findings: &mut Findings) {
-    let words: Vec<&NodeStatus> = said.iter().filter_map(|status| status.own()).collect();
-    if said.iter().all(|status| status.cluster_uuid.is_none()) {
-        let (up, all) = (said.len(), best.nodes.len());
-        let text = format!("no cluster yet: {up} of {all} configured nodes answer here");
+fn report_no_leader(best: &ClusterStatus, statuses: &[&ClusterStatus], findings: &mut Findings) {
+    let nodes: Vec<&NodeStatus> = statuses.iter().filter_map(|status| status.own()).collect();
+    if statuses.iter().all(|status| status.cluster_uuid.is_none()) {
+        let (up, all) = (statuses.len(), best.nodes.len());
+        let text = format!("no cluster yet: {up} of {all} configured nodes respond");
         let advice = "start all of them, each with the same list of nodes; if one of them will \
                       never start, use stegcluster members form";
         findings.problem("leader", text, advice);
         return;
     }
     // Use the longest list of voters that any node reports.
-    let lists = said.iter().map(|status| status.nodes.iter().filter(|node| node.voter));
+    let lists = statuses.iter().map(|status| status.nodes.iter().filter(|node| node.voter));
     let voters = lists.map(Vec::from_iter).max_by_key(Vec::len).unwrap_or_default();
     let (up, down): (Vec<_>, Vec<_>) =
-        voters.iter().map(|voter| &voter.id).partition(|id| words.iter().any(|own| own.id == **id));
+        voters.iter().map(|voter| &voter.id).partition(|id| nodes.iter().any(|own| own.id == **id));
     let quorum = voters.len() / 2 + 1;
     if up.len() < quorum {
         let (up, all, down) = (up.len(), voters.len(), down.iter().join(", "));
         findings.problem(
             "leader",
-            format!("nobody can lead: {up} of {all} voters answer, {quorum} are needed"),
+            format!("no quorum: {up} of {all} voters respond, {quorum} are needed"),
             format!(
-                "start {down}; if a majority of the disks is lost for good, use \
+                "start {down}; if a majority of the disks is lost permanently, use \
                  stegcluster recover"
             ),
         );
@@ -81,15 +81,15 @@ fn unled(best: &ClusterStatus, said: &[&ClusterStatus], findings: &mut Findings)
     }
     findings.problem(
         "leader",
-        format!("nobody leads, though {} of {} voters answer", up.len(), voters.len()),
+        format!("no leader, though {} of {} voters respond", up.len(), voters.len()),
         "an election may be running, so run this again first; the reasons are below",
     );
-    denials(&words, findings);
-    newest_log(&words, findings);
+    denials(&nodes, findings);
+    newest_log(&nodes, findings);
 }
 
-fn denials(words: &[&NodeStatus], findings: &mut Findings) {
-    for candidate in words {
+fn denials(nodes: &[&NodeStatus], findings: &mut Findings) {
+    for candidate in nodes {
         for denial in &candidate.denied {
             let (by, id, term) = (&denial.by, &candidate.id, denial.term);
             let advice = match denial.reason {
@@ -102,7 +102,7 @@ fn denials(words: &[&NodeStatus], findings: &mut Findings) {
                 DenialReason::NewerTerm | DenialReason::VotedForAnother => {
                     "the votes were split; the next election should succeed".to_owned()
                 }
-                DenialReason::NoAnswer => {
+                DenialReason::NoResponse => {
                     format!("start {by}, or open its Raft port for {id}")
                 }
             };
@@ -112,9 +112,9 @@ fn denials(words: &[&NodeStatus], findings: &mut Findings) {
     }
 }
 
-fn newest_log(words: &[&NodeStatus], findings: &mut Findings) {
-    let Some(newest) = words.iter().max_by_key(|node| node.last_log) else { return };
-    let behind = words.iter().any(|node| node.last_log < newest.last_log);
+fn newest_log(nodes: &[&NodeStatus], findings: &mut Findings) {
+    let Some(newest) = nodes.iter().max_by_key(|node| node.last_log) else { return };
+    let behind = nodes.iter().any(|node| node.last_log < newest.last_log);
     if behind {
         let (id, log) = (&newest.id, newest.last_log);
         findings.warn(
@@ -130,13 +130,13 @@ fn newest_log(words: &[&NodeStatus], findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Level;
+    use super::super::Severity;
     use super::*;
     use crate::api::cluster::{Denial, Mode, Role};
     use crate::ident::{ClusterUuid, LogPosition};
 
-    /// Returns the answer of node `name` in a cluster of three nodes without a leader.
-    fn said(name: &str, index: u64, denied: &[(&str, &str)]) -> Seen {
+    /// Returns the probe of node `name` in a leaderless three-node cluster.
+    fn probe(name: &str, index: u64, denied: &[(&str, &str)]) -> NodeProbe {
         let node = |id: &str| {
             let mut node = NodeStatus::unknown(id.parse().unwrap(), "127.0.0.1:1", "127.0.0.1:2");
             (node.voter, node.mode, node.term) = (true, Mode::Normal, 3);
@@ -162,7 +162,7 @@ mod tests {
             nodes: ["n1", "n2", "n3"].map(node).into(),
             ..ClusterStatus::default()
         };
-        Seen {
+        NodeProbe {
             server: "127.0.0.1:1".parse().unwrap(),
             status: Ok(status),
             report: None,
@@ -171,32 +171,32 @@ mod tests {
         }
     }
 
-    fn found(seen: &[Seen]) -> Vec<(Level, String)> {
+    fn findings_for(probes: &[NodeProbe]) -> Vec<(Severity, String)> {
         let mut findings = Findings::new("cluster");
-        look(seen, &mut findings);
+        check(probes, &mut findings);
         findings.list.into_iter().map(|finding| (finding.level, finding.text)).collect()
     }
 
     #[test]
-    fn a_lost_majority_is_told_from_a_lost_election() {
-        let lone = found(&[said("n1", 9, &[])]);
-        assert_eq!(lone.len(), 1);
-        assert_eq!(lone[0].1, "nobody can lead: 1 of 3 voters answer, 2 are needed");
+    fn distinguishes_lost_quorum_from_failed_election() {
+        let single = findings_for(&[probe("n1", 9, &[])]);
+        assert_eq!(single.len(), 1);
+        assert_eq!(single[0].1, "no quorum: 1 of 3 voters respond, 2 are needed");
 
         let newer = "its log is newer (it ends with entry 12 of term 2)";
-        let split = found(&[said("n1", 9, &[("n2", newer)]), said("n2", 12, &[])]);
+        let split = findings_for(&[probe("n1", 9, &[("n2", newer)]), probe("n2", 12, &[])]);
         let texts: Vec<&str> = split.iter().map(|(_, text)| text.as_str()).collect();
-        assert_eq!(texts[0], "nobody leads, though 2 of 3 voters answer");
+        assert_eq!(texts[0], "no leader, though 2 of 3 voters respond");
         assert_eq!(texts[1], format!("n2 denied n1: {newer}"));
         assert_eq!(texts[2], "n2 has the newest log, which ends with entry 12 of term 2");
     }
 
     #[test]
-    fn nodes_that_still_form_are_told_how_many_are_missing() {
-        let mut lone = said("n1", 0, &[]);
-        if let Ok(status) = &mut lone.status {
+    fn reports_missing_nodes_during_bootstrap() {
+        let mut single = probe("n1", 0, &[]);
+        if let Ok(status) = &mut single.status {
             status.cluster_uuid = None;
         }
-        assert_eq!(found(&[lone])[0].1, "no cluster yet: 1 of 3 configured nodes answer here");
+        assert_eq!(findings_for(&[single])[0].1, "no cluster yet: 1 of 3 configured nodes respond");
     }
 }

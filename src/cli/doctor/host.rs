@@ -8,43 +8,42 @@ use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
 
-use super::{Findings, Level, Text};
+use super::{Findings, IntoString, Severity};
 use crate::auth::{ClusterSecret, Tls};
 use crate::config::ServeConfig;
-use crate::host::datadir::{self, DataDir, Space};
+use crate::host::datadir::{self, DataDir, DiskSpace};
 use crate::{clock, limits};
 
-pub const MIB: u64 = 1024 * 1024;
+const MIB: u64 = 1024 * 1024;
 /// With less free space than this, RocksDB may be unable to write its next files.
-const FREE_LEAST: u64 = 256 * MIB;
-const FREE_GOOD: u64 = 1024 * MIB;
-/// Open files of a fully loaded node: all connections, up to 512 files of RocksDB, and 128 others.
+const FREE_BYTES_MIN: u64 = 256 * MIB;
+const FREE_BYTES_WARN: u64 = 1024 * MIB;
+/// File descriptors needed at full load: all connections, 512 for RocksDB, and 128 in reserve.
 const OPEN_FILES: u64 =
     (limits::CLIENT_CONNECTIONS_MAX + limits::PEER_CONNECTIONS_MAX + 512 + 128) as u64;
-/// How many fsyncs to time.
-const FSYNCS: usize = 50;
-/// How many bytes to write before each fsync: a little more than a record takes in the log.
+const FSYNC_SAMPLES: usize = 50;
+/// Bytes written before each fsync, slightly more than one log entry.
 const FSYNC_BYTES: usize = 1024;
-/// A failover waits for this many fsyncs, one after the other.
-pub const FSYNCS_OF_A_FAILOVER: f64 = 5.0;
+/// Number of sequential fsyncs on the critical path of a failover.
+pub const FSYNCS_PER_FAILOVER: f64 = 5.0;
 /// Slower fsyncs delay every failover and every write noticeably.
 const FSYNC_SLOW_MS: f64 = 20.0;
 
 /// Checks everything that this node needs to start.
-pub fn look(config: &ServeConfig, findings: &mut Findings) {
-    let owner = DataDir::holder(&config.data_dir);
+pub fn check(config: &ServeConfig, findings: &mut Findings) {
+    let owner = DataDir::lock_holder(&config.data_dir);
     ports(config, owner.as_deref(), findings);
-    folder(config, owner.as_deref(), findings);
-    trust(config, findings);
+    data_dir(config, owner.as_deref(), findings);
+    peer_auth(config, findings);
     if let Some(space) = datadir::space(&config.data_dir) {
-        room("free space", space, findings);
+        free_space("free space", space, findings);
     }
     disk(config, findings);
     open_files("open files", getrlimit(Resource::Nofile).current, findings);
 }
 
 /// Checks the certificates or the secret that nodes use to authenticate each other.
-fn trust(config: &ServeConfig, findings: &mut Findings) {
+fn peer_auth(config: &ServeConfig, findings: &mut Findings) {
     const SUBJECT: &str = "peer authentication";
     let security = &config.security;
     let advice = "the node will not start like this";
@@ -53,9 +52,9 @@ fn trust(config: &ServeConfig, findings: &mut Findings) {
             Tls::read(config.id.clone(), files.clone()).map(|tls| ("certificates", tls.warnings()))
         }
         (None, Some(file)) => ClusterSecret::read(file)
-            .map(|(_, too_open)| ("the cluster's secret", Vec::from_iter(too_open))),
+            .map(|(_, warning)| ("the cluster's secret", Vec::from_iter(warning))),
         (None, None) => {
-            findings.ok(SUBJECT, "by a secret that the nodes make when they form their cluster");
+            findings.ok(SUBJECT, "by a secret that the nodes generate at bootstrap");
             return;
         }
     };
@@ -64,7 +63,7 @@ fn trust(config: &ServeConfig, findings: &mut Findings) {
         Ok((by, warnings)) if warnings.is_empty() => findings.ok(SUBJECT, format!("by {by}")),
         Ok((_, warnings)) => {
             for warning in warnings {
-                findings.add(Level::Warning, SUBJECT, warning, None);
+                findings.add(Severity::Warning, SUBJECT, warning, None);
             }
         }
     }
@@ -86,7 +85,7 @@ fn ports(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {
             ),
             Ok(_) => findings.ok(subject, "free"),
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                match holder(address, owner) {
+                match port_owner(address, owner) {
                     Some((pid, _)) if owner == Some(pid.to_string().as_str()) => {
                         findings.ok(subject, format!("{} listens here (process {pid})", config.id));
                     }
@@ -97,9 +96,9 @@ fn ports(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {
                     ),
                     None => findings.problem(
                         subject,
-                        "held by a process of another user, which the system does not name",
+                        "held by a process of another user",
                         format!(
-                            "look as root (`ss -tlnp`), or give this node another port with {flag}"
+                            "check as root (`ss -tlnp`), or give this node another port with {flag}"
                         ),
                     ),
                 }
@@ -113,38 +112,38 @@ fn ports(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {
     }
 }
 
-fn folder(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {
+fn data_dir(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {
     let path = &config.data_dir;
-    let subject = format!("data folder {}", path.display());
+    let subject = format!("data directory {}", path.display());
     let id = &config.id;
     if let Some(pid) = owner {
         findings.ok(subject, format!("in use by the node itself (process {pid})"));
         return;
     }
     match DataDir::peek(path) {
-        Ok(None) if path.exists() && !is_new(path) => findings.problem(
+        Ok(None) if path.exists() && !is_empty_dir(path) => findings.problem(
             subject,
-            "not empty, but not the data folder of a node",
-            "choose an empty or a new folder with --data-dir",
+            "not empty, but not the data directory of a node",
+            "choose an empty or a new directory with --data-dir",
         ),
-        Ok(None) => findings.ok(subject, "new; made when the node starts"),
+        Ok(None) => findings.ok(subject, "new; created when the node starts"),
         Ok(Some(identity)) if identity.node != *id => findings.problem(
             subject,
             format!("belongs to {}, not to {id}", identity.node),
             "correct --id or --data-dir",
         ),
         Ok(Some(identity)) => {
-            let of = match identity.cluster_uuid {
+            let ownership = match identity.cluster_uuid {
                 Some(uuid) => format!("of {id}, of the cluster {uuid}"),
                 None => format!("of {id}, of no cluster yet"),
             };
-            findings.ok(subject, format!("{of}; no process uses it"));
+            findings.ok(subject, format!("{ownership}; no process uses it"));
         }
         Err(error) => findings.problem(subject, error.to_string(), "the node would not start"),
     }
 }
 
-fn is_new(path: &Path) -> bool {
+fn is_empty_dir(path: &Path) -> bool {
     let names = fs::read_dir(path).into_iter().flatten().flatten();
     names
         .map(|entry| entry.file_name())
@@ -152,21 +151,21 @@ fn is_new(path: &Path) -> bool {
 }
 
 /// Checks the free space on a node's disk.
-pub fn room(subject: impl Text, space: Space, findings: &mut Findings) {
+pub fn free_space(subject: impl IntoString, space: DiskSpace, findings: &mut Findings) {
     let percent = space.free as f64 * 100.0 / space.total.max(1) as f64;
     let text = format!("{} MiB ({percent:.0} %)", space.free / MIB);
     let advice = "free some space: a node stops when its disk is full";
-    if space.free < FREE_LEAST {
+    if space.free < FREE_BYTES_MIN {
         findings.problem(subject, format!("only {text}"), advice);
-    } else if space.free < FREE_GOOD {
+    } else if space.free < FREE_BYTES_WARN {
         findings.warn(subject, format!("only {text}"), advice);
     } else {
         findings.ok(subject, text);
     }
 }
 
-/// Checks a node's limit of open files. `None` means that there is no limit.
-pub fn open_files(subject: impl Text, limit: Option<u64>, findings: &mut Findings) {
+/// Checks a node's open file limit. `None` means unlimited.
+pub fn open_files(subject: impl IntoString, limit: Option<u64>, findings: &mut Findings) {
     match limit {
         Some(limit) if limit < OPEN_FILES => findings.warn(
             subject,
@@ -181,31 +180,31 @@ pub fn open_files(subject: impl Text, limit: Option<u64>, findings: &mut Finding
 fn disk(config: &ServeConfig, findings: &mut Findings) {
     let subject = "fsync";
     let path = &config.data_dir;
-    let Some(there) = path.ancestors().find(|folder| folder.is_dir()) else {
-        findings.ok(subject, "not timed: the folder does not exist yet");
+    let Some(existing) = path.ancestors().find(|dir| dir.is_dir()) else {
+        findings.ok(subject, "not timed: the directory does not exist yet");
         return;
     };
-    match time_fsyncs(there) {
-        Ok(times) => judge_fsyncs(&times, config, findings),
+    match time_fsyncs(existing) {
+        Ok(times) => report_fsyncs(&times, config, findings),
         Err(error) => findings.problem(
             subject,
-            format!("a file in {} cannot be written: {error}", there.display()),
-            "make the folder writable for this user, or name another with --data-dir",
+            format!("a file in {} cannot be written: {error}", existing.display()),
+            "make the directory writable for this user, or name another with --data-dir",
         ),
     }
 }
 
-fn judge_fsyncs(sorted_ms: &[f64], config: &ServeConfig, findings: &mut Findings) {
-    let at = |part: f64| sorted_ms[((sorted_ms.len() - 1) as f64 * part) as usize];
-    let (p50, p99, max) = (at(0.5), at(0.99), at(1.0));
-    let failover = p50 * FSYNCS_OF_A_FAILOVER;
+fn report_fsyncs(sorted_ms: &[f64], config: &ServeConfig, findings: &mut Findings) {
+    let quantile = |q: f64| sorted_ms[((sorted_ms.len() - 1) as f64 * q) as usize];
+    let (p50, p99, max) = (quantile(0.5), quantile(0.99), quantile(1.0));
+    let failover = p50 * FSYNCS_PER_FAILOVER;
     let text = format!(
         "p50 {p50:.1}, p99 {p99:.1}, max {max:.1} ms; a failover waits for five: \
          about {failover:.0} ms"
     );
-    let limit = config.timings.fsync_handover_ms;
+    let limit = config.timings.fsync_transfer_ms;
     if max > limit as f64 {
-        let text = format!("{text}; a leader whose fsync takes {limit} ms hands over");
+        let text = format!("{text}; a leader whose fsync takes {limit} ms steps down");
         findings.problem("fsync", text, "use a faster disk, or one that only this node uses");
     } else if p99 > FSYNC_SLOW_MS {
         findings.warn("fsync", text, "an SSD takes 1 to 5 ms: see what else uses this disk");
@@ -214,13 +213,12 @@ fn judge_fsyncs(sorted_ms: &[f64], config: &ServeConfig, findings: &mut Findings
     }
 }
 
-/// Measures fsyncs of a temporary file in `folder`. Returns the times in milliseconds, the shortest
-/// first.
-fn time_fsyncs(folder: &Path) -> io::Result<Vec<f64>> {
-    let mut file: File = tempfile::tempfile_in(folder)?;
+/// Measures fsync latency on a temporary file in `dir`. Returns sorted samples in milliseconds.
+fn time_fsyncs(dir: &Path) -> io::Result<Vec<f64>> {
+    let mut file: File = tempfile::tempfile_in(dir)?;
     let bytes = [0x5a; FSYNC_BYTES];
-    let mut times = Vec::with_capacity(FSYNCS);
-    for _ in 0..FSYNCS {
+    let mut times = Vec::with_capacity(FSYNC_SAMPLES);
+    for _ in 0..FSYNC_SAMPLES {
         file.write_all(&bytes)?;
         let started = clock::now();
         file.sync_data()?;
@@ -230,14 +228,13 @@ fn time_fsyncs(folder: &Path) -> io::Result<Vec<f64>> {
     Ok(times)
 }
 
-/// Returns the id and the name of the process that listens on the port of `address`, or `None` if
-/// the system does not tell. Checks the process `first` before all others: a node and its
-/// supervisor share the client port, and the node should be named. Works only on Linux.
-fn holder(address: SocketAddr, first: Option<&str>) -> Option<(u32, String)> {
+/// Returns the pid and name of the process listening on `address`'s port, if visible in `/proc`.
+/// The pid `first` takes precedence, because a node shares its client port with its supervisor.
+fn port_owner(address: SocketAddr, first: Option<&str>) -> Option<(u32, String)> {
     let mut inodes = BTreeSet::new();
     for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
         let text = fs::read_to_string(table).unwrap_or_default();
-        inodes.extend(listening(&text, address.port()));
+        inodes.extend(listener_inodes(&text, address.port()));
     }
     if inodes.is_empty() {
         return None;
@@ -245,7 +242,7 @@ fn holder(address: SocketAddr, first: Option<&str>) -> Option<(u32, String)> {
     let pids = fs::read_dir("/proc").ok()?.flatten();
     let pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
     let first = first.and_then(|pid| pid.parse().ok());
-    let pid = first.into_iter().chain(pids).find(|pid| has_one_of(*pid, &inodes))?;
+    let pid = first.into_iter().chain(pids).find(|pid| owns_socket(*pid, &inodes))?;
     let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
     Some((pid, name.trim().to_owned()))
 }
@@ -253,18 +250,18 @@ fn holder(address: SocketAddr, first: Option<&str>) -> Option<(u32, String)> {
 /// Returns the inodes of the sockets that listen on `port`. `table` has the format of
 /// `proc_net_tcp(5)`: the second column is the local address in hexadecimal, the fourth the state
 /// (0A: listening), the tenth the inode.
-fn listening(table: &str, port: u16) -> Vec<String> {
+fn listener_inodes(table: &str, port: u16) -> Vec<String> {
     let socket = |line: &str| {
         let columns: Vec<&str> = line.split_whitespace().collect();
         let (_, local_port) = columns.get(1)?.rsplit_once(':')?;
-        let here = u16::from_str_radix(local_port, 16).ok()? == port;
-        (here && *columns.get(3)? == "0A").then(|| columns.get(9).map(ToString::to_string))?
+        let matches = u16::from_str_radix(local_port, 16).ok()? == port;
+        (matches && *columns.get(3)? == "0A").then(|| columns.get(9).map(ToString::to_string))?
     };
     table.lines().skip(1).filter_map(socket).collect()
 }
 
-fn has_one_of(pid: u32, inodes: &BTreeSet<String>) -> bool {
-    // The files of another user's process cannot be listed.
+fn owns_socket(pid: u32, inodes: &BTreeSet<String>) -> bool {
+    // This fails for another user's process.
     let Ok(files) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
     files.flatten().filter_map(|file| fs::read_link(file.path()).ok()).any(|link| {
         let link = link.to_string_lossy();
@@ -283,15 +280,15 @@ mod tests {
    0: 0100007F:1F91 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 4711 1
    1: 0100007F:1F91 0100007F:9C40 01 00000000:00000000 00:00000000 00000000  1000        0 4712 1
    2: 0100007F:1F92 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 4713 1";
-        assert_eq!(listening(table, 8081), ["4711"]);
-        assert_eq!(listening(table, 9), [""; 0]);
+        assert_eq!(listener_inodes(table, 8081), ["4711"]);
+        assert_eq!(listener_inodes(table, 9), [""; 0]);
     }
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn a_port_of_this_process_is_found() {
+    fn finds_the_owner_of_a_port() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let (pid, _) = holder(listener.local_addr().unwrap(), None).unwrap();
+        let (pid, _) = port_owner(listener.local_addr().unwrap(), None).unwrap();
         assert_eq!(pid, std::process::id());
     }
 }

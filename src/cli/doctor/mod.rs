@@ -1,7 +1,6 @@
-//! `stegcluster doctor`: checks for common problems, and says how to fix each. Also works if the
-//! cluster is down.
+//! `stegcluster doctor`: diagnoses common problems and suggests fixes, even if the cluster is down.
 //!
-//! Begin with [`run`]. `machine` checks this machine, `cluster` checks the nodes that answer, and
+//! Start at [`run`]. `host` checks this machine, `cluster` checks the reachable nodes, and
 //! `election` explains why there is no leader.
 
 mod cluster;
@@ -16,29 +15,29 @@ use itertools::Itertools as _;
 use serde::Serialize;
 
 use super::discovery::Seeds;
-use super::serve::{PlaceArgs, environment};
+use super::serve::{NodeArgs, environment};
 use super::servers::{self, ServersArgs};
 use super::term::{self, Style};
 use super::{exit, output};
 use crate::api::cluster::{ClusterStatus, NodeReport, NodeStatus};
 use crate::config::raw::ConfigError;
-use crate::config::resolve::{self, Resolved};
+use crate::config::resolve::{self, ResolvedConfig};
 use crate::host::datadir::DataDir;
-use crate::tools::client::{Client, ClientError, Patience, Server, Stop};
+use crate::tools::client::{Client, ClientError, RetryPolicy, Server, StopSignal};
 
-/// The answers of one server.
+/// The status, report and timing measurements of one server.
 #[derive(Debug)]
-pub struct Seen {
+pub struct NodeProbe {
     pub server: Server,
     pub status: Result<ClusterStatus, ClientError>,
-    /// `None` if the server did not answer, or its version does not support reports.
+    /// `None` if the server did not respond, or its version does not support reports.
     pub report: Option<NodeReport>,
     pub rtt_ms: Option<f64>,
     /// The server's clock minus ours.
     pub skew_ms: Option<f64>,
 }
 
-impl Seen {
+impl NodeProbe {
     fn name(&self) -> Option<&str> {
         Some(self.status.as_ref().ok()?.node.as_ref()?.as_str())
     }
@@ -48,11 +47,11 @@ impl Seen {
     }
 }
 
-/// Find problems of this machine and of the cluster, and how to fix them
+/// Diagnose problems on this host and in the cluster, and suggest fixes
 ///
-/// First checks whether a node with the same flags can run on this machine: ports, data folder,
-/// disk, limits. Then asks every node and compares the answers: connections, clocks, versions,
-/// settings and disks. If there is no leader, explains why.
+/// First checks whether a node with the same flags can run on this host: ports, data directory,
+/// disk and limits. Then queries every node, and compares connectivity, clocks, versions, settings
+/// and disks. If there is no leader, explains why.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster doctor
@@ -63,7 +62,7 @@ pub struct DoctorArgs {
     #[command(flatten)]
     servers: ServersArgs,
     #[command(flatten)]
-    place: PlaceArgs,
+    node: NodeArgs,
     /// The cluster.yaml of this machine [default: the file in STEGCLUSTER_CONFIG, else
     /// /etc/stegcluster/cluster.yaml, if it exists]
     #[arg(long, value_name = "FILE")]
@@ -76,20 +75,20 @@ pub struct DoctorArgs {
     json: bool,
 }
 
-/// How serious a finding is, in rising order.
+/// The severity of a finding, in ascending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum Level {
+enum Severity {
     Ok,
-    /// Something works, but may fail soon or could work better.
+    /// Working, but degraded or at risk.
     Warning,
-    /// Something does not work.
+    /// Not working.
     Problem,
 }
 
-impl Level {
-    /// Returns the mark before a finding, and its colour.
-    fn shown(self) -> (&'static str, Style) {
+impl Severity {
+    /// Returns the prefix of a finding and its colour.
+    fn label(self) -> (&'static str, Style) {
         match self {
             Self::Ok => ("ok", Style::Good),
             Self::Warning => ("warn", Style::Warning),
@@ -101,12 +100,11 @@ impl Level {
 /// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct Finding {
-    level: Level,
+    level: Severity,
     /// `machine` or `cluster`.
     about: &'static str,
     /// The subject of the check, such as `client port`.
     subject: String,
-    /// The result of the check.
     text: String,
     /// Advice for the operator.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -119,37 +117,48 @@ struct Findings {
     list: Vec<Finding>,
 }
 
-/// Anything that can become a text of a finding.
-trait Text: Into<String> {}
-impl<T: Into<String>> Text for T {}
+/// Shorthand for `Into<String>`.
+trait IntoString: Into<String> {}
+impl<T: Into<String>> IntoString for T {}
 
 impl Findings {
     fn new(about: &'static str) -> Self {
         Self { about, list: Vec::new() }
     }
 
-    fn ok(&mut self, subject: impl Text, text: impl Text) {
-        self.add(Level::Ok, subject, text, None);
+    fn ok(&mut self, subject: impl IntoString, text: impl IntoString) {
+        self.add(Severity::Ok, subject, text, None);
     }
 
-    fn warn(&mut self, subject: impl Text, text: impl Text, advice: impl Text) {
-        self.add(Level::Warning, subject, text, Some(advice.into()));
+    fn warn(&mut self, subject: impl IntoString, text: impl IntoString, advice: impl IntoString) {
+        self.add(Severity::Warning, subject, text, Some(advice.into()));
     }
 
-    fn problem(&mut self, subject: impl Text, text: impl Text, advice: impl Text) {
-        self.add(Level::Problem, subject, text, Some(advice.into()));
+    fn problem(
+        &mut self,
+        subject: impl IntoString,
+        text: impl IntoString,
+        advice: impl IntoString,
+    ) {
+        self.add(Severity::Problem, subject, text, Some(advice.into()));
     }
 
-    fn add(&mut self, level: Level, subject: impl Text, text: impl Text, advice: Option<String>) {
+    fn add(
+        &mut self,
+        level: Severity,
+        subject: impl IntoString,
+        text: impl IntoString,
+        advice: Option<String>,
+    ) {
         let (subject, text) = (subject.into(), text.into());
         self.list.push(Finding { level, about: self.about, subject, text, advice });
     }
 }
 
 #[derive(Debug, Serialize)]
-struct Report {
+struct DoctorReport {
     schema: u32,
-    level: Level,
+    level: Severity,
     findings: Vec<Finding>,
 }
 
@@ -162,63 +171,63 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
     let timeout = Duration::from_millis(args.timeout_ms);
     let discovered = args.seeds(&resolved)?.discover(timeout).settled(timeout);
     let mut machine = Findings::new("machine");
-    // Without flags, the defaults may not describe the node that runs here.
+    // Check the host only if the resolved config describes the node that runs here.
     let is_described =
-        args.place.is_given() || DataDir::holder(&resolved.config.data_dir).is_some();
+        args.node.is_set() || DataDir::lock_holder(&resolved.config.data_dir).is_some();
     let running = if is_described { Vec::new() } else { discovered.local_nodes() };
     for node in &running {
         machine.ok(format!("node at {}", node.address), "runs on this host");
     }
     let title = if running.is_empty() {
-        host::look(&resolved.config, &mut machine);
+        host::check(&resolved.config, &mut machine);
         args.title(&resolved)
     } else {
         "this machine (to check its ports and disk, add the flags of `serve`)".to_owned()
     };
-    let client = Client::new(discovered.all_servers(), Patience::default(), Stop::new());
-    let seen = cluster::ask(&client, &discovered, timeout);
+    let client = Client::new(discovered.all_servers(), RetryPolicy::default(), StopSignal::new());
+    let probes = cluster::probe_all(&client, &discovered, timeout);
     let mut nodes = Findings::new("cluster");
-    cluster::look(&seen, &mut nodes);
-    let nobody = seen.iter().all(|seen| seen.status.is_err());
+    cluster::check(&probes, &mut nodes);
+    let all_failed = probes.iter().all(|probe| probe.status.is_err());
     let findings = [machine.list, nodes.list].concat();
-    let level = findings.iter().map(|finding| finding.level).max().unwrap_or(Level::Ok);
-    let report = Report { schema: 1, level, findings };
+    let level = findings.iter().map(|finding| finding.level).max().unwrap_or(Severity::Ok);
+    let report = DoctorReport { schema: 1, level, findings };
     if args.json {
         output::print(&output::json(&report)?);
     } else {
         print(&report, &title, &format!("cluster at {}", client.servers()));
     }
     Ok(ExitCode::from(match level {
-        _ if nobody => exit::UNREACHABLE,
-        Level::Ok => exit::OK,
-        Level::Warning => exit::WARNED,
-        Level::Problem => exit::BROKEN,
+        _ if all_failed => exit::UNREACHABLE,
+        Severity::Ok => exit::OK,
+        Severity::Warning => exit::WARNINGS,
+        Severity::Problem => exit::PROBLEMS,
     }))
 }
 
 impl DoctorArgs {
-    fn resolve(&self) -> Result<Resolved, ConfigError> {
-        let here = Path::new(servers::FILE);
-        let by_variable =
+    fn resolve(&self) -> Result<ResolvedConfig, ConfigError> {
+        let default = Path::new(servers::SYSTEM_CONFIG);
+        let from_env =
             std::env::var_os(resolve::CONFIG_VARIABLE).is_some_and(|path| !path.is_empty());
-        let file = self.config.as_deref().or((!by_variable && here.is_file()).then_some(here));
-        resolve::load(self.place.partial()?, file, environment())
+        let file = self.config.as_deref().or((!from_env && default.is_file()).then_some(default));
+        resolve::load(self.node.layer()?, file, environment())
     }
 
-    /// Returns the usual seeds, or the nodes of `--peers` or `--config`.
-    fn seeds(&self, resolved: &Resolved) -> anyhow::Result<Seeds> {
+    /// Returns the nodes from `--peers` or `--config`, or else the default seeds.
+    fn seeds(&self, resolved: &ResolvedConfig) -> anyhow::Result<Seeds> {
         let config = &resolved.config;
         if self.servers.servers.is_some() || resolved.nodes_source.is_none() {
             return self.servers.seeds();
         }
         let servers = config.nodes().map(|(_, address, _)| address).join(",").parse()?;
         let ca = config.security.tls.as_ref().map(|tls| tls.ca.as_path());
-        self.servers.trust.seeds(Some(servers::with_ca(servers, ca)?))
+        self.servers.auth.seeds(Some(servers::with_ca(servers, ca)?))
     }
 
-    fn title(&self, resolved: &Resolved) -> String {
+    fn title(&self, resolved: &ResolvedConfig) -> String {
         let id = &resolved.config.id;
-        let hint = match (&self.place.id, resolved.config.peers.is_empty()) {
+        let hint = match (&self.node.id, resolved.config.peers.is_empty()) {
             (None, false) => " (for another node, use --id)",
             _ => "",
         };
@@ -226,37 +235,40 @@ impl DoctorArgs {
     }
 }
 
-/// Columns before the text: a mark such as `warn`, and two spaces.
+/// Width of the severity label, including padding.
 const MARGIN: usize = 6;
-/// Width of the output if it does not go to a terminal.
+/// Output width if stdout is not a terminal.
 const WIDTH: usize = 100;
 
-fn print(report: &Report, machine: &str, cluster: &str) {
+fn print(report: &DoctorReport, machine: &str, cluster: &str) {
     let width = term::columns().unwrap_or(WIDTH).max(40);
     for (about, title) in [("machine", machine), ("cluster", cluster)] {
         output::print(&format!("{}\n", term::wrapped(title, width, 2).join("\n")));
         let findings = report.findings.iter().filter(|finding| finding.about == about);
-        findings.for_each(|finding| print_one(finding, width));
+        findings.for_each(|finding| print_finding(finding, width));
         output::print("\n");
     }
     let count = |level| report.findings.iter().filter(|finding| finding.level == level).count();
-    let text = match (count(Level::Problem), count(Level::Warning)) {
+    let text = match (count(Severity::Problem), count(Severity::Warning)) {
         (0, 0) => "nothing to do".to_owned(),
         (0, warnings) => format!("{warnings} to check"),
         (problems, 0) => format!("{problems} to fix"),
         (problems, warnings) => format!("{problems} to fix, {warnings} to check"),
     };
-    output::print(&format!("{}\n", term::styled(&text, report.level.shown().1)));
+    output::print(&format!("{}\n", term::styled(&text, report.level.label().1)));
 }
 
-fn print_one(finding: &Finding, width: usize) {
+fn print_finding(finding: &Finding, width: usize) {
     let lines = |text: &str| {
         let text = term::wrapped(text, width - MARGIN, 0);
         text.join(&format!("\n{}", " ".repeat(MARGIN)))
     };
-    let (mark, style) = finding.level.shown();
-    let mark = term::styled(&format!("{mark:<MARGIN$}"), style);
-    output::print(&format!("{mark}{}\n", lines(&format!("{}: {}", finding.subject, finding.text))));
+    let (label, style) = finding.level.label();
+    let label = term::styled(&format!("{label:<MARGIN$}"), style);
+    output::print(&format!(
+        "{label}{}\n",
+        lines(&format!("{}: {}", finding.subject, finding.text))
+    ));
     if let Some(advice) = &finding.advice {
         output::print(&format!("{:MARGIN$}{}\n", "", lines(&format!("-> {advice}"))));
     }

@@ -1,37 +1,37 @@
-//! Answers other nodes while a cluster forms. The Paxos rules are pure functions on [`Promises`].
-//! [`Mounts`] saves their result before it answers.
+//! The Paxos acceptor for cluster bootstrap. The rules are pure functions on [`PaxosState`].
+//! [`PaxosAcceptor`] persists the state before it responds.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::message::{Accept, Hello, Join, Vote, digest_of};
-use super::{Ballot, Charter, FILE, Promises};
+use super::message::{AcceptRequest, Hello, JoinRequest, PaxosVote, instance_digest};
+use super::{Ballot, BootstrapConfig, PaxosState, STATE_FILE};
 use crate::config::ServeConfig;
 use crate::consensus::peer::PeerError;
-use crate::consensus::peer::routes::{Admit, Refusal, Routes};
-use crate::consensus::raft::LateConsensus;
+use crate::consensus::peer::routes::{Access, Rejection, Routes};
+use crate::consensus::raft::ConsensusCell;
 use crate::host::datadir::{DataDir, DataDirError, Identity};
 use crate::host::rt::RaftRt;
 use crate::ident::{InstanceUuid, NodeName, RaftId};
 
-pub(super) const HELLO: &str = "/formation/hello";
-pub(super) const PREPARE: &str = "/formation/prepare";
-pub(super) const ACCEPT: &str = "/formation/accept";
+pub(super) const HELLO: &str = "/bootstrap/hello";
+pub(super) const PREPARE: &str = "/bootstrap/prepare";
+pub(super) const ACCEPT: &str = "/bootstrap/accept";
 
 /// The cluster could not be formed or joined.
 #[derive(Debug, thiserror::Error)]
-pub enum FormationError {
+pub enum BootstrapError {
     #[error(transparent)]
     DataDir(#[from] DataDirError),
     #[error(transparent)]
     Peer(#[from] PeerError),
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
 }
 
-impl Promises {
-    /// Paxos phase 1a: chooses a ballot above all ballots that this node has promised, and promises
-    /// it. So the node never uses a ballot twice.
-    pub(super) fn begin(&mut self, proposer: NodeName) -> (Ballot, Vote) {
+impl PaxosState {
+    /// Paxos phase 1a: picks a ballot above the promised one. Also promises the new ballot, so that
+    /// it is never used twice.
+    pub(super) fn next_ballot(&mut self, proposer: NodeName) -> (Ballot, PaxosVote) {
         let round = self.promised.as_ref().map_or(0, |promised| promised.round) + 1;
         let ballot = Ballot { round, proposer };
         let vote = self.prepare(&ballot);
@@ -39,76 +39,78 @@ impl Promises {
     }
 
     /// Paxos phase 1b: promises not to accept a lower ballot.
-    pub(super) fn prepare(&mut self, ballot: &Ballot) -> Vote {
-        if self.charter.is_some() || self.promised.as_ref().is_some_and(|other| other > ballot) {
-            return Vote::No;
+    pub(super) fn prepare(&mut self, ballot: &Ballot) -> PaxosVote {
+        if self.chosen.is_some() || self.promised.as_ref().is_some_and(|other| other > ballot) {
+            return PaxosVote::No;
         }
         self.promised = Some(ballot.clone());
-        Vote::Yes { accepted: self.accepted.clone() }
+        PaxosVote::Yes { accepted: self.accepted.clone() }
     }
 
     /// Paxos phase 2b: accepts unless a higher ballot was promised.
-    pub(super) fn accept(&mut self, accept: &Accept) -> Vote {
+    pub(super) fn accept(&mut self, accept: &AcceptRequest) -> PaxosVote {
         let vote = self.prepare(&accept.ballot);
-        if vote != Vote::No {
-            self.accepted = Some((accept.ballot.clone(), accept.charter.clone()));
+        if vote != PaxosVote::No {
+            self.accepted = Some((accept.ballot.clone(), accept.config.clone()));
         }
         vote
     }
 }
 
-/// The state that the formation's handlers and its proposer share. Cheap to clone.
+/// This node's durable Paxos state, shared by the handlers and the proposer. Cheap to clone.
 #[derive(Clone)]
-pub struct Mounts {
+pub struct PaxosAcceptor {
     pub(super) rt: RaftRt,
     pub(super) datadir: Arc<DataDir>,
     pub(super) config: Arc<ServeConfig>,
-    promises: Arc<Mutex<Promises>>,
+    state: Arc<Mutex<PaxosState>>,
 }
 
-impl Mounts {
+impl PaxosAcceptor {
+    /// Loads the Paxos state from the data directory.
+    ///
     /// # Errors
-    /// The data folder cannot be read.
+    /// The data directory cannot be read.
     pub fn new(
         rt: RaftRt,
         datadir: Arc<DataDir>,
         config: Arc<ServeConfig>,
-    ) -> Result<Self, FormationError> {
-        let promises = datadir.load(FILE)?.unwrap_or_default();
-        Ok(Self { rt, datadir, config, promises: Arc::new(Mutex::new(promises)) })
+    ) -> Result<Self, BootstrapError> {
+        let state = datadir.load(STATE_FILE)?.unwrap_or_default();
+        Ok(Self { rt, datadir, config, state: Arc::new(Mutex::new(state)) })
     }
 
     pub(super) fn identity(&self) -> Identity {
         self.datadir.identity()
     }
 
-    pub(super) fn charter(&self) -> Option<Charter> {
-        self.lock().charter.clone()
+    pub(super) fn chosen(&self) -> Option<BootstrapConfig> {
+        self.lock().chosen.clone()
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Promises> {
-        self.promises.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> std::sync::MutexGuard<'_, PaxosState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes the promises, and returns when the change is on stable storage.
-    pub(super) async fn change<T: Send + 'static>(
+    /// Applies `update` to the state, and returns once the new state is durable.
+    pub(super) async fn update<T: Send + 'static>(
         &self,
-        change: impl FnOnce(&mut Promises) -> T + Send + 'static,
+        update: impl FnOnce(&mut PaxosState) -> T + Send + 'static,
     ) -> Result<T, DataDirError> {
-        let mounts = self.clone();
+        let acceptor = self.clone();
         self.rt
             .blocking(move || {
-                // Hold the lock during the write: answers must leave in the order in which their
+                // Hold the lock during the write: responses must leave in the order in which their
                 // changes became durable. `hello` may wait for this lock on the Raft runtime, but
                 // only before this node runs Raft.
-                let mut promises = mounts.lock();
-                let mut changed = promises.clone();
-                let answer = change(&mut changed);
-                if changed != *promises {
-                    mounts.datadir.save(FILE, &changed)?;
-                    *promises = changed;
+                let mut state = acceptor.lock();
+                let mut changed = state.clone();
+                let result = update(&mut changed);
+                if changed != *state {
+                    acceptor.datadir.save(STATE_FILE, &changed)?;
+                    *state = changed;
                 }
-                Ok(answer)
+                Ok(result)
             })
             .await
     }
@@ -117,20 +119,20 @@ impl Mounts {
     /// help to form another cluster.
     pub(super) async fn vote(
         &self,
-        vote: impl FnOnce(&mut Promises) -> Vote + Send + 'static,
-    ) -> Result<Vote, DataDirError> {
+        vote: impl FnOnce(&mut PaxosState) -> PaxosVote + Send + 'static,
+    ) -> Result<PaxosVote, DataDirError> {
         if self.identity().cluster_uuid.is_some() {
-            return Ok(Vote::No);
+            return Ok(PaxosVote::No);
         }
-        self.change(vote).await
+        self.update(vote).await
     }
 
     /// Returns this node's request to join a cluster.
-    pub(super) fn join(&self, raft_id: Option<RaftId>) -> Join {
+    pub(super) fn join_request(&self, raft_id: Option<RaftId>) -> JoinRequest {
         let Identity { node, instance, .. } = self.identity();
         let (http_addr, raft_addr) =
             (self.config.advertise.clone(), self.config.raft_advertise.clone());
-        Join { name: node, instance, http_addr, raft_addr, raft_id }
+        JoinRequest { name: node, instance, http_addr, raft_addr, raft_id }
     }
 
     pub(super) fn hello(&self) -> Hello {
@@ -139,43 +141,43 @@ impl Mounts {
         Hello {
             configured: peers.chain([identity.node.clone()]).collect(),
             name: identity.node,
-            instance_digest: digest_of(identity.instance),
+            instance_digest: instance_digest(identity.instance),
             http_addr: self.config.advertise.clone(),
             raft_addr: self.config.raft_advertise.clone(),
             cluster: identity.cluster_uuid,
-            charter: self.charter(),
+            chosen: self.chosen(),
         }
     }
 }
 
-/// Mounts the handlers of formation and joining.
-pub fn mount(routes: &mut Routes, mounts: &Mounts, late: &LateConsensus) {
-    let m = mounts.clone();
-    routes.json(HELLO, Admit::Strangers, move |envelope, asker: InstanceUuid| {
-        let mut hello = m.hello();
-        // The charter contains the cluster's secret. A caller that does not know the secret gets
-        // the charter only if it is a founder. Its instance id proves that, because other nodes
-        // know only the digest of the id.
-        let founds = |charter: &Charter| charter.founder(asker).is_some();
-        hello.charter = hello.charter.filter(|c| envelope.stranger.is_none() || founds(c));
+/// Mounts the bootstrap and join handlers.
+pub fn mount(routes: &mut Routes, acceptor: &PaxosAcceptor, cell: &ConsensusCell) {
+    let this = acceptor.clone();
+    routes.json(HELLO, Access::Anyone, move |envelope, caller: InstanceUuid| {
+        let mut hello = this.hello();
+        // The bootstrap config contains the cluster secret, so an unauthenticated caller gets it
+        // only if it is a founder. The caller proves that with its instance id, of which other
+        // nodes know only the digest.
+        let is_founder = |config: &BootstrapConfig| config.founder(caller).is_some();
+        hello.chosen = hello.chosen.filter(|c| envelope.unauthenticated.is_none() || is_founder(c));
         async move { Ok(hello) }
     });
-    let m = mounts.clone();
-    routes.json(PREPARE, Admit::Newcomers, move |_, ballot: Ballot| {
-        let m = m.clone();
-        async move { m.vote(move |promises| promises.prepare(&ballot)).await.map_err(broken) }
+    let this = acceptor.clone();
+    routes.json(PREPARE, Access::Joiners, move |_, ballot: Ballot| {
+        let this = this.clone();
+        async move { this.vote(move |state| state.prepare(&ballot)).await.map_err(storage_error) }
     });
-    let m = mounts.clone();
-    routes.json(ACCEPT, Admit::Newcomers, move |_, accept: Accept| {
-        let m = m.clone();
-        async move { m.vote(move |promises| promises.accept(&accept)).await.map_err(broken) }
+    let this = acceptor.clone();
+    routes.json(ACCEPT, Access::Joiners, move |_, accept: AcceptRequest| {
+        let this = this.clone();
+        async move { this.vote(move |state| state.accept(&accept)).await.map_err(storage_error) }
     });
-    super::join::mount(routes, mounts, late);
+    super::join::mount(routes, acceptor, cell);
 }
 
-fn broken(error: DataDirError) -> Refusal {
+fn storage_error(error: DataDirError) -> Rejection {
     tracing::error!(cause = %error, "could not save this node's vote on a new cluster");
-    Refusal::unavailable(error.to_string())
+    Rejection::unavailable(error.to_string())
 }
 
 #[cfg(test)]
@@ -186,44 +188,47 @@ mod tests {
     use proptest::prelude::*;
     use uuid::Uuid;
 
-    fn charter(number: u128) -> Charter {
+    fn test_config(number: u128) -> BootstrapConfig {
         let founder = Founder {
             raft_id: RaftId(1),
             name: "n1".parse().unwrap(),
-            instance_digest: digest_of(InstanceUuid(Uuid::from_u128(number))),
+            instance_digest: instance_digest(InstanceUuid(Uuid::from_u128(number))),
             http_addr: String::new(),
             raft_addr: String::new(),
         };
         let secret = String::new().into();
-        Charter { cluster: ClusterUuid(Uuid::from_u128(number)), founders: vec![founder], secret }
+        BootstrapConfig {
+            cluster: ClusterUuid(Uuid::from_u128(number)),
+            founders: vec![founder],
+            secret,
+        }
     }
 
-    /// Lets `proposer` try once to get a decision from `participants`. `reached` contains, for each
-    /// of the two phases, which nodes get the message.
+    /// Runs one Paxos round. `reached[phase][node]` is true if that message is delivered.
     fn attempt(
-        nodes: &mut [Promises],
+        nodes: &mut [PaxosState],
         (proposer, participants): (usize, &[usize]),
-        own: Charter,
+        own: BootstrapConfig,
         reached: [&[bool]; 2],
-    ) -> Option<Charter> {
-        let (ballot, first) = nodes[proposer].begin(format!("n{proposer}").parse().unwrap());
-        let mut votes = |reached: &[bool], vote: &dyn Fn(&mut Promises) -> Vote| {
+    ) -> Option<BootstrapConfig> {
+        let (ballot, first) = nodes[proposer].next_ballot(format!("n{proposer}").parse().unwrap());
+        let mut votes = |reached: &[bool], vote: &dyn Fn(&mut PaxosState) -> PaxosVote| {
             let others = participants.iter().filter(|node| **node != proposer);
-            let votes =
-                others.map(|node| if reached[*node] { vote(&mut nodes[*node]) } else { Vote::No });
+            let votes = others
+                .map(|node| if reached[*node] { vote(&mut nodes[*node]) } else { PaxosVote::No });
             votes.collect::<Vec<_>>()
         };
-        let mut prepared = votes(reached[0], &|promises| promises.prepare(&ballot));
+        let mut prepared = votes(reached[0], &|state| state.prepare(&ballot));
         prepared.push(first);
-        let charter = super::super::proposer::choose(prepared, || own)?;
-        let accept = Accept { ballot, charter: charter.clone() };
-        let mut accepted = votes(reached[1], &|promises| promises.accept(&accept));
+        let config = super::super::proposer::choose(prepared, || own)?;
+        let accept = AcceptRequest { ballot, config: config.clone() };
+        let mut accepted = votes(reached[1], &|state| state.accept(&accept));
         accepted.push(nodes[proposer].accept(&accept));
-        if accepted.contains(&Vote::No) {
+        if accepted.contains(&PaxosVote::No) {
             return None;
         }
-        nodes[proposer].charter = Some(charter.clone());
-        Some(charter)
+        nodes[proposer].chosen = Some(config.clone());
+        Some(config)
     }
 
     proptest! {
@@ -239,18 +244,18 @@ mod tests {
             ),
             size in prop_oneof![Just(1_usize), Just(3), Just(5)],
         ) {
-            let mut nodes = vec![Promises::default(); size];
-            let mut decided: Option<Charter> = None;
-            for (number, (proposer, [with, first, second])) in attempts.into_iter().enumerate() {
+            let mut nodes = vec![PaxosState::default(); size];
+            let mut decided: Option<BootstrapConfig> = None;
+            for (number, (proposer, [included, first, second])) in attempts.into_iter().enumerate() {
                 let proposer = proposer % size;
                 let mut participants: Vec<usize> =
-                    (0..size).filter(|node| with[*node] || *node == proposer).collect();
+                    (0..size).filter(|node| included[*node] || *node == proposer).collect();
                 if participants.len() * 2 <= size {
                     participants = (0..size).collect();
                 }
-                let own = charter(number as u128 + 1);
-                let whom = (proposer, participants.as_slice());
-                if let Some(result) = attempt(&mut nodes, whom, own, [&first, &second]) {
+                let own = test_config(number as u128 + 1);
+                let quorum = (proposer, participants.as_slice());
+                if let Some(result) = attempt(&mut nodes, quorum, own, [&first, &second]) {
                     if let Some(before) = &decided {
                         prop_assert_eq!(before, &result);
                     }

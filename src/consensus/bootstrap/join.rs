@@ -1,144 +1,153 @@
-//! Lets a node join a cluster that exists. The leader gives the node a number, adds it as a
-//! learner, and then makes it a voter. Begin with [`ask_for_number`]; after that, [`keep_joined`]
-//! keeps the node a voter and its addresses up to date.
+//! Joins an existing cluster. The leader assigns the node a Raft id, adds it as a learner, and then
+//! promotes it to voter. Begin with [`request_raft_id`], then read [`maintain_membership`].
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::acceptor::{FormationError, Mounts};
-use super::message::{Join, Joined, Number};
+use super::acceptor::{BootstrapError, PaxosAcceptor};
+use super::message::{JoinGrant, JoinRequest, JoinResponse};
 use crate::auth::SecretText;
 use crate::clock;
-use crate::consensus::detector::Contact;
+use crate::consensus::detector::LastContact;
 use crate::consensus::ledger::{Command, Outcome};
 use crate::consensus::peer::link::{Lane, Links};
-use crate::consensus::peer::routes::{Admit, Refusal, Routes};
-use crate::consensus::raft::{Consensus, LateConsensus, MembersError, ProposeError};
+use crate::consensus::peer::routes::{Access, Rejection, Routes};
+use crate::consensus::raft::{Consensus, ConsensusCell, MembersError, ProposeError};
 use crate::consensus::view::{LeaderView, Member};
 use crate::host::datadir::SECRET_FILE;
 use crate::host::net::dns;
 use crate::ident::{NodeName, Term};
 use crate::observe::events::{Change, Events};
 
-const JOIN: &str = "/formation/join";
+const JOIN: &str = "/bootstrap/join";
 
-const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// A follower that has heard from no leader for this time asks whether it is still a member.
-const UNHEARD: Duration = Duration::from_secs(2);
-/// Time limit for looking up the address of a configured node.
-const LOOK_UP_MAX: Duration = Duration::from_secs(1);
-/// How long a member waits before it asks the leader again to make it a voter at its current
-/// addresses.
+const RPC_TIMEOUT: Duration = Duration::from_secs(5);
+/// After this long without leader contact, a follower checks whether it is still a member.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
+const DNS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The interval between join requests while this node's membership is out of date.
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 
-pub(super) fn mount(routes: &mut Routes, mounts: &Mounts, late: &LateConsensus) {
-    let (mounts, late) = (mounts.clone(), Arc::clone(late));
-    routes.json(JOIN, Admit::Strangers, move |envelope, join: Join| {
-        let (mounts, late) = (mounts.clone(), Arc::clone(&late));
+pub(super) fn mount(routes: &mut Routes, acceptor: &PaxosAcceptor, cell: &ConsensusCell) {
+    let (acceptor, cell) = (acceptor.clone(), Arc::clone(cell));
+    routes.json(JOIN, Access::Anyone, move |envelope, join: JoinRequest| {
+        let (acceptor, cell) = (acceptor.clone(), Arc::clone(&cell));
         async move {
             if envelope.from != join.name {
-                let reason = format!("{} asks to join as {}", envelope.from, join.name);
-                return Err(Refusal::forbidden(reason));
+                let reason = format!("{} tried to join as {}", envelope.from, join.name);
+                return Err(Rejection::forbidden(reason));
             }
-            let Some(consensus) = late.get().cloned() else {
-                return Err(Refusal::unavailable("this node belongs to no cluster yet"));
+            let Some(consensus) = cell.get().cloned() else {
+                return Err(Rejection::unavailable("this node belongs to no cluster yet"));
             };
-            let Some(from) = envelope.stranger else {
-                return answer(&consensus, join).await;
+            let Some(from) = envelope.unauthenticated else {
+                return handle_join(&consensus, join).await;
             };
-            if join.raft_id.is_some() || !is_listed(&mounts, &join.name, from).await? {
-                return Err(stays_out(&join.name));
+            if join.raft_id.is_some() || !is_configured(&acceptor, &join.name, from).await? {
+                return Err(unknown_node(&join.name));
             }
-            claim(&consensus, &mounts, join).await
+            claim_name(&consensus, &acceptor, join).await
         }
     });
 }
 
 /// Returns true if this node's configuration lists `name` at the address `from`.
-async fn is_listed(mounts: &Mounts, name: &NodeName, from: IpAddr) -> Result<bool, Refusal> {
-    let Some(peer) = mounts.config.peers.iter().find(|peer| peer.name == *name) else {
+async fn is_configured(
+    acceptor: &PaxosAcceptor,
+    name: &NodeName,
+    from: IpAddr,
+) -> Result<bool, Rejection> {
+    let Some(peer) = acceptor.config.peers.iter().find(|peer| peer.name == *name) else {
         return Ok(false);
     };
-    let addresses = dns::resolve(&peer.raft_addr, LOOK_UP_MAX).await;
-    let addresses = addresses.map_err(|error| Refusal::unavailable(error.to_string()))?;
+    let addresses = dns::resolve(&peer.raft_addr, DNS_TIMEOUT).await;
+    let addresses = addresses.map_err(|error| Rejection::unavailable(error.to_string()))?;
     Ok(addresses.iter().any(|address| address.ip().to_canonical() == from))
 }
 
-fn stays_out(name: &NodeName) -> Refusal {
-    Refusal::forbidden(format!(
-        "this cluster does not know {name}. To let it in, copy the file cluster.secret from the data \
-         folder of a member to that of {name}, and start {name} again"
+fn unknown_node(name: &NodeName) -> Rejection {
+    Rejection::forbidden(format!(
+        "this cluster does not know {name}. To admit it, copy the file cluster.secret from the data \
+         directory of a member to that of {name}, and start {name} again"
     ))
 }
 
-/// Gives a number and the cluster's secret to a node that does not know the secret. Refuses a name
-/// that another instance has or had in this cluster.
-async fn claim(consensus: &Consensus, mounts: &Mounts, join: Join) -> Result<Joined, Refusal> {
+/// Grants a Raft id and the cluster secret to an unauthenticated node. Rejects a name that another
+/// instance has ever used in this cluster.
+async fn claim_name(
+    consensus: &Consensus,
+    acceptor: &PaxosAcceptor,
+    join: JoinRequest,
+) -> Result<JoinResponse, Rejection> {
     let (name, view) = (join.name.clone(), consensus.view());
     if view.members.iter().any(|member| member.name == name) {
-        return Err(stays_out(&name));
+        return Err(unknown_node(&name));
     }
-    let Joined::Number(mut number) = number(consensus, join, true).await? else {
-        return Ok(elsewhere(&consensus.view()));
+    let JoinResponse::Granted(mut grant) = assign_id(consensus, join, true).await? else {
+        return Ok(redirect(&consensus.view()));
     };
-    let file = mounts.datadir.path().join(SECRET_FILE);
+    let file = acceptor.datadir.path().join(SECRET_FILE);
     let secret = consensus.rt().blocking(move || SecretText::read(&file)).await;
-    number.secret = Some(secret.map_err(|error| Refusal::unavailable(error.to_string()))?);
+    grant.secret = Some(secret.map_err(|error| Rejection::unavailable(error.to_string()))?);
     tracing::warn!(
         peer = %name,
         "a new node joined under a configured name, and received the cluster's secret"
     );
-    Ok(Joined::Number(number))
+    Ok(JoinResponse::Granted(grant))
 }
 
-/// Gives the node's instance a number. `first` is explained at [`Command::Assign`].
-async fn number(consensus: &Consensus, join: Join, first: bool) -> Result<Joined, Refusal> {
+/// Commits a Raft id for the joining node. See [`Command::Assign`] for `exclusive`.
+async fn assign_id(
+    consensus: &Consensus,
+    join: JoinRequest,
+    exclusive: bool,
+) -> Result<JoinResponse, Rejection> {
     let view = consensus.view();
-    if !view.i_lead() {
-        return Ok(elsewhere(&view));
+    if !view.is_leader() {
+        return Ok(redirect(&view));
     }
     let (name, instance) = (join.name, join.instance);
-    let refusal = stays_out(&name);
-    let assign = Command::Assign { name, instance, at_least: view.next_raft_id(), first };
+    let rejection = unknown_node(&name);
+    let assign = Command::Assign { name, instance, min_id: view.next_raft_id(), exclusive };
     match consensus.propose(assign).await {
         Ok(Outcome::Assigned { raft_id }) => {
             let cluster = consensus.cluster();
-            Ok(Joined::Number(Number { cluster, raft_id, secret: None }))
+            Ok(JoinResponse::Granted(JoinGrant { cluster, raft_id, secret: None }))
         }
-        Ok(Outcome::Taken) => Err(refusal),
-        Ok(other) => Err(Refusal::unavailable(format!("no number was given: {other:?}"))),
-        Err(ProposeError::NotLeader) => Ok(elsewhere(&consensus.view())),
-        Err(error @ ProposeError::Stopped(_)) => Err(Refusal::unavailable(error.to_string())),
+        Ok(Outcome::NameTaken) => Err(rejection),
+        Ok(other) => Err(Rejection::unavailable(format!("no Raft id was assigned: {other:?}"))),
+        Err(ProposeError::NotLeader) => Ok(redirect(&consensus.view())),
+        Err(error @ ProposeError::Stopped(_)) => Err(Rejection::unavailable(error.to_string())),
     }
 }
 
-fn elsewhere(view: &LeaderView) -> Joined {
-    let leader = view.leader_member().filter(|_| !view.i_lead());
-    Joined::Elsewhere { leader: leader.map(|leader| leader.raft_addr.clone()) }
+fn redirect(view: &LeaderView) -> JoinResponse {
+    let leader = view.leader_member().filter(|_| !view.is_leader());
+    JoinResponse::Redirect { leader: leader.map(|leader| leader.raft_addr.clone()) }
 }
 
-async fn answer(consensus: &Consensus, join: Join) -> Result<Joined, Refusal> {
+async fn handle_join(consensus: &Consensus, join: JoinRequest) -> Result<JoinResponse, Rejection> {
     let view = consensus.view();
-    let Some(me) = view.leader_member().filter(|_| view.i_lead()) else {
-        return Ok(elsewhere(&view));
+    let Some(me) = view.leader_member().filter(|_| view.is_leader()) else {
+        return Ok(redirect(&view));
     };
-    let Some(raft_id) = join.raft_id else { return number(consensus, join, false).await };
+    let Some(raft_id) = join.raft_id else { return assign_id(consensus, join, false).await };
     let ledger = consensus.ledger();
-    let looking = consensus.rt().blocking(move || ledger.numbers()).await;
-    let (given, retired) = looking.map_err(|error| Refusal::unavailable(error.to_string()))?;
+    let ids = consensus.rt().blocking(move || ledger.raft_ids()).await;
+    let (assigned, retired) = ids.map_err(|error| Rejection::unavailable(error.to_string()))?;
     if retired.contains(&raft_id) {
-        // While its removal is half done, the node is still a voter. It must go on, because the
-        // cluster may need it for a majority.
-        let votes = view.voters().any(|voter| voter.raft_id == raft_id);
-        let removed = Joined::Removed { leader: me.raft_addr.clone() };
-        return Ok(if votes { Joined::Admitted } else { removed });
+        // A retired node stays a voter until its removal completes. It must keep running, because
+        // the quorum may depend on it.
+        let is_voter = view.voters().any(|voter| voter.raft_id == raft_id);
+        let removed = JoinResponse::Removed { leader: me.raft_addr.clone() };
+        return Ok(if is_voter { JoinResponse::Admitted } else { removed });
     }
     let founder = || view.member(raft_id).map(|member| &member.name);
-    if given.get(&raft_id).or_else(founder) != Some(&join.name) {
-        let reason = format!("the number {raft_id} was not given to {}", join.name);
-        return Err(Refusal::forbidden(reason));
+    if assigned.get(&raft_id).or_else(founder) != Some(&join.name) {
+        let reason = format!("Raft id {raft_id} was not assigned to {}", join.name);
+        return Err(Rejection::forbidden(reason));
     }
     let member = Member {
         raft_id,
@@ -147,118 +156,122 @@ async fn answer(consensus: &Consensus, join: Join) -> Result<Joined, Refusal> {
         raft_addr: join.raft_addr,
         voter: true,
     };
-    // The change of membership must continue even if the caller's connection closes.
+    // The membership change must continue even if the caller's connection closes.
     let admitting = consensus.clone();
     consensus.rt().spawn("admit", async move {
         match admitting.admit(&member).await {
             Ok(()) => tracing::info!(peer = %member.name, "the node is a voter"),
-            // These are not failures: the node asks again.
+            // These errors are transient, and the node retries.
             Err(
-                MembersError::Busy | MembersError::Behind { .. } | MembersError::NoneToSpare { .. },
+                MembersError::Busy
+                | MembersError::Lagging { .. }
+                | MembersError::NoSpareVoter { .. },
             ) => {}
             Err(error) => {
                 tracing::warn!(peer = %member.name, cause = %error, "the node was not admitted");
             }
         }
     });
-    Ok(Joined::Admitted)
+    Ok(JoinResponse::Admitted)
 }
 
-/// Asks the nodes at `addrs`, and the leader that they name, for a number. A majority has committed
-/// the number before it is returned.
+/// Requests a Raft id from each of `addrs` in turn, following redirects to the leader. The returned
+/// id is committed.
 ///
 /// # Errors
-/// No node gave a number.
-pub async fn ask_for_number(
+/// No node granted an id. Returns the last error.
+pub async fn request_raft_id(
     links: &Links,
-    join: &Join,
+    join: &JoinRequest,
     addrs: &[String],
-) -> Result<Number, FormationError> {
-    let mut refused = FormationError::Refused("no node knows the leader".into());
+) -> Result<JoinGrant, BootstrapError> {
+    let mut last_error = BootstrapError::Rejected("no node knows the leader".into());
     for addr in addrs {
-        match ask(links, addr, join).await {
-            Ok(Joined::Number(number)) => return Ok(number),
+        match send_join(links, addr, join).await {
+            Ok(JoinResponse::Granted(grant)) => return Ok(grant),
             Ok(_) => {}
-            Err(error) => refused = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(refused)
+    Err(last_error)
 }
 
-/// Asks the node at `addr`. If that node does not lead, asks the leader that it names, but only
-/// once.
-async fn ask(links: &Links, addr: &str, join: &Join) -> Result<Joined, FormationError> {
+/// Sends a join request to `addr`, following at most one redirect to the leader.
+async fn send_join(
+    links: &Links,
+    addr: &str,
+    join: &JoinRequest,
+) -> Result<JoinResponse, BootstrapError> {
     let link = links.to(addr, Lane::Service);
-    match link.call(JOIN, join, ANSWER_MAX).await? {
-        Joined::Elsewhere { leader: Some(leader) } => {
-            Ok(links.to(leader, Lane::Service).call(JOIN, join, ANSWER_MAX).await?)
+    match link.call(JOIN, join, RPC_TIMEOUT).await? {
+        JoinResponse::Redirect { leader: Some(leader) } => {
+            Ok(links.to(leader, Lane::Service).call(JOIN, join, RPC_TIMEOUT).await?)
         }
-        answer => Ok(answer),
+        response => Ok(response),
     }
 }
 
-/// Keeps this node a voter with its current addresses. Asks the leader whenever the list of members
-/// shows something else.
+/// Sends a join request whenever the membership does not list this node as a voter at its current
+/// addresses.
 ///
 /// Returns `None` when the node stops. Returns the leader's Raft address when an operator has
 /// removed this node.
 ///
 /// # Cancel safety
-/// Safe: each request is complete in itself, and may be repeated.
-pub async fn keep_joined(
+/// Safe: join requests are idempotent.
+pub async fn maintain_membership(
     links: Links,
-    mounts: Mounts,
+    acceptor: PaxosAcceptor,
     consensus: Consensus,
     events: Events,
-    contact: Contact,
+    contact: LastContact,
 ) -> Option<String> {
     let me = consensus.me();
-    let join = mounts.join(Some(me));
-    let settled = |view: &LeaderView| {
+    let join = acceptor.join_request(Some(me));
+    let is_current = |view: &LeaderView| {
         view.member(me).is_some_and(|known| {
             known.voter && known.http_addr == join.http_addr && known.raft_addr == join.raft_addr
         })
     };
     let mut views = consensus.views();
-    let mut announced = settled(&views.borrow());
+    let mut announced = is_current(&views.borrow());
     loop {
         tokio::select! {
-            unsettled = views.wait_for(|view| !settled(view)) => {
-                if unsettled.is_err() {
+            outdated = views.wait_for(|view| !is_current(view)) => {
+                if outdated.is_err() {
                     return None;
                 }
             }
-            // If this node was removed while it was offline, nobody sends it anything, not even the
-            // log entry that removes it. So it must ask.
-            () = unheard(&contact, &consensus) => {}
+            // A node that was removed while offline never receives the log entry that removes it,
+            // so it must query its membership.
+            () = wait_for_lost_contact(&contact, &consensus) => {}
         }
-        // Ask the known leader first, and then the configured nodes: the leader may be gone, and a
-        // founder whose log is still empty knows no members.
-        let asked = {
+        // Try the known leader first, then the configured nodes: the leader may be down, and a
+        // founder with an empty log knows no members.
+        let addrs = {
             let view = views.borrow();
             let leader = view.leader_member().map(|leader| leader.raft_addr.clone());
             // A leader that has moved still has its old address in the view.
-            let leader = if view.i_lead() { Some(join.raft_addr.clone()) } else { leader };
+            let leader = if view.is_leader() { Some(join.raft_addr.clone()) } else { leader };
             let others = view.members.iter().filter(|member| member.raft_id != me);
             let others = others.map(|member| member.raft_addr.clone());
-            let configured = mounts.config.peers.iter().map(|peer| peer.raft_addr.clone());
+            let configured = acceptor.config.peers.iter().map(|peer| peer.raft_addr.clone());
             let mut seen = BTreeSet::new();
             let all = leader.into_iter().chain(configured).chain(others);
             all.filter(|addr| seen.insert(addr.clone())).collect::<Vec<_>>()
         };
-        for addr in &asked {
-            match ask(&links, addr, &join).await {
-                Ok(Joined::Admitted) => break,
-                Ok(Joined::Removed { leader }) => return Some(leader),
-                Ok(Joined::Number(_) | Joined::Elsewhere { .. }) | Err(_) => {}
+        for addr in &addrs {
+            match send_join(&links, addr, &join).await {
+                Ok(JoinResponse::Admitted) => break,
+                Ok(JoinResponse::Removed { leader }) => return Some(leader),
+                Ok(JoinResponse::Granted(_) | JoinResponse::Redirect { .. }) | Err(_) => {}
             }
         }
-        // Keep only a bool, and drop the guard that `wait_for` returns. The guard locks the
-        // channel: if a writer is waiting for that lock, `consensus.view()` below would wait for
-        // ever.
+        // Drop the guard from `wait_for` here. It locks the channel, so `consensus.view()` below
+        // would deadlock with a waiting writer.
         let done = {
-            let settling = views.wait_for(|view| settled(view));
-            matches!(tokio::time::timeout(RETRY_INTERVAL, settling).await, Ok(Ok(_)))
+            let updated = views.wait_for(|view| is_current(view));
+            matches!(tokio::time::timeout(RETRY_INTERVAL, updated).await, Ok(Ok(_)))
         };
         if done && !announced {
             announced = true;
@@ -269,16 +282,13 @@ pub async fn keep_joined(
     }
 }
 
-/// Waits until this node, as a follower, has heard from no leader for [`UNHEARD`].
-///
-/// # Cancel safety
-/// Safe: it only waits.
-async fn unheard(contact: &Contact, consensus: &Consensus) {
-    let begun = clock::now();
+/// Waits until this follower has had no leader contact for [`CONTACT_TIMEOUT`]. Cancel-safe.
+async fn wait_for_lost_contact(contact: &LastContact, consensus: &Consensus) {
+    let started = clock::now();
     loop {
-        tokio::time::sleep(UNHEARD).await;
-        let age = contact.age().unwrap_or_else(|| begun.elapsed());
-        if !consensus.view().i_lead() && age >= UNHEARD {
+        tokio::time::sleep(CONTACT_TIMEOUT).await;
+        let age = contact.age().unwrap_or_else(|| started.elapsed());
+        if !consensus.view().is_leader() && age >= CONTACT_TIMEOUT {
             return;
         }
     }
@@ -288,13 +298,13 @@ async fn unheard(contact: &Contact, consensus: &Consensus) {
 #[cfg(not(sim))]
 mod tests {
     use super::*;
-    use crate::consensus::raft::testing::{alone, member};
+    use crate::consensus::raft::testing::{member, single_node};
     use crate::ident::{InstanceUuid, RaftId};
 
-    fn join(name: &str, raft_id: Option<u64>) -> Join {
-        Join {
+    fn join(name: &str, raft_id: Option<u64>) -> JoinRequest {
+        JoinRequest {
             name: name.parse().unwrap(),
-            instance: InstanceUuid(clock::fresh_uuid()),
+            instance: InstanceUuid(clock::uuid_v4()),
             http_addr: String::new(),
             raft_addr: String::new(),
             raft_id: raft_id.map(RaftId),
@@ -302,32 +312,34 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_whose_removal_is_half_done_goes_on_while_it_votes() {
-        let consensus = alone().await;
+    async fn retired_member_stays_admitted_while_it_is_a_voter() {
+        let consensus = single_node().await;
         for raft_id in [1, 2] {
             consensus.propose(Command::Retire { raft_id: RaftId(raft_id) }).await.unwrap();
         }
-        let voter = answer(&consensus, join("n1", Some(1))).await;
-        assert!(matches!(voter, Ok(Joined::Admitted)), "{voter:?}");
-        let other = answer(&consensus, join("n2", Some(2))).await;
-        assert!(matches!(other, Ok(Joined::Removed { .. })), "{other:?}");
+        let voter = handle_join(&consensus, join("n1", Some(1))).await;
+        assert!(matches!(voter, Ok(JoinResponse::Admitted)), "{voter:?}");
+        let other = handle_join(&consensus, join("n2", Some(2))).await;
+        assert!(matches!(other, Ok(JoinResponse::Removed { .. })), "{other:?}");
     }
 
     #[tokio::test]
-    async fn nobody_gets_the_name_or_the_number_of_a_removed_founder() {
-        let consensus = alone().await;
-        // Like a founder, this member has not asked for its number.
+    async fn name_and_id_of_a_removed_founder_are_not_reused() {
+        let consensus = single_node().await;
+        // Like a founder, this member has a Raft id that the ledger did not assign.
         let founder = member(2, "n2");
-        assert!(matches!(consensus.admit(&founder).await, Err(MembersError::Behind { .. })));
+        assert!(matches!(consensus.admit(&founder).await, Err(MembersError::Lagging { .. })));
         let mut views = consensus.views();
         views.wait_for(|view| view.members.len() == 2).await.unwrap();
         consensus.remove(&founder.name).await.unwrap();
         views.wait_for(|view| view.members.len() == 1).await.unwrap();
 
-        let claimed = number(&consensus, join("n2", None), true).await;
+        let claimed = assign_id(&consensus, join("n2", None), true).await;
         assert!(claimed.is_err(), "{claimed:?}");
-        let other = number(&consensus, join("n3", None), true).await;
-        let Ok(Joined::Number(Number { raft_id, .. })) = other else { panic!("{other:?}") };
-        assert!(raft_id > founder.raft_id, "{raft_id} was the founder's number");
+        let other = assign_id(&consensus, join("n3", None), true).await;
+        let Ok(JoinResponse::Granted(JoinGrant { raft_id, .. })) = other else {
+            panic!("{other:?}")
+        };
+        assert!(raft_id > founder.raft_id, "{raft_id} was the founder's id");
     }
 }

@@ -1,4 +1,4 @@
-//! The messages between nodes while a cluster forms or a node joins.
+//! The messages of the bootstrap and join protocols.
 
 use std::collections::BTreeSet;
 
@@ -9,14 +9,13 @@ use crate::consensus::view::Member;
 use crate::ident::{ClusterUuid, InstanceUuid, NodeName, RaftId};
 use crate::record::Digest;
 
-/// Returns the digest of an instance id. Other nodes may know only the digest while a cluster
-/// forms: a founder that missed the decision sends the id itself to prove that it may have the
-/// decision.
-pub(super) fn digest_of(instance: InstanceUuid) -> Digest {
-    Digest::of(instance.0.as_bytes())
+/// Returns the SHA-256 of an instance id. Bootstrap publishes only this digest, so that a founder
+/// can later authenticate with the id itself to learn the chosen config.
+pub(super) fn instance_digest(instance: InstanceUuid) -> Digest {
+    Digest::sha256(instance.0.as_bytes())
 }
 
-/// One founder of a cluster.
+/// An initial member of a cluster. Addresses are `HOST:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Founder {
     pub raft_id: RaftId,
@@ -27,7 +26,8 @@ pub struct Founder {
 }
 
 impl Founder {
-    pub fn member(&self) -> Member {
+    /// Returns this founder as a voting member.
+    pub fn to_member(&self) -> Member {
         Member {
             raft_id: self.raft_id,
             name: self.name.clone(),
@@ -38,21 +38,20 @@ impl Founder {
     }
 }
 
-/// The decision to form a cluster: its id, its founders and its secret.
+/// The value that Paxos chooses: the new cluster's id, founders and secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Charter {
+pub struct BootstrapConfig {
     pub cluster: ClusterUuid,
     pub founders: Vec<Founder>,
-    /// The secret that proves that a node belongs to the cluster. Used only if the operator has not
-    /// configured one.
+    /// The shared secret that authenticates members, unless the operator configured one.
     #[serde(default)]
     pub secret: SecretText,
 }
 
-impl Charter {
+impl BootstrapConfig {
     /// Returns the founder with this instance, if there is one.
     pub fn founder(&self, instance: InstanceUuid) -> Option<&Founder> {
-        let digest = digest_of(instance);
+        let digest = instance_digest(instance);
         self.founders.iter().find(|founder| founder.instance_digest == digest)
     }
 }
@@ -64,7 +63,7 @@ pub struct Ballot {
     pub proposer: NodeName,
 }
 
-/// A node's answer to a hello: who it is, and to which cluster it belongs.
+/// The response to a hello request: the node's identity and its cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Hello {
     pub name: NodeName,
@@ -75,68 +74,66 @@ pub struct Hello {
     pub configured: BTreeSet<NodeName>,
     /// Set once the node belongs to a cluster.
     pub cluster: Option<ClusterUuid>,
-    /// The decision that formed the cluster, if the node knows it.
-    pub charter: Option<Charter>,
+    /// The chosen bootstrap config, if the node has learned it.
+    pub chosen: Option<BootstrapConfig>,
 }
 
 impl Hello {
-    /// Returns true if the node belongs to a cluster, or knows the decision to form one.
+    /// Returns true if the node belongs to a cluster or has learned a chosen config.
     pub fn has_cluster(&self) -> bool {
-        self.cluster.is_some() || self.charter.is_some()
+        self.cluster.is_some() || self.chosen.is_some()
     }
 }
 
-/// Paxos phase 2a: asks a node to accept `charter`.
+/// The Paxos accept request (phase 2a).
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Accept {
+pub struct AcceptRequest {
     pub ballot: Ballot,
-    pub charter: Charter,
+    pub config: BootstrapConfig,
 }
 
-/// Answer of an acceptor.
+/// An acceptor's response to a prepare or accept request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "answer", rename_all = "snake_case")]
-pub enum Vote {
+#[serde(tag = "result", rename_all = "snake_case")]
+pub enum PaxosVote {
     Yes {
-        accepted: Option<(Ballot, Charter)>,
+        accepted: Option<(Ballot, BootstrapConfig)>,
     },
     /// The node promised a higher ballot, or a cluster is already formed.
     No,
 }
 
-/// A request to join. A node without a number asks for one. A node with a number asks to be a voter
-/// at these addresses.
+/// Requests a Raft id or, once the node has one, a place as a voter at these addresses.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Join {
+pub struct JoinRequest {
     pub name: NodeName,
     pub instance: InstanceUuid,
     pub http_addr: String,
     pub raft_addr: String,
-    /// The node's number. Set once the node can receive log entries under this number.
+    /// The node's Raft id. Set once the node is ready to receive log entries.
     pub raft_id: Option<RaftId>,
 }
 
-/// The leader's answer to a node without a number.
+/// The identity that the leader assigns to a joining node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Number {
+pub struct JoinGrant {
     pub cluster: ClusterUuid,
     pub raft_id: RaftId,
-    /// The cluster's secret, if the node does not know it.
+    /// The cluster secret, if the node does not know it.
     pub secret: Option<SecretText>,
 }
 
-/// Answer to [`Join`].
+/// The response to a [`JoinRequest`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(tag = "answer", rename_all = "snake_case")]
-pub enum Joined {
-    /// The number under which the node must start.
-    Number(Number),
-    /// The node is a voter, or the leader is trying to make it one. The node must ask again until
-    /// it is a voter.
+#[serde(tag = "result", rename_all = "snake_case")]
+pub enum JoinResponse {
+    /// The node must start Raft with this identity.
+    Granted(JoinGrant),
+    /// The node is a voter or is being promoted. It must retry until it is a voter.
     Admitted,
-    /// An operator removed the node, so it must not join again with this data folder. It can still
-    /// send the records that it acknowledged alone to the address `leader`.
+    /// An operator removed the node, so it must not rejoin with this data directory. It can still
+    /// drain its journal to the Raft address `leader`.
     Removed { leader: String },
-    /// The asked node does not lead. Ask `leader`, if it is known.
-    Elsewhere { leader: Option<String> },
+    /// The receiver is not the leader. `leader` is the leader's Raft address, if known.
+    Redirect { leader: Option<String> },
 }

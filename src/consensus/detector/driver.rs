@@ -1,8 +1,8 @@
-//! The I/O around `rules`: holds the watch connection, sends probes, and asks the other voters when
-//! the rules accuse the leader. Begin with [`run`].
+//! Drives `rules` with I/O: maintains the watch connection, sends probes, and starts a suspicion
+//! poll when the leader appears dead. Begin with [`run`].
 //!
-//! The watch connection is a request whose answer never ends. The leader sends one byte of it, a
-//! pulse, at each probe interval.
+//! The watch connection is a request with an endless response body. The leader sends a one-byte
+//! keepalive on it every probe interval.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -13,71 +13,68 @@ use futures_util::stream::FuturesUnordered;
 use http_body_util::BodyExt;
 use tokio::sync::{Notify, mpsc, watch};
 
-use super::rules::{Action, Cause, Event, LeaderRules};
-use super::scheduler_lag::Lateness;
+use super::rules::{Action, Event, FailureKind, LeaderRules};
+use super::scheduler_lag::SchedulerLag;
 use super::suspicion_poll::{self, PROBE, WATCH};
-use super::timer::pause;
-use super::{Held, Opinion, Parts};
+use super::timer::precise_sleep;
+use super::{DetectorContext, LeaderLiveness, Liveness};
 use crate::clock::{self, Instant};
 use crate::config::Timings;
 use crate::consensus::peer::PeerError;
 use crate::consensus::peer::link::Lane;
 use crate::consensus::view::{LeaderView, Member, publish};
 use crate::ident::{RaftId, Term};
-use crate::limits::HEADER_READ_MAX;
+use crate::limits::HEADER_READ_TIMEOUT;
 use crate::observe::events::Change;
 
-/// If this node notices a probe's timeout later than this, the missing answer proves nothing: the
-/// node itself was not running.
-const LATENESS_MAX: Duration = Duration::from_millis(25);
-/// A leader that resets connections is dialled this many times more often, because its process is
-/// probably exiting.
-const RESETS_PER_CONFIRM: u32 = 5;
+/// A probe timeout that fires later than this is ignored, because this process was not scheduled.
+const LAG_MAX: Duration = Duration::from_millis(25);
+/// Divides the redial interval after a connection reset, because the leader is probably exiting.
+const RESET_REDIAL_FACTOR: u32 = 5;
 /// After this many refused connections, the leader is dialled less often.
-const QUICK_DIALS_MAX: u32 = 12;
-/// The same for connections that were reset. An exiting process does this only for a moment, so
-/// this leader is probably alive, and its port is full.
-const QUICK_RESETS_MAX: u32 = 100;
-/// Opening the watch may take this many probe timeouts.
-const OPEN_PATIENCE: u32 = 10;
-/// If a leader cannot be watched, the watch is tried again after this many probe intervals.
-const REOPEN_PROBES: u32 = 4;
-/// While pulses arrive, one probe is sent for this many of them. Pulses only show that the leader
-/// reaches this node; the probe checks the other direction.
-const PULSES_PER_PROBE: u32 = 10;
-/// A missed probe stays open for this many probe timeouts. Its late response is still a sign of
-/// life, and its connection survives a TCP retransmission.
+const FAST_REFUSALS_MAX: u32 = 12;
+/// After this many connection resets, the leader is dialled less often. An exiting process resets
+/// connections only briefly, so the leader is probably alive but at its connection limit.
+const FAST_RESETS_MAX: u32 = 100;
+/// Timeout for opening the watch connection, in probe timeouts.
+const OPEN_TIMEOUT_FACTOR: u32 = 10;
+/// Retry interval for a watch connection that does not open, in probe intervals.
+const REOPEN_INTERVALS: u32 = 4;
+/// While keepalives arrive, only one probe is sent per this many keepalives. Keepalives test the
+/// path from the leader; probes also test the path to it.
+const KEEPALIVES_PER_PROBE: u32 = 10;
+/// How long a probe stays in flight, in probe timeouts. A late response still shows that the leader
+/// is alive, and the connection survives a TCP retransmission.
 const PROBE_LIFETIME: u32 = 5;
-/// Most open probes. Each has its own connection.
+/// Maximum number of probes in flight. Each has its own connection.
 const PROBES_MAX: usize = 16;
-/// A pulse may be late by one eighth of the interval.
-const PULSE_SLACK: u32 = 8;
-/// How many events of one leader may wait to be processed. If there are more, the tasks that watch
-/// the leader wait.
+/// A keepalive may be late by one eighth of the interval.
+const KEEPALIVE_SLACK: u32 = 8;
+/// Capacity of the event channel. The watch and probe loops block when it is full.
 const EVENTS_MAX: usize = 64;
 
-/// Watches each leader in turn, until the node stops.
-pub async fn run(parts: Parts) {
-    let mut views = parts.views.clone();
+/// Monitors the current leader, across leader changes, until the node stops.
+pub async fn run(ctx: DetectorContext) {
+    let mut views = ctx.views.clone();
     loop {
-        let (watched, seen) = {
+        let (target, key) = {
             let view = views.borrow_and_update();
-            let leader = view.leader_member().filter(|_| !view.i_lead()).cloned();
+            let leader = view.leader_member().filter(|_| !view.is_leader()).cloned();
             (leader.map(|leader| (leader, view.term)), watch_key(&view))
         };
         let follow = async {
-            match watched {
-                Some((leader, term)) => watch_leader(&parts, &leader, term).await,
+            match target {
+                Some((leader, term)) => watch_leader(&ctx, &leader, term).await,
                 None => {
-                    publish(&parts.verdict.held, Held::default());
+                    publish(&ctx.suspicion.state, LeaderLiveness::default());
                     std::future::pending().await
                 }
             }
         };
-        let changed = async { views.wait_for(|view| watch_key(view) != seen).await.is_ok() };
+        let changed = async { views.wait_for(|view| watch_key(view) != key).await.is_ok() };
         tokio::select! {
             () = follow => {}
-            more = changed => if !more { return },
+            running = changed => if !running { return },
         }
     }
 }
@@ -85,40 +82,38 @@ pub async fn run(parts: Parts) {
 /// Returns the parts of `view` that decide which leader to watch, and at which address.
 fn watch_key(view: &LeaderView) -> impl PartialEq + use<> {
     let address = view.leader_member().map(|leader| leader.raft_addr.clone());
-    (view.leader, view.term, view.i_lead(), address)
+    (view.leader, view.term, view.is_leader(), address)
 }
 
 /// The state for watching one leader in one term.
-struct Watched<'a> {
-    parts: &'a Parts,
+struct LeaderMonitor<'a> {
+    ctx: &'a DetectorContext,
     leader: &'a Member,
     term: Term,
-    core: LeaderRules,
-    /// True once the complete evidence was logged. Repeating it would only fill the log.
-    told: bool,
+    rules: LeaderRules,
+    /// True once the leader's failure was logged, so that it is logged only once.
+    is_logged: bool,
 }
 
-/// # Cancel safety
-/// Safe: it only holds connections and evidence, which are useless for another leader.
-async fn watch_leader(parts: &Parts, leader: &Member, term: Term) {
+/// Monitors one leader in one term. Cancel-safe: all of its state is specific to this leader.
+async fn watch_leader(ctx: &DetectorContext, leader: &Member, term: Term) {
     let (events, mut received) = mpsc::channel(EVENTS_MAX);
-    let mut watched = Watched {
-        parts,
+    let mut monitor = LeaderMonitor {
+        ctx,
         leader,
         term,
-        core: LeaderRules::new(parts.timings.probe_misses),
-        told: false,
+        rules: LeaderRules::new(ctx.timings.probe_misses),
+        is_logged: false,
     };
-    watched.publish();
+    monitor.publish();
     tracing::debug!(leader = %leader.name, term = term.0, "watching the leader");
-    let weigh = async {
-        // Process events even while the other voters are asked, so that a sign of life can still
-        // clear the leader.
-        let mut round = None;
+    let process_events = async {
+        // Keep processing events during the poll: a message from the leader clears the suspicion.
+        let mut poll = None;
         loop {
-            let asking = async {
-                match round.as_mut() {
-                    Some(round) => Pin::new(round).await,
+            let polling = async {
+                match poll.as_mut() {
+                    Some(poll) => Pin::new(poll).await,
                     None => std::future::pending().await,
                 }
             };
@@ -126,40 +121,40 @@ async fn watch_leader(parts: &Parts, leader: &Member, term: Term) {
                 biased;
                 event = received.recv() => {
                     let Some(event) = event else { return };
-                    if watched.weigh(event) && round.is_none() {
-                        let accused = (leader.raft_id, &leader.name);
-                        round = Some(Box::pin(suspicion_poll::run(parts, accused, term)));
+                    if monitor.step(event) && poll.is_none() {
+                        let suspect = (leader.raft_id, &leader.name);
+                        poll = Some(Box::pin(suspicion_poll::run(ctx, suspect, term)));
                     }
                 }
-                () = asking => round = None,
+                () = polling => poll = None,
             }
         }
     };
-    let signs = Signs::default();
+    let signals = WatchSignals::default();
     tokio::select! {
-        () = hold_watch(parts, leader, &events, &signs) => {}
-        () = probe(parts, leader, &events, &signs) => {}
-        () = weigh => {}
-        () = keep_connected(parts, leader.raft_id) => {}
+        () = run_watch(ctx, leader, &events, &signals) => {}
+        () = probe(ctx, leader, &events, &signals) => {}
+        () = process_events => {}
+        () = keep_connected(ctx, leader.raft_id) => {}
     }
 }
 
 /// Keeps connections to the other followers open, so that an election needs no handshakes.
-async fn keep_connected(parts: &Parts, leader: RaftId) {
-    let retry = Duration::from_millis(parts.timings.heartbeat_interval_ms);
-    let timeout = Duration::from_millis(parts.timings.preround_timeout_ms);
+async fn keep_connected(ctx: &DetectorContext, leader: RaftId) {
+    let retry = Duration::from_millis(ctx.timings.heartbeat_interval_ms);
+    let timeout = Duration::from_millis(ctx.timings.suspicion_poll_ms);
     let mut connected = false;
     loop {
-        // A peer closes connections that are idle for `HEADER_READ_MAX`.
-        tokio::time::sleep(if connected { HEADER_READ_MAX / 3 } else { retry }).await;
-        let view = parts.views.borrow().clone();
+        // A peer closes connections that are idle for `HEADER_READ_TIMEOUT`.
+        tokio::time::sleep(if connected { HEADER_READ_TIMEOUT / 3 } else { retry }).await;
+        let view = ctx.views.borrow().clone();
         connected = true;
         for member in &view.members {
             if member.raft_id == leader || Some(member.raft_id) == view.me {
                 continue;
             }
             for lane in [Lane::Vote, Lane::Entries, Lane::Heartbeat] {
-                let link = parts.links.to_member(member.raft_id, &member.raft_addr, lane);
+                let link = ctx.links.to_member(member.raft_id, &member.raft_addr, lane);
                 if link.call::<_, ()>(PROBE, &(), timeout).await.is_err() {
                     connected = false;
                     break;
@@ -171,104 +166,107 @@ async fn keep_connected(parts: &Parts, leader: RaftId) {
 
 /// Signals from the watch connection to the probes.
 #[derive(Default)]
-struct Signs {
+struct WatchSignals {
     /// The watch has closed.
     closed: Notify,
-    /// A pulse arrived, so the leader's runtime is running.
-    pulse: Notify,
+    /// A keepalive arrived, so the leader's runtime is running.
+    keepalive: Notify,
     /// A probe's connection broke or was refused after the watch had closed.
     probe_failed: watch::Sender<bool>,
 }
 
-impl Signs {
-    /// Pauses between two dials. While they are `confirming` a crash, the pause lets a living leader
-    /// respond to the probe. So it ends when that probe fails.
-    async fn pause(&self, time: Duration, confirming: bool) {
+impl WatchSignals {
+    /// Sleeps between two dials. When `confirming` a crash, the delay gives a live leader time to
+    /// respond to the probe, so the sleep ends early if that probe fails.
+    async fn backoff(&self, delay: Duration, confirming: bool) {
         let mut failed = self.probe_failed.subscribe();
         tokio::select! {
             biased;
             _ = failed.wait_for(|failed| *failed), if confirming => {}
-            () = pause(time) => {}
+            () = precise_sleep(delay) => {}
         }
     }
 }
 
-impl Watched<'_> {
+impl LeaderMonitor<'_> {
     fn publish(&self) {
-        let opinion = match self.core.dead() {
-            Some(cause) => Opinion::Dead(cause),
-            None if self.core.suspected() => Opinion::Suspected,
-            None => Opinion::Alive,
+        let liveness = match self.rules.failure() {
+            Some(cause) => Liveness::Dead(cause),
+            None if self.rules.is_suspected() => Liveness::Suspected,
+            None => Liveness::Alive,
         };
         publish(
-            &self.parts.verdict.held,
-            Held { leader: self.leader.raft_id, term: self.term, opinion },
+            &self.ctx.suspicion.state,
+            LeaderLiveness { leader: self.leader.raft_id, term: self.term, liveness },
         );
     }
 
-    /// Updates the evidence with `event`. Returns true if the other voters should be asked.
-    fn weigh(&mut self, event: Event) -> bool {
-        let heard = self.parts.contact.last_of(self.leader.raft_id, self.term);
-        let action = self.core.step(event, clock::now(), heard);
-        tracing::trace!(leader = %self.leader.name, ?event, ?action, "evidence weighed");
+    /// Feeds `event` to the rules. Returns true if a suspicion poll should start.
+    fn step(&mut self, event: Event) -> bool {
+        let last_contact = self.ctx.contact.get(self.leader.raft_id, self.term);
+        let action = self.rules.step(event, clock::now(), last_contact);
+        tracing::trace!(leader = %self.leader.name, ?event, ?action, "detector event");
         self.publish();
-        self.told &= self.core.dead().is_some();
+        self.is_logged &= self.rules.failure().is_some();
         match action {
             None => false,
             Some(Action::Report { attempt, cause }) => {
                 self.report(attempt, cause);
-                // More refusals usually follow. Ask the other voters now, while they and this node
-                // complete their evidence.
-                attempt == 1 && cause == Cause::Crashed
+                // More refusals usually follow, so start the poll while they are being counted.
+                attempt == 1 && cause == FailureKind::Crashed
             }
-            Some(Action::Accuse(cause)) => {
-                if !self.told {
-                    self.told = true;
-                    self.report(self.parts.timings.probe_misses, cause);
+            Some(Action::DeclareDead(cause)) => {
+                if !self.is_logged {
+                    self.is_logged = true;
+                    self.report(self.ctx.timings.probe_misses, cause);
                 }
                 true
             }
         }
     }
 
-    fn report(&self, attempt: u32, cause: Cause) {
-        let how = match cause {
-            Cause::Crashed => "connection refused",
-            Cause::Silent => "no answer",
+    fn report(&self, attempt: u32, cause: FailureKind) {
+        let reason = match cause {
+            FailureKind::Crashed => "connection refused",
+            FailureKind::Silent => "no response",
         };
         tracing::warn!(
-            leader = %self.leader.name, term = self.term.0, attempt, cause = how,
+            leader = %self.leader.name, term = self.term.0, attempt, cause = reason,
             "failed to reach the leader"
         );
-        self.parts.events.emit(
+        self.ctx.events.emit(
             self.term,
-            Change::Suspected { leader: self.leader.name.clone(), cause: how.into(), attempt },
+            Change::Suspected { leader: self.leader.name.clone(), cause: reason.into(), attempt },
         );
     }
 }
 
-/// Keeps a connection to the leader open with a read pending. When it closes, reconnects at once
-/// and reports each refusal. A dying process may still accept connections, so the retries end only
-/// when a new watch is open.
-async fn hold_watch(parts: &Parts, leader: &Member, events: &mpsc::Sender<Event>, signs: &Signs) {
-    let timings = &parts.timings;
+/// Maintains the watch connection. When it closes, redials immediately and reports each refused
+/// connection. An exiting process may still accept connections, so the retries continue until a new
+/// watch is open.
+async fn run_watch(
+    ctx: &DetectorContext,
+    leader: &Member,
+    events: &mpsc::Sender<Event>,
+    signals: &WatchSignals,
+) {
+    let timings = &ctx.timings;
     let probe_interval = Duration::from_millis(timings.probe_interval_ms);
-    let open_max = Duration::from_millis(timings.probe_timeout_ms) * OPEN_PATIENCE;
-    let link = parts.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Watch);
+    let open_timeout = Duration::from_millis(timings.probe_timeout_ms) * OPEN_TIMEOUT_FACTOR;
+    let link = ctx.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Watch);
     let mut opened = false;
     let (mut refusals, mut resets) = (0, 0);
     loop {
-        let seen = match link.hold(WATCH, open_max).await {
+        let event = match link.open_watch(WATCH, open_timeout).await {
             Ok(mut body) => {
                 (opened, refusals, resets) = (true, 0, 0);
                 if events.send(Event::WatchOpened).await.is_err() {
                     return;
                 }
-                // Each frame is a pulse. The read ends when the leader's process ends or its node
-                // stops.
+                // Each frame is a keepalive. The body ends when the leader stops or exits.
                 while let Some(Ok(_)) = body.frame().await {
-                    if link.hears() {
-                        signs.pulse.notify_one();
+                    if link.can_receive() {
+                        signals.keepalive.notify_one();
                     }
                 }
                 tracing::debug!(leader = %leader.name, "watch connection closed; probing");
@@ -292,94 +290,97 @@ async fn hold_watch(parts: &Parts, leader: &Member, events: &mpsc::Sender<Event>
                 None
             }
         };
-        if let Some(seen) = seen {
-            if events.send(seen).await.is_err() {
+        if let Some(event) = event {
+            if events.send(event).await.is_err() {
                 return;
             }
-            if matches!(seen, Event::WatchClosed { .. }) {
-                signs.probe_failed.send_replace(false);
-                signs.closed.notify_one();
+            if matches!(event, Event::WatchClosed { .. }) {
+                signals.probe_failed.send_replace(false);
+                signals.closed.notify_one();
                 continue;
             }
         }
-        let time = if !opened {
-            // This leader can only be probed for now, so try the watch again later.
-            probe_interval * REOPEN_PROBES
-        } else if parts.verdict.condemned() == Some(leader.raft_id) {
+        let delay = if !opened {
+            // The watch is unavailable. Rely on probes, and retry later.
+            probe_interval * REOPEN_INTERVALS
+        } else if ctx.suspicion.dead_leader() == Some(leader.raft_id) {
             probe_interval
         } else {
             redial_interval(timings, refusals, resets)
         };
-        signs.pause(time, opened && (1..timings.probe_misses).contains(&refusals)).await;
+        signals.backoff(delay, opened && (1..timings.probe_misses).contains(&refusals)).await;
     }
 }
 
-/// Returns how long to wait before the next attempt to open the watch again. `refusals` and
-/// `resets` count the failed attempts.
+/// Returns the delay before the next dial, given the number of refused and reset connections.
 fn redial_interval(timings: &Timings, refusals: u32, resets: u32) -> Duration {
-    let confirm_interval = Duration::from_millis(timings.confirm_interval_ms);
-    if refusals >= QUICK_DIALS_MAX || resets >= QUICK_RESETS_MAX {
-        // Slow down. The leader is alive, and only its listener is gone or full.
+    let confirm_interval = Duration::from_millis(timings.reconnect_interval_ms);
+    if refusals >= FAST_REFUSALS_MAX || resets >= FAST_RESETS_MAX {
+        // Back off: the leader is alive, but its listener is closed or at its connection limit.
         Duration::from_millis(timings.probe_interval_ms)
     } else if resets > 0 && refusals == 0 {
-        confirm_interval / RESETS_PER_CONFIRM
+        confirm_interval / RESET_REDIAL_FACTOR
     } else {
-        // Keep dialling quickly. Three refusals may not be enough: if a last message of the dead
-        // process arrives late, the evidence starts again.
+        // Keep dialling quickly: a delayed message from the dead leader restarts the refusal count.
         confirm_interval
     }
 }
 
-/// Asks the leader's Raft runtime at intervals whether it is running, and less often while pulses
-/// arrive. If the watch closes, asks at once: a living process answers over its other open
-/// connection, before the refusals count as a crash.
+/// Probes the leader's Raft runtime periodically, and less often while keepalives arrive. Probes
+/// immediately when the watch closes, so that a live leader can respond on the open probe
+/// connection before refused dials count as a crash.
 ///
-/// Probes overlap, each on its own connection. TCP may take 200 ms to resend a lost packet, and that
-/// must not delay the next probe.
-async fn probe(parts: &Parts, leader: &Member, events: &mpsc::Sender<Event>, signs: &Signs) {
-    let link = &parts.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Probe);
-    let timings = &parts.timings;
+/// Probes overlap, each on its own connection. TCP may take 200 ms to resend a lost packet, and
+/// that must not delay the next probe.
+async fn probe(
+    ctx: &DetectorContext,
+    leader: &Member,
+    events: &mpsc::Sender<Event>,
+    signals: &WatchSignals,
+) {
+    let link = &ctx.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Probe);
+    let timings = &ctx.timings;
     let timeout = Duration::from_millis(timings.probe_timeout_ms);
     let interval = Duration::from_millis(timings.probe_interval_ms);
-    // Waiting longer than the election timer would be useless.
-    let patience_max = Duration::from_millis(timings.election_timeout_min_ms);
-    let mut lateness = Lateness::new(patience_max, clock::now());
+    // A longer grace period is useless, because Raft's election timer would fire first.
+    let grace_max = Duration::from_millis(timings.election_timeout_min_ms);
+    let mut lag = SchedulerLag::new(grace_max, clock::now());
     let mut probes = FuturesUnordered::new();
-    // When each open probe was sent and when it counts as missed, oldest first.
+    // The send time and deadline of each probe in flight, oldest first.
     let mut deadlines = VecDeque::<(Instant, Instant)>::new();
-    let (mut next_probe, mut pulses, mut answered) = (clock::now(), 0, true);
-    let pulse_due = || clock::now() + interval + interval / PULSE_SLACK;
+    let (mut next_probe, mut skipped, mut responded) = (clock::now(), 0, true);
+    let next_due = || clock::now() + interval + interval / KEEPALIVE_SLACK;
     loop {
         let due = deadlines.front().map_or(next_probe, |(_, deadline)| next_probe.min(*deadline));
         let event = tokio::select! {
             biased;
-            () = signs.closed.notified() => None,
+            () = signals.closed.notified() => None,
             Some((sent, response)) = probes.next() => {
                 deadlines.retain(|(other, _)| *other != sent);
                 // The watch handles refusals and broken connections.
                 if let Err(PeerError::Refused { .. } | PeerError::Unreachable { .. }) = response {
-                    signs.probe_failed.send_replace(true);
+                    signals.probe_failed.send_replace(true);
                 }
                 let Ok(()) = response else { continue };
-                (next_probe, answered) = (pulse_due(), true);
-                Some(Event::ProbeAnswered { sent })
+                (next_probe, responded) = (next_due(), true);
+                Some(Event::ProbeAcked { sent })
             }
-            () = signs.pulse.notified() => {
-                lateness.woke(due, clock::now());
-                pulses += 1;
-                // Pulses do not replace a response: the other direction may be cut.
-                if answered {
-                    next_probe = if pulses < PULSES_PER_PROBE { pulse_due() } else { clock::now() };
+            () = signals.keepalive.notified() => {
+                lag.record(due, clock::now());
+                skipped += 1;
+                // A keepalive is not a probe response: the path to the leader may be partitioned.
+                if responded {
+                    next_probe = if skipped < KEEPALIVES_PER_PROBE { next_due() } else { clock::now() };
                 }
                 Some(Event::Keepalive)
             }
             () = tokio::time::sleep_until(due) => {
-                lateness.woke(due, clock::now());
+                lag.record(due, clock::now());
                 match deadlines.pop_front_if(|(_, deadline)| *deadline == due) {
-                    // This machine was not running, so it must not blame the leader.
-                    Some(_) if due.elapsed() > LATENESS_MAX => continue,
+                    // This process was not scheduled in time, so ignore the timeout.
+                    Some(_) if due.elapsed() > LAG_MAX => continue,
                     Some((sent, _)) => {
-                        parts.metrics.detector_missed_probes_total.inc();
+                        ctx.metrics.detector_missed_probes_total.inc();
                         Some(Event::ProbeMissed { sent })
                     }
                     None => None,
@@ -392,12 +393,12 @@ async fn probe(parts: &Parts, leader: &Member, events: &mpsc::Sender<Event>, sig
             }
             continue;
         }
-        let (sent, patience) = (clock::now(), lateness.patience(clock::now()));
-        parts.metrics.detector_patience_seconds.set(patience.as_secs_f64());
-        (next_probe, pulses, answered) = (sent + interval + patience, 0, false);
+        let (sent, grace) = (clock::now(), lag.grace(clock::now()));
+        ctx.metrics.detector_probe_grace_seconds.set(grace.as_secs_f64());
+        (next_probe, skipped, responded) = (sent + interval + grace, 0, false);
         if probes.len() < PROBES_MAX {
-            deadlines.push_back((sent, sent + timeout + patience));
-            let lifetime = timeout * PROBE_LIFETIME + patience;
+            deadlines.push_back((sent, sent + timeout + grace));
+            let lifetime = timeout * PROBE_LIFETIME + grace;
             probes.push(async move { (sent, link.call::<_, ()>(PROBE, &(), lifetime).await) });
         }
     }
@@ -408,13 +409,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_that_resets_all_connections_is_soon_dialled_slowly() {
+    fn redial_backs_off_after_many_resets() {
         let timings = Timings::default();
         let interval = |resets| redial_interval(&timings, 0, resets);
-        assert!(interval(1) < Duration::from_millis(timings.confirm_interval_ms));
+        assert!(interval(1) < Duration::from_millis(timings.reconnect_interval_ms));
         assert_eq!(interval(1000), Duration::from_millis(timings.probe_interval_ms));
-        // If it then refuses a connection, it has probably crashed.
-        let confirm_interval = Duration::from_millis(timings.confirm_interval_ms);
+        // A refused connection suggests a crash, so fast redials resume.
+        let confirm_interval = Duration::from_millis(timings.reconnect_interval_ms);
         assert_eq!(redial_interval(&timings, 1, 0), confirm_interval);
     }
 }

@@ -1,13 +1,13 @@
-//! Detects a dead leader faster than Raft's election timer would. Begin with `rules`, which decides
-//! without I/O. `health` decides whether this node itself is healthy.
+//! The failure detector: detects a dead leader faster than Raft's election timer. Begin with
+//! `rules`, the state machine without I/O. `health` evaluates this node's own health.
 //!
-//! There are two kinds of evidence. If the leader's process has ended, the open connection to it
-//! closes, and new connections are refused. If the leader hangs or is cut off, it does not answer
-//! probes. Without such evidence, Raft's election timer still works.
+//! It detects two kinds of failure. If the leader crashes, its connections close and new ones are
+//! refused. If it hangs or is partitioned, probes time out. Raft's election timer covers all other
+//! failures.
 //!
 //! The input is the [`LeaderView`]. The output is a [`Campaign`], once a quorum considers the
-//! leader dead. [`Verdict`] is this node's own opinion of the leader. The node also uses it when a
-//! candidate asks for its vote. This module does not depend on Raft.
+//! leader dead. [`Suspicion`] is the local result, which the vote handler also reads. This module
+//! does not depend on Raft.
 
 mod driver;
 pub mod health;
@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 
-pub use self::rules::Cause;
+pub use self::rules::FailureKind;
 pub use driver::run;
 pub use suspicion_poll::mount;
 
@@ -34,7 +34,7 @@ use crate::ident::{NodeName, RaftId, Term};
 use crate::observe::events::Events;
 use crate::observe::metrics::Metrics;
 
-/// A request to stand for election, because a quorum considers this leader dead.
+/// A request to start an election, because a quorum considers `leader` dead.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Campaign {
     pub leader: RaftId,
@@ -44,21 +44,21 @@ pub struct Campaign {
 
 /// Remembers when Raft last received a message from a leader. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Contact {
+pub struct LastContact {
     last: Arc<Mutex<Option<(RaftId, Term, clock::Instant)>>>,
 }
 
-impl Contact {
-    /// Notes that a message from this leader in this term has arrived.
-    pub fn heard(&self, leader: RaftId, term: Term) {
+impl LastContact {
+    /// Records a message from `leader` in `term`.
+    pub fn record(&self, leader: RaftId, term: Term) {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         *last = Some((leader, term, clock::now()));
     }
 
-    /// Returns when a message from this leader in this term last arrived.
-    pub fn last_of(&self, leader: RaftId, term: Term) -> Option<clock::Instant> {
+    /// Returns when the last message arrived, if it came from `leader` in `term`.
+    pub fn get(&self, leader: RaftId, term: Term) -> Option<clock::Instant> {
         let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        last.and_then(|(from, of, at)| (from == leader && of == term).then_some(at))
+        last.and_then(|(from, in_term, at)| (from == leader && in_term == term).then_some(at))
     }
 
     /// Returns the time since the last message from any leader.
@@ -68,88 +68,87 @@ impl Contact {
     }
 }
 
-/// A node's opinion of its leader.
+/// The leader's liveness according to the local failure detector.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Opinion {
-    /// The node follows no leader, or leads itself.
+pub enum Liveness {
+    /// There is no known leader, or this node is the leader.
     #[default]
-    Nobody,
+    NoLeader,
     Alive,
-    /// There is some evidence against the leader.
+    /// The watch connection closed or a probe timed out, but the threshold is not reached.
     Suspected,
-    /// This node's own evidence shows that the leader is dead.
-    Dead(Cause),
+    /// The refused connections or missed probes have reached the threshold.
+    Dead(FailureKind),
 }
 
-impl From<Opinion> for LeaderState {
-    fn from(opinion: Opinion) -> Self {
-        match opinion {
-            Opinion::Nobody => Self::None,
-            Opinion::Alive => Self::Alive,
-            Opinion::Suspected => Self::Suspected,
-            Opinion::Dead(Cause::Crashed) => Self::Crashed,
-            Opinion::Dead(Cause::Silent) => Self::Silent,
+impl From<Liveness> for LeaderState {
+    fn from(liveness: Liveness) -> Self {
+        match liveness {
+            Liveness::NoLeader => Self::None,
+            Liveness::Alive => Self::Alive,
+            Liveness::Suspected => Self::Suspected,
+            Liveness::Dead(FailureKind::Crashed) => Self::Crashed,
+            Liveness::Dead(FailureKind::Silent) => Self::Silent,
         }
     }
 }
 
-/// An opinion of one leader in one term.
+/// The [`Liveness`] of one leader in one term.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Held {
+pub struct LeaderLiveness {
     leader: RaftId,
     term: Term,
-    opinion: Opinion,
+    liveness: Liveness,
 }
 
-/// This node's opinion of the leader, from its own evidence only. Cheap to clone.
+/// The output of the local failure detector, independent of other nodes. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Verdict {
-    held: watch::Sender<Held>,
+pub struct Suspicion {
+    state: watch::Sender<LeaderLiveness>,
 }
 
-impl Verdict {
-    /// Returns true only if this node's own evidence shows that this leader of this term is dead.
-    pub fn holds_dead(&self, leader: RaftId, term: Term) -> bool {
-        let held = *self.held.borrow();
-        held.leader == leader && held.term == term && matches!(held.opinion, Opinion::Dead(_))
+impl Suspicion {
+    /// Returns true if the local detector has declared `leader` dead in `term`.
+    pub fn is_dead(&self, leader: RaftId, term: Term) -> bool {
+        let state = *self.state.borrow();
+        state.leader == leader && state.term == term && matches!(state.liveness, Liveness::Dead(_))
     }
 
-    pub fn opinion(&self) -> Opinion {
-        self.held.borrow().opinion
+    /// Returns the liveness of the current leader.
+    pub fn liveness(&self) -> Liveness {
+        self.state.borrow().liveness
     }
 
     /// Returns the leader that this node considers dead now.
-    pub fn condemned(&self) -> Option<RaftId> {
-        let held = *self.held.borrow();
-        matches!(held.opinion, Opinion::Dead(_)).then_some(held.leader)
+    pub fn dead_leader(&self) -> Option<RaftId> {
+        let state = *self.state.borrow();
+        matches!(state.liveness, Liveness::Dead(_)).then_some(state.leader)
     }
 
-    /// Returns a channel that reports every change of this node's opinion.
-    pub fn changes(&self) -> watch::Receiver<Held> {
-        self.held.subscribe()
+    /// Subscribes to changes of the leader's liveness.
+    pub fn subscribe(&self) -> watch::Receiver<LeaderLiveness> {
+        self.state.subscribe()
     }
 
-    /// Like [`Verdict::holds_dead`], but waits up to `within` for evidence that is still
-    /// incomplete.
-    ///
-    /// # Cancel safety
-    /// Safe: it only waits.
-    async fn confirms(&self, leader: RaftId, term: Term, within: Duration) -> bool {
-        let mut held = self.held.subscribe();
-        let dead = held.wait_for(|held| {
-            held.leader == leader && held.term == term && matches!(held.opinion, Opinion::Dead(_))
+    /// Waits until [`Suspicion::is_dead`] holds. Returns false after `timeout`. Cancel-safe.
+    async fn wait_until_dead(&self, leader: RaftId, term: Term, timeout: Duration) -> bool {
+        let mut state = self.state.subscribe();
+        let dead = state.wait_for(|state| {
+            state.leader == leader
+                && state.term == term
+                && matches!(state.liveness, Liveness::Dead(_))
         });
-        matches!(tokio::time::timeout(within, dead).await, Ok(Ok(_)))
+        matches!(tokio::time::timeout(timeout, dead).await, Ok(Ok(_)))
     }
 }
 
-/// The parts of the node that the detector uses.
-pub struct Parts {
+/// The dependencies of the failure detector.
+pub struct DetectorContext {
     pub timings: Timings,
     pub links: Links,
     pub views: watch::Receiver<Arc<LeaderView>>,
-    pub contact: Contact,
-    pub verdict: Verdict,
+    pub contact: LastContact,
+    pub suspicion: Suspicion,
     // If the channel is full, the campaign is dropped. The detector requests another one while the
     // leader stays dead.
     pub campaigns: mpsc::Sender<Campaign>,

@@ -1,56 +1,55 @@
-//! Measures how late this node's own runtime wakes up. A starved machine notices answers late and
-//! could mistake that for a silent leader. So it gives the leader more time to answer.
+//! Measures how late this node's timers fire. A node that is starved of CPU reads responses late
+//! and could falsely suspect the leader, so it adds a grace period to its probe timeout.
 
 use std::time::Duration;
 
 use crate::clock::Instant;
 
-/// Even on a healthy machine, timers and threads are late by this much.
-const TOLERATED: Duration = Duration::from_millis(5);
-/// How long the worst lateness is remembered, because a machine that was starved may soon be
-/// starved again.
-const REMEMBERED: Duration = Duration::from_secs(2);
-/// Lateness counts twice: one late wake-up delays the probe, another one delays its answer.
-const FACTOR: u32 = 2;
+/// Lag up to this value is normal and adds no grace period.
+const TOLERANCE: Duration = Duration::from_millis(5);
+/// How long a lag sample counts. CPU starvation tends to recur.
+const WINDOW: Duration = Duration::from_secs(2);
+/// Lag counts twice: it delays both sending the probe and reading the response.
+const GRACE_FACTOR: u32 = 2;
 
-/// The worst recent lateness. It is kept separately for the current and the previous half of the
-/// remembered time, so that old values expire without a list of all values.
+/// The maximum scheduler lag over a sliding window, approximated by two buckets of half a
+/// [`WINDOW`] each.
 #[derive(Debug, Clone, Copy)]
-pub struct Lateness {
-    /// The upper limit for the extra time.
-    patience_max: Duration,
+pub struct SchedulerLag {
+    grace_max: Duration,
     current: Duration,
     previous: Duration,
-    half_began: Instant,
+    rotated_at: Instant,
 }
 
-impl Lateness {
-    pub fn new(patience_max: Duration, now: Instant) -> Self {
-        Self { patience_max, current: Duration::ZERO, previous: Duration::ZERO, half_began: now }
+impl SchedulerLag {
+    /// Creates a tracker whose grace period never exceeds `grace_max`.
+    pub fn new(grace_max: Duration, now: Instant) -> Self {
+        Self { grace_max, current: Duration::ZERO, previous: Duration::ZERO, rotated_at: now }
     }
 
-    /// Notes that a wake-up that was due at `due` happened at `now`.
-    pub fn woke(&mut self, due: Instant, now: Instant) {
-        self.fade(now);
+    /// Records that a timer with the deadline `due` fired at `now`.
+    pub fn record(&mut self, due: Instant, now: Instant) {
+        self.rotate(now);
         self.current = self.current.max(now.saturating_duration_since(due));
     }
 
-    /// Returns the extra time that the leader gets to answer a probe.
-    pub fn patience(&mut self, now: Instant) -> Duration {
-        self.fade(now);
+    /// Returns the grace period to add to the probe timeout.
+    pub fn grace(&mut self, now: Instant) -> Duration {
+        self.rotate(now);
         let worst = self.current.max(self.previous);
-        if worst <= TOLERATED { Duration::ZERO } else { (worst * FACTOR).min(self.patience_max) }
+        if worst <= TOLERANCE { Duration::ZERO } else { (worst * GRACE_FACTOR).min(self.grace_max) }
     }
 
-    fn fade(&mut self, now: Instant) {
-        let half = REMEMBERED / 2;
-        let halves = now.saturating_duration_since(self.half_began).as_millis() / half.as_millis();
+    fn rotate(&mut self, now: Instant) {
+        let half = WINDOW / 2;
+        let halves = now.saturating_duration_since(self.rotated_at).as_millis() / half.as_millis();
         if halves == 0 {
             return;
         }
         self.previous = if halves == 1 { self.current } else { Duration::ZERO };
         self.current = Duration::ZERO;
-        self.half_began = now;
+        self.rotated_at = now;
     }
 }
 
@@ -65,38 +64,38 @@ mod tests {
     }
 
     #[test]
-    fn a_punctual_machine_adds_no_patience() {
+    fn small_lag_adds_no_grace() {
         let start = crate::clock::now();
-        let mut lateness = Lateness::new(MAX, start);
+        let mut lag = SchedulerLag::new(MAX, start);
         for tick in 1..400 {
             let due = start + ms(25 * tick);
-            lateness.woke(due, due + ms(tick % 5));
-            assert_eq!(lateness.patience(due), Duration::ZERO);
+            lag.record(due, due + ms(tick % 5));
+            assert_eq!(lag.grace(due), Duration::ZERO);
         }
     }
 
     #[test]
-    fn a_starved_machine_is_patient_and_later_forgets() {
+    fn lag_adds_grace_until_the_window_expires() {
         let start = crate::clock::now();
-        let mut lateness = Lateness::new(MAX, start);
-        lateness.woke(start + ms(25), start + ms(65));
-        assert_eq!(lateness.patience(start + ms(65)), ms(80));
-        // All later wake-ups are punctual, but the late one is still remembered.
+        let mut lag = SchedulerLag::new(MAX, start);
+        lag.record(start + ms(25), start + ms(65));
+        assert_eq!(lag.grace(start + ms(65)), ms(80));
+        // Later timers fire on time, but the lag is still in the window.
         for tick in 3..40 {
-            lateness.woke(start + ms(25 * tick), start + ms(25 * tick));
-            assert_eq!(lateness.patience(start + ms(25 * tick)), ms(80), "{tick}");
+            lag.record(start + ms(25 * tick), start + ms(25 * tick));
+            assert_eq!(lag.grace(start + ms(25 * tick)), ms(80), "{tick}");
         }
         for tick in 41..=120 {
-            lateness.woke(start + ms(25 * tick), start + ms(25 * tick));
+            lag.record(start + ms(25 * tick), start + ms(25 * tick));
         }
-        assert_eq!(lateness.patience(start + ms(3000)), Duration::ZERO);
+        assert_eq!(lag.grace(start + ms(3000)), Duration::ZERO);
     }
 
     #[test]
-    fn patience_has_an_end() {
+    fn grace_is_capped() {
         let start = crate::clock::now();
-        let mut lateness = Lateness::new(MAX, start);
-        lateness.woke(start, start + ms(60_000));
-        assert_eq!(lateness.patience(start + ms(60_000)), MAX);
+        let mut lag = SchedulerLag::new(MAX, start);
+        lag.record(start, start + ms(60_000));
+        assert_eq!(lag.grace(start + ms(60_000)), MAX);
     }
 }

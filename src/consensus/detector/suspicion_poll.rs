@@ -1,8 +1,9 @@
-//! Asks the other voters whether they also consider the leader dead. Begin with [`run`].
+//! The suspicion poll: checks whether the other voters also consider the leader dead. Begin with
+//! [`run`].
 //!
-//! The detector starts an election only if a quorum of voters, this node included, considers the
-//! same leader of the same term dead, each by its own evidence. The node with the best log goes
-//! first, so that votes do not split.
+//! The detector starts an election only if a quorum, including this node, has independently
+//! declared the same leader dead in the same term. To avoid split votes, the node with the most
+//! up-to-date log campaigns first.
 
 use std::time::Duration;
 
@@ -11,111 +12,107 @@ use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use tokio::time::MissedTickBehavior;
 
-use super::{Campaign, Parts, Verdict};
+use super::{Campaign, DetectorContext, Suspicion};
 use crate::clock;
 use crate::config::Timings;
 use crate::consensus::peer::link::{Lane, Links};
-use crate::consensus::peer::routes::{Admit, Routes, held_open};
-use crate::host::net::faults::{Peer, Way};
+use crate::consensus::peer::routes::{Access, Routes, keepalive_response};
+use crate::host::net::faults::{PeerRef, TrafficFlow};
 use crate::ident::{LogPosition, NodeName, RaftId, Term};
-use crate::observe::traffic::Kind;
+use crate::observe::traffic::RpcKind;
 
 pub const WATCH: &str = "/detector/watch";
 pub const PROBE: &str = "/detector/probe";
 const SUSPECT: &str = "/detector/suspect";
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Question {
+struct SuspectRequest {
     leader: RaftId,
     term: Term,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Answer {
+struct SuspectResponse {
     me: RaftId,
     dead: bool,
     last_log: LogPosition,
 }
 
-/// Adds the routes for other nodes' detectors: watch, probe, and the question whether the leader is
-/// dead.
+/// Mounts the handlers for other nodes' detectors: watch, probe and suspicion poll.
 pub fn mount(
     routes: &mut Routes,
     links: &Links,
-    verdict: &Verdict,
+    suspicion: &Suspicion,
     views: &tokio::sync::watch::Receiver<std::sync::Arc<crate::consensus::view::LeaderView>>,
     timings: &Timings,
 ) {
-    let (token, gate) = (links.rt().token().clone(), links.gate().clone());
-    let (begun, interval) = (clock::now(), Duration::from_millis(timings.probe_interval_ms));
-    routes.raw(WATCH, Admit::Members, move |envelope, _| {
+    let (token, faults) = (links.rt().token().clone(), links.faults().clone());
+    let (started, interval) = (clock::now(), Duration::from_millis(timings.probe_interval_ms));
+    routes.raw(WATCH, Access::Members, move |envelope, _| {
         let stopped = token.clone().cancelled_owned();
-        let gate = gate.clone();
-        // All watchers get their pulses at the same moments, so that this node wakes up only once
-        // for them.
-        let mut pulses = tokio::time::interval_at(begun, interval);
-        pulses.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let lets = move || gate.lets(Peer::Name(&envelope.from), Way::Out);
-        async move { Ok(held_open(stopped, pulses, lets)) }
+        let faults = faults.clone();
+        // Align all watchers' keepalives, so that one wake-up serves them all.
+        let mut keepalives = tokio::time::interval_at(started, interval);
+        keepalives.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let is_allowed = move || faults.allows(PeerRef::Name(&envelope.from), TrafficFlow::Out);
+        async move { Ok(keepalive_response(stopped, keepalives, is_allowed)) }
     });
-    // The Raft runtime answers probes, not the kernel. So any answer shows that the runtime is
-    // running.
-    routes.json(PROBE, Admit::Members, |_, (): ()| async { Ok(()) });
-    let (verdict, views) = (verdict.clone(), views.clone());
-    let ripen = ripen(timings);
-    routes.json(SUSPECT, Admit::Members, move |_, question: Question| {
-        let (verdict, views) = (verdict.clone(), views.clone());
+    // This handler runs on the Raft runtime, so a response shows that the runtime is not stuck.
+    routes.json(PROBE, Access::Members, |_, (): ()| async { Ok(()) });
+    let (suspicion, views) = (suspicion.clone(), views.clone());
+    let timeout = evidence_timeout(timings);
+    routes.json(SUSPECT, Access::Members, move |_, request: SuspectRequest| {
+        let (suspicion, views) = (suspicion.clone(), views.clone());
         async move {
-            let dead = verdict.confirms(question.leader, question.term, ripen).await;
+            let dead = suspicion.wait_until_dead(request.leader, request.term, timeout).await;
             let view = views.borrow();
-            Ok(Answer { me: view.me.unwrap_or_default(), dead, last_log: view.last_log })
+            Ok(SuspectResponse { me: view.me.unwrap_or_default(), dead, last_log: view.last_log })
         }
     });
 }
 
-/// Returns how long to wait for evidence that is still incomplete.
-fn ripen(timings: &Timings) -> Duration {
-    Duration::from_millis(timings.ripen_ms())
+/// Returns how long a poll waits for the local detector to declare the leader dead.
+fn evidence_timeout(timings: &Timings) -> Duration {
+    Duration::from_millis(timings.evidence_wait_ms())
 }
 
-/// Asks the other voters. If a quorum agrees, first gives nodes with better logs time to win an
-/// election, and then requests a campaign.
-pub(super) async fn run(parts: &Parts, leader: (RaftId, &NodeName), term: Term) {
+/// Polls the other voters, and requests a campaign if a quorum agrees. Nodes with more up-to-date
+/// logs get time to win an election first.
+pub(super) async fn run(ctx: &DetectorContext, leader: (RaftId, &NodeName), term: Term) {
     let (leader, leader_name) = leader;
-    let view = parts.views.borrow().clone();
+    let view = ctx.views.borrow().clone();
     let Some(me) = view.me else { return };
     if !view.voters().any(|voter| voter.raft_id == me) {
         return;
     }
-    let question = Question { leader, term };
-    let answer_max = Duration::from_millis(parts.timings.preround_timeout_ms);
-    let mut answers: FuturesUnordered<_> = view
+    let request = SuspectRequest { leader, term };
+    let timeout = Duration::from_millis(ctx.timings.suspicion_poll_ms);
+    let mut responses: FuturesUnordered<_> = view
         .voters()
         .filter(|voter| voter.raft_id != me && voter.raft_id != leader)
         .map(|voter| {
-            let link = parts.links.to_member(voter.raft_id, &voter.raft_addr, Lane::Vote);
-            let question = &question;
+            let link = ctx.links.to_member(voter.raft_id, &voter.raft_addr, Lane::Vote);
+            let request = &request;
             async move {
-                let answer = link.call::<_, Answer>(SUSPECT, question, answer_max).await;
-                if answer.as_ref().is_ok_and(|answer| answer.dead) {
-                    link.granted(Kind::Preround);
+                let response = link.call::<_, SuspectResponse>(SUSPECT, request, timeout).await;
+                if response.as_ref().is_ok_and(|response| response.dead) {
+                    link.record_granted(RpcKind::SuspicionPoll);
                 }
-                answer
+                response
             }
         })
         .collect();
     let mut agreed = 1;
-    let mut better = 0;
-    while let Some(answer) = answers.next().await {
-        let Ok(answer) = answer else { continue };
-        if answer.dead {
+    let mut ahead = 0;
+    while let Some(response) = responses.next().await {
+        let Ok(response) = response else { continue };
+        if response.dead {
             agreed += 1;
-            let theirs = (answer.last_log, std::cmp::Reverse(answer.me));
+            let theirs = (response.last_log, std::cmp::Reverse(response.me));
             let ours = (view.last_log, std::cmp::Reverse(me));
-            better += u32::from(theirs > ours);
+            ahead += u32::from(theirs > ours);
         }
-        // Wait for all answers, even if a quorum has agreed already: a node with a better log goes
-        // first.
+        // Do not stop at a quorum: a later response may have a more up-to-date log.
     }
     if agreed < view.quorum_size() {
         tracing::debug!(
@@ -124,18 +121,18 @@ pub(super) async fn run(parts: &Parts, leader: (RaftId, &NodeName), term: Term) 
         );
         return;
     }
-    if better > 0 {
-        let turn = Duration::from_millis(parts.timings.turn_ms) * better;
-        let mut views = parts.views.clone();
+    if ahead > 0 {
+        let delay = Duration::from_millis(ctx.timings.stagger_ms) * ahead;
+        let mut views = ctx.views.clone();
         let elected = views.wait_for(|view| view.term > term || view.leader != Some(leader));
-        if tokio::time::timeout(turn, elected).await.is_ok() {
+        if tokio::time::timeout(delay, elected).await.is_ok() {
             return;
         }
     }
-    // This node may have asked the others before its own evidence was complete, so wait for that.
-    if parts.verdict.confirms(leader, term, ripen(&parts.timings)).await {
+    // The poll may have started before the local detector declared the leader dead.
+    if ctx.suspicion.wait_until_dead(leader, term, evidence_timeout(&ctx.timings)).await {
         let campaign = Campaign { leader, leader_name: leader_name.clone(), term };
         // If the channel is full, a campaign is already in progress.
-        let _ = parts.campaigns.try_send(campaign);
+        let _ = ctx.campaigns.try_send(campaign);
     }
 }

@@ -1,23 +1,21 @@
-//! A pause that ends on time. tokio's timers round up to the next whole millisecond, which
-//! would double each of the short pauses between the dials that confirm a crash.
+//! A sleep with sub-millisecond precision. Tokio's timers round up to the next millisecond, which
+//! would double the short redial delays during crash detection.
 
 use std::time::Duration;
 
-/// # Cancel safety
-/// Safe: it only waits.
-pub(super) async fn pause(time: Duration) {
+/// Sleeps for at least `duration`. Cancel-safe.
+pub(super) async fn precise_sleep(duration: Duration) {
     #[cfg(all(target_os = "linux", not(sim)))]
-    if precise(time).await.is_ok() {
+    if timerfd_sleep(duration).await.is_ok() {
         return;
     }
-    // Without a kernel timer (for example, if no file descriptor is free), the pause ends a little
-    // later.
-    tokio::time::sleep(time).await;
+    // Fall back to Tokio's coarser timer, for example if no file descriptor is free.
+    tokio::time::sleep(duration).await;
 }
 
 /// Sleeps on a kernel timer with the resolution of the clock (timerfd_create(2)).
 #[cfg(all(target_os = "linux", not(sim)))]
-async fn precise(time: Duration) -> std::io::Result<()> {
+async fn timerfd_sleep(duration: Duration) -> std::io::Result<()> {
     use rustix::time::{
         Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
         timerfd_settime,
@@ -30,7 +28,7 @@ async fn precise(time: Duration) -> std::io::Result<()> {
     let once = Itimerspec {
         it_interval: Timespec { tv_sec: 0, tv_nsec: 0 },
         // Zero would disarm the timer.
-        it_value: Timespec::try_from(time.max(Duration::from_nanos(1)))
+        it_value: Timespec::try_from(duration.max(Duration::from_nanos(1)))
             .map_err(std::io::Error::other)?,
     };
     timerfd_settime(&timer, TimerfdTimerFlags::empty(), &once)?;
@@ -47,11 +45,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_pause_is_never_too_short() {
+    async fn sleep_never_returns_early() {
         for micros in [1, 200, 1000, 2500] {
-            let began = crate::clock::now();
-            pause(Duration::from_micros(micros)).await;
-            assert!(began.elapsed() >= Duration::from_micros(micros));
+            let started = crate::clock::now();
+            precise_sleep(Duration::from_micros(micros)).await;
+            assert!(started.elapsed() >= Duration::from_micros(micros));
         }
     }
 }

@@ -1,56 +1,56 @@
-//! Applies commands to the ledger. Begin with [`Applier`]. The same commands give the same result
-//! on every node, and a repeated command changes nothing. The changes are collected in a batch,
-//! which the caller writes together with its position in the log.
+//! Applies commands to the ledger, deterministically and idempotently. Begin with [`Applier`]. It
+//! collects the changes in a batch, which the caller writes together with the applied log position.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use serde::{Deserialize, Serialize};
 
-use super::chain::Head;
+use super::chain::ChainHead;
 use super::{Command, Outcome, keys};
-use crate::auth::MarkKey;
+use crate::auth::WatermarkKey;
 use crate::host::store::{
     Batch, Column, Reader, StoreError, decode, encode, load, prefix_end, try_scan,
 };
 use crate::ident::{InstanceUuid, NodeName, RaftId, RecordId};
 use crate::record::{Method, Record};
 
-/// The ledger's small state, kept under one key.
+/// The ledger's metadata, stored under one key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedgerState {
     /// The generation of this node's current ledger: see `keys`. An import does not use the
     /// sender's generation.
     #[serde(default)]
     pub generation: u32,
-    /// The end of the chain of records.
-    pub head: Head,
-    /// The next node number to give out.
+    /// The head of the hash chain.
+    pub head: ChainHead,
+    /// The next Raft id to assign.
     pub next_raft_id: RaftId,
+    /// The Raft ids of nodes that joined after bootstrap.
     pub assigned: BTreeMap<InstanceUuid, Assignment>,
     /// Members that an operator removed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub retired: BTreeSet<RaftId>,
-    /// The version of the cluster's data formats. Every member can read them. 0 means version 1,
-    /// which did not store this field.
+    /// The cluster's data format version, which every member supports. Version 1 did not store this
+    /// field, so 0 means 1.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub version: u32,
-    /// The keys of invisible marks. New marks use the first one; the others came with backups, or
-    /// from nodes that marked in solo mode before they knew a key.
+    /// New watermarks use the first key. The others come from restored backups, or from nodes that
+    /// created their own key in solo mode.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub mark_keys: Vec<MarkKey>,
+    pub watermark_keys: Vec<WatermarkKey>,
 }
 
-/// A restore adds no key to a ledger with this many, because each key makes tracing slower. The
-/// ledger itself refuses no key: acknowledged copies may depend on it.
-pub const MARK_KEYS_MAX: usize = 16;
+/// The number of keys at which a restore stops adding more, because each key slows down tracing.
+/// The ledger itself enforces no limit: acknowledged watermarks may depend on any key.
+pub const WATERMARK_KEYS_MAX: usize = 16;
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]
 fn is_zero(version: &u32) -> bool {
     *version == 0
 }
 
-/// A number given to a node's instance.
+/// The Raft id and name assigned to one node instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
     pub raft_id: RaftId,
@@ -60,12 +60,15 @@ pub struct Assignment {
 const STATE_KEY: &[u8] = b"ledger/state";
 
 impl LedgerState {
+    /// Loads the state, or returns the default for an empty store.
+    ///
     /// # Errors
-    /// The store failed, or its data is damaged.
+    /// The store failed, or its data is corrupt.
     pub fn load(reader: &dyn Reader) -> Result<Self, StoreError> {
         Ok(load(reader, Column::Meta, STATE_KEY, "the ledger's state")?.unwrap_or_default())
     }
 
+    /// Adds the state to `batch`. Fails only if it cannot be serialized.
     pub fn save(&self, batch: &mut Batch) -> Result<(), StoreError> {
         batch.put_json(Column::Meta, STATE_KEY, "the ledger's state", self)
     }
@@ -77,28 +80,30 @@ pub struct Applier<'a> {
     state: LedgerState,
     batch: Batch,
     /// The records of this batch, which `reader` does not show yet.
-    fresh: BTreeMap<RecordId, Record>,
+    pending: BTreeMap<RecordId, Record>,
 }
 
 impl<'a> Applier<'a> {
+    /// Starts a batch. `state` must be the current state of `reader`.
     pub fn new(reader: &'a dyn Reader, state: LedgerState) -> Self {
-        Self { reader, state, batch: Batch::default(), fresh: BTreeMap::new() }
+        Self { reader, state, batch: Batch::default(), pending: BTreeMap::new() }
     }
 
+    /// Applies one command to the batch.
+    ///
     /// # Errors
-    /// This node's disk failed. A command that every node refuses is not an error but an
-    /// [`Outcome`].
+    /// The store failed. A rejected command is not an error: its [`Outcome`] reports that.
     pub fn apply(&mut self, command: Command) -> Result<Outcome, StoreError> {
         match command {
             Command::Put { record } => self.put(record),
-            Command::Assign { name, instance, at_least, first } => {
-                let taken = first
+            Command::Assign { name, instance, min_id, exclusive } => {
+                let taken = exclusive
                     && self
                         .state
                         .assigned
                         .iter()
-                        .any(|(other, given)| *other != instance && given.name == name);
-                Ok(if taken { Outcome::Taken } else { self.assign(name, instance, at_least) })
+                        .any(|(other, entry)| *other != instance && entry.name == name);
+                Ok(if taken { Outcome::NameTaken } else { self.assign(name, instance, min_id) })
             }
             Command::Retire { raft_id } => {
                 self.state.retired.insert(raft_id);
@@ -106,19 +111,19 @@ impl<'a> Applier<'a> {
             }
             Command::Upgrade { version } => {
                 self.state.version = self.state.version.max(version);
-                Ok(Outcome::Nothing)
+                Ok(Outcome::Empty)
             }
-            Command::KeepMarkKey { key, first } => {
-                let keys = &mut self.state.mark_keys;
-                if (!first || keys.is_empty()) && !keys.contains(&key) {
+            Command::AddWatermarkKey { key, if_empty } => {
+                let keys = &mut self.state.watermark_keys;
+                if (!if_empty || keys.is_empty()) && !keys.contains(&key) {
                     keys.push(key);
                 }
-                Ok(Outcome::Nothing)
+                Ok(Outcome::Empty)
             }
         }
     }
 
-    /// Returns the batch, which includes the changed state, and the state itself.
+    /// Returns the batch to write and the new state, which the batch also saves.
     pub fn finish(mut self) -> Result<(Batch, LedgerState), StoreError> {
         self.state.save(&mut self.batch)?;
         Ok((self.batch, self.state))
@@ -126,7 +131,7 @@ impl<'a> Applier<'a> {
 
     fn put(&mut self, record: Record) -> Result<Outcome, StoreError> {
         let generation = self.state.generation;
-        let existing = match self.fresh.get(&record.id) {
+        let existing = match self.pending.get(&record.id) {
             Some(record) => Some(record.clone()),
             None => super::query::get(self.reader, generation, &record.id)?,
         };
@@ -135,60 +140,64 @@ impl<'a> Applier<'a> {
         }
         let json = encode("a record", &record)?;
         self.state.head = put_record(&mut self.batch, generation, self.state.head, &record, json);
-        self.fresh.insert(record.id.clone(), record.clone());
+        self.pending.insert(record.id.clone(), record.clone());
         Ok(Outcome::Put { record, replayed: false })
     }
 
-    fn assign(&mut self, name: NodeName, instance: InstanceUuid, at_least: RaftId) -> Outcome {
+    fn assign(&mut self, name: NodeName, instance: InstanceUuid, min_id: RaftId) -> Outcome {
         if let Some(assignment) = self.state.assigned.get(&instance) {
             return Outcome::Assigned { raft_id: assignment.raft_id };
         }
-        let raft_id = self.state.next_raft_id.max(at_least);
+        let raft_id = self.state.next_raft_id.max(min_id);
         self.state.next_raft_id = RaftId(raft_id.0 + 1);
         self.state.assigned.insert(instance, Assignment { raft_id, name });
         Outcome::Assigned { raft_id }
     }
 }
 
-/// Adds a record to `batch`, with its link in the chain after `head` and its entries in the
-/// indexes. `json` is the encoded record. Returns the new head.
+/// Adds a record, its hash chain link and its index entries to `batch`. `json` is the encoded
+/// record. Returns the new head.
 pub(super) fn put_record(
     batch: &mut Batch,
     generation: u32,
-    head: Head,
+    head: ChainHead,
     record: &Record,
     json: Vec<u8>,
-) -> Head {
+) -> ChainHead {
     let head = head.next(&json);
-    batch.put(Column::Ledger, keys::place(generation, head.records), head.to_link(&record.id));
+    batch.put(Column::Ledger, keys::link(generation, head.records), head.to_link(&record.id));
     batch.put(Column::Ledger, keys::record(generation, &record.id), json);
-    // Records without a picture do not belong in the index of pictures.
+    // Records without an image are not indexed by digest.
     if record.method != Method::None {
         let index = keys::digest(generation, &record.stego_sha256, &record.id);
         batch.put(Column::Ledger, index, Vec::new());
     }
-    if let Some(looks) = &record.looks {
-        batch.put(Column::Ledger, keys::looks(generation, looks, &record.id), Vec::new());
+    if let Some(pdq) = &record.pdq {
+        batch.put(Column::Ledger, keys::pdq(generation, pdq, &record.id), Vec::new());
     }
-    if let Some(mark) = &record.mark {
-        batch.put(Column::Ledger, keys::mark(generation, mark.id, &record.id), Vec::new());
+    if let Some(watermark) = &record.mark {
+        batch.put(
+            Column::Ledger,
+            keys::watermark(generation, watermark.id, &record.id),
+            Vec::new(),
+        );
     }
     head
 }
 
-/// Returns the changes that build a new chain for a damaged ledger, in the order of the records'
-/// ids. The old chain is useless, because some records may be lost.
+/// Returns a batch that rebuilds the hash chain of a corrupt ledger, in record id order. The old
+/// chain is invalid if records were lost.
 ///
 /// # Errors
-/// The store failed, or a record that is there cannot be read.
-pub fn rechain(reader: &dyn Reader) -> Result<Batch, StoreError> {
+/// The store failed, or a remaining record cannot be decoded.
+pub fn rebuild_chain(reader: &dyn Reader) -> Result<Batch, StoreError> {
     let mut state = LedgerState::load(reader)?;
     let mut batch = Batch::default();
-    let places = keys::places(state.generation);
-    batch.delete_range(Column::Ledger, places.clone(), end_of(&places));
-    state.head = Head::default();
+    let links = keys::links(state.generation);
+    batch.delete_range(Column::Ledger, links.clone(), range_end(&links));
+    state.head = ChainHead::default();
     let records = keys::records(state.generation);
-    try_scan(reader, Column::Ledger, &records, &end_of(&records), &mut |_, json| {
+    try_scan(reader, Column::Ledger, &records, &range_end(&records), &mut |_, json| {
         let record = decode("a record", json)?;
         state.head = put_record(&mut batch, state.generation, state.head, &record, json.to_vec());
         Ok(ControlFlow::Continue(()))
@@ -198,7 +207,7 @@ pub fn rechain(reader: &dyn Reader) -> Result<Batch, StoreError> {
 }
 
 /// Returns the end of the range of keys that start with `prefix`.
-pub(super) fn end_of(prefix: &[u8]) -> Vec<u8> {
+pub(super) fn range_end(prefix: &[u8]) -> Vec<u8> {
     prefix_end(prefix).expect("our prefixes contain a letter, which is below 255")
 }
 
@@ -218,11 +227,11 @@ pub(crate) mod tests {
             secret_bytes: 1,
             cover_bytes: 2,
             stego_bytes: 3,
-            cover_sha256: Digest::of(b"cover"),
-            stego_sha256: Digest::of(content.as_bytes()),
+            cover_sha256: Digest::sha256(b"cover"),
+            stego_sha256: Digest::sha256(content.as_bytes()),
             durability: Durability::Quorum,
             by: None,
-            looks: None,
+            pdq: None,
             mark: None,
         }
     }
@@ -236,7 +245,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_record_is_entered_once_within_and_across_batches() {
+    fn put_is_idempotent_within_and_across_batches() {
         let store = MemoryStore::default();
         let first = record("a", "first");
         let other = record("a", "other");
@@ -254,13 +263,13 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn numbers_are_never_given_twice() {
+    fn raft_ids_are_never_reused() {
         let store = MemoryStore::default();
-        let assign = |instance: u128, at_least: u64| Command::Assign {
+        let assign = |instance: u128, min_id: u64| Command::Assign {
             name: "n4".parse().unwrap(),
             instance: InstanceUuid(Uuid::from_u128(instance)),
-            at_least: RaftId(at_least),
-            first: instance == 3,
+            min_id: RaftId(min_id),
+            exclusive: instance == 3,
         };
         let outcomes = apply_all(&store, vec![assign(1, 4), assign(2, 4), assign(1, 9)]);
         let ids: Vec<_> = outcomes

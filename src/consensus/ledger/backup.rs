@@ -1,10 +1,9 @@
-//! Reads a backup, which is an export of [`super::transfer`], record by record, and checks it
-//! completely. Begin with [`read`].
+//! Reads and verifies a backup in the format of [`super::export`]. Begin with [`read`].
 
 use std::io::{self, BufRead};
 
-use super::chain::Head;
-use super::export::{Header, Trailer, is_known};
+use super::chain::ChainHead;
+use super::export::{ExportHeader, ExportTrailer, is_supported};
 use crate::record::{Digest, Record};
 
 /// Why a file is not a complete backup.
@@ -12,73 +11,73 @@ use crate::record::{Digest, Record};
 pub enum BackupError {
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("this is no backup of a ledger: {0}")]
-    NoBackup(String),
-    #[error("line {line} is no record: {cause}")]
-    Line { line: u64, cause: serde_json::Error },
-    #[error("it was cut short: its last line, with the checksum, is missing")]
-    CutShort,
+    #[error("not a ledger backup: {0}")]
+    NotABackup(String),
+    #[error("line {line} is not a record: {cause}")]
+    InvalidRecord { line: u64, cause: serde_json::Error },
+    #[error("it is truncated: the final checksum line is missing")]
+    Truncated,
     #[error("its checksum or its number of records is wrong")]
-    Damaged,
+    Corrupt,
     #[error(
-        "records were changed, left out or moved: their chain ends in {found}, and the first line says \
+        "records were changed, removed or reordered: the chain head is {found}, but the header has \
          {expected}"
     )]
-    Changed { found: Digest, expected: Digest },
+    ChainMismatch { found: Digest, expected: Digest },
 }
 
-/// The contents of a complete backup, without its records.
+/// The metadata of a verified backup.
 #[derive(Debug)]
-pub struct Backup {
-    pub head: Head,
-    /// The sealed keys of invisible marks. `None` is a key that was left out, because the nodes had
+pub struct BackupSummary {
+    pub head: ChainHead,
+    /// The sealed watermark keys. `None` stands for a key that was omitted, because the cluster had
     /// no secret to seal it with.
-    pub mark_keys: Vec<Option<String>>,
+    pub watermark_keys: Vec<Option<String>>,
 }
 
 /// Calls `visit` with every record of a backup, and with the head of the chain after that record.
 ///
 /// The checksum is at the end of the file, so records that were visited before an error may be
-/// damaged. To avoid that, read the file twice: first to check it, then to use the records.
+/// corrupt. To avoid that, read the file twice: first to check it, then to use the records.
 ///
 /// # Errors
 /// See [`BackupError`]. Errors of `visit` are returned as [`BackupError::Io`].
 pub fn read(
     reader: &mut dyn BufRead,
-    visit: &mut dyn FnMut(Record, Head) -> io::Result<()>,
-) -> Result<Backup, BackupError> {
+    visit: &mut dyn FnMut(Record, ChainHead) -> io::Result<()>,
+) -> Result<BackupSummary, BackupError> {
     let mut crc = crc32fast::Hasher::new();
     let mut line = Vec::new();
     reader.read_until(b'\n', &mut line)?;
-    let no_backup = |error: serde_json::Error| BackupError::NoBackup(error.to_string());
-    let header: Header = serde_json::from_slice(&line).map_err(no_backup)?;
-    if !is_known(&header) {
-        return Err(BackupError::NoBackup("its format is not known here".to_owned()));
+    let invalid = |error: serde_json::Error| BackupError::NotABackup(error.to_string());
+    let header: ExportHeader = serde_json::from_slice(&line).map_err(invalid)?;
+    if !is_supported(&header) {
+        return Err(BackupError::NotABackup("its format is not supported".to_owned()));
     }
-    let mut head = Head::default();
+    let mut head = ChainHead::default();
     loop {
         crc.update(&line);
         line.clear();
         if reader.read_until(b'\n', &mut line)? == 0 {
-            return Err(BackupError::CutShort);
+            return Err(BackupError::Truncated);
         }
-        if let Ok(trailer) = serde_json::from_slice::<Trailer>(&line) {
+        if let Ok(trailer) = serde_json::from_slice::<ExportTrailer>(&line) {
             return if trailer.crc32 != crc.finalize() || trailer.records != head.records {
-                Err(BackupError::Damaged)
+                Err(BackupError::Corrupt)
             } else if head != header.state.head {
                 let expected = header.state.head;
-                Err(BackupError::Changed { found: head.hash, expected: expected.hash })
+                Err(BackupError::ChainMismatch { found: head.hash, expected: expected.hash })
             } else {
-                Ok(Backup { head, mark_keys: header.mark_keys })
+                Ok(BackupSummary { head, watermark_keys: header.watermark_keys })
             };
         }
         let number = head.records + 2;
         if line.last() != Some(&b'\n') {
-            return Err(BackupError::CutShort);
+            return Err(BackupError::Truncated);
         }
         let json = line.trim_ascii_end();
         let record = serde_json::from_slice(json)
-            .map_err(|cause| BackupError::Line { line: number, cause })?;
+            .map_err(|cause| BackupError::InvalidRecord { line: number, cause })?;
         head = head.next(json);
         visit(record, head)?;
     }
@@ -106,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_backup_gives_every_record_in_order() {
+    fn backup_yields_every_record_in_order() {
         let mut ids = Vec::new();
         let count = read(&mut &exported(700)[..], &mut |record, _| {
             ids.push(record.id.to_string());
@@ -118,30 +117,29 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_cut_or_changed_is_refused() {
+    fn truncated_or_corrupt_backup_is_rejected() {
         let bytes = exported(40);
         let check = |bytes: &[u8]| read(&mut &bytes[..], &mut |_, _| Ok(()));
         assert_eq!(check(&bytes).unwrap().head.records, 40);
         for end in (0..bytes.len()).step_by(97) {
-            assert!(check(&bytes[..end]).is_err(), "cut at {end}");
+            assert!(check(&bytes[..end]).is_err(), "truncated at {end}");
         }
         let mut changed = bytes.clone();
         let digit = changed.iter().rposition(|byte| *byte == b'3').unwrap();
         changed[digit] = b'4';
-        assert!(matches!(check(&changed), Err(BackupError::Damaged)));
-        assert!(matches!(check(b"hello\n"), Err(BackupError::NoBackup(_))));
+        assert!(matches!(check(&changed), Err(BackupError::Corrupt)));
+        assert!(matches!(check(b"hello\n"), Err(BackupError::NotABackup(_))));
     }
 
-    /// The checksum alone is not enough: somebody who changes a backup can also correct its
-    /// checksum.
+    /// An attacker who modifies a backup can recompute its checksum.
     #[test]
-    fn a_changed_record_is_found_even_with_a_right_checksum() {
+    fn tampering_is_detected_despite_a_valid_checksum() {
         let text = String::from_utf8(exported(40)).unwrap();
         let lines: Vec<&str> = text.lines().collect();
         let forged = |records: &[&str]| {
             let body = format!("{}\n{}\n", lines[0], records.join("\n"));
             let crc32 = crc32fast::hash(body.as_bytes());
-            let trailer = Trailer { records: records.len() as u64, crc32 };
+            let trailer = ExportTrailer { records: records.len() as u64, crc32 };
             let file = format!("{body}{}\n", serde_json::to_string(&trailer).unwrap());
             read(&mut file.as_bytes(), &mut |_, _| Ok(()))
         };
@@ -152,7 +150,7 @@ mod tests {
         let moved = with(3, records[4]);
         let moved = [&moved[..4], &[records[3]], &moved[5..]].concat();
         for records in [with(7, &changed), moved, records[..39].to_vec(), records[1..].to_vec()] {
-            assert!(matches!(forged(&records), Err(BackupError::Changed { .. })));
+            assert!(matches!(forged(&records), Err(BackupError::ChainMismatch { .. })));
         }
     }
 }

@@ -1,6 +1,5 @@
-//! The chain of records. Each record is hashed together with the hash before it, in the order in
-//! which records entered the ledger. So the last hash, the head, stands for all records: if one of
-//! them is changed, left out or moved, the head is different.
+//! The ledger's hash chain: `hash[n] = SHA-256(hash[n-1] || record[n])`, in commit order. The last
+//! hash, the head, changes if any record is modified, removed or reordered.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,35 +8,33 @@ use crate::host::store::{Column, Reader, StoreError};
 use crate::ident::RecordId;
 use crate::record::Digest;
 
-/// The end of a chain.
+/// The length and last hash of the hash chain.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Head {
+pub struct ChainHead {
     /// How many records the chain has.
     pub records: u64,
     /// All zeros for an empty ledger.
     pub hash: Digest,
 }
 
-impl Head {
+impl ChainHead {
     /// Returns the head after one more record; `json` is the record as the ledger stores it.
     #[must_use]
     pub fn next(&self, json: &[u8]) -> Self {
-        Self { records: self.records + 1, hash: Digest::of_parts([&self.hash.0[..], json]) }
+        Self { records: self.records + 1, hash: Digest::sha256_parts([&self.hash.0[..], json]) }
     }
 
-    /// Returns the link that the store keeps for this head: its hash, and the id of its last
-    /// record.
+    /// Encodes this head as a stored link: the hash, a space, and the id of the last record.
     pub(super) fn to_link(self, id: &RecordId) -> Vec<u8> {
         format!("{} {id}", self.hash).into_bytes()
     }
 }
 
-/// Parses a link that [`Head::to_link`] made.
-pub(super) fn read_link(link: &[u8]) -> Result<(Digest, RecordId), StoreError> {
-    let corrupt =
-        |cause: &dyn std::fmt::Display| StoreError::corrupt("the chain of records", cause);
+/// Parses a link that [`ChainHead::to_link`] made.
+pub(super) fn parse_link(link: &[u8]) -> Result<(Digest, RecordId), StoreError> {
+    let corrupt = |cause: &dyn std::fmt::Display| StoreError::corrupt("the hash chain", cause);
     let link = String::from_utf8_lossy(link);
-    let (hash, id) = link.split_once(' ').ok_or_else(|| corrupt(&"a link is cut short"))?;
+    let (hash, id) = link.split_once(' ').ok_or_else(|| corrupt(&"a link is truncated"))?;
     let hash = hash.parse().map_err(|error| corrupt(&error))?;
     Ok((hash, id.parse().map_err(|error| corrupt(&error))?))
 }
@@ -46,15 +43,15 @@ pub(super) fn read_link(link: &[u8]) -> Result<(Digest, RecordId), StoreError> {
 /// has fewer.
 ///
 /// # Errors
-/// The store failed, or its data is damaged.
+/// The store failed, or its data is corrupt.
 pub(super) fn head_at(
     reader: &dyn Reader,
     generation: u32,
     records: u64,
-) -> Result<Option<Head>, StoreError> {
+) -> Result<Option<ChainHead>, StoreError> {
     if records == 0 {
-        return Ok(Some(Head::default()));
+        return Ok(Some(ChainHead::default()));
     }
-    let link = reader.get(Column::Ledger, &keys::place(generation, records))?;
-    link.map(|link| Ok(Head { records, hash: read_link(&link)?.0 })).transpose()
+    let link = reader.get(Column::Ledger, &keys::link(generation, records))?;
+    link.map(|link| Ok(ChainHead { records, hash: parse_link(&link)?.0 })).transpose()
 }

@@ -3,7 +3,7 @@
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
-use crate::auth::MarkKey;
+use crate::auth::WatermarkKey;
 use crate::ident::{InstanceUuid, NodeName, RaftId};
 use crate::record::Record;
 
@@ -13,38 +13,35 @@ use crate::record::Record;
 #[serde(tag = "op", rename_all = "snake_case")]
 #[allow(clippy::large_enum_variant, reason = "nearly all of them are records")]
 pub enum Command {
-    /// Enter a record, unless its id is there already.
+    /// Add a record, unless its id already exists.
     #[display("put {}", record.id)]
     Put { record: Record },
-    /// Give a node's instance (its data folder) a number, unless it has one.
-    #[display("assign a number to {name}")]
+    /// Assign a Raft id to a node instance (a data directory), unless it has one.
+    #[display("assign a Raft id to {name}")]
     Assign {
         name: NodeName,
         instance: InstanceUuid,
-        /// The smallest number that may be given. It is above the numbers of all founders, which
-        /// the ledger does not contain.
-        at_least: RaftId,
-        /// If true, the command is refused when another instance has received a number under this
-        /// name. Founders receive none, so the removal of a founder gives its name a number that
-        /// nobody uses.
+        /// The lowest id to assign. It must exceed the founders' ids, which the ledger lacks.
+        min_id: RaftId,
+        /// If true, fail when another instance was assigned an id under this name. Founders have no
+        /// assignment, so removing a founder reserves its name with an unused id.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        first: bool,
+        exclusive: bool,
     },
-    /// Never let the member with this number in again: an operator removed it.
+    /// Bar this Raft id from rejoining, because an operator removed the member.
     #[display("retire member {raft_id}")]
     Retire { raft_id: RaftId },
-    /// Raise the cluster's version. This is proposed only after every member has said that it can
-    /// read this version's formats. Otherwise a member could get stuck at this entry for ever.
-    /// Exists since version 2.
+    /// Raise the cluster's data format version. Propose this only after every member has reported
+    /// support for it: any other member could get stuck at this entry. Added in version 2.
     #[display("upgrade the cluster to version {version}")]
     Upgrade { version: u32 },
-    /// Keep a key for invisible marks. The first key that the ledger gets is used for new marks.
-    #[display("keep a key for marks")]
-    KeepMarkKey {
-        key: MarkKey,
+    /// Add a watermark key. New watermarks use the ledger's first key.
+    #[display("add a watermark key")]
+    AddWatermarkKey {
+        key: WatermarkKey,
         /// If true, the key is ignored when the ledger has one already.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        first: bool,
+        if_empty: bool,
     },
 }
 
@@ -53,10 +50,10 @@ pub enum Command {
 #[serde(tag = "outcome", rename_all = "snake_case")]
 #[allow(clippy::large_enum_variant, reason = "nearly all of them are records")]
 pub enum Outcome {
-    /// The entry has no result: a blank entry, a change of membership, an upgrade or a key.
+    /// The entry has no result: a blank entry, a membership change, an upgrade or a key.
     #[default]
-    Nothing,
-    /// The record that the ledger now holds under the id.
+    Empty,
+    /// The stored record with the submitted id.
     Put {
         record: Record,
         /// True if the ledger already had a record with this id.
@@ -66,6 +63,6 @@ pub enum Outcome {
         raft_id: RaftId,
     },
     /// The name belongs to another instance.
-    Taken,
+    NameTaken,
     Retired,
 }

@@ -1,6 +1,5 @@
-//! Writes a whole ledger as a stream of bytes, and reads it back. The leader sends this stream to a
-//! follower that is too far behind to catch up from the log, and backups use the same format. Begin
-//! with [`export`] and [`Importer`].
+//! Exports a ledger as a byte stream, and imports it. Raft snapshots and backups share this format.
+//! Begin with [`export`] and [`Importer`].
 //!
 //! The format is JSON lines: a header with the ledger's state, one line for each record in the
 //! order of the chain, and a trailer with the number of records and a CRC-32 of all lines before
@@ -12,9 +11,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::apply::{LedgerState, put_record};
-use super::chain::{Head, head_at};
+use super::chain::{ChainHead, head_at};
 use super::keys;
-use super::query::each_link;
+use super::query::scan_chain;
 use crate::auth::ClusterSecret;
 use crate::host::store::{
     Batch, Column, Durability, Reader, Store, StoreError, decode, encode, load,
@@ -25,7 +24,7 @@ use crate::sim::mutation::{self, Bug};
 /// How many bytes are collected before they are sent or written.
 #[cfg(not(sim))]
 const CHUNK_BYTES: usize = 256 * 1024;
-/// Simulated ledgers are small, but must also need several chunks.
+/// Smaller in simulation, so that its small ledgers still span several chunks.
 #[cfg(sim)]
 const CHUNK_BYTES: usize = 8 * 1024;
 
@@ -35,55 +34,53 @@ const FORMAT: u32 = 1;
 const NEWEST_KEY: &[u8] = b"ledger/newest-generation";
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Header {
+pub(super) struct ExportHeader {
     format: u32,
     pub state: LedgerState,
-    /// In a backup, the sealed keys of invisible marks. `None` is a key that could not be sealed,
-    /// because the nodes have no secret.
+    /// The sealed watermark keys, in backups only. `None` stands for a key that was omitted,
+    /// because the cluster has no secret.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub mark_keys: Vec<Option<String>>,
+    pub watermark_keys: Vec<Option<String>>,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Trailer {
+pub(super) struct ExportTrailer {
     pub records: u64,
     pub crc32: u32,
 }
 
 /// Returns true if this build can read the format.
-pub(super) fn is_known(header: &Header) -> bool {
+pub(super) fn is_supported(header: &ExportHeader) -> bool {
     header.format == FORMAT
 }
 
-/// Passes the ledger in `view` to `sink`, as a stream for another member. Stops when `sink` returns
-/// false.
+/// Streams the ledger in `view` to `sink` as a Raft snapshot. Stops when `sink` returns false.
 ///
 /// # Errors
-/// The store failed, or the ledger is damaged.
+/// The store failed, or the ledger is corrupt.
 pub fn export(view: &dyn Reader, sink: &mut dyn FnMut(Vec<u8>) -> bool) -> Result<(), StoreError> {
     let state = LedgerState::load(view)?;
-    send(view, &Header { format: FORMAT, state, mark_keys: Vec::new() }, sink)
+    write_stream(view, &ExportHeader { format: FORMAT, state, watermark_keys: Vec::new() }, sink)
 }
 
-/// Like [`export`], but for a client: `secret` seals the keys of marks. Without a secret, the keys
-/// are left out.
+/// Like [`export`], but seals the watermark keys with `secret`, or omits them without one.
 ///
 /// # Errors
-/// The store failed, or the ledger is damaged.
-pub fn back_up(
+/// The store failed, or the ledger is corrupt.
+pub fn backup(
     view: &dyn Reader,
     secret: Option<&ClusterSecret>,
     sink: &mut dyn FnMut(Vec<u8>) -> bool,
 ) -> Result<(), StoreError> {
     let mut state = LedgerState::load(view)?;
-    let keys = std::mem::take(&mut state.mark_keys);
-    let mark_keys = keys.iter().map(|key| secret.map(|secret| key.seal(secret))).collect();
-    send(view, &Header { format: FORMAT, state, mark_keys }, sink)
+    let keys = std::mem::take(&mut state.watermark_keys);
+    let watermark_keys = keys.iter().map(|key| secret.map(|secret| key.seal(secret))).collect();
+    write_stream(view, &ExportHeader { format: FORMAT, state, watermark_keys }, sink)
 }
 
-fn send(
+fn write_stream(
     view: &dyn Reader,
-    header: &Header,
+    header: &ExportHeader,
     sink: &mut dyn FnMut(Vec<u8>) -> bool,
 ) -> Result<(), StoreError> {
     let (generation, expected) = (header.state.generation, header.state.head);
@@ -91,8 +88,8 @@ fn send(
     chunk.push(b'\n');
     let mut crc = crc32fast::Hasher::new();
     let mut stopped = false;
-    let mut found = Head::default();
-    each_link(view, generation, &mut |head, json| {
+    let mut found = ChainHead::default();
+    scan_chain(view, generation, &mut |head, json| {
         found = head;
         chunk.extend_from_slice(&json);
         chunk.push(b'\n');
@@ -110,35 +107,36 @@ fn send(
         return Err(StoreError::corrupt("the ledger", cause));
     }
     crc.update(&chunk);
-    let trailer = Trailer { records: found.records, crc32: crc.finalize() };
+    let trailer = ExportTrailer { records: found.records, crc32: crc.finalize() };
     chunk.extend_from_slice(&encode("a snapshot trailer", &trailer)?);
     chunk.push(b'\n');
     sink(chunk);
     Ok(())
 }
 
-/// A ledger that is on this disk, complete and checked, but not yet the current one.
+/// An imported and verified ledger that is not installed yet.
 #[derive(Debug)]
-pub struct Imported {
+pub struct StagedLedger {
     state: LedgerState,
 }
 
-impl Imported {
-    /// Returns the end of its chain of records.
-    pub fn head(&self) -> Head {
+impl StagedLedger {
+    /// Returns the head of the imported hash chain.
+    pub fn head(&self) -> ChainHead {
         self.state.head
     }
 
+    /// Returns the generation that stores the imported ledger.
     pub fn generation(&self) -> u32 {
         self.state.generation
     }
 
-    /// Checks that this ledger begins with all records of the current one. Ledgers only grow, so a
-    /// ledger with a missing or different record was forged.
+    /// Checks that the current ledger is a prefix of this one. Ledgers are append-only, so a
+    /// missing or different record indicates forgery.
     ///
     /// # Errors
     /// This ledger was forged, or the store failed.
-    pub fn check(&self, reader: &dyn Reader) -> Result<(), StoreError> {
+    pub fn check_extends_current(&self, reader: &dyn Reader) -> Result<(), StoreError> {
         let own = LedgerState::load(reader)?.head;
         if head_at(reader, self.state.generation, own.records)? == Some(own) {
             return Ok(());
@@ -147,30 +145,30 @@ impl Imported {
         Err(StoreError::corrupt("a snapshot", cause))
     }
 
-    /// Returns the changes that make this ledger the current one and delete the former one.
+    /// Returns a batch that makes this ledger current and deletes the previous one.
     ///
     /// # Errors
     /// The store failed.
     pub fn install(self, reader: &dyn Reader) -> Result<Batch, StoreError> {
         let (mut batch, state) = (Batch::default(), self.state);
-        let former = LedgerState::load(reader)?.generation;
+        let previous = LedgerState::load(reader)?.generation;
         state.save(&mut batch)?;
-        delete_generations(&mut batch, former, former + 1);
+        delete_generations(&mut batch, previous, previous + 1);
         Ok(batch)
     }
 }
 
-/// Loads a stream that [`export`] made. Each import has a new generation, so it can never change or
-/// delete the current ledger, or one that another import has loaded.
+/// Imports a stream from [`export`]. Each import writes to a new generation, so it cannot affect
+/// the current ledger or another import.
 pub struct Importer {
     store: Arc<dyn Store>,
     generation: u32,
     header: Option<LedgerState>,
-    trailer: Option<Trailer>,
+    trailer: Option<ExportTrailer>,
     partial: Vec<u8>,
     crc: crc32fast::Hasher,
-    /// The end of the chain of the records received so far.
-    head: Head,
+    /// The hash chain head of the records received so far.
+    head: ChainHead,
     batch: Batch,
     batch_bytes: usize,
 }
@@ -186,7 +184,7 @@ impl Importer {
         let generation = current.max(newest) + 1;
         let mut batch = Batch::default();
         #[cfg(sim)]
-        let generation = if mutation::is(Bug::ReuseGeneration) {
+        let generation = if mutation::is_active(Bug::ReuseGeneration) {
             delete_generations(&mut batch, current + 1, current + 2);
             current + 1
         } else {
@@ -201,12 +199,13 @@ impl Importer {
             trailer: None,
             partial: Vec::new(),
             crc: crc32fast::Hasher::new(),
-            head: Head::default(),
+            head: ChainHead::default(),
             batch: Batch::default(),
             batch_bytes: 0,
         })
     }
 
+    /// Returns the generation that this import writes to.
     pub fn generation(&self) -> u32 {
         self.generation
     }
@@ -229,13 +228,13 @@ impl Importer {
 
     fn line(&mut self, line: &[u8]) -> Result<(), StoreError> {
         if self.header.is_none() {
-            let header: Header = decode("a snapshot", line)?;
+            let header: ExportHeader = decode("a snapshot", line)?;
             if header.format != FORMAT {
-                let cause = format!("format {} is not known here", header.format);
+                let cause = format!("format {} is not supported", header.format);
                 return Err(StoreError::corrupt("a snapshot", cause));
             }
             self.header = Some(header.state);
-        } else if let Ok(trailer) = serde_json::from_slice::<Trailer>(line) {
+        } else if let Ok(trailer) = serde_json::from_slice::<ExportTrailer>(line) {
             self.trailer = Some(trailer);
             return Ok(());
         } else {
@@ -252,13 +251,13 @@ impl Importer {
         Ok(())
     }
 
-    /// Checks that everything arrived.
+    /// Verifies the checksum and the hash chain, and writes the last batch.
     ///
     /// # Errors
-    /// The stream was cut short or damaged, or the store failed.
-    pub fn finish(self) -> Result<Imported, StoreError> {
+    /// The stream was truncated or corrupt, or the store failed.
+    pub fn finish(self) -> Result<StagedLedger, StoreError> {
         let (Some(mut state), Some(trailer)) = (self.header, self.trailer) else {
-            return Err(StoreError::corrupt("a snapshot", "it was cut short"));
+            return Err(StoreError::corrupt("a snapshot", "it is truncated"));
         };
         let crc32 = self.crc.finalize();
         if trailer.crc32 != crc32 || trailer.records != self.head.records || state.head != self.head
@@ -267,7 +266,7 @@ impl Importer {
         }
         state.generation = self.generation;
         self.store.write(self.batch, Durability::Buffered)?;
-        Ok(Imported { state })
+        Ok(StagedLedger { state })
     }
 }
 
@@ -284,8 +283,7 @@ pub fn discard(store: &dyn Store, generation: u32) -> Result<(), StoreError> {
     store.write(batch, Durability::Buffered)
 }
 
-/// Deletes the remains of imports that were interrupted by the end of the process. Call this only
-/// while no import runs.
+/// Deletes partial imports left by a previous process. Must not run during an import.
 ///
 /// # Errors
 /// The store failed.
@@ -326,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ledger_crosses_whole_whatever_the_chunks() {
+    fn export_round_trips_with_any_chunk_size() {
         let source = filled(3000);
         let bytes = exported(&source);
         for chunk_bytes in [1 << 20, 997] {
@@ -351,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn an_import_leaves_the_ledger_alone_that_another_has_made() {
+    fn concurrent_imports_do_not_interfere() {
         let bytes = exported(&filled(3000));
         let store: Arc<dyn Store> = Arc::new(filled(5));
         let first = imported(&store, &bytes).finish().unwrap();
@@ -364,16 +362,16 @@ mod tests {
     }
 
     #[test]
-    fn a_ledger_that_lacks_a_record_is_refused() {
+    fn import_that_lacks_a_record_is_rejected() {
         let store: Arc<dyn Store> = Arc::new(filled(5));
         for (records, complete) in [(4, false), (5, true), (9, true)] {
             let sent = imported(&store, &exported(&filled(records))).finish().unwrap();
-            assert_eq!(sent.check(&*store).is_ok(), complete, "{records} records");
+            assert_eq!(sent.check_extends_current(&*store).is_ok(), complete, "{records} records");
         }
     }
 
     #[test]
-    fn only_the_current_ledger_outlives_a_start() {
+    fn unfinished_imports_are_discarded() {
         let keys = |store: &dyn Store| {
             let mut keys = 0;
             let counted = store.scan(Column::Ledger, &[], &[u8::MAX], &mut |_, _| {
@@ -392,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_or_changed_stream_is_refused() {
+    fn truncated_or_corrupt_stream_is_rejected() {
         let bytes = exported(&filled(50));
         let import = |bytes: &[u8]| {
             let mut importer = Importer::new(Arc::new(MemoryStore::default())).unwrap();
@@ -400,7 +398,7 @@ mod tests {
         };
         assert!(import(&bytes).is_ok());
         for end in (0..bytes.len()).step_by(131) {
-            assert!(import(&bytes[..end]).is_err(), "cut at {end}");
+            assert!(import(&bytes[..end]).is_err(), "truncated at {end}");
         }
         let mut changed = bytes.clone();
         let digit = changed.iter().rposition(|b| *b == b'3').unwrap();

@@ -1,6 +1,6 @@
-//! The ledger: applies the commands of the replicated log, and reads the result. Knows nothing of
-//! Raft or the network. Begin with [`Command`]. Then read `apply`, which is deterministic: it uses
-//! no clock, no random numbers and no environment.
+//! The ledger: the replicated state machine and its queries. Independent of Raft and the network.
+//! Begin with [`Command`]. Then read `apply`, which is deterministic: it uses no clock, no random
+//! numbers and no environment.
 
 pub mod apply;
 pub mod backup;
@@ -12,7 +12,7 @@ pub mod query;
 pub use self::command::{Command, Outcome};
 
 use crate::ident::RecordId;
-use crate::record::{Digest, Fingerprint, MarkId};
+use crate::record::{Digest, PdqHash, WatermarkId};
 
 /// Keys in [`crate::host::store::Column::Ledger`].
 ///
@@ -20,15 +20,15 @@ use crate::record::{Digest, Fingerprint, MarkId};
 /// loaded into a new generation, which then becomes current in one batch. So a crash at any moment
 /// leaves one complete ledger.
 pub(crate) mod keys {
-    use super::{Digest, Fingerprint, MarkId, RecordId};
+    use super::{Digest, PdqHash, RecordId, WatermarkId};
 
     const RECORD: u8 = b'r';
     const DIGEST: u8 = b'd';
-    /// The links of the chain, by number.
-    const PLACE: u8 = b'p';
-    const MARK: u8 = b'm';
-    /// The index of the pictures' fingerprints.
-    const LOOKS: u8 = b'l';
+    /// Hash chain links, by sequence number.
+    const LINK: u8 = b'p';
+    const WATERMARK: u8 = b'm';
+    /// The index of perceptual hashes.
+    const PDQ: u8 = b'l';
 
     pub fn generation(generation: u32) -> Vec<u8> {
         generation.to_be_bytes().to_vec()
@@ -43,33 +43,33 @@ pub(crate) mod keys {
     }
 
     /// Returns the common prefix of all links of the chain: see [`super::chain`].
-    pub fn places(generation: u32) -> Vec<u8> {
-        [self::generation(generation).as_slice(), &[PLACE]].concat()
+    pub fn links(generation: u32) -> Vec<u8> {
+        [self::generation(generation).as_slice(), &[LINK]].concat()
     }
 
-    /// Returns the key of the chain's link number `place`. The first one is number 1.
-    pub fn place(generation: u32, place: u64) -> Vec<u8> {
-        [places(generation).as_slice(), &place.to_be_bytes()].concat()
+    /// Returns the key of a hash chain link. Links are numbered from 1.
+    pub fn link(generation: u32, link: u64) -> Vec<u8> {
+        [links(generation).as_slice(), &link.to_be_bytes()].concat()
     }
 
-    pub fn marks(generation: u32) -> Vec<u8> {
-        [self::generation(generation).as_slice(), &[MARK]].concat()
+    pub fn watermarks(generation: u32) -> Vec<u8> {
+        [self::generation(generation).as_slice(), &[WATERMARK]].concat()
     }
 
-    pub fn marked(generation: u32, mark: MarkId) -> Vec<u8> {
-        [marks(generation).as_slice(), &mark.0.to_be_bytes()].concat()
+    pub fn watermark_prefix(generation: u32, watermark: WatermarkId) -> Vec<u8> {
+        [watermarks(generation).as_slice(), &watermark.0.to_be_bytes()].concat()
     }
 
-    pub fn mark(generation: u32, mark: MarkId, id: &RecordId) -> Vec<u8> {
-        [marked(generation, mark).as_slice(), id.as_str().as_bytes()].concat()
+    pub fn watermark(generation: u32, watermark: WatermarkId, id: &RecordId) -> Vec<u8> {
+        [watermark_prefix(generation, watermark).as_slice(), id.as_str().as_bytes()].concat()
     }
 
-    pub fn all_looks(generation: u32) -> Vec<u8> {
-        [self::generation(generation).as_slice(), &[LOOKS]].concat()
+    pub fn pdqs(generation: u32) -> Vec<u8> {
+        [self::generation(generation).as_slice(), &[PDQ]].concat()
     }
 
-    pub fn looks(generation: u32, looks: &Fingerprint, id: &RecordId) -> Vec<u8> {
-        [all_looks(generation).as_slice(), &looks.0.0, id.as_str().as_bytes()].concat()
+    pub fn pdq(generation: u32, pdq: &PdqHash, id: &RecordId) -> Vec<u8> {
+        [pdqs(generation).as_slice(), &pdq.0.0, id.as_str().as_bytes()].concat()
     }
 
     pub fn digests(generation: u32, digest: &Digest) -> Vec<u8> {

@@ -5,57 +5,60 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use super::apply::{LedgerState, end_of};
-use super::chain::{self, Head};
+use super::apply::{LedgerState, range_end};
+use super::chain::{self, ChainHead};
 use super::keys;
-use crate::auth::{ClusterSecret, MarkKey};
+use crate::auth::{ClusterSecret, WatermarkKey};
 use crate::host::store::{Column, Reader, Store, StoreError, decode, load, try_scan};
 use crate::ident::{NodeName, RaftId, RecordId};
-use crate::record::{Digest, Fingerprint, MarkId, Record};
+use crate::record::{Digest, PdqHash, Record, WatermarkId};
 
-/// A node's copy of the ledger, for reading. Cheap to clone.
+/// A read-only handle to this node's replica of the ledger. Cheap to clone.
 #[derive(Clone)]
 pub struct Ledger {
     store: Arc<dyn Store>,
 }
 
 impl Ledger {
+    /// Creates a handle to the ledger in `store`.
     pub fn new(store: Arc<dyn Store>) -> Self {
         Self { store }
     }
 
+    /// Returns the record with this id.
+    ///
     /// # Errors
-    /// The store failed, or a record in it is damaged.
+    /// The store failed, or a record is corrupt.
     pub fn get(&self, id: &RecordId) -> Result<Option<Record>, StoreError> {
         self.read(|view, state| get(view, state.generation, id))
     }
 
-    /// Returns the record of the picture with this digest. If there are several, returns the one
-    /// with the first id.
+    /// Returns the record of the stego image with this SHA-256. If several match, the lowest id
+    /// wins.
     ///
     /// # Errors
-    /// The store failed, or a record in it is damaged.
+    /// The store failed, or a record is corrupt.
     pub fn by_stego_digest(&self, digest: &Digest) -> Result<Option<Record>, StoreError> {
         self.by_prefix(|generation| keys::digests(generation, digest))
     }
 
-    /// Returns the first record whose id follows `prefix` in an index.
+    /// Returns the record of the first index entry under `prefix`.
     fn by_prefix(&self, prefix: impl Fn(u32) -> Vec<u8>) -> Result<Option<Record>, StoreError> {
         self.read(|view, state| {
             let (prefix, mut id) = (prefix(state.generation), None);
-            view.scan(Column::Ledger, &prefix, &end_of(&prefix), &mut |key, _| {
+            view.scan(Column::Ledger, &prefix, &range_end(&prefix), &mut |key, _| {
                 id = Some(key[prefix.len()..].to_vec());
                 ControlFlow::Break(())
             })?;
-            id.map_or(Ok(None), |id| get(view, state.generation, &parsed(&id)?))
+            id.map_or(Ok(None), |id| get(view, state.generation, &parse_id(&id)?))
         })
     }
 
-    /// Returns up to `limit` records with ids greater than `after`, in order of id, and the number
-    /// of all records at the same moment.
+    /// Returns up to `limit` records after the id `after`, ordered by id, and the total record
+    /// count.
     ///
     /// # Errors
-    /// The store failed, or a record in it is damaged.
+    /// The store failed, or a record is corrupt.
     pub fn page(
         &self,
         after: Option<&RecordId>,
@@ -63,11 +66,10 @@ impl Ledger {
     ) -> Result<(Vec<Record>, u64), StoreError> {
         self.read(|view, state| {
             let mut from = keys::records(state.generation);
-            let to = end_of(&from);
+            let to = range_end(&from);
             if let Some(after) = after {
                 from = keys::record(state.generation, after);
-                // A zero byte at the end gives the smallest key that is greater than that of
-                // `after`.
+                // Appending a zero byte makes the lower bound exclusive.
                 from.push(0);
             }
             let mut records = Vec::new();
@@ -80,15 +82,15 @@ impl Ledger {
         })
     }
 
-    /// Returns the end of the chain of records.
+    /// Returns the head of the hash chain.
     ///
     /// # Errors
     /// The store failed.
-    pub fn head(&self) -> Result<Head, StoreError> {
+    pub fn head(&self) -> Result<ChainHead, StoreError> {
         Ok(LedgerState::load(&*self.store)?.head)
     }
 
-    /// Returns the version of the cluster's data formats. Every member can read them.
+    /// Returns the cluster's data format version, which every member supports.
     ///
     /// # Errors
     /// The store failed.
@@ -96,114 +98,115 @@ impl Ledger {
         self.read(|_, state| Ok(state.version.max(1)))
     }
 
-    /// Returns the numbers of all nodes that joined after the founders, with their names, and the
-    /// numbers of removed members.
+    /// Returns the Raft ids assigned since bootstrap, with their node names, and the retired ids.
     ///
     /// # Errors
     /// The store failed.
-    pub fn numbers(&self) -> Result<(BTreeMap<RaftId, NodeName>, BTreeSet<RaftId>), StoreError> {
+    pub fn raft_ids(&self) -> Result<(BTreeMap<RaftId, NodeName>, BTreeSet<RaftId>), StoreError> {
         let LedgerState { assigned, retired, .. } = LedgerState::load(&*self.store)?;
-        let given = assigned.into_values().map(|given| (given.raft_id, given.name)).collect();
-        Ok((given, retired))
+        let names = assigned.into_values().map(|names| (names.raft_id, names.name)).collect();
+        Ok((names, retired))
     }
 
-    /// Returns the keys of invisible marks. New marks use the first one.
+    /// Returns the watermark keys. New watermarks use the first one.
     ///
     /// # Errors
     /// The store failed.
-    pub fn mark_keys(&self) -> Result<Vec<MarkKey>, StoreError> {
-        Ok(LedgerState::load(&*self.store)?.mark_keys)
+    pub fn watermark_keys(&self) -> Result<Vec<WatermarkKey>, StoreError> {
+        Ok(LedgerState::load(&*self.store)?.watermark_keys)
     }
 
-    /// Returns the ids of all invisible marks.
+    /// Returns the ids of all watermarks.
     ///
     /// # Errors
-    /// The store failed, or the index is damaged.
-    pub fn marks(&self) -> Result<Vec<MarkId>, StoreError> {
-        let mut marks = Vec::new();
-        self.each_key(keys::marks, |mark, _| {
-            marks.push(MarkId(u64::from_be_bytes(mark)));
+    /// The store failed, or the index is corrupt.
+    pub fn watermarks(&self) -> Result<Vec<WatermarkId>, StoreError> {
+        let mut watermarks = Vec::new();
+        self.scan_index(keys::watermarks, |watermark, _| {
+            watermarks.push(WatermarkId(u64::from_be_bytes(watermark)));
             Ok(())
         })?;
-        Ok(marks)
+        Ok(watermarks)
     }
 
-    /// # Errors
-    /// The store failed, or a record in it is damaged.
-    pub fn by_mark(&self, mark: MarkId) -> Result<Option<Record>, StoreError> {
-        self.by_prefix(|generation| keys::marked(generation, mark))
-    }
-
-    /// Returns the ids of all records whose fingerprints `distance` accepts, with their distances.
+    /// Returns the record with this watermark.
     ///
     /// # Errors
-    /// The store failed, or the index is damaged.
-    pub fn alike(
+    /// The store failed, or a record is corrupt.
+    pub fn by_watermark(&self, watermark: WatermarkId) -> Result<Option<Record>, StoreError> {
+        self.by_prefix(|generation| keys::watermark_prefix(generation, watermark))
+    }
+
+    /// Scans all perceptual hashes. Returns the distance and record id of each hash for which
+    /// `distance` returns `Some`, unsorted.
+    ///
+    /// # Errors
+    /// The store failed, or the index is corrupt.
+    pub fn similar(
         &self,
-        distance: &dyn Fn(&Fingerprint) -> Option<u32>,
+        distance: &dyn Fn(&PdqHash) -> Option<u32>,
     ) -> Result<Vec<(u32, RecordId)>, StoreError> {
         let mut found = Vec::new();
-        self.each_key(keys::all_looks, |looks, id| {
-            if let Some(distance) = distance(&Fingerprint(Digest(looks))) {
-                found.push((distance, parsed(id)?));
+        self.scan_index(keys::pdqs, |pdq, id| {
+            if let Some(distance) = distance(&PdqHash(Digest(pdq))) {
+                found.push((distance, parse_id(id)?));
             }
             Ok(())
         })?;
         Ok(found)
     }
 
-    /// Reads an index whose keys have `N` bytes and a record id after their prefix.
-    fn each_key<const N: usize>(
+    /// Scans an index whose keys are `prefix`, `N` bytes and a record id.
+    fn scan_index<const N: usize>(
         &self,
         prefix: fn(u32) -> Vec<u8>,
         mut visit: impl FnMut([u8; N], &[u8]) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         self.store.view(&mut |view| {
             let prefix = prefix(LedgerState::load(view)?.generation);
-            try_scan(view, Column::Ledger, &prefix, &end_of(&prefix), &mut |key, _| {
+            try_scan(view, Column::Ledger, &prefix, &range_end(&prefix), &mut |key, _| {
                 let entry = key[prefix.len()..].split_first_chunk::<N>();
-                let (found, id) = entry.ok_or_else(|| damaged_index("a key is too short"))?;
+                let (found, id) = entry.ok_or_else(|| corrupt_index("a key is too short"))?;
                 visit(*found, id)?;
                 Ok(ControlFlow::Continue(()))
             })
         })
     }
 
-    /// Passes the whole ledger, as it is now, to `give` in the format of [`super::transfer`]. Stops
-    /// when `give` returns false. `secret` seals the keys of marks.
+    /// Streams a point-in-time backup to `emit`, in the format of [`super::export`]. Stops when
+    /// `emit` returns false. `secret` seals the watermark keys.
     ///
     /// # Errors
-    /// The store failed, or a record in it is damaged.
-    pub fn back_up(
+    /// The store failed, or a record is corrupt.
+    pub fn backup(
         &self,
         secret: Option<&ClusterSecret>,
-        give: &mut dyn FnMut(Vec<u8>) -> bool,
+        emit: &mut dyn FnMut(Vec<u8>) -> bool,
     ) -> Result<(), StoreError> {
-        self.store.view(&mut |view| super::export::back_up(view, secret, give))
+        self.store.view(&mut |view| super::export::backup(view, secret, emit))
     }
 
-    /// Runs `query` on a view that later writes do not change: the generation must stay the same
-    /// between two reads.
+    /// Runs `query` on a point-in-time view, so that the generation cannot change between reads.
     fn read<T>(
         &self,
         query: impl Fn(&dyn Reader, &LedgerState) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        let mut answer = None;
+        let mut result = None;
         self.store.view(&mut |view| {
             let state = LedgerState::load(view)?;
-            answer = Some(query(view, &state)?);
+            result = Some(query(view, &state)?);
             Ok(())
         })?;
-        answer.ok_or_else(|| StoreError::Io("the store did not open a view".into()))
+        result.ok_or_else(|| StoreError::Io("the store did not open a view".into()))
     }
 }
 
 /// Reads the record id at the end of an index's key.
-fn parsed(id: &[u8]) -> Result<RecordId, StoreError> {
-    String::from_utf8_lossy(id).parse().map_err(damaged_index)
+fn parse_id(id: &[u8]) -> Result<RecordId, StoreError> {
+    String::from_utf8_lossy(id).parse().map_err(corrupt_index)
 }
 
-fn damaged_index(cause: impl std::fmt::Display) -> StoreError {
+fn corrupt_index(cause: impl std::fmt::Display) -> StoreError {
     StoreError::corrupt("an index of the ledger", cause)
 }
 
@@ -220,21 +223,21 @@ pub(super) fn get(
 ///
 /// # Errors
 /// The store failed, a record is missing, or the chain does not match the records.
-pub fn each_link(
+pub fn scan_chain(
     reader: &dyn Reader,
     generation: u32,
-    visit: &mut dyn FnMut(Head, Vec<u8>) -> ControlFlow<()>,
+    visit: &mut dyn FnMut(ChainHead, Vec<u8>) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
-    let from = keys::places(generation);
-    let mut head = Head::default();
-    try_scan(reader, Column::Ledger, &from, &end_of(&from), &mut |_, link| {
-        let (hash, id) = chain::read_link(link)?;
+    let from = keys::links(generation);
+    let mut head = ChainHead::default();
+    try_scan(reader, Column::Ledger, &from, &range_end(&from), &mut |_, link| {
+        let (hash, id) = chain::parse_link(link)?;
         let json = reader.get(Column::Ledger, &keys::record(generation, &id))?;
         let json =
             json.ok_or_else(|| StoreError::corrupt("the ledger", format!("no record {id}")))?;
         head = head.next(&json);
         if head.hash != hash {
-            let cause = format!("record {id} is not the one that was entered");
+            let cause = format!("record {id} does not match the hash chain");
             return Err(StoreError::corrupt("the ledger", cause));
         }
         Ok(visit(head, json))
@@ -249,7 +252,7 @@ mod tests {
     use crate::host::store::MemoryStore;
 
     #[test]
-    fn pages_are_in_order_and_meet_without_overlap() {
+    fn pages_are_ordered_without_gaps_or_overlap() {
         let store = MemoryStore::default();
         let ids: Vec<String> = (0..25).map(|i| format!("r{i:02}")).collect();
         let commands = ids.iter().map(|id| Command::Put { record: record(id, id) }).collect();

@@ -1,7 +1,7 @@
 //! The addresses that members have announced since this node started.
 //!
-//! The addresses in Raft's membership can change only with a quorum, and a majority that has moved
-//! has none. So a member's own announcement overrides them.
+//! Announced addresses override those in Raft's membership. Updating the membership needs a quorum,
+//! which would be unreachable after a majority changed addresses.
 
 use std::collections::BTreeMap;
 
@@ -20,10 +20,10 @@ pub struct Announcement {
 
 /// The latest announcement of each node. Clones share their state.
 #[derive(Debug, Clone, Default)]
-pub struct Addresses(watch::Sender<BTreeMap<NodeName, Announcement>>);
+pub struct PeerAddresses(watch::Sender<BTreeMap<NodeName, Announcement>>);
 
-impl Addresses {
-    /// Stores an announcement. Forgets any other node that had the same address.
+impl PeerAddresses {
+    /// Stores an announcement, and removes any other with the same Raft address.
     pub fn insert(&self, name: &NodeName, announcement: &Announcement) {
         self.0.send_if_modified(|all| {
             let is_new = all.get(name) != Some(announcement);
@@ -35,7 +35,8 @@ impl Addresses {
         });
     }
 
-    pub fn of(&self, member: RaftId) -> Option<Announcement> {
+    /// Returns the latest announcement of `member`.
+    pub fn get(&self, member: RaftId) -> Option<Announcement> {
         self.0.borrow().values().find(|announced| announced.raft_id == member).cloned()
     }
 
@@ -46,6 +47,7 @@ impl Addresses {
         owner.map(|(name, _)| name.clone())
     }
 
+    /// Subscribes to changes of the announcements.
     pub fn subscribe(&self) -> watch::Receiver<BTreeMap<NodeName, Announcement>> {
         self.0.subscribe()
     }

@@ -17,16 +17,16 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use super::PeerError;
-use super::addresses::Addresses;
-use super::envelope::{self, Sender};
-use crate::auth::{PeerTrust, SecretText, tls_errors};
+use super::addresses::PeerAddresses;
+use super::envelope::{self, LocalPeer};
+use crate::auth::{PeerAuth, SecretText, tls_errors};
 use crate::clock::{self, Instant};
 use crate::host::net::dial::{self, Body, Connection, DialError};
-use crate::host::net::faults::{Gate, Peer, Way};
+use crate::host::net::faults::{FaultGate, PeerRef, TrafficFlow};
 use crate::host::rt::RaftRt;
 use crate::ident::{NodeName, RaftId};
-use crate::limits::{PEER_BODY_BYTES_MAX, PEER_DIAL_MAX, PEER_IDLE_MAX};
-use crate::observe::traffic::{Kind, Outcome, PeerCounts, Traffic};
+use crate::limits::{PEER_BODY_BYTES_MAX, PEER_DIAL_TIMEOUT, PEER_IDLE_MAX};
+use crate::observe::traffic::{PeerCounts, RpcKind, RpcOutcome, Traffic};
 
 /// The purpose of a connection. Messages on the same lane may delay each other, but messages on
 /// different lanes never do.
@@ -36,123 +36,127 @@ pub enum Lane {
     Heartbeat,
     Vote,
     Snapshot,
-    /// Forwarded records and reads, formation, status.
+    /// Forwarded writes and reads, bootstrap and status requests.
     Service,
     Probe,
     Watch,
     /// The periodic check between any two members.
     Check,
-    /// An operator's command to another node. Injected network faults do not stop it, because it
-    /// may be the command that ends them.
-    Order,
+    /// Admin requests. They bypass injected network faults, so that they can clear those faults.
+    Admin,
 }
 
 /// Idle connections, by address and lane.
-type Idle = BTreeMap<(String, Lane), Vec<Connection>>;
+type IdlePool = BTreeMap<(String, Lane), Vec<Connection>>;
 
-/// The connections to all peers, shared by everything that sends messages to them. Cheap to clone.
+/// The connection pool for all peers. Cheap to clone.
 #[derive(Clone)]
 pub struct Links {
     rt: RaftRt,
-    sender: Sender,
-    gate: Gate,
-    trust: PeerTrust,
+    sender: LocalPeer,
+    faults: FaultGate,
+    trust: PeerAuth,
     /// The node expected at each address, as far as it is known.
     names: Arc<RwLock<BTreeMap<String, NodeName>>>,
-    addresses: Addresses,
-    idle: Arc<Mutex<Idle>>,
+    addresses: PeerAddresses,
+    idle: Arc<Mutex<IdlePool>>,
     traffic: Traffic,
-    heard: Arc<Mutex<BTreeMap<String, Heard>>>,
+    versions: Arc<Mutex<BTreeMap<String, PeerVersion>>>,
 }
 
-/// What this node learned from a peer's last answer.
+/// The wire format that a peer announced in its last response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Heard {
+pub struct PeerVersion {
     /// The newest wire format that the peer reads.
     pub newest: u32,
-    /// When the answer arrived.
+    /// When the response arrived.
     pub at: Instant,
 }
 
 impl Links {
-    pub fn new(rt: RaftRt, sender: Sender, gate: Gate) -> Self {
-        let (trust, names, idle) = (PeerTrust::Open, Arc::default(), Arc::default());
+    /// Creates an empty pool without peer authentication; see [`Self::with_trust`].
+    pub fn new(rt: RaftRt, sender: LocalPeer, faults: FaultGate) -> Self {
+        let (trust, names, idle) = (PeerAuth::Open, Arc::default(), Arc::default());
         Self {
             rt,
             sender,
-            gate,
+            faults,
             trust,
             names,
-            addresses: Addresses::default(),
+            addresses: PeerAddresses::default(),
             idle,
-            heard: Arc::default(),
+            versions: Arc::default(),
             traffic: Traffic::default(),
         }
     }
 
-    /// Returns the same links, but peers must prove their identity as `trust` demands.
-    pub fn trusting(self, trust: PeerTrust) -> Self {
+    /// Sets how peers are authenticated.
+    pub fn with_trust(self, trust: PeerAuth) -> Self {
         Self { trust, ..self }
     }
 
-    pub fn trust(&self) -> &PeerTrust {
+    /// Returns how peers are authenticated.
+    pub fn trust(&self) -> &PeerAuth {
         &self.trust
     }
 
-    /// Uses the cluster's `secret` from now on, unless an operator has given this node one.
-    pub fn learn(&self, secret: &SecretText) {
-        if let PeerTrust::Secret(keyring) = &self.trust {
-            keyring.learn(secret);
+    /// Sets the cluster secret, unless the operator configured one.
+    pub fn set_secret(&self, secret: &SecretText) {
+        if let PeerAuth::Secret(keyring) = &self.trust {
+            keyring.set(secret);
         }
     }
 
-    /// Returns true if the nodes of this cluster create their secret themselves.
-    pub fn makes_secret(&self) -> bool {
-        matches!(&self.trust, PeerTrust::Secret(keyring) if !keyring.is_given())
+    /// Returns true if the cluster secret is generated at bootstrap rather than configured.
+    pub fn generates_secret(&self) -> bool {
+        matches!(&self.trust, PeerAuth::Secret(keyring) if !keyring.is_configured())
     }
 
-    /// From now on, accepts only node `name` at `addr`. This has an effect only if nodes have
-    /// certificates.
-    pub fn expect(&self, addr: &str, name: &NodeName) {
+    /// Requires the certificate of the peer at `addr` to be for `name`. Has no effect without TLS.
+    pub fn expect_name(&self, addr: &str, name: &NodeName) {
         let mut names = self.names.write().unwrap_or_else(PoisonError::into_inner);
         if names.get(addr) != Some(name) {
             names.insert(addr.to_owned(), name.clone());
         }
     }
 
-    fn expected(&self, addr: &str) -> Option<NodeName> {
+    fn expected_name(&self, addr: &str) -> Option<NodeName> {
         let names = self.names.read().unwrap_or_else(PoisonError::into_inner);
         self.addresses.owner(addr).or_else(|| names.get(addr).cloned())
     }
 
-    pub fn addresses(&self) -> &Addresses {
+    /// Returns the addresses that members have announced.
+    pub fn addresses(&self) -> &PeerAddresses {
         &self.addresses
     }
 
-    /// Returns what the last answer of the peer at `addr` showed, or `None` if there was none.
-    pub fn heard(&self, addr: &str) -> Option<Heard> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner).get(addr).copied()
+    /// Returns the version of the peer at `addr`, or `None` if it has never responded.
+    pub fn peer_version(&self, addr: &str) -> Option<PeerVersion> {
+        self.versions.lock().unwrap_or_else(PoisonError::into_inner).get(addr).copied()
     }
 
-    fn hear(&self, addr: &str, newest: u32) {
-        let heard = Heard { newest, at: clock::now() };
-        let mut all = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+    fn record_version(&self, addr: &str, newest: u32) {
+        let version = PeerVersion { newest, at: clock::now() };
+        let mut all = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
         match all.get_mut(addr) {
-            Some(known) => *known = heard,
-            None => drop(all.insert(addr.to_owned(), heard)),
+            Some(known) => *known = version,
+            None => drop(all.insert(addr.to_owned(), version)),
         }
     }
 
-    pub fn sender(&self) -> &Sender {
+    /// Returns this node's identity.
+    pub fn sender(&self) -> &LocalPeer {
         &self.sender
     }
 
+    /// Returns the runtime that drives the connections.
     pub fn rt(&self) -> &RaftRt {
         &self.rt
     }
 
-    pub fn gate(&self) -> &Gate {
-        &self.gate
+    /// Returns the injected network faults.
+    pub fn faults(&self) -> &FaultGate {
+        &self.faults
     }
 
     /// Returns the counters of all messages to peers.
@@ -167,10 +171,10 @@ impl Links {
         Link { links: self.clone(), addr, lane, to: None, expected: None, counts }
     }
 
-    /// Returns a link to one member: at the address that it announced, else at `addr`. If another
-    /// member now has that address, it refuses the messages.
+    /// Returns a link to `member` at its announced address, or else at `addr`. Any other member at
+    /// that address rejects the messages.
     pub fn to_member(&self, member: RaftId, addr: impl Into<String>, lane: Lane) -> Link {
-        let addr = self.addresses.of(member).map_or_else(|| addr.into(), |now| now.raft_addr);
+        let addr = self.addresses.get(member).map_or_else(|| addr.into(), |now| now.raft_addr);
         Link { to: Some(member), ..self.to(addr, lane) }
     }
 
@@ -203,7 +207,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// Returns a link that looks for the same member, called `name`, at `addr`.
+    /// Returns a link to the same member at `addr`, where the peer must be `name`.
     pub fn redirected(&self, addr: &str, name: &NodeName) -> Self {
         Self { to: self.to, expected: Some(name.clone()), ..self.links.to(addr, self.lane) }
     }
@@ -215,28 +219,30 @@ impl Link {
     }
 
     /// Returns this link with the member's latest address.
-    pub fn current(&self) -> Self {
+    pub fn refreshed(&self) -> Self {
         match self.to {
             Some(member) => self.links.to_member(member, &self.addr, self.lane),
             None => self.clone(),
         }
     }
 
+    /// Returns the runtime that drives the connections.
     pub fn rt(&self) -> &RaftRt {
         &self.links.rt
     }
 
+    /// Returns the peer's Raft address, as `HOST:PORT`.
     pub fn addr(&self) -> &str {
         &self.addr
     }
 
-    /// Counts an answer that says yes, for example a granted vote. Only the caller can interpret
-    /// answers, so it must call this.
-    pub fn granted(&self, kind: Kind) {
+    /// Counts a positive response, such as a granted vote. The link does not interpret responses,
+    /// so the caller must report these.
+    pub fn record_granted(&self, kind: RpcKind) {
         self.counts.granted(kind);
     }
 
-    /// Sends `message` to `path` and reads the answer, all within `within`.
+    /// Sends `message` to `path` and reads the response, all within `timeout`.
     ///
     /// # Errors
     /// See [`PeerError`]. After any error except `Refused` and `Rejected`, the message may have
@@ -245,25 +251,24 @@ impl Link {
         &self,
         path: &str,
         message: &Q,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<A, PeerError>
     where
         Q: Serialize + ?Sized,
         A: DeserializeOwned,
     {
         let json = serde_json::to_vec(message)
-            .map_err(|error| self.unreadable(format!("our own message: {error}")))?;
+            .map_err(|error| self.malformed(format!("cannot serialize: {error}")))?;
         let json = Bytes::from(json);
-        let exchange = async {
-            let response = self.send_whole(Method::POST, path, json).await?;
+        let rpc = async {
+            let response = self.send_bytes(Method::POST, path, json).await?;
             self.read(response).await
         };
-        self.counted(kind_of(self.lane, path), self.within(within, exchange)).await
+        self.counted(traffic_kind(self.lane, path), self.with_timeout(timeout, rpc)).await
     }
 
-    /// Like [`Link::call`], but with a streaming body and no limit for the whole call. Fails if
-    /// nothing is sent or received for `idle_max`. Calls `moved` for each piece that is sent or
-    /// received.
+    /// Like [`Link::call`], but with a streaming body and only an idle timeout. Calls `on_progress`
+    /// for each chunk sent or received.
     ///
     /// # Errors
     /// See [`PeerError`].
@@ -271,46 +276,47 @@ impl Link {
         &self,
         path: &str,
         body: Body,
-        idle_max: Duration,
-        moved: impl Fn() + Send + Sync + 'static,
+        idle_timeout: Duration,
+        on_progress: impl Fn() + Send + Sync + 'static,
     ) -> Result<A, PeerError> {
-        let (note, mut noted) = watch::channel(());
-        let note = Arc::new(move || {
-            moved();
-            note.send_replace(());
+        let (notify, mut progress) = watch::channel(());
+        let notify = Arc::new(move || {
+            on_progress();
+            notify.send_replace(());
         });
-        let noting = Arc::clone(&note);
+        let notify_sent = Arc::clone(&notify);
         let body = body.map_frame(move |frame| {
-            noting();
+            notify_sent();
             frame
         });
-        let exchange = async {
+        let rpc = async {
             let sent = self.send(Method::POST, path, body.boxed_unsync(), None).await?;
-            let answer = sent.response.map(|body| {
+            let response = sent.response.map(|body| {
                 body.map_frame(move |frame| {
-                    note();
+                    notify();
                     frame
                 })
             });
-            self.read(answer).await
+            self.read(response).await
         };
-        let idle = async { while tokio::time::timeout(idle_max, noted.changed()).await.is_ok() {} };
-        self.counted(kind_of(self.lane, path), async {
+        let idle =
+            async { while tokio::time::timeout(idle_timeout, progress.changed()).await.is_ok() {} };
+        self.counted(traffic_kind(self.lane, path), async {
             tokio::select! {
-                answer = exchange => answer,
-                () = idle => Err(self.timeout(idle_max)),
+                result = rpc => result,
+                () = idle => Err(self.timeout_error(idle_timeout)),
             }
         })
         .await
     }
 
-    /// Opens a response whose body the peer keeps open for as long as it runs.
+    /// Sends a GET request and returns the response body, which stays open until the peer stops.
     ///
     /// # Errors
     /// See [`PeerError`].
-    pub async fn hold(&self, path: &str, within: Duration) -> Result<Incoming, PeerError> {
-        self.within(within, async {
-            let response = self.send_whole(Method::GET, path, Bytes::new()).await?;
+    pub async fn open_watch(&self, path: &str, timeout: Duration) -> Result<Incoming, PeerError> {
+        self.with_timeout(timeout, async {
+            let response = self.send_bytes(Method::GET, path, Bytes::new()).await?;
             match response.status() {
                 StatusCode::OK => Ok(response.into_body()),
                 status => Err(self.rejected(status, String::new())),
@@ -324,38 +330,39 @@ impl Link {
     }
 
     /// Returns the kind that the traffic counters use for messages to `path`.
-    pub(super) fn kind(&self, path: &str) -> Kind {
-        kind_of(self.lane, path)
+    pub(super) fn kind(&self, path: &str) -> RpcKind {
+        traffic_kind(self.lane, path)
     }
 
     /// Returns false while an injected fault drops the messages from this peer.
-    pub fn hears(&self) -> bool {
-        self.lane == Lane::Order || self.links.gate.lets(Peer::RaftAddr(&self.addr), Way::In)
+    pub fn can_receive(&self) -> bool {
+        self.lane == Lane::Admin
+            || self.links.faults.allows(PeerRef::RaftAddr(&self.addr), TrafficFlow::In)
     }
 
     async fn counted<T>(
         &self,
-        kind: Kind,
-        exchange: impl Future<Output = Result<T, PeerError>>,
+        kind: RpcKind,
+        rpc: impl Future<Output = Result<T, PeerError>>,
     ) -> Result<T, PeerError> {
         self.counts.sent(kind);
-        let answer = exchange.await;
-        self.counts.ended(kind, outcome_of(&answer));
-        answer
+        let result = rpc.await;
+        self.counts.completed(kind, traffic_outcome(&result));
+        result
     }
 
-    pub(super) async fn within<T>(
+    pub(super) async fn with_timeout<T>(
         &self,
-        within: Duration,
-        exchange: impl Future<Output = Result<T, PeerError>>,
+        timeout: Duration,
+        rpc: impl Future<Output = Result<T, PeerError>>,
     ) -> Result<T, PeerError> {
-        tokio::time::timeout(within, exchange).await.map_err(|_| self.timeout(within))?
+        tokio::time::timeout(timeout, rpc).await.map_err(|_| self.timeout_error(timeout))?
     }
 
-    /// Sends one request. If the peer refuses the wire format because its version has changed,
+    /// Sends one request. If the peer rejects the wire format because its version has changed,
     /// sends the request again in the right format. This is safe, because the peer did not process
     /// the first one.
-    async fn send_whole(
+    async fn send_bytes(
         &self,
         method: Method,
         path: &str,
@@ -364,27 +371,27 @@ impl Link {
         let crc = crc32fast::hash(&bytes);
         let body = || Full::new(bytes.clone()).map_err(|never| match never {}).boxed_unsync();
         let sent = self.send(method.clone(), path, body(), Some(crc)).await?;
-        if sent.misjudged && sent.response.status() == StatusCode::FORBIDDEN {
+        if sent.wrong_format && sent.response.status() == StatusCode::FORBIDDEN {
             return Ok(self.send(method, path, body(), Some(crc)).await?.response);
         }
         Ok(sent.response)
     }
 
-    /// Sends one request. The response carries its connection in the extension [`Reusable`]. Once
-    /// `read` has the whole answer, it puts the connection back among the idle ones.
+    /// Sends one request. The response carries its [`PooledConnection`] as an extension, and `read`
+    /// returns that connection to the pool after reading the body.
     pub(super) async fn send(
         &self,
         method: Method,
         path: &str,
         body: Body,
         crc: Option<u32>,
-    ) -> Result<Sent, PeerError> {
-        self.pass_gate(Way::Out).await;
-        // A connection that was opened without the cluster's secret must not be reused once this
+    ) -> Result<RawResponse, PeerError> {
+        self.apply_faults(TrafficFlow::Out).await;
+        // A connection that was opened without the cluster secret must not be reused once this
         // node knows the secret.
         let reusable = match &self.links.trust {
-            PeerTrust::Open | PeerTrust::Tls(_) => true,
-            PeerTrust::Secret(keyring) => keyring.to_speak().1,
+            PeerAuth::Open | PeerAuth::Tls(_) => true,
+            PeerAuth::Secret(keyring) => keyring.outgoing_key().1,
         };
         let mut connection = match self.links.take_idle(&(self.addr.clone(), self.lane)) {
             Some(connection) => connection,
@@ -393,40 +400,43 @@ impl Link {
         let mut request = Request::new(body);
         *request.method_mut() = method;
         *request.uri_mut() =
-            path.parse().map_err(|error| self.unreadable(format!("path {path}: {error}")))?;
+            path.parse().map_err(|error| self.malformed(format!("path {path}: {error}")))?;
         let headers = request.headers_mut();
         let host = http::HeaderValue::from_str(&self.addr).map_err(|e| self.unreachable(e))?;
         headers.insert(http::header::HOST, host);
-        let newest = self.links.heard(&self.addr).map(|heard| heard.newest);
+        let newest = self.links.peer_version(&self.addr).map(|version| version.newest);
         let wire = self.links.sender.format_for(newest);
-        self.links.sender.seal(headers, self.to, wire);
+        self.links.sender.write_envelope(headers, self.to, wire);
         if let Some(crc) = crc {
             envelope::put_checksum(headers, crc);
         }
-        let mut response =
-            connection.sender.send_request(request).await.map_err(|error| self.broken(&error))?;
-        self.pass_gate(Way::In).await;
-        let newest = envelope::newest_of(response.headers());
-        self.links.hear(&self.addr, newest);
-        let misjudged = self.links.sender.format_for(Some(newest)) != wire;
+        let mut response = connection
+            .sender
+            .send_request(request)
+            .await
+            .map_err(|error| self.connection_error(&error))?;
+        self.apply_faults(TrafficFlow::In).await;
+        let newest = envelope::newest_format(response.headers());
+        self.links.record_version(&self.addr, newest);
+        let wrong_format = self.links.sender.format_for(Some(newest)) != wire;
         response
             .extensions_mut()
-            .insert(Reusable(Arc::new(Mutex::new(Some(connection))), reusable));
-        Ok(Sent { response, misjudged })
+            .insert(PooledConnection(Arc::new(Mutex::new(Some(connection))), reusable));
+        Ok(RawResponse { response, wrong_format })
     }
 
-    pub(super) async fn pass_gate(&self, way: Way) {
-        if self.lane != Lane::Order {
-            self.links.gate.passes(Peer::RaftAddr(&self.addr), way).await;
+    pub(super) async fn apply_faults(&self, direction: TrafficFlow) {
+        if self.lane != Lane::Admin {
+            self.links.faults.wait_allowed(PeerRef::RaftAddr(&self.addr), direction).await;
         }
     }
 
     async fn dial(&self) -> Result<Connection, PeerError> {
-        // Connecting needs an answer from the peer, so incoming messages must pass too.
-        self.pass_gate(Way::In).await;
+        // A handshake needs both directions, so inbound faults apply too.
+        self.apply_faults(TrafficFlow::In).await;
         let Links { rt, trust, .. } = &self.links;
-        let expected = self.expected.clone().or_else(|| self.links.expected(&self.addr));
-        let dialled = dial::http(rt, &self.addr, PEER_DIAL_MAX, trust, expected.as_ref()).await;
+        let expected = self.expected.clone().or_else(|| self.links.expected_name(&self.addr));
+        let dialled = dial::http(rt, &self.addr, PEER_DIAL_TIMEOUT, trust, expected.as_ref()).await;
         dialled.map_err(|error| match error {
             DialError::Refused => PeerError::Refused { peer: self.addr.clone() },
             DialError::Untrusted(cause) => PeerError::Untrusted { peer: self.addr.clone(), cause },
@@ -440,8 +450,8 @@ impl Link {
         B: hyper::body::Body<Data = Bytes, Error = hyper::Error>,
     {
         let status = response.status();
-        let crc = envelope::checksum_of(response.headers());
-        let reusable = response.extensions_mut().remove::<Reusable>();
+        let crc = envelope::get_checksum(response.headers());
+        let reusable = response.extensions_mut().remove::<PooledConnection>();
         let body = Limited::new(response.into_body(), PEER_BODY_BYTES_MAX)
             .collect()
             .await
@@ -457,12 +467,13 @@ impl Link {
             return Err(self.rejected(status, String::from_utf8_lossy(&body).into_owned()));
         }
         if crc.is_some_and(|crc| crc != crc32fast::hash(&body)) {
-            return Err(self.unreadable("the checksum of the answer is wrong"));
+            return Err(self.malformed("the response checksum is wrong"));
         }
-        serde_json::from_slice(&body).map_err(|error| self.unreadable(error))
+        serde_json::from_slice(&body).map_err(|error| self.malformed(error))
     }
 
-    pub fn timeout(&self, after: Duration) -> PeerError {
+    /// Returns [`PeerError::Timeout`] for this peer.
+    pub fn timeout_error(&self, after: Duration) -> PeerError {
         PeerError::Timeout { peer: self.addr.clone(), ms: after.as_millis() }
     }
 
@@ -471,65 +482,64 @@ impl Link {
     }
 
     /// Returns the error for a connection that ended during a message. With TLS 1.3, a client
-    /// learns only at that point that the server refused its certificate (RFC 8446 section
+    /// learns only at that point that the server rejected its certificate (RFC 8446 section
     /// 4.4.2.4).
-    fn broken(&self, error: &(dyn StdError + 'static)) -> PeerError {
-        match tls_errors::of(error) {
+    fn connection_error(&self, error: &(dyn StdError + 'static)) -> PeerError {
+        match tls_errors::explain(error) {
             Some(cause) => PeerError::Untrusted { peer: self.addr.clone(), cause },
             None => self.unreachable(error),
         }
     }
 
+    /// Returns [`PeerError::Unreachable`] for this peer.
     pub fn unreachable(&self, cause: impl std::fmt::Display) -> PeerError {
         PeerError::Unreachable { peer: self.addr.clone(), cause: cause.to_string() }
     }
 
-    pub fn unreadable(&self, cause: impl std::fmt::Display) -> PeerError {
-        PeerError::Unreadable { peer: self.addr.clone(), cause: cause.to_string() }
+    /// Returns [`PeerError::Malformed`] for this peer.
+    pub fn malformed(&self, cause: impl std::fmt::Display) -> PeerError {
+        PeerError::Malformed { peer: self.addr.clone(), cause: cause.to_string() }
     }
 }
 
-/// Returns the kind that the traffic counters use for a message. Paths are defined by other
-/// modules; only those that people want to see separately are listed here.
-fn kind_of(lane: Lane, path: &str) -> Kind {
+/// Classifies a request for the traffic counters. The paths are defined in other modules.
+fn traffic_kind(lane: Lane, path: &str) -> RpcKind {
     match (lane, path) {
-        (Lane::Probe, _) => Kind::Probe,
-        (_, "/detector/probe") => Kind::Other,
-        (Lane::Heartbeat, _) => Kind::Heartbeat,
-        (Lane::Snapshot, _) => Kind::Snapshot,
-        (_, "/raft/append" | "/raft/append-all") => Kind::Append,
-        (_, "/raft/vote") => Kind::Vote,
-        (_, "/raft/pre-vote") => Kind::Prevote,
-        (_, "/raft/transfer") => Kind::Transfer,
-        (_, "/detector/suspect") => Kind::Preround,
-        _ => Kind::Other,
+        (Lane::Probe, _) => RpcKind::Probe,
+        (_, "/detector/probe") => RpcKind::Other,
+        (Lane::Heartbeat, _) => RpcKind::Heartbeat,
+        (Lane::Snapshot, _) => RpcKind::Snapshot,
+        (_, "/raft/append" | "/raft/append-all") => RpcKind::Append,
+        (_, "/raft/vote") => RpcKind::Vote,
+        (_, "/raft/pre-vote") => RpcKind::Prevote,
+        (_, "/raft/transfer") => RpcKind::Transfer,
+        (_, "/detector/suspect") => RpcKind::SuspicionPoll,
+        _ => RpcKind::Other,
     }
 }
 
-fn outcome_of<T>(answer: &Result<T, PeerError>) -> Outcome {
-    match answer {
-        Ok(_) => Outcome::Answered,
+fn traffic_outcome<T>(result: &Result<T, PeerError>) -> RpcOutcome {
+    match result {
+        Ok(_) => RpcOutcome::Responded,
         Err(
             PeerError::Refused { .. } | PeerError::Rejected { .. } | PeerError::Untrusted { .. },
-        ) => Outcome::Refused,
+        ) => RpcOutcome::Rejected,
         Err(
-            PeerError::Unreachable { .. }
-            | PeerError::Timeout { .. }
-            | PeerError::Unreadable { .. },
-        ) => Outcome::Lost,
+            PeerError::Unreachable { .. } | PeerError::Timeout { .. } | PeerError::Malformed { .. },
+        ) => RpcOutcome::Lost,
     }
 }
 
-/// An answer whose body has not been read yet.
-pub(super) struct Sent {
+/// A response whose body has not been read yet.
+pub(super) struct RawResponse {
     pub response: Response<Incoming>,
-    /// The peer's answer shows that the request should have used another wire format.
-    misjudged: bool,
+    /// The peer's response shows that the request should have used another wire format.
+    wrong_format: bool,
 }
 
 /// The connection of a response, and whether it may be used again.
 #[derive(Clone)]
-struct Reusable(Arc<Mutex<Option<Connection>>>, bool);
+struct PooledConnection(Arc<Mutex<Option<Connection>>>, bool);
 
 #[cfg(test)]
 #[cfg(not(sim))]
@@ -538,7 +548,7 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::consensus::peer::routes::{Admit, Routes};
+    use crate::consensus::peer::routes::{Access, Routes};
     use crate::consensus::peer::testing;
 
     const OLDEST: u32 = crate::ident::FORMAT_OLDEST;
@@ -549,57 +559,57 @@ mod tests {
     /// cancelled.
     async fn peer(rt: &RaftRt, newest: u32, oldest: u32) -> (String, CancellationToken) {
         let mut routes = Routes::default();
-        routes.json("/double", Admit::Newcomers, |_, n: u64| async move { Ok(2 * n) });
-        let sender = Sender::speaking("n2".parse().unwrap(), newest);
-        sender.require(oldest);
+        routes.json("/double", Access::Joiners, |_, n: u64| async move { Ok(2 * n) });
+        let sender = LocalPeer::with_format("n2".parse().unwrap(), newest);
+        sender.require_format(oldest);
         testing::serve(rt, routes, sender).await
     }
 
     #[tokio::test]
-    async fn neighbouring_versions_speak_what_both_can() {
+    async fn adjacent_versions_negotiate_a_common_format() {
         let rt = RaftRt::new(tokio::runtime::Handle::current());
         for (mine, theirs, required, works) in [
             (NEWEST, NEWEST, OLDEST, true),
             (NEWEST, OLDEST, OLDEST, true),
             (OLDEST, NEWEST, OLDEST, true),
             // The peer's cluster already requires the new format. A new node adapts, but an old one
-            // is refused.
+            // is rejected.
             (NEWEST, NEWEST, NEWEST, true),
             (OLDEST, NEWEST, NEWEST, false),
         ] {
             let (addr, _stop) = peer(&rt, theirs, required).await;
-            let sender = Sender::speaking("n1".parse().unwrap(), mine);
-            let links = Links::new(rt.clone(), sender, Gate::default());
+            let sender = LocalPeer::with_format("n1".parse().unwrap(), mine);
+            let links = Links::new(rt.clone(), sender, FaultGate::default());
             let link = links.to(addr.clone(), Lane::Service);
             for number in 0..3_u64 {
-                let answer = link.call::<_, u64>("/double", &number, PEER_DIAL_MAX).await;
-                assert_eq!(answer.is_ok(), works, "{mine} to {theirs}: {answer:?}");
-                match answer {
-                    Ok(answer) => assert_eq!(answer, 2 * number),
+                let result = link.call::<_, u64>("/double", &number, PEER_DIAL_TIMEOUT).await;
+                assert_eq!(result.is_ok(), works, "{mine} to {theirs}: {result:?}");
+                match result {
+                    Ok(response) => assert_eq!(response, 2 * number),
                     Err(error) => {
                         let text = error.to_string();
                         assert!(text.contains("n1 writes wire format 1, and"), "{text}");
                     }
                 }
             }
-            assert_eq!(links.heard(&addr).unwrap().newest, theirs);
+            assert_eq!(links.peer_version(&addr).unwrap().newest, theirs);
         }
     }
 
     #[tokio::test]
-    async fn a_peer_that_went_back_is_written_to_as_before_at_once() {
+    async fn request_to_a_downgraded_peer_is_retried_in_its_format() {
         let rt = RaftRt::new(tokio::runtime::Handle::current());
         let links = Links::new(
             rt.clone(),
-            Sender::speaking("n1".parse().unwrap(), NEWEST),
-            Gate::default(),
+            LocalPeer::with_format("n1".parse().unwrap(), NEWEST),
+            FaultGate::default(),
         );
         let (addr, _stop) = peer(&rt, OLDEST, OLDEST).await;
-        // The peer announced this before it was downgraded.
-        links.hear(&addr, NEWEST);
+        // The cached version predates the peer's downgrade.
+        links.record_version(&addr, NEWEST);
         let link = links.to(addr.clone(), Lane::Service);
-        assert_eq!(link.call::<_, u64>("/double", &4, PEER_DIAL_MAX).await.unwrap(), 8);
-        assert_eq!(links.heard(&addr).unwrap().newest, OLDEST);
-        assert_eq!(envelope::newest_of(&HeaderMap::new()), OLDEST);
+        assert_eq!(link.call::<_, u64>("/double", &4, PEER_DIAL_TIMEOUT).await.unwrap(), 8);
+        assert_eq!(links.peer_version(&addr).unwrap().newest, OLDEST);
+        assert_eq!(envelope::newest_format(&HeaderMap::new()), OLDEST);
     }
 }

@@ -2,7 +2,7 @@
 //! `routes` (incoming).
 //!
 //! Every message has an envelope with its sender, the sender's cluster and the wire format.
-//! Messages from another cluster are refused before a handler sees the body. The modules that
+//! Messages from another cluster are rejected before a handler sees the body. The modules that
 //! provide the handlers define what the messages mean.
 
 pub mod addresses;
@@ -18,7 +18,7 @@ pub(crate) mod testing;
 /// Why a message to another node failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum PeerError {
-    /// Nothing listens at the address: the process has ended or not started.
+    /// Nothing listens at the address: the peer has exited or not yet started.
     #[error("{peer} refused the connection")]
     Refused { peer: String },
     /// There is no connection, or it broke. The message may have arrived.
@@ -27,13 +27,13 @@ pub enum PeerError {
     /// The peer is not the expected node, or it does not trust this node.
     #[error("{peer} and this node do not trust each other: {cause}")]
     Untrusted { peer: String, cause: String },
-    /// There was no answer in time. The message may have arrived.
-    #[error("{peer} did not answer within {ms} ms")]
+    /// There was no response in time. The message may have arrived.
+    #[error("{peer} did not respond within {ms} ms")]
     Timeout { peer: String, ms: u128 },
-    /// The peer answered with a refusal.
-    #[error("{peer} refused: {reason}")]
+    /// The peer responded with an error status.
+    #[error("{peer} rejected the request: {reason}")]
     Rejected { peer: String, status: u16, reason: String },
-    /// One side cannot read the other side's message.
+    /// A message could not be encoded or decoded.
     #[error("a message to or from {peer} cannot be read: {cause}")]
-    Unreadable { peer: String, cause: String },
+    Malformed { peer: String, cause: String },
 }

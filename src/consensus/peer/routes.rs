@@ -19,36 +19,37 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Interval;
 
-use super::envelope::{self, Envelope, Sender};
+use super::envelope::{self, Envelope, LocalPeer};
 use crate::host::net::dial::{self, Body};
-use crate::host::net::faults::{Gate, Peer, Way};
-use crate::host::net::rejections::Refusals;
-use crate::host::net::serve::Caller;
-use crate::limits::{NEWCOMER_BODY_BYTES_MAX, PEER_BODY_BYTES_MAX, PEER_BODY_READ_MAX};
+use crate::host::net::faults::{FaultGate, PeerRef, TrafficFlow};
+use crate::host::net::rejections::RejectionLog;
+use crate::host::net::serve::ConnInfo;
+use crate::limits::{JOIN_BODY_BYTES_MAX, PEER_BODY_BYTES_MAX, PEER_BODY_TIMEOUT};
 
-/// An answer to a peer.
+/// A response to a peer.
 pub type PeerResponse = Response<Body>;
-type Answer = Pin<Box<dyn Future<Output = PeerResponse> + Send>>;
-type Handler = Arc<dyn Fn(Envelope, Incoming) -> Answer + Send + Sync>;
+type ResponseFuture = Pin<Box<dyn Future<Output = PeerResponse> + Send>>;
+type Handler = Arc<dyn Fn(Envelope, Incoming) -> ResponseFuture + Send + Sync>;
 
-/// A handler's refusal. `reason` is a sentence for the sender's log.
+/// A handler's error response. `reason` is meant for the sender's log.
 #[derive(Debug, Clone)]
-pub struct Refusal {
+pub struct Rejection {
     pub status: StatusCode,
     pub reason: String,
 }
 
-impl Refusal {
-    /// Refuses a request that this node cannot serve now. A retry or another node may succeed.
+impl Rejection {
+    /// Returns a 503 rejection. A retry or another node may succeed.
     pub fn unavailable(reason: impl Into<String>) -> Self {
         Self { status: StatusCode::SERVICE_UNAVAILABLE, reason: reason.into() }
     }
 
-    /// Refuses a sender that may not ask for this.
+    /// Returns a 403 rejection: the sender is not authorized.
     pub fn forbidden(reason: impl Into<String>) -> Self {
         Self { status: StatusCode::FORBIDDEN, reason: reason.into() }
     }
 
+    /// Returns a 400 rejection: the request is malformed.
     pub fn bad_request(reason: impl Into<String>) -> Self {
         Self { status: StatusCode::BAD_REQUEST, reason: reason.into() }
     }
@@ -56,20 +57,19 @@ impl Refusal {
 
 /// Which senders may use a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Admit {
+pub enum Access {
     /// Members of the same cluster only.
     Members,
-    /// Also nodes without a cluster.
-    Newcomers,
-    /// Also nodes that do not know the secret of this node's cluster. They may only ask who this
-    /// node is, and ask to join.
-    Strangers,
+    /// Members, and nodes that have no cluster yet.
+    Joiners,
+    /// Any node, even without the cluster secret. Only for hello and join requests.
+    Anyone,
 }
 
 struct Route {
-    admit: Admit,
-    /// True if injected network faults do not apply, as for [`super::link::Lane::Order`].
-    past_gate: bool,
+    access: Access,
+    /// True if injected network faults do not apply, as for [`super::link::Lane::Admin`].
+    bypass_faults: bool,
     handler: Handler,
 }
 
@@ -77,133 +77,136 @@ struct Route {
 #[derive(Default)]
 pub struct Routes {
     routes: BTreeMap<&'static str, Route>,
-    refusals: Refusals,
+    rejections: RejectionLog,
 }
 
 impl Routes {
     /// Adds a handler that takes and returns JSON.
-    pub fn json<Q, A, F, Fut>(&mut self, path: &'static str, admit: Admit, handle: F)
+    pub fn json<Q, A, F, Fut>(&mut self, path: &'static str, access: Access, handle: F)
     where
         Q: DeserializeOwned + Send + 'static,
         A: Serialize + 'static,
         F: Fn(Envelope, Q) -> Fut + Clone + Send + Sync + 'static,
-        Fut: Future<Output = Result<A, Refusal>> + Send + 'static,
+        Fut: Future<Output = Result<A, Rejection>> + Send + 'static,
     {
-        self.raw(path, admit, move |envelope, body| {
+        self.raw(path, access, move |envelope, body| {
             let handle = handle.clone();
-            // A sender without a cluster may be anybody, so accept only small messages from it.
-            let bytes_max = match (admit, envelope.cluster) {
-                (Admit::Members, Some(_)) => PEER_BODY_BYTES_MAX,
-                (Admit::Newcomers | Admit::Strangers, _) | (_, None) => NEWCOMER_BODY_BYTES_MAX,
+            // A sender without a cluster is not trusted, so limit it to small messages.
+            let bytes_max = match (access, envelope.cluster) {
+                (Access::Members, Some(_)) => PEER_BODY_BYTES_MAX,
+                (Access::Joiners | Access::Anyone, _) | (_, None) => JOIN_BODY_BYTES_MAX,
             };
             async move {
                 let reading = Limited::new(body, bytes_max).collect();
-                let bytes = tokio::time::timeout(PEER_BODY_READ_MAX, reading)
+                let bytes = tokio::time::timeout(PEER_BODY_TIMEOUT, reading)
                     .await
-                    .map_err(|_| Refusal::bad_request("body: it did not arrive in time"))?
-                    .map_err(|error| Refusal::bad_request(format!("body: {error}")))?
+                    .map_err(|_| Rejection::bad_request("body: read timed out"))?
+                    .map_err(|error| Rejection::bad_request(format!("body: {error}")))?
                     .to_bytes();
-                if !envelope.fits(&bytes) {
-                    return Err(Refusal::bad_request("message: its checksum is wrong or missing"));
+                if !envelope.checksum_matches(&bytes) {
+                    return Err(Rejection::bad_request("message: wrong or missing checksum"));
                 }
                 let message = serde_json::from_slice(&bytes)
-                    .map_err(|error| Refusal::bad_request(format!("message: {error}")))?;
-                let answer = handle(envelope, message).await?;
-                json_response(&answer)
+                    .map_err(|error| Rejection::bad_request(format!("message: {error}")))?;
+                let response = handle(envelope, message).await?;
+                json_response(&response)
             }
         });
     }
 
     /// Adds a handler that reads the body and makes the response itself.
-    pub fn raw<F, Fut>(&mut self, path: &'static str, admit: Admit, handle: F)
+    pub fn raw<F, Fut>(&mut self, path: &'static str, access: Access, handle: F)
     where
         F: Fn(Envelope, Incoming) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = Result<PeerResponse, Refusal>> + Send + 'static,
+        Fut: Future<Output = Result<PeerResponse, Rejection>> + Send + 'static,
     {
         let handler: Handler = Arc::new(move |envelope, body| {
-            let answer = handle(envelope, body);
-            Box::pin(async move { answer.await.unwrap_or_else(refuse) })
+            let response = handle(envelope, body);
+            Box::pin(async move { response.await.unwrap_or_else(reject) })
         });
-        self.routes.insert(path, Route { admit, past_gate: false, handler });
+        self.routes.insert(path, Route { access, bypass_faults: false, handler });
     }
 
     /// Exempts the route at `path` from injected network faults.
-    pub fn let_past_gate(&mut self, path: &'static str) {
+    pub fn bypass_faults(&mut self, path: &'static str) {
         if let Some(route) = self.routes.get_mut(path) {
-            route.past_gate = true;
+            route.bypass_faults = true;
         }
     }
 
-    /// Returns a function that makes the service for each connection.
-    /// [`crate::host::net::serve::serve`] calls it.
-    pub fn service_for(self, sender: Sender, gate: Gate) -> impl Fn(Caller) -> PeerService {
+    /// Returns the per-connection service factory for [`crate::host::net::serve::serve`].
+    pub fn into_service(
+        self,
+        sender: LocalPeer,
+        faults: FaultGate,
+    ) -> impl Fn(ConnInfo) -> PeerService {
         let routes = Arc::new(self);
         move |caller| PeerService {
             routes: Arc::clone(&routes),
             sender: sender.clone(),
-            gate: gate.clone(),
+            faults: faults.clone(),
             caller,
         }
     }
 
     async fn dispatch(
         &self,
-        sender: &Sender,
-        gate: &Gate,
-        caller: &Caller,
+        sender: &LocalPeer,
+        faults: &FaultGate,
+        caller: &ConnInfo,
         request: Request<Incoming>,
     ) -> PeerResponse {
         let (parts, body) = request.into_parts();
         let Some(route) = self.routes.get(parts.uri.path()) else {
             let reason = "this is a Raft port, for peers only; clients use the client port";
-            return refuse(Refusal { status: StatusCode::NOT_FOUND, reason: reason.into() });
+            return reject(Rejection { status: StatusCode::NOT_FOUND, reason: reason.into() });
         };
-        let envelope = match sender.open(&parts.headers, &caller.proven) {
+        let envelope = match sender.read_envelope(&parts.headers, &caller.cert_names) {
             Ok(mut envelope) => {
-                envelope.stranger = caller.stranger.then(|| caller.addr.ip().to_canonical());
+                envelope.unauthenticated =
+                    caller.anonymous.then(|| caller.addr.ip().to_canonical());
                 envelope
             }
             Err(error) => {
-                self.refusals.tell(caller.addr, &error);
-                return refuse(Refusal::forbidden(error.to_string()));
+                self.rejections.log(caller.addr, &error);
+                return reject(Rejection::forbidden(error.to_string()));
             }
         };
-        let strange = envelope.stranger.is_some() && sender.cluster().is_some();
-        if strange && route.admit != Admit::Strangers {
+        let is_untrusted = envelope.unauthenticated.is_some() && sender.cluster().is_some();
+        if is_untrusted && route.access != Access::Anyone {
             let reason = format!(
                 "{} belongs to a cluster, and {} does not know its secret",
                 sender.name(),
                 envelope.from
             );
-            return refuse(Refusal::forbidden(reason));
+            return reject(Rejection::forbidden(reason));
         }
         let from = envelope.from.clone();
-        // An injected fault makes this message wait silently, like an unplugged cable. The peer's
-        // own deadline ends its wait.
-        if !route.past_gate {
-            gate.passes(Peer::Name(&from), Way::In).await;
+        // An injected partition stalls the request without an error, so the sender times out.
+        if !route.bypass_faults {
+            faults.wait_allowed(PeerRef::Name(&from), TrafficFlow::In).await;
         }
         let members = envelope.cluster.is_some() && sender.cluster().is_some();
-        if route.admit == Admit::Members && !members {
+        if route.access == Access::Members && !members {
             let reason =
                 format!("{} and {} are not in one cluster yet", envelope.from, sender.name());
-            return refuse(Refusal::unavailable(reason));
+            return reject(Rejection::unavailable(reason));
         }
-        let answer = (route.handler)(envelope, body).await;
-        if !route.past_gate {
-            gate.passes(Peer::Name(&from), Way::Out).await;
+        let response = (route.handler)(envelope, body).await;
+        if !route.bypass_faults {
+            faults.wait_allowed(PeerRef::Name(&from), TrafficFlow::Out).await;
         }
-        answer
+        response
     }
 }
 
-/// Answers the messages of one connection.
+/// The HTTP service for one peer connection.
 #[derive(Clone)]
 pub struct PeerService {
     routes: Arc<Routes>,
-    sender: Sender,
-    gate: Gate,
-    caller: Caller,
+    sender: LocalPeer,
+    faults: FaultGate,
+    caller: ConnInfo,
 }
 
 impl hyper::service::Service<Request<Incoming>> for PeerService {
@@ -212,19 +215,19 @@ impl hyper::service::Service<Request<Incoming>> for PeerService {
     type Future = Pin<Box<dyn Future<Output = Result<PeerResponse, Infallible>> + Send>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        let Self { routes, sender, gate, caller } = self.clone();
+        let Self { routes, sender, faults, caller } = self.clone();
         Box::pin(async move {
-            let mut response = routes.dispatch(&sender, &gate, &caller, request).await;
+            let mut response = routes.dispatch(&sender, &faults, &caller, request).await;
             sender.announce(response.headers_mut());
             Ok(response)
         })
     }
 }
 
-pub(crate) fn json_response<A: Serialize>(answer: &A) -> Result<PeerResponse, Refusal> {
-    let json = serde_json::to_vec(answer).map_err(|error| Refusal {
+pub(crate) fn json_response<A: Serialize>(value: &A) -> Result<PeerResponse, Rejection> {
+    let json = serde_json::to_vec(value).map_err(|error| Rejection {
         status: StatusCode::INTERNAL_SERVER_ERROR,
-        reason: format!("our own answer: {error}"),
+        reason: format!("cannot serialize: {error}"),
     })?;
     let crc = crc32fast::hash(&json);
     let mut response = respond(StatusCode::OK, json);
@@ -232,8 +235,8 @@ pub(crate) fn json_response<A: Serialize>(answer: &A) -> Result<PeerResponse, Re
     Ok(response)
 }
 
-fn refuse(refusal: Refusal) -> PeerResponse {
-    respond(refusal.status, refusal.reason)
+fn reject(rejection: Rejection) -> PeerResponse {
+    respond(rejection.status, rejection.reason)
 }
 
 fn respond(status: StatusCode, body: impl Into<Bytes>) -> PeerResponse {
@@ -243,21 +246,20 @@ fn respond(status: StatusCode, body: impl Into<Bytes>) -> PeerResponse {
     response
 }
 
-/// Returns a response that stays open until `until` ends, so that the other side learns at once
-/// when this process or node stops. The body gets one byte for each of `pulses`, except while
-/// `lets` returns false.
-pub fn held_open(
+/// Returns a response that stays open until `until` completes, so that the peer notices immediately
+/// when this node stops. Sends one byte per tick of `keepalives` while `is_allowed` returns true.
+pub fn keepalive_response(
     until: impl Future<Output = ()> + Send + 'static,
-    mut pulses: Interval,
-    lets: impl Fn() -> bool + Send + 'static,
+    mut keepalives: Interval,
+    is_allowed: impl Fn() -> bool + Send + 'static,
 ) -> PeerResponse {
     let mut until = Box::pin(until);
     streamed(stream::poll_fn(move |context| {
         if until.as_mut().poll(context).is_ready() {
             return Poll::Ready(None);
         }
-        while pulses.poll_tick(context).is_ready() {
-            if lets() {
+        while keepalives.poll_tick(context).is_ready() {
+            if is_allowed() {
                 return Poll::Ready(Some(Ok(Bytes::from_static(b"."))));
             }
         }

@@ -1,5 +1,5 @@
-//! Sends many messages over one connection without waiting for the answer to each. Begin with
-//! [`Link::open`].
+//! A bidirectional stream that pipelines requests over one connection. Begin with
+//! [`Link::open_stream`].
 
 use std::io;
 use std::time::Duration;
@@ -13,99 +13,98 @@ use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
 use super::PeerError;
-use super::frames::{FrameError, Frames, frame};
+use super::frames::{FrameError, FrameReader, encode_frame};
 use super::link::Link;
 use crate::host::net::dial;
-use crate::host::net::faults::Way;
-use crate::observe::traffic::{Kind, Outcome};
+use crate::host::net::faults::TrafficFlow;
+use crate::observe::traffic::{RpcKind, RpcOutcome};
 
-/// How many frames may wait for the connection. If there are more, the sender waits.
-const WAITING_MAX: usize = 2;
+/// Capacity of the outgoing queue. The sender blocks when it is full.
+const QUEUED_FRAMES_MAX: usize = 2;
 
-/// Sends the messages of an exchange. Dropping it tells the peer that no more messages follow.
-pub struct Speaker {
+/// The sending half of a stream. Dropping it ends the request body.
+pub struct StreamSender {
     link: Link,
-    kind: Kind,
+    kind: RpcKind,
     frames: mpsc::Sender<Result<Bytes, io::Error>>,
 }
 
-/// Receives the answers of an exchange.
-pub struct Listener {
+/// The receiving half of a stream.
+pub struct StreamReceiver {
     pub link: Link,
-    kind: Kind,
-    answers: Frames<Incoming>,
-    /// An answer that has arrived but is held back by the fault gate.
-    held: Option<Bytes>,
+    kind: RpcKind,
+    responses: FrameReader<Incoming>,
+    /// A received response that an injected fault is delaying.
+    delayed: Option<Bytes>,
 }
 
 impl Link {
-    /// Opens an exchange in which messages do not wait for answers. The peer must accept the
-    /// exchange in the time `within`.
+    /// Opens a stream to `path`. The peer must accept it within `timeout`.
     ///
     /// # Errors
     /// See [`PeerError`]. No message was sent.
-    pub async fn open(
+    pub async fn open_stream(
         &self,
         path: &str,
-        within: Duration,
-    ) -> Result<(Speaker, Listener), PeerError> {
-        let (frames, mut waiting) = mpsc::channel(WAITING_MAX);
-        let body = dial::streamed(stream::poll_fn(move |context| waiting.poll_recv(context)));
-        let sent = self.within(within, self.send(Method::POST, path, body, None)).await?;
+        timeout: Duration,
+    ) -> Result<(StreamSender, StreamReceiver), PeerError> {
+        let (frames, mut queue) = mpsc::channel(QUEUED_FRAMES_MAX);
+        let body = dial::streamed(stream::poll_fn(move |context| queue.poll_recv(context)));
+        let sent = self.with_timeout(timeout, self.send(Method::POST, path, body, None)).await?;
         if sent.response.status() != StatusCode::OK {
             let reason = "it does not accept a stream of messages".to_owned();
             return Err(self.rejected(sent.response.status(), reason));
         }
         let (link, kind) = (self.clone(), self.kind(path));
-        let answers = Frames::new(sent.response.into_body());
-        let speaker = Speaker { link: link.clone(), kind, frames };
-        Ok((speaker, Listener { link, kind, answers, held: None }))
+        let responses = FrameReader::new(sent.response.into_body());
+        let sender = StreamSender { link: link.clone(), kind, frames };
+        Ok((sender, StreamReceiver { link, kind, responses, delayed: None }))
     }
 }
 
-impl Speaker {
+impl StreamSender {
     /// Sends `message` after all earlier ones.
     ///
     /// # Errors
-    /// The connection is gone, or the message cannot be written as JSON.
+    /// The connection is closed, or the message cannot be serialized.
     ///
     /// # Cancel safety
     /// If cancelled, the message may or may not be sent.
-    pub async fn say<M: Serialize>(&self, message: &M) -> Result<(), PeerError> {
-        let frame = frame(message)
-            .map_err(|error| self.link.unreadable(format!("our own message: {error}")))?;
+    pub async fn send<M: Serialize>(&self, message: &M) -> Result<(), PeerError> {
+        let frame = encode_frame(message)
+            .map_err(|error| self.link.malformed(format!("cannot serialize: {error}")))?;
         self.link.counts().sent(self.kind);
-        self.link.pass_gate(Way::Out).await;
+        self.link.apply_faults(TrafficFlow::Out).await;
         let sent = self.frames.send(Ok(frame)).await;
-        sent.map_err(|_| self.link.unreachable("the connection is gone"))
+        sent.map_err(|_| self.link.unreachable("the connection is closed"))
     }
 }
 
-impl Listener {
-    /// Returns the next answer, or `None` if the other side has ended the exchange.
+impl StreamReceiver {
+    /// Returns the next response, or `None` if the peer has closed the stream.
     ///
     /// # Errors
-    /// The connection broke, or the answer cannot be read.
+    /// The connection broke, or the response cannot be read.
     ///
     /// # Cancel safety
-    /// Safe: an answer that has arrived is kept for the next call.
-    pub async fn hear<A: DeserializeOwned>(&mut self) -> Result<Option<A>, PeerError> {
-        if self.held.is_none() {
-            self.held = self.answers.next().await.map_err(|error| match error {
-                FrameError::Broken(_) => self.link.unreachable(error),
-                other => self.link.unreadable(other),
+    /// Safe: a response that has arrived is kept for the next call.
+    pub async fn recv<A: DeserializeOwned>(&mut self) -> Result<Option<A>, PeerError> {
+        if self.delayed.is_none() {
+            self.delayed = self.responses.next().await.map_err(|error| match error {
+                FrameError::Disconnected(_) => self.link.unreachable(error),
+                other => self.link.malformed(other),
             })?;
         }
-        self.link.pass_gate(Way::In).await;
-        let Some(json) = self.held.take() else { return Ok(None) };
-        self.link.counts().ended(self.kind, Outcome::Answered);
-        serde_json::from_slice(&json).map(Some).map_err(|error| self.link.unreadable(error))
+        self.link.apply_faults(TrafficFlow::In).await;
+        let Some(json) = self.delayed.take() else { return Ok(None) };
+        self.link.counts().completed(self.kind, RpcOutcome::Responded);
+        serde_json::from_slice(&json).map(Some).map_err(|error| self.link.malformed(error))
     }
 
-    /// Counts `messages` as lost, because their answers will not come.
-    pub fn lost(&self, messages: usize) {
+    /// Adds `messages` to the traffic counter of lost requests.
+    pub fn record_lost(&self, messages: usize) {
         for _ in 0..messages {
-            self.link.counts().ended(self.kind, Outcome::Lost);
+            self.link.counts().completed(self.kind, RpcOutcome::Lost);
         }
     }
 }

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use super::envelope::Sender;
+use super::envelope::LocalPeer;
 use super::routes::Routes;
-use crate::auth::PeerTrust;
+use crate::auth::PeerAuth;
 use crate::host::net;
-use crate::host::net::faults::Gate;
-use crate::host::net::handshake::Guard;
+use crate::host::net::faults::FaultGate;
+use crate::host::net::handshake::PortSecurity;
 use crate::host::net::serve::ServeLimits;
 use crate::host::rt::RaftRt;
 use crate::limits::CLIENT_BUFFER_BYTES;
@@ -18,17 +18,17 @@ use crate::limits::CLIENT_BUFFER_BYTES;
 pub(crate) async fn serve(
     rt: &RaftRt,
     routes: Routes,
-    sender: Sender,
+    sender: LocalPeer,
 ) -> (String, CancellationToken) {
-    let service = routes.service_for(sender, Gate::default());
+    let service = routes.into_service(sender, FaultGate::default());
     let listener = net::listen("127.0.0.1:0".parse().unwrap(), "test").await.unwrap();
     let addr = listener.local_addr().unwrap().to_string();
-    let guard = Guard::Peers(PeerTrust::Open);
+    let guard = PortSecurity::Peers(PeerAuth::Open);
     let limits = ServeLimits {
         connections_max: 64,
         connections_per_client_max: 64,
         buffer_bytes: CLIENT_BUFFER_BYTES,
-        write_pace: None,
+        min_write_rate: None,
         header_read_max: Duration::from_secs(5),
         linger: Duration::ZERO,
         drain_max: Duration::ZERO,
@@ -36,7 +36,7 @@ pub(crate) async fn serve(
     let stop = CancellationToken::new();
     let until = stop.clone();
     rt.spawn("peer", async move {
-        net::serve::serve(listener, &Gate::default(), guard, limits, until, service).await;
+        net::serve::serve(listener, &FaultGate::default(), guard, limits, until, service).await;
     });
     (addr, stop)
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use super::Consensus;
-use super::rpc::LateConsensus;
+use super::rpc::ConsensusCell;
 use crate::clock;
 use crate::config::Timings;
 use crate::consensus::detector::Campaign;
@@ -22,7 +22,7 @@ const ELECTIONS_MAX: u32 = 3;
 /// Starts an election for each campaign that is still current, until the detector stops.
 pub async fn run_campaigns(
     mut campaigns: mpsc::Receiver<Campaign>,
-    late: LateConsensus,
+    cell: ConsensusCell,
     timings: Timings,
     events: Events,
     metrics: Arc<Metrics>,
@@ -30,7 +30,7 @@ pub async fn run_campaigns(
     let spacing = Duration::from_millis(timings.campaign_spacing_ms);
     let mut last: Option<clock::Instant> = None;
     while let Some(campaign) = campaigns.recv().await {
-        let Some(consensus) = late.get() else { continue };
+        let Some(consensus) = cell.get() else { continue };
         let view = consensus.view();
         // Another node may have won an election meanwhile.
         if view.leader != Some(campaign.leader) || view.term != campaign.term {
@@ -45,9 +45,8 @@ pub async fn run_campaigns(
             "a quorum considers the leader dead; starting an election"
         );
         events.emit(campaign.term, Change::Campaigning { node: events.reporter().clone() });
-        // Each node waits for a different time before it tries again. With equal times the votes
-        // would be split again.
-        let patience = spacing + Duration::from_millis(timings.turn_ms) * rank(&view, &campaign);
+        // Stagger the retries by rank, to avoid another split vote.
+        let timeout = spacing + Duration::from_millis(timings.stagger_ms) * rank(&view, &campaign);
         for election in 1..=ELECTIONS_MAX {
             last = Some(clock::now());
             metrics.raft_campaigns_total.inc();
@@ -55,7 +54,7 @@ pub async fn run_campaigns(
                 tracing::error!(cause = %error, "the election could not be started");
                 break;
             }
-            if decided(consensus, &campaign, patience).await {
+            if wait_for_leader(consensus, &campaign, timeout).await {
                 break;
             }
             tracing::warn!(election, "nobody won the election in time; the votes may be split");
@@ -63,7 +62,7 @@ pub async fn run_campaigns(
     }
 }
 
-/// Returns how many voters go before this node: those with a lower number, except the dead leader.
+/// Returns the number of voters with a lower Raft id than this node, excluding the dead leader.
 fn rank(view: &LeaderView, campaign: &Campaign) -> u32 {
     let before = |voter: &&crate::consensus::view::Member| {
         voter.raft_id != campaign.leader && Some(voter.raft_id) < view.me
@@ -71,9 +70,9 @@ fn rank(view: &LeaderView, campaign: &Campaign) -> u32 {
     view.voters().filter(before).count() as u32
 }
 
-/// Waits up to `within` until a later term has a leader. Returns false after a timeout.
-async fn decided(consensus: &Consensus, campaign: &Campaign, within: Duration) -> bool {
+/// Waits up to `timeout` until a later term has a leader. Returns false after a timeout.
+async fn wait_for_leader(consensus: &Consensus, campaign: &Campaign, timeout: Duration) -> bool {
     let mut views = consensus.views();
-    let led = views.wait_for(|view| view.term > campaign.term && view.leader.is_some());
-    matches!(tokio::time::timeout(within, led).await, Ok(Ok(_)))
+    let elected = views.wait_for(|view| view.term > campaign.term && view.leader.is_some());
+    matches!(tokio::time::timeout(timeout, elected).await, Ok(Ok(_)))
 }

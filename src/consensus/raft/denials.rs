@@ -1,5 +1,4 @@
-//! Remembers why voters did not vote for this node, so that an operator can find out why there is
-//! no leader.
+//! Records why voters denied this node their vote, to help diagnose a cluster without a leader.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,24 +10,24 @@ use crate::api::cluster::{Denial, DenialReason};
 use crate::consensus::peer::PeerError;
 use crate::ident::NodeName;
 
-/// The voters that did not vote for this node when it last asked them, and why. Cheap to clone.
+/// The voters that denied this node's latest vote request, with their reasons. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Denials {
+pub struct VoteDenials {
     by_voter: Arc<Mutex<BTreeMap<NodeName, Denial>>>,
 }
 
-impl Denials {
-    /// Saves the answer of `voter` to a request for a vote or a pre-vote.
-    pub fn note(
+impl VoteDenials {
+    /// Records the response of `voter` to a vote or pre-vote request.
+    pub fn record(
         &self,
         voter: &NodeName,
         request: &VoteRequest<TypeConfig>,
-        answer: &Result<VoteResponse<TypeConfig>, PeerError>,
+        response: &Result<VoteResponse<TypeConfig>, PeerError>,
     ) {
-        let denied = match answer {
-            Ok(answer) if answer.vote_granted => None,
-            Ok(answer) => Some(why(request, answer)),
-            Err(error) => Some((DenialReason::NoAnswer, error.to_string())),
+        let denied = match response {
+            Ok(response) if response.vote_granted => None,
+            Ok(response) => Some(denial_reason(request, response)),
+            Err(error) => Some((DenialReason::NoResponse, error.to_string())),
         };
         let mut by_voter = self.by_voter.lock().unwrap_or_else(PoisonError::into_inner);
         match denied {
@@ -41,35 +40,35 @@ impl Denials {
         }
     }
 
-    /// Returns the refusals, in the order of the voters' names.
+    /// Returns the denials, sorted by voter name.
     pub fn list(&self) -> Vec<Denial> {
         let by_voter = self.by_voter.lock().unwrap_or_else(PoisonError::into_inner);
         by_voter.values().cloned().collect()
     }
 }
 
-/// Works out from the answer why the voter refused. If the terms and logs do not explain it, the
-/// voter must have heard from a leader recently.
-fn why(
+/// Infers why a vote was denied. If terms and logs do not explain it, the voter must have had
+/// recent contact with a leader.
+fn denial_reason(
     request: &VoteRequest<TypeConfig>,
-    answer: &VoteResponse<TypeConfig>,
+    response: &VoteResponse<TypeConfig>,
 ) -> (DenialReason, String) {
-    let theirs = position(answer.last_log_id.as_ref());
+    let theirs = position(response.last_log_id.as_ref());
     let ours = position(request.last_log_id.as_ref());
-    let (asked, known) = (request.vote.leader_id.term, answer.vote.leader_id.term);
+    let (our_term, their_term) = (request.vote.leader_id.term, response.vote.leader_id.term);
     if theirs > ours {
         let cause = format!(
             "its log is newer (it ends with entry {} of term {}, here with entry {} of term {})",
             theirs.index, theirs.term, ours.index, ours.term
         );
         (DenialReason::NewerLog, cause)
-    } else if known > asked {
-        (DenialReason::NewerTerm, format!("it is in term {known} already"))
-    } else if known == asked && answer.vote.leader_id != request.vote.leader_id {
-        let cause = "it gave its vote of this term to another node".to_owned();
+    } else if their_term > our_term {
+        (DenialReason::NewerTerm, format!("it is in term {their_term} already"))
+    } else if their_term == our_term && response.vote.leader_id != request.vote.leader_id {
+        let cause = "it voted for another node in this term".to_owned();
         (DenialReason::VotedForAnother, cause)
     } else {
-        (DenialReason::HasLeader, "it has heard from a leader lately".to_owned())
+        (DenialReason::HasLeader, "it had recent contact with a leader".to_owned())
     }
 }
 
@@ -89,29 +88,32 @@ mod tests {
     }
 
     #[test]
-    fn the_cause_is_told_from_the_answer() {
+    fn reason_is_inferred_from_the_response() {
         let request = VoteRequest::new(Vote::new(3, 1), log(2, 9));
-        let answer = |vote, log| {
+        let response = |vote, log| {
             let vote = Vote { leader_id: vote, committed: false };
             Ok(VoteResponse { vote, vote_granted: false, last_log_id: log })
         };
         let cases = [
-            (answer(leader(2, 2), log(2, 12)), "its log is newer (it ends with entry 12 of term 2"),
-            (answer(leader(5, 2), log(2, 9)), "it is in term 5 already"),
-            (answer(leader(3, 2), log(2, 9)), "it gave its vote of this term to another node"),
-            (answer(leader(2, 2), log(1, 4)), "it has heard from a leader lately"),
+            (
+                response(leader(2, 2), log(2, 12)),
+                "its log is newer (it ends with entry 12 of term 2",
+            ),
+            (response(leader(5, 2), log(2, 9)), "it is in term 5 already"),
+            (response(leader(3, 2), log(2, 9)), "it voted for another node in this term"),
+            (response(leader(2, 2), log(1, 4)), "it had recent contact with a leader"),
         ];
-        let denials = Denials::default();
+        let denials = VoteDenials::default();
         let voter: NodeName = "n2".parse().unwrap();
-        for (answer, expected) in cases {
-            denials.note(&voter, &request, &answer);
+        for (response, expected) in cases {
+            denials.record(&voter, &request, &response);
             let listed = denials.list();
             assert_eq!((listed.len(), listed[0].term), (1, 3));
             assert!(listed[0].cause.starts_with(expected), "{}", listed[0].cause);
         }
         let vote = Vote::new(3, 1);
         let granted = VoteResponse { vote, vote_granted: true, last_log_id: None };
-        denials.note(&voter, &request, &Ok(granted));
+        denials.record(&voter, &request, &Ok(granted));
         assert_eq!(denials.list(), []);
     }
 }

@@ -1,6 +1,5 @@
-//! Keeps openraft's log and vote in our store. Begin with [`LogStore`]. Writes go through
-//! [`LogWriter`]. Reads come from memory; only old entries are read from the disk, on a blocking
-//! thread.
+//! Implements openraft's log storage. Begin with [`LogStore`]. Writes go through [`LogWriter`].
+//! Recent entries are cached; older ones are read from disk on a blocking thread.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -26,9 +25,9 @@ pub(super) const VOTE_KEY: &[u8] = b"raft/vote";
 pub(super) const COMMITTED_KEY: &[u8] = b"raft/committed";
 pub(super) const PURGED_KEY: &[u8] = b"raft/purged";
 
-/// The state of the log store in memory: reading it never waits for the disk.
+/// The log's metadata and recent entries, cached in memory.
 #[derive(Debug, Default)]
-struct Memory {
+struct LogCache {
     vote: Option<Vote>,
     committed: Option<LogId>,
     purged: Option<LogId>,
@@ -39,8 +38,8 @@ struct Memory {
     flushed: u64,
 }
 
-fn locked(memory: &Mutex<Memory>) -> MutexGuard<'_, Memory> {
-    memory.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(cache: &Mutex<LogCache>) -> MutexGuard<'_, LogCache> {
+    cache.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// This node's Raft log and vote. All clones share them.
@@ -49,14 +48,14 @@ pub struct LogStore {
     rt: RaftRt,
     store: Arc<dyn Store>,
     writer: LogWriter,
-    memory: Arc<Mutex<Memory>>,
+    cache: Arc<Mutex<LogCache>>,
 }
 
 impl LogStore {
     /// Opens the log, and checks that no entry is missing. Blocks while it reads the disk.
     ///
     /// # Errors
-    /// The store failed, or its data is damaged.
+    /// The store failed, or its data is corrupt.
     pub fn open(rt: RaftRt, store: Arc<dyn Store>, writer: LogWriter) -> Result<Self, StoreError> {
         let purged = load(&*store, Column::Meta, PURGED_KEY, "the purge position")?;
         let last = last_entry(&*store, purged)?;
@@ -65,7 +64,7 @@ impl LogStore {
         let first = purged.map_or(0, |purged| purged.index() + 1);
         let first = first.max(end.saturating_sub(LOG_CACHE_ENTRIES_MAX as u64));
         let recent = read_from_disk(&*store, first, u64::MAX)?;
-        let memory = Memory {
+        let cache = LogCache {
             vote: load(&*store, Column::Meta, VOTE_KEY, "the vote")?,
             committed: load(&*store, Column::Meta, COMMITTED_KEY, "the commit position")?,
             purged,
@@ -73,28 +72,28 @@ impl LogStore {
             recent: recent.into_iter().map(|entry| (entry.log_id().index(), entry)).collect(),
             flushed: last.map_or(0, |last| last.index()),
         };
-        Ok(Self { rt, store, writer, memory: Arc::new(Mutex::new(memory)) })
+        Ok(Self { rt, store, writer, cache: Arc::new(Mutex::new(cache)) })
     }
 
     /// Returns the term and the last log index that are on stable storage.
     pub fn durable(&self) -> (u64, u64) {
-        let memory = self.memory();
-        (memory.vote.map_or(0, |vote| vote.leader_id.term), memory.flushed)
+        let cache = self.cache();
+        (cache.vote.map_or(0, |vote| vote.leader_id.term), cache.flushed)
     }
 
     /// Returns true if a current leader's `request` would replace a committed entry. Raft rules
     /// that out, unless the leader was elected with the vote of a rolled-back node.
-    pub fn contradicts(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
-        let memory = self.memory();
-        let (Some(vote), Some(committed)) = (memory.vote, memory.committed) else { return false };
+    pub fn overwrites_committed(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+        let cache = self.cache();
+        let (Some(vote), Some(committed)) = (cache.vote, cache.committed) else { return false };
         let ids = request.prev_log_id.into_iter().chain(request.entries.iter().map(Entry::log_id));
         // Log ids are ordered by term first.
         request.vote.leader_id.term >= vote.leader_id.term
             && ids.take_while(|id| id.index() <= committed.index()).any(|id| id > committed)
     }
 
-    fn memory(&self) -> MutexGuard<'_, Memory> {
-        locked(&self.memory)
+    fn cache(&self) -> MutexGuard<'_, LogCache> {
+        lock(&self.cache)
     }
 }
 
@@ -130,13 +129,13 @@ pub(super) fn read_from_disk(
     Ok(entries)
 }
 
-/// Returns the last entry. Checks that no entry is missing between the purged entries and the last
-/// one: a node that has lost entries must not take part as if it still had them.
+/// Returns the last log id. Fails if the log has a gap after the purged prefix: a node that has
+/// lost entries must not participate in Raft.
 fn last_entry(store: &dyn Reader, purged: Option<LogId>) -> Result<Option<LogId>, StoreError> {
     let mut next = purged.map(|purged| purged.index() + 1);
     let mut missing = None;
-    // Skip the purged entries: a power cut may have undone their deletion, and the markers of
-    // deleted entries are slow to scan.
+    // Skip the purged range: a power loss may have undone its deletion, and tombstones are slow to
+    // scan.
     store.scan(Column::Log, &key(next.unwrap_or(0)), &key(u64::MAX), &mut |found, _| {
         let index = <[u8; 8]>::try_from(found).map_or(u64::MAX, u64::from_be_bytes);
         let expected = *next.get_or_insert(index);
@@ -162,37 +161,32 @@ impl RaftLogReader<TypeConfig> for LogStore {
     ) -> Result<Vec<Entry>, io::Error> {
         let (from, to) = bounds(&range);
         {
-            let memory = self.memory();
-            let end = memory.last.map_or(0, |last| last.index() + 1).min(to);
+            let cache = self.cache();
+            let end = cache.last.map_or(0, |last| last.index() + 1).min(to);
             if from >= end {
                 return Ok(Vec::new());
             }
-            let held = memory.recent.first_key_value().is_some_and(|(first, _)| *first <= from);
-            if held {
-                return Ok(memory
-                    .recent
-                    .range(from..end)
-                    .map(|(_, entry)| entry.clone())
-                    .collect());
+            let is_cached = cache.recent.first_key_value().is_some_and(|(first, _)| *first <= from);
+            if is_cached {
+                return Ok(cache.recent.range(from..end).map(|(_, entry)| entry.clone()).collect());
             }
         }
-        // The older part of the range is only on the disk. The newest entries may be only in
-        // memory, so they are added from there.
+        // Read the older entries from disk, then add the unflushed ones from the cache.
         let store = Arc::clone(&self.store);
         let mut entries = self.rt.blocking(move || read_from_disk(&*store, from, to)).await?;
-        let memory = self.memory();
+        let cache = self.cache();
         let next = entries.last().map_or(from, |last| last.log_id().index() + 1);
-        if let Some((first, _)) = memory.recent.first_key_value()
+        if let Some((first, _)) = cache.recent.first_key_value()
             && *first <= next
             && next < to
         {
-            entries.extend(memory.recent.range(next..to).map(|(_, entry)| entry.clone()));
+            entries.extend(cache.recent.range(next..to).map(|(_, entry)| entry.clone()));
         }
         Ok(entries)
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.memory().vote)
+        Ok(self.cache().vote)
     }
 }
 
@@ -200,8 +194,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        let memory = self.memory();
-        Ok(LogState { last_purged_log_id: memory.purged, last_log_id: memory.last })
+        let cache = self.cache();
+        Ok(LogState { last_purged_log_id: cache.purged, last_log_id: cache.last })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -212,16 +206,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut batch = Batch::default();
         batch.put_json(Column::Meta, VOTE_KEY, "the vote", vote)?;
         #[cfg(sim)]
-        if mutation::is(Bug::CountUnsyncedEntries) {
+        if mutation::is_active(Bug::CountUnsyncedEntries) {
             self.writer.write(batch, Box::new(drop)).await;
-            self.memory().vote = Some(*vote);
+            self.cache().vote = Some(*vote);
             return Ok(());
         }
         // When this returns, openraft assumes that all entries appended before are on stable
         // storage, and acknowledges them. The vote is written after those entries, so waiting for
         // the vote also waits for them.
         self.writer.write_and_wait(batch).await?;
-        self.memory().vote = Some(*vote);
+        self.cache().vote = Some(*vote);
         Ok(())
     }
 
@@ -229,13 +223,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut batch = Batch::default();
         batch.put_json(Column::Meta, COMMITTED_KEY, "the commit position", &committed)?;
         // This is only a hint for the next start, so it needs no fsync of its own.
-        self.writer.write_lazily(batch).await?;
-        self.memory().committed = committed;
+        self.writer.write_buffered(batch).await?;
+        self.cache().committed = committed;
         Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(self.memory().committed)
+        Ok(self.cache().committed)
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
@@ -246,25 +240,25 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut batch = Batch::default();
         let mut last = None;
         {
-            let mut memory = self.memory();
+            let mut cache = self.cache();
             for entry in entries {
                 let log_id = entry.log_id();
                 batch.put_json(Column::Log, key(log_id.index()), "a log entry", &entry)?;
-                memory.recent.insert(log_id.index(), entry);
+                cache.recent.insert(log_id.index(), entry);
                 last = Some(log_id);
             }
-            memory.last = last.or(memory.last);
+            cache.last = last.or(cache.last);
         }
         let Some(last) = last else {
             callback.io_completed(Ok(()));
             return Ok(());
         };
-        let memory = Arc::clone(&self.memory);
+        let cache = Arc::clone(&self.cache);
         let flushed = move |result: Result<(), StoreError>| {
             if result.is_ok() {
-                let mut memory = locked(&memory);
-                memory.flushed = memory.flushed.max(last.index());
-                memory.forget_old();
+                let mut cache = lock(&cache);
+                cache.flushed = cache.flushed.max(last.index());
+                cache.evict();
             }
             callback.io_completed(result.map_err(io::Error::from));
         };
@@ -275,16 +269,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let from = last.map_or(0, |last| last.index() + 1);
         {
-            let mut memory = self.memory();
-            memory.recent.split_off(&from);
-            memory.last = memory.last.min(last).max(memory.purged);
+            let mut cache = self.cache();
+            cache.recent.split_off(&from);
+            cache.last = cache.last.min(last).max(cache.purged);
         }
         let mut batch = Batch::default();
         batch.delete_range(Column::Log, key(from), key(u64::MAX));
         self.writer.write_and_wait(batch).await?;
-        // Do this last: appends that were still in the queue have raised `flushed` until now.
-        let mut memory = self.memory();
-        memory.flushed = memory.flushed.min(from.saturating_sub(1));
+        // Lower `flushed` last, because queued appends raise it until the write above completes.
+        let mut cache = self.cache();
+        cache.flushed = cache.flushed.min(from.saturating_sub(1));
         Ok(())
     }
 
@@ -293,18 +287,18 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         batch.delete_range(Column::Log, key(0), key(log_id.index() + 1));
         batch.put_json(Column::Meta, PURGED_KEY, "the purge position", &log_id)?;
         {
-            let mut memory = self.memory();
-            memory.recent = memory.recent.split_off(&(log_id.index() + 1));
-            memory.purged = Some(log_id);
-            memory.last = memory.last.max(Some(log_id));
+            let mut cache = self.cache();
+            cache.recent = cache.recent.split_off(&(log_id.index() + 1));
+            cache.purged = Some(log_id);
+            cache.last = cache.last.max(Some(log_id));
         }
-        Ok(self.writer.write_lazily(batch).await?)
+        Ok(self.writer.write_buffered(batch).await?)
     }
 }
 
-impl Memory {
-    /// Keeps memory bounded, but never drops an entry that the disk does not have.
-    fn forget_old(&mut self) {
+impl LogCache {
+    /// Evicts the oldest entries above the cache limit, but never an unflushed one.
+    fn evict(&mut self) {
         while self.recent.len() > LOG_CACHE_ENTRIES_MAX {
             match self.recent.first_entry() {
                 Some(first) if *first.key() <= self.flushed => drop(first.remove()),
@@ -347,6 +341,6 @@ mod tests {
         );
         appended.unwrap();
         truncated.unwrap();
-        assert_eq!(log.memory().flushed, 4);
+        assert_eq!(log.cache().flushed, 4);
     }
 }

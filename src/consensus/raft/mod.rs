@@ -1,7 +1,7 @@
 //! Connects the node to openraft. No other module uses openraft.
 //!
 //! Begin with [`Consensus`], which the rest of the node uses to propose commands, read
-//! consistently, watch who leads, and change members. Then read `options`, the log (`log_store`,
+//! consistently, watch the leader, and change members. Then read `options`, the log (`log_store`,
 //! and [`LogWriter`], which writes it), `state_machine`, and the messages between nodes (`network`
 //! sends them, `rpc` receives them). `progress` defines the health of the cluster.
 
@@ -44,17 +44,17 @@ use openraft::{Instant as _, ServerState};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 pub use campaign::run_campaigns;
-pub use leader_transfer::HandOverError;
+pub use leader_transfer::TransferError;
 pub use members::MembersError;
-pub use rpc::{LateConsensus, mount};
+pub use rpc::{ConsensusCell, mount};
 pub use snapshot::mount as mount_snapshots;
-use state_machine::{LedgerHead, StateMachine};
+use state_machine::{SharedHead, StateMachine};
 use types::{MemberNode, TypeConfig};
 
 use crate::api::cluster::{Denial, Role};
 use crate::clock;
-use crate::config::{PeerConfig, Snapshots, Timings};
-use crate::consensus::ledger::chain::Head;
+use crate::config::{PeerConfig, SnapshotConfig, Timings};
+use crate::consensus::ledger::chain::ChainHead;
 use crate::consensus::ledger::export::discard_unfinished;
 use crate::consensus::ledger::query::Ledger;
 use crate::consensus::ledger::{Command, Outcome};
@@ -70,7 +70,7 @@ use crate::sim::mutation::{self, Bug};
 
 type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
-/// How long to wait before a starting founder is asked again.
+/// The poll interval while waiting for a founder to start.
 const READY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Why a proposal failed. The command may still have been committed.
@@ -80,23 +80,24 @@ pub enum ProposeError {
     /// must use the same record id.
     #[error("this node is not the leader")]
     NotLeader,
-    /// Raft has stopped on this node for good.
+    /// Raft has stopped on this node permanently.
     #[error("consensus has stopped: {0}")]
     Stopped(String),
 }
 
+/// Why Raft failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error("the timings contradict each other: {0}")]
     Options(#[from] openraft::ConfigError),
-    #[error("the Raft log and the ledger do not fit together: {0}")]
+    #[error("the Raft log and the ledger are inconsistent: {0}")]
     State(String),
 }
 
-/// The parts of the node that Raft uses.
-pub struct Parts {
+/// The configuration and dependencies of [`Consensus`].
+pub struct RaftContext {
     pub me: RaftId,
     pub cluster: ClusterUuid,
     pub cluster_name: String,
@@ -106,7 +107,7 @@ pub struct Parts {
     /// The other nodes in this node's configuration.
     pub peers: Vec<PeerConfig>,
     pub timings: Timings,
-    pub snapshots: Snapshots,
+    pub snapshots: SnapshotConfig,
     pub store: Arc<dyn Store>,
     /// Writes Raft's log and vote to `store`.
     pub writer: LogWriter,
@@ -116,31 +117,30 @@ pub struct Parts {
     pub disk: Disk,
 }
 
-/// A running member of the cluster. Cheap to clone.
+/// A handle to this node's running Raft instance. Cheap to clone.
 #[derive(Clone)]
 pub struct Consensus {
-    parts: Arc<Parts>,
+    ctx: Arc<RaftContext>,
     raft: Raft,
     view: watch::Receiver<Arc<LeaderView>>,
-    /// Locked while this node receives and installs a ledger from the leader.
-    snapshot_slot: Arc<tokio::sync::Mutex<()>>,
-    /// Locked during a change of membership, so that only one runs at a time. Contains the last
-    /// reason why a learner could not become a voter, so that the same reason is logged only once.
-    members_slot: Arc<tokio::sync::Mutex<String>>,
-    /// One permit, which is taken while this node hands its leadership over.
-    handing_over: Arc<Semaphore>,
+    /// Held while this node receives and installs a snapshot.
+    snapshot_lock: Arc<tokio::sync::Mutex<()>>,
+    /// Serializes membership changes. Holds the last promotion warning, to avoid repeating it.
+    members_lock: Arc<tokio::sync::Mutex<String>>,
+    /// A single permit, held during a leadership transfer.
+    transferring: Arc<Semaphore>,
     /// The queue of linearizable reads that need a read index.
-    reads: mpsc::Sender<reads::Read>,
-    denials: denials::Denials,
-    head: LedgerHead,
+    reads: mpsc::Sender<reads::PendingRead>,
+    denials: denials::VoteDenials,
+    head: SharedHead,
     log: log_store::LogStore,
     rollback: Arc<rollback::RollbackGuard>,
-    /// The leader that contradicted a committed entry. Once set, this node follows no leader.
+    /// The leader that tried to overwrite a committed entry. Once set, this node follows no leader.
     diverged_from: Arc<OnceLock<NodeName>>,
     checks: Arc<peer_check::PeerChecks>,
 }
 
-fn not_written(error: ClientWriteError<TypeConfig>) -> ProposeError {
+fn propose_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
     match error {
         ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_) => {
             ProposeError::NotLeader
@@ -150,21 +150,21 @@ fn not_written(error: ClientWriteError<TypeConfig>) -> ProposeError {
 }
 
 impl Consensus {
-    /// Starts Raft with the state in the store. From then on, `views` has this node's newest view.
+    /// Starts Raft from the stored state, and publishes every new view on `views`.
     ///
     /// # Errors
     /// See [`StartError`].
     pub async fn start(
-        parts: Parts,
+        ctx: RaftContext,
         views: watch::Sender<Arc<LeaderView>>,
     ) -> Result<Self, StartError> {
-        let parts = Arc::new(parts);
-        let Parts { timings, store, links, metrics, .. } = &*parts;
+        let ctx = Arc::new(ctx);
+        let RaftContext { timings, store, links, metrics, .. } = &*ctx;
         let rt = links.rt();
-        let options = options::options(&parts.cluster_name, timings, &parts.snapshots)?;
-        let me = parts.me;
-        let (log, head, (rollback, this_start)) = {
-            let (own_rt, store, writer) = (rt.clone(), Arc::clone(store), parts.writer.clone());
+        let options = options::options(&ctx.cluster_name, timings, &ctx.snapshots)?;
+        let me = ctx.me;
+        let (log, head, (rollback, start_batch)) = {
+            let (own_rt, store, writer) = (rt.clone(), Arc::clone(store), ctx.writer.clone());
             rt.blocking(move || {
                 discard_unfinished(&*store)?;
                 let head = Ledger::new(Arc::clone(&store)).head()?;
@@ -174,32 +174,32 @@ impl Consensus {
             })
             .await?
         };
-        parts.writer.write_and_wait(this_start).await?;
+        ctx.writer.write_and_wait(start_batch).await?;
         let rollback = Arc::new(rollback);
-        let head = LedgerHead::new(head.into());
+        let head = SharedHead::new(head.into());
         let (own_store, own_metrics) = (Arc::clone(store), Arc::clone(metrics));
         let machine = StateMachine::new(rt.clone(), own_store, own_metrics, Arc::clone(&head));
-        let denials = denials::Denials::default();
+        let denials = denials::VoteDenials::default();
         let network = network::Network::new(links.clone(), denials.clone(), Arc::clone(&rollback));
-        let raft = Raft::new(parts.me.0, Arc::new(options), network, log.clone(), machine)
+        let raft = Raft::new(ctx.me.0, Arc::new(options), network, log.clone(), machine)
             .await
             .map_err(|error| StartError::State(error.to_string()))?;
         let view = views.subscribe();
         let (replication, reported) = watch::channel(None);
-        let publishing = view::publish(Arc::clone(&parts), raft.clone(), views, reported);
+        let publishing = view::publish(Arc::clone(&ctx), raft.clone(), views, reported);
         rt.spawn_until_stop("leader view", publishing);
         let (reads, waiting) = mpsc::channel(READS_PER_ROUND_MAX);
-        let rounds = reads::Rounds { parts: Arc::clone(&parts), raft: raft.clone() };
+        let rounds = reads::ReadIndexWorker { ctx: Arc::clone(&ctx), raft: raft.clone() };
         rt.spawn_until_stop("reads", rounds.run(waiting));
-        let handing_over = Arc::new(Semaphore::new(1));
-        let (snapshot_slot, members_slot) = (Arc::default(), Arc::default());
+        let transferring = Arc::new(Semaphore::new(1));
+        let (snapshot_lock, members_lock) = (Arc::default(), Arc::default());
         let consensus = Self {
-            parts,
+            ctx,
             raft,
             view,
-            snapshot_slot,
-            members_slot,
-            handing_over,
+            snapshot_lock,
+            members_lock,
+            transferring,
             reads,
             denials,
             head,
@@ -209,45 +209,49 @@ impl Consensus {
             checks: Arc::default(),
         };
         let (rt, this) = (consensus.rt(), || consensus.clone());
-        rt.spawn_until_stop("membership changes", this().keep_changes_finished());
-        // Without peers there is no Raft port to announce. And this may be a copy of a running
-        // member's data directory, whose checkpoint would make that member look rolled back.
-        if !consensus.parts.peers.is_empty() {
+        rt.spawn_until_stop("membership changes", this().finish_joint_configs());
+        // Skip the checks without peers: there is no Raft port to announce. Also, the data
+        // directory may be a copy of a running member's, and its checkpoint would trigger a false
+        // rollback detection on that member.
+        if !consensus.ctx.peers.is_empty() {
             rt.spawn_until_stop("peer checks", this().check_peers());
         }
         rt.spawn_until_stop("replication monitor", this().monitor(replication));
         rt.spawn_until_stop("step down", this().step_down_when_stalled());
-        let Self { rollback, parts, .. } = this();
-        // A failed write ends the node, which reports it.
-        let persisting = async move { drop(rollback.persist(&parts.writer).await) };
+        let Self { rollback, ctx, .. } = this();
+        // Ignore the error: the node reports a failed write and exits.
+        let persisting = async move { drop(rollback.persist(&ctx.writer).await) };
         rt.spawn_until_stop("checkpoints", persisting);
         Ok(consensus)
     }
 
     /// Waits until a peer proves that this node's disk was rolled back, and returns the evidence.
     /// The node must then stop, and rejoin as a new member. Cancel-safe.
-    pub async fn rolled_back(&self) -> String {
+    pub async fn wait_for_rollback(&self) -> String {
         self.rollback.detected().await
     }
 
-    /// Returns the leader that lacks entries which this node has committed, if there was one.
+    /// Returns the leader that tried to overwrite this node's committed entries, if any.
     pub fn diverged_from(&self) -> Option<&NodeName> {
         self.diverged_from.get()
     }
 
+    /// Returns this node's Raft id.
     pub fn me(&self) -> RaftId {
-        self.parts.me
+        self.ctx.me
     }
 
+    /// Returns the cluster's id.
     pub fn cluster(&self) -> ClusterUuid {
-        self.parts.cluster
+        self.ctx.cluster
     }
 
+    /// Returns the Raft runtime.
     pub fn rt(&self) -> &RaftRt {
-        self.parts.links.rt()
+        self.ctx.links.rt()
     }
 
-    /// Returns a channel that always has this node's newest view.
+    /// Subscribes to this node's view.
     pub fn views(&self) -> watch::Receiver<Arc<LeaderView>> {
         self.view.clone()
     }
@@ -257,12 +261,13 @@ impl Consensus {
         Arc::clone(&self.view.borrow())
     }
 
+    /// Returns the local replica of the ledger, which may be stale.
     pub fn ledger(&self) -> Ledger {
-        Ledger::new(Arc::clone(&self.parts.store))
+        Ledger::new(Arc::clone(&self.ctx.store))
     }
 
-    /// Returns the end of this node's chain of records.
-    pub fn head(&self) -> Head {
+    /// Returns the head of the local hash chain, without disk I/O.
+    pub fn head(&self) -> ChainHead {
         *self.head.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -273,7 +278,7 @@ impl Consensus {
     /// Raft has stopped.
     pub async fn initialize(&self, founders: &[Member]) -> Result<(), ProposeError> {
         let members: BTreeMap<u64, MemberNode> =
-            founders.iter().map(|member| (member.raft_id.0, members::node_of(member))).collect();
+            founders.iter().map(|member| (member.raft_id.0, members::to_node(member))).collect();
         match self.raft.initialize(members).await {
             // `NotAllowed` means that Raft was initialised before.
             Ok(()) | Err(RaftError::APIError(_)) => Ok(()),
@@ -281,20 +286,17 @@ impl Consensus {
         }
     }
 
-    /// Waits until all founders can vote, at most for `within`.
-    ///
-    /// # Cancel safety
-    /// Safe: it only asks.
-    pub async fn await_founders(&self, founders: &[Member], within: Duration) {
+    /// Waits up to `timeout` until all founders can vote. Cancel-safe.
+    pub async fn wait_for_founders(&self, founders: &[Member], timeout: Duration) {
         let ready = async |founder: &Member| {
             while self.locate(founder).await.is_err() {
                 tokio::time::sleep(READY_INTERVAL).await;
             }
         };
-        let others = founders.iter().filter(|founder| founder.raft_id != self.parts.me);
+        let others = founders.iter().filter(|founder| founder.raft_id != self.ctx.me);
         let all = futures_util::future::join_all(others.map(ready));
-        // A founder that is not ready by then gets its entries later.
-        let _ = tokio::time::timeout(within, all).await;
+        // Ignore a timeout: a late founder catches up through replication.
+        let _ = tokio::time::timeout(timeout, all).await;
     }
 
     /// Returns true if this node has a log entry, or has taken part in an election.
@@ -331,7 +333,7 @@ impl Consensus {
                     None => break None,
                     Some(Err(fatal)) => break Some(fatal.to_string()),
                     Some(Ok(Ok(entry))) => outcomes.push(Ok(entry.response)),
-                    Some(Ok(Err(error))) => outcomes.push(Err(not_written(error))),
+                    Some(Ok(Err(error))) => outcomes.push(Err(propose_error(error))),
                 }
             },
         };
@@ -340,18 +342,18 @@ impl Consensus {
         outcomes
     }
 
-    /// Returns the log index that a node must have applied before it answers a linearizable read.
-    /// After the call begins, a quorum must confirm that this node still leads: see `reads`.
+    /// Returns the log index that a node must apply before it serves a linearizable read. A quorum
+    /// first confirms that this node is still the leader: see `reads`.
     ///
     /// # Errors
     /// See [`ProposeError`].
     pub async fn read_index(&self) -> Result<u64, ProposeError> {
         #[cfg(sim)]
-        if mutation::is(Bug::ReadWithoutIndex) && self.view().i_lead() {
+        if mutation::is_active(Bug::ReadWithoutIndex) && self.view().is_leader() {
             return Ok(self.view().committed);
         }
         #[cfg(sim)]
-        if mutation::is(Bug::TrustOldAnswers) {
+        if mutation::is_active(Bug::TrustOldResponses) {
             let read = self.raft.get_read_log_id(openraft::ReadPolicy::ReadIndex).await;
             return match read {
                 Ok((index, _)) => Ok(index.index()),
@@ -365,8 +367,7 @@ impl Consensus {
         index.await.unwrap_or_else(|_| Err(stopping()))
     }
 
-    /// Returns the sets of voters. A majority of each set must agree. There are two sets while the
-    /// voters change, otherwise one.
+    /// Returns the voter sets: two during joint consensus, otherwise one.
     #[cfg(sim)]
     pub fn voter_sets(&self) -> Vec<std::collections::BTreeSet<u64>> {
         let metrics = self.raft.server_metrics();
@@ -381,7 +382,7 @@ impl Consensus {
     ///
     /// # Cancel safety
     /// Safe: it only waits.
-    pub async fn applied(&self, index: u64) -> Result<(), ProposeError> {
+    pub async fn wait_applied(&self, index: u64) -> Result<(), ProposeError> {
         let mut metrics = self.raft.data_metrics();
         loop {
             let applied = metrics.borrow_watched().last_applied.map_or(0, |last| last.index());
@@ -396,17 +397,16 @@ impl Consensus {
 
     /// Returns when the current write to the log began, or `None` if there is none.
     pub fn writing_since(&self) -> Option<clock::Instant> {
-        self.parts.writer.writing_since()
+        self.ctx.writer.writing_since()
     }
 
     /// Writes a few bytes to the log's disk if nothing was written for `interval`, so that a stuck
     /// disk is noticed. Never waits.
-    pub fn try_disk(&self, interval: Duration) {
-        self.parts.writer.try_disk(interval);
+    pub fn probe_disk(&self, interval: Duration) {
+        self.ctx.writer.probe_disk(interval);
     }
 
-    /// Returns when a quorum last acknowledged this leader. This is the time at which the leader
-    /// sent the message, not the time of the answer.
+    /// Returns the send time of the last message that a quorum acknowledged.
     pub fn quorum_acked_at(&self) -> Option<clock::Instant> {
         let acked = self.raft.metrics().borrow_watched().last_quorum_acked?;
         clock::now().checked_sub(acked.into_inner().elapsed())
@@ -427,8 +427,8 @@ impl Consensus {
         (role, view::quorum_ack_ms(&metrics))
     }
 
-    /// Returns which voters did not vote for this node, and why. This explains why there is no
-    /// leader. An entry is kept until the same voter grants a vote.
+    /// Returns the voters that denied this node their vote, with their reasons. A denial is listed
+    /// until that voter grants a vote.
     pub fn denials(&self) -> Vec<Denial> {
         self.denials.list()
     }
@@ -438,10 +438,9 @@ impl Consensus {
     ///
     /// # Cancel safety
     /// Safe: it only waits.
-    pub async fn failed(&self) -> String {
-        // `server_metrics` change only with the leader, the term and the members. Their channel
-        // closes when Raft's task ends. The cause is in `metrics`, which change with every record
-        // and heartbeat.
+    pub async fn wait_for_failure(&self) -> String {
+        // Wait for the channel to close when Raft's task ends. `server_metrics` changes rarely,
+        // whereas `metrics` would wake this task on every record and heartbeat.
         let mut server = self.raft.server_metrics();
         while server.changed().await.is_ok() {}
         match &self.raft.metrics().borrow_watched().running_state {
@@ -454,6 +453,6 @@ impl Consensus {
     pub async fn shutdown(&self) {
         // An error means that Raft had stopped before.
         let _ = self.raft.shutdown().await;
-        self.parts.writer.close().await;
+        self.ctx.writer.close().await;
     }
 }

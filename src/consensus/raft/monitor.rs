@@ -1,5 +1,5 @@
-//! The I/O around `progress`. Publishes the state of replication, and makes a leader that cannot
-//! commit step down. Begin with [`Consensus::monitor`].
+//! Drives `progress` with I/O. Publishes the replication state, and makes a leader step down if it
+//! cannot commit. Begin with [`Consensus::monitor`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,8 +10,8 @@ use openraft::{Instant as _, ServerState};
 use tokio::sync::watch;
 
 use super::Consensus;
-use super::peer_check::Report;
-use super::progress::{Progress, Sample, Voter};
+use super::peer_check::HealthReport;
+use super::progress::{LeaderSample, Progress, VoterProgress};
 use super::types::{TRANSFER, TypeConfig};
 use crate::clock::{self, Instant};
 use crate::consensus::peer::link::Lane;
@@ -20,22 +20,22 @@ use crate::ident::{RaftId, Term};
 #[cfg(sim)]
 use crate::sim::mutation::{self, Bug};
 
-/// How often a new leader looks for its first commit and acknowledgements.
+/// How often a new leader polls for its first commit and acknowledgements.
 const NEW_LEADER_TICK: Duration = Duration::from_millis(10);
 
 impl Consensus {
-    /// Keeps this node's report and `replication` current. A leader evaluates its own progress, and
-    /// a follower repeats its leader's result. Cancel-safe.
+    /// Publishes this node's health report and the replication state. A leader computes that state;
+    /// a follower copies it from the leader's report. Cancel-safe.
     pub(super) async fn monitor(self, replication: watch::Sender<Option<Replication>>) {
-        let timings = self.parts.timings;
+        let timings = self.ctx.timings;
         let tick = Duration::from_millis(timings.heartbeat_interval_ms);
         let (mut views, mut peers) = (self.views(), self.checks.peers.subscribe());
         let mut progress: Option<Progress> = None;
         loop {
             let (view, now) = (self.view(), clock::now());
             let (reaches, mut reports) = self.recent_checks();
-            let disk_ok = self.fitness().disk_works(&timings);
-            let mut own = Report { reaches, disk_ok, replication: None };
+            let disk_ok = self.voter_status().is_disk_healthy(&timings);
+            let mut own = HealthReport { reaches, disk_ok, replication: None };
             let mut is_new = false;
             reports.insert(self.me(), own.clone());
             if let Some((term, sample)) = self.sample(&reports) {
@@ -47,8 +47,8 @@ impl Consensus {
                 let state = progress.evaluate(now, &sample);
                 own.replication = (state.commits || !is_new).then_some(state);
             }
-            let of_leader = view.leader.and_then(|leader| reports.remove(&leader)?.replication);
-            publish(&replication, own.replication.clone().or(of_leader));
+            let from_leader = view.leader.and_then(|leader| reports.remove(&leader)?.replication);
+            publish(&replication, own.replication.clone().or(from_leader));
             publish(&self.checks.own, own);
             tokio::select! {
                 changed = views.changed() => if changed.is_err() { return },
@@ -59,11 +59,11 @@ impl Consensus {
     }
 
     fn lease(&self) -> Duration {
-        Duration::from_millis(self.parts.timings.election_timeout_max_ms)
+        Duration::from_millis(self.ctx.timings.election_timeout_max_ms)
     }
 
     /// Returns the members that this node reaches, and the reports that it has received recently.
-    fn recent_checks(&self) -> (BTreeSet<RaftId>, BTreeMap<RaftId, Report>) {
+    fn recent_checks(&self) -> (BTreeSet<RaftId>, BTreeMap<RaftId, HealthReport>) {
         // Long enough for two checks that time out.
         let is_recent = |at: Instant| at.elapsed() < self.lease() * 3 / 2;
         let peers = self.checks.peers.borrow();
@@ -75,8 +75,8 @@ impl Consensus {
         (reached.map(|(id, _)| *id).collect(), reports.collect())
     }
 
-    /// Returns `None` if this node does not lead.
-    fn sample(&self, reports: &BTreeMap<RaftId, Report>) -> Option<(Term, Sample)> {
+    /// Samples the replication progress. Returns `None` if this node is not the leader.
+    fn sample(&self, reports: &BTreeMap<RaftId, HealthReport>) -> Option<(Term, LeaderSample)> {
         let has_lease = self.view().quorum;
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -85,25 +85,25 @@ impl Consensus {
         }
         let (matched, heartbeats) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
         let voter = |id: u64| {
-            let Report { reaches, disk_ok, .. } =
+            let HealthReport { reaches, disk_ok, .. } =
                 reports.get(&RaftId(id)).cloned().unwrap_or_default();
             let acked = heartbeats.get(&id).copied().flatten();
             let acked = acked.is_some_and(|at| at.into_inner().elapsed() < self.lease());
             let responsive = disk_ok && (acked || id == metrics.id);
             let matched = matched.get(&id).copied().flatten().map(|entry| entry.index());
             #[cfg(sim)]
-            if mutation::is(Bug::HealthFromHeartbeats) {
+            if mutation::is_active(Bug::HealthFromHeartbeats) {
                 let reaches = heartbeats.keys().copied().map(RaftId).collect();
                 return (
                     RaftId(id),
-                    Voter { matched: metrics.last_log_index, responsive, reaches },
+                    VoterProgress { matched: metrics.last_log_index, responsive, reaches },
                 );
             }
-            (RaftId(id), Voter { matched, responsive, reaches })
+            (RaftId(id), VoterProgress { matched, responsive, reaches })
         };
         let term = metrics.current_term;
         let committed = metrics.local_committed.filter(|id| id.committed_leader_id().term == term);
-        let sample = Sample {
+        let sample = LeaderSample {
             last_index: metrics.last_log_index?,
             committed: committed.map(|entry| entry.index()),
             has_lease,
@@ -113,29 +113,29 @@ impl Consensus {
         Some((Term(term), sample))
     }
 
-    /// Steps down whenever this node leads but cannot commit, and the other voters could. They
-    /// would not replace it themselves while its heartbeats arrive. Cancel-safe.
+    /// Steps down whenever this leader cannot commit but another voter could. Followers would not
+    /// start an election, because heartbeats still arrive. Cancel-safe.
     pub(super) async fn step_down_when_stalled(self) {
-        let timeout = Duration::from_millis(self.parts.timings.election_timeout_min_ms);
+        let timeout = Duration::from_millis(self.ctx.timings.election_timeout_min_ms);
         let mut views = self.views();
         while views.wait_for(|view| is_stalled(view)).await.is_ok() {
             let vote = self.raft.metrics().borrow_watched().vote;
-            // Ask twice: voters that have just returned need a moment to catch up.
+            // Check twice: voters that have just reconnected need time to catch up.
             let had_successor = self.successor(timeout).await.is_some();
             let recovered = async { views.wait_for(|view| !is_stalled(view)).await.is_ok() };
             if tokio::time::timeout(timeout, recovered).await.is_ok() || !had_successor {
                 continue;
             }
             let Some(successor) = self.successor(timeout).await else { continue };
-            if !is_stalled(&self.view()) || self.is_handing_over() {
+            if !is_stalled(&self.view()) || self.is_transferring() {
                 continue;
             }
             let Member { raft_id, name, raft_addr, .. } = successor;
             tracing::warn!(peer = %name, "this leader cannot replicate to a majority: stepping down");
-            // An ordinary transfer waits until the successor has the whole log, which it cannot
-            // get. The election still ensures that the winner has all committed entries.
+            // Omit the log id: the successor would wait for entries that it cannot receive. The
+            // election still guarantees that the winner has all committed entries.
             let request = TransferLeaderRequest::<TypeConfig>::new(vote, raft_id.0, None);
-            let link = self.parts.links.to_member(raft_id, raft_addr, Lane::Vote);
+            let link = self.ctx.links.to_member(raft_id, raft_addr, Lane::Vote);
             let response: Result<TransferLeaderResponse<TypeConfig>, _> =
                 link.call(TRANSFER, &request, timeout).await;
             if let Err(cause) = response {
@@ -147,14 +147,14 @@ impl Consensus {
     /// Returns a voter that could win an election and commit without this node.
     async fn successor(&self, timeout: Duration) -> Option<Member> {
         let view = self.view();
-        let responses = self.ask(view.voters(), timeout).await.into_iter();
+        let responses = self.poll_voters(view.voters(), timeout).await.into_iter();
         let logs: BTreeMap<RaftId, _> = responses
-            .filter_map(|(voter, fitness)| Some((voter.raft_id, fitness.ok()?)))
-            .filter(|(_, fitness)| fitness.disk_works(&self.parts.timings))
-            .map(|(id, fitness)| (id, fitness.last_log))
+            .filter_map(|(voter, status)| Some((voter.raft_id, status.ok()?)))
+            .filter(|(_, status)| status.is_disk_healthy(&self.ctx.timings))
+            .map(|(id, status)| (id, status.last_log))
             .collect();
         let (_, reports) = self.recent_checks();
-        // This leader's own links may drop the reports, so a missing one excludes nobody.
+        // Assume connectivity if a report is missing: this leader's links may have dropped it.
         let reaches = |a, b| reports.get(&a).is_none_or(|report| report.reaches.contains(&b));
         let followers = |a: RaftId| {
             let follows = |b: RaftId| a == b || (reaches(a, b) && reaches(b, a));
@@ -165,10 +165,10 @@ impl Consensus {
     }
 }
 
-/// Returns true if this node leads, but does not commit or replicates to no majority.
+/// Returns true if this node is a leader that cannot commit or cannot replicate to a majority.
 fn is_stalled(view: &LeaderView) -> bool {
     let stalled = |state: &Replication| {
         !state.commits || view.voters().count() < view.quorum_size() + state.stalled.len()
     };
-    view.i_lead() && view.replication.as_ref().is_some_and(stalled)
+    view.is_leader() && view.replication.as_ref().is_some_and(stalled)
 }

@@ -1,4 +1,4 @@
-//! Sends openraft's messages to peers. Begin with [`Connection`]. A connection is opened only when
+//! Sends openraft's messages to peers. Begin with [`RaftClient`]. A connection is opened only when
 //! there is a message to send.
 
 use std::future::Future;
@@ -15,42 +15,43 @@ use openraft::raft::{
 };
 use openraft::{AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
-use super::denials::Denials;
+use super::denials::VoteDenials;
 use super::pipeline::{self, APPEND, rpc_error};
 use super::rollback::RollbackGuard;
 use super::snapshot;
 use super::state_machine::SnapshotData;
 use super::types::{
-    MemberNode, PRE_VOTE, Snapshot, SnapshotHead, TRANSFER, TypeConfig, VOTE, Vote,
+    MemberNode, PRE_VOTE, Snapshot, SnapshotHeader, TRANSFER, TypeConfig, VOTE, Vote,
 };
 use crate::consensus::peer::PeerError;
 use crate::consensus::peer::link::{Lane, Link, Links};
 use crate::ident::{NodeName, RaftId};
-use crate::observe::traffic::Kind;
+use crate::observe::traffic::RpcKind;
 
 /// How long to wait before an unreachable peer is tried again. openraft's default, 200 ms to 1 s,
 /// would delay a returning node needlessly.
 const BACKOFF: Duration = Duration::from_millis(20);
 
-/// How long a new commit index waits for entries that can be sent in the same message. The delay
-/// does little harm: followers need the index only to update their own ledgers.
-const COMMIT_ALONE_AFTER: Duration = Duration::from_millis(2);
+/// How long a new commit index waits to be piggybacked on entries. Followers need the index only to
+/// apply entries, so the delay does little harm.
+const COMMIT_LINGER: Duration = Duration::from_millis(2);
 
-/// Makes a [`Connection`] to each peer.
+/// openraft's network factory: creates a [`RaftClient`] for each peer.
 pub struct Network {
     links: Links,
-    denials: Denials,
+    denials: VoteDenials,
     rollback: Arc<RollbackGuard>,
 }
 
 impl Network {
-    pub fn new(links: Links, denials: Denials, rollback: Arc<RollbackGuard>) -> Self {
+    /// Creates a factory whose clients share `links`.
+    pub fn new(links: Links, denials: VoteDenials, rollback: Arc<RollbackGuard>) -> Self {
         Self { links, denials, rollback }
     }
 
-    fn connection(&self, target: u64, node: &MemberNode, entries: Lane) -> Connection {
+    fn client(&self, target: u64, node: &MemberNode, entries: Lane) -> RaftClient {
         let to = |lane| self.links.to_member(RaftId(target), &node.raft_addr, lane);
-        Connection {
+        RaftClient {
             name: node.name.clone(),
             entries: to(entries),
             vote: to(Lane::Vote),
@@ -62,49 +63,49 @@ impl Network {
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Connection;
+    type Network = RaftClient;
 
-    async fn new_client(&mut self, target: u64, node: &MemberNode) -> Connection {
-        self.connection(target, node, Lane::Entries)
+    async fn new_client(&mut self, target: u64, node: &MemberNode) -> RaftClient {
+        self.client(target, node, Lane::Entries)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, node: &MemberNode) -> Connection {
-        self.connection(target, node, Lane::Heartbeat)
+    async fn new_heartbeat_client(&mut self, target: u64, node: &MemberNode) -> RaftClient {
+        self.client(target, node, Lane::Heartbeat)
     }
 }
 
 /// The links to one peer, one for each kind of message.
-pub struct Connection {
+pub struct RaftClient {
     name: NodeName,
     entries: Link,
     vote: Link,
     snapshot: Link,
-    denials: Denials,
+    denials: VoteDenials,
     rollback: Arc<RollbackGuard>,
 }
 
-impl Connection {
-    /// Asks for a vote or a pre-vote, and notes a denial.
+impl RaftClient {
+    /// Sends a vote or pre-vote request, and records a denial.
     async fn request_vote(
         &self,
         path: &str,
         request: &VoteRequest<TypeConfig>,
         option: &RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, PeerError> {
-        let link = self.vote.current();
-        let response = if self.rollback.admits(&self.name) {
+        let link = self.vote.refreshed();
+        let response = if self.rollback.is_verified(&self.name) {
             link.call(path, request, option.soft_ttl()).await
         } else {
             Err(link.unreachable("it has not responded since this node started"))
         };
-        self.denials.note(&self.name, request, &response);
+        self.denials.record(&self.name, request, &response);
         response
     }
 }
 
 type RpcError = RPCError<TypeConfig>;
 
-impl RaftNetworkV2<TypeConfig> for Connection {
+impl RaftNetworkV2<TypeConfig> for RaftClient {
     type SnapshotData = SnapshotData;
 
     async fn append_entries(
@@ -112,7 +113,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.entries.current().call(APPEND, &rpc, option.soft_ttl()).await.map_err(rpc_error)
+        self.entries.refreshed().call(APPEND, &rpc, option.soft_ttl()).await.map_err(rpc_error)
     }
 
     fn stream_append<'s, S>(
@@ -127,7 +128,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let sending =
-            pipeline::send(self.entries.current(), Box::pin(joined(input)), option.soft_ttl());
+            pipeline::send(self.entries.refreshed(), Box::pin(coalesce(input)), option.soft_ttl());
         Box::pin(async move { Ok(sending) })
     }
 
@@ -137,16 +138,16 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let term = rpc.vote.leader_id.term;
-        let answer = self.request_vote(VOTE, &rpc, &option).await;
-        match &answer {
-            Ok(answer) if answer.vote_granted => {
-                self.vote.granted(Kind::Vote);
+        let response = self.request_vote(VOTE, &rpc, &option).await;
+        match &response {
+            Ok(response) if response.vote_granted => {
+                self.vote.record_granted(RpcKind::Vote);
                 tracing::info!(peer = %self.name, term, "received a vote");
             }
             Ok(_) => tracing::info!(peer = %self.name, term, "vote denied"),
             Err(error) => tracing::info!(peer = %self.name, term, cause = %error, "no vote"),
         }
-        answer.map_err(rpc_error)
+        response.map_err(rpc_error)
     }
 
     async fn pre_vote(
@@ -154,11 +155,11 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let answer = self.request_vote(PRE_VOTE, &rpc, &option).await;
-        if answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
-            self.vote.granted(Kind::Prevote);
+        let response = self.request_vote(PRE_VOTE, &rpc, &option).await;
+        if response.as_ref().is_ok_and(|response| response.vote_granted) {
+            self.vote.record_granted(RpcKind::Prevote);
         }
-        answer.map_err(rpc_error)
+        response.map_err(rpc_error)
     }
 
     async fn full_snapshot(
@@ -168,14 +169,14 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let head = SnapshotHead { vote, meta: snapshot.meta };
-        let SnapshotData::Outgoing { ledger, sending } = snapshot.snapshot else {
+        let head = SnapshotHeader { vote, meta: snapshot.meta };
+        let SnapshotData::Outgoing { ledger, activity } = snapshot.snapshot else {
             let error = AnyError::error("a received snapshot is never forwarded");
             return Err(StreamingError::Unreachable(Unreachable::new(&error)));
         };
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = snapshot::send(&self.name, &self.snapshot, &head, ledger, &sending) => {
+            sent = snapshot::send(&self.name, &self.snapshot, &head, ledger, &activity) => {
                 sent.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))
             }
         }
@@ -186,7 +187,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.vote.current().call(TRANSFER, &request, option.soft_ttl()).await.map_err(rpc_error)
+        self.vote.refreshed().call(TRANSFER, &request, option.soft_ttl()).await.map_err(rpc_error)
     }
 
     fn backoff(&self) -> Option<Backoff> {
@@ -194,15 +195,15 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     }
 }
 
-/// Drops a request that contains only a commit index if the next request follows soon. This is
-/// safe, because openraft treats the answer to a request as an answer to all earlier requests, too.
-fn joined(
+/// Drops a request without entries if another follows within [`COMMIT_LINGER`]. This is safe,
+/// because openraft treats acknowledgements as cumulative.
+fn coalesce(
     requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> {
     futures_util::stream::unfold(requests.fuse(), |mut requests| async move {
         let mut request = requests.next().await?;
         while request.entries.is_empty() {
-            match tokio::time::timeout(COMMIT_ALONE_AFTER, requests.next()).await {
+            match tokio::time::timeout(COMMIT_LINGER, requests.next()).await {
                 Ok(Some(next)) => request = next,
                 Ok(None) | Err(_) => break,
             }
@@ -235,18 +236,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_commit_goes_along_with_entries_where_any_come_in_time() {
+    async fn commit_index_is_piggybacked_on_the_next_append() {
         let (sender, requests) = mpsc::channel(8);
         let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
-        let mut joined = std::pin::pin!(joined(requests));
-        for news in [request(5, 0, 4), request(5, 0, 5), request(5, 2, 5), request(7, 0, 6)] {
-            sender.send(news).await.unwrap();
+        let mut coalesced = std::pin::pin!(coalesce(requests));
+        for append in [request(5, 0, 4), request(5, 0, 5), request(5, 2, 5), request(7, 0, 6)] {
+            sender.send(append).await.unwrap();
         }
-        let mut next = async || joined.next().await.map(|r| (r.entries.len(), r.leader_commit));
+        let mut next = async || coalesced.next().await.map(|r| (r.entries.len(), r.leader_commit));
         assert_eq!(next().await, Some((2, Some(id(1, 5)))));
         let started = tokio::time::Instant::now();
         assert_eq!(next().await, Some((0, Some(id(1, 6)))));
-        assert_eq!(started.elapsed(), COMMIT_ALONE_AFTER);
+        assert_eq!(started.elapsed(), COMMIT_LINGER);
         sender.send(request(7, 0, 7)).await.unwrap();
         drop(sender);
         assert_eq!(next().await, Some((0, Some(id(1, 7)))));

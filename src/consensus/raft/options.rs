@@ -1,15 +1,17 @@
-//! Makes openraft's configuration from ours, and gives the reason for each choice.
+//! Builds openraft's configuration from the node's settings.
 
 use openraft::{Config, SnapshotPolicy};
 
-use crate::config::{Snapshots, Timings};
+use crate::config::{SnapshotConfig, Timings};
 
+/// Returns the validated openraft configuration.
+///
 /// # Errors
 /// The timings contradict each other in a way that `config` does not check.
 pub fn options(
     cluster_name: &str,
     timings: &Timings,
-    snapshots: &Snapshots,
+    snapshots: &SnapshotConfig,
 ) -> Result<Config, openraft::ConfigError> {
     Config {
         cluster_name: cluster_name.to_owned(),
@@ -29,7 +31,7 @@ pub fn options(
         max_payload_entries: 1024,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshots.every_entries),
         max_in_snapshot_log_to_keep: snapshots.keep_entries,
-        // Delete many entries at once: each deletion costs a write.
+        // Purge in batches, because each purge costs a write.
         purge_batch_size: (snapshots.every_entries / 10).clamp(1, 1000),
         // Send entries to followers while the leader's own fsync still runs. This saves each commit
         // the time of one fsync.

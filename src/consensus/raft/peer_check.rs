@@ -2,8 +2,8 @@
 //! leader. Begin with [`Consensus::check_peers`].
 //!
 //! Both sides announce their addresses (`peer::addresses`) and compare checkpoints (`rollback`).
-//! The request also carries a [`Report`] for `monitor`. It is padded to fill a packet, so that a
-//! link that drops only large packets (an MTU black hole, RFC 2923) shows while the cluster is idle.
+//! The request also carries a [`HealthReport`] for `monitor`. It is padded to a full packet, so
+//! that even an idle cluster detects an MTU black hole (RFC 2923).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,58 +20,58 @@ use crate::clock::{self, Instant};
 use crate::consensus::peer::PeerError;
 use crate::consensus::peer::addresses::Announcement;
 use crate::consensus::peer::link::{Lane, Link};
-use crate::consensus::peer::routes::Refusal;
+use crate::consensus::peer::routes::Rejection;
 use crate::consensus::view::{LeaderView, Member, Replication};
 use crate::ident::{NodeName, RaftId};
 
+/// The route for a [`CheckRequest`].
 pub const CHECK: &str = "/raft/check";
 
 /// The padding is one TCP segment: at least an Ethernet frame, and at most a jumbo frame.
 const PADDING_BYTES_MIN: u32 = 1500;
 const PADDING_BYTES_MAX: u32 = 9216;
-/// The pause after a failed check.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The part of a check that both sides send.
+/// The addresses and checkpoints that both sides exchange in a peer check.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Handshake {
     from: Announcement,
     /// The sender's checkpoint. `None` until the sender has verified the receiver's, so that a
     /// rolled-back node cannot overwrite the evidence.
     mine: Option<Checkpoint>,
-    /// The checkpoint that the sender has of the receiver.
+    /// The receiver's last checkpoint, as stored by the sender.
     yours: Option<Checkpoint>,
 }
 
 /// A member's report on its own health.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Report {
-    /// The members that receive its padded checks.
+pub struct HealthReport {
+    /// The members that respond to the sender's padded checks.
     pub reaches: BTreeSet<RaftId>,
     pub disk_ok: bool,
-    /// Only from a leader.
+    /// Set only if the sender is the leader.
     pub replication: Option<Replication>,
 }
 
 /// The request of a check: handshake, report and padding.
-pub type Request = (Handshake, Report, String);
+pub type CheckRequest = (Handshake, HealthReport, String);
 
 /// The results of the checks with one member.
 #[derive(Debug, Default)]
 pub struct PeerState {
     /// When the member last responded to a padded check. `None` if its process is gone.
     pub reached: Option<Instant>,
-    /// How many padded checks in a row timed out although the plain check before them passed.
+    /// The number of consecutive padded checks that timed out after an unpadded one succeeded.
     pub large_lost: u32,
     /// The member's latest report, and when it arrived.
-    pub report: Option<(Instant, Report)>,
+    pub report: Option<(Instant, HealthReport)>,
 }
 
 /// The state of all checks.
 #[derive(Debug, Default)]
 pub struct PeerChecks {
-    /// This node's report. A change is sent at once.
-    pub own: watch::Sender<Report>,
+    /// This node's report. A change is sent immediately.
+    pub own: watch::Sender<HealthReport>,
     pub peers: watch::Sender<BTreeMap<RaftId, PeerState>>,
 }
 
@@ -93,7 +93,7 @@ impl Consensus {
             self.checks.peers.send_modify(|peers| {
                 peers.retain(|id, _| members.iter().any(|member| member.raft_id == *id));
             });
-            let checking = join_all(members.iter().map(|member| self.keep_checking(member)));
+            let checking = join_all(members.iter().map(|member| self.check_loop(member)));
             let changed = async { views.wait_for(|view| others(view) != members).await.is_ok() };
             tokio::select! {
                 _ = checking, if !members.is_empty() => {}
@@ -102,29 +102,29 @@ impl Consensus {
         }
     }
 
-    async fn keep_checking(&self, member: &Member) {
+    async fn check_loop(&self, member: &Member) {
         let id = member.raft_id;
-        let interval = Duration::from_millis(self.parts.timings.heartbeat_interval_ms * 2);
+        let interval = Duration::from_millis(self.ctx.timings.heartbeat_interval_ms * 2);
         let mut own = self.checks.own.subscribe();
         loop {
             let mut result = self.locate(member).await;
-            let mut only_plain_passed = result.is_ok();
+            let mut only_unpadded_ok = result.is_ok();
             while result.is_ok() {
                 own.mark_unchanged();
-                let link = self.parts.links.to_member(id, &member.raft_addr, Lane::Check);
+                let link = self.ctx.links.to_member(id, &member.raft_addr, Lane::Check);
                 let padding =
                     link.segment_bytes().unwrap_or(0).clamp(PADDING_BYTES_MIN, PADDING_BYTES_MAX);
                 result = self.check(&link, &member.name, padding as usize).await;
                 if result.is_ok() {
-                    only_plain_passed = false;
+                    only_unpadded_ok = false;
                     let now = Some(clock::now());
                     self.checks.update(id, |peer| (peer.reached, peer.large_lost) = (now, 0));
-                    // A timeout is the normal case.
+                    // Wait for the next interval, or until the report changes.
                     let _ = tokio::time::timeout(interval, own.changed()).await;
                 }
             }
             self.checks.update(id, |peer| match result {
-                Err(PeerError::Timeout { .. }) if only_plain_passed => peer.large_lost += 1,
+                Err(PeerError::Timeout { .. }) if only_unpadded_ok => peer.large_lost += 1,
                 Err(PeerError::Timeout { .. } | PeerError::Unreachable { .. }) => {
                     peer.large_lost = 0;
                 }
@@ -134,13 +134,13 @@ impl Consensus {
         }
     }
 
-    /// Sends a plain check to the member's known address, and to its configured one if they differ.
+    /// Sends an unpadded check to the member's last known address and to its configured one.
     ///
     /// # Errors
     /// The member responded at neither address.
     pub(super) async fn locate(&self, member: &Member) -> Result<(), PeerError> {
-        let known = self.parts.links.to_member(member.raft_id, &member.raft_addr, Lane::Check);
-        let configured = self.parts.peers.iter().find(|peer| peer.name == member.name);
+        let known = self.ctx.links.to_member(member.raft_id, &member.raft_addr, Lane::Check);
+        let configured = self.ctx.peers.iter().find(|peer| peer.name == member.name);
         let configured = configured.map(|peer| peer.raft_addr.as_str());
         let addrs: BTreeSet<&str> = configured.into_iter().chain([known.addr()]).collect();
         let checks = addrs.into_iter().map(|addr| {
@@ -152,8 +152,8 @@ impl Consensus {
 
     async fn check(&self, link: &Link, peer: &NodeName, padding: usize) -> Result<(), PeerError> {
         let report = self.checks.own.borrow().clone();
-        let request: Request = (self.handshake(peer), report, " ".repeat(padding));
-        let timeout = Duration::from_millis(self.parts.timings.election_timeout_min_ms);
+        let request: CheckRequest = (self.handshake(peer), report, " ".repeat(padding));
+        let timeout = Duration::from_millis(self.ctx.timings.election_timeout_min_ms);
         let response: Handshake = link.call(CHECK, &request, timeout).await?;
         self.accept_handshake(peer, &response).await;
         Ok(())
@@ -163,21 +163,24 @@ impl Consensus {
     ///
     /// # Errors
     /// The peer uses another member's Raft id, or a running node has replaced it.
-    pub(super) async fn respond_to_check(
+    pub(super) async fn handle_check(
         &self,
         peer: &NodeName,
-        (handshake, report, _): Request,
-    ) -> Result<Handshake, Refusal> {
+        (handshake, report, _): CheckRequest,
+    ) -> Result<Handshake, Rejection> {
         let (view, from) = (self.view(), &handshake.from);
         if view.member(from.raft_id).is_some_and(|member| member.name != *peer) {
-            return Err(Refusal::forbidden(format!("{peer} is not member {}", from.raft_id)));
+            return Err(Rejection::forbidden(format!("{peer} is not member {}", from.raft_id)));
         }
         let replaces = |member: &&Member| member.name == *peer && member.raft_id > from.raft_id;
         if let Some(successor) = view.members.iter().rfind(replaces) {
-            // Two machines with one name must not replace each other in turns.
-            let runs = self.checks.own.borrow().reaches.contains(&successor.raft_id);
-            if runs && successor.raft_addr != from.raft_addr {
-                return Err(Refusal::forbidden(format!("{peer} runs at {}", successor.raft_addr)));
+            // Prevent two running nodes with the same name from replacing each other repeatedly.
+            let is_running = self.checks.own.borrow().reaches.contains(&successor.raft_id);
+            if is_running && successor.raft_addr != from.raft_addr {
+                return Err(Rejection::forbidden(format!(
+                    "{peer} runs at {}",
+                    successor.raft_addr
+                )));
             }
         } else {
             self.accept_handshake(peer, &handshake).await;
@@ -188,7 +191,7 @@ impl Consensus {
 
     fn handshake(&self, peer: &NodeName) -> Handshake {
         let (view, guard) = (self.view(), &self.rollback);
-        if let Some(seen) = guard.seen(peer) {
+        if let Some(seen) = guard.peer_checkpoint(peer) {
             // A leader knows of acknowledgements that are newer than the peer's last check.
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -197,16 +200,18 @@ impl Consensus {
             guard.record(peer, Checkpoint { index, ..seen });
         }
         let (term, flushed) = self.log.durable();
-        // A removed node must leave, and not rejoin as a repaired one.
+        // Send a removed node no checkpoint: a detected rollback would make it rejoin.
         let is_member = view.members.iter().any(|member| member.name == *peer);
         Handshake {
             from: Announcement {
                 raft_id: self.me(),
-                http_addr: self.parts.http_addr.clone(),
-                raft_addr: self.parts.raft_addr.clone(),
+                http_addr: self.ctx.http_addr.clone(),
+                raft_addr: self.ctx.raft_addr.clone(),
             },
-            mine: guard.admits(peer).then(|| guard.checkpoint(term, flushed.min(view.applied))),
-            yours: guard.seen(peer).filter(|_| is_member),
+            mine: guard
+                .is_verified(peer)
+                .then(|| guard.checkpoint(term, flushed.min(view.applied))),
+            yours: guard.peer_checkpoint(peer).filter(|_| is_member),
         }
     }
 
@@ -220,7 +225,7 @@ impl Consensus {
         if let Some(checkpoint) = handshake.mine {
             self.rollback.record(peer, checkpoint);
         }
-        self.parts.links.addresses().insert(peer, &handshake.from);
+        self.ctx.links.addresses().insert(peer, &handshake.from);
     }
 
     /// Returns the members that receive this node's small messages, but not its large ones.

@@ -1,11 +1,10 @@
-//! Sends log entries to a follower without waiting for the answer to each message (pipelining; Raft
-//! dissertation, section 10.2.2). Begin with [`send`].
+//! Pipelines `AppendEntries` requests to a follower (Raft dissertation, section 10.2.2). Begin with
+//! [`send`].
 //!
-//! openraft sends in sessions. Most sessions need only one message, for example to find the last
-//! entry that both logs have, or to report a new commit index. So the first message is an ordinary
-//! request. The second one opens an exchange, in which many messages share one connection and
-//! arrive in order. Any error ends the exchange. Then openraft starts a new session where the
-//! follower's log ends.
+//! openraft replicates in sessions. Most need only one request, for example to find the last
+//! matching entry or to send a new commit index. So the first request is a unary RPC, and the
+//! second opens an ordered stream. Any error ends the session, and openraft starts a new one from
+//! the end of the follower's log.
 
 use std::time::Duration;
 
@@ -20,95 +19,96 @@ use tokio::sync::mpsc;
 use super::types::{Entry, LogId, TypeConfig, position};
 use crate::consensus::peer::PeerError;
 use crate::consensus::peer::link::Link;
-use crate::consensus::peer::stream::{Listener, Speaker};
+use crate::consensus::peer::stream::{StreamReceiver, StreamSender};
 
+/// The route for one `AppendEntries` request.
 pub const APPEND: &str = "/raft/append";
-/// Like [`APPEND`], but for many messages in one exchange.
+/// The route for a stream of `AppendEntries` requests.
 pub const APPEND_ALL: &str = "/raft/append-all";
 
-/// The maximum number of messages without an answer. A higher maximum would only make messages
-/// smaller, because entries that have to wait are sent together in the next message.
-pub(super) const UNANSWERED_MAX: usize = 8;
+/// The maximum number of requests in flight. A higher limit would only shrink the requests, because
+/// waiting entries are batched into the next one.
+pub(super) const IN_FLIGHT_MAX: usize = 8;
 
 /// A new leader first assumes that a follower lacks at most this many entries of earlier terms.
 const OLD_ENTRIES_SENT: usize = 32;
 
 type Request = AppendEntriesRequest<TypeConfig>;
 type Response = AppendEntriesResponse<TypeConfig>;
-type Answer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 pub(super) fn rpc_error(error: PeerError) -> RPCError<TypeConfig> {
     match error {
-        // A stale connection may have broken while the message was sent: try again at once.
+        // A stale connection may have broken while the message was sent: try again immediately.
         PeerError::Unreachable { .. } => RPCError::Network(NetworkError::new(&error)),
-        // openraft waits for the back-off, and then tries again.
+        // openraft waits for the backoff, and then tries again.
         other => RPCError::Unreachable(Unreachable::new(&AnyError::new(&other))),
     }
 }
 
-/// Sends `requests`, and returns the answers in the same order. Ends after the first error, and
-/// after the first answer that is not a success. A message without an answer after `answer_max` is
-/// an error.
-pub(super) fn send<S>(link: Link, requests: S, answer_max: Duration) -> BoxStream<'static, Answer>
+/// Sends `requests` and yields their results in order. The stream ends after the first error or
+/// unsuccessful response. `timeout` applies to each response.
+pub(super) fn send<S>(
+    link: Link,
+    requests: S,
+    timeout: Duration,
+) -> BoxStream<'static, AppendResult>
 where
     S: Stream<Item = Request> + Send + Unpin + 'static,
 {
-    let stage = Some(Stage::Asking { link, requests, answer_max, asked: false });
-    Box::pin(stream::unfold(stage, |stage| async move { stage?.next().await }))
+    let session = Some(Session::Unary { link, requests, timeout, sent_first: false });
+    Box::pin(stream::unfold(session, |session| async move { session?.next().await }))
 }
 
-enum Stage<S> {
-    /// The start of a session: the first request is sent alone, and the second one opens the
-    /// exchange.
-    Asking {
+enum Session<S> {
+    /// No stream is open yet. The first request is a unary RPC, and the second opens the stream.
+    Unary {
         link: Link,
         requests: S,
-        answer_max: Duration,
-        asked: bool,
+        timeout: Duration,
+        sent_first: bool,
     },
-    Flowing(Flow),
+    Pipelined(Pipeline),
 }
 
-type Step<S> = Option<(Answer, Option<Stage<S>>)>;
+type SessionStep<S> = Option<(AppendResult, Option<Session<S>>)>;
 
-impl<S> Stage<S>
+impl<S> Session<S>
 where
     S: Stream<Item = Request> + Send + Unpin + 'static,
 {
-    async fn next(self) -> Step<S> {
-        let (link, mut requests, answer_max, asked) = match self {
-            Self::Asking { link, requests, answer_max, asked } => {
-                (link, requests, answer_max, asked)
+    async fn next(self) -> SessionStep<S> {
+        let (link, mut requests, timeout, sent_first) = match self {
+            Self::Unary { link, requests, timeout, sent_first } => {
+                (link, requests, timeout, sent_first)
             }
-            Self::Flowing(flow) => return flow.next().await,
+            Self::Pipelined(pipeline) => return pipeline.next().await,
         };
         let request = requests.next().await?;
-        if asked {
-            return match link.open(APPEND_ALL, answer_max).await {
-                Ok(exchange) => {
-                    Flow::new(&link, exchange, request, requests, answer_max).next().await
-                }
+        if sent_first {
+            return match link.open_stream(APPEND_ALL, timeout).await {
+                Ok(halves) => Pipeline::new(&link, halves, request, requests, timeout).next().await,
                 Err(error) => Some((Err(rpc_error(error)), None)),
             };
         }
-        let sent = Sent::of(&request);
-        match append_tail_first(&link, &request, answer_max).await {
+        let sent = EntryRange::new(&request);
+        match append_tail_first(&link, &request, timeout).await {
             Ok(response) => {
-                let (answer, goes_on) = sent.answered(response);
-                let asking = Self::Asking { link, requests, answer_max, asked: true };
-                Some((answer, goes_on.then_some(asking)))
+                let (result, proceed) = sent.to_result(response);
+                let unary = Self::Unary { link, requests, timeout, sent_first: true };
+                Some((result, proceed.then_some(unary)))
             }
             Err(error) => Some((Err(rpc_error(error)), None)),
         }
     }
 }
 
-/// Sends only the end of `request` if it has many entries of earlier terms. Sends all of it after a
-/// conflict.
+/// Sends only the tail of a request with many entries from earlier terms. Falls back to the full
+/// request on a conflict.
 ///
-/// A new leader of openraft searches each follower's log from the middle, with full batches of
-/// entries that the follower usually has. A follower that accepts the end of a batch has all entries
-/// before it (Log Matching Property, Raft paper section 5.3).
+/// A new openraft leader bisects each follower's log, sending full batches that the follower
+/// usually has. A follower that accepts the tail has all earlier entries (Log Matching Property,
+/// Raft paper, section 5.3).
 async fn append_tail_first(
     link: &Link,
     request: &Request,
@@ -126,116 +126,115 @@ async fn append_tail_first(
     link.call(APPEND, request, timeout).await
 }
 
-/// The place of a message's entries in the log: `prev` is the entry before them.
+/// The log range `(prev, last]` of one request.
 #[derive(Debug, Clone, Copy)]
-struct Sent {
+struct EntryRange {
     prev: Option<LogId>,
     last: Option<LogId>,
 }
 
-impl Sent {
-    fn of(request: &Request) -> Self {
+impl EntryRange {
+    fn new(request: &Request) -> Self {
         let last = request.entries.last().map(RaftEntry::log_id);
         Self { prev: request.prev_log_id, last: last.or(request.prev_log_id) }
     }
 
-    /// Returns the answer for openraft, and whether the answers after it may still be successes.
-    fn answered(self, response: Response) -> (Answer, bool) {
-        let goes_on = match &response {
+    /// Converts a response for openraft. Also returns whether the session can continue.
+    fn to_result(self, response: Response) -> (AppendResult, bool) {
+        let proceed = match &response {
             AppendEntriesResponse::Success => true,
             AppendEntriesResponse::PartialSuccess(last) => *last == self.last,
             AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => false,
         };
         if self.prev.is_none() && response.is_conflict() {
-            // The message begins with the first entry of the log, so there is no earlier entry that
-            // could conflict.
-            let error = PeerError::Unreadable {
+            // A request that starts at the first log entry cannot conflict.
+            let error = PeerError::Malformed {
                 peer: "the follower".into(),
-                cause: "it says that its log conflicts with an empty one".into(),
+                cause: "it reported a conflict at the start of the log".into(),
             };
             return (Err(rpc_error(error)), false);
         }
-        (Ok(response.into_stream_result(self.prev, self.last)), goes_on)
+        (Ok(response.into_stream_result(self.prev, self.last)), proceed)
     }
 }
 
-/// An open exchange. A task of its own sends the messages.
-struct Flow {
-    listener: Listener,
-    /// The messages that have no answer yet.
-    unanswered: mpsc::Receiver<Sent>,
-    answer_max: Duration,
+/// The receiving side of an open append stream. A separate task sends the requests.
+struct Pipeline {
+    receiver: StreamReceiver,
+    /// The requests that await a response, oldest first.
+    in_flight: mpsc::Receiver<EntryRange>,
+    timeout: Duration,
 }
 
-impl Flow {
+impl Pipeline {
     fn new<S>(
         link: &Link,
-        (speaker, listener): (Speaker, Listener),
+        (sender, receiver): (StreamSender, StreamReceiver),
         first: Request,
         rest: S,
-        answer_max: Duration,
+        timeout: Duration,
     ) -> Self
     where
         S: Stream<Item = Request> + Send + Unpin + 'static,
     {
-        // One more message may be unanswered: the one whose answer `next` is waiting for.
-        let (sent, unanswered) = mpsc::channel(UNANSWERED_MAX - 1);
+        // Minus one for the request that `next` has dequeued and is waiting on.
+        let (sent, in_flight) = mpsc::channel(IN_FLIGHT_MAX - 1);
         link.rt().spawn_until_stop("entries", async move {
             tokio::select! {
                 biased;
                 // Take no more entries: openraft's next session reads from the same source.
                 () = sent.closed() => {}
-                () = say_all(speaker, first, rest, &sent) => {}
+                () = send_all(sender, first, rest, &sent) => {}
             }
         });
-        Self { listener, unanswered, answer_max }
+        Self { receiver, in_flight, timeout }
     }
 
-    async fn next<S>(mut self) -> Step<S> {
-        let (sent, heard) = tokio::select! {
+    async fn next<S>(mut self) -> SessionStep<S> {
+        let (sent, received) = tokio::select! {
             biased;
-            sent = self.unanswered.recv() => {
+            sent = self.in_flight.recv() => {
                 let sent = sent?;
-                let heard = tokio::time::timeout(self.answer_max, self.listener.hear()).await;
-                let overdue = |_| Err(self.listener.link.timeout(self.answer_max));
-                (Some(sent), heard.unwrap_or_else(overdue))
+                let received = tokio::time::timeout(self.timeout, self.receiver.recv()).await;
+                let timed_out = |_| Err(self.receiver.link.timeout_error(self.timeout));
+                (Some(sent), received.unwrap_or_else(timed_out))
             }
-            // The other task may have sent a message since `unanswered` was read above.
-            heard = self.listener.hear::<Response>() => (self.unanswered.try_recv().ok(), heard),
+            // The other task may have sent a message since `in_flight` was read above.
+            received = self.receiver.recv::<Response>() => (self.in_flight.try_recv().ok(), received),
         };
-        let error = match (sent, heard) {
+        let error = match (sent, received) {
             (Some(sent), Ok(Some(response))) => {
-                let (answer, goes_on) = sent.answered(response);
-                if !goes_on {
-                    self.listener.lost(self.unanswered.len());
+                let (result, proceed) = sent.to_result(response);
+                if !proceed {
+                    self.receiver.record_lost(self.in_flight.len());
                 }
-                return Some((answer, goes_on.then_some(Stage::Flowing(self))));
+                return Some((result, proceed.then_some(Session::Pipelined(self))));
             }
-            // The follower has answered everything, and is stopping.
+            // The follower closed the stream with no request in flight.
             (None, Ok(None)) => return None,
-            (Some(_), Ok(None)) => self.listener.link.unreachable("it ended the exchange"),
-            (None, Ok(Some(_))) => {
-                self.listener.link.unreadable("it answered a message that was never sent")
-            }
+            (Some(_), Ok(None)) => self.receiver.link.unreachable("it closed the stream"),
+            (None, Ok(Some(_))) => self.receiver.link.malformed("it sent an unexpected response"),
             (_, Err(error)) => error,
         };
-        self.listener.lost(usize::from(sent.is_some()) + self.unanswered.len());
+        self.receiver.record_lost(usize::from(sent.is_some()) + self.in_flight.len());
         Some((Err(rpc_error(error)), None))
     }
 }
 
-/// Sends `first` and then `rest`. Waits while too many messages are unanswered.
-async fn say_all(
-    speaker: Speaker,
+/// Sends `first` and then `rest`, with at most [`IN_FLIGHT_MAX`] requests in flight.
+async fn send_all(
+    sender: StreamSender,
     first: Request,
     mut rest: impl Stream<Item = Request> + Unpin,
-    sent: &mpsc::Sender<Sent>,
+    sent: &mpsc::Sender<EntryRange>,
 ) {
     let mut next = Some(first);
     while let Some(request) = next {
-        // Stop at any error. If `sent` is closed, nobody waits for answers any more. If the message
-        // cannot be sent, `Flow::next` notices that its answer is missing.
-        if sent.send(Sent::of(&request)).await.is_err() || speaker.say(&request).await.is_err() {
+        // Neither error needs reporting. A closed `sent` means that the session is over, and
+        // `Pipeline::next` detects a failed send by the missing response.
+        if sent.send(EntryRange::new(&request)).await.is_err()
+            || sender.send(&request).await.is_err()
+        {
             return;
         }
         next = rest.next().await;
@@ -245,8 +244,7 @@ async fn say_all(
 #[cfg(test)]
 #[cfg(not(sim))]
 mod tests {
-    //! Tests the pipeline over real connections. The followers are fakes that answer as each test
-    //! wants.
+    //! Tests the pipeline against fake followers over real connections.
 
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
@@ -257,83 +255,84 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::consensus::peer::envelope::Sender;
-    use crate::consensus::peer::frames::{Frames, frame};
+    use crate::consensus::peer::envelope::LocalPeer;
+    use crate::consensus::peer::frames::{FrameReader, encode_frame};
     use crate::consensus::peer::link::{Lane, Links};
-    use crate::consensus::peer::routes::{Admit, Refusal, Routes, streamed};
+    use crate::consensus::peer::routes::{Access, Rejection, Routes, streamed};
     use crate::consensus::peer::testing;
     use crate::consensus::raft::types::Vote;
-    use crate::host::net::faults::Gate;
+    use crate::host::net::faults::FaultGate;
     use crate::host::rt::RaftRt;
 
     /// A timeout so long that no test reaches it.
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
 
-    /// How a fake follower answers the messages of an exchange.
+    /// How a fake follower responds on the stream. Requests are numbered from 1.
     #[derive(Clone)]
-    enum Manner {
-        /// Answers nothing until the channel says true, and then every message with a success.
-        Patient(watch::Receiver<bool>),
-        /// Answers the message with this number with a conflict.
-        Conflicting(usize),
-        /// Ends the exchange instead of answering the message with this number.
-        Leaving(usize),
+    enum Behavior {
+        /// Withholds all responses until the channel is true, and then accepts every request.
+        Blocked(watch::Receiver<bool>),
+        /// Responds to the nth request with a conflict.
+        ConflictAt(usize),
+        /// Closes the stream at the nth request.
+        CloseAt(usize),
     }
 
-    struct Follower {
+    struct FakeFollower {
         link: Link,
         links: Links,
-        questions: Arc<AtomicUsize>,
+        unary_calls: Arc<AtomicUsize>,
         messages: watch::Receiver<usize>,
         _stop: CancellationToken,
     }
 
-    fn answer(number: usize, manner: &Manner) -> Option<Response> {
-        Some(match manner {
-            Manner::Conflicting(at) if *at == number => AppendEntriesResponse::Conflict,
-            Manner::Leaving(at) if *at == number => return None,
+    fn respond(number: usize, behavior: &Behavior) -> Option<Response> {
+        Some(match behavior {
+            Behavior::ConflictAt(at) if *at == number => AppendEntriesResponse::Conflict,
+            Behavior::CloseAt(at) if *at == number => return None,
             _ => AppendEntriesResponse::Success,
         })
     }
 
-    async fn follower(manner: Manner) -> Follower {
+    async fn follower(behavior: Behavior) -> FakeFollower {
         let rt = RaftRt::new(tokio::runtime::Handle::current());
-        let (questions, mut routes) = (Arc::new(AtomicUsize::new(0)), Routes::default());
-        let count = Arc::clone(&questions);
-        routes.json(APPEND, Admit::Newcomers, move |_, _: Request| {
+        let (unary_calls, mut routes) = (Arc::new(AtomicUsize::new(0)), Routes::default());
+        let count = Arc::clone(&unary_calls);
+        routes.json(APPEND, Access::Joiners, move |_, _: Request| {
             count.fetch_add(1, Ordering::Relaxed);
             async { Ok(Response::Success) }
         });
-        let (came, messages) = watch::channel(0);
+        let (received, messages) = watch::channel(0);
         let reading = rt.clone();
-        routes.raw(APPEND_ALL, Admit::Newcomers, move |_, body| {
-            let (came, manner, rt) = (came.clone(), manner.clone(), reading.clone());
-            // Read messages as they arrive, even while no answers are sent.
+        routes.raw(APPEND_ALL, Access::Joiners, move |_, body| {
+            let (received, behavior, rt) = (received.clone(), behavior.clone(), reading.clone());
+            // Read messages as they arrive, even while no responses are sent.
             let (sender, numbers) = mpsc::channel(64);
             rt.spawn("follower", async move {
-                let mut frames = Frames::new(body);
+                let mut frames = FrameReader::new(body);
                 while let Ok(Some(json)) = frames.next().await {
                     serde_json::from_slice::<Request>(&json).unwrap();
-                    came.send_modify(|came| *came += 1);
-                    let number = *came.borrow();
+                    received.send_modify(|received| *received += 1);
+                    let number = *received.borrow();
                     let _ = sender.send(number).await;
                 }
             });
-            let answers = stream::unfold((numbers, manner), |(mut numbers, manner)| async move {
-                let number = numbers.recv().await?;
-                if let Manner::Patient(may) = &manner {
-                    may.clone().wait_for(|may| *may).await.unwrap();
-                }
-                let answer = answer(number, &manner)?;
-                Some((Ok(frame(&answer).unwrap()), (numbers, manner)))
-            });
-            async move { Ok::<_, Refusal>(streamed(answers)) }
+            let responses =
+                stream::unfold((numbers, behavior), |(mut numbers, behavior)| async move {
+                    let number = numbers.recv().await?;
+                    if let Behavior::Blocked(released) = &behavior {
+                        released.clone().wait_for(|released| *released).await.unwrap();
+                    }
+                    let response = respond(number, &behavior)?;
+                    Some((Ok(encode_frame(&response).unwrap()), (numbers, behavior)))
+                });
+            async move { Ok::<_, Rejection>(streamed(responses)) }
         });
-        let (addr, stop) = testing::serve(&rt, routes, Sender::new("n2".parse().unwrap())).await;
-        let links = Links::new(rt, Sender::new("n1".parse().unwrap()), Gate::default());
+        let (addr, stop) = testing::serve(&rt, routes, LocalPeer::new("n2".parse().unwrap())).await;
+        let links = Links::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
         links.traffic().set_names([(addr.clone(), "n2".parse().unwrap())].into());
         let link = links.to(addr, Lane::Entries);
-        Follower { link, links, questions, messages, _stop: stop }
+        FakeFollower { link, links, unary_calls, messages, _stop: stop }
     }
 
     fn id(index: u64) -> LogId {
@@ -350,13 +349,15 @@ mod tests {
         }))
     }
 
-    /// Collects the last entry of each success, and the error that ended the answers, if any.
-    async fn all(mut answers: BoxStream<'_, Answer>) -> (Vec<Option<LogId>>, Option<String>) {
+    /// Returns the last log id of each successful append, and the final error, if any.
+    async fn collect(
+        mut results: BoxStream<'_, AppendResult>,
+    ) -> (Vec<Option<LogId>>, Option<String>) {
         let mut successes = Vec::new();
-        while let Some(answer) = answers.next().await {
-            match answer {
+        while let Some(result) = results.next().await {
+            match result {
                 Ok(Ok(last)) => successes.push(last),
-                Ok(Err(no)) => return (successes, Some(no.to_string())),
+                Ok(Err(conflict)) => return (successes, Some(conflict.to_string())),
                 Err(error) => return (successes, Some(error.to_string())),
             }
         }
@@ -368,61 +369,60 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn messages_leave_without_the_answers_to_those_before_up_to_a_bound() {
-        let (let_answer, may) = watch::channel(false);
-        let follower = follower(Manner::Patient(may)).await;
-        let (mut messages, count) = (follower.messages.clone(), 3 * UNANSWERED_MAX as u64);
-        let mut answers = send(follower.link.clone(), requests(1, 1 + count), PATIENCE);
-        assert_eq!(answers.next().await.unwrap().unwrap().unwrap(), Some(id(1)));
-        // While the second answer is missing, the follower gets the messages that may be sent
-        // without it.
+    async fn appends_are_pipelined_up_to_the_in_flight_limit() {
+        let (release, released) = watch::channel(false);
+        let follower = follower(Behavior::Blocked(released)).await;
+        let (mut messages, count) = (follower.messages.clone(), 3 * IN_FLIGHT_MAX as u64);
+        let mut results = send(follower.link.clone(), requests(1, 1 + count), TIMEOUT);
+        assert_eq!(results.next().await.unwrap().unwrap().unwrap(), Some(id(1)));
+        // While the follower is blocked, the leader sends only up to the in-flight limit.
         let waiting = async {
-            let second = answers.next().await;
-            (second, all(answers).await)
+            let second = results.next().await;
+            (second, collect(results).await)
         };
         let watching = async {
-            messages.wait_for(|came| *came == UNANSWERED_MAX).await.unwrap();
-            let more = messages.wait_for(|came| *came > UNANSWERED_MAX);
+            messages.wait_for(|received| *received == IN_FLIGHT_MAX).await.unwrap();
+            let more = messages.wait_for(|received| *received > IN_FLIGHT_MAX);
             let more = tokio::time::timeout(Duration::from_millis(50), more).await;
-            assert!(more.is_err(), "more than may be unanswered: {more:?}");
-            let_answer.send(true).unwrap();
+            assert!(more.is_err(), "too many requests in flight: {more:?}");
+            release.send(true).unwrap();
         };
         let ((second, (others, end)), ()) = tokio::join!(waiting, watching);
         assert_eq!(second.unwrap().unwrap().unwrap(), Some(id(2)));
         assert_eq!((others, end), (ids(3..count + 2), None));
-        assert_eq!(follower.questions.load(Ordering::Relaxed), 1);
+        assert_eq!(follower.unary_calls.load(Ordering::Relaxed), 1);
     }
 
     #[tokio::test]
-    async fn a_conflict_ends_the_session_with_its_place() {
-        let follower = follower(Manner::Conflicting(3)).await;
-        let answers = send(follower.link.clone(), requests(1, 9), PATIENCE);
-        let (successes, end) = all(answers).await;
+    async fn conflict_ends_the_session_and_reports_its_log_id() {
+        let follower = follower(Behavior::ConflictAt(3)).await;
+        let results = send(follower.link.clone(), requests(1, 9), TIMEOUT);
+        let (successes, end) = collect(results).await;
         assert_eq!(successes, ids(1..4));
         assert_eq!(end.as_deref(), Some(format!("Conflict({})", id(3)).as_str()));
         // Nothing comes before the first entry of a log, so a conflict there is an error.
-        let nothing = Sent { prev: None, last: Some(id(0)) };
-        assert!(nothing.answered(AppendEntriesResponse::Conflict).0.is_err());
+        let first = EntryRange { prev: None, last: Some(id(0)) };
+        assert!(first.to_result(AppendEntriesResponse::Conflict).0.is_err());
     }
 
     #[tokio::test]
-    async fn a_follower_that_goes_or_falls_silent_ends_the_session_with_an_error() {
-        let leaving = follower(Manner::Leaving(2)).await;
-        let (successes, end) = all(send(leaving.link.clone(), requests(1, 9), PATIENCE)).await;
+    async fn disconnect_or_timeout_fails_the_session() {
+        let closing = follower(Behavior::CloseAt(2)).await;
+        let (successes, end) = collect(send(closing.link.clone(), requests(1, 9), TIMEOUT)).await;
         assert_eq!(successes, ids(1..3));
-        assert!(end.unwrap().contains("it ended the exchange"));
+        assert!(end.unwrap().contains("it closed the stream"));
 
-        let (_let_answer, may) = watch::channel(false);
-        let silent = follower(Manner::Patient(may)).await;
+        let (_release, released) = watch::channel(false);
+        let silent = follower(Behavior::Blocked(released)).await;
         let short = Duration::from_millis(150);
         let more = requests(1, 3).chain(stream::pending());
-        let (successes, end) = all(send(silent.link.clone(), more, short)).await;
+        let (successes, end) = collect(send(silent.link.clone(), more, short)).await;
         assert_eq!(successes, ids(1..2));
-        assert!(end.unwrap().contains("did not answer within 150 ms"));
+        assert!(end.unwrap().contains("did not respond within 150 ms"));
         let lost: u64 = silent
             .links
             .traffic()
-            .endings()
+            .totals()
             .iter()
             .filter(|([_, kind, outcome], _)| kind == "append" && outcome == "lost")
             .map(|(_, count)| count)
@@ -436,22 +436,22 @@ mod tests {
             let rt = RaftRt::new(tokio::runtime::Handle::current());
             let (received, mut routes) = (Arc::new(AtomicUsize::new(0)), Routes::default());
             let count = Arc::clone(&received);
-            routes.json(APPEND, Admit::Newcomers, move |_, request: Request| {
+            routes.json(APPEND, Access::Joiners, move |_, request: Request| {
                 count.fetch_add(request.entries.len(), Ordering::Relaxed);
                 let matches = request.prev_log_id <= Some(id(follower_last));
                 async move { Ok(if matches { Response::Success } else { Response::Conflict }) }
             });
             let (addr, _stop) =
-                testing::serve(&rt, routes, Sender::new("n2".parse().unwrap())).await;
-            let links = Links::new(rt, Sender::new("n1".parse().unwrap()), Gate::default());
+                testing::serve(&rt, routes, LocalPeer::new("n2".parse().unwrap())).await;
+            let links = Links::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
             let request = Request {
                 vote: Vote::new_committed(2, 1),
                 prev_log_id: Some(id(0)),
                 entries: (1..=500).map(|index| Entry::new_blank(id(index))).collect(),
                 leader_commit: None,
             };
-            let responses = send(links.to(addr, Lane::Entries), stream::iter([request]), PATIENCE);
-            assert_eq!(all(responses).await, (vec![Some(id(500))], None));
+            let responses = send(links.to(addr, Lane::Entries), stream::iter([request]), TIMEOUT);
+            assert_eq!(collect(responses).await, (vec![Some(id(500))], None));
             assert_eq!(received.load(Ordering::Relaxed), expected);
         }
     }

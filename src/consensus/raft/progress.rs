@@ -1,9 +1,9 @@
 //! Defines the cluster's health, from the leader's replication progress. Does no I/O. Begin with
 //! [`Progress::evaluate`].
 //!
-//! A voter *replicates* while it acknowledges entries in time, its disk works, and large messages
-//! pass between it and the leader. The cluster can lose as many nodes as it has replicating voters
-//! beyond a majority. Only voters that also reach each other count, because the leader may be lost.
+//! A voter *replicates* while it acknowledges entries in time, its disk is healthy, and large
+//! messages pass between it and the leader. The fault tolerance is the number of replicating voters
+//! minus a majority. Only mutually connected voters count, because the leader itself may fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,9 +12,9 @@ use crate::clock::Instant;
 use crate::consensus::view::Replication;
 use crate::ident::{RaftId, Term};
 
-/// The leader's knowledge of one voter, which may be the leader itself.
+/// The replication progress of one voter, which may be the leader itself.
 #[derive(Debug, Clone, Default)]
-pub struct Voter {
+pub struct VoterProgress {
     /// The last log index that the voter acknowledged.
     pub matched: Option<u64>,
     /// The voter acknowledged a recent heartbeat, and its disk works.
@@ -25,7 +25,7 @@ pub struct Voter {
 
 /// The leader's state at one moment.
 #[derive(Debug, Clone)]
-pub struct Sample {
+pub struct LeaderSample {
     pub last_index: u64,
     /// The commit index, once an entry of the leader's own term is committed.
     pub committed: Option<u64>,
@@ -33,19 +33,19 @@ pub struct Sample {
     pub has_lease: bool,
     /// The voters are changing, so a commit needs two majorities (joint consensus).
     pub is_joint: bool,
-    pub voters: BTreeMap<RaftId, Voter>,
+    pub voters: BTreeMap<RaftId, VoterProgress>,
 }
 
-/// Tracks whether an index follows the end of the log within a timeout.
+/// Tracks whether a voter's match index keeps up with the leader's log, within a timeout.
 #[derive(Debug)]
-struct Lag {
-    /// The end of the log at the time `since`. `None` if the index has reached the end.
+struct LagTracker {
+    /// The leader's last index at time `since`. `None` if the voter has caught up.
     pending: Option<u64>,
     since: Instant,
     in_time: bool,
 }
 
-impl Lag {
+impl LagTracker {
     fn new(now: Instant) -> Self {
         Self { pending: None, since: now, in_time: false }
     }
@@ -72,20 +72,21 @@ pub struct Progress {
     pub elected: Instant,
     /// How long an entry may stay unacknowledged.
     timeout: Duration,
-    /// The commit index, and when it last rose or was at the end of the log.
+    /// The commit index, and when it last advanced or equalled the last log index.
     commit: (Option<u64>, Instant),
     /// Each voter's lag, and when it last replicated.
-    voters: BTreeMap<RaftId, (Lag, Instant)>,
+    voters: BTreeMap<RaftId, (LagTracker, Instant)>,
 }
 
 impl Progress {
+    /// Starts tracking a leader elected at `now`. An entry may stay unacknowledged for `timeout`.
     pub fn new(leader: RaftId, term: Term, timeout: Duration, now: Instant) -> Self {
         Self { leader, term, elected: now, timeout, commit: (None, now), voters: BTreeMap::new() }
     }
 
     /// Returns the state of replication. Call this several times per timeout.
-    pub fn evaluate(&mut self, now: Instant, sample: &Sample) -> Replication {
-        let Sample { last_index, committed, has_lease, is_joint, voters } = sample;
+    pub fn evaluate(&mut self, now: Instant, sample: &LeaderSample) -> Replication {
+        let LeaderSample { last_index, committed, has_lease, is_joint, voters } = sample;
         if *committed != self.commit.0 || *committed >= Some(*last_index) {
             self.commit = (*committed, now);
         }
@@ -95,7 +96,7 @@ impl Progress {
         let (mut replicating, mut stalled) = (Vec::new(), BTreeSet::new());
         self.voters.retain(|id, _| voters.contains_key(id));
         for (&id, voter) in voters {
-            let (lag, replicated) = self.voters.entry(id).or_insert((Lag::new(now), now));
+            let (lag, replicated) = self.voters.entry(id).or_insert((LagTracker::new(now), now));
             let in_time = lag.update(now, voter.matched, *last_index, self.timeout);
             if in_time && voter.responsive && linked(self.leader, id) {
                 *replicated = now;
@@ -110,8 +111,8 @@ impl Progress {
     }
 }
 
-/// Returns a subset of `nodes` in which all pairs are linked. It drops the worst connected node
-/// first, so the subset may not be the largest one.
+/// Returns a fully connected subset of `nodes`. Greedily drops the least connected node, so the
+/// clique may not be the largest.
 fn clique(mut nodes: Vec<RaftId>, linked: impl Fn(RaftId, RaftId) -> bool) -> Vec<RaftId> {
     loop {
         let broken = |a: RaftId| nodes.iter().filter(|&&b| a != b && !linked(a, b)).count();
@@ -127,20 +128,23 @@ mod tests {
     use super::*;
     use crate::clock;
 
-    /// Evaluates a leader once a second. `sample` gets the number of the second.
-    fn run(seconds: u64, sample: impl Fn(u64) -> Sample) -> Vec<Replication> {
+    /// Evaluates a leader once per second. `sample` receives the elapsed seconds.
+    fn run(seconds: u64, sample: impl Fn(u64) -> LeaderSample) -> Vec<Replication> {
         let start = clock::now();
         let mut progress = Progress::new(RaftId(0), Term(1), Duration::from_secs(2), start);
         let at = |second| start + Duration::from_secs(second);
         (0..seconds).map(|second| progress.evaluate(at(second), &sample(second))).collect()
     }
 
-    /// Returns responsive, linked voters. `matched` descends, and begins with the leader.
-    fn sample(matched: &[u64]) -> Sample {
+    /// Returns a sample of healthy voters. `matched` is in descending order, leader first.
+    fn sample(matched: &[u64]) -> LeaderSample {
         let ids = || (0..matched.len() as u64).map(RaftId);
-        let voter =
-            |&index| Voter { matched: Some(index), responsive: true, reaches: ids().collect() };
-        Sample {
+        let voter = |&index| VoterProgress {
+            matched: Some(index),
+            responsive: true,
+            reaches: ids().collect(),
+        };
+        LeaderSample {
             last_index: matched[0],
             committed: Some(matched[matched.len() / 2]),
             has_lease: true,

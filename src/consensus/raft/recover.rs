@@ -1,5 +1,5 @@
 //! Reads and rewrites Raft's state on the disk of a stopped node, after its cluster has lost its
-//! majority for good. Begin with [`survey`], then read [`rewrite`].
+//! majority permanently. Begin with [`inspect`], then read [`rewrite`].
 //!
 //! After the rewrite, the node is in the state that it would have after installing a snapshot: its
 //! log is empty, its ledger is complete up to the last log entry, and it is the only member. All
@@ -12,8 +12,8 @@ use openraft::entry::RaftEntry;
 use openraft::{EntryPayload, Membership};
 
 use super::log_store::{COMMITTED_KEY, PURGED_KEY, VOTE_KEY, key, read_from_disk};
-use super::members::node_of;
-use super::state_machine::Position;
+use super::members::to_node;
+use super::state_machine::AppliedState;
 use super::types::{Entry, LogId, StoredMembership, Vote, position};
 use super::view::members_of;
 use crate::consensus::ledger::apply::{Applier, LedgerState};
@@ -23,30 +23,30 @@ use crate::ident::{LogPosition, RaftId, Term};
 
 /// The Raft state on a node's disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Survey {
+pub struct RaftSummary {
     pub term: Term,
-    /// The last entry of its log.
+    /// The last log entry.
     pub last_log: LogPosition,
-    /// The last entry that was applied to its ledger.
+    /// The last entry applied to the ledger.
     pub applied: LogPosition,
     /// The members, as listed in the newest membership that the node has stored.
     pub members: Vec<Member>,
-    /// Records in its ledger.
+    /// The number of records in the ledger.
     pub records: u64,
-    /// How many entries of its log were not applied to its ledger.
+    /// The number of log entries not yet applied.
     pub unapplied: u64,
 }
 
-struct Found {
+struct StoredState {
     vote: Option<Vote>,
     last: Option<LogId>,
-    position: Position,
+    position: AppliedState,
     state: LedgerState,
     unapplied: Vec<Entry>,
 }
 
-fn find(reader: &dyn Reader) -> Result<Found, StoreError> {
-    let position = Position::load(reader)?;
+fn load_state(reader: &dyn Reader) -> Result<StoredState, StoreError> {
+    let position = AppliedState::load(reader)?;
     let purged: Option<LogId> = load(reader, Column::Meta, PURGED_KEY, "the purge position")?;
     let next = position.applied.as_ref().map_or(0, |applied| applied.index() + 1);
     let unapplied = read_from_disk(reader, next, u64::MAX)?;
@@ -57,7 +57,7 @@ fn find(reader: &dyn Reader) -> Result<Found, StoreError> {
         }
     }
     let last = unapplied.last().map(RaftEntry::log_id).max(position.applied).max(purged);
-    Ok(Found {
+    Ok(StoredState {
         vote: load(reader, Column::Meta, VOTE_KEY, "the vote")?,
         last,
         state: LedgerState::load(reader)?,
@@ -68,27 +68,27 @@ fn find(reader: &dyn Reader) -> Result<Found, StoreError> {
 
 /// Returns the members of the newest membership. It is valid as soon as it is in the log, even
 /// before it is committed (Raft dissertation, section 4.1).
-fn members(found: &Found) -> Vec<Member> {
-    let newest = found.unapplied.iter().rev().find_map(RaftEntry::get_membership);
-    let membership = newest.unwrap_or_else(|| found.position.membership.membership().clone());
+fn members(stored: &StoredState) -> Vec<Member> {
+    let newest = stored.unapplied.iter().rev().find_map(RaftEntry::get_membership);
+    let membership = newest.unwrap_or_else(|| stored.position.membership.membership().clone());
     members_of(&membership)
 }
 
 /// Reads the node's state. Changes nothing.
 ///
 /// # Errors
-/// The store failed, or its data is damaged.
-pub fn survey(reader: &dyn Reader) -> Result<Survey, StoreError> {
-    let found = find(reader)?;
-    let last_log = position(found.last.as_ref());
-    let voted = found.vote.map_or(0, |vote| vote.leader_id.term);
-    Ok(Survey {
+/// The store failed, or its data is corrupt.
+pub fn inspect(reader: &dyn Reader) -> Result<RaftSummary, StoreError> {
+    let stored = load_state(reader)?;
+    let last_log = position(stored.last.as_ref());
+    let voted = stored.vote.map_or(0, |vote| vote.leader_id.term);
+    Ok(RaftSummary {
         term: Term(voted.max(last_log.term)),
         last_log,
-        applied: position(found.position.applied.as_ref()),
-        members: members(&found),
-        records: found.state.head.records,
-        unapplied: found.unapplied.len() as u64,
+        applied: position(stored.position.applied.as_ref()),
+        members: members(&stored),
+        records: stored.state.head.records,
+        unapplied: stored.unapplied.len() as u64,
     })
 }
 
@@ -98,13 +98,13 @@ pub fn survey(reader: &dyn Reader) -> Result<Survey, StoreError> {
 /// # Errors
 /// The store failed, or the log is empty.
 pub fn rewrite(reader: &dyn Reader, me: &Member) -> Result<Batch, StoreError> {
-    let found = find(reader)?;
-    let highest = members(&found).iter().map(|member| member.raft_id.0).max().unwrap_or(0);
-    let Some(last) = found.last else {
+    let stored = load_state(reader)?;
+    let highest = members(&stored).iter().map(|member| member.raft_id.0).max().unwrap_or(0);
+    let Some(last) = stored.last else {
         return Err(StoreError::corrupt("the log", "it is empty: there is nothing to recover"));
     };
-    let mut applier = Applier::new(reader, found.state);
-    for entry in found.unapplied {
+    let mut applier = Applier::new(reader, stored.state);
+    for entry in stored.unapplied {
         if let EntryPayload::Normal(command) = entry.payload {
             applier.apply(command)?;
         }
@@ -114,11 +114,13 @@ pub fn rewrite(reader: &dyn Reader, me: &Member) -> Result<Batch, StoreError> {
     state.next_raft_id = state.next_raft_id.max(RaftId(highest + 1));
     state.save(&mut batch)?;
     let voters = vec![BTreeSet::from([me.raft_id.0])];
-    let nodes = BTreeMap::from([(me.raft_id.0, node_of(me))]);
+    let nodes = BTreeMap::from([(me.raft_id.0, to_node(me))]);
     let membership = Membership::new(voters, nodes)
         .map_err(|error| StoreError::corrupt("the new membership", error))?;
-    let position =
-        Position { applied: Some(last), membership: StoredMembership::new(Some(last), membership) };
+    let position = AppliedState {
+        applied: Some(last),
+        membership: StoredMembership::new(Some(last), membership),
+    };
     position.save(&mut batch)?;
     batch.delete_range(Column::Log, key(0), key(u64::MAX));
     batch.put_json(Column::Meta, PURGED_KEY, "the purge position", &last)?;
@@ -151,11 +153,10 @@ mod tests {
         LogId::new(leader.to_committed(), index)
     }
 
-    /// A founder's disk: its log contains a membership of three and two records, and none of them
-    /// is applied.
+    /// Returns a store with three unapplied entries: a three-node membership and two records.
     fn survivor() -> MemoryStore {
         let store = MemoryStore::default();
-        let members: BTreeMap<u64, _> = (1..=3).map(|id| (id, node_of(&member(id)))).collect();
+        let members: BTreeMap<u64, _> = (1..=3).map(|id| (id, to_node(&member(id)))).collect();
         let membership = Membership::new(vec![members.keys().copied().collect()], members).unwrap();
         let put = |name| EntryPayload::Normal(Command::Put { record: record(name, name) });
         let payloads = [EntryPayload::Membership(membership), put("a"), put("b")];
@@ -169,16 +170,16 @@ mod tests {
     }
 
     #[test]
-    fn the_only_member_keeps_every_entry_of_its_log() {
+    fn rewrite_applies_every_log_entry() {
         let store = survivor();
-        let before = survey(&store).unwrap();
+        let before = inspect(&store).unwrap();
         assert_eq!((before.records, before.unapplied), (0, 3));
         assert_eq!(before.last_log, LogPosition { term: 2, index: 2 });
         assert_eq!(before.members, [1, 2, 3].map(member));
 
         let batch = rewrite(&store, &member(1)).unwrap();
         store.write(batch, Durability::Synced).unwrap();
-        let after = survey(&store).unwrap();
+        let after = inspect(&store).unwrap();
         assert_eq!((after.records, after.unapplied), (2, 0));
         assert_eq!((after.last_log, after.applied), (before.last_log, before.last_log));
         assert_eq!(after.members, [member(1)]);
@@ -186,18 +187,18 @@ mod tests {
         // A second rewrite changes nothing.
         let batch = rewrite(&store, &member(1)).unwrap();
         store.write(batch, Durability::Synced).unwrap();
-        assert_eq!(survey(&store).unwrap(), after);
+        assert_eq!(inspect(&store).unwrap(), after);
         let ledger = Ledger::new(std::sync::Arc::new(store));
         assert_eq!(ledger.page(None, 10).unwrap().0, [record("a", "a"), record("b", "b")]);
     }
 
     #[test]
-    fn a_log_with_a_hole_is_refused() {
+    fn log_with_a_gap_is_rejected() {
         let store = survivor();
         let mut batch = Batch::default();
         batch.delete(Column::Log, key(1));
         store.write(batch, Durability::Synced).unwrap();
-        assert!(survey(&store).is_err());
+        assert!(inspect(&store).is_err());
         assert!(rewrite(&MemoryStore::default(), &member(1)).is_err());
     }
 }

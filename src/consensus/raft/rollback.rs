@@ -1,10 +1,10 @@
 //! Detects that this node's disk was rolled back to an older copy. Begin with
 //! [`RollbackGuard::verify`].
 //!
-//! Such a node has forgotten votes and acknowledgements, so it must not act under its old Raft id.
-//! The copy is consistent in itself, and only other nodes can tell. So each node stores the latest
-//! [`Checkpoint`] of every peer. After a start, a node exchanges no votes or entries with a peer
-//! until it has compared its disk with the checkpoint that this peer has.
+//! Such a node has lost votes and acknowledged entries, so it must not use its old Raft id. The
+//! copy is internally consistent, so only peers can detect the rollback. Each node therefore stores
+//! the latest [`Checkpoint`] of every peer. After a restart, a node exchanges no votes or entries
+//! with a peer until it has verified its disk against that peer's stored checkpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,15 +17,16 @@ use crate::ident::{NodeName, RaftId};
 
 const KEY: &[u8] = b"raft/checkpoints";
 const DESCRIPTION: &str = "the checkpoints";
-/// How many of its starts a node remembers. For older checkpoints only term and index count.
+/// The number of process starts in the history. Older checkpoints are verified by term and index
+/// only.
 const STARTS_MAX: usize = 32;
 
-/// State that a node had on stable storage. No crash or power cut can undo it.
+/// State that a node had on stable storage. No crash or power loss can undo it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     pub raft_id: RaftId,
-    /// The number of the node's start, and a random id. A restored copy repeats the number, but not
-    /// the id.
+    /// The node's start counter and a random nonce. A restored copy repeats the counter, but not
+    /// the nonce.
     pub start: (u64, u32),
     pub term: u64,
     /// The index of a committed entry in the node's log.
@@ -33,13 +34,13 @@ pub struct Checkpoint {
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-struct History {
-    /// The id of each recent start of this node, by its number.
+struct CheckpointHistory {
+    /// The nonce of each recent start of this node, by start counter.
     starts: BTreeMap<u64, u32>,
     peers: BTreeMap<NodeName, Checkpoint>,
 }
 
-impl History {
+impl CheckpointHistory {
     fn to_batch(&self) -> Result<Batch, StoreError> {
         let mut batch = Batch::default();
         batch.put_json(Column::Meta, KEY, DESCRIPTION, self)?;
@@ -47,13 +48,13 @@ impl History {
     }
 }
 
-/// This node's starts, its peers' checkpoints, and the results of the comparisons.
+/// Stores the peers' checkpoints, and verifies this node's disk against the ones that they store.
 #[derive(Debug)]
 pub struct RollbackGuard {
     me: RaftId,
     start: (u64, u32),
-    history: watch::Sender<History>,
-    /// The peers whose checkpoint fits this disk, or the evidence of a rollback.
+    history: watch::Sender<CheckpointHistory>,
+    /// The peers that have verified this disk, or a description of the detected rollback.
     verified: watch::Sender<Result<BTreeSet<NodeName>, String>>,
 }
 
@@ -64,9 +65,10 @@ impl RollbackGuard {
     /// # Errors
     /// The store failed, or is corrupt.
     pub fn open(me: RaftId, store: &dyn Reader) -> Result<(Self, Batch), StoreError> {
-        let mut history: History = load(store, Column::Meta, KEY, DESCRIPTION)?.unwrap_or_default();
+        let mut history: CheckpointHistory =
+            load(store, Column::Meta, KEY, DESCRIPTION)?.unwrap_or_default();
         let number = history.starts.last_key_value().map_or(1, |(last, _)| last + 1);
-        let id = clock::fresh_uuid().as_u128() as u32;
+        let id = clock::uuid_v4().as_u128() as u32;
         history.starts.insert(number, id);
         if history.starts.len() > STARTS_MAX {
             history.starts.pop_first();
@@ -82,23 +84,23 @@ impl RollbackGuard {
         Checkpoint { raft_id: self.me, start: self.start, term, index }
     }
 
-    /// Compares the checkpoint that `peer` has of this node with this node's `current` state. Read
-    /// `current` after `seen` has arrived, so that a delayed message cannot look like a rollback.
+    /// Verifies this node's `current` state against `seen`, the checkpoint that `peer` stored. Read
+    /// `current` after `seen` arrives, or a delayed message could be mistaken for a rollback.
     pub fn verify(&self, peer: &NodeName, seen: Option<Checkpoint>, current: Checkpoint) {
-        let forgotten = seen.and_then(|seen| self.forgotten(seen, current));
-        self.verified.send_if_modified(|verified| match (&mut *verified, forgotten) {
+        let lost_state = seen.and_then(|seen| self.lost_state(seen, current));
+        self.verified.send_if_modified(|verified| match (&mut *verified, lost_state) {
             (Err(_), _) => false,
             (Ok(peers), None) => peers.insert(peer.clone()),
-            (Ok(_), Some(forgotten)) => {
+            (Ok(_), Some(lost_state)) => {
                 *verified = Err(format!(
-                    "the data directory is an older copy: {peer} saw this node {forgotten}"
+                    "the data directory is an older copy: {peer} saw this node {lost_state}"
                 ));
                 true
             }
         });
     }
 
-    fn forgotten(&self, seen: Checkpoint, current: Checkpoint) -> Option<String> {
+    fn lost_state(&self, seen: Checkpoint, current: Checkpoint) -> Option<String> {
         if seen.raft_id != self.me {
             return (seen.raft_id > self.me).then(|| format!("rejoin as member {}", seen.raft_id));
         }
@@ -116,7 +118,7 @@ impl RollbackGuard {
     }
 
     /// Returns true if this node may exchange votes and entries with `peer`.
-    pub fn admits(&self, peer: &NodeName) -> bool {
+    pub fn is_verified(&self, peer: &NodeName) -> bool {
         self.verified.borrow().as_ref().is_ok_and(|peers| peers.contains(peer))
     }
 
@@ -128,7 +130,7 @@ impl RollbackGuard {
     }
 
     /// Returns the latest checkpoint of `peer`.
-    pub fn seen(&self, peer: &NodeName) -> Option<Checkpoint> {
+    pub fn peer_checkpoint(&self, peer: &NodeName) -> Option<Checkpoint> {
         self.history.borrow().peers.get(peer).copied()
     }
 
@@ -161,8 +163,8 @@ impl RollbackGuard {
             let history = changes.borrow_and_update().clone();
             let starts: Vec<_> = history.peers.values().map(|peer| peer.start).collect();
             if starts == synced_starts {
-                // Terms and indexes change with the log, and share its next fsync.
-                writer.write_lazily(history.to_batch()?).await?;
+                // Only terms and indexes changed, so the log's next fsync is soon enough.
+                writer.write_buffered(history.to_batch()?).await?;
             } else {
                 writer.write_and_wait(history.to_batch()?).await?;
                 synced_starts = starts;
@@ -184,37 +186,37 @@ mod tests {
         guard
     }
 
-    /// Starts a node in term 3 with 10 entries, and returns whether `seen` fits it.
-    fn fits(store: &MemoryStore, seen: Checkpoint) -> bool {
+    /// Starts a node in term 3 with 10 entries, and returns whether it verifies against `seen`.
+    fn verifies(store: &MemoryStore, seen: Checkpoint) -> bool {
         let (guard, peer) = (start(store), "n1".parse().unwrap());
-        assert!(!guard.admits(&peer));
+        assert!(!guard.is_verified(&peer));
         guard.verify(&peer, Some(seen), guard.checkpoint(3, 10));
-        guard.admits(&peer)
+        guard.is_verified(&peer)
     }
 
     #[test]
-    fn any_number_of_restarts_is_no_rollback() {
+    fn restarts_are_not_a_rollback() {
         let store = MemoryStore::default();
         let seen = start(&store).checkpoint(3, 10);
-        assert!((0..2 * STARTS_MAX).all(|_| fits(&store, seen)));
+        assert!((0..2 * STARTS_MAX).all(|_| verifies(&store, seen)));
     }
 
     #[test]
-    fn a_forgotten_entry_term_or_raft_id_is_a_rollback() {
+    fn lost_entry_term_or_raft_id_is_a_rollback() {
         let store = MemoryStore::default();
         let seen = start(&store).checkpoint(3, 10);
-        assert!(!fits(&store, Checkpoint { index: 11, ..seen }));
-        assert!(!fits(&store, Checkpoint { term: 4, ..seen }));
-        assert!(!fits(&store, Checkpoint { raft_id: RaftId(4), ..seen }));
-        assert!(fits(&store, Checkpoint { raft_id: RaftId(1), index: 11, ..seen }));
+        assert!(!verifies(&store, Checkpoint { index: 11, ..seen }));
+        assert!(!verifies(&store, Checkpoint { term: 4, ..seen }));
+        assert!(!verifies(&store, Checkpoint { raft_id: RaftId(4), ..seen }));
+        assert!(verifies(&store, Checkpoint { raft_id: RaftId(1), index: 11, ..seen }));
     }
 
     #[test]
-    fn restarts_of_a_copy_do_not_hide_a_forgotten_start() {
+    fn restarts_of_a_copy_do_not_mask_a_rollback() {
         let store = MemoryStore::default();
         let copy = store.stable();
         start(&store);
         let seen = start(&store).checkpoint(3, 10);
-        assert!((0..4).all(|_| !fits(&copy, seen)));
+        assert!((0..4).all(|_| !verifies(&copy, seen)));
     }
 }

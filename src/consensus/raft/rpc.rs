@@ -1,6 +1,6 @@
-//! Receives openraft's messages from peers, and passes them to Raft. Begin with [`mount`]. Each
-//! message from a leader is noted as a sign of life. When a peer asks for a vote, this node's own
-//! detector decides whether the old leader counts as dead.
+//! The handlers for Raft RPCs. Begin with [`mount`]. Each message from a leader updates
+//! [`LastContact`]. For vote requests, the local failure detector decides whether the old leader's
+//! lease still applies.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -15,16 +15,16 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
 use super::Consensus;
-use super::leader_transfer::FITNESS;
+use super::leader_transfer::VOTER_STATUS;
 use super::peer_check::CHECK;
-use super::pipeline::{APPEND, APPEND_ALL, UNANSWERED_MAX};
+use super::pipeline::{APPEND, APPEND_ALL, IN_FLIGHT_MAX};
 use super::reads::FOLLOWS;
 use super::types::{PRE_VOTE, TRANSFER, TypeConfig, VOTE, Vote};
-use crate::consensus::detector::{Contact, Verdict};
+use crate::consensus::detector::{LastContact, Suspicion};
 use crate::consensus::peer::envelope::Envelope;
-use crate::consensus::peer::frames::{Frames, frame};
-use crate::consensus::peer::routes::{Admit, PeerResponse, Refusal, Routes, streamed};
-use crate::host::net::faults::{Gate, Peer, Way};
+use crate::consensus::peer::frames::{FrameReader, encode_frame};
+use crate::consensus::peer::routes::{Access, PeerResponse, Rejection, Routes, streamed};
+use crate::host::net::faults::{FaultGate, PeerRef, TrafficFlow};
 use crate::ident::{RaftId, Term};
 use crate::observe::events::{Change, Events};
 #[cfg(sim)]
@@ -33,172 +33,178 @@ use crate::sim::{
     mutation::{self, Bug},
 };
 
-/// This node's consensus; empty until the node belongs to a cluster.
-pub type LateConsensus = Arc<OnceLock<Consensus>>;
+/// Holds the [`Consensus`] handle once the node belongs to a cluster.
+pub type ConsensusCell = Arc<OnceLock<Consensus>>;
 
 const DIVERGED: &str = "this node has committed entries that the leader lacks";
 
-type Append = AppendEntriesRequest<TypeConfig>;
-type Transfer = TransferLeaderRequest<TypeConfig>;
-type VoteAsked = VoteRequest<TypeConfig>;
+type AppendRpc = AppendEntriesRequest<TypeConfig>;
+type TransferRpc = TransferLeaderRequest<TypeConfig>;
+type VoteRpc = VoteRequest<TypeConfig>;
 
 /// Adds a handler that needs this node's consensus.
-fn answer<Q, A, F, Fut>(routes: &mut Routes, path: &'static str, late: &LateConsensus, handle: F)
+fn route<Q, A, F, Fut>(routes: &mut Routes, path: &'static str, cell: &ConsensusCell, handle: F)
 where
     Q: DeserializeOwned + Send + 'static,
     A: Serialize + 'static,
     F: Fn(Consensus, Envelope, Q) -> Fut + Clone + Send + Sync + 'static,
-    Fut: Future<Output = Result<A, Refusal>> + Send + 'static,
+    Fut: Future<Output = Result<A, Rejection>> + Send + 'static,
 {
-    let late = Arc::clone(late);
-    routes.json(path, Admit::Members, move |envelope, message| {
-        let answer = ready(&late).map(|consensus| handle(consensus, envelope, message));
-        async move { answer?.await }
+    let cell = Arc::clone(cell);
+    routes.json(path, Access::Members, move |envelope, message| {
+        let response = get_consensus(&cell).map(|consensus| handle(consensus, envelope, message));
+        async move { response?.await }
     });
 }
 
 /// Mounts the handlers for openraft's messages.
 pub fn mount(
     routes: &mut Routes,
-    late: &LateConsensus,
-    contact: &Contact,
-    verdict: &Verdict,
+    cell: &ConsensusCell,
+    contact: &LastContact,
+    suspicion: &Suspicion,
     events: &Events,
-    gate: &Gate,
+    faults: &FaultGate,
 ) {
-    let heard = contact.clone();
-    answer(routes, APPEND, late, move |consensus, envelope, rpc: Append| {
-        let contact = heard.clone();
+    let last_contact = contact.clone();
+    route(routes, APPEND, cell, move |consensus, envelope, rpc: AppendRpc| {
+        let contact = last_contact.clone();
         async move {
             check_append(&consensus, &envelope, &rpc)?;
-            contact.heard(leader_of(&rpc.vote), term_of(&rpc.vote));
-            consensus.raft.append_entries(rpc).await.map_err(failed)
+            contact.record(leader_of(&rpc.vote), term_of(&rpc.vote));
+            consensus.raft.append_entries(rpc).await.map_err(unavailable)
         }
     });
     {
-        let (late, contact, gate) = (Arc::clone(late), contact.clone(), gate.clone());
-        routes.raw(APPEND_ALL, Admit::Members, move |envelope, body| {
-            let (late, contact, gate) = (Arc::clone(&late), contact.clone(), gate.clone());
-            async move { Ok(take_appends(ready(&late)?, envelope, contact, gate, body)) }
+        let (cell, contact, faults) = (Arc::clone(cell), contact.clone(), faults.clone());
+        routes.raw(APPEND_ALL, Access::Members, move |envelope, body| {
+            let (cell, contact, faults) = (Arc::clone(&cell), contact.clone(), faults.clone());
+            async move {
+                Ok(handle_append_stream(get_consensus(&cell)?, envelope, contact, faults, body))
+            }
         });
     }
-    mount_votes(routes, late, contact, verdict, events);
-    answer(routes, CHECK, late, |consensus, envelope, request| async move {
-        consensus.respond_to_check(&envelope.from, request).await
+    mount_votes(routes, cell, contact, suspicion, events);
+    route(routes, CHECK, cell, |consensus, envelope, request| async move {
+        consensus.handle_check(&envelope.from, request).await
     });
-    answer(routes, FOLLOWS, late, |consensus, envelope, leader: Vote| async move {
-        for_itself(&consensus, &envelope, &leader)?;
-        // Ask Raft's own task: the metrics may not show this node's newest vote yet.
+    route(routes, FOLLOWS, cell, |consensus, envelope, leader: Vote| async move {
+        check_sender(&consensus, &envelope, &leader)?;
+        // Query the Raft task, because the metrics may have a stale vote.
         let vote = consensus.raft.with_raft_state(|state| *state.vote_ref()).await;
-        vote.map(|vote| vote.leader_id == leader.leader_id).map_err(failed)
+        vote.map(|vote| vote.leader_id == leader.leader_id).map_err(unavailable)
     });
-    answer(routes, FITNESS, late, |consensus, _, (): ()| async move { Ok(consensus.fitness()) });
-    answer(routes, TRANSFER, late, |consensus, envelope, request: Transfer| async move {
-        for_itself(&consensus, &envelope, request.from_leader())?;
-        consensus.raft.handle_transfer_leader(request).await.map_err(failed)
+    route(routes, VOTER_STATUS, cell, |consensus, _, (): ()| async move {
+        Ok(consensus.voter_status())
+    });
+    route(routes, TRANSFER, cell, |consensus, envelope, request: TransferRpc| async move {
+        check_sender(&consensus, &envelope, request.from_leader())?;
+        consensus.raft.handle_transfer_leader(request).await.map_err(unavailable)
     });
 }
 
-pub(super) fn ready(late: &LateConsensus) -> Result<Consensus, Refusal> {
-    late.get().cloned().ok_or_else(|| Refusal::unavailable("this node is still starting"))
+pub(super) fn get_consensus(cell: &ConsensusCell) -> Result<Consensus, Rejection> {
+    cell.get().cloned().ok_or_else(|| Rejection::unavailable("this node is still starting"))
 }
 
-fn failed(error: impl std::fmt::Display) -> Refusal {
-    Refusal::unavailable(error.to_string())
+fn unavailable(error: impl std::fmt::Display) -> Rejection {
+    Rejection::unavailable(error.to_string())
 }
 
 fn mount_votes(
     routes: &mut Routes,
-    late: &LateConsensus,
-    #[cfg_attr(not(sim), allow(unused_variables, reason = "for the witness"))] contact: &Contact,
-    verdict: &Verdict,
+    cell: &ConsensusCell,
+    #[cfg_attr(not(sim), allow(unused_variables, reason = "for the witness"))]
+    contact: &LastContact,
+    suspicion: &Suspicion,
     events: &Events,
 ) {
-    let (verdict, events) = (verdict.clone(), events.clone());
+    let (suspicion, events) = (suspicion.clone(), events.clone());
     #[cfg(sim)]
     let contact = contact.clone();
-    answer(routes, VOTE, late, move |consensus, envelope, mut rpc: VoteAsked| {
-        let (verdict, events) = (verdict.clone(), events.clone());
+    route(routes, VOTE, cell, move |consensus, envelope, mut rpc: VoteRpc| {
+        let (suspicion, events) = (suspicion.clone(), events.clone());
         #[cfg(sim)]
-        let heard = contact.clone();
+        let last_contact = contact.clone();
         async move {
-            for_itself(&consensus, &envelope, &rpc.vote)?;
+            check_sender(&consensus, &envelope, &rpc.vote)?;
             // Ignore the old leader's lease only if this node's own detector considers this leader
             // dead in this term.
             let view = consensus.view();
             if let Some(leader) = view.leader {
-                rpc.leadership_transfer |= verdict.holds_dead(leader, view.term);
+                rpc.leadership_transfer |= suspicion.is_dead(leader, view.term);
             }
             #[cfg(sim)]
-            let witness = hooks::VoteAsked {
+            let witness = hooks::VoteEvent {
                 voter: view.me,
                 leader: view.leader,
                 term: view.term,
                 for_term: term_of(&rpc.vote),
-                excused: rpc.leadership_transfer,
-                asked: crate::clock::now(),
-                heard: view.leader.and_then(|leader| heard.last_of(leader, view.term)),
+                lease_waived: rpc.leadership_transfer,
+                requested_at: crate::clock::now(),
+                last_contact: view.leader.and_then(|leader| last_contact.get(leader, view.term)),
             };
             #[cfg(sim)]
             {
-                rpc.leadership_transfer |= mutation::is(Bug::VoteWithoutEvidence);
+                rpc.leadership_transfer |= mutation::is_active(Bug::VoteWithoutEvidence);
             }
             let term = rpc.vote.leader_id.term;
-            let answer = consensus.raft.vote(rpc).await.map_err(failed)?;
+            let response = consensus.raft.vote(rpc).await.map_err(unavailable)?;
             #[cfg(sim)]
-            witness.answered(answer.vote_granted);
+            witness.record(response.vote_granted);
             tracing::info!(
-                peer = %envelope.from, term, granted = answer.vote_granted,
+                peer = %envelope.from, term, granted = response.vote_granted,
                 "vote requested"
             );
             let change = Change::Voted {
                 node: events.reporter().clone(),
                 candidate: envelope.from,
-                granted: answer.vote_granted,
+                granted: response.vote_granted,
             };
             events.emit(Term(term), change);
-            Ok(answer)
+            Ok(response)
         }
     });
-    answer(routes, PRE_VOTE, late, |consensus, envelope, rpc: VoteAsked| async move {
-        for_itself(&consensus, &envelope, &rpc.vote)?;
-        consensus.raft.pre_vote(rpc).await.map_err(failed)
+    route(routes, PRE_VOTE, cell, |consensus, envelope, rpc: VoteRpc| async move {
+        check_sender(&consensus, &envelope, &rpc.vote)?;
+        consensus.raft.pre_vote(rpc).await.map_err(unavailable)
     });
 }
 
-/// Refuses a message if its sender is not the candidate or leader that `vote` names. So no node can
-/// act as candidate or leader in another's name. A candidate or leader that is not in this node's
-/// list of members yet is accepted. Also refuses it until `rollback` admits the sender.
-pub(super) fn for_itself(
+/// Rejects a message unless its sender is the node named in `vote`, to prevent impersonation.
+/// Accepts an id that is not in the local membership yet. Also rejects the message if this node has
+/// diverged, or has not passed the rollback check with the sender.
+pub(super) fn check_sender(
     consensus: &Consensus,
     envelope: &Envelope,
     vote: &Vote,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let view = consensus.view();
     let member = view.member(leader_of(vote));
     if let Some(other) = member.filter(|member| member.name != envelope.from) {
         let reason = format!("{} sent this message in the name of {}", envelope.from, other.name);
-        return Err(Refusal::forbidden(reason));
+        return Err(Rejection::forbidden(reason));
     }
     if consensus.diverged_from().is_some() {
-        return Err(Refusal::forbidden(DIVERGED));
+        return Err(Rejection::forbidden(DIVERGED));
     }
-    if !consensus.rollback.admits(&envelope.from) {
-        return Err(Refusal::unavailable("this node is checking that its data are current"));
+    if !consensus.rollback.is_verified(&envelope.from) {
+        return Err(Rejection::unavailable("this node is checking its disk for a rollback"));
     }
     Ok(())
 }
 
-/// Like [`for_itself`], and protects committed entries: this node may have their only copy.
+/// Like [`check_sender`], but also rejects an append that would overwrite committed entries. This
+/// node may have their only copy.
 fn check_append(
     consensus: &Consensus,
     envelope: &Envelope,
-    append: &Append,
-) -> Result<(), Refusal> {
-    for_itself(consensus, envelope, &append.vote)?;
-    if consensus.log.contradicts(append) {
+    append: &AppendRpc,
+) -> Result<(), Rejection> {
+    check_sender(consensus, envelope, &append.vote)?;
+    if consensus.log.overwrites_committed(append) {
         consensus.diverged_from.get_or_init(|| envelope.from.clone());
-        return Err(Refusal::forbidden(DIVERGED));
+        return Err(Rejection::forbidden(DIVERGED));
     }
     Ok(())
 }
@@ -211,82 +217,80 @@ pub(super) fn term_of(vote: &Vote) -> Term {
     Term(vote.leader_id.term)
 }
 
-/// Passes a leader's messages to Raft as they arrive. Answers each of them, in the same order, once
-/// its entries are on stable storage. Ends after the first answer that is not a success, and at a
-/// message that cannot be read.
-fn take_appends(
+/// Feeds a stream of appends to Raft, and responds to each in order once its entries are durable.
+/// Ends at the first unsuccessful append or malformed request.
+fn handle_append_stream(
     consensus: Consensus,
     envelope: Envelope,
-    contact: Contact,
-    gate: Gate,
+    contact: LastContact,
+    faults: FaultGate,
     body: Incoming,
 ) -> PeerResponse {
     let ended = consensus.rt().token().child_token();
-    let slots = Arc::new(Semaphore::new(UNANSWERED_MAX));
+    let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     let from = envelope.from.clone();
-    let requests = Requests {
-        frames: Frames::new(body),
-        slots: Arc::clone(&slots),
+    let requests = AppendStream {
+        frames: FrameReader::new(body),
+        permits: Arc::clone(&permits),
         consensus: consensus.clone(),
         envelope,
         contact,
-        gate: gate.clone(),
+        faults: faults.clone(),
     };
     let requests = stream::unfold(requests, |mut requests| async move {
         match requests.next().await {
             Ok(request) => request.map(|request| (request, requests)),
-            Err(refusal) => {
+            Err(rejection) => {
                 let peer = &requests.envelope.from;
-                tracing::warn!(%peer, cause = refusal.reason, "stopped reading from the leader");
+                tracing::warn!(%peer, cause = rejection.reason, "stopped reading from the leader");
                 None
             }
         }
     });
     let requests = requests.take_until(ended.clone().cancelled_owned());
-    let answers = consensus.raft.stream_append(requests);
-    let answers = answers.take_until(ended.clone().cancelled_owned());
-    // When the answers are dropped, this guard also ends `requests`. Otherwise openraft's task
-    // could wait for the next request for ever.
+    let responses = consensus.raft.stream_append(requests);
+    let responses = responses.take_until(ended.clone().cancelled_owned());
+    // End `requests` when the response is dropped, or openraft's task could wait forever.
     let guard = ended.drop_guard();
-    streamed(answers.then(move |answer| {
-        let _held = &guard;
-        slots.add_permits(1);
-        let (gate, from) = (gate.clone(), from.clone());
+    streamed(responses.then(move |result| {
+        let _guard = &guard;
+        permits.add_permits(1);
+        let (faults, from) = (faults.clone(), from.clone());
         async move {
-            gate.passes(Peer::Name(&from), Way::Out).await;
-            let response = AppendEntriesResponse::from(answer.map_err(io::Error::other)?);
-            frame(&response).map_err(io::Error::other)
+            faults.wait_allowed(PeerRef::Name(&from), TrafficFlow::Out).await;
+            let response = AppendEntriesResponse::from(result.map_err(io::Error::other)?);
+            encode_frame(&response).map_err(io::Error::other)
         }
     }))
 }
 
-/// The messages that a leader sends in one exchange.
-struct Requests {
-    frames: Frames<Incoming>,
-    /// Limits the unanswered messages: each message takes a permit, and its answer returns it.
-    slots: Arc<Semaphore>,
+/// An incoming stream of `AppendEntries` requests.
+struct AppendStream {
+    frames: FrameReader<Incoming>,
+    /// Limits the requests in flight: a request takes a permit, and its response releases it.
+    permits: Arc<Semaphore>,
     consensus: Consensus,
     envelope: Envelope,
-    contact: Contact,
-    gate: Gate,
+    contact: LastContact,
+    faults: FaultGate,
 }
 
-impl Requests {
-    /// Returns the next message, or `None` at the end of the exchange.
-    async fn next(&mut self) -> Result<Option<Append>, Refusal> {
+impl AppendStream {
+    /// Returns the next request, or `None` at the end of the stream.
+    async fn next(&mut self) -> Result<Option<AppendRpc>, Rejection> {
         // The semaphore is never closed, so this cannot fail.
-        if let Ok(slot) = self.slots.acquire().await {
-            slot.forget();
+        if let Ok(permit) = self.permits.acquire().await {
+            permit.forget();
         }
         let read = self.frames.next().await;
-        let Some(json) = read.map_err(|error| Refusal::bad_request(error.to_string()))? else {
+        let Some(json) = read.map_err(|error| Rejection::bad_request(error.to_string()))? else {
             return Ok(None);
         };
-        self.gate.passes(Peer::Name(&self.envelope.from), Way::In).await;
-        let request: Append = serde_json::from_slice(&json)
-            .map_err(|error| Refusal::bad_request(format!("message: {error}")))?;
+        self.faults.wait_allowed(PeerRef::Name(&self.envelope.from), TrafficFlow::In).await;
+        let request: AppendRpc = serde_json::from_slice(&json)
+            .map_err(|error| Rejection::bad_request(format!("message: {error}")))?;
         check_append(&self.consensus, &self.envelope, &request)?;
-        self.contact.heard(leader_of(&request.vote), term_of(&request.vote));
+        self.contact.record(leader_of(&request.vote), term_of(&request.vote));
         Ok(Some(request))
     }
 }

@@ -11,6 +11,7 @@ use rand::rngs::SmallRng;
 
 use crate::sim::{process, random};
 
+/// Tokio's runtime, with simulated task ownership and seeded randomness.
 #[derive(Debug)]
 pub struct SimRuntime;
 
@@ -63,7 +64,7 @@ impl AsyncRuntime for SimRuntime {
     }
 
     fn thread_rng() -> SmallRng {
-        SmallRng::seed_from_u64(random::draw(random::Random::next_u64))
+        SmallRng::seed_from_u64(random::draw(random::Rng::next_u64))
     }
 
     fn new(_threads: usize) -> Self {

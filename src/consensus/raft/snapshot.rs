@@ -1,9 +1,8 @@
-//! Sends the whole ledger to a member that is too far behind to catch up from the log.
+//! Sends a snapshot to a follower that is too far behind to catch up from the log.
 //!
-//! The leader streams the ledger in one message: begin with [`send`]. The member receives and
-//! installs it in a separate task, which does not end when the connection breaks: see [`mount`].
-//! The member reports every second that it is still working. So a transfer may take as long as it
-//! needs, and fails only when there is no progress.
+//! The leader streams the ledger in one request: begin with [`send`]. The follower installs it in a
+//! task that outlives the connection: see [`mount`]. Meanwhile it sends a keepalive every second,
+//! so the transfer needs only an idle timeout.
 
 use std::io;
 use std::sync::Arc;
@@ -19,155 +18,151 @@ use openraft::raft::SnapshotResponse;
 use tokio::sync::mpsc;
 
 use super::Consensus;
-use super::rpc::{LateConsensus, for_itself, leader_of, ready, term_of};
-use super::state_machine::{Chunk, IDLE_MAX, Sending, SnapshotData, receive};
-use super::types::{Snapshot, SnapshotHead, TypeConfig};
-use crate::consensus::detector::Contact;
+use super::rpc::{ConsensusCell, check_sender, get_consensus, leader_of, term_of};
+use super::state_machine::{Chunk, IDLE_TIMEOUT, SnapshotActivity, SnapshotData, receive};
+use super::types::{Snapshot, SnapshotHeader, TypeConfig};
+use crate::consensus::detector::LastContact;
 use crate::consensus::ledger::export::discard;
 use crate::consensus::peer::link::Link;
-use crate::consensus::peer::routes::{Admit, Refusal, Routes, streamed};
+use crate::consensus::peer::routes::{Access, Rejection, Routes, streamed};
 use crate::host::net::dial::{self, Body};
 use crate::ident::NodeName;
-use crate::limits::PEER_BODY_READ_MAX;
+use crate::limits::PEER_BODY_TIMEOUT;
 #[cfg(sim)]
 use crate::sim::mutation::{self, Bug};
 
 const SNAPSHOT: &str = "/raft/snapshot";
 
-/// How often a member that receives a ledger reports that it is still working. Simulated ledgers
-/// are small, so simulation uses a shorter time.
-const SIGN_INTERVAL: Duration = Duration::from_millis(if cfg!(sim) { 10 } else { 1000 });
-/// How long to wait after a connection broke before asking the member whether it has the ledger.
-const ASK_INTERVAL: Duration = Duration::from_millis(if cfg!(sim) { 10 } else { 200 });
-/// Longest first line of the stream, in bytes.
-const HEAD_BYTES_MAX: usize = 64 * 1024;
+/// The interval between the follower's keepalives. Shorter in simulation, where ledgers are small.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(if cfg!(sim) { 10 } else { 1000 });
+/// The delay after a connection error before querying whether the snapshot was installed.
+const RETRY_INTERVAL: Duration = Duration::from_millis(if cfg!(sim) { 10 } else { 200 });
+const HEADER_BYTES_MAX: usize = 64 * 1024;
 
-/// The member's final answer: it has the ledger, or the reason why it does not.
-type Taken = Result<SnapshotResponse<TypeConfig>, String>;
+/// The follower's final response. An error explains why the snapshot was not installed.
+type InstallResult = Result<SnapshotResponse<TypeConfig>, String>;
 
-/// Sends `ledger` to `peer` and waits until that member has installed it. If the connection breaks,
-/// asks the member until it answers. Logs the first error at once, because that may take long.
+/// Sends a snapshot to `peer` and waits until it is installed. After a connection error, polls the
+/// peer for the result until it responds. Logs only the first error.
 ///
 /// # Errors
-/// The member does not have the ledger. It must be sent again.
+/// The peer did not install the snapshot, so it must be sent again.
 ///
 /// # Cancel safety
 /// Safe: if the whole ledger has arrived, the member still installs it.
 pub async fn send(
     peer: &NodeName,
     link: &Link,
-    head: &SnapshotHead,
+    header: &SnapshotHeader,
     ledger: mpsc::Receiver<Chunk>,
-    sending: &Sending,
+    activity: &SnapshotActivity,
 ) -> Result<SnapshotResponse<TypeConfig>, AnyError> {
-    let mut line = serde_json::to_vec(head).map_err(|error| AnyError::new(&error))?;
+    let mut line = serde_json::to_vec(header).map_err(|error| AnyError::new(&error))?;
     line.push(b'\n');
     let line = Bytes::from(line);
-    let mut body = with_head(line.clone(), ledger);
-    let mut told = false;
-    let mut tell = |cause: &str| {
-        if !std::mem::replace(&mut told, true) {
+    let mut body = with_header(line.clone(), ledger);
+    let mut warned = false;
+    let mut warn_once = |cause: &str| {
+        if !std::mem::replace(&mut warned, true) {
             tracing::warn!(%peer, cause, "failed to send a snapshot; trying again");
         }
     };
     loop {
-        let sending = sending.clone();
-        let link = link.current();
-        match link.call_streaming(SNAPSHOT, body, IDLE_MAX, move || sending.moved()).await {
-            Ok(Taken::Ok(answer)) => return Ok(answer),
-            Ok(Taken::Err(reason)) => {
-                tell(&reason);
+        let activity = activity.clone();
+        let link = link.refreshed();
+        match link.call_streaming(SNAPSHOT, body, IDLE_TIMEOUT, move || activity.touch()).await {
+            Ok(InstallResult::Ok(response)) => return Ok(response),
+            Ok(InstallResult::Err(reason)) => {
+                warn_once(&reason);
                 return Err(AnyError::error(reason));
             }
-            Err(error) => tell(&error.to_string()),
+            Err(error) => warn_once(&error.to_string()),
         }
-        tokio::time::sleep(ASK_INTERVAL).await;
-        // Send only the head now. The member then answers whether the whole ledger arrived before
-        // the connection broke.
-        body = with_head(line.clone(), mpsc::channel(1).1);
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        // Retry with the header only, to learn whether the first attempt was installed.
+        body = with_header(line.clone(), mpsc::channel(1).1);
     }
 }
 
-fn with_head(line: Bytes, mut ledger: mpsc::Receiver<Chunk>) -> Body {
+fn with_header(line: Bytes, mut ledger: mpsc::Receiver<Chunk>) -> Body {
     let ledger = stream::poll_fn(move |context| ledger.poll_recv(context));
     dial::streamed(stream::iter([Ok(line)]).chain(ledger))
 }
 
-/// Mounts the handler that receives a ledger.
-pub fn mount(routes: &mut Routes, late: &LateConsensus, contact: &Contact) {
-    let (late, contact) = (Arc::clone(late), contact.clone());
-    routes.raw(SNAPSHOT, Admit::Members, move |envelope, mut body| {
-        let (late, contact) = (Arc::clone(&late), contact.clone());
+/// Mounts the handler that receives snapshots.
+pub fn mount(routes: &mut Routes, cell: &ConsensusCell, contact: &LastContact) {
+    let (cell, contact) = (Arc::clone(cell), contact.clone());
+    routes.raw(SNAPSHOT, Access::Members, move |envelope, mut body| {
+        let (cell, contact) = (Arc::clone(&cell), contact.clone());
         async move {
-            let consensus = ready(&late)?;
-            let (head, rest) = read_head(&mut body).await?;
-            for_itself(&consensus, &envelope, &head.vote)?;
-            let taking = async move {
-                // Receive one ledger at a time. The slot is held until openraft has finished with
-                // the ledger.
-                let slots = Arc::clone(&consensus.snapshot_slot);
+            let consensus = get_consensus(&cell)?;
+            let (header, rest) = read_header(&mut body).await?;
+            check_sender(&consensus, &envelope, &header.vote)?;
+            let installing = async move {
+                // Receive one snapshot at a time. Hold the lock until openraft has installed it.
+                let lock = Arc::clone(&consensus.snapshot_lock);
                 #[cfg(sim)]
-                let slots = if mutation::is(Bug::ReuseGeneration) { Arc::default() } else { slots };
-                let slot = slots.lock_owned().await;
+                let lock =
+                    if mutation::is_active(Bug::ReuseGeneration) { Arc::default() } else { lock };
+                let guard = lock.lock_owned().await;
                 let rt = consensus.rt().clone();
                 let task = rt.spawn("snapshot", async move {
-                    let taken = take(&consensus, &contact, head, rest, body).await;
-                    drop(slot);
-                    taken
+                    let result = install(&consensus, &contact, header, rest, body).await;
+                    drop(guard);
+                    result
                 });
                 task.await.unwrap_or_else(|error| Err(error.to_string()))
             };
-            Ok(streamed(signs_until(taking)))
+            Ok(streamed(with_keepalives(installing)))
         }
     });
 }
 
-/// Streams a space every [`SIGN_INTERVAL`] until `taking` ends, and then its result as JSON.
-fn signs_until(
-    taking: impl Future<Output = Taken> + Send + 'static,
+/// Streams a space every [`KEEPALIVE_INTERVAL`] until `installing` ends, and then its result as
+/// JSON.
+fn with_keepalives(
+    installing: impl Future<Output = InstallResult> + Send + 'static,
 ) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {
-    stream::unfold(Some(Box::pin(taking)), |taking| async move {
-        let mut taking = taking?;
-        match tokio::time::timeout(SIGN_INTERVAL, &mut taking).await {
-            Err(_) => Some((Ok(Bytes::from_static(b" ")), Some(taking))),
-            Ok(taken) => {
-                let json = serde_json::to_vec(&taken).map_err(io::Error::other);
+    stream::unfold(Some(Box::pin(installing)), |installing| async move {
+        let mut installing = installing?;
+        match tokio::time::timeout(KEEPALIVE_INTERVAL, &mut installing).await {
+            Err(_) => Some((Ok(Bytes::from_static(b" ")), Some(installing))),
+            Ok(result) => {
+                let json = serde_json::to_vec(&result).map_err(io::Error::other);
                 Some((json.map(Bytes::from), None))
             }
         }
     })
 }
 
-/// Imports the ledger without changing the current one, and then tells openraft to install it. The
-/// caller has locked `snapshot_slot`.
-async fn take(
+/// Stages the snapshot on disk and has openraft install it. The caller holds `snapshot_lock`.
+async fn install(
     consensus: &Consensus,
-    contact: &Contact,
-    head: SnapshotHead,
+    contact: &LastContact,
+    header: SnapshotHeader,
     rest: Bytes,
     mut body: Incoming,
-) -> Taken {
-    let SnapshotHead { vote, meta } = head;
+) -> InstallResult {
+    let SnapshotHeader { vote, meta } = header;
     let (applied, own_vote) = {
         let metrics = consensus.raft.metrics();
         let metrics = metrics.borrow_watched();
         (metrics.last_applied, metrics.vote)
     };
     if meta.last_log_id <= applied {
-        // This node has the ledger already, for example because the connection broke after it had
-        // arrived.
+        // Already applied, for example by an attempt whose response was lost.
         return Ok(SnapshotResponse::new(own_vote));
     }
 
     let (sender, chunks) = mpsc::channel(2);
-    let store = Arc::clone(&consensus.parts.store);
-    let importing = consensus.rt().consume(chunks, move |take| receive(&store, take));
+    let store = Arc::clone(&consensus.ctx.store);
+    let importing = consensus.rt().consume(chunks, move |next| receive(&store, next));
     let feeding = async move {
         let mut next = Ok(Some(rest));
         while let Some(chunk) = next.transpose() {
-            contact.heard(leader_of(&vote), term_of(&vote));
+            contact.record(leader_of(&vote), term_of(&vote));
             let broken = chunk.is_err();
-            // If `send` fails, the importer has stopped, and its own result says why.
+            // If `send` fails, the importer has stopped and returns its own error.
             if sender.send(chunk).await.is_err() || broken {
                 break;
             }
@@ -182,39 +177,39 @@ async fn take(
 
     let snapshot = Snapshot { meta, snapshot: SnapshotData::Received(Box::new(imported)) };
     let installing = consensus.raft.install_full_snapshot(vote, snapshot);
-    let answer = installing.await.map_err(|fatal| fatal.to_string())?;
+    let response = installing.await.map_err(|fatal| fatal.to_string())?;
     // openraft ignores a snapshot that contains nothing new. Delete the import in that case.
-    let store = Arc::clone(&consensus.parts.store);
+    let store = Arc::clone(&consensus.ctx.store);
     let discarded = consensus.rt().blocking(move || discard(&*store, generation)).await;
     discarded.map_err(|error| error.to_string())?;
-    Ok(answer)
+    Ok(response)
 }
 
-/// Reads the first line. Also returns the part of the ledger that arrived together with it.
-async fn read_head(body: &mut Incoming) -> Result<(SnapshotHead, Bytes), Refusal> {
+/// Reads the header line. Also returns any bytes that were read past it.
+async fn read_header(body: &mut Incoming) -> Result<(SnapshotHeader, Bytes), Rejection> {
     let mut start = Vec::new();
     let end = loop {
         if let Some(end) = start.iter().position(|byte| *byte == b'\n') {
             break end;
         }
-        if start.len() > HEAD_BYTES_MAX {
-            return Err(Refusal::bad_request("the snapshot's head is too long"));
+        if start.len() > HEADER_BYTES_MAX {
+            return Err(Rejection::bad_request("the snapshot header is too long"));
         }
         match next_chunk(body).await {
             Ok(Some(chunk)) => start.extend_from_slice(&chunk),
-            Ok(None) => return Err(Refusal::bad_request("the snapshot's head was cut short")),
-            Err(error) => return Err(Refusal::bad_request(error.to_string())),
+            Ok(None) => return Err(Rejection::bad_request("the snapshot header is truncated")),
+            Err(error) => return Err(Rejection::bad_request(error.to_string())),
         }
     };
-    let head = serde_json::from_slice(&start[..end])
-        .map_err(|error| Refusal::bad_request(format!("the snapshot's head: {error}")))?;
-    Ok((head, Bytes::from(start.split_off(end + 1))))
+    let header = serde_json::from_slice(&start[..end])
+        .map_err(|error| Rejection::bad_request(format!("the snapshot header: {error}")))?;
+    Ok((header, Bytes::from(start.split_off(end + 1))))
 }
 
 async fn next_chunk(body: &mut Incoming) -> io::Result<Option<Bytes>> {
-    // Without this timeout, a sender that stops would block all later snapshots.
-    let frame = tokio::time::timeout(PEER_BODY_READ_MAX, body.frame()).await;
-    match frame.map_err(|_| io::Error::other("no more of the snapshot arrived in time"))? {
+    // Without this timeout, a stalled sender would block all later snapshots.
+    let frame = tokio::time::timeout(PEER_BODY_TIMEOUT, body.frame()).await;
+    match frame.map_err(|_| io::Error::other("the snapshot stream timed out"))? {
         None => Ok(None),
         Some(Ok(frame)) => Ok(Some(frame.into_data().unwrap_or_default())),
         Some(Err(error)) => {

@@ -17,8 +17,8 @@ use super::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeC
 use crate::clock::{self, Instant};
 use crate::consensus::ledger::Outcome;
 use crate::consensus::ledger::apply::{Applier, LedgerState};
-use crate::consensus::ledger::chain::Head;
-use crate::consensus::ledger::export::{Imported, Importer, discard, export};
+use crate::consensus::ledger::chain::ChainHead;
+use crate::consensus::ledger::export::{Importer, StagedLedger, discard, export};
 use crate::host::rt::RaftRt;
 use crate::host::store::{Batch, Column, Durability, Reader, Store, StoreError, load};
 use crate::observe::metrics::Metrics;
@@ -31,35 +31,34 @@ const APPLY_MAX: usize = 1024;
 /// How many chunks of a snapshot may wait in memory; each has about 256 KiB.
 const CHUNKS_MAX: usize = 4;
 
-/// Sending a ledger fails after this time without progress: no byte was sent, and the member did
-/// not report.
-pub(super) const IDLE_MAX: Duration = Duration::from_secs(5);
+/// A snapshot transfer fails after this long without a sent chunk or a received keepalive.
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whether this node is sending a ledger to anyone. Cheap to clone.
+/// Tracks when an outgoing snapshot last made progress. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Sending(Arc<Mutex<Option<Instant>>>);
+pub struct SnapshotActivity(Arc<Mutex<Option<Instant>>>);
 
-impl Sending {
-    pub(super) fn moved(&self) {
+impl SnapshotActivity {
+    pub(super) fn touch(&self) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(clock::now());
     }
 
-    /// Returns true if the sending of a ledger made progress within the last [`IDLE_MAX`].
-    pub fn is_on(&self) -> bool {
-        let moved = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        moved.is_some_and(|moved| moved.elapsed() < IDLE_MAX)
+    /// Returns true if an outgoing snapshot made progress within [`IDLE_TIMEOUT`].
+    pub fn is_active(&self) -> bool {
+        let last = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        last.is_some_and(|last| last.elapsed() < IDLE_TIMEOUT)
     }
 }
 
 /// The last log entry that was applied to the ledger, and the membership at that point. Written in
 /// the same batch as the ledger's changes.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Position {
+pub(super) struct AppliedState {
     pub applied: Option<LogId>,
     pub membership: StoredMembership,
 }
 
-impl Position {
+impl AppliedState {
     pub fn load(reader: &dyn Reader) -> Result<Self, StoreError> {
         Ok(load(reader, Column::Meta, POSITION_KEY, "the applied position")?.unwrap_or_default())
     }
@@ -79,36 +78,38 @@ pub type Chunk = Result<Bytes, io::Error>;
 /// A snapshot's contents.
 #[derive(Debug)]
 pub enum SnapshotData {
-    /// The ledger as of one moment. It is read from the store only as fast as it is sent.
-    Outgoing { ledger: mpsc::Receiver<Chunk>, sending: Sending },
-    /// A ledger that arrived completely, was checked, and is on this node's disk.
-    Received(Box<Imported>),
+    /// A point-in-time export of the ledger, read from the store as it is sent.
+    Outgoing { ledger: mpsc::Receiver<Chunk>, activity: SnapshotActivity },
+    /// A received and verified snapshot, staged on disk.
+    Received(Box<StagedLedger>),
 }
 
+/// Implements openraft's state machine on the ledger. Cheap to clone.
 #[derive(Clone)]
 pub struct StateMachine {
     rt: RaftRt,
     store: Arc<dyn Store>,
     metrics: Arc<Metrics>,
-    sending: Sending,
-    head: LedgerHead,
+    activity: SnapshotActivity,
+    head: SharedHead,
 }
 
-/// The end of this node's chain of records, for callers that must not wait for the disk.
-pub type LedgerHead = Arc<Mutex<Head>>;
+/// The cached head of the hash chain, for callers that must not block on the disk.
+pub type SharedHead = Arc<Mutex<ChainHead>>;
 
-type Applied = (Entry, Option<ApplyResponder<TypeConfig>>);
+type ApplyItem = (Entry, Option<ApplyResponder<TypeConfig>>);
 
 impl StateMachine {
-    pub fn new(rt: RaftRt, store: Arc<dyn Store>, metrics: Arc<Metrics>, head: LedgerHead) -> Self {
-        Self { rt, store, metrics, sending: Sending::default(), head }
+    /// Creates the state machine for `store`. It updates `head` after every change.
+    pub fn new(rt: RaftRt, store: Arc<dyn Store>, metrics: Arc<Metrics>, head: SharedHead) -> Self {
+        Self { rt, store, metrics, activity: SnapshotActivity::default(), head }
     }
 
-    fn set_head(&self, head: Head) {
+    fn set_head(&self, head: ChainHead) {
         *self.head.lock().unwrap_or_else(PoisonError::into_inner) = head;
     }
 
-    async fn apply_batch(&self, entries: Vec<Applied>) -> Result<(), StoreError> {
+    async fn apply_batch(&self, entries: Vec<ApplyItem>) -> Result<(), StoreError> {
         let store = Arc::clone(&self.store);
         let metrics = Arc::clone(&self.metrics);
         let head = self.rt.blocking(move || apply_entries(&*store, &metrics, entries)).await?;
@@ -117,18 +118,18 @@ impl StateMachine {
     }
 
     fn outgoing(&self, ledger: mpsc::Receiver<Chunk>) -> SnapshotData {
-        SnapshotData::Outgoing { ledger, sending: self.sending.clone() }
+        SnapshotData::Outgoing { ledger, activity: self.activity.clone() }
     }
 
-    /// Returns a snapshot of the ledger as it is now. Its contents are read while they are sent,
-    /// from a view that later writes do not change. Dropping the snapshot stops the reading.
+    /// Returns a point-in-time snapshot whose contents are read lazily. Dropping it stops the
+    /// reader.
     async fn snapshot(&self) -> Result<Snapshot<SnapshotData>, StoreError> {
         let store = Arc::clone(&self.store);
         let (meta_sender, meta) = oneshot::channel();
         let (chunk_sender, chunks) = mpsc::channel(CHUNKS_MAX);
         let rt = self.rt.clone();
         self.rt.spawn("snapshot", async move {
-            rt.produce(chunk_sender, move |give| read_snapshot(&*store, meta_sender, give)).await;
+            rt.produce(chunk_sender, move |emit| read_snapshot(&*store, meta_sender, emit)).await;
         });
         let meta = meta
             .await
@@ -140,22 +141,22 @@ impl StateMachine {
 fn read_snapshot(
     store: &dyn Store,
     meta: oneshot::Sender<Result<SnapshotMeta, StoreError>>,
-    give: &mut dyn FnMut(Chunk) -> bool,
+    emit: &mut dyn FnMut(Chunk) -> bool,
 ) {
     let mut meta = Some(meta);
     let result = store.view(&mut |view| {
-        let position = Position::load(view)?;
+        let position = AppliedState::load(view)?;
         if let Some(meta) = meta.take()
             && meta.send(Ok(position.into_meta())).is_err()
         {
             return Ok(());
         }
-        export(view, &mut |chunk| give(Ok(chunk.into())))
+        export(view, &mut |chunk| emit(Ok(chunk.into())))
     });
     if let Err(error) = result {
         match meta.take() {
             Some(meta) => drop(meta.send(Err(error))),
-            None => drop(give(Err(error.into()))),
+            None => drop(emit(Err(error.into()))),
         }
     }
 }
@@ -163,11 +164,11 @@ fn read_snapshot(
 fn apply_entries(
     store: &dyn Store,
     metrics: &Metrics,
-    entries: Vec<Applied>,
-) -> Result<Head, StoreError> {
-    let mut position = Position::load(store)?;
+    entries: Vec<ApplyItem>,
+) -> Result<ChainHead, StoreError> {
+    let mut position = AppliedState::load(store)?;
     let mut applier = Applier::new(store, LedgerState::load(store)?);
-    let mut answers = Vec::with_capacity(entries.len());
+    let mut responses = Vec::with_capacity(entries.len());
     let mut records = 0;
     for (entry, responder) in entries {
         let log_id = entry.log_id();
@@ -176,7 +177,7 @@ fn apply_entries(
         }
         let outcome = match entry.payload {
             EntryPayload::Normal(command) => applier.apply(command)?,
-            EntryPayload::Blank | EntryPayload::Membership(_) => Outcome::Nothing,
+            EntryPayload::Blank | EntryPayload::Membership(_) => Outcome::Empty,
         };
         records += u64::from(matches!(outcome, Outcome::Put { replayed: false, .. }));
         position.applied = Some(log_id);
@@ -188,15 +189,14 @@ fn apply_entries(
             };
             crate::sim::hooks::acknowledged(log_id.leader_id.term, log_id.index(), record);
         }
-        answers.extend(responder.map(|responder| (responder, outcome)));
+        responses.extend(responder.map(|responder| (responder, outcome)));
     }
     let (mut batch, state) = applier.finish()?;
     position.save(&mut batch)?;
-    // Answer first: the write below may queue behind the log's fsync. This is safe, because a
-    // quorum has these entries on stable storage, and after a crash they are applied again. Reads
-    // still see the new records: they wait until Raft counts these entries as applied, which is
-    // after this function returns.
-    for (responder, outcome) in answers {
+    // Respond first: the write below may queue behind the log's fsync. This is safe, because the
+    // entries are durable on a quorum and are applied again after a crash. Linearizable reads wait
+    // for the applied index, which advances only after this function returns.
+    for (responder, outcome) in responses {
         responder.send(outcome);
     }
     store.write(batch, Durability::Buffered)?;
@@ -204,24 +204,23 @@ fn apply_entries(
     Ok(state.head)
 }
 
-/// Writes a snapshot that arrives as a stream into the store. It does not replace the current
-/// ledger yet.
+/// Stages a streamed snapshot in the store, without replacing the current ledger.
 ///
 /// # Errors
-/// The stream broke or is damaged, or the disk failed. The current ledger is untouched.
+/// The stream broke or is corrupt, or the disk failed. The current ledger is untouched.
 pub fn receive(
     store: &Arc<dyn Store>,
-    take: &mut dyn FnMut() -> Option<Chunk>,
-) -> Result<Imported, StoreError> {
+    next: &mut dyn FnMut() -> Option<Chunk>,
+) -> Result<StagedLedger, StoreError> {
     let mut importer = Importer::new(Arc::clone(store))?;
     let generation = importer.generation();
     let import = move || {
-        while let Some(chunk) = take() {
+        while let Some(chunk) = next() {
             let chunk = chunk.map_err(|error| StoreError::corrupt("a snapshot's stream", error))?;
             importer.push(&chunk)?;
         }
         let imported = importer.finish()?;
-        imported.check(&**store)?;
+        imported.check_extends_current(&**store)?;
         Ok(imported)
     };
     import().or_else(|error| {
@@ -236,7 +235,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         let store = Arc::clone(&self.store);
-        let position = self.rt.blocking(move || Position::load(&*store)).await?;
+        let position = self.rt.blocking(move || AppliedState::load(&*store)).await?;
         Ok((position.applied, position.membership))
     }
 
@@ -257,11 +256,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    /// Returns `None` while a ledger is being sent, unless `force` is set. After each snapshot that
-    /// it builds, openraft deletes the older log entries. But the member that receives the ledger
-    /// still needs the log entries after it. Without them, it would need another ledger.
+    /// Defers building a snapshot while one is being sent, unless `force` is set. openraft would
+    /// then purge log entries that the receiver still needs, which would force another transfer.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Self> {
-        (force || !self.sending.is_on()).then(|| self.clone())
+        (force || !self.activity.is_active()).then(|| self.clone())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
@@ -275,12 +273,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     ) -> Result<(), io::Error> {
         let store = Arc::clone(&self.store);
         let position =
-            Position { applied: meta.last_log_id, membership: meta.last_membership.clone() };
+            AppliedState { applied: meta.last_log_id, membership: meta.last_membership.clone() };
         let imported = match snapshot {
             SnapshotData::Received(imported) => *imported,
             SnapshotData::Outgoing { ledger, .. } => {
                 let store = Arc::clone(&store);
-                self.rt.consume(ledger, move |take| receive(&store, take)).await?
+                self.rt.consume(ledger, move |next| receive(&store, next)).await?
             }
         };
         let head = imported.head();
@@ -304,12 +302,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotData;
 
-    /// Returns the position of a snapshot, without contents. openraft only uses the position here.
-    /// When it has to send a snapshot, it calls `get_current_snapshot`.
+    /// Returns only the snapshot's metadata. openraft calls `get_current_snapshot` for the
+    /// contents.
     async fn build_snapshot(&mut self) -> Result<Snapshot<SnapshotData>, io::Error> {
         let store = Arc::clone(&self.store);
-        let position = self.rt.blocking(move || Position::load(&*store)).await?;
-        let (_, nothing) = mpsc::channel(1);
-        Ok(Snapshot { meta: position.into_meta(), snapshot: self.outgoing(nothing) })
+        let position = self.rt.blocking(move || AppliedState::load(&*store)).await?;
+        let (_, empty) = mpsc::channel(1);
+        Ok(Snapshot { meta: position.into_meta(), snapshot: self.outgoing(empty) })
     }
 }

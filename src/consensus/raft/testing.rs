@@ -5,25 +5,25 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::{Consensus, Parts};
+use super::{Consensus, RaftContext};
 use crate::clock;
-use crate::config::{Snapshots, Timings};
-use crate::consensus::peer::envelope::Sender;
+use crate::config::{SnapshotConfig, Timings};
+use crate::consensus::peer::envelope::LocalPeer;
 use crate::consensus::peer::link::Links;
 use crate::consensus::view::Member;
-use crate::host::net::faults::Gate;
+use crate::host::net::faults::FaultGate;
 use crate::host::rt::RaftRt;
 use crate::host::store::{Disk, LogWriter, Store};
 use crate::ident::ClusterUuid;
 
 /// Starts the first of `founders`, and returns it once it leads.
-pub async fn lead(store: Arc<dyn Store>, founders: &[Member]) -> Consensus {
+pub async fn start_leader(store: Arc<dyn Store>, founders: &[Member]) -> Consensus {
     let rt = RaftRt::new(tokio::runtime::Handle::current());
-    let (me, cluster) = (&founders[0], ClusterUuid(clock::fresh_uuid()));
-    let sender = Sender::new(me.name.clone());
+    let (me, cluster) = (&founders[0], ClusterUuid(clock::uuid_v4()));
+    let sender = LocalPeer::new(me.name.clone());
     sender.join(cluster, me.raft_id);
     let metrics = Arc::default();
-    let parts = Parts {
+    let ctx = RaftContext {
         me: me.raft_id,
         cluster,
         cluster_name: "test".into(),
@@ -31,29 +31,29 @@ pub async fn lead(store: Arc<dyn Store>, founders: &[Member]) -> Consensus {
         raft_addr: me.raft_addr.clone(),
         peers: Vec::new(),
         timings: Timings::default(),
-        snapshots: Snapshots::default(),
+        snapshots: SnapshotConfig::default(),
         writer: LogWriter::start(Arc::clone(&store), Arc::clone(&metrics)).unwrap(),
         store,
-        links: Links::new(rt, sender, Gate::default()),
+        links: Links::new(rt, sender, FaultGate::default()),
         metrics,
         disk: Disk::default(),
     };
     let (views, mut seen) = watch::channel(Arc::default());
-    let consensus = Consensus::start(parts, views).await.unwrap();
+    let consensus = Consensus::start(ctx, views).await.unwrap();
     // The other founders are test doubles, which know no checkpoints.
     for founder in founders {
         consensus.rollback.verify(&founder.name, None, consensus.rollback.checkpoint(0, 0));
     }
     consensus.initialize(founders).await.unwrap();
-    seen.wait_for(|view| view.i_lead() && view.quorum).await.unwrap();
+    seen.wait_for(|view| view.is_leader() && view.quorum).await.unwrap();
     consensus
 }
 
 /// Returns a member at an address where nobody listens.
 #[cfg(not(sim))]
-pub fn member(number: u64, name: &str) -> Member {
+pub fn member(id: u64, name: &str) -> Member {
     Member {
-        raft_id: crate::ident::RaftId(number),
+        raft_id: crate::ident::RaftId(id),
         name: name.parse().unwrap(),
         http_addr: "127.0.0.1:1".into(),
         raft_addr: "127.0.0.1:1".into(),
@@ -63,6 +63,6 @@ pub fn member(number: u64, name: &str) -> Member {
 
 /// Starts `n1` as the only member of a cluster, and returns it once it leads.
 #[cfg(not(sim))]
-pub async fn alone() -> Consensus {
-    lead(Arc::new(crate::host::store::MemoryStore::default()), &[member(1, "n1")]).await
+pub async fn single_node() -> Consensus {
+    start_leader(Arc::new(crate::host::store::MemoryStore::default()), &[member(1, "n1")]).await
 }

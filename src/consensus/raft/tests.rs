@@ -12,15 +12,15 @@ use openraft::{RaftLogReader as _, StorageError};
 use super::MembersError;
 use super::log_store::LogStore;
 use super::state_machine::StateMachine;
-use super::testing::{alone, member};
+use super::testing::{member, single_node};
 use super::types::{TRANSFER, TypeConfig, Vote};
-use crate::consensus::detector::{Contact, Verdict};
+use crate::consensus::detector::{LastContact, Suspicion};
 use crate::consensus::peer::PeerError;
-use crate::consensus::peer::envelope::Sender;
+use crate::consensus::peer::envelope::LocalPeer;
 use crate::consensus::peer::link::{Lane, Links};
 use crate::consensus::peer::routes::Routes;
 use crate::consensus::peer::testing::serve;
-use crate::host::net::faults::Gate;
+use crate::host::net::faults::FaultGate;
 use crate::host::rt::RaftRt;
 use crate::host::store::{LogWriter, MemoryStore, RocksStore, Store};
 use crate::ident::RaftId;
@@ -33,21 +33,21 @@ fn open(store: Arc<dyn Store>) -> (LogStore, StateMachine) {
     (log, StateMachine::new(rt, store, Arc::default(), Arc::default()))
 }
 
-struct OnDisk;
+struct RocksBuilder;
 
-impl StoreBuilder<TypeConfig, LogStore, StateMachine, tempfile::TempDir> for OnDisk {
+impl StoreBuilder<TypeConfig, LogStore, StateMachine, tempfile::TempDir> for RocksBuilder {
     async fn build(
         &self,
     ) -> Result<(tempfile::TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
-        let folder = tempfile::tempdir().unwrap();
-        let (log, machine) = open(Arc::new(RocksStore::open(folder.path()).unwrap()));
-        Ok((folder, log, machine))
+        let dir = tempfile::tempdir().unwrap();
+        let (log, machine) = open(Arc::new(RocksStore::open(dir.path()).unwrap()));
+        Ok((dir, log, machine))
     }
 }
 
-struct InMemory;
+struct MemoryBuilder;
 
-impl StoreBuilder<TypeConfig, LogStore, StateMachine, ()> for InMemory {
+impl StoreBuilder<TypeConfig, LogStore, StateMachine, ()> for MemoryBuilder {
     async fn build(&self) -> Result<((), LogStore, StateMachine), StorageError<TypeConfig>> {
         let (log, machine) = open(Arc::new(MemoryStore::default()));
         Ok(((), log, machine))
@@ -57,17 +57,17 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, ()> for InMemory {
 #[test]
 fn openraft_suite_on_rocksdb() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    runtime.block_on(Suite::test_all(OnDisk)).unwrap();
+    runtime.block_on(Suite::test_all(RocksBuilder)).unwrap();
 }
 
 #[test]
 fn openraft_suite_in_memory() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    runtime.block_on(Suite::test_all(InMemory)).unwrap();
+    runtime.block_on(Suite::test_all(MemoryBuilder)).unwrap();
 }
 
 #[test]
-fn a_crash_forgets_no_vote() {
+fn vote_survives_a_crash() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let store = Arc::new(MemoryStore::default());
@@ -85,29 +85,30 @@ fn a_crash_forgets_no_vote() {
 
 #[tokio::test]
 async fn the_new_node_of_a_replaced_member_is_promoted() {
-    let consensus = alone().await;
+    let consensus = single_node().await;
     let (new, is_behind) =
-        (member(2, "n1"), |done| matches!(done, Err(MembersError::Behind { .. })));
+        (member(2, "n1"), |done| matches!(done, Err(MembersError::Lagging { .. })));
     assert!(is_behind(consensus.admit(&new).await));
     consensus.views().wait_for(|view| view.members.len() == 2).await.unwrap();
     assert!(is_behind(consensus.promote(&new.name).await));
 }
 
 #[tokio::test]
-async fn only_the_leader_itself_can_hand_its_leadership_over() {
-    let consensus = alone().await;
-    let (rt, late) = (consensus.rt().clone(), Arc::new(OnceLock::from(consensus.clone())));
+async fn only_the_leader_can_transfer_leadership() {
+    let consensus = single_node().await;
+    let (rt, cell) = (consensus.rt().clone(), Arc::new(OnceLock::from(consensus.clone())));
     let mut routes = Routes::default();
     let events = Events::new("n1".parse().unwrap());
-    let (contact, verdict, gate) = (Contact::default(), Verdict::default(), Gate::default());
-    super::mount(&mut routes, &late, &contact, &verdict, &events, &gate);
-    let (addr, _stop) = serve(&rt, routes, consensus.parts.links.sender().clone()).await;
+    let (contact, suspicion, faults) =
+        (LastContact::default(), Suspicion::default(), FaultGate::default());
+    super::mount(&mut routes, &cell, &contact, &suspicion, &events, &faults);
+    let (addr, _stop) = serve(&rt, routes, consensus.ctx.links.sender().clone()).await;
 
-    let sender = Sender::new("n2".parse().unwrap());
+    let sender = LocalPeer::new("n2".parse().unwrap());
     sender.join(consensus.cluster(), RaftId(2));
-    let link = Links::new(rt, sender, Gate::default()).to(addr, Lane::Vote);
+    let link = Links::new(rt, sender, FaultGate::default()).to(addr, Lane::Vote);
     let request = TransferLeaderRequest::<TypeConfig>::new(Vote::new_committed(1, 1), 1, None);
-    let answer =
+    let response =
         link.call::<_, serde_json::Value>(TRANSFER, &request, Duration::from_secs(5)).await;
-    assert!(matches!(answer, Err(PeerError::Rejected { status: 403, .. })), "{answer:?}");
+    assert!(matches!(response, Err(PeerError::Rejected { status: 403, .. })), "{response:?}");
 }

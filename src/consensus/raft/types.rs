@@ -7,8 +7,11 @@ use serde::{Deserialize, Serialize};
 use crate::consensus::ledger::{Command, Outcome};
 use crate::ident::{LogPosition, NodeName};
 
+/// The route for vote requests.
 pub const VOTE: &str = "/raft/vote";
+/// The route for pre-vote requests.
 pub const PRE_VOTE: &str = "/raft/pre-vote";
+/// The route for leadership transfer requests.
 pub const TRANSFER: &str = "/raft/transfer";
 
 /// A member, as Raft's membership entries store it.
@@ -64,7 +67,7 @@ pub type Snapshot<D> = openraft::Snapshot<CommittedLeaderId, u64, MemberNode, D>
 
 /// First line of a snapshot's stream; the ledger follows.
 #[derive(Serialize, Deserialize)]
-pub struct SnapshotHead {
+pub struct SnapshotHeader {
     pub vote: Vote,
     pub meta: SnapshotMeta,
 }

@@ -8,59 +8,59 @@ use openraft::{Instant as _, RaftMetrics, ServerState};
 use tokio::sync::watch;
 
 use super::types::{MemberNode, Membership, TypeConfig, position};
-use super::{Parts, Raft};
+use super::{Raft, RaftContext};
 use crate::clock;
 use crate::consensus::view::{LeaderView, Member, Replication};
 use crate::ident::{LogPosition, RaftId, Term};
 
-/// The shortest time between two wake-ups of watchers when only log positions changed. Each record
-/// changes the positions about three times.
+/// The minimum interval between notifications if only log positions changed. Each record changes
+/// them about three times.
 const POSITIONS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Publishes this node's view until Raft stops. The channel always has the newest view. Tasks that
-/// wait for a change are woken at once, or within [`POSITIONS_INTERVAL`] if only log positions
+/// wait for a change are woken immediately, or within [`POSITIONS_INTERVAL`] if only log positions
 /// changed.
 pub async fn publish(
-    parts: Arc<Parts>,
+    ctx: Arc<RaftContext>,
     raft: Raft,
     views: watch::Sender<Arc<LeaderView>>,
     mut replication: watch::Receiver<Option<Replication>>,
 ) {
-    let mut addresses = parts.links.addresses().subscribe();
-    let (metrics, lease_ms) = (&parts.metrics, parts.timings.election_timeout_max_ms);
+    let mut addresses = ctx.links.addresses().subscribe();
+    let (metrics, lease_ms) = (&ctx.metrics, ctx.timings.election_timeout_max_ms);
     let mut raft_metrics = raft.metrics();
-    let mut told_at = clock::now();
-    let mut untold = false;
+    let mut notified_at = clock::now();
+    let mut dirty = false;
     loop {
         let last_log = position(raft.data_metrics().borrow_watched().last_log.as_ref());
-        let mut view = view_of(parts.me, &raft_metrics.borrow_watched(), last_log, lease_ms);
+        let mut view = build_view(ctx.me, &raft_metrics.borrow_watched(), last_log, lease_ms);
         let is_current = |state: &Replication| view.leader.is_some() && state.term == view.term;
         view.replication = replication.borrow_and_update().clone().filter(is_current);
         for member in &mut view.members {
-            if let Some(now) = parts.links.addresses().of(member.raft_id) {
+            if let Some(now) = ctx.links.addresses().get(member.raft_id) {
                 (member.http_addr, member.raft_addr) = (now.http_addr, now.raft_addr);
             }
         }
         metrics.raft_term.set(view.term.0 as i64);
-        metrics.raft_is_leader.set(i64::from(view.i_lead()));
+        metrics.raft_is_leader.set(i64::from(view.is_leader()));
         metrics.raft_committed_index.set(view.committed as i64);
         metrics.raft_applied_index.set(view.applied as i64);
         metrics.raft_last_log_index.set(view.last_log.index as i64);
-        let due = told_at.elapsed() >= POSITIONS_INTERVAL;
-        let told = views.send_if_modified(|current| {
-            let other = !view.differs_in_positions_only(current);
-            untold |= **current != view;
+        let due = notified_at.elapsed() >= POSITIONS_INTERVAL;
+        let notified = views.send_if_modified(|current| {
+            let urgent = !view.differs_in_positions_only(current);
+            dirty |= **current != view;
             *current = Arc::new(view);
-            other || (untold && due)
+            urgent || (dirty && due)
         });
-        if told {
-            (told_at, untold) = (clock::now(), false);
+        if notified {
+            (notified_at, dirty) = (clock::now(), false);
         }
         tokio::select! {
             changed = raft_metrics.changed() => if changed.is_err() { return },
             Ok(()) = replication.changed() => {}
             Ok(()) = addresses.changed() => {}
-            () = tokio::time::sleep_until(told_at + POSITIONS_INTERVAL), if untold => {}
+            () = tokio::time::sleep_until(notified_at + POSITIONS_INTERVAL), if dirty => {}
         }
     }
 }
@@ -82,7 +82,7 @@ pub(super) fn members_of(membership: &Membership) -> Vec<Member> {
     membership.nodes().map(member).collect()
 }
 
-fn view_of(
+fn build_view(
     me: RaftId,
     metrics: &RaftMetrics<TypeConfig>,
     last_log: LogPosition,

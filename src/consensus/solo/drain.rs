@@ -1,15 +1,13 @@
-//! Moves journal entries to the ledger, under the same ids. An entry is deleted only after this
-//! node has found it in its own copy of the ledger, if it has a current one. Begin with
-//! [`Drain::run`].
+//! Moves journal entries to the ledger under the same ids. Begin with [`Drain::run`]. An entry is
+//! deleted only after it is found in the local replica, if the node still has a current one.
 //!
-//! Every step may be repeated. After a crash or a lost quorum, the drain starts again with the
-//! entries that are left in the journal, and the ledger never adds a record twice.
+//! Every step is idempotent. After a crash or a lost quorum, the drain resumes with the remaining
+//! entries, and the ledger ignores duplicates.
 //!
-//! The ledger may already hold another record under an entry's id. This happens if a client used
-//! one `Idempotency-Key` for two embeds, one on each side of a partition. Both were acknowledged,
-//! and records are immutable. So the record that is first in the ledger keeps the id, and the other
-//! gets an id made from its old id and its content. Every node's ledger then has both, and each
-//! picture is found by its digest.
+//! Ids conflict if a client used one `Idempotency-Key` for different embeds on both sides of a
+//! partition. Both records were acknowledged and are immutable. The first one committed keeps the
+//! id, and the other gets an id derived from its old id and content. Both remain searchable by
+//! digest.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,9 +15,9 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use super::Solo;
+use super::SoloMode;
 use super::journal::{Journal, JournalError};
-use crate::auth::MarkKey;
+use crate::auth::WatermarkKey;
 use crate::consensus::ledger::query::Ledger;
 use crate::host::rt::RaftRt;
 use crate::host::store::StoreError;
@@ -29,14 +27,13 @@ use crate::observe::metrics::Metrics;
 use crate::record::{Digest, Record};
 
 /// How many entries are moved before they are deleted from the journal together.
-const BATCH: usize = 256;
-/// How many entries are sent to the ledger at once. They share its fsyncs.
-const AT_ONCE: usize = 32;
+const BATCH_SIZE: usize = 256;
+/// How many entries are submitted concurrently, so that they share fsyncs.
+const CONCURRENCY: usize = 32;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// How many ids are tried for an entry whose own id is taken. They can all be taken only if
-/// somebody did that on purpose.
+/// How many derived ids to try after an id conflict. Only deliberate collisions can exhaust them.
 const CONFLICT_IDS_MAX: u32 = 16;
-const CONFLICT_MARK: &str = ".conflict-";
+const CONFLICT_INFIX: &str = ".conflict-";
 const CONFLICT_HEX: usize = 16;
 
 /// Why the ledger did not acknowledge a record. The record may have been committed anyway.
@@ -44,31 +41,31 @@ const CONFLICT_HEX: usize = 16;
 #[error("{0}")]
 pub struct SinkError(pub String);
 
-/// The future that a call of [`Sink`] returns.
+/// The future returned by [`LedgerSink`] methods.
 pub type SinkFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, SinkError>> + Send + 'a>>;
 
-/// Access to the ledger.
-pub trait Sink: Send + Sync + 'static {
+/// The ledger that a [`Drain`] submits to.
+pub trait LedgerSink: Send + Sync + 'static {
     /// Commits `record` unless its id exists already. Returns the record that the ledger holds
     /// under this id.
     fn put(&self, record: Record) -> SinkFuture<'_, Record>;
 
     /// Commits a watermark key, unless the ledger has it already.
-    fn add_mark_key(&self, key: MarkKey) -> SinkFuture<'_, ()>;
+    fn add_watermark_key(&self, key: WatermarkKey) -> SinkFuture<'_, ()>;
 
     /// Waits until this node's copy of the ledger has everything that was committed before the
     /// call.
-    fn settle(&self) -> SinkFuture<'_, ()>;
+    fn barrier(&self) -> SinkFuture<'_, ()>;
 
     /// Returns this node's copy of the ledger; `None` if the copy is not kept up to date.
     fn ledger(&self) -> Option<Ledger>;
 }
 
-/// Why some entries are still in the journal.
+/// Why the drain failed. The remaining entries stay in the journal.
 #[derive(Debug, thiserror::Error)]
 pub enum DrainError {
     #[error(transparent)]
-    Sink(#[from] SinkError),
+    LedgerSink(#[from] SinkError),
     #[error(transparent)]
     Journal(#[from] JournalError),
     #[error(transparent)]
@@ -77,48 +74,47 @@ pub enum DrainError {
     Missing { id: RecordId },
 }
 
-/// Moves journal entries to the ledger, as the module docs describe.
+/// The task that moves journal entries to the ledger.
 pub struct Drain {
     pub journal: Journal,
-    pub sink: Arc<dyn Sink>,
-    pub solo: Solo,
+    pub sink: Arc<dyn LedgerSink>,
+    pub solo: SoloMode,
     pub rt: RaftRt,
     pub events: Events,
     pub metrics: Arc<Metrics>,
 }
 
-/// An entry that the ledger has.
-struct Moved {
+/// A committed entry, with its id in the journal.
+struct DrainedEntry {
     id: RecordId,
-    /// The record as the ledger should hold it.
+    /// The submitted record. Its id differs from `id` after a conflict.
     record: Record,
 }
 
 impl Drain {
-    /// Empties the journal whenever it has entries and the node does not serve alone. Runs until
-    /// the node stops.
+    /// Drains the journal whenever it has entries and solo mode is off. Runs until the node stops.
     ///
     /// # Cancel safety
-    /// Safe: every step may be repeated.
+    /// Safe: every step is idempotent.
     pub async fn run(self) {
-        let mut sizes = self.journal.sizes();
+        let mut sizes = self.journal.watch_size();
         let mut drained = 0_u64;
-        let mut complained = false;
+        let mut warned = false;
         loop {
-            self.solo.is(false).await;
+            self.solo.wait_for(false).await;
             if sizes.wait_for(|size| size.records > 0).await.is_err() {
                 return;
             }
-            let emptied = tokio::select! {
+            let result = tokio::select! {
                 // Entries in flight may still be committed. They also stay in the journal, and are
                 // sent again later.
-                () = self.solo.is(true) => continue,
-                emptied = self.empty(&mut drained) => emptied,
+                () = self.solo.wait_for(true) => continue,
+                result = self.drain_all(&mut drained) => result,
             };
-            match emptied {
-                Ok(()) => complained = false,
+            match result {
+                Ok(()) => warned = false,
                 Err(error) => {
-                    if !std::mem::replace(&mut complained, true) {
+                    if !std::mem::replace(&mut warned, true) {
                         let records = self.journal.size().records;
                         tracing::warn!(cause = %error, records, "the journal waits for a quorum");
                     }
@@ -128,65 +124,62 @@ impl Drain {
         }
     }
 
-    /// Moves all entries to the ledger. `drained` counts the moved entries, also over several
-    /// failed calls, and is set to 0 when the journal is empty.
+    /// Moves all entries to the ledger. `drained` accumulates their count across failed calls, and
+    /// is reset once the journal is empty.
     ///
     /// # Errors
     /// The ledger did not accept an entry, or the disk failed.
     ///
     /// # Cancel safety
-    /// Safe: every step may be repeated.
-    pub async fn empty(&self, drained: &mut u64) -> Result<(), DrainError> {
+    /// Safe: every step is idempotent.
+    pub async fn drain_all(&self, drained: &mut u64) -> Result<(), DrainError> {
         while self.journal.size().records > 0 {
-            *drained += self.batch().await?;
+            *drained += self.drain_batch().await?;
         }
         let records = std::mem::take(drained);
         if records > 0 {
-            tracing::info!(
-                records,
-                "the ledger now has all records that this node acknowledged alone"
-            );
+            tracing::info!(records, "drained the journal to the ledger");
             let node = self.events.reporter().clone();
             self.events.emit(Term(0), Change::JournalDrained { node, records });
         }
         Ok(())
     }
 
-    /// Moves up to [`BATCH`] entries and returns how many it moved.
-    async fn batch(&self) -> Result<u64, DrainError> {
+    /// Moves up to [`BATCH_SIZE`] entries and returns how many it moved.
+    async fn drain_batch(&self) -> Result<u64, DrainError> {
         // Check for a quorum first. Without one, every entry would wait for its own timeout.
-        self.sink.settle().await?;
-        let records = self.journal.page(None, BATCH);
-        self.journal.commit_mark_key(|key| self.sink.add_mark_key(key)).await?;
-        let moved: Vec<Moved> = stream::iter(records)
-            .map(|record| self.enter(record))
-            .buffer_unordered(AT_ONCE)
+        self.sink.barrier().await?;
+        let records = self.journal.page(None, BATCH_SIZE);
+        self.journal.commit_watermark_key(|key| self.sink.add_watermark_key(key)).await?;
+        let entries: Vec<DrainedEntry> = stream::iter(records)
+            .map(|record| self.submit(record))
+            .buffer_unordered(CONCURRENCY)
             .try_collect()
             .await?;
-        // A commit is acknowledged before this node has applied it. Wait for that, so that readers
-        // find an entry in the ledger before it disappears from the journal.
-        self.sink.settle().await?;
-        let moved = match self.sink.ledger() {
-            Some(ledger) => self.rt.blocking(move || checked(&ledger, moved)).await?,
-            None => moved,
+        // Wait until the commits are applied locally, so that readers find each record in the
+        // ledger before it leaves the journal.
+        self.sink.barrier().await?;
+        let entries = match self.sink.ledger() {
+            Some(ledger) => self.rt.blocking(move || verify(&ledger, entries)).await?,
+            None => entries,
         };
-        let count = moved.len() as u64;
-        self.journal.remove(moved.into_iter().map(|moved| moved.id).collect()).await?;
+        let count = entries.len() as u64;
+        self.journal.remove(entries.into_iter().map(|entry| entry.id).collect()).await?;
         self.metrics.journal_drained_total.inc_by(count);
         Ok(count)
     }
 
-    async fn enter(&self, record: Record) -> Result<Moved, DrainError> {
+    async fn submit(&self, record: Record) -> Result<DrainedEntry, DrainError> {
         let id = record.id.clone();
         #[cfg(sim)]
         let record = renamed(record);
-        let held = self.sink.put(record.clone()).await?;
-        if held.same_embed(&record) {
-            return Ok(Moved { id, record });
+        let stored = self.sink.put(record.clone()).await?;
+        if stored.is_same_embed(&record) {
+            return Ok(DrainedEntry { id, record });
         }
         for attempt in 0..CONFLICT_IDS_MAX {
             let other = Record { id: conflict_id(&record, attempt), ..record.clone() };
-            if self.sink.put(other.clone()).await?.same_embed(&other) {
+            if self.sink.put(other.clone()).await?.is_same_embed(&other) {
                 tracing::error!(
                     record = %id, kept_as = %other.id,
                     "two embeds were acknowledged under the same id; this one gets a new id"
@@ -196,44 +189,43 @@ impl Drain {
                 let change =
                     Change::RecordConflict { node, id: id.clone(), kept_as: other.id.clone() };
                 self.events.emit(Term(0), change);
-                return Ok(Moved { id, record: other });
+                return Ok(DrainedEntry { id, record: other });
             }
         }
-        let reason = format!("{id} and {CONFLICT_IDS_MAX} ids made of it belong to other embeds");
+        let reason = format!("{id} and {CONFLICT_IDS_MAX} derived ids belong to other embeds");
         Err(SinkError(reason).into())
     }
 }
 
-/// Returns the record, but under a new id if the simulation has planted this bug.
+/// Gives the record a new id if the simulation injects `DrainUnderNewIds`.
 #[cfg(sim)]
 fn renamed(record: Record) -> Record {
     use crate::sim::mutation::{self, Bug};
-    if !mutation::is(Bug::DrainUnderNewIds) {
+    if !mutation::is_active(Bug::DrainUnderNewIds) {
         return record;
     }
-    Record { id: crate::clock::fresh_uuid().into(), ..record }
+    Record { id: crate::clock::uuid_v4().into(), ..record }
 }
 
-/// Returns `moved` if the ledger holds all of these records.
-fn checked(ledger: &Ledger, moved: Vec<Moved>) -> Result<Vec<Moved>, DrainError> {
-    for Moved { id, record } in &moved {
-        if !ledger.get(&record.id)?.is_some_and(|held| held.same_embed(record)) {
+/// Returns `entries` if the ledger holds all of these records.
+fn verify(ledger: &Ledger, entries: Vec<DrainedEntry>) -> Result<Vec<DrainedEntry>, DrainError> {
+    for DrainedEntry { id, record } in &entries {
+        if !ledger.get(&record.id)?.is_some_and(|stored| stored.is_same_embed(record)) {
             return Err(DrainError::Missing { id: id.clone() });
         }
     }
-    Ok(moved)
+    Ok(entries)
 }
 
-/// Returns the id for a record whose own id is taken. Every node makes the same id for the same
-/// record and `attempt`.
+/// Derives a deterministic replacement id for a record whose id is taken.
 fn conflict_id(record: &Record, attempt: u32) -> RecordId {
     let Record { id, cover_sha256, stego_sha256, .. } = record;
-    let hash = Digest::of(format!("{id} {cover_sha256} {stego_sha256} {attempt}").as_bytes());
-    let room = RecordId::LENGTH_MAX - CONFLICT_MARK.len() - CONFLICT_HEX;
-    // Ids are ASCII, so they can be cut at any byte.
-    let base = &id.as_str()[..id.as_str().len().min(room)];
+    let hash = Digest::sha256(format!("{id} {cover_sha256} {stego_sha256} {attempt}").as_bytes());
+    let base_max = RecordId::LENGTH_MAX - CONFLICT_INFIX.len() - CONFLICT_HEX;
+    // Ids are ASCII, so any byte offset is a char boundary.
+    let base = &id.as_str()[..id.as_str().len().min(base_max)];
     let hex = &hash.to_string()[..CONFLICT_HEX];
-    format!("{base}{CONFLICT_MARK}{hex}").parse().expect("a short enough id with ASCII added")
+    format!("{base}{CONFLICT_INFIX}{hex}").parse().expect("a short enough id with ASCII added")
 }
 
 #[cfg(test)]
@@ -247,7 +239,7 @@ mod tests {
 
     use proptest::prelude::*;
 
-    use super::super::{KnownRecords, Size, Submitted};
+    use super::super::{JournalSize, KnownRecords, Receipt};
     use super::*;
     use crate::consensus::ledger::apply::tests::record;
     use crate::consensus::ledger::apply::{Applier, LedgerState};
@@ -257,27 +249,27 @@ mod tests {
 
     /// How a put fails.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-    enum Fault {
+    enum PutFault {
         None,
         /// The record never reaches the leader.
-        Before,
-        /// The record is committed, but the answer is lost.
-        After,
+        RequestLost,
+        /// The record is committed, but the response is lost.
+        ResponseLost,
         /// The record is acknowledged but not committed. This must never happen. Even if it does,
         /// no record may be lost.
-        Lie,
+        FalseAck,
     }
 
-    /// A cluster's ledger. Putting a record into it can fail.
+    /// An in-memory ledger with injectable put failures.
     #[derive(Default)]
-    struct Cluster {
+    struct FakeCluster {
         store: Arc<MemoryStore>,
         writing: Mutex<()>,
         /// The faults of the next puts, in reverse order.
-        faults: Mutex<Vec<Fault>>,
+        faults: Mutex<Vec<PutFault>>,
     }
 
-    impl Cluster {
+    impl FakeCluster {
         fn commit(&self, record: Record) -> Record {
             let _writing = self.writing.lock().unwrap();
             let mut applier = Applier::new(&*self.store, LedgerState::load(&*self.store).unwrap());
@@ -294,28 +286,28 @@ mod tests {
         }
     }
 
-    impl Sink for Cluster {
+    impl LedgerSink for FakeCluster {
         fn put(&self, record: Record) -> SinkFuture<'_, Record> {
             Box::pin(async move {
-                let fault = self.faults.lock().unwrap().pop().unwrap_or(Fault::None);
+                let fault = self.faults.lock().unwrap().pop().unwrap_or(PutFault::None);
                 let lost = || SinkError("no quorum".into());
                 match fault {
-                    Fault::None => Ok(self.commit(record)),
-                    Fault::Before => Err(lost()),
-                    Fault::After => {
+                    PutFault::None => Ok(self.commit(record)),
+                    PutFault::RequestLost => Err(lost()),
+                    PutFault::ResponseLost => {
                         self.commit(record);
                         Err(lost())
                     }
-                    Fault::Lie => Ok(record),
+                    PutFault::FalseAck => Ok(record),
                 }
             })
         }
 
-        fn add_mark_key(&self, _key: crate::auth::MarkKey) -> SinkFuture<'_, ()> {
-            Box::pin(async { Err(SinkError("this ledger refuses keys".into())) })
+        fn add_watermark_key(&self, _key: crate::auth::WatermarkKey) -> SinkFuture<'_, ()> {
+            Box::pin(async { Err(SinkError("this ledger rejects keys".into())) })
         }
 
-        fn settle(&self) -> SinkFuture<'_, ()> {
+        fn barrier(&self) -> SinkFuture<'_, ()> {
             Box::pin(async { Ok(()) })
         }
 
@@ -325,30 +317,32 @@ mod tests {
     }
 
     /// A node with its own disk.
-    struct Node {
+    struct TestNode {
         store: Arc<MemoryStore>,
         journal: Journal,
-        cluster: Arc<Cluster>,
-        solo: Solo,
+        cluster: Arc<FakeCluster>,
+        solo: SoloMode,
         events: Events,
         metrics: Arc<Metrics>,
     }
 
-    fn open(store: &Arc<MemoryStore>, room: Option<Size>) -> Journal {
+    fn open(store: &Arc<MemoryStore>, capacity: Option<JournalSize>) -> Journal {
         let (rt, metrics) = (RaftRt::new(tokio::runtime::Handle::current()), Arc::default());
         let writer = LogWriter::start(store.clone(), Arc::clone(&metrics)).unwrap();
-        match room {
-            Some(room) => Journal::with_room(store.clone(), writer, rt, metrics, room).unwrap(),
+        match capacity {
+            Some(capacity) => {
+                Journal::with_capacity(store.clone(), writer, rt, metrics, capacity).unwrap()
+            }
             None => Journal::open(store.clone(), writer, rt, metrics).unwrap(),
         }
     }
 
-    impl Node {
-        fn new(name: &str, cluster: &Arc<Cluster>) -> Self {
+    impl TestNode {
+        fn new(name: &str, cluster: &Arc<FakeCluster>) -> Self {
             let store = Arc::new(MemoryStore::default());
             let metrics = Arc::new(Metrics::new());
             let journal = open(&store, None);
-            let (cluster, solo) = (Arc::clone(cluster), Solo::default());
+            let (cluster, solo) = (Arc::clone(cluster), SoloMode::default());
             Self {
                 store,
                 journal,
@@ -359,7 +353,7 @@ mod tests {
             }
         }
 
-        /// Simulates a power cut and a restart.
+        /// Simulates a power loss and a restart.
         fn crash(&mut self) {
             self.store.crash();
             self.journal = open(&self.store, None);
@@ -376,152 +370,149 @@ mod tests {
             }
         }
 
-        async fn enter(&self, id: &str, content: &str) -> Submitted {
-            self.journal.enter(record(id, content)).await.unwrap()
+        async fn append(&self, id: &str, content: &str) -> Receipt {
+            self.journal.append(record(id, content)).await.unwrap()
         }
     }
 
     #[tokio::test]
-    async fn of_many_at_once_under_one_id_one_is_entered_and_all_are_told_of_it() {
-        let cluster = Arc::new(Cluster::default());
-        let mut node = Node::new("n1", &cluster);
+    async fn concurrent_appends_with_one_id_store_one_record() {
+        let cluster = Arc::new(FakeCluster::default());
+        let mut node = TestNode::new("n1", &cluster);
         let contents: Vec<String> = (0..50).map(|number| format!("{}", number % 7)).collect();
-        let entering = contents.iter().map(|content| node.enter("same", content));
-        let entered = futures_util::future::join_all(entering).await;
-        assert!(entered.iter().all(|one| one.record == entered[0].record));
-        assert_eq!(entered.iter().filter(|one| !one.replayed).count(), 1);
-        assert_eq!(entered[0].record.durability, Durability::Local);
-        assert!(entered.iter().all(|one| one.durability == Durability::Local));
+        let appends = contents.iter().map(|content| node.append("same", content));
+        let appended = futures_util::future::join_all(appends).await;
+        assert!(appended.iter().all(|one| one.record == appended[0].record));
+        assert_eq!(appended.iter().filter(|one| !one.replayed).count(), 1);
+        assert_eq!(appended[0].record.durability, Durability::Local);
+        assert!(appended.iter().all(|one| one.durability == Durability::Local));
         assert_eq!(node.journal.size().records, 1);
         let before = node.journal.size();
         node.crash();
         assert_eq!(node.journal.size(), before, "counted again from the disk");
-        assert_eq!(node.journal.page(None, 10), [entered[0].record.clone()]);
+        assert_eq!(node.journal.page(None, 10), [appended[0].record.clone()]);
     }
 
     #[tokio::test]
-    async fn what_the_own_copy_of_the_ledger_has_is_not_journalled() {
-        let cluster = Arc::new(Cluster::default());
-        let node = Node::new("n1", &cluster);
+    async fn record_in_the_local_ledger_is_not_journalled() {
+        let cluster = Arc::new(FakeCluster::default());
+        let node = TestNode::new("n1", &cluster);
         let known = record("known", "x");
         let mut applier = Applier::new(&*node.store, LedgerState::default());
         applier.apply(Command::Put { record: known.clone() }).unwrap();
         node.store.write(applier.finish().unwrap().0, store::Durability::Synced).unwrap();
-        let entered = node.enter("known", "y").await;
+        let appended = node.append("known", "y").await;
         let durability = Durability::Quorum;
-        assert_eq!(entered, Submitted { record: known, replayed: true, durability });
-        assert_eq!(node.journal.size(), Size::default());
+        assert_eq!(appended, Receipt { record: known, replayed: true, durability });
+        assert_eq!(node.journal.size(), JournalSize::default());
     }
 
     #[tokio::test]
-    async fn a_full_journal_refuses_and_takes_again_when_there_is_room() {
+    async fn full_journal_rejects_until_entries_are_removed() {
         let store = Arc::new(MemoryStore::default());
-        let room = Size { records: 2, bytes: 1 << 20 };
-        let journal = open(&store, Some(room));
+        let capacity = JournalSize { records: 2, bytes: 1 << 20 };
+        let journal = open(&store, Some(capacity));
         for id in ["a", "b"] {
-            journal.enter(record(id, id)).await.unwrap();
+            journal.append(record(id, id)).await.unwrap();
         }
-        let refused = journal.enter(record("c", "c")).await;
-        assert!(matches!(refused, Err(JournalError::Full { records: 2, .. })), "{refused:?}");
-        let again = journal.enter(record("a", "a")).await.unwrap();
+        let rejected = journal.append(record("c", "c")).await;
+        assert!(matches!(rejected, Err(JournalError::Full { records: 2, .. })), "{rejected:?}");
+        let again = journal.append(record("a", "a")).await.unwrap();
         assert!(again.replayed, "a full journal still finds its entries");
-        journal
-            .remove(vec!["a".parse().unwrap(), "never there".replace(' ', "").parse().unwrap()])
-            .await
-            .unwrap();
+        journal.remove(vec!["a".parse().unwrap(), "absent".parse().unwrap()]).await.unwrap();
         assert_eq!(journal.size().records, 1);
-        journal.enter(record("c", "c")).await.unwrap();
-        let narrow = Size { records: 100, bytes: journal.size().bytes };
+        journal.append(record("c", "c")).await.unwrap();
+        let narrow = JournalSize { records: 100, bytes: journal.size().bytes };
         let journal = open(&store, Some(narrow));
-        let refused = journal.enter(record("d", "d")).await;
-        assert!(matches!(refused, Err(JournalError::Full { .. })), "{refused:?}");
+        let rejected = journal.append(record("d", "d")).await;
+        assert!(matches!(rejected, Err(JournalError::Full { .. })), "{rejected:?}");
     }
 
     #[tokio::test]
-    async fn the_books_show_ledger_and_journal_as_one() {
-        let cluster = Arc::new(Cluster::default());
-        let node = Node::new("n1", &cluster);
+    async fn known_records_merge_ledger_and_journal() {
+        let cluster = Arc::new(FakeCluster::default());
+        let node = TestNode::new("n1", &cluster);
         for id in ["b", "d", "f"] {
             cluster.commit(record(id, id));
         }
         for id in ["a", "c", "d", "e"] {
-            node.enter(id, "alone").await;
+            node.append(id, "solo").await;
         }
-        let books =
+        let known =
             KnownRecords::new(Ledger::new(cluster.store.clone()), Some(node.journal.clone()));
         let mut after = None;
         let mut ids = Vec::new();
         loop {
-            let (page, total) = books.page(after.as_ref(), 2).unwrap();
+            let (page, total) = known.page(after.as_ref(), 2).unwrap();
             assert_eq!(total, 6);
             let Some(last) = page.last() else { break };
             after = Some(last.id.clone());
             ids.extend(page.iter().map(|record| record.id.to_string()));
         }
         assert_eq!(ids, ["a", "b", "c", "d", "e", "f"]);
-        let get = |id: &str| books.get(&id.parse().unwrap()).unwrap();
+        let get = |id: &str| known.get(&id.parse().unwrap()).unwrap();
         assert_eq!(get("d"), Some(record("d", "d")), "the ledger's record counts");
         assert_eq!(get("c").unwrap().durability, Durability::Local);
         assert_eq!(get("z"), None);
-        let found = books.by_stego_digest(&Digest::of(b"alone")).unwrap().unwrap();
+        let found = known.by_stego_digest(&Digest::sha256(b"solo")).unwrap().unwrap();
         assert_eq!(found.id.as_str(), "a");
-        assert_eq!(books.by_stego_digest(&Digest::of(b"f")).unwrap().unwrap().id.as_str(), "f");
-        // A record without a picture is not found by the digest of no data.
+        assert_eq!(known.by_stego_digest(&Digest::sha256(b"f")).unwrap().unwrap().id.as_str(), "f");
+        // A record without an image must not match the digest of the empty string.
         let bare = Record { method: Method::None, ..record("g", "") };
-        node.journal.enter(bare).await.unwrap();
-        assert_eq!(books.by_stego_digest(&Digest::of(b"")).unwrap(), None);
+        node.journal.append(bare).await.unwrap();
+        assert_eq!(known.by_stego_digest(&Digest::sha256(b"")).unwrap(), None);
     }
 
     #[tokio::test]
     async fn the_drain_waits_for_the_end_of_solo_and_keeps_ids_and_contents() {
-        let cluster = Arc::new(Cluster::default());
-        let node = Node::new("n1", &cluster);
+        let cluster = Arc::new(FakeCluster::default());
+        let node = TestNode::new("n1", &cluster);
         node.solo.set(true);
         let mut events = node.events.subscribe(0).1;
         let draining = tokio::task::JoinSet::from_iter([node.drain().run()]);
-        let mut entered = Vec::new();
+        let mut appended = Vec::new();
         for number in 0..600 {
-            entered.push(node.enter(&format!("r{number:03}"), &format!("{number}")).await.record);
+            appended.push(node.append(&format!("r{number:03}"), &format!("{number}")).await.record);
         }
         assert_eq!(cluster.records(), []);
         // The drain repeats a failed put.
-        *cluster.faults.lock().unwrap() = vec![Fault::Before, Fault::After];
+        *cluster.faults.lock().unwrap() = vec![PutFault::RequestLost, PutFault::ResponseLost];
         node.solo.set(false);
-        let mut sizes = node.journal.sizes();
+        let mut sizes = node.journal.watch_size();
         sizes.wait_for(|size| size.records == 0).await.unwrap();
-        assert_eq!(cluster.records(), entered);
-        let told = events.recv().await.unwrap().event.change;
-        assert!(matches!(told, Change::JournalDrained { records: 600, .. }), "{told:?}");
+        assert_eq!(cluster.records(), appended);
+        let change = events.recv().await.unwrap().event.change;
+        assert!(matches!(change, Change::JournalDrained { records: 600, .. }), "{change:?}");
         drop(draining);
     }
 
     #[tokio::test]
     async fn an_entry_that_the_ledger_does_not_hold_is_kept() {
-        let cluster = Arc::new(Cluster::default());
-        let node = Node::new("n1", &cluster);
-        node.enter("a", "a").await;
-        *cluster.faults.lock().unwrap() = vec![Fault::Lie];
-        let failed = node.drain().batch().await;
+        let cluster = Arc::new(FakeCluster::default());
+        let node = TestNode::new("n1", &cluster);
+        node.append("a", "a").await;
+        *cluster.faults.lock().unwrap() = vec![PutFault::FalseAck];
+        let failed = node.drain().drain_batch().await;
         assert!(matches!(failed, Err(DrainError::Missing { .. })), "{failed:?}");
         assert_eq!(node.journal.size().records, 1);
-        assert_eq!(node.drain().batch().await.unwrap(), 1);
+        assert_eq!(node.drain().drain_batch().await.unwrap(), 1);
         assert_eq!(cluster.records().len(), 1);
     }
 
     #[tokio::test]
-    async fn of_two_embeds_under_one_id_both_are_kept_and_the_second_is_told_of() {
-        let cluster = Arc::new(Cluster::default());
-        let (one, two) = (Node::new("n1", &cluster), Node::new("n2", &cluster));
-        one.enter("key", "first").await;
-        let lost = two.enter("key", "second").await.record;
+    async fn id_conflict_keeps_both_records_and_emits_an_event() {
+        let cluster = Arc::new(FakeCluster::default());
+        let (one, two) = (TestNode::new("n1", &cluster), TestNode::new("n2", &cluster));
+        one.append("key", "first").await;
+        let lost = two.append("key", "second").await.record;
         let mut events = two.events.subscribe(0).1;
-        one.drain().batch().await.unwrap();
-        two.drain().batch().await.unwrap();
+        one.drain().drain_batch().await.unwrap();
+        two.drain().drain_batch().await.unwrap();
         let records = cluster.records();
         assert_eq!(records.len(), 2, "{records:?}");
         assert_eq!(
             (records[0].id.as_str(), records[0].stego_sha256),
-            ("key", Digest::of(b"first"))
+            ("key", Digest::sha256(b"first"))
         );
         assert!(records[1].id.as_str().starts_with("key.conflict-"), "{records:?}");
         assert_eq!(Record { id: lost.id.clone(), ..records[1].clone() }, lost);
@@ -535,7 +526,7 @@ mod tests {
     }
 
     #[test]
-    fn the_id_of_a_conflict_is_an_id_and_its_own() {
+    fn conflict_ids_are_valid_and_distinct() {
         let long = "x".repeat(RecordId::LENGTH_MAX);
         let ids = [record(&long, "a"), record(&long, "b")].map(|record| conflict_id(&record, 0));
         assert_ne!(ids[0], ids[1]);
@@ -543,10 +534,10 @@ mod tests {
         assert_ne!(ids[0], conflict_id(&record(&long, "a"), 1));
     }
 
-    /// An event in the life of nodes that serve alone and later reach the cluster again.
+    /// One operation of the property test.
     #[derive(Debug, Clone)]
-    enum Step {
-        Enter {
+    enum Op {
+        Append {
             node: usize,
             id: u8,
             content: u8,
@@ -558,59 +549,63 @@ mod tests {
         },
         Drain {
             node: usize,
-            faults: Vec<Fault>,
+            faults: Vec<PutFault>,
         },
         Crash {
             node: usize,
         },
     }
 
-    fn steps() -> impl Strategy<Value = Vec<Step>> {
-        let fault = prop::sample::select(vec![Fault::None, Fault::Before, Fault::After]);
-        let step = prop_oneof![
+    fn ops() -> impl Strategy<Value = Vec<Op>> {
+        let fault = prop::sample::select(vec![
+            PutFault::None,
+            PutFault::RequestLost,
+            PutFault::ResponseLost,
+        ]);
+        let op = prop_oneof![
             4 => (0..2_usize, 0..12_u8, 0..2_u8)
-                .prop_map(|(node, id, content)| Step::Enter { node, id, content }),
-            1 => (0..12_u8, 0..2_u8).prop_map(|(id, content)| Step::Commit { id, content }),
+                .prop_map(|(node, id, content)| Op::Append { node, id, content }),
+            1 => (0..12_u8, 0..2_u8).prop_map(|(id, content)| Op::Commit { id, content }),
             1 => (0..2_usize, prop::collection::vec(fault, 0..6))
-                .prop_map(|(node, faults)| Step::Drain { node, faults }),
-            1 => (0..2_usize).prop_map(|node| Step::Crash { node }),
+                .prop_map(|(node, faults)| Op::Drain { node, faults }),
+            1 => (0..2_usize).prop_map(|node| Op::Crash { node }),
         ];
-        prop::collection::vec(step, 1..40)
+        prop::collection::vec(op, 1..40)
     }
 
     /// Every acknowledged record, keyed by id and content.
-    type Acknowledged = BTreeMap<(String, Digest), Record>;
+    type AckedRecords = BTreeMap<(String, Digest), Record>;
 
-    async fn play(steps: Vec<Step>) -> (Acknowledged, Arc<Cluster>, [Node; 2]) {
-        let cluster = Arc::new(Cluster::default());
-        let mut nodes = ["n1", "n2"].map(|name| Node::new(name, &cluster));
-        let mut told = Acknowledged::new();
-        let mut tell = |record: Record| {
-            told.entry((record.id.to_string(), record.stego_sha256)).or_insert(record);
+    async fn run_ops(ops: Vec<Op>) -> (AckedRecords, Arc<FakeCluster>, [TestNode; 2]) {
+        let cluster = Arc::new(FakeCluster::default());
+        let mut nodes = ["n1", "n2"].map(|name| TestNode::new(name, &cluster));
+        let mut acked = AckedRecords::new();
+        let mut ack = |record: Record| {
+            acked.entry((record.id.to_string(), record.stego_sha256)).or_insert(record);
         };
-        for step in steps {
-            match step {
-                Step::Enter { node, id, content } => {
-                    tell(nodes[node].enter(&format!("r{id}"), &content.to_string()).await.record);
+        for op in ops {
+            match op {
+                Op::Append { node, id, content } => {
+                    ack(nodes[node].append(&format!("r{id}"), &content.to_string()).await.record);
                 }
-                Step::Commit { id, content } => {
-                    tell(cluster.commit(record(&format!("r{id}"), &content.to_string())));
+                Op::Commit { id, content } => {
+                    ack(cluster.commit(record(&format!("r{id}"), &content.to_string())));
                 }
-                Step::Drain { node, faults } => {
+                Op::Drain { node, faults } => {
                     *cluster.faults.lock().unwrap() = faults;
                     // The drain may fail here. Only the final state matters.
-                    let _ = nodes[node].drain().batch().await;
+                    let _ = nodes[node].drain().drain_batch().await;
                     cluster.faults.lock().unwrap().clear();
                 }
-                Step::Crash { node } => nodes[node].crash(),
+                Op::Crash { node } => nodes[node].crash(),
             }
         }
         for node in &nodes {
             while node.journal.size().records > 0 {
-                node.drain().batch().await.unwrap();
+                node.drain().drain_batch().await.unwrap();
             }
         }
-        (told, cluster, nodes)
+        (acked, cluster, nodes)
     }
 
     proptest! {
@@ -619,16 +614,16 @@ mod tests {
         /// The ledger holds each acknowledged record once and unchanged. If another record already
         /// has that id, the ledger holds the record under a new id made from the old one.
         #[test]
-        fn the_ledger_ends_as_the_union_of_what_was_acknowledged(steps in steps()) {
+        fn ledger_converges_to_all_acknowledged_records(ops in ops()) {
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-            let (told, cluster, _nodes) = runtime.block_on(play(steps));
-            let held = cluster.records();
-            prop_assert_eq!(held.len(), told.len(), "{:#?} {:#?}", held, told);
-            for acknowledged in told.values() {
-                let own_or_other = |held: &&Record| {
-                    held.same_embed(acknowledged) || held.id == conflict_id(acknowledged, 0)
+            let (acked, cluster, _nodes) = runtime.block_on(run_ops(ops));
+            let stored = cluster.records();
+            prop_assert_eq!(stored.len(), acked.len(), "{:#?} {:#?}", stored, acked);
+            for acknowledged in acked.values() {
+                let own_or_other = |stored: &&Record| {
+                    stored.is_same_embed(acknowledged) || stored.id == conflict_id(acknowledged, 0)
                 };
-                let found: Vec<_> = held.iter().filter(own_or_other).collect();
+                let found: Vec<_> = stored.iter().filter(own_or_other).collect();
                 prop_assert_eq!(found.len(), 1);
                 prop_assert_eq!(found[0].stego_sha256, acknowledged.stego_sha256);
             }
@@ -637,18 +632,18 @@ mod tests {
 
     #[tokio::test]
     async fn watermark_key_survives_a_crash_and_a_salvage_and_goes_before_the_records() {
-        let cluster = Arc::new(Cluster::default());
-        let mut node = Node::new("n1", &cluster);
-        let key = node.journal.create_mark_key().await.unwrap();
+        let cluster = Arc::new(FakeCluster::default());
+        let mut node = TestNode::new("n1", &cluster);
+        let key = node.journal.create_watermark_key().await.unwrap();
         node.crash();
-        assert_eq!(node.journal.create_mark_key().await.unwrap(), key);
+        assert_eq!(node.journal.create_watermark_key().await.unwrap(), key);
         let repaired = Arc::new(MemoryStore::default());
         crate::consensus::solo::salvage(&*node.store, &*repaired).unwrap().1.unwrap();
-        assert_eq!(open(&repaired, None).mark_key(), Some(&key));
+        assert_eq!(open(&repaired, None).watermark_key(), Some(&key));
 
-        // This ledger refuses keys, so the record must stay in the journal.
-        node.enter("a", "a").await;
-        node.drain().empty(&mut 0).await.unwrap_err();
+        // This ledger rejects keys, so the record must stay in the journal.
+        node.append("a", "a").await;
+        node.drain().drain_all(&mut 0).await.unwrap_err();
         assert_eq!(node.journal.size().records, 1);
     }
 }

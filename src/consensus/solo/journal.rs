@@ -1,11 +1,10 @@
-//! Stores the records that this node acknowledged alone, on its own disk, until the ledger has
-//! them. Begin with [`Journal::enter`].
+//! Stores the records acknowledged in solo mode on the local disk, until they are drained to the
+//! ledger. Begin with [`Journal::append`].
 //!
-//! All entries are also in memory, so that reading them needs no disk. The journal's size is
-//! limited; a full journal refuses records.
+//! All entries are cached in memory. The journal is bounded, and rejects records when it is full.
 //!
-//! If the ledger has no watermark key yet, the journal also stores a key of this node. That key must
-//! reach the ledger before any record that was marked with it.
+//! If the ledger has no watermark key yet, the journal also stores a locally created key. That key
+//! must be committed before any record that uses it.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -15,12 +14,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OnceCell, oneshot, watch};
 
-use crate::auth::MarkKey;
+use crate::auth::WatermarkKey;
 use crate::consensus::ledger::query::Ledger;
 use crate::host::rt::RaftRt;
 use crate::host::store::{
-    Batch, Column, Durability as Sync, LogWriter, Place, Reader, Store, StoreError, decode, encode,
-    load, try_scan,
+    Batch, Column, Durability as Sync, LogWriter, Reader, Store, StoreError, WritePermit, decode,
+    encode, load, try_scan,
 };
 use crate::ident::RecordId;
 use crate::limits::{JOURNAL_BYTES_MAX, JOURNAL_RECORDS_MAX};
@@ -32,74 +31,72 @@ use crate::record::{Digest, Durability, Method, Record};
 pub enum JournalError {
     #[error(
         "this node reaches no quorum, and its journal of unreplicated records is full ({records} \
-         records, {bytes} bytes); reconnect it to the others, or ask another node"
+         records, {bytes} bytes); reconnect it to the others, or try another node"
     )]
     Full { records: u64, bytes: u64 },
-    #[error("this node was removed from its cluster and takes no more records; ask another node")]
+    #[error("this node was removed from its cluster and takes no more records; try another node")]
     Closed,
     #[error("the journal of this node: {0}")]
     Store(#[from] StoreError),
 }
 
-/// How much is in the journal, waiting for a quorum.
+/// The size or capacity of the journal.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Size {
+pub struct JournalSize {
     pub records: u64,
     /// The total size of keys and values.
     pub bytes: u64,
 }
 
-/// An acknowledged record.
+/// The acknowledgement of a submitted record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Submitted {
+pub struct Receipt {
     /// The record that is stored under this id: the submitted one, or an earlier one.
     pub record: Record,
     /// True if there was already a record with this id.
     pub replayed: bool,
-    /// Whether a quorum or only this node acknowledged the record. Not sent between nodes, because
-    /// there it is always a quorum.
-    #[serde(skip, default = "by_quorum")]
+    /// Whether a quorum or only this node stored the record. Not serialized, because a receipt from
+    /// another node always has quorum durability.
+    #[serde(skip, default = "default_durability")]
     pub durability: Durability,
 }
 
-fn by_quorum() -> Durability {
+fn default_durability() -> Durability {
     Durability::Quorum
 }
 
 /// The journal on this node's disk. Cheap to clone.
 #[derive(Clone)]
 pub struct Journal {
-    shared: Arc<Shared>,
-    /// Locked while a record is entered, so that no other call can enter a record under the same
-    /// id, and only one blocking thread is needed.
-    entering: Arc<tokio::sync::Mutex<()>>,
+    inner: Arc<JournalInner>,
+    /// Serializes appends, so that the duplicate check is atomic and one blocking thread is enough.
+    append_lock: Arc<tokio::sync::Mutex<()>>,
     writer: LogWriter,
     rt: RaftRt,
 }
 
-struct Shared {
+struct JournalInner {
     ledger: Ledger,
-    entries: Mutex<Entries>,
-    size: watch::Sender<Size>,
+    entries: Mutex<JournalIndex>,
+    size: watch::Sender<JournalSize>,
     metrics: Arc<Metrics>,
-    /// The largest size that the journal may reach.
-    room: Size,
+    capacity: JournalSize,
     /// Set once the key is on stable storage. It is never deleted: a request may still be using it.
-    mark_key: OnceCell<MarkKey>,
-    /// True if this process has committed `mark_key`.
+    watermark_key: OnceCell<WatermarkKey>,
+    /// True if this process has committed `watermark_key`.
     is_key_committed: AtomicBool,
 }
 
 #[derive(Default)]
-struct Entries {
-    by_id: BTreeMap<RecordId, Entry>,
-    size: Size,
+struct JournalIndex {
+    by_id: BTreeMap<RecordId, JournalEntry>,
+    size: JournalSize,
     closed: bool,
 }
 
-struct Entry {
+struct JournalEntry {
     record: Record,
-    /// The size of its key and value.
+    /// The size of the stored key and value.
     bytes: u64,
     /// True once the entry is on stable storage. Until then, readers do not see it.
     synced: bool,
@@ -109,11 +106,11 @@ struct Entry {
 const RECORDS: &[u8] = b"r";
 const RECORDS_END: &[u8] = b"s";
 /// The entry of [`Column::Journal`] with this node's watermark key.
-const MARK_KEY: &[u8] = b"k";
-const MARK_KEY_NAME: &str = "the journal's watermark key";
+const WATERMARK_KEY: &[u8] = b"k";
+const KEY_DESCRIPTION: &str = "the journal's watermark key";
 
-fn read_mark_key(store: &dyn Reader) -> Result<Option<MarkKey>, StoreError> {
-    load(store, Column::Journal, MARK_KEY, MARK_KEY_NAME)
+fn read_watermark_key(store: &dyn Reader) -> Result<Option<WatermarkKey>, StoreError> {
+    load(store, Column::Journal, WATERMARK_KEY, KEY_DESCRIPTION)
 }
 
 fn key(id: &RecordId) -> Vec<u8> {
@@ -124,43 +121,43 @@ impl Journal {
     /// Reads the journal. Blocks on the disk.
     ///
     /// # Errors
-    /// The store failed, or the data of a record is damaged.
+    /// The store failed, or a record is corrupt.
     pub fn open(
         store: Arc<dyn Store>,
         writer: LogWriter,
         rt: RaftRt,
         metrics: Arc<Metrics>,
     ) -> Result<Self, StoreError> {
-        let room = Size { records: JOURNAL_RECORDS_MAX, bytes: JOURNAL_BYTES_MAX };
-        Self::with_room(store, writer, rt, metrics, room)
+        let capacity = JournalSize { records: JOURNAL_RECORDS_MAX, bytes: JOURNAL_BYTES_MAX };
+        Self::with_capacity(store, writer, rt, metrics, capacity)
     }
 
-    pub(super) fn with_room(
+    pub(super) fn with_capacity(
         store: Arc<dyn Store>,
         writer: LogWriter,
         rt: RaftRt,
         metrics: Arc<Metrics>,
-        room: Size,
+        capacity: JournalSize,
     ) -> Result<Self, StoreError> {
-        let mut entries = Entries::default();
+        let mut entries = JournalIndex::default();
         try_scan(&*store, Column::Journal, RECORDS, RECORDS_END, &mut |key, json| {
             let record: Record = decode("a journal entry", json)?;
             entries.insert(record, (key.len() + json.len()) as u64, true);
             Ok(ControlFlow::Continue(()))
         })?;
-        let mark_key = OnceCell::new_with(read_mark_key(&*store)?);
+        let watermark_key = OnceCell::new_with(read_watermark_key(&*store)?);
         let (ledger, size) = (Ledger::new(store), watch::Sender::default());
-        let shared = Shared {
+        let inner = JournalInner {
             ledger,
             entries: Mutex::default(),
             size,
             metrics,
-            room,
-            mark_key,
+            capacity,
+            watermark_key,
             is_key_committed: false.into(),
         };
-        shared.change(|all| *all = entries);
-        Ok(Self { shared: Arc::new(shared), entering: Arc::default(), writer, rt })
+        inner.update(|all| *all = entries);
+        Ok(Self { inner: Arc::new(inner), append_lock: Arc::default(), writer, rt })
     }
 
     /// Stores `record` with local durability, unless this node already has a record with its id.
@@ -170,21 +167,21 @@ impl Journal {
     /// See [`JournalError`].
     ///
     /// # Cancel safety
-    /// A record that was queued is entered even if the wait for it is dropped.
-    pub async fn enter(&self, record: Record) -> Result<Submitted, JournalError> {
+    /// A queued record is written even if this future is dropped.
+    pub async fn append(&self, record: Record) -> Result<Receipt, JournalError> {
         let record = Record { durability: Durability::Local, ..record };
-        let turn = Arc::clone(&self.entering).lock_owned().await;
-        let (shared, place) = (Arc::clone(&self.shared), self.writer.place().await?);
-        let enter = move || {
-            let _turn = turn;
-            shared.enter(record, place)
+        let guard = Arc::clone(&self.append_lock).lock_owned().await;
+        let (inner, permit) = (Arc::clone(&self.inner), self.writer.reserve().await?);
+        let append = move || {
+            let _guard = guard;
+            inner.append(record, permit)
         };
-        let (entered, written) = self.rt.blocking(enter).await?;
+        let (receipt, written) = self.rt.blocking(append).await?;
         if let Some(written) = written {
             let stopped = |_| Err(StoreError::Io("the writer has stopped".into()));
             written.await.unwrap_or_else(stopped)?;
         }
-        Ok(entered)
+        Ok(receipt)
     }
 
     /// Returns this node's watermark key. The first call creates it on stable storage.
@@ -193,33 +190,36 @@ impl Journal {
     /// The store failed.
     ///
     /// # Cancel safety
-    /// Safe: the next call overwrites a key that nobody has used.
-    pub async fn create_mark_key(&self) -> Result<MarkKey, JournalError> {
+    /// Safe: a cancelled call's key was never used, and the next call overwrites it.
+    pub async fn create_watermark_key(&self) -> Result<WatermarkKey, JournalError> {
         let create = || async {
-            let (key, mut batch) = (MarkKey::fresh(), Batch::default());
-            batch.put(Column::Journal, MARK_KEY, encode(MARK_KEY_NAME, &key)?);
+            let (key, mut batch) = (WatermarkKey::generate(), Batch::default());
+            batch.put(Column::Journal, WATERMARK_KEY, encode(KEY_DESCRIPTION, &key)?);
             self.writer.write_and_wait(batch).await?;
             Ok(key)
         };
-        self.shared.mark_key.get_or_try_init(create).await.cloned()
+        self.inner.watermark_key.get_or_try_init(create).await.cloned()
     }
 
     /// Returns this node's watermark key, if it has created one.
-    pub fn mark_key(&self) -> Option<&MarkKey> {
-        self.shared.mark_key.get()
+    pub fn watermark_key(&self) -> Option<&WatermarkKey> {
+        self.inner.watermark_key.get()
     }
 
-    /// Passes this node's watermark key to `commit`, unless there is none or it is committed. Call
-    /// this before a mark record goes to the ledger.
+    /// Calls `commit` if this node has an uncommitted watermark key. Call this before submitting a
+    /// record with a watermark.
     ///
     /// # Errors
     /// The error of `commit`.
-    pub async fn commit_mark_key<E, F>(&self, commit: impl FnOnce(MarkKey) -> F) -> Result<(), E>
+    pub async fn commit_watermark_key<E, F>(
+        &self,
+        commit: impl FnOnce(WatermarkKey) -> F,
+    ) -> Result<(), E>
     where
         F: Future<Output = Result<(), E>>,
     {
-        let is_committed = &self.shared.is_key_committed;
-        if let Some(key) = self.mark_key().filter(|_| !is_committed.load(Ordering::Acquire)) {
+        let is_committed = &self.inner.is_key_committed;
+        if let Some(key) = self.watermark_key().filter(|_| !is_committed.load(Ordering::Acquire)) {
             commit(key.clone()).await?;
             is_committed.store(true, Ordering::Release);
         }
@@ -237,34 +237,35 @@ impl Journal {
         let mut batch = Batch::default();
         ids.iter().for_each(|id| batch.delete(Column::Journal, key(id)));
         self.writer.write_and_wait(batch).await?;
-        self.shared.change(|entries| ids.iter().for_each(|id| entries.remove(id)));
+        self.inner.update(|entries| ids.iter().for_each(|id| entries.remove(id)));
         Ok(())
     }
 
-    /// Refuses new entries from now on.
+    /// Rejects new entries from now on.
     pub fn close(&self) {
-        self.shared.change(|entries| entries.closed = true);
+        self.inner.update(|entries| entries.closed = true);
     }
 
-    pub fn size(&self) -> Size {
-        *self.shared.size.borrow()
+    /// Returns the current size, including entries that are still being written.
+    pub fn size(&self) -> JournalSize {
+        *self.inner.size.borrow()
     }
 
     /// Returns a channel that reports every change of [`Journal::size`].
-    pub fn sizes(&self) -> watch::Receiver<Size> {
-        self.shared.size.subscribe()
+    pub fn watch_size(&self) -> watch::Receiver<JournalSize> {
+        self.inner.size.subscribe()
     }
 
     /// Returns the entry with this id.
     pub fn get(&self, id: &RecordId) -> Option<Record> {
-        let entries = self.shared.entries();
+        let entries = self.inner.entries();
         entries.by_id.get(id).filter(|entry| entry.synced).map(|entry| entry.record.clone())
     }
 
-    /// Returns the first entry (by id) of the picture with this digest.
+    /// Returns the first entry (by id) of the image with this digest.
     pub fn by_stego_digest(&self, digest: &Digest) -> Option<Record> {
-        let entries = self.shared.entries();
-        // Records without a picture have the digest of no data.
+        let entries = self.inner.entries();
+        // Skip records without an image, which have the digest of the empty string.
         let is_wanted =
             |record: &&Record| record.method != Method::None && record.stego_sha256 == *digest;
         entries.synced_after(None).find(is_wanted).cloned()
@@ -272,12 +273,12 @@ impl Journal {
 
     /// Returns up to `limit` entries with ids greater than `after`, in order of id.
     pub fn page(&self, after: Option<&RecordId>, limit: usize) -> Vec<Record> {
-        self.shared.entries().synced_after(after).take(limit).cloned().collect()
+        self.inner.entries().synced_after(after).take(limit).cloned().collect()
     }
 }
 
-/// Copies the entries of `from`, a store that may be damaged, into the journal of `to`. Returns how
-/// many it copied, and an error if others could not be read.
+/// Copies the readable journal entries from a possibly corrupt store to `to`. Returns their count,
+/// and an inner error if any entry was unreadable.
 ///
 /// # Errors
 /// `to` could not be written.
@@ -286,106 +287,106 @@ pub fn salvage(
     to: &dyn Store,
 ) -> Result<(u64, Result<(), StoreError>), StoreError> {
     let mut batch = Batch::default();
-    let (mut records, mut damage) = (0, Ok(()));
+    let (mut records, mut corruption) = (0, Ok(()));
     let scanned = from.scan(Column::Journal, RECORDS, RECORDS_END, &mut |key, json| {
         match decode::<Record>("a journal entry", json) {
             Ok(_) => {
                 batch.put(Column::Journal, key, json);
                 records += 1;
             }
-            // Go on, because later entries may be undamaged.
-            Err(error) => damage = Err(error),
+            // Continue, because later entries may be intact.
+            Err(error) => corruption = Err(error),
         }
         ControlFlow::Continue(())
     });
-    match read_mark_key(from) {
-        Ok(Some(key)) => batch.put(Column::Journal, MARK_KEY, encode(MARK_KEY_NAME, &key)?),
+    match read_watermark_key(from) {
+        Ok(Some(key)) => batch.put(Column::Journal, WATERMARK_KEY, encode(KEY_DESCRIPTION, &key)?),
         Ok(None) => {}
-        Err(error) => damage = Err(error),
+        Err(error) => corruption = Err(error),
     }
     to.write(batch, Sync::Synced)?;
-    Ok((records, scanned.and(damage)))
+    Ok((records, scanned.and(corruption)))
 }
 
-impl Entries {
+impl JournalIndex {
     fn synced_after(&self, after: Option<&RecordId>) -> impl Iterator<Item = &Record> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let behind = self.by_id.range::<RecordId, _>((from, Bound::Unbounded));
-        behind.filter(|(_, entry)| entry.synced).map(|(_, entry)| &entry.record)
+        let range = self.by_id.range::<RecordId, _>((from, Bound::Unbounded));
+        range.filter(|(_, entry)| entry.synced).map(|(_, entry)| &entry.record)
     }
 
     fn insert(&mut self, record: Record, bytes: u64, synced: bool) {
-        self.size = Size { records: self.size.records + 1, bytes: self.size.bytes + bytes };
-        self.by_id.insert(record.id.clone(), Entry { record, bytes, synced });
+        self.size = JournalSize { records: self.size.records + 1, bytes: self.size.bytes + bytes };
+        self.by_id.insert(record.id.clone(), JournalEntry { record, bytes, synced });
     }
 
     fn remove(&mut self, id: &RecordId) {
-        if let Some(Entry { bytes, .. }) = self.by_id.remove(id) {
-            self.size = Size { records: self.size.records - 1, bytes: self.size.bytes - bytes };
+        if let Some(JournalEntry { bytes, .. }) = self.by_id.remove(id) {
+            self.size =
+                JournalSize { records: self.size.records - 1, bytes: self.size.bytes - bytes };
         }
     }
 }
 
 /// Receives the result of a write.
-type Written = oneshot::Receiver<Result<(), StoreError>>;
+type WriteReceiver = oneshot::Receiver<Result<(), StoreError>>;
 
-impl Shared {
-    fn entries(&self) -> MutexGuard<'_, Entries> {
+impl JournalInner {
+    fn entries(&self) -> MutexGuard<'_, JournalIndex> {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Changes the entries and publishes the new size.
-    fn change<T>(&self, change: impl FnOnce(&mut Entries) -> T) -> T {
+    fn update<T>(&self, update: impl FnOnce(&mut JournalIndex) -> T) -> T {
         let mut entries = self.entries();
-        let changed = change(&mut entries);
-        let Size { records, bytes } = entries.size;
+        let result = update(&mut entries);
+        let JournalSize { records, bytes } = entries.size;
         self.metrics.journal_records.set(i64::try_from(records).unwrap_or(i64::MAX));
         self.metrics.journal_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
         self.size.send_replace(entries.size);
-        changed
+        result
     }
 
-    /// Adds an entry that is not on stable storage yet, if there is room for it.
-    fn add(&self, record: &Record, more: u64) -> Result<(), JournalError> {
-        self.change(|entries| {
-            let Size { records, bytes } = entries.size;
+    /// Adds an unsynced entry, unless the journal is full or closed.
+    fn add(&self, record: &Record, entry_bytes: u64) -> Result<(), JournalError> {
+        self.update(|entries| {
+            let JournalSize { records, bytes } = entries.size;
             if entries.closed {
                 return Err(JournalError::Closed);
             }
-            if records >= self.room.records || bytes + more > self.room.bytes {
+            if records >= self.capacity.records || bytes + entry_bytes > self.capacity.bytes {
                 return Err(JournalError::Full { records, bytes });
             }
-            entries.insert(record.clone(), more, false);
+            entries.insert(record.clone(), entry_bytes, false);
             Ok(())
         })
     }
 
-    /// Looks for an earlier record with the same id. If there is none, enters `record` and queues
-    /// its write. Returns `None` instead of a write if the record is on stable storage already.
-    /// Blocks on the disk. The caller must hold the lock `Journal::entering`.
-    fn enter(
+    /// Adds `record` and queues its write, unless its id exists. Returns no receiver if the record
+    /// is already durable. Blocks on the disk. The caller holds `Journal::append_lock`.
+    fn append(
         self: Arc<Self>,
         record: Record,
-        place: Place,
-    ) -> Result<(Submitted, Option<Written>), JournalError> {
-        // Look here before the ledger: an entry leaves the journal only after the ledger has it.
-        let earlier = {
+        permit: WritePermit,
+    ) -> Result<(Receipt, Option<WriteReceiver>), JournalError> {
+        // Check the journal first: an entry leaves it only after the ledger has the record.
+        let existing = {
             let entries = self.entries();
             entries.by_id.get(&record.id).map(|entry| (entry.record.clone(), entry.synced))
         };
-        let replayed = earlier.is_some();
+        let replayed = existing.is_some();
         let mut batch = Batch::default();
-        let record = match earlier {
+        let record = match existing {
             Some((record, true)) => {
-                return Ok((Submitted { record, replayed, durability: Durability::Local }, None));
+                return Ok((Receipt { record, replayed, durability: Durability::Local }, None));
             }
-            // Another call is still writing this record. The empty batch ends after that write, and
-            // fails if that write failed.
+            // Another call is still writing this record. Queue an empty batch, which completes
+            // after that write and fails if it fails.
             Some((record, false)) => record,
             None => {
                 if let Some(record) = self.ledger.get(&record.id)? {
                     let durability = Durability::Quorum;
-                    return Ok((Submitted { record, replayed: true, durability }, None));
+                    return Ok((Receipt { record, replayed: true, durability }, None));
                 }
                 let (key, json) = (key(&record.id), encode("a journal entry", &record)?);
                 self.add(&record, (key.len() + json.len()) as u64)?;
@@ -393,18 +394,18 @@ impl Shared {
                 record
             }
         };
-        let (tell, written) = oneshot::channel();
-        let (shared, id) = (Arc::clone(&self), record.id.clone());
+        let (sender, written) = oneshot::channel();
+        let (inner, id) = (Arc::clone(&self), record.id.clone());
         let done = move |result: Result<(), StoreError>| {
-            shared.change(|entries| match entries.by_id.get_mut(&id) {
+            inner.update(|entries| match entries.by_id.get_mut(&id) {
                 Some(entry) if result.is_ok() => entry.synced = true,
                 Some(entry) if !entry.synced => entries.remove(&id),
                 _ => {}
             });
             // The caller may be gone. The record is stored anyway.
-            let _ = tell.send(result);
+            let _ = sender.send(result);
         };
-        place.write(batch, Box::new(done));
-        Ok((Submitted { record, replayed, durability: Durability::Local }, Some(written)))
+        permit.write(batch, Box::new(done));
+        Ok((Receipt { record, replayed, durability: Durability::Local }, Some(written)))
     }
 }

@@ -1,24 +1,22 @@
-//! Reads the ledger and the journal together, as all records that this node knows.
+//! A merged read view of the ledger and the journal.
 
 use std::collections::BTreeMap;
 
 use super::journal::Journal;
-use crate::auth::MarkKey;
+use crate::auth::WatermarkKey;
 use crate::consensus::ledger::query::Ledger;
 use crate::host::store::StoreError;
 use crate::ident::RecordId;
-use crate::record::{Digest, Fingerprint, MarkId, Record};
+use crate::record::{Digest, PdqHash, Record, WatermarkId};
 
-/// How many journal entries are copied at a time. A full journal is large, and the log's writer may
-/// have to wait while entries are copied.
-const WAITING_PAGE: usize = 1000;
+/// How many journal entries are copied at a time. Copying holds a lock that the log writer needs.
+const JOURNAL_PAGE_SIZE: usize = 1000;
 
 /// All records that this node knows. The methods block on the disk, so do not call them on the Raft
 /// runtime.
 ///
-/// The journal is always read before the ledger. An entry is deleted from the journal only after
-/// this node's copy of the ledger has it, so every record is found in at least one of the two. If
-/// both have an id, the ledger's record counts.
+/// Reads check the journal first. An entry leaves the journal only after it is applied to the local
+/// ledger, so a concurrent drain cannot cause a miss. If both have an id, the ledger wins.
 #[derive(Clone)]
 pub struct KnownRecords {
     ledger: Ledger,
@@ -26,73 +24,78 @@ pub struct KnownRecords {
 }
 
 impl KnownRecords {
-    /// Without a journal, this reads the ledger alone.
+    /// Creates a view of `ledger` and, if given, `journal`.
     pub fn new(ledger: Ledger, journal: Option<Journal>) -> Self {
         let journal = journal.filter(|journal| journal.size().records > 0);
         Self { ledger, journal }
     }
 
-    /// # Errors
-    /// The store failed, or the data of a record is damaged.
-    pub fn get(&self, id: &RecordId) -> Result<Option<Record>, StoreError> {
-        let waiting = self.journal.as_ref().and_then(|journal| journal.get(id));
-        Ok(self.ledger.get(id)?.or(waiting))
-    }
-
-    /// Returns the first record (by id) of the picture with this digest.
+    /// Returns the record with this id.
     ///
     /// # Errors
-    /// The store failed, or the data of a record is damaged.
-    pub fn by_stego_digest(&self, digest: &Digest) -> Result<Option<Record>, StoreError> {
-        let waiting = self.journal.as_ref().and_then(|journal| journal.by_stego_digest(digest));
-        let entered = self.ledger.by_stego_digest(digest)?;
-        // If both have the same id, `min_by` takes the first one, which is the ledger's.
-        Ok(entered.into_iter().chain(waiting).min_by(|a, b| a.id.cmp(&b.id)))
+    /// The store failed, or a record is corrupt.
+    pub fn get(&self, id: &RecordId) -> Result<Option<Record>, StoreError> {
+        let pending = self.journal.as_ref().and_then(|journal| journal.get(id));
+        Ok(self.ledger.get(id)?.or(pending))
     }
 
-    /// Returns the keys of invisible marks. New marks use the first one.
+    /// Returns the first record (by id) of the image with this digest.
+    ///
+    /// # Errors
+    /// The store failed, or a record is corrupt.
+    pub fn by_stego_digest(&self, digest: &Digest) -> Result<Option<Record>, StoreError> {
+        let pending = self.journal.as_ref().and_then(|journal| journal.by_stego_digest(digest));
+        let committed = self.ledger.by_stego_digest(digest)?;
+        // If both have the same id, `min_by` takes the first one, which is the ledger's.
+        Ok(committed.into_iter().chain(pending).min_by(|a, b| a.id.cmp(&b.id)))
+    }
+
+    /// Returns the watermark keys. New watermarks use the first one.
     ///
     /// # Errors
     /// The store failed.
-    pub fn mark_keys(&self) -> Result<Vec<MarkKey>, StoreError> {
-        let mut keys = self.ledger.mark_keys()?;
-        let own = self.journal.as_ref().and_then(Journal::mark_key);
+    pub fn watermark_keys(&self) -> Result<Vec<WatermarkKey>, StoreError> {
+        let mut keys = self.ledger.watermark_keys()?;
+        let own = self.journal.as_ref().and_then(Journal::watermark_key);
         keys.extend(own.filter(|own| !keys.contains(own)).cloned());
         Ok(keys)
     }
 
-    /// Returns the ids of all invisible marks.
+    /// Returns the ids of all watermarks.
     ///
     /// # Errors
-    /// The store failed, or its index is damaged.
-    pub fn marks(&self) -> Result<Vec<MarkId>, StoreError> {
-        let waiting = self.waiting().filter_map(|record| Some(record.mark?.id));
-        let mut marks: Vec<MarkId> = waiting.collect();
-        marks.extend(self.ledger.marks()?);
-        Ok(marks)
+    /// The store failed, or its index is corrupt.
+    pub fn watermarks(&self) -> Result<Vec<WatermarkId>, StoreError> {
+        let pending = self.pending().filter_map(|record| Some(record.mark?.id));
+        let mut watermarks: Vec<WatermarkId> = pending.collect();
+        watermarks.extend(self.ledger.watermarks()?);
+        Ok(watermarks)
     }
 
-    /// # Errors
-    /// The store failed, or the data of a record is damaged.
-    pub fn by_mark(&self, id: MarkId) -> Result<Option<Record>, StoreError> {
-        let has = |record: &Record| record.mark.as_ref().is_some_and(|mark| mark.id == id);
-        let waiting = self.waiting().find(has);
-        Ok(self.ledger.by_mark(id)?.or(waiting))
-    }
-
-    /// Returns up to `limit` records whose fingerprints `distance` accepts, the nearest first.
+    /// Returns the record with this watermark.
     ///
     /// # Errors
-    /// The store failed, or the data of a record is damaged.
-    pub fn alike(
+    /// The store failed, or a record is corrupt.
+    pub fn by_watermark(&self, id: WatermarkId) -> Result<Option<Record>, StoreError> {
+        let matches = |record: &Record| record.mark.as_ref().is_some_and(|mark| mark.id == id);
+        let pending = self.pending().find(matches);
+        Ok(self.ledger.by_watermark(id)?.or(pending))
+    }
+
+    /// Returns up to `limit` records with a similar perceptual hash, nearest first. `distance`
+    /// returns `None` to exclude a hash.
+    ///
+    /// # Errors
+    /// The store failed, or a record is corrupt.
+    pub fn similar(
         &self,
-        distance: &dyn Fn(&Fingerprint) -> Option<u32>,
+        distance: &dyn Fn(&PdqHash) -> Option<u32>,
         limit: usize,
     ) -> Result<Vec<Record>, StoreError> {
-        let of_waiting = |record: Record| Some((distance(&record.looks?)?, record.id));
-        let mut found: Vec<_> = self.waiting().filter_map(of_waiting).collect();
-        found.extend(self.ledger.alike(distance)?);
-        // Newer ids are greater, if the service made them.
+        let with_distance = |record: Record| Some((distance(&record.pdq?)?, record.id));
+        let mut found: Vec<_> = self.pending().filter_map(with_distance).collect();
+        found.extend(self.ledger.similar(distance)?);
+        // Break ties by newest first: generated ids increase with time.
         found.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| b.1.cmp(&a.1)));
         found.dedup();
         let records = found.iter().take(limit).map(|(_, id)| self.get(id));
@@ -100,36 +103,36 @@ impl KnownRecords {
     }
 
     /// Returns the records in the journal, in order of id. The ledger may have some of them too.
-    fn waiting(&self) -> impl Iterator<Item = Record> {
+    fn pending(&self) -> impl Iterator<Item = Record> {
         let mut after: Option<RecordId> = None;
         let pages = std::iter::from_fn(move || {
-            let page = self.journal.as_ref()?.page(after.as_ref(), WAITING_PAGE);
+            let page = self.journal.as_ref()?.page(after.as_ref(), JOURNAL_PAGE_SIZE);
             after = Some(page.last()?.id.clone());
             Some(page)
         });
         pages.flatten()
     }
 
-    /// Returns up to `limit` records with ids greater than `after`, in order of id, and the number
-    /// of all records.
+    /// Returns up to `limit` records after the id `after`, ordered by id, and the total record
+    /// count.
     ///
     /// # Errors
-    /// The store failed, or the data of a record is damaged.
+    /// The store failed, or a record is corrupt.
     pub fn page(
         &self,
         after: Option<&RecordId>,
         limit: usize,
     ) -> Result<(Vec<Record>, u64), StoreError> {
         let Some(journal) = &self.journal else { return self.ledger.page(after, limit) };
-        let waiting = journal.page(after, limit);
-        let mut only_waiting = 0;
-        for record in self.waiting() {
-            only_waiting += u64::from(self.ledger.get(&record.id)?.is_none());
+        let pending = journal.page(after, limit);
+        let mut only_pending = 0;
+        for record in self.pending() {
+            only_pending += u64::from(self.ledger.get(&record.id)?.is_none());
         }
-        let (entered, total) = self.ledger.page(after, limit)?;
-        let by_id = waiting.into_iter().chain(entered).map(|record| (record.id.clone(), record));
+        let (committed, total) = self.ledger.page(after, limit)?;
+        let by_id = pending.into_iter().chain(committed).map(|record| (record.id.clone(), record));
         // If both have the same id, the map keeps the later record, which is the ledger's.
         let merged: BTreeMap<_, _> = by_id.collect();
-        Ok((merged.into_values().take(limit).collect(), total + only_waiting))
+        Ok((merged.into_values().take(limit).collect(), total + only_pending))
     }
 }

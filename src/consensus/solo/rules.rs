@@ -1,164 +1,163 @@
-//! Decides when a node begins to serve alone and when it stops. This is a state machine without
-//! I/O. Begin with [`SoloRules::look`].
+//! Decides when solo mode begins and ends. Does no I/O. Begin with [`SoloRules::tick`].
 //!
-//! There are two kinds of evidence for a quorum. *Hearing* costs nothing and is reported all the
-//! time: followers acknowledged this leader, or this follower heard its leader. A *proof* must be
-//! asked for: it is a question that only a leader with a quorum can answer.
+//! Two signals indicate a quorum. *Contact* is passive: a quorum acknowledged this leader, or this
+//! follower received a message from its leader. A *probe* is a request that only a leader with a
+//! quorum can serve.
 //!
-//! A node that is cut off notices at once, because it hears nothing. A proof also fails if the
-//! leader is heard but has no quorum, or does not receive this node's messages.
+//! Lost contact reveals a full partition. Probes also reveal a leader without a quorum, and a
+//! one-way partition towards the leader.
 
 use std::time::Duration;
 
 use crate::clock::Instant;
 
-/// The time between two proofs.
-const PROOF_INTERVAL: Duration = Duration::from_secs(1);
-/// The time between two proofs after a failed one, and while the node serves alone.
-const PROOF_AGAIN: Duration = Duration::from_millis(100);
-/// The time between two checks after a failed proof, and while the node serves alone.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// The longest time between two checks. If more than [`LATE`] has passed, this process did not run.
-const LOOK_MAX: Duration = Duration::from_millis(400);
-const LATE: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// The probe interval after a failed probe and in solo mode.
+const PROBE_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The tick interval after a failed probe and in solo mode.
+const TICK_MIN: Duration = Duration::from_millis(50);
+const TICK_MAX: Duration = Duration::from_millis(400);
+/// A longer gap between ticks means that the process was paused.
+const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Timings for solo mode.
 #[derive(Debug, Clone, Copy)]
 pub struct SoloTimings {
     /// Time without a quorum until solo mode begins.
     pub after: Duration,
-    /// The leader's heartbeat interval: how often a node normally hears from a quorum.
+    /// The leader's heartbeat interval.
     pub heartbeat: Duration,
-    /// A proof is asked for only if a quorum was heard within this time.
-    pub fresh: Duration,
+    /// Probes are sent only while the last contact is more recent than this.
+    pub contact_age_max: Duration,
 }
 
-/// The node's contact with a quorum at one moment.
+/// The input of one tick.
 #[derive(Debug, Clone, Copy)]
-pub struct Sight {
-    /// When it last heard from a quorum; `None` if it never did.
-    pub heard: Option<Instant>,
-    /// True on a leader: it hears answers to its own messages, so it needs no further proof.
-    pub both_ways: bool,
+pub struct QuorumSample {
+    /// The time of the last contact with a quorum, if any.
+    pub last_contact: Option<Instant>,
+    /// A leader needs no routine probes, because acknowledgements test both directions.
+    pub is_leader: bool,
     /// True if the disk accepts writes. A node that cannot store a record must not acknowledge it.
-    pub able: bool,
+    pub can_write: bool,
 }
 
-/// The action that the node must take.
+/// A change of solo mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
-    /// Serve alone from now on.
-    Begin { alone: Duration },
-    /// Stop serving alone, because a quorum is back.
+pub enum SoloTransition {
+    /// Begin solo mode. The node has had no quorum for `isolated`.
+    Begin { isolated: Duration },
+    /// End solo mode, because a probe succeeded.
     End,
 }
 
 /// The state machine that decides about solo mode.
 #[derive(Debug)]
 pub struct SoloRules {
-    rules: SoloTimings,
+    timings: SoloTimings,
     started: Instant,
-    /// The time of the latest evidence for a quorum.
-    reached: Option<Instant>,
-    /// When this node asked for the first failed proof after the last successful one.
-    failing: Option<Instant>,
-    asked: Option<Instant>,
-    looked: Instant,
-    /// Time in which this process did not run, so that it could not hear anybody.
-    absent: Duration,
+    /// The time of the last contact or successful probe.
+    quorum_at: Option<Instant>,
+    /// The send time of the first probe in the current run of failures.
+    failing_since: Option<Instant>,
+    probed_at: Option<Instant>,
+    ticked_at: Instant,
+    /// How long the process was paused. This time does not count towards the timeout.
+    paused: Duration,
     solo: bool,
 }
 
 impl SoloRules {
-    pub fn new(rules: SoloTimings, now: Instant) -> Self {
+    /// Creates the state for a node that starts at `now`, with solo mode off.
+    pub fn new(timings: SoloTimings, now: Instant) -> Self {
         Self {
-            rules,
+            timings,
             started: now,
-            reached: None,
-            failing: None,
-            asked: None,
-            looked: now,
-            absent: Duration::ZERO,
+            quorum_at: None,
+            failing_since: None,
+            probed_at: None,
+            ticked_at: now,
+            paused: Duration::ZERO,
             solo: false,
         }
     }
 
-    /// Returns a step if solo mode should begin. Call this again no later than
-    /// [`SoloRules::next_look`].
-    pub fn look(&mut self, now: Instant, sight: &Sight) -> Option<Step> {
-        let gap = now.saturating_duration_since(self.looked);
-        self.looked = now;
-        if gap > LATE {
-            self.absent += gap;
+    /// Returns a transition if solo mode should begin. Call this again by [`SoloRules::next_tick`].
+    pub fn tick(&mut self, now: Instant, sample: &QuorumSample) -> Option<SoloTransition> {
+        let gap = now.saturating_duration_since(self.ticked_at);
+        self.ticked_at = now;
+        if gap > PAUSE_THRESHOLD {
+            self.paused += gap;
         }
-        if sight.heard > self.reached {
-            self.reached = sight.heard;
-            if self.failing.is_none() {
-                self.absent = Duration::ZERO;
+        if sample.last_contact > self.quorum_at {
+            self.quorum_at = sample.last_contact;
+            if self.failing_since.is_none() {
+                self.paused = Duration::ZERO;
             }
         }
-        if self.solo || !sight.able || now < self.due() {
+        if self.solo || !sample.can_write || now < self.deadline() {
             return None;
         }
         self.solo = true;
-        Some(Step::Begin { alone: now.saturating_duration_since(self.since()) })
+        Some(SoloTransition::Begin {
+            isolated: now.saturating_duration_since(self.isolated_since()),
+        })
     }
 
-    /// Returns whether to ask for a proof now. If so, pass the result to [`SoloRules::proof`]
-    /// before asking for the next.
-    pub fn wants_proof(&mut self, now: Instant, sight: &Sight) -> bool {
-        let fresh = sight
-            .heard
-            .is_some_and(|heard| now.saturating_duration_since(heard) < self.rules.fresh);
-        let troubled = self.is_troubled();
-        let interval = if troubled { PROOF_AGAIN } else { PROOF_INTERVAL };
-        let due = self.asked.is_none_or(|asked| now.saturating_duration_since(asked) >= interval);
-        let wants = fresh && due && (troubled || !sight.both_ways);
+    /// Returns true if a probe is due. Pass its result to [`SoloRules::on_probe`] before sending
+    /// another.
+    pub fn should_probe(&mut self, now: Instant, sample: &QuorumSample) -> bool {
+        let is_fresh = sample.last_contact.is_some_and(|contact| {
+            now.saturating_duration_since(contact) < self.timings.contact_age_max
+        });
+        let degraded = self.is_degraded();
+        let interval = if degraded { PROBE_RETRY_INTERVAL } else { PROBE_INTERVAL };
+        let due = self.probed_at.is_none_or(|sent| now.saturating_duration_since(sent) >= interval);
+        let wants = is_fresh && due && (degraded || !sample.is_leader);
         if wants {
-            self.asked = Some(now);
+            self.probed_at = Some(now);
         }
         wants
     }
 
-    /// Notes whether the proof that was asked for at `asked` succeeded. A success ends solo mode.
-    pub fn proof(&mut self, asked: Instant, held: bool) -> Option<Step> {
-        if !held {
-            self.failing.get_or_insert(asked);
+    /// Records the result of the probe sent at `sent`. A success ends solo mode.
+    pub fn on_probe(&mut self, sent: Instant, succeeded: bool) -> Option<SoloTransition> {
+        if !succeeded {
+            self.failing_since.get_or_insert(sent);
             return None;
         }
-        self.failing = None;
-        self.absent = Duration::ZERO;
-        self.reached = self.reached.max(Some(asked));
-        std::mem::take(&mut self.solo).then_some(Step::End)
+        self.failing_since = None;
+        self.paused = Duration::ZERO;
+        self.quorum_at = self.quorum_at.max(Some(sent));
+        std::mem::take(&mut self.solo).then_some(SoloTransition::End)
     }
 
-    /// Returns the latest time for the next check.
+    /// Returns the deadline for the next tick.
     ///
-    /// If the leader is declared dead between two checks, its messages since the last check are not
-    /// counted. To make up for that, [`SoloRules::since`] adds one heartbeat. The checks are
-    /// normally less than one heartbeat apart, so solo mode does not begin too early.
-    pub fn next_look(&self, now: Instant) -> Instant {
-        let calm = (self.rules.heartbeat * 4 / 5).clamp(LOOK_AGAIN, LOOK_MAX);
-        let soon = now + if self.is_troubled() { LOOK_AGAIN } else { calm };
-        let due = self.due();
-        if self.solo || due <= now { soon } else { due.min(soon) }
+    /// If the leader is declared dead between two ticks, its messages since the last tick are
+    /// missed. Ticks are normally less than one heartbeat apart, and [`SoloRules::isolated_since`]
+    /// adds one heartbeat, so solo mode still does not begin early.
+    pub fn next_tick(&self, now: Instant) -> Instant {
+        let interval = (self.timings.heartbeat * 4 / 5).clamp(TICK_MIN, TICK_MAX);
+        let soon = now + if self.is_degraded() { TICK_MIN } else { interval };
+        let deadline = self.deadline();
+        if self.solo || deadline <= now { soon } else { deadline.min(soon) }
     }
 
-    /// Returns true if the node serves alone or its latest proof failed.
-    fn is_troubled(&self) -> bool {
-        self.solo || self.failing.is_some()
+    /// Returns true in solo mode, or if the last probe failed.
+    fn is_degraded(&self) -> bool {
+        self.solo || self.failing_since.is_some()
     }
 
-    /// Returns since when the node has been without a quorum, as far as it knows. This is when the
-    /// next heartbeat was due, or when the node asked for the first failed proof, whichever is
-    /// earlier.
-    fn since(&self) -> Instant {
-        let heard = self.reached.map_or(self.started, |at| at + self.rules.heartbeat);
-        self.failing.map_or(heard, |failing| failing.min(heard))
+    /// Returns when the quorum was lost: the earlier of the first missed heartbeat and the first
+    /// failed probe.
+    fn isolated_since(&self) -> Instant {
+        let contact = self.quorum_at.map_or(self.started, |at| at + self.timings.heartbeat);
+        self.failing_since.map_or(contact, |failing| failing.min(contact))
     }
 
-    fn due(&self) -> Instant {
-        self.since() + self.rules.after + self.absent
+    fn deadline(&self) -> Instant {
+        self.isolated_since() + self.timings.after + self.paused
     }
 }
 
@@ -174,92 +173,98 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// A node on a simulated clock, checked as often as it asks for.
-    struct Run {
-        core: SoloRules,
-        began: Instant,
+    /// Runs the rules on a simulated clock.
+    struct Harness {
+        rules: SoloRules,
+        started: Instant,
         now: Instant,
-        steps: Vec<(Duration, Step)>,
+        steps: Vec<(Duration, SoloTransition)>,
     }
 
-    impl Run {
+    impl Harness {
         fn new() -> Self {
             let now = crate::clock::now();
-            let rules = SoloTimings { after: AFTER, heartbeat: HEARTBEAT, fresh: ms(2000) };
-            Self { core: SoloRules::new(rules, now), began: now, now, steps: Vec::new() }
+            let timings =
+                SoloTimings { after: AFTER, heartbeat: HEARTBEAT, contact_age_max: ms(2000) };
+            Self { rules: SoloRules::new(timings, now), started: now, now, steps: Vec::new() }
         }
 
-        fn note(&mut self, step: Option<Step>) {
-            self.steps.extend(step.map(|step| (self.now - self.began, step)));
+        fn record(&mut self, step: Option<SoloTransition>) {
+            self.steps.extend(step.map(|step| (self.now - self.started, step)));
         }
 
-        /// Runs the node until `until` after the start. At a given moment, `heard` returns the time
-        /// of the last heartbeat, and `proof` returns whether a proof succeeds.
+        /// Advances the clock to `until`. For each time, `contact` returns the last heartbeat and
+        /// `probe` returns whether a probe succeeds.
         fn until(
             &mut self,
             until: Duration,
-            heard: impl Fn(Duration) -> Option<Duration>,
-            proof: impl Fn(Duration) -> bool,
+            contact: impl Fn(Duration) -> Option<Duration>,
+            probe: impl Fn(Duration) -> bool,
         ) {
-            while self.now - self.began < until {
-                let at = self.now - self.began;
-                let heard = heard(at).map(|heard| self.began + heard);
-                let sight = Sight { heard, both_ways: false, able: true };
-                let step = self.core.look(self.now, &sight);
-                self.note(step);
-                if self.core.wants_proof(self.now, &sight) {
-                    let step = self.core.proof(self.now, proof(at));
-                    self.note(step);
+            while self.now - self.started < until {
+                let at = self.now - self.started;
+                let contact = contact(at).map(|contact| self.started + contact);
+                let sample =
+                    QuorumSample { last_contact: contact, is_leader: false, can_write: true };
+                let step = self.rules.tick(self.now, &sample);
+                self.record(step);
+                if self.rules.should_probe(self.now, &sample) {
+                    let step = self.rules.on_probe(self.now, probe(at));
+                    self.record(step);
                 }
-                self.now = self.core.next_look(self.now);
+                self.now = self.rules.next_tick(self.now);
             }
         }
 
         fn begins(&self) -> Vec<u128> {
-            let begin = |(at, step): &(Duration, Step)| {
-                matches!(step, Step::Begin { .. }).then(|| at.as_millis())
+            let begin = |(at, step): &(Duration, SoloTransition)| {
+                matches!(step, SoloTransition::Begin { .. }).then(|| at.as_millis())
             };
             self.steps.iter().filter_map(begin).collect()
         }
     }
 
-    /// Returns the time of the last heartbeat before a moment.
-    fn beat(at: Duration) -> Duration {
+    fn last_heartbeat(at: Duration) -> Duration {
         ms((at.as_millis() / 100 * 100) as u64)
     }
 
     #[test]
-    fn a_fresh_lone_node_is_solo_after_exactly_its_patience() {
-        let mut run = Run::new();
+    fn new_isolated_node_goes_solo_exactly_at_the_timeout() {
+        let mut run = Harness::new();
         run.until(ms(20_000), |_| None, |_| true);
-        assert_eq!(run.steps, [(AFTER, Step::Begin { alone: AFTER })]);
+        assert_eq!(run.steps, [(AFTER, SoloTransition::Begin { isolated: AFTER })]);
     }
 
     #[test]
-    fn a_node_with_a_quorum_never_is() {
-        let mut run = Run::new();
-        run.until(ms(60_000), |at| Some(beat(at)), |_| true);
+    fn node_with_a_quorum_never_goes_solo() {
+        let mut run = Harness::new();
+        run.until(ms(60_000), |at| Some(last_heartbeat(at)), |_| true);
         assert_eq!(run.steps, []);
     }
 
     #[test]
-    fn a_member_cut_off_at_any_moment_is_solo_within_the_promise() {
+    fn partitioned_member_goes_solo_on_time() {
         for cut in (10_000..10_200).step_by(7) {
-            let mut run = Run::new();
-            let heard = |at: Duration| Some(beat(at.min(ms(cut))));
-            run.until(ms(20_000), heard, |at| at < ms(cut));
+            let mut run = Harness::new();
+            let contact = |at: Duration| Some(last_heartbeat(at.min(ms(cut))));
+            run.until(ms(20_000), contact, |at| at < ms(cut));
             let begins = run.begins();
             assert_eq!(begins.len(), 1);
-            let late = begins[0] as i128 - i128::from(cut);
-            assert!((5000..=5300).contains(&late), "cut at {cut}: {late}");
+            let delay = begins[0] as i128 - i128::from(cut);
+            assert!((5000..=5300).contains(&delay), "cut at {cut}: {delay}");
         }
     }
 
     #[test]
-    fn a_leader_that_is_heard_but_has_no_quorum_is_none() {
-        let mut run = Run::new();
-        run.until(ms(30_000), |at| Some(beat(at)), |at| at < ms(10_000) || at > ms(20_000));
-        let [(begin, Step::Begin { .. }), (end, Step::End)] = run.steps[..] else {
+    fn follower_of_a_leader_without_quorum_goes_solo() {
+        let mut run = Harness::new();
+        run.until(
+            ms(30_000),
+            |at| Some(last_heartbeat(at)),
+            |at| at < ms(10_000) || at > ms(20_000),
+        );
+        let [(begin, SoloTransition::Begin { .. }), (end, SoloTransition::End)] = run.steps[..]
+        else {
             panic!("{:?}", run.steps);
         };
         assert!((ms(15_000)..ms(16_100)).contains(&begin), "{begin:?}");
@@ -267,75 +272,73 @@ mod tests {
     }
 
     #[test]
-    fn one_failed_proof_during_an_election_is_forgotten() {
-        let mut run = Run::new();
-        run.until(ms(60_000), |at| Some(beat(at)), |at| at.as_millis() % 7000 > 400);
+    fn failed_probe_during_an_election_is_ignored() {
+        let mut run = Harness::new();
+        run.until(ms(60_000), |at| Some(last_heartbeat(at)), |at| at.as_millis() % 7000 > 400);
         assert_eq!(run.steps, []);
     }
 
     #[test]
-    fn hearing_alone_does_not_end_solo() {
-        let mut run = Run::new();
-        let heard = |at: Duration| (at > ms(8000)).then(|| beat(at));
-        run.until(ms(12_000), heard, |_| false);
+    fn contact_without_a_probe_does_not_end_solo() {
+        let mut run = Harness::new();
+        let contact = |at: Duration| (at > ms(8000)).then(|| last_heartbeat(at));
+        run.until(ms(12_000), contact, |_| false);
         assert_eq!(run.begins(), [5000]);
-        run.until(ms(13_000), heard, |_| true);
-        assert_eq!(run.steps.last().map(|(_, step)| *step), Some(Step::End));
+        run.until(ms(13_000), contact, |_| true);
+        assert_eq!(run.steps.last().map(|(_, step)| *step), Some(SoloTransition::End));
     }
 
     #[test]
-    fn a_process_that_was_frozen_does_not_count_the_time() {
-        let mut run = Run::new();
-        run.until(ms(10_000), |at| Some(beat(at)), |_| true);
+    fn process_pause_does_not_count_as_isolation() {
+        let mut run = Harness::new();
+        run.until(ms(10_000), |at| Some(last_heartbeat(at)), |_| true);
         run.now += ms(60_000);
-        // The first heartbeat after the freeze comes a little later than the first check.
-        run.until(ms(90_000), |at| (at > ms(70_200)).then(|| beat(at)), |_| true);
+        // After the pause, the first tick precedes the first heartbeat.
+        run.until(ms(90_000), |at| (at > ms(70_200)).then(|| last_heartbeat(at)), |_| true);
         assert_eq!(run.steps, []);
     }
 
     #[test]
-    fn a_node_whose_disk_hangs_acknowledges_nothing_alone() {
-        let mut run = Run::new();
-        let mut sight = Sight { heard: None, both_ways: false, able: false };
-        assert_eq!(run.core.look(run.now + AFTER, &sight), None);
-        sight.able = true;
-        // To the rules, it looks as if the process did not run for five seconds. That time does not
-        // count.
-        assert_eq!(run.core.look(run.now + AFTER + ms(900), &sight), None);
+    fn node_with_a_stuck_disk_does_not_go_solo() {
+        let mut run = Harness::new();
+        let mut sample = QuorumSample { last_contact: None, is_leader: false, can_write: false };
+        assert_eq!(run.rules.tick(run.now + AFTER, &sample), None);
+        sample.can_write = true;
+        // The five seconds before the first tick count as a process pause, not as isolation.
+        assert_eq!(run.rules.tick(run.now + AFTER + ms(900), &sample), None);
         run.now += AFTER + ms(900);
         run.until(ms(30_000), |_| None, |_| true);
         assert_eq!(run.begins(), [10_000]);
     }
 
     proptest! {
-        /// Solo mode begins only after `AFTER` without a proof, and ends only with a proof.
         #[test]
-        fn solo_begins_only_after_its_patience_and_ends_only_by_proof(
+        fn solo_begins_after_the_timeout_and_ends_only_by_probe(
             quorum in prop::collection::vec((any::<bool>(), any::<bool>(), 1_u64..4000), 1..40),
         ) {
-            let mut run = Run::new();
+            let mut run = Harness::new();
             let mut end = 0;
-            for (hears, proves, length) in quorum {
+            for (in_contact, probe_ok, length) in quorum {
                 let from = end;
                 end += length;
                 let before = run.steps.len();
-                let heard = |at: Duration| hears.then(|| beat(at).max(ms(from)));
-                run.until(ms(end), heard, |_| proves);
+                let contact = |at: Duration| in_contact.then(|| last_heartbeat(at).max(ms(from)));
+                run.until(ms(end), contact, |_| probe_ok);
                 for (_, step) in &run.steps[before..] {
-                    if *step == Step::End {
-                        prop_assert!(proves && hears);
+                    if *step == SoloTransition::End {
+                        prop_assert!(probe_ok && in_contact);
                     }
                 }
             }
             let mut last_end = Duration::ZERO;
-            for (place, (at, step)) in run.steps.iter().enumerate() {
+            for (index, (at, step)) in run.steps.iter().enumerate() {
                 match step {
-                    Step::Begin { alone } => {
-                        prop_assert_eq!(place % 2, 0);
-                        prop_assert!(*alone >= AFTER && *at >= last_end + AFTER);
+                    SoloTransition::Begin { isolated } => {
+                        prop_assert_eq!(index % 2, 0);
+                        prop_assert!(*isolated >= AFTER && *at >= last_end + AFTER);
                     }
-                    Step::End => {
-                        prop_assert_eq!(place % 2, 1);
+                    SoloTransition::End => {
+                        prop_assert_eq!(index % 2, 1);
                         last_end = *at;
                     }
                 }

@@ -1,117 +1,111 @@
-//! Gives the use cases access to the ledger. Records go to the leader while there is a quorum, and
-//! to this node's own journal while there is none.
+//! The service layer's access to the ledger. Records go to the leader, or to the local journal in
+//! solo mode.
 //!
-//! When solo mode begins, a record may already be on its way to the leader. It is then also written
-//! to the journal, under the same id. Even if Raft still commits it, the ledger holds it only once:
-//! journal entries are later added to the ledger only if their ids are missing there.
+//! A record that is in flight when solo mode begins is also journalled, under the same id. If Raft
+//! still commits it, the drain adds no duplicate.
 //!
-//! While a record waits in the journal, this node accepts no other record under its id. A repeated
-//! request sends the waiting record to the ledger, and returns it.
+//! A journalled record reserves its id on this node. A repeated request submits and returns the
+//! journalled record.
 
 use std::pin::Pin;
 use std::sync::Arc;
 
-use super::{KEEP_MARK_KEY, Leader, SubmitError, Submitted, Submitter};
+use super::{ADD_WATERMARK_KEY, LeaderHandle, Receipt, SubmitError, Submitter};
 use crate::api::cluster::Condition;
-use crate::auth::MarkKey;
+use crate::auth::WatermarkKey;
 use crate::consensus::ledger::Outcome;
 use crate::consensus::ledger::query::Ledger;
 use crate::consensus::peer::link::Lane;
-use crate::consensus::solo::{Journal, Sink, SinkError, SinkFuture, Solo};
+use crate::consensus::solo::{Journal, LedgerSink, SinkError, SinkFuture, SoloMode};
 use crate::host::store::Store;
-use crate::limits::{READ_MAX, SUBMIT_MAX};
+use crate::limits::{READ_TIMEOUT, SUBMIT_TIMEOUT};
 use crate::record::{Durability, Record};
 
-/// The answer of a call of [`LedgerAccess`].
+/// The future returned by [`LedgerAccess`] methods.
 pub type LedgerFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, SubmitError>> + Send + 'a>>;
 
 /// Access to the replicated ledger and to this node's copy of it. Tests implement it without a
 /// cluster.
 pub trait LedgerAccess: Send + Sync + 'static {
-    /// Gets a record acknowledged, or returns the existing record with the same id. If `least` is
-    /// [`Durability::Quorum`], an acknowledgement by this node alone is not enough.
+    /// Stores a record with at least the durability `min`, or returns the existing record with the
+    /// same id.
     ///
     /// # Cancel safety
     /// Not cancel-safe: call it from a task that runs to its end.
-    fn put(&self, record: Record, least: Durability) -> LedgerFuture<'_, Submitted>;
+    fn put(&self, record: Record, min: Durability) -> LedgerFuture<'_, Receipt>;
 
-    /// Adds a key for invisible marks to the ledger; see [`Submitter::keep_mark_key`].
+    /// Adds a watermark key to the ledger; see [`Submitter::add_watermark_key`].
     ///
     /// # Cancel safety
     /// A key that was already sent may be added even if this future is dropped.
-    fn keep_mark_key(&self, key: MarkKey, first: bool) -> LedgerFuture<'_, ()>;
+    fn add_watermark_key(&self, key: WatermarkKey, if_empty: bool) -> LedgerFuture<'_, ()>;
 
-    /// Waits until this node's copy holds everything that a quorum, or this node alone,
-    /// acknowledged before the call.
-    ///
-    /// # Cancel safety
-    /// Safe.
+    /// Waits until the local replica has every record acknowledged before the call, including those
+    /// in this node's journal. Cancel-safe.
     fn barrier(&self) -> LedgerFuture<'_, ()>;
 
-    /// Returns this node's copy of the ledger; `None` until the node belongs to a cluster or serves
-    /// alone.
+    /// Returns the local replica; `None` until the node joins a cluster or begins solo mode.
     fn ledger(&self) -> Option<Ledger>;
 
-    /// Returns the journal of records that this node acknowledged alone, if it has one.
+    /// Returns the solo mode journal, if there is one.
     fn journal(&self) -> Option<Journal>;
 }
 
-/// Access to the ledger, as the module docs describe. Cheap to clone.
+/// The [`LedgerAccess`] of a real node: Raft, with the journal as fallback. Cheap to clone.
 #[derive(Clone)]
-pub struct LedgerOrJournal {
+pub struct FallbackLedger {
     pub submitter: Submitter,
-    pub solo: Solo,
+    pub solo: SoloMode,
     pub journal: Journal,
     pub store: Arc<dyn Store>,
 }
 
-impl LedgerOrJournal {
-    async fn put(&self, record: Record, least: Durability) -> Result<Submitted, SubmitError> {
+impl FallbackLedger {
+    async fn put(&self, record: Record, min: Durability) -> Result<Receipt, SubmitError> {
         if self.solo.is_on() {
-            return self.alone(record, least).await;
+            return self.put_local(record, min).await;
         }
-        let waiting = self.journal.get(&record.id);
-        let waited = waiting.is_some();
-        let record = waiting.unwrap_or(record);
+        let pending = self.journal.get(&record.id);
+        let was_pending = pending.is_some();
+        let record = pending.unwrap_or(record);
         let submit = async {
-            // Solo mode may have ended while the copy was being marked with this node's own key.
+            // The watermark may use this node's solo mode key, so commit that key first.
             if record.mark.is_some() {
                 self.journal
-                    .commit_mark_key(|key| self.submitter.keep_mark_key(key, false))
+                    .commit_watermark_key(|key| self.submitter.add_watermark_key(key, false))
                     .await?;
             }
             self.submitter.put(record.clone()).await
         };
-        let submitted = tokio::select! {
-            submitted = submit => submitted,
-            () = self.solo.is(true) => return self.alone(record, least).await,
+        let result = tokio::select! {
+            result = submit => result,
+            () = self.solo.wait_for(true) => return self.put_local(record, min).await,
         };
-        match submitted {
+        match result {
             // Solo mode began while the record was being submitted.
             Err(SubmitError::NoQuorum { .. } | SubmitError::NotReady) if self.solo.is_on() => {
-                self.alone(record, least).await
+                self.put_local(record, min).await
             }
-            // The record was waiting in the journal, so this is a repeat, even if the ledger got it
-            // only now.
-            submitted => submitted
-                .map(|submitted| Submitted { replayed: submitted.replayed || waited, ..submitted }),
+            // A journalled record counts as replayed, even if it is new to the ledger.
+            result => result
+                .map(|receipt| Receipt { replayed: receipt.replayed || was_pending, ..receipt }),
         }
     }
 
-    async fn alone(&self, record: Record, least: Durability) -> Result<Submitted, SubmitError> {
-        if least == Durability::Quorum {
+    async fn put_local(&self, record: Record, min: Durability) -> Result<Receipt, SubmitError> {
+        if min == Durability::Quorum {
             return Err(SubmitError::Solo);
         }
-        let entered = tokio::time::timeout(SUBMIT_MAX, self.journal.enter(record)).await;
-        let stuck = SubmitError::Unwell { condition: Condition::StuckDisk };
-        Ok(entered.map_err(|_| stuck)??)
+        let appended = tokio::time::timeout(SUBMIT_TIMEOUT, self.journal.append(record)).await;
+        let stuck = SubmitError::Unhealthy { condition: Condition::StuckDisk };
+        Ok(appended.map_err(|_| stuck)??)
     }
 
     async fn barrier(&self) -> Result<(), SubmitError> {
         let reading = async {
-            let mut sizes = self.journal.sizes();
+            let mut sizes = self.journal.watch_size();
             let drained = sizes.wait_for(|size| size.records == 0);
-            let drained = tokio::time::timeout(READ_MAX, drained).await.map(|_| ());
+            let drained = tokio::time::timeout(READ_TIMEOUT, drained).await.map(|_| ());
             if drained.is_err() {
                 return Err(SubmitError::Draining { records: self.journal.size().records });
             }
@@ -119,23 +113,23 @@ impl LedgerOrJournal {
         };
         tokio::select! {
             biased;
-            () = self.solo.is(true) => Err(SubmitError::Solo),
+            () = self.solo.wait_for(true) => Err(SubmitError::Solo),
             read = reading => read,
         }
     }
 }
 
-impl LedgerAccess for LedgerOrJournal {
-    fn put(&self, record: Record, least: Durability) -> LedgerFuture<'_, Submitted> {
-        Box::pin(Self::put(self, record, least))
+impl LedgerAccess for FallbackLedger {
+    fn put(&self, record: Record, min: Durability) -> LedgerFuture<'_, Receipt> {
+        Box::pin(Self::put(self, record, min))
     }
 
-    fn keep_mark_key(&self, key: MarkKey, first: bool) -> LedgerFuture<'_, ()> {
+    fn add_watermark_key(&self, key: WatermarkKey, if_empty: bool) -> LedgerFuture<'_, ()> {
         Box::pin(async move {
             tokio::select! {
                 biased;
-                () = self.solo.is(true) => Err(SubmitError::Solo),
-                kept = self.submitter.keep_mark_key(key, first) => kept,
+                () = self.solo.wait_for(true) => Err(SubmitError::Solo),
+                added = self.submitter.add_watermark_key(key, if_empty) => added,
             }
         })
     }
@@ -145,8 +139,8 @@ impl LedgerAccess for LedgerOrJournal {
     }
 
     fn ledger(&self) -> Option<Ledger> {
-        let alone = self.solo.is_on() || self.journal.size().records > 0;
-        let own = || alone.then(|| Ledger::new(Arc::clone(&self.store)));
+        let is_solo = self.solo.is_on() || self.journal.size().records > 0;
+        let own = || is_solo.then(|| Ledger::new(Arc::clone(&self.store)));
         self.submitter.ledger().or_else(own)
     }
 
@@ -161,17 +155,17 @@ impl From<SubmitError> for SinkError {
     }
 }
 
-impl Sink for Submitter {
-    fn add_mark_key(&self, key: MarkKey) -> SinkFuture<'_, ()> {
-        Box::pin(async move { Ok(self.keep_mark_key(key, false).await?) })
+impl LedgerSink for Submitter {
+    fn add_watermark_key(&self, key: WatermarkKey) -> SinkFuture<'_, ()> {
+        Box::pin(async move { Ok(Self::add_watermark_key(self, key, false).await?) })
     }
 
     fn put(&self, record: Record) -> SinkFuture<'_, Record> {
         Box::pin(async move { Ok(Self::put(self, record).await?.record) })
     }
 
-    fn settle(&self) -> SinkFuture<'_, ()> {
-        Box::pin(async move { Ok(self.barrier().await?) })
+    fn barrier(&self) -> SinkFuture<'_, ()> {
+        Box::pin(async move { Ok(Self::barrier(self).await?) })
     }
 
     fn ledger(&self) -> Option<Ledger> {
@@ -181,31 +175,32 @@ impl Sink for Submitter {
 
 /// Sends records to a cluster that has removed this node. The node no longer learns who leads that
 /// cluster, so the caller passes the leader's address.
-pub struct FormerCluster {
+pub struct FormerClusterSink {
     pub submitter: Submitter,
     /// The leader's Raft address.
     pub leader: String,
 }
 
-impl Sink for FormerCluster {
-    fn add_mark_key(&self, key: MarkKey) -> SinkFuture<'_, ()> {
+impl LedgerSink for FormerClusterSink {
+    fn add_watermark_key(&self, key: WatermarkKey) -> SinkFuture<'_, ()> {
         let link = self.submitter.links.to(&self.leader, Lane::Service);
         Box::pin(async move {
-            let added = link.call::<_, Outcome>(KEEP_MARK_KEY, &(key, false), SUBMIT_MAX).await;
+            let added =
+                link.call::<_, Outcome>(ADD_WATERMARK_KEY, &(key, false), SUBMIT_TIMEOUT).await;
             added.map(drop).map_err(|error| SinkError(error.to_string()))
         })
     }
 
     fn put(&self, record: Record) -> SinkFuture<'_, Record> {
         let Self { submitter, leader: address } = self;
-        let leader = Leader::There(submitter.links.to(address, Lane::Service));
-        let refused = move |_| SinkError(format!("{address} did not accept a record"));
-        Box::pin(
-            async move { Ok(submitter.groups.put(&leader, record).await.map_err(refused)?.record) },
-        )
+        let leader = LeaderHandle::Remote(submitter.links.to(address, Lane::Service));
+        let rejected = move |_| SinkError(format!("{address} did not accept a record"));
+        Box::pin(async move {
+            Ok(submitter.batcher.put(&leader, record).await.map_err(rejected)?.record)
+        })
     }
 
-    fn settle(&self) -> SinkFuture<'_, ()> {
+    fn barrier(&self) -> SinkFuture<'_, ()> {
         Box::pin(async { Ok(()) })
     }
 
@@ -217,7 +212,7 @@ impl Sink for FormerCluster {
 #[cfg(test)]
 #[cfg(not(sim))]
 mod tests {
-    //! Tests of [`LedgerOrJournal`] on a node that belongs to no cluster.
+    //! Tests of [`FallbackLedger`] on a node that belongs to no cluster.
 
     use std::sync::Arc;
 
@@ -225,22 +220,22 @@ mod tests {
 
     use super::*;
     use crate::consensus::ledger::apply::tests::record;
-    use crate::consensus::peer::envelope::Sender;
+    use crate::consensus::peer::envelope::LocalPeer;
     use crate::consensus::peer::link::Links;
     use crate::consensus::solo::KnownRecords;
     use crate::consensus::view::LeaderView;
-    use crate::host::net::faults::Gate;
+    use crate::host::net::faults::FaultGate;
     use crate::host::rt::RaftRt;
     use crate::host::store::{LogWriter, MemoryStore};
     use crate::observe::metrics::Metrics;
 
-    /// Hold the returned sender: without it the submitter sees a closed channel of views.
-    fn lone() -> (LedgerOrJournal, watch::Sender<Arc<LeaderView>>) {
+    /// The caller must keep the returned sender alive, or the view channel closes.
+    fn unjoined() -> (FallbackLedger, watch::Sender<Arc<LeaderView>>) {
         let handle = tokio::runtime::Handle::current();
         let links = Links::new(
             RaftRt::new(handle.clone()),
-            Sender::new("n1".parse().unwrap()),
-            Gate::default(),
+            LocalPeer::new("n1".parse().unwrap()),
+            FaultGate::default(),
         );
         let (views, viewed) = watch::channel(Arc::new(LeaderView::default()));
         let store: Arc<dyn Store> = Arc::new(MemoryStore::default());
@@ -248,7 +243,7 @@ mod tests {
         let writer = LogWriter::start(Arc::clone(&store), Arc::clone(&metrics)).unwrap();
         let rt = RaftRt::new(handle);
         let journal = Journal::open(Arc::clone(&store), writer, rt, metrics).unwrap();
-        let access = LedgerOrJournal {
+        let access = FallbackLedger {
             submitter: Submitter::new(
                 Arc::default(),
                 viewed,
@@ -256,7 +251,7 @@ mod tests {
                 Default::default(),
                 Arc::default(),
             ),
-            solo: Solo::default(),
+            solo: SoloMode::default(),
             journal,
             store,
         };
@@ -265,61 +260,60 @@ mod tests {
 
     #[tokio::test]
     async fn request_in_flight_when_solo_begins_is_journalled_under_its_id() {
-        let (access, _views) = lone();
-        let mut waiting = Box::pin(access.put(record("a", "a"), Durability::Local));
-        assert!(futures_util::poll!(&mut waiting).is_pending());
+        let (access, _views) = unjoined();
+        let mut pending = Box::pin(access.put(record("a", "a"), Durability::Local));
+        assert!(futures_util::poll!(&mut pending).is_pending());
         assert_eq!(access.journal.size().records, 0);
         access.solo.set(true);
-        let submitted = waiting.await.unwrap();
-        assert_eq!((submitted.replayed, submitted.durability), (false, Durability::Local));
-        assert_eq!(submitted.record, Record { durability: Durability::Local, ..record("a", "a") });
+        let receipt = pending.await.unwrap();
+        assert_eq!((receipt.replayed, receipt.durability), (false, Durability::Local));
+        assert_eq!(receipt.record, Record { durability: Durability::Local, ..record("a", "a") });
         let again = access.put(record("a", "a"), Durability::Local).await.unwrap();
         assert!(again.replayed);
         assert_eq!(access.journal.size().records, 1);
     }
 
     #[tokio::test]
-    async fn solo_node_refuses_records_that_need_a_quorum() {
-        let (access, _views) = lone();
-        let mut waiting = Box::pin(access.put(record("a", "a"), Durability::Quorum));
-        assert!(futures_util::poll!(&mut waiting).is_pending());
+    async fn solo_node_rejects_records_that_need_a_quorum() {
+        let (access, _views) = unjoined();
+        let mut pending = Box::pin(access.put(record("a", "a"), Durability::Quorum));
+        assert!(futures_util::poll!(&mut pending).is_pending());
         access.solo.set(true);
-        assert!(matches!(waiting.await, Err(SubmitError::Solo)));
-        let refused = access.put(record("a", "a"), Durability::Quorum).await;
-        assert!(matches!(refused, Err(SubmitError::Solo)));
+        assert!(matches!(pending.await, Err(SubmitError::Solo)));
+        let rejected = access.put(record("a", "a"), Durability::Quorum).await;
+        assert!(matches!(rejected, Err(SubmitError::Solo)));
         assert_eq!(access.journal.size().records, 0);
     }
 
     #[tokio::test]
     async fn solo_node_serves_only_stale_reads() {
-        let (access, _views) = lone();
-        assert!(access.ledger().is_none(), "nothing to read, and not alone");
+        let (access, _views) = unjoined();
+        assert!(access.ledger().is_none(), "nothing to read, and not in solo mode");
         access.solo.set(true);
         assert!(matches!(access.barrier().await, Err(SubmitError::Solo)));
         access.put(record("a", "a"), Durability::Local).await.unwrap();
-        let books = KnownRecords::new(access.ledger().unwrap(), LedgerAccess::journal(&access));
-        assert_eq!(books.page(None, 10).unwrap().1, 1);
+        let known = KnownRecords::new(access.ledger().unwrap(), LedgerAccess::journal(&access));
+        assert_eq!(known.page(None, 10).unwrap().1, 1);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn linearizable_reads_wait_for_what_this_node_acknowledged_alone() {
-        let (access, _views) = lone();
-        access.journal.enter(record("a", "a")).await.unwrap();
-        let refused = access.barrier().await;
-        assert!(matches!(refused, Err(SubmitError::Draining { records: 1 })), "{refused:?}");
+    async fn linearizable_reads_wait_for_the_drain() {
+        let (access, _views) = unjoined();
+        access.journal.append(record("a", "a")).await.unwrap();
+        let rejected = access.barrier().await;
+        assert!(matches!(rejected, Err(SubmitError::Draining { records: 1 })), "{rejected:?}");
     }
 
-    /// A repeated request sends the record that waits under its id. If the client used that id for
-    /// other content, the returned record shows this.
+    /// A request that reuses the id with different content gets the journalled record back.
     #[tokio::test]
     async fn id_of_a_journalled_record_is_not_reused() {
-        let (access, _views) = lone();
-        access.journal.enter(record("a", "first")).await.unwrap();
+        let (access, _views) = unjoined();
+        access.journal.append(record("a", "first")).await.unwrap();
         let found = access.journal.get(&"a".parse().unwrap());
         assert_eq!(found.map(|found| found.stego_sha256), Some(record("a", "first").stego_sha256));
-        let mut waiting = Box::pin(access.put(record("a", "second"), Durability::Local));
-        assert!(futures_util::poll!(&mut waiting).is_pending());
+        let mut pending = Box::pin(access.put(record("a", "second"), Durability::Local));
+        assert!(futures_util::poll!(&mut pending).is_pending());
         access.solo.set(true);
-        assert_eq!(waiting.await.unwrap().record.stego_sha256, record("a", "first").stego_sha256);
+        assert_eq!(pending.await.unwrap().record.stego_sha256, record("a", "first").stego_sha256);
     }
 }

@@ -1,5 +1,5 @@
-//! The data folder's files on a simulated disk. There is no locking, because the simulation runs
-//! only one process per folder.
+//! The data directory's files on a simulated disk. There is no locking, because the simulation runs
+//! only one process per directory.
 
 use std::io;
 use std::path::Path;
@@ -10,12 +10,12 @@ use crate::sim::disk;
 #[derive(Debug)]
 pub struct Lock;
 
-pub fn open_folder(path: &Path) -> Result<Lock, DataDirError> {
-    disk::check().map_err(io_error("create data folder", path))?;
+pub fn open_dir(path: &Path) -> Result<Lock, DataDirError> {
+    disk::check().map_err(io_error("create data directory", path))?;
     Ok(Lock)
 }
 
-pub fn holder(_folder: &Path) -> Option<String> {
+pub fn lock_holder(_dir: &Path) -> Option<String> {
     None
 }
 
@@ -23,10 +23,10 @@ pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     disk::read_file(path)
 }
 
-pub fn replace(folder: &Path, file: &str, bytes: Vec<u8>) -> io::Result<()> {
-    disk::replace_file(&folder.join(file), bytes)
+pub fn replace(dir: &Path, file: &str, bytes: Vec<u8>) -> io::Result<()> {
+    disk::replace_file(&dir.join(file), bytes)
 }
 
-pub fn sync_folder(folder: &Path) -> Result<(), DataDirError> {
-    disk::check().map_err(io_error("sync", folder))
+pub fn sync_dir(dir: &Path) -> Result<(), DataDirError> {
+    disk::check().map_err(io_error("sync", dir))
 }

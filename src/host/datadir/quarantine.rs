@@ -1,9 +1,9 @@
-//! Marks a damaged data folder, and turns it into the folder of a new member. Begin with [`Ward`].
+//! Quarantines corrupt data, so that the node can rejoin as a new member. Begin with
+//! [`Quarantine`].
 //!
-//! A mark (`damaged.json`) ensures that no later start forgets the damage, even if the disk can
-//! read the bad block again. A marked folder can only be opened for healing. Its data are moved to
-//! a subfolder, because the data folder itself may be a mount point. Nothing is deleted. The mark
-//! also records the progress, so that healing continues after a crash.
+//! A marker file (`corrupt.json`) prevents a normal start, even if the bad block becomes readable
+//! again. It also records progress, so that the rejoin resumes after a crash. Nothing is deleted:
+//! the data moves to a subdirectory, because the data directory may be a mount point.
 
 use std::fs;
 use std::io;
@@ -12,197 +12,198 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    DataDirError, GUARD_FILE, IDENTITY_FILE, Identity, MARK_FILE, PROMISES_FILE, STORE_FOLDER,
+    DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, Identity, MARKER_FILE, PROMISES_FILE, STORE_DIR,
     files, io_error, load_json, save_json,
 };
 use crate::clock;
 use crate::ident::ClusterUuid;
 
-/// Prefix of the subfolders with damaged data. The time of the discovery follows, in seconds since
-/// the Unix epoch.
-const ASIDE: &str = "damaged-";
-/// After this many incidents, the disk must be replaced and the node no longer heals itself.
-const ASIDE_MAX: usize = 8;
-/// Files and folders that are moved aside.
-const MOVED: [&str; 3] = [STORE_FOLDER, GUARD_FILE, PROMISES_FILE];
+/// Prefix of a quarantine directory. The Unix time of the incident follows, in seconds.
+const DIR_PREFIX: &str = "quarantine-";
+/// After this many incidents, the node stops rejoining and the disk must be replaced.
+const INCIDENTS_MAX: usize = 8;
+const QUARANTINED_FILES: [&str; 3] = [STORE_DIR, DURABLE_SEQ_FILE, PROMISES_FILE];
 
-/// The contents of the mark file.
+/// The contents of `corrupt.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Mark {
+pub(super) struct CorruptionMarker {
     pub cause: String,
-    /// The subfolder for the damaged data.
-    aside: String,
+    /// The subdirectory for the corrupt data.
+    subdir: String,
     /// The node's new identity, once its cluster has assigned a new Raft id.
     pub rejoin: Option<Identity>,
 }
 
-/// Marks the folder, unless it is already marked. The mark is durable once this returns.
+/// Writes a durable corruption marker, unless one exists.
 ///
 /// # Errors
 /// The disk failed.
-pub(super) fn mark(folder: &Path, cause: &str) -> Result<(), DataDirError> {
-    let identity: Option<Identity> = load_json(&folder.join(IDENTITY_FILE)).unwrap_or_default();
-    let aside = match load(folder)? {
-        None => aside_name(folder),
-        // The new database is damaged too, and the old records were not copied yet. Heal again, and
-        // copy them from the same subfolder.
-        Some(mark) if identity.is_some_and(|identity| mark.is_done(&identity)) => mark.aside,
+pub(super) fn mark_corrupt(dir: &Path, cause: &str) -> Result<(), DataDirError> {
+    let identity: Option<Identity> = load_json(&dir.join(IDENTITY_FILE)).unwrap_or_default();
+    let subdir = match load(dir)? {
+        None => unused_subdir(dir),
+        // The new database is corrupt too, and the old journal is not salvaged yet. Rejoin again,
+        // and salvage from the same subdirectory.
+        Some(marker) if identity.is_some_and(|identity| marker.has_rejoined(&identity)) => {
+            marker.subdir
+        }
         Some(_) => return Ok(()),
     };
-    save_json(folder, MARK_FILE, &Mark { cause: cause.to_owned(), aside, rejoin: None })
+    save_json(dir, MARKER_FILE, &CorruptionMarker { cause: cause.to_owned(), subdir, rejoin: None })
 }
 
-/// Returns an unused name for the subfolder. The time alone is not enough: a disk may cause damage
-/// twice in one second.
-fn aside_name(folder: &Path) -> String {
+/// Returns an unused subdirectory name, even for two incidents within one second.
+fn unused_subdir(dir: &Path) -> String {
     let mut number = clock::unix_ms() / 1000;
     loop {
-        let name = format!("{ASIDE}{number}");
-        if !folder.join(&name).exists() {
+        let name = format!("{DIR_PREFIX}{number}");
+        if !dir.join(&name).exists() {
             return name;
         }
         number += 1;
     }
 }
 
-/// Reads the mark, if there is one. An unreadable mark still counts, but its cause is unknown.
-pub(super) fn load(folder: &Path) -> Result<Option<Mark>, DataDirError> {
-    match load_json(&folder.join(MARK_FILE)) {
-        Err(DataDirError::Damaged { cause, .. }) => Ok(Some(Mark {
-            cause: format!("unknown, because the mark is damaged too: {cause}"),
-            aside: aside_name(folder),
+/// Reads the marker, if any. A corrupt marker is returned with an unknown cause.
+pub(super) fn load(dir: &Path) -> Result<Option<CorruptionMarker>, DataDirError> {
+    match load_json(&dir.join(MARKER_FILE)) {
+        Err(DataDirError::Corrupt { cause, .. }) => Ok(Some(CorruptionMarker {
+            cause: format!("unknown, because the marker is corrupt too: {cause}"),
+            subdir: unused_subdir(dir),
             rejoin: None,
         })),
         loaded => loaded,
     }
 }
 
-impl Mark {
-    /// Returns true if the folder already has the new identity.
-    pub fn is_done(&self, identity: &Identity) -> bool {
+impl CorruptionMarker {
+    /// Returns true if the directory already has the new identity.
+    pub fn has_rejoined(&self, identity: &Identity) -> bool {
         self.rejoin.as_ref().is_some_and(|rejoin| rejoin.instance == identity.instance)
     }
 
-    pub fn aside(&self, folder: &Path) -> PathBuf {
-        folder.join(&self.aside)
+    /// Returns the path of the quarantine directory inside `dir`.
+    pub fn subdir(&self, dir: &Path) -> PathBuf {
+        dir.join(&self.subdir)
     }
 
-    /// Removes the mark by moving it to the damaged data.
-    pub fn remove(&self, folder: &Path) -> Result<(), DataDirError> {
-        let aside = self.aside(folder);
-        fs::create_dir_all(&aside).map_err(io_error("create", &aside))?;
-        let mark = folder.join(MARK_FILE);
-        fs::rename(&mark, aside.join(MARK_FILE)).map_err(io_error("move", &mark))?;
-        files::sync_folder(folder)
+    /// Moves the marker into the quarantine directory.
+    pub fn remove(&self, dir: &Path) -> Result<(), DataDirError> {
+        let subdir = self.subdir(dir);
+        fs::create_dir_all(&subdir).map_err(io_error("create", &subdir))?;
+        let marker = dir.join(MARKER_FILE);
+        fs::rename(&marker, subdir.join(MARKER_FILE)).map_err(io_error("move", &marker))?;
+        files::sync_dir(dir)
     }
 }
 
-/// A locked folder that is marked as damaged.
+/// A locked directory that is marked as corrupt.
 #[derive(Debug)]
-pub struct Ward {
+pub struct Quarantine {
     path: PathBuf,
     _lock: files::Lock,
-    mark: Mark,
-    former: Option<Identity>,
+    marker: CorruptionMarker,
+    previous: Option<Identity>,
 }
 
-impl Ward {
-    /// Locks the folder, and marks it with `cause` if it is not marked yet.
+impl Quarantine {
+    /// Locks the directory, and marks it with `cause` if it is not marked yet.
     ///
     /// # Errors
-    /// The folder is in use or not ours, or the disk failed.
+    /// The directory is locked or is not a data directory, or the disk failed.
     pub fn open(path: &Path, cause: &str) -> Result<Self, DataDirError> {
-        let lock = files::open_folder(path)?;
-        mark(path, cause)?;
-        let found =
+        let lock = files::open_dir(path)?;
+        mark_corrupt(path, cause)?;
+        let marker =
             load(path)?.ok_or_else(|| io_error("read", path)(io::ErrorKind::NotFound.into()));
-        let former = load_json(&path.join(IDENTITY_FILE)).unwrap_or_default();
-        Ok(Self { path: path.to_owned(), _lock: lock, mark: found?, former })
+        let previous = load_json(&path.join(IDENTITY_FILE)).unwrap_or_default();
+        Ok(Self { path: path.to_owned(), _lock: lock, marker: marker?, previous })
     }
 
-    /// Returns what was found to be damaged.
+    /// Returns a description of the corruption.
     pub fn cause(&self) -> &str {
-        &self.mark.cause
+        &self.marker.cause
     }
 
-    /// Returns the node's cluster, if it can still be read.
+    /// Returns the node's cluster, if the old identity is readable.
     pub fn cluster(&self) -> Option<ClusterUuid> {
-        self.former.as_ref()?.cluster_uuid
+        self.previous.as_ref()?.cluster_uuid
     }
 
     /// Returns true if an earlier attempt already got a new Raft id.
-    pub fn is_numbered(&self) -> bool {
-        self.mark.rejoin.is_some()
+    pub fn has_new_id(&self) -> bool {
+        self.marker.rejoin.is_some()
     }
 
-    /// Returns how often this disk has damaged data before.
+    /// Returns the number of earlier corruption incidents on this disk.
     ///
     /// # Errors
     /// The disk failed.
-    pub fn damages(&self) -> Result<usize, DataDirError> {
-        asides(&self.path).map(|asides| asides.len()).map_err(io_error("read", &self.path))
+    pub fn incidents(&self) -> Result<usize, DataDirError> {
+        list(&self.path).map(|subdirs| subdirs.len()).map_err(io_error("read", &self.path))
     }
 
-    /// Returns true if this disk has damaged data too often to heal again.
+    /// Returns true if this disk had too many incidents to rejoin again.
     ///
     /// # Errors
     /// The disk failed.
-    pub fn is_hopeless(&self) -> Result<bool, DataDirError> {
-        Ok(!self.is_numbered() && self.damages()? >= ASIDE_MAX)
+    pub fn has_too_many_incidents(&self) -> Result<bool, DataDirError> {
+        Ok(!self.has_new_id() && self.incidents()? >= INCIDENTS_MAX)
     }
 
-    /// Saves the node's new identity in the mark. It is durable once this returns.
+    /// Saves the node's new identity durably in the marker.
     ///
     /// # Errors
     /// The disk failed.
-    pub fn come_back_as(&mut self, identity: Identity) -> Result<(), DataDirError> {
-        let mark = Mark { rejoin: Some(identity), ..self.mark.clone() };
-        save_json(&self.path, MARK_FILE, &mark)?;
-        self.mark = mark;
+    pub fn set_new_identity(&mut self, identity: Identity) -> Result<(), DataDirError> {
+        let marker = CorruptionMarker { rejoin: Some(identity), ..self.marker.clone() };
+        save_json(&self.path, MARKER_FILE, &marker)?;
+        self.marker = marker;
         Ok(())
     }
 
-    /// Moves the damaged data aside and gives the folder its new identity. Returns the subfolder
-    /// with the damaged data.
+    /// Moves the corrupt data into quarantine and installs the new identity. Returns the quarantine
+    /// directory.
     ///
     /// # Errors
     /// The disk failed. The next start continues the work.
-    pub fn exchange(self) -> Result<PathBuf, DataDirError> {
-        let mut aside = self.mark.aside(&self.path);
-        let Some(identity) = &self.mark.rejoin else { return Ok(aside) };
-        if self.path.join(STORE_FOLDER).exists() && aside.join(STORE_FOLDER).exists() {
-            // This is the second damage: see `mark`.
-            aside = self.path.join(aside_name(&self.path));
+    pub fn finish(self) -> Result<PathBuf, DataDirError> {
+        let mut subdir = self.marker.subdir(&self.path);
+        let Some(identity) = &self.marker.rejoin else { return Ok(subdir) };
+        if self.path.join(STORE_DIR).exists() && subdir.join(STORE_DIR).exists() {
+            // A second incident must not overwrite the data of the first: see `mark_corrupt`.
+            subdir = self.path.join(unused_subdir(&self.path));
         }
-        fs::create_dir_all(&aside).map_err(io_error("create", &aside))?;
-        for name in MOVED {
+        fs::create_dir_all(&subdir).map_err(io_error("create", &subdir))?;
+        for name in QUARANTINED_FILES {
             let from = self.path.join(name);
-            match fs::rename(&from, aside.join(name)) {
+            match fs::rename(&from, subdir.join(name)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     return Err(io_error("move", &from)(error));
                 }
                 _ => {}
             }
         }
-        // Replace the identity last, and never remove it: a folder without one does not count as
-        // ours.
+        // Replace the identity last, and never remove it: a non-empty directory without an identity
+        // is rejected.
         let from = self.path.join(IDENTITY_FILE);
-        fs::copy(&from, aside.join(IDENTITY_FILE)).map_err(io_error("copy", &from))?;
-        files::sync_folder(&aside)?;
+        fs::copy(&from, subdir.join(IDENTITY_FILE)).map_err(io_error("copy", &from))?;
+        files::sync_dir(&subdir)?;
         save_json(&self.path, IDENTITY_FILE, identity)?;
-        Ok(aside)
+        Ok(subdir)
     }
 }
 
-/// Returns the subfolders with damaged data.
-pub(super) fn asides(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut asides = Vec::new();
-    for entry in fs::read_dir(folder)? {
+/// Lists the quarantine directories in `dir`.
+pub(super) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut subdirs = Vec::new();
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        let named = entry.file_name().to_str().is_some_and(|name| name.starts_with(ASIDE));
-        if named && entry.file_type()?.is_dir() {
-            asides.push(entry.path());
+        let has_prefix =
+            entry.file_name().to_str().is_some_and(|name| name.starts_with(DIR_PREFIX));
+        if has_prefix && entry.file_type()?.is_dir() {
+            subdirs.push(entry.path());
         }
     }
-    Ok(asides)
+    Ok(subdirs)
 }

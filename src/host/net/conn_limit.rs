@@ -1,5 +1,5 @@
-//! Limits how many connections or streams are open at once, in total and per client. A client is an
-//! IP address. Begin with [`Crowd::enter`].
+//! Limits concurrent connections or streams, in total and per client IP address. Begin with
+//! [`ConnLimiter::acquire`].
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -7,90 +7,90 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Counts open connections or streams. Clones share their counters.
 #[derive(Debug, Clone)]
-pub struct Crowd {
-    shared: Arc<Shared>,
+pub struct ConnLimiter {
+    shared: Arc<LimiterState>,
 }
 
 #[derive(Debug)]
-struct Shared {
-    all_max: usize,
-    each_max: usize,
-    inside: Mutex<Inside>,
+struct LimiterState {
+    total_max: usize,
+    per_client_max: usize,
+    counts: Mutex<ConnCounts>,
 }
 
 #[derive(Debug, Default)]
-struct Inside {
-    all: usize,
+struct ConnCounts {
+    total: usize,
     by_client: HashMap<IpAddr, usize>,
 }
 
-/// Why a connection or stream is refused.
+/// Why a connection or stream is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Crowded {
-    /// All clients together have reached their limit.
-    All,
+pub enum ConnLimitError {
+    /// The limit across all clients is reached.
+    Total,
     /// This client has reached its own limit.
-    Client,
+    PerClient,
 }
 
-/// An open connection or stream. It counts until this value is dropped.
+/// A permit for one connection or stream, released on drop.
 #[derive(Debug)]
-pub struct Place {
-    shared: Arc<Shared>,
+pub struct ConnPermit {
+    shared: Arc<LimiterState>,
     client: IpAddr,
 }
 
-impl Crowd {
-    /// Allows `all_max` connections or streams in total, and `each_max` per client.
-    pub fn new(all_max: usize, each_max: usize) -> Self {
-        let inside = Mutex::default();
-        Self { shared: Arc::new(Shared { all_max, each_max, inside }) }
+impl ConnLimiter {
+    /// Allows `total_max` connections or streams in total, and `per_client_max` per client.
+    pub fn new(total_max: usize, per_client_max: usize) -> Self {
+        let counts = Mutex::default();
+        Self { shared: Arc::new(LimiterState { total_max, per_client_max, counts }) }
     }
 
-    /// Counts a new connection or stream from `address`.
+    /// Acquires a permit for a connection or stream from `address`.
     ///
     /// # Errors
     /// A limit is reached.
-    pub fn enter(&self, address: IpAddr) -> Result<Place, Crowded> {
-        let client = household(address);
-        let mut inside = self.shared.lock();
-        if inside.all >= self.shared.all_max {
-            return Err(Crowded::All);
+    pub fn acquire(&self, address: IpAddr) -> Result<ConnPermit, ConnLimitError> {
+        let client = client_key(address);
+        let mut counts = self.shared.lock();
+        if counts.total >= self.shared.total_max {
+            return Err(ConnLimitError::Total);
         }
-        let own = inside.by_client.entry(client).or_default();
-        if *own >= self.shared.each_max {
-            return Err(Crowded::Client);
+        let count = counts.by_client.entry(client).or_default();
+        if *count >= self.shared.per_client_max {
+            return Err(ConnLimitError::PerClient);
         }
-        *own += 1;
-        inside.all += 1;
-        Ok(Place { shared: Arc::clone(&self.shared), client })
+        *count += 1;
+        counts.total += 1;
+        Ok(ConnPermit { shared: Arc::clone(&self.shared), client })
     }
 }
 
-impl Shared {
+impl LimiterState {
     /// Ignores poisoning: code under this lock cannot panic half-way, so the counters are correct.
-    fn lock(&self) -> MutexGuard<'_, Inside> {
-        self.inside.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, ConnCounts> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnPermit {
     fn drop(&mut self) {
-        let mut inside = self.shared.lock();
-        inside.all -= 1;
-        if let Some(own) = inside.by_client.get_mut(&self.client) {
-            *own -= 1;
+        let mut counts = self.shared.lock();
+        counts.total -= 1;
+        if let Some(count) = counts.by_client.get_mut(&self.client) {
+            *count -= 1;
             // Remove empty entries: otherwise the map would grow with every new address.
-            if *own == 0 {
-                inside.by_client.remove(&self.client);
+            if *count == 0 {
+                counts.by_client.remove(&self.client);
             }
         }
     }
 }
 
-/// Returns the address by which a client is counted. All IPv6 addresses of a /64 network count as
-/// one, because a single client can use all of them.
-pub fn household(address: IpAddr) -> IpAddr {
+/// Returns the key for per-client limits: the IPv4 address, or the /64 prefix of an IPv6 address.
+/// One client can use a whole /64 network.
+pub fn client_key(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => {
             let mut octets = address.octets();
@@ -110,27 +110,27 @@ mod tests {
     }
 
     #[test]
-    fn one_client_cannot_take_all_places() {
-        let crowd = Crowd::new(3, 2);
+    fn one_client_cannot_take_all_permits() {
+        let limiter = ConnLimiter::new(3, 2);
         let (a, b, c) = (ip("10.0.0.1"), ip("10.0.0.2"), ip("10.0.0.3"));
-        let first = crowd.enter(a).unwrap();
-        let _second = crowd.enter(a).unwrap();
-        assert_eq!(crowd.enter(a).unwrap_err(), Crowded::Client);
-        let third = crowd.enter(b).unwrap();
-        assert_eq!(crowd.enter(c).unwrap_err(), Crowded::All);
+        let first = limiter.acquire(a).unwrap();
+        let _second = limiter.acquire(a).unwrap();
+        assert_eq!(limiter.acquire(a).unwrap_err(), ConnLimitError::PerClient);
+        let third = limiter.acquire(b).unwrap();
+        assert_eq!(limiter.acquire(c).unwrap_err(), ConnLimitError::Total);
         drop(first);
-        assert!(crowd.enter(a).is_ok());
+        assert!(limiter.acquire(a).is_ok());
         drop(third);
-        assert_eq!(crowd.shared.lock().by_client.len(), 1);
+        assert_eq!(limiter.shared.lock().by_client.len(), 1);
     }
 
     #[test]
-    fn a_network_of_ipv6_is_one_client_and_mapped_ipv4_is_ipv4() {
-        let crowd = Crowd::new(9, 1);
-        let _own = crowd.enter(ip("2001:db8:1:2:3::4")).unwrap();
-        assert_eq!(crowd.enter(ip("2001:db8:1:2::9")).unwrap_err(), Crowded::Client);
-        assert!(crowd.enter(ip("2001:db8:1:3::9")).is_ok());
-        let _mapped = crowd.enter(ip("::ffff:10.0.0.1")).unwrap();
-        assert_eq!(crowd.enter(ip("10.0.0.1")).unwrap_err(), Crowded::Client);
+    fn clients_are_keyed_by_ipv6_prefix_or_ipv4_address() {
+        let limiter = ConnLimiter::new(9, 1);
+        let _own = limiter.acquire(ip("2001:db8:1:2:3::4")).unwrap();
+        assert_eq!(limiter.acquire(ip("2001:db8:1:2::9")).unwrap_err(), ConnLimitError::PerClient);
+        assert!(limiter.acquire(ip("2001:db8:1:3::9")).is_ok());
+        let _mapped = limiter.acquire(ip("::ffff:10.0.0.1")).unwrap();
+        assert_eq!(limiter.acquire(ip("10.0.0.1")).unwrap_err(), ConnLimitError::PerClient);
     }
 }

@@ -17,19 +17,19 @@ use hyper_util::rt::TokioIo;
 use super::TcpStream;
 use super::dns::{self, DnsError};
 use super::handshake;
-use super::noise::Untrusted;
-use crate::auth::PeerTrust;
+use super::noise::HandshakeError;
+use crate::auth::PeerAuth;
 use crate::clock;
 use crate::host::rt::RaftRt;
 use crate::ident::NodeName;
 
-/// How long a connection waits for the first lookup of a name. Shorter than the timeouts of most
-/// messages, so that their errors blame DNS and not the peer.
+/// Timeout for the first lookup of a name. It is shorter than most RPC timeouts, so that a slow
+/// lookup is reported as a DNS error.
 const FIRST_LOOKUP_MAX: Duration = Duration::from_millis(100);
-/// How long one address of a name is tried alone (RFC 8305 section 5).
+/// Delay before the next address is tried in parallel (RFC 8305 section 5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
 
-/// The body of a message between nodes: whole, or streamed.
+/// The body of a peer message, buffered or streamed.
 pub type Body = UnsyncBoxBody<Bytes, io::Error>;
 
 /// Returns a body that streams `chunks` until they end.
@@ -37,16 +37,15 @@ pub fn streamed(chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static) 
     StreamBody::new(chunks.map(|chunk| chunk.map(Frame::data))).boxed_unsync()
 }
 
-/// Why a connection could not be opened. The failure detector needs the difference: "refused"
-/// proves that the machine is up but the process is gone, while a timeout proves nothing.
+/// Why a connection failed. For the failure detector, `Refused` proves that the host is up and the
+/// process is down, while `Timeout` is inconclusive.
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
     #[error("connection refused")]
     Refused,
-    #[error("no answer within {} ms", .0.as_millis())]
+    #[error("no response within {} ms", .0.as_millis())]
     Timeout(Duration),
-    /// The other side is not the expected node, or does not trust this one. Messages print the
-    /// other side's address before this text.
+    /// Authentication failed on either side. Callers prefix the text with the peer's address.
     #[error("{0}")]
     Untrusted(String),
     #[error(transparent)]
@@ -55,11 +54,11 @@ pub enum DialError {
     Other(io::Error),
 }
 
-impl From<Untrusted> for DialError {
-    fn from(error: Untrusted) -> Self {
+impl From<HandshakeError> for DialError {
+    fn from(error: HandshakeError) -> Self {
         match error {
-            Untrusted::Said(words) => Self::Untrusted(words),
-            Untrusted::Broke(error) => Self::Other(error),
+            HandshakeError::Rejected(reason) => Self::Untrusted(reason),
+            HandshakeError::Io(error) => Self::Other(error),
         }
     }
 }
@@ -68,23 +67,23 @@ impl From<Untrusted> for DialError {
 ///
 /// # Errors
 /// See [`DialError`].
-pub async fn connect(addr: &str, within: Duration) -> Result<(TcpStream, SocketAddr), DialError> {
+pub async fn connect(addr: &str, timeout: Duration) -> Result<(TcpStream, SocketAddr), DialError> {
     let addresses = dns::resolve(addr, FIRST_LOOKUP_MAX).await?;
     if let [only] = addresses[..] {
-        return Ok((connect_to(only, within).await?, only));
+        return Ok((connect_to(only, timeout).await?, only));
     }
     // Happy Eyeballs (RFC 8305): try the next address when an attempt fails or is slow.
-    let delay = ATTEMPT_DELAY.min(within / addresses.len() as u32);
-    let (began, mut untried) = (clock::now(), addresses.into_iter());
+    let delay = ATTEMPT_DELAY.min(timeout / addresses.len() as u32);
+    let (started, mut untried) = (clock::now(), addresses.into_iter());
     let mut attempts = FuturesUnordered::new();
-    let mut failure = DialError::Timeout(within);
+    let mut failure = DialError::Timeout(timeout);
     loop {
         if let Some(address) = untried.next() {
-            let left = within.saturating_sub(began.elapsed());
-            attempts.push(async move { (connect_to(address, left).await, address) });
+            let remaining = timeout.saturating_sub(started.elapsed());
+            attempts.push(async move { (connect_to(address, remaining).await, address) });
         }
-        let Ok(ended) = tokio::time::timeout(delay, attempts.next()).await else { continue };
-        match ended {
+        let Ok(result) = tokio::time::timeout(delay, attempts.next()).await else { continue };
+        match result {
             None => return Err(failure),
             Some((Ok(stream), address)) => {
                 dns::prefer(addr, Some(address));
@@ -93,25 +92,25 @@ pub async fn connect(addr: &str, within: Duration) -> Result<(TcpStream, SocketA
             Some((Err(DialError::Refused), address)) if dns::refusal_is_final(addr, address) => {
                 return Err(DialError::Refused);
             }
-            // Report a refusal rather than other errors, because it comes from the host itself.
+            // Prefer "connection refused" to other errors, because it proves that the host is up.
             Some((Err(_), _)) if matches!(failure, DialError::Refused) => {}
-            Some((Err(DialError::Timeout(_)), _)) => failure = DialError::Timeout(within),
+            Some((Err(DialError::Timeout(_)), _)) => failure = DialError::Timeout(timeout),
             Some((Err(error), _)) => failure = error,
         }
     }
 }
 
-async fn connect_to(address: SocketAddr, within: Duration) -> Result<TcpStream, DialError> {
+async fn connect_to(address: SocketAddr, timeout: Duration) -> Result<TcpStream, DialError> {
     let connecting = TcpStream::connect(address.to_string());
-    let stream = match tokio::time::timeout(within, connecting).await {
-        Err(_) => return Err(DialError::Timeout(within)),
+    let stream = match tokio::time::timeout(timeout, connecting).await {
+        Err(_) => return Err(DialError::Timeout(timeout)),
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
             return Err(DialError::Refused);
         }
         Ok(Err(error)) => return Err(DialError::Other(error)),
         Ok(Ok(stream)) => stream,
     };
-    // Disable Nagle's algorithm (RFC 896), so that small messages are sent at once.
+    // Disable Nagle's algorithm (RFC 896), so that small messages are sent immediately.
     stream.set_nodelay(true).map_err(DialError::Other)?;
     Ok(stream)
 }
@@ -119,20 +118,20 @@ async fn connect_to(address: SocketAddr, within: Duration) -> Result<TcpStream, 
 /// An HTTP/1.1 connection to a peer. It closes when it is dropped.
 pub struct Connection {
     pub sender: SendRequest<Body>,
-    /// The payload of the connection's largest packet (TCP's maximum segment size).
+    /// TCP's maximum segment size, if known.
     pub segment_bytes: Option<u32>,
     remote: SocketAddr,
 }
 
 impl Connection {
-    /// Returns true if the connection is idle and `addr` still resolves to its other end.
+    /// Returns true if the connection is idle and `addr` still resolves to its remote address.
     pub fn is_ready_for(&self, addr: &str) -> bool {
         self.sender.is_ready() && dns::cached(addr).contains(&self.remote)
     }
 }
 
-/// Opens an HTTP/1.1 connection to a peer, after the handshake that `trust` demands. Connecting and
-/// the handshake may each take `within`. If nodes have certificates, only the node `expected` is
+/// Opens an HTTP/1.1 connection to a peer, after the handshake that `auth` requires. Connecting and
+/// the handshake may each take `timeout`. If nodes have certificates, only the node `expected` is
 /// accepted.
 ///
 /// # Errors
@@ -140,18 +139,18 @@ impl Connection {
 pub async fn http(
     rt: &RaftRt,
     addr: &str,
-    within: Duration,
-    trust: &PeerTrust,
+    timeout: Duration,
+    auth: &PeerAuth,
     expected: Option<&NodeName>,
 ) -> Result<Connection, DialError> {
-    let (stream, remote) = connect(addr, within).await?;
+    let (stream, remote) = connect(addr, timeout).await?;
     #[cfg(not(sim))]
     let segment_bytes = socket2::SockRef::from(&stream).tcp_mss().ok();
     #[cfg(sim)]
     let segment_bytes = None;
-    let shaking = handshake::outgoing(stream, trust, expected);
-    let shaken = tokio::time::timeout(within, shaking).await;
-    let stream = shaken.map_err(|_| DialError::Timeout(within))??;
+    let pending = handshake::connect(stream, auth, expected);
+    let result = tokio::time::timeout(timeout, pending).await;
+    let stream = result.map_err(|_| DialError::Timeout(timeout))??;
     let (sender, connection) = handshake(TokioIo::new(stream))
         .await
         .map_err(|error| DialError::Other(io::Error::other(error)))?;

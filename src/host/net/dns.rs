@@ -1,8 +1,8 @@
 //! Resolves `HOST:PORT` through a cache that the whole process shares. Begin with [`resolve`].
 //!
-//! Only the first use of a name waits for DNS. Later uses get the cached addresses at once, while a
-//! thread refreshes them. A failed lookup keeps the last good addresses (RFC 8767), so a failover
-//! never depends on a name server.
+//! Only the first use of a name waits for DNS. Later uses get the cached addresses immediately,
+//! while a thread refreshes them. A failed lookup keeps the last good addresses (RFC 8767), so a
+//! failover never depends on a name server.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,17 +13,17 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::clock::{self, Instant};
-use crate::limits::{DNS_ADDRESSES_MAX, DNS_LOOKUP_MAX, DNS_NAMES_MAX};
+use crate::limits::{DNS_ADDRESSES_MAX, DNS_NAMES_MAX, DNS_TIMEOUT};
 
-/// A name in use is looked up again after this time. The system's resolver does not report TTLs.
+/// Refresh interval for a name in use. The system resolver does not report TTLs.
 const REFRESH_AFTER: Duration = Duration::from_secs(10);
-/// Replaces [`REFRESH_AFTER`] for a new connection, because the old one may have broken when the
+/// Shorter refresh interval when connecting: the previous connection may have failed because the
 /// address changed.
 const REFRESH_ON_CONNECT_AFTER: Duration = Duration::from_secs(1);
 /// How long the preferred address may refuse connections before the other addresses are tried.
 const REFUSING_MAX: Duration = Duration::from_secs(1);
 
-static CACHE: Mutex<BTreeMap<String, watch::Sender<Entry>>> = Mutex::new(BTreeMap::new());
+static CACHE: Mutex<BTreeMap<String, watch::Sender<CacheEntry>>> = Mutex::new(BTreeMap::new());
 
 /// Why a name has no address.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -34,24 +34,24 @@ pub enum DnsError {
     Failed { host: String, cause: String },
 }
 
-/// What is known about one `HOST:PORT`.
+/// The cached lookup state of one `HOST:PORT`.
 #[derive(Default)]
-struct Entry {
+struct CacheEntry {
     /// The result of the last successful lookup.
     addresses: Vec<SocketAddr>,
     /// Why the last lookup failed.
     failure: Option<String>,
-    /// When the running lookup began.
+    /// When the running lookup started.
     pending_since: Option<Instant>,
     /// When the last lookup ended.
     finished_at: Option<Instant>,
     /// The address that accepted the last connection.
     preferred: Option<SocketAddr>,
-    /// Since when the preferred address refuses connections.
+    /// When the preferred address started to refuse connections.
     refusing_since: Option<Instant>,
 }
 
-impl Entry {
+impl CacheEntry {
     /// Returns the addresses in the order in which to try them.
     fn result(&self, addr: &str) -> Result<Vec<SocketAddr>, DnsError> {
         if self.addresses.is_empty() {
@@ -68,7 +68,7 @@ impl Entry {
 }
 
 /// Returns the addresses of `addr` (`HOST:PORT`), best first. Waits up to `timeout` if its first
-/// lookup is still running. The lookup goes on after that, so a later call can succeed.
+/// lookup is still running. The lookup continues after that, so a later call can succeed.
 ///
 /// # Errors
 /// No lookup of this name has succeeded so far.
@@ -81,7 +81,7 @@ pub async fn resolve(addr: &str, timeout: Duration) -> Result<Vec<SocketAddr>, D
     }
     let mut entry = refreshed(addr, REFRESH_ON_CONNECT_AFTER).subscribe();
     let waited = entry.borrow().pending_since.map_or(Duration::ZERO, |since| since.elapsed());
-    let timeout = timeout.min(DNS_LOOKUP_MAX.saturating_sub(waited));
+    let timeout = timeout.min(DNS_TIMEOUT.saturating_sub(waited));
     // After a timeout, `result` reports that the lookup is pending.
     drop(tokio::time::timeout(timeout, entry.wait_for(|entry| entry.finished_at.is_some())).await);
     entry.borrow().result(addr)
@@ -95,18 +95,18 @@ pub fn cached(addr: &str) -> Vec<SocketAddr> {
     }
 }
 
-/// Returns true if it is known which address of the name `addr` accepts connections.
+/// Returns true if one address of `addr` is known to accept connections.
 pub fn has_preferred(addr: &str) -> bool {
     entry(addr).borrow().preferred.is_some()
 }
 
-/// Notes which address of the name `addr` accepts connections. `None` means that it is unknown.
+/// Sets the address to try first for `addr`. `None` clears the preference.
 pub fn prefer(addr: &str, address: Option<SocketAddr>) {
     entry(addr).send_modify(|entry| (entry.preferred, entry.refusing_since) = (address, None));
 }
 
-/// Notes that `address` refused a connection. Returns true if it accepted connections until a
-/// moment ago. Then the process has ended, and the name's other addresses are not worth a wait.
+/// Records that `address` refused a connection. Returns true if it is the preferred address and
+/// only just started refusing. The peer has then exited, so other addresses need not be tried.
 pub(super) fn refusal_is_final(addr: &str, address: SocketAddr) -> bool {
     entry(addr).send_if_modified(|entry| {
         entry.preferred == Some(address)
@@ -114,13 +114,13 @@ pub(super) fn refusal_is_final(addr: &str, address: SocketAddr) -> bool {
     })
 }
 
-fn entry(addr: &str) -> watch::Sender<Entry> {
+fn entry(addr: &str) -> watch::Sender<CacheEntry> {
     let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(entry) = cache.get(addr) {
         return entry.clone();
     }
     if cache.len() >= DNS_NAMES_MAX {
-        let last_lookup = |entry: &Entry| entry.pending_since.or(entry.finished_at);
+        let last_lookup = |entry: &CacheEntry| entry.pending_since.or(entry.finished_at);
         let oldest = cache.iter().min_by_key(|(_, entry)| last_lookup(&entry.borrow()));
         if let Some(name) = oldest.map(|(name, _)| name.clone()) {
             cache.remove(&name);
@@ -131,7 +131,7 @@ fn entry(addr: &str) -> watch::Sender<Entry> {
 
 /// Returns the entry of `addr`. Starts a lookup if none is running and the last one is older than
 /// `age_max`.
-fn refreshed(addr: &str, age_max: Duration) -> watch::Sender<Entry> {
+fn refreshed(addr: &str, age_max: Duration) -> watch::Sender<CacheEntry> {
     let entry = entry(addr);
     let is_due = entry.send_if_modified(|entry| {
         let is_due = entry.pending_since.is_none()
@@ -153,7 +153,7 @@ fn refreshed(addr: &str, age_max: Duration) -> watch::Sender<Entry> {
 }
 
 /// Stores the result of a lookup. Logs when lookups begin to fail, and when they work again.
-fn finish(addr: &str, entry: &watch::Sender<Entry>, result: io::Result<Vec<SocketAddr>>) {
+fn finish(addr: &str, entry: &watch::Sender<CacheEntry>, result: io::Result<Vec<SocketAddr>>) {
     let was_failing = entry.borrow().failure.is_some();
     match &result {
         Ok(addresses) if was_failing => tracing::info!(addr, ?addresses, "DNS lookups work again"),

@@ -1,8 +1,8 @@
 //! Injects network faults: drops the traffic of all or some peers, in one or both directions, or
-//! refuses new connections. Begin with [`Gate`].
+//! refuses new connections. Begin with [`FaultGate`].
 //!
 //! Dropped traffic behaves as if a cable were unplugged: the sender waits until its own deadline.
-//! Messages that still wait when the fault ends are delivered, as TCP would resend them.
+//! Messages that are pending when the fault ends are delivered, like TCP retransmissions.
 
 use tokio::sync::watch;
 
@@ -11,122 +11,121 @@ use crate::ident::NodeName;
 
 /// The direction of traffic, as seen from this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum TrafficFlow {
     In,
     Out,
 }
 
-/// Identifies a peer of a connection: by name on incoming ones, and by address on outgoing ones.
+/// Identifies a peer: by name on incoming connections, by address on outgoing connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Peer<'a> {
+pub enum PeerRef<'a> {
     Name(&'a NodeName),
     RaftAddr(&'a str),
 }
 
 /// One peer whose traffic is dropped.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
+pub struct IsolatedPeer {
     pub name: NodeName,
     /// `HOST:PORT`.
     pub raft_addr: String,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Faults {
+struct NetworkFaults {
     /// Directions in which the traffic of all peers is dropped.
     all: Vec<Direction>,
-    some: Vec<(Target, Direction)>,
+    per_peer: Vec<(IsolatedPeer, Direction)>,
     /// New connections are refused.
-    deaf: bool,
+    refusing: bool,
 }
 
-impl Faults {
-    fn drops(&self, peer: Peer<'_>, way: Way) -> bool {
-        let meant = |target: &Target| match peer {
-            Peer::Name(name) => target.name == *name,
-            Peer::RaftAddr(addr) => target.raft_addr == addr,
+impl NetworkFaults {
+    fn drops(&self, peer: PeerRef<'_>, flow: TrafficFlow) -> bool {
+        let is_match = |target: &IsolatedPeer| match peer {
+            PeerRef::Name(name) => target.name == *name,
+            PeerRef::RaftAddr(addr) => target.raft_addr == addr,
         };
-        let some = self.some.iter().filter(|(target, _)| meant(target));
-        let directions = self.all.iter().chain(some.map(|(_, direction)| direction));
-        directions.copied().any(|direction| covers(direction, way))
+        let per_peer = self.per_peer.iter().filter(|(target, _)| is_match(target));
+        let directions = self.all.iter().chain(per_peer.map(|(_, direction)| direction));
+        directions.copied().any(|direction| covers(direction, flow))
     }
 }
 
-fn covers(direction: Direction, way: Way) -> bool {
+fn covers(direction: Direction, flow: TrafficFlow) -> bool {
     match direction {
         Direction::Both => true,
-        Direction::In => way == Way::In,
-        Direction::Out => way == Way::Out,
+        Direction::In => flow == TrafficFlow::In,
+        Direction::Out => flow == TrafficFlow::Out,
     }
 }
 
-/// Tells whether traffic with a peer may pass. Clones share their state.
+/// Applies injected faults to peer traffic. Clones share their state.
 #[derive(Debug, Clone, Default)]
-pub struct Gate {
-    faults: watch::Sender<Faults>,
+pub struct FaultGate {
+    faults: watch::Sender<NetworkFaults>,
 }
 
-impl Gate {
-    /// Also drops the traffic of all peers in `direction`. Earlier faults stay.
-    pub fn shut_all(&self, direction: Direction) {
+impl FaultGate {
+    /// Drops the traffic of all peers in `direction`, in addition to existing faults.
+    pub fn block_all(&self, direction: Direction) {
         self.faults.send_modify(|faults| faults.all.push(direction));
     }
 
-    /// Also drops the traffic of these peers. Earlier faults stay.
-    pub fn shut_some(&self, targets: Vec<Target>, direction: Direction) {
+    /// Drops the traffic of `targets` in `direction`, in addition to existing faults.
+    pub fn block_peers(&self, targets: Vec<IsolatedPeer>, direction: Direction) {
         self.faults.send_modify(|faults| {
-            faults.some.extend(targets.into_iter().map(|target| (target, direction)));
+            faults.per_peer.extend(targets.into_iter().map(|target| (target, direction)));
         });
     }
 
-    /// Refuses new connections. Open ones stay open.
-    pub fn deafen(&self) {
-        self.faults.send_modify(|faults| faults.deaf = true);
+    /// Refuses new connections. Established connections are unaffected.
+    pub fn refuse_connections(&self) {
+        self.faults.send_modify(|faults| faults.refusing = true);
     }
 
-    /// Ends all faults.
-    pub fn open(&self) {
-        self.faults.send_replace(Faults::default());
+    /// Clears all faults.
+    pub fn restore(&self) {
+        self.faults.send_replace(NetworkFaults::default());
     }
 
     /// Returns true if the traffic of all peers is dropped in both directions.
-    pub fn is_shut(&self) -> bool {
+    pub fn is_isolated(&self) -> bool {
         let faults = self.faults.borrow();
-        let covered = |way| faults.all.iter().any(|direction| covers(*direction, way));
-        covered(Way::In) && covered(Way::Out)
+        let covered = |flow| faults.all.iter().any(|direction| covers(*direction, flow));
+        covered(TrafficFlow::In) && covered(TrafficFlow::Out)
     }
 
     /// Returns true if traffic with `peer` may pass now in this direction.
-    pub fn lets(&self, peer: Peer<'_>, way: Way) -> bool {
-        !self.faults.borrow().drops(peer, way)
+    pub fn allows(&self, peer: PeerRef<'_>, flow: TrafficFlow) -> bool {
+        !self.faults.borrow().drops(peer, flow)
     }
 
-    /// Waits until traffic with `peer` may pass in this direction. Without a fault, this returns at
-    /// once.
+    /// Waits until traffic with `peer` is allowed in this direction.
     ///
     /// # Cancel safety
     /// Safe: it only waits.
-    pub async fn passes(&self, peer: Peer<'_>, way: Way) {
-        if !self.faults.borrow().drops(peer, way) {
+    pub async fn wait_allowed(&self, peer: PeerRef<'_>, flow: TrafficFlow) {
+        if !self.faults.borrow().drops(peer, flow) {
             return;
         }
         let mut faults = self.faults.subscribe();
         // This cannot fail: `self` holds the sender.
-        let _ = faults.wait_for(|faults| !faults.drops(peer, way)).await;
+        let _ = faults.wait_for(|faults| !faults.drops(peer, flow)).await;
     }
 
     /// Returns true while the listener must refuse new connections.
-    pub(super) fn is_deaf(&self) -> bool {
-        self.faults.borrow().deaf
+    pub(super) fn is_refusing(&self) -> bool {
+        self.faults.borrow().refusing
     }
 
-    /// Waits until [`Gate::is_deaf`] no longer returns `deaf`.
+    /// Waits until [`FaultGate::is_refusing`] no longer returns `refusing`.
     ///
     /// # Cancel safety
     /// Safe: it only waits.
-    pub(super) async fn is_no_longer(&self, deaf: bool) {
+    pub(super) async fn refusing_changed(&self, refusing: bool) {
         // This cannot fail: `self` holds the sender.
-        let _ = self.faults.subscribe().wait_for(|faults| faults.deaf != deaf).await;
+        let _ = self.faults.subscribe().wait_for(|faults| faults.refusing != refusing).await;
     }
 }
 
@@ -140,52 +139,60 @@ mod tests {
         name.parse().unwrap()
     }
 
-    fn target(number: u16) -> Target {
-        Target { name: name(&format!("n{number}")), raft_addr: format!("127.0.0.1:500{number}") }
+    fn target(number: u16) -> IsolatedPeer {
+        IsolatedPeer {
+            name: name(&format!("n{number}")),
+            raft_addr: format!("127.0.0.1:500{number}"),
+        }
     }
 
-    fn drops(gate: &Gate, number: u16) -> [bool; 4] {
+    fn drops(gate: &FaultGate, number: u16) -> [bool; 4] {
         let target = target(number);
-        let (name, addr) = (Peer::Name(&target.name), Peer::RaftAddr(&target.raft_addr));
+        let (name, addr) = (PeerRef::Name(&target.name), PeerRef::RaftAddr(&target.raft_addr));
         let faults = gate.faults.borrow();
-        [(name, Way::In), (name, Way::Out), (addr, Way::In), (addr, Way::Out)]
-            .map(|(peer, way)| faults.drops(peer, way))
+        [
+            (name, TrafficFlow::In),
+            (name, TrafficFlow::Out),
+            (addr, TrafficFlow::In),
+            (addr, TrafficFlow::Out),
+        ]
+        .map(|(peer, flow)| faults.drops(peer, flow))
     }
 
     #[test]
-    fn only_the_named_peers_are_cut_off_and_only_the_named_way() {
-        let gate = Gate::default();
+    fn only_the_given_peers_and_directions_are_blocked() {
+        let gate = FaultGate::default();
         assert_eq!(drops(&gate, 1), [false; 4]);
-        gate.shut_some(vec![target(1)], Direction::In);
+        gate.block_peers(vec![target(1)], Direction::In);
         assert_eq!(drops(&gate, 1), [true, false, true, false]);
         assert_eq!(drops(&gate, 2), [false; 4]);
-        gate.shut_some(vec![target(1), target(2)], Direction::Out);
+        gate.block_peers(vec![target(1), target(2)], Direction::Out);
         assert_eq!(drops(&gate, 1), [true; 4]);
         assert_eq!(drops(&gate, 2), [false, true, false, true]);
-        assert!(!gate.is_shut(), "others still pass");
-        gate.shut_all(Direction::Both);
-        assert!(gate.is_shut() && drops(&gate, 3) == [true; 4]);
-        gate.open();
+        assert!(!gate.is_isolated(), "others still pass");
+        gate.block_all(Direction::Both);
+        assert!(gate.is_isolated() && drops(&gate, 3) == [true; 4]);
+        gate.restore();
         assert_eq!(drops(&gate, 1), [false; 4]);
-        gate.shut_all(Direction::Out);
-        assert!(!gate.is_shut());
-        gate.shut_all(Direction::In);
-        assert!(gate.is_shut());
+        gate.block_all(Direction::Out);
+        assert!(!gate.is_isolated());
+        gate.block_all(Direction::In);
+        assert!(gate.is_isolated());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_was_dropped_waits_and_goes_on_when_the_fault_ends() {
-        let gate = Gate::default();
+    async fn blocked_traffic_resumes_when_the_fault_ends() {
+        let gate = FaultGate::default();
         let n1 = name("n1");
-        gate.passes(Peer::Name(&n1), Way::In).await;
-        gate.shut_all(Direction::Both);
-        let waiting = gate.passes(Peer::Name(&n1), Way::In);
+        gate.wait_allowed(PeerRef::Name(&n1), TrafficFlow::In).await;
+        gate.block_all(Direction::Both);
+        let waiting = gate.wait_allowed(PeerRef::Name(&n1), TrafficFlow::In);
         let mut waiting = std::pin::pin!(waiting);
         let long = Duration::from_secs(60);
         assert!(tokio::time::timeout(long, waiting.as_mut()).await.is_err());
-        gate.deafen();
+        gate.refuse_connections();
         assert!(tokio::time::timeout(long, waiting.as_mut()).await.is_err());
-        gate.open();
+        gate.restore();
         waiting.await;
     }
 }

@@ -1,8 +1,8 @@
 //! Network access: listens on ports, opens connections, and serves HTTP/1.1. In simulations,
 //! `sim::net` replaces the operating system's network here and nowhere else.
 //!
-//! This module knows nothing of the messages' contents. Begin with `serve` and `dial`; `secured`
-//! has the handshakes and the encryption between a socket and HTTP.
+//! Message contents are opaque to this module. Begin with `serve` and `dial`; `handshake` adds
+//! authentication and encryption.
 
 pub mod conn_limit;
 pub mod dial;
@@ -22,9 +22,9 @@ pub use tokio::net::{TcpListener, TcpStream};
 use std::io;
 use std::net::SocketAddr;
 
-/// Open files that a node needs in addition to connections, mostly for the database.
+/// File descriptors that are reserved for uses other than connections, mostly the database.
 #[cfg(not(sim))]
-const FILES_OWN: u64 = 640;
+const RESERVED_FDS: u64 = 640;
 
 /// Listens on `addr`. `role` is the port's name for error messages (`client port`, `Raft port`).
 ///
@@ -34,29 +34,29 @@ pub async fn listen(addr: SocketAddr, role: &'static str) -> Result<TcpListener,
     bind(addr).await.map_err(|error| ListenError { role, addr, error })
 }
 
-/// Binds `addr` but does not listen yet. Until [`Reserved::listen`] is called, clients are refused
-/// at once and can try another node, instead of waiting here. If the parent process passed on a
-/// port that already listens, clients wait.
+/// Binds `addr` without listening. Until [`ReservedPort::listen`] is called, connections are
+/// refused, so clients fail over immediately. An inherited socket already listens, so its clients
+/// wait.
 ///
 /// # Errors
 /// Like [`listen`].
-pub async fn reserve(addr: SocketAddr, role: &'static str) -> Result<Reserved, ListenError> {
+pub async fn reserve(addr: SocketAddr, role: &'static str) -> Result<ReservedPort, ListenError> {
     let socket = match inherited(addr) {
         Some(socket) => Ok(socket),
         None => bind_only(addr).await,
     };
     let socket = socket.map_err(|error| ListenError { role, addr, error })?;
-    Ok(Reserved { socket, role, addr })
+    Ok(ReservedPort { socket, role, addr })
 }
 
 /// A port that is bound but does not listen yet. See [`reserve`].
-pub struct Reserved {
-    socket: Bound,
+pub struct ReservedPort {
+    socket: BoundSocket,
     role: &'static str,
     addr: SocketAddr,
 }
 
-impl Reserved {
+impl ReservedPort {
     /// Starts to listen. Call this on the runtime that will accept the connections.
     ///
     /// # Errors
@@ -69,14 +69,14 @@ impl Reserved {
 
 /// Why a port could not be opened.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot listen on {addr} ({role}): {}", advice(error))]
+#[error("cannot listen on {addr} ({role}): {}", hint(error))]
 pub struct ListenError {
     role: &'static str,
     addr: SocketAddr,
     error: io::Error,
 }
 
-fn advice(error: &io::Error) -> String {
+fn hint(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
             "the address is in use; stop the process that holds it, or choose another with --listen or --raft-listen".into()
@@ -96,36 +96,36 @@ async fn bind(addr: SocketAddr) -> io::Result<TcpListener> {
 }
 
 #[cfg(not(sim))]
-type Bound = socket2::Socket;
+type BoundSocket = socket2::Socket;
 /// In the simulated network, a bound socket always listens.
 #[cfg(sim)]
-type Bound = TcpListener;
+type BoundSocket = TcpListener;
 
 /// Returns how many connections each port may have, so that enough file descriptors are left for
 /// the database.
 #[cfg(not(sim))]
-pub fn connections_room() -> usize {
+pub fn connection_budget() -> usize {
     use rustix::process::{Resource, getrlimit};
 
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    usize::try_from(files.saturating_sub(FILES_OWN) / 2).unwrap_or(usize::MAX)
+    usize::try_from(files.saturating_sub(RESERVED_FDS) / 2).unwrap_or(usize::MAX)
 }
 
 #[cfg(sim)]
-pub fn connections_room() -> usize {
+pub fn connection_budget() -> usize {
     usize::MAX
 }
 
 #[cfg(not(sim))]
-async fn bind_only(addr: SocketAddr) -> io::Result<Bound> {
-    bind_now(addr)
+async fn bind_only(addr: SocketAddr) -> io::Result<BoundSocket> {
+    bind_socket(addr)
 }
 
 #[cfg(not(sim))]
-fn bind_now(addr: SocketAddr) -> io::Result<Bound> {
+fn bind_socket(addr: SocketAddr) -> io::Result<BoundSocket> {
     use socket2::{Domain, Protocol, Type};
 
-    let socket = Bound::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
+    let socket = BoundSocket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
     // Allow a restarted node to reuse its port while old connections are still in TIME_WAIT.
     socket.set_reuse_address(true)?;
     if addr.is_ipv6() {
@@ -140,22 +140,22 @@ fn bind_now(addr: SocketAddr) -> io::Result<Bound> {
 /// Returns the socket for `addr` if the parent process opened it and passed it on as standard input
 /// (see [`open_for_child`]). systemd does this for a socket unit with `StandardInput=socket`.
 #[cfg(not(sim))]
-fn inherited(addr: SocketAddr) -> Option<Bound> {
+fn inherited(addr: SocketAddr) -> Option<BoundSocket> {
     use std::os::fd::AsFd as _;
 
     let stdin = std::io::stdin();
-    let known = socket2::SockRef::from(&stdin);
-    let local = known.local_addr().ok()?.as_socket()?;
-    if local != addr || known.peer_addr().is_ok() {
+    let stdin_socket = socket2::SockRef::from(&stdin);
+    let local = stdin_socket.local_addr().ok()?.as_socket()?;
+    if local != addr || stdin_socket.peer_addr().is_ok() {
         return None;
     }
-    let socket = Bound::from(stdin.as_fd().try_clone_to_owned().ok()?);
+    let socket = BoundSocket::from(stdin.as_fd().try_clone_to_owned().ok()?);
     socket.set_nonblocking(true).ok()?;
     Some(socket)
 }
 
 #[cfg(sim)]
-fn inherited(_addr: SocketAddr) -> Option<Bound> {
+fn inherited(_addr: SocketAddr) -> Option<BoundSocket> {
     None
 }
 
@@ -165,7 +165,7 @@ fn inherited(_addr: SocketAddr) -> Option<Bound> {
 /// The address is in use, or does not belong to this machine.
 #[cfg(not(sim))]
 pub fn open_for_child(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
-    let socket = bind_now(addr)?;
+    let socket = bind_socket(addr)?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())
 }
@@ -175,22 +175,22 @@ pub fn open_for_child(_addr: SocketAddr) -> io::Result<std::net::TcpListener> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Most connections that wait to be accepted. Beyond it: the kernel drops new connection attempts.
+/// Length of the accept queue. When it is full, the kernel drops connection attempts.
 #[cfg(not(sim))]
 const BACKLOG: i32 = 1024;
 
 #[cfg(not(sim))]
-fn listen_on(socket: Bound) -> io::Result<TcpListener> {
+fn listen_on(socket: BoundSocket) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)?;
     TcpListener::from_std(socket.into())
 }
 
 #[cfg(sim)]
-async fn bind_only(addr: SocketAddr) -> io::Result<Bound> {
+async fn bind_only(addr: SocketAddr) -> io::Result<BoundSocket> {
     TcpListener::bind(addr)
 }
 
 #[cfg(sim)]
-fn listen_on(socket: Bound) -> io::Result<TcpListener> {
+fn listen_on(socket: BoundSocket) -> io::Result<TcpListener> {
     Ok(socket)
 }

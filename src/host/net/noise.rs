@@ -1,9 +1,9 @@
-//! An encrypted stream between two nodes, based on the cluster's secret. A node that does not know
-//! the secret yet can connect as a stranger.
+//! A Noise-encrypted stream between two nodes, keyed by the cluster secret. A node that does not
+//! have the secret yet can connect anonymously.
 //!
-//! The caller begins with one byte and the first handshake message. The other side answers with one
-//! byte and the second message. Then both sides send frames: a length (2 bytes, big endian) and
-//! that many bytes, encrypted by [`Seal`].
+//! The client sends a type byte and the first handshake message. The server responds with a status
+//! byte and the second message. Both sides then send frames: a 2-byte big-endian length, followed
+//! by ciphertext from [`NoiseCipher`].
 
 use std::io;
 use std::pin::Pin;
@@ -12,250 +12,257 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 
 use super::TcpStream;
-use crate::auth::secret::{Seal, Shaking};
+use crate::auth::secret::{NoiseCipher, NoiseHandshake};
 use crate::auth::{Keyring, tls_errors};
 
-/// Why the other side is not trusted.
+/// Why a Noise or TLS handshake failed.
 #[derive(Debug, thiserror::Error)]
-pub enum Untrusted {
-    /// An explanation. Messages print the other side's address before it.
+pub enum HandshakeError {
+    /// Either side rejected the other. Callers prefix the reason with the peer's address.
     #[error("{0}")]
-    Said(String),
+    Rejected(String),
     /// The connection failed during the handshake.
     #[error(transparent)]
-    Broke(#[from] io::Error),
+    Io(#[from] io::Error),
 }
 
-impl Untrusted {
-    pub(super) fn says(words: &str) -> Self {
-        Self::Said(words.to_owned())
+impl HandshakeError {
+    pub(super) fn rejected(reason: &str) -> Self {
+        Self::Rejected(reason.to_owned())
     }
 
-    /// Uses the explanation from TLS, if there is one.
-    pub(super) fn of(error: io::Error) -> Self {
-        match tls_errors::of(&error) {
-            Some(words) => Self::Said(words),
-            None => Self::Broke(error),
+    /// Converts a TLS error to `Rejected`, and any other error to `Io`.
+    pub(super) fn from_tls(error: io::Error) -> Self {
+        match tls_errors::explain(&error) {
+            Some(reason) => Self::Rejected(reason),
+            None => Self::Io(error),
         }
     }
 }
 
-/// First byte from a caller that knows the secret. No HTTP request or TLS handshake begins with
-/// this byte or with [`STRANGER`].
+/// First byte from a client that has the secret. No HTTP request or TLS handshake starts with this
+/// byte or with [`HELLO_ANONYMOUS`].
 pub(super) const HELLO: u8 = 0x01;
-/// First byte from a caller that does not know the secret yet.
-pub(super) const STRANGER: u8 = 0x04;
-/// First byte of the answer if the caller is accepted.
-const WELCOME: u8 = 0x02;
-/// First and only byte of the answer if the caller has the wrong secret.
-const WRONG: u8 = 0x03;
-/// Largest content of one frame, in bytes. Larger messages are split; they are rare, since nodes do
-/// not exchange pictures.
-const CONTENT_MAX: usize = 16 * 1024;
-const SEALED_MAX: usize = CONTENT_MAX + Seal::TAG_BYTES;
+/// First byte from a client that does not have the secret yet.
+pub(super) const HELLO_ANONYMOUS: u8 = 0x04;
+/// First byte of the response to an accepted client.
+const ACCEPTED: u8 = 0x02;
+/// The one-byte response to a client with the wrong secret.
+const WRONG_SECRET: u8 = 0x03;
+/// Maximum plaintext per frame, in bytes. Larger messages are rare, and span several frames.
+const PLAINTEXT_MAX: usize = 16 * 1024;
+const CIPHERTEXT_MAX: usize = PLAINTEXT_MAX + NoiseCipher::TAG_BYTES;
 const LENGTH_BYTES: usize = 2;
-const FRAME_MAX: usize = LENGTH_BYTES + SEALED_MAX;
+const FRAME_MAX: usize = LENGTH_BYTES + CIPHERTEXT_MAX;
 
-/// Does the handshake on a connection that this node opened.
-pub(super) async fn outgoing(
+/// Runs the client side of the handshake.
+pub(super) async fn connect(
     stream: TcpStream,
     keyring: &Keyring,
-) -> Result<SealedStream, Untrusted> {
+) -> Result<NoiseStream, HandshakeError> {
     let mut stream = stream;
-    let (secret, ours) = keyring.to_speak();
-    let mut shaking = secret.shake(true);
-    stream.write_u8(if ours { HELLO } else { STRANGER }).await?;
-    stream.write_all(&shaking.say()).await?;
+    let (secret, has_secret) = keyring.outgoing_key();
+    let mut handshake = secret.handshake(true);
+    stream.write_u8(if has_secret { HELLO } else { HELLO_ANONYMOUS }).await?;
+    stream.write_all(&handshake.write_message()).await?;
     stream.flush().await?;
     match stream.read_u8().await {
-        Ok(WELCOME) => {}
-        Ok(WRONG) if ours => {
-            return Err(Untrusted::says("it does not know the secret of this node's cluster"));
+        Ok(ACCEPTED) => {}
+        Ok(WRONG_SECRET) if has_secret => {
+            return Err(HandshakeError::rejected(
+                "it does not know the secret of this node's cluster",
+            ));
         }
-        Ok(WRONG) => {
-            return Err(Untrusted::says("it asks for a secret that this node lacks (secret_file)"));
+        Ok(WRONG_SECRET) => {
+            return Err(HandshakeError::rejected(
+                "it requires a secret that this node lacks (secret_file)",
+            ));
         }
         // The first byte of a TLS alert.
-        Ok(0x15) => return Err(Untrusted::says("it asks for TLS, and this node has no tls.cert")),
-        Ok(_) => return Err(Untrusted::says("it does not answer like a node with a secret")),
+        Ok(0x15) => {
+            return Err(HandshakeError::rejected("it requires TLS, and this node has no tls.cert"));
+        }
+        Ok(_) => {
+            return Err(HandshakeError::rejected("it sent an invalid handshake response"));
+        }
         // A node that expects another protocol may just close the connection.
         Err(error) => return Err(error.into()),
     }
-    let mut answer = [0; Shaking::MESSAGE_BYTES];
-    stream.read_exact(&mut answer).await?;
-    let wrong = |error: crate::auth::secret::WrongSecret| Untrusted::Said(error.to_string());
-    shaking.hear(&answer).map_err(wrong)?;
-    Ok(SealedStream::new(stream, shaking.finish().map_err(wrong)?))
+    let mut response = [0; NoiseHandshake::MESSAGE_BYTES];
+    stream.read_exact(&mut response).await?;
+    let reject =
+        |error: crate::auth::secret::WrongSecret| HandshakeError::Rejected(error.to_string());
+    handshake.read_message(&response).map_err(reject)?;
+    Ok(NoiseStream::new(stream, handshake.finish().map_err(reject)?))
 }
 
-/// Does the handshake on a connection that another node opened. Its first byte is [`HELLO`] or
-/// [`STRANGER`], and is still unread. The returned flag is true for a stranger.
-pub(super) async fn incoming(
+/// Runs the server side of the handshake. The first byte must be unread, and be [`HELLO`] or
+/// [`HELLO_ANONYMOUS`]. The returned flag is true for an anonymous peer.
+pub(super) async fn accept(
     stream: TcpStream,
     keyring: &Keyring,
-) -> Result<(SealedStream, bool), Untrusted> {
+) -> Result<(NoiseStream, bool), HandshakeError> {
     let mut stream = stream;
-    let mut hello = [0; 1 + Shaking::MESSAGE_BYTES];
+    let mut hello = [0; 1 + NoiseHandshake::MESSAGE_BYTES];
     stream.read_exact(&mut hello).await?;
     let message = hello[1..].try_into().expect("a hello is one byte and a message");
-    let stranger = hello[0] == STRANGER;
-    let shaking = keyring.to_hear(!stranger).and_then(|secret| {
-        let mut shaking = secret.shake(false);
-        shaking.hear(&message).ok().map(|()| shaking)
+    let anonymous = hello[0] == HELLO_ANONYMOUS;
+    let handshake = keyring.incoming_key(!anonymous).and_then(|secret| {
+        let mut handshake = secret.handshake(false);
+        handshake.read_message(&message).ok().map(|()| handshake)
     });
-    let Some(mut shaking) = shaking else {
-        stream.write_u8(WRONG).await?;
+    let Some(mut handshake) = handshake else {
+        stream.write_u8(WRONG_SECRET).await?;
         stream.shutdown().await?;
-        return Err(Untrusted::says("it does not know this cluster's secret (secret_file)"));
+        return Err(HandshakeError::rejected(
+            "it does not know this cluster's secret (secret_file)",
+        ));
     };
-    let mut answer = [WELCOME; 1 + Shaking::MESSAGE_BYTES];
-    answer[1..].copy_from_slice(&shaking.say());
-    stream.write_all(&answer).await?;
+    let mut response = [ACCEPTED; 1 + NoiseHandshake::MESSAGE_BYTES];
+    response[1..].copy_from_slice(&handshake.write_message());
+    stream.write_all(&response).await?;
     stream.flush().await?;
-    let seal = shaking.finish().map_err(|error| Untrusted::Said(error.to_string()))?;
-    Ok((SealedStream::new(stream, seal), stranger))
+    let cipher = handshake.finish().map_err(|error| HandshakeError::Rejected(error.to_string()))?;
+    Ok((NoiseStream::new(stream, cipher), anonymous))
 }
 
 /// An encrypted connection after the handshake. See the module's documentation.
-pub struct SealedStream {
+pub struct NoiseStream {
     stream: TcpStream,
-    seal: Seal,
-    /// Received data. The bytes from `opened` to `read` are not decrypted yet. One read may return
-    /// several frames.
+    cipher: NoiseCipher,
+    /// Received data. The bytes from `decrypted` to `read` are not decrypted yet. One read may
+    /// return several frames.
     incoming: Box<[u8]>,
-    opened: usize,
+    decrypted: usize,
     read: usize,
-    /// The decrypted content of the current frame. `taken` bytes of it were already returned to the
-    /// reader.
-    content: Vec<u8>,
-    taken: usize,
+    /// The plaintext of the current frame. The reader has taken the first `consumed` bytes.
+    plaintext: Vec<u8>,
+    consumed: usize,
     /// The encrypted frame that is being sent. `written` bytes of it are already sent.
     outgoing: Vec<u8>,
     written: usize,
 }
 
-impl SealedStream {
-    fn new(stream: TcpStream, seal: Seal) -> Self {
+impl NoiseStream {
+    fn new(stream: TcpStream, cipher: NoiseCipher) -> Self {
         Self {
             stream,
-            seal,
+            cipher,
             incoming: vec![0; 2 * FRAME_MAX].into(),
-            opened: 0,
+            decrypted: 0,
             read: 0,
-            content: Vec::new(),
-            taken: 0,
+            plaintext: Vec::new(),
+            consumed: 0,
             outgoing: Vec::new(),
             written: 0,
         }
     }
 
-    /// Returns the position of the first received frame, without its length field, if it is
-    /// complete.
-    fn whole_frame(&self) -> io::Result<Option<std::ops::Range<usize>>> {
-        let there = &self.incoming[self.opened..self.read];
-        let Some((length, rest)) = there.split_first_chunk::<LENGTH_BYTES>() else {
+    /// Returns the ciphertext range of the next buffered frame, or `None` if it is incomplete.
+    fn next_frame(&self) -> io::Result<Option<std::ops::Range<usize>>> {
+        let buffered = &self.incoming[self.decrypted..self.read];
+        let Some((length, rest)) = buffered.split_first_chunk::<LENGTH_BYTES>() else {
             return Ok(None);
         };
         let length = usize::from(u16::from_be_bytes(*length));
-        if !(Seal::TAG_BYTES..=SEALED_MAX).contains(&length) {
-            let cause = "a frame of an impossible length";
+        if !(NoiseCipher::TAG_BYTES..=CIPHERTEXT_MAX).contains(&length) {
+            let cause = "invalid frame length";
             return Err(io::Error::new(io::ErrorKind::InvalidData, cause));
         }
-        let start = self.opened + LENGTH_BYTES;
+        let start = self.decrypted + LENGTH_BYTES;
         Ok((rest.len() >= length).then_some(start..start + length))
     }
 
     /// Reads and decrypts one whole frame. Returns false at the end of the stream.
     fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
         loop {
-            if let Some(frame) = self.whole_frame()? {
-                self.content.resize(frame.len(), 0);
-                let opened = self.seal.open(&self.incoming[frame.clone()], &mut self.content);
-                let opened =
-                    opened.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-                self.content.truncate(opened);
-                (self.opened, self.taken) = (frame.end, 0);
+            if let Some(frame) = self.next_frame()? {
+                self.plaintext.resize(frame.len(), 0);
+                let len = self.cipher.decrypt(&self.incoming[frame.clone()], &mut self.plaintext);
+                let len = len.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+                self.plaintext.truncate(len);
+                (self.decrypted, self.consumed) = (frame.end, 0);
                 return Poll::Ready(Ok(true));
             }
-            if self.opened == self.read {
-                (self.opened, self.read) = (0, 0);
-            } else if self.incoming.len() - self.opened < FRAME_MAX {
-                self.incoming.copy_within(self.opened..self.read, 0);
-                (self.opened, self.read) = (0, self.read - self.opened);
+            if self.decrypted == self.read {
+                (self.decrypted, self.read) = (0, 0);
+            } else if self.incoming.len() - self.decrypted < FRAME_MAX {
+                self.incoming.copy_within(self.decrypted..self.read, 0);
+                (self.decrypted, self.read) = (0, self.read - self.decrypted);
             }
             let mut buffer = ReadBuf::new(&mut self.incoming[self.read..]);
             ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer))?;
             match buffer.filled().len() {
-                0 if self.opened == self.read => return Poll::Ready(Ok(false)),
+                0 if self.decrypted == self.read => return Poll::Ready(Ok(false)),
                 0 => return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
-                more => self.read += more,
+                len => self.read += len,
             }
         }
     }
 
     /// Sends the rest of the current frame.
-    fn poll_out(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.written < self.outgoing.len() {
             let rest = &self.outgoing[self.written..];
             match ready!(Pin::new(&mut self.stream).poll_write(context, rest))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                more => self.written += more,
+                len => self.written += len,
             }
         }
         Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncRead for SealedStream {
+impl AsyncRead for NoiseStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         // Loop, because a frame may be empty.
-        while self.taken == self.content.len() {
+        while self.consumed == self.plaintext.len() {
             if !ready!(self.poll_frame(context))? {
                 return Poll::Ready(Ok(()));
             }
         }
-        let rest = &self.content[self.taken..];
-        let part = rest.len().min(buffer.remaining());
-        buffer.put_slice(&rest[..part]);
-        self.taken += part;
+        let rest = &self.plaintext[self.consumed..];
+        let len = rest.len().min(buffer.remaining());
+        buffer.put_slice(&rest[..len]);
+        self.consumed += len;
         Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncWrite for SealedStream {
+impl AsyncWrite for NoiseStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        ready!(self.poll_out(context))?;
-        let content = &bytes[..bytes.len().min(CONTENT_MAX)];
+        ready!(self.poll_send(context))?;
+        let plaintext = &bytes[..bytes.len().min(PLAINTEXT_MAX)];
         let this = &mut *self;
-        this.outgoing.resize(LENGTH_BYTES + content.len() + Seal::TAG_BYTES, 0);
-        let sealed = this.seal.close(content, &mut this.outgoing[LENGTH_BYTES..]);
-        let sealed = sealed.map_err(io::Error::other)?;
-        let length = u16::try_from(sealed).map_err(io::Error::other)?;
+        this.outgoing.resize(LENGTH_BYTES + plaintext.len() + NoiseCipher::TAG_BYTES, 0);
+        let len = this.cipher.encrypt(plaintext, &mut this.outgoing[LENGTH_BYTES..]);
+        let len = len.map_err(io::Error::other)?;
+        let length = u16::try_from(len).map_err(io::Error::other)?;
         this.outgoing[..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
         this.written = 0;
-        // Report the content as written even if the frame is not fully sent yet. It must not be
-        // encrypted a second time, because the other side would see a second message.
-        if let Poll::Ready(Err(error)) = this.poll_out(context) {
+        // Report success even if the frame is only partly sent. If the caller retried, the peer
+        // would receive the plaintext twice.
+        if let Poll::Ready(Err(error)) = this.poll_send(context) {
             return Poll::Ready(Err(error));
         }
-        Poll::Ready(Ok(content.len()))
+        Poll::Ready(Ok(plaintext.len()))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_out(context))?;
+        ready!(self.poll_send(context))?;
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_out(context))?;
+        ready!(self.poll_send(context))?;
         Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
@@ -267,43 +274,44 @@ mod tests {
     use crate::auth::ClusterSecret;
     use crate::host::net::TcpListener;
 
-    async fn pair() -> (SealedStream, SealedStream) {
-        let secret = Keyring::given(ClusterSecret::of(b"sixteen bytes or more").unwrap());
+    async fn pair() -> (NoiseStream, NoiseStream) {
+        let secret =
+            Keyring::configured(ClusterSecret::from_bytes(b"sixteen bytes or more").unwrap());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
         let dialling =
-            async { outgoing(TcpStream::connect(addr).await.unwrap(), &secret).await.unwrap() };
+            async { connect(TcpStream::connect(addr).await.unwrap(), &secret).await.unwrap() };
         let accepting =
-            async { incoming(listener.accept().await.unwrap().0, &secret).await.unwrap().0 };
+            async { accept(listener.accept().await.unwrap().0, &secret).await.unwrap().0 };
         tokio::join!(dialling, accepting)
     }
 
     #[tokio::test]
-    async fn bytes_of_any_number_arrive_in_order() {
-        let (mut caller, mut callee) = pair().await;
+    async fn multi_frame_message_round_trips() {
+        let (mut client, mut server) = pair().await;
         let sent: Vec<u8> = (0..300_000_u32).map(|n| (n % 251) as u8).collect();
         let writing = async {
-            caller.write_all(&sent).await.unwrap();
-            caller.shutdown().await.unwrap();
+            client.write_all(&sent).await.unwrap();
+            client.shutdown().await.unwrap();
         };
         let mut received = Vec::new();
-        let (_, read) = tokio::join!(writing, callee.read_to_end(&mut received));
+        let (_, read) = tokio::join!(writing, server.read_to_end(&mut received));
         read.unwrap();
         assert_eq!(received, sent);
-        callee.write_all(b"answer").await.unwrap();
-        callee.flush().await.unwrap();
-        let mut answer = [0; 6];
-        caller.read_exact(&mut answer).await.unwrap();
-        assert_eq!(&answer, b"answer");
+        server.write_all(b"result").await.unwrap();
+        server.flush().await.unwrap();
+        let mut response = [0; 6];
+        client.read_exact(&mut response).await.unwrap();
+        assert_eq!(&response, b"result");
     }
 
     #[tokio::test]
-    async fn a_byte_that_was_changed_on_the_way_ends_the_stream() {
-        let (mut caller, mut callee) = pair().await;
+    async fn forged_frame_fails_the_stream() {
+        let (mut client, mut server) = pair().await;
         // An attacker inserts a frame into the connection.
-        caller.stream.write_all(&[0, 20]).await.unwrap();
-        caller.stream.write_all(&[7; 20]).await.unwrap();
-        let error = callee.read_u8().await.unwrap_err();
+        client.stream.write_all(&[0, 20]).await.unwrap();
+        client.stream.write_all(&[7; 20]).await.unwrap();
+        let error = server.read_u8().await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }
 }

@@ -1,4 +1,4 @@
-//! Limits how often the log reports rejected connections, so that strangers cannot flood it.
+//! Throttles the logging of rejected connections, so that attackers cannot flood the log.
 
 use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};
@@ -7,39 +7,38 @@ use std::time::Duration;
 use crate::clock::{self, Instant};
 
 /// Shortest time between two log lines.
-const EVERY: Duration = Duration::from_secs(1);
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Logs at most one rejection per second, and counts the rest.
+#[derive(Debug, Default)]
+pub struct RejectionLog(Mutex<ThrottleState>);
 
 #[derive(Debug, Default)]
-pub struct Refusals(Mutex<Told>);
-
-#[derive(Debug, Default)]
-struct Told {
-    last: Option<Instant>,
+struct ThrottleState {
+    logged_at: Option<Instant>,
     /// Rejected connections since the last log line.
-    untold: u64,
+    suppressed: u64,
 }
 
-impl Refusals {
-    /// Logs that `peer` was rejected at the Raft port, unless there was such a line within the last
-    /// second.
-    pub fn tell(&self, peer: SocketAddr, cause: &dyn std::fmt::Display) {
-        if let Some(untold) = self.count() {
+impl RejectionLog {
+    /// Logs that the Raft port rejected `peer`, at most once per second.
+    pub fn log(&self, peer: SocketAddr, cause: &dyn std::fmt::Display) {
+        if let Some(suppressed) = self.count() {
             tracing::warn!(
-                %peer, %cause, others_meanwhile = untold,
-                "a connection to the Raft port was refused"
+                %peer, %cause, suppressed,
+                "a connection to the Raft port was rejected"
             );
         }
     }
 
-    /// Counts a rejected connection. If it is time for a log line, returns how many connections
-    /// were rejected since the last one.
+    /// Counts a rejection. If a log line is due, returns the number suppressed since the last line.
     pub fn count(&self) -> Option<u64> {
-        let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if told.last.is_some_and(|last| last.elapsed() < EVERY) {
-            told.untold += 1;
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.logged_at.is_some_and(|last| last.elapsed() < LOG_INTERVAL) {
+            state.suppressed += 1;
             return None;
         }
-        told.last = Some(clock::now());
-        Some(std::mem::take(&mut told.untold))
+        state.logged_at = Some(clock::now());
+        Some(std::mem::take(&mut state.suppressed))
     }
 }

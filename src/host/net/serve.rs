@@ -18,41 +18,38 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::TcpListener;
-use super::conn_limit::{Crowd, Crowded};
-use super::faults::Gate;
-use super::handshake::{self, Guard, Shaken};
-use super::min_rate::{Demand, Paced};
-use super::noise::Untrusted;
-use super::rejections::Refusals;
-use crate::auth::{PeerTrust, Proven};
-use crate::limits::{self, HANDSHAKE_MAX};
+use super::conn_limit::{ConnLimitError, ConnLimiter};
+use super::faults::FaultGate;
+use super::handshake::{self, PortSecurity, Session};
+use super::min_rate::{MinRateStream, RatePolicy};
+use super::noise::HandshakeError;
+use super::rejections::RejectionLog;
+use crate::auth::{CertNames, PeerAuth};
+use crate::limits::{self, HANDSHAKE_TIMEOUT};
 
 /// Limits of one port.
 #[derive(Debug, Clone)]
 pub struct ServeLimits {
-    /// Most open connections. Beyond it: the connection is closed. Without encryption, the client
-    /// first gets an HTTP error.
+    /// Maximum open connections. Excess connections are closed, after an HTTP error if the port is
+    /// unencrypted.
     pub connections_max: usize,
-    /// Most open connections from one IP address. Beyond it: like `connections_max`.
+    /// Maximum open connections from one IP address.
     pub connections_per_client_max: usize,
     /// Buffer size of each connection in each direction.
     pub buffer_bytes: usize,
-    /// How long a client may take to send its next request head. Idle connections are closed after
-    /// this time too.
+    /// Timeout for reading the request headers. Also closes idle connections.
     pub header_read_max: Duration,
-    /// Minimum rate at which the client must read answers. Below it: the connection is closed.
-    pub write_pace: Option<Demand>,
-    /// How long the server still accepts connections after it was told to stop. It answers each
-    /// request, and then closes the connection.
+    /// Minimum rate at which a client must read responses. Slower clients are disconnected.
+    pub min_write_rate: Option<RatePolicy>,
+    /// How long to keep accepting connections after shutdown starts. Each then serves one request.
     pub linger: Duration,
     /// How long requests in progress may take after `linger`.
     pub drain_max: Duration,
 }
 
 impl ServeLimits {
-    /// Returns the settings for HTTP/1.1. hyper follows RFC 9112, section 6.3: it answers
-    /// contradictory `Content-Length` values with 400, and ignores the length if there is
-    /// `Transfer-Encoding`.
+    /// Returns the HTTP/1.1 settings. hyper follows RFC 9112, section 6.3: it rejects conflicting
+    /// `Content-Length` values with 400, and prefers `Transfer-Encoding` to a length.
     fn http(&self) -> http1::Builder {
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new())
@@ -65,74 +62,74 @@ impl ServeLimits {
 }
 
 /// Pause after a failed accept (for example without free file descriptors), to avoid a busy loop.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// How many clients can be told at the same time that all connections are in use. Beyond it: they
-/// wait in the backlog.
-const REFUSALS_MAX: usize = 64;
-/// How long it may take to tell one client that all connections are in use.
-const REFUSAL_MAX: Duration = Duration::from_secs(1);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
+/// Maximum concurrent rejections of excess connections. Further clients wait in the backlog.
+const REJECTIONS_MAX: usize = 64;
+/// Timeout for sending the error response on an excess connection.
+const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The client or node that opened a connection.
+/// The addresses and peer identity of an accepted connection.
 #[derive(Debug, Clone)]
-pub struct Caller {
+pub struct ConnInfo {
     pub addr: SocketAddr,
     /// This node's end of the connection.
     pub local: SocketAddr,
-    /// On a Raft port with TLS: the node names in the caller's certificate.
-    pub proven: Proven,
-    /// On a Raft port: true if the caller does not know the cluster's secret.
-    pub stranger: bool,
+    /// On a Raft port with TLS: the node names in the peer's certificate.
+    pub cert_names: CertNames,
+    /// On a Raft port: true if the peer connected without the cluster secret.
+    pub anonymous: bool,
 }
 
 /// Serves connections until `stop` is cancelled. It then accepts connections for another `linger`,
 /// and gives requests in progress time to finish.
 ///
-/// `service_for` creates the service for a connection after the caller has passed the handshake
-/// that `guard` demands. After [`Gate::deafen`], the listener is closed until the fault ends.
+/// `service_for` creates each connection's service after a successful handshake. After
+/// [`FaultGate::refuse_connections`], the listener is closed until the fault ends.
 pub async fn serve<F, S, B>(
     listener: TcpListener,
-    gate: &Gate,
-    guard: Guard,
+    gate: &FaultGate,
+    security: PortSecurity,
     limits: ServeLimits,
     stop: CancellationToken,
     service_for: F,
 ) where
-    F: Fn(Caller) -> S + Send + Sync + 'static,
+    F: Fn(ConnInfo) -> S + Send + Sync + 'static,
     S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible> + Send + 'static,
     S::Future: Send + 'static,
     B: hyper::body::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let slots = Arc::new(Semaphore::new(limits.connections_max + REFUSALS_MAX));
-    let crowd = Crowd::new(limits.connections_max, limits.connections_per_client_max);
+    let slots = Arc::new(Semaphore::new(limits.connections_max + REJECTIONS_MAX));
+    let limiter = ConnLimiter::new(limits.connections_max, limits.connections_per_client_max);
     let connections = TaskTracker::new();
-    let mut ear = Ear::new(listener, gate);
+    let mut gated = GatedListener::new(listener, gate);
     let closing = CancellationToken::new();
-    let (service_for, door) = (Arc::new(service_for), Arc::new(Door::new(guard)));
-    let serve_one = |(stream, client, slot): Accepted| {
+    let (service_for, acceptor) = (Arc::new(service_for), Arc::new(Acceptor::new(security)));
+    let serve_one = |(stream, client, slot): AcceptedConn| {
         // A dual-stack listener reports IPv4 clients as `::ffff:a.b.c.d`.
         let client = SocketAddr::new(client.ip().to_canonical(), client.port());
-        let place = match crowd.enter(client.ip()) {
-            Ok(place) => place,
-            Err(crowded) => {
-                // With encryption, sending an error would need a handshake first, which is the
-                // expensive part.
-                if door.is_plain() {
-                    turn_away(&connections, (stream, client, slot), crowded);
+        let permit = match limiter.acquire(client.ip()) {
+            Ok(permit) => permit,
+            Err(limit) => {
+                // An encrypted port closes silently: an error response would need an expensive
+                // handshake.
+                if acceptor.is_plain() {
+                    reject(&connections, (stream, client, slot), limit);
                 }
                 return;
             }
         };
-        let (service_for, door, stop) = (Arc::clone(&service_for), Arc::clone(&door), stop.clone());
-        let (closing, http, pace) = (closing.clone(), limits.http(), limits.write_pace.clone());
+        let (service_for, acceptor, stop) =
+            (Arc::clone(&service_for), Arc::clone(&acceptor), stop.clone());
+        let (closing, http, rate) = (closing.clone(), limits.http(), limits.min_write_rate.clone());
         let drain_max = limits.drain_max;
-        let conversation = async move {
-            let _held = (slot, place);
+        let serving = async move {
+            let _permits = (slot, permit);
             let Ok(local) = stream.local_addr() else { return };
-            let Some(shaken) = door.let_in(stream, client, &closing).await else { return };
-            let Shaken { stream, proven, stranger } = shaken;
-            let inner = service_for(Caller { addr: client, local, proven, stranger });
-            let stream = TokioIo::new(Paced::new(stream, pace));
+            let Some(session) = acceptor.handshake(stream, client, &closing).await else { return };
+            let Session { stream, cert_names, anonymous } = session;
+            let inner = service_for(ConnInfo { addr: client, local, cert_names, anonymous });
+            let stream = TokioIo::new(MinRateStream::new(stream, rate));
             let service = service_fn(move |request| {
                 let stop = stop.clone();
                 inner.call(request).map_ok(move |response| close_on_shutdown(response, &stop))
@@ -155,10 +152,10 @@ pub async fn serve<F, S, B>(
             }
         };
         #[cfg(sim)]
-        let conversation = crate::sim::process::hosted(conversation);
-        let _task = connections.spawn(conversation);
+        let serving = crate::sim::process::hosted(serving);
+        let _task = connections.spawn(serving);
         #[cfg(sim)]
-        crate::sim::process::ends_with_process(_task.abort_handle());
+        crate::sim::process::register_task(_task.abort_handle());
     };
     let lingering = async {
         stop.cancelled().await;
@@ -166,9 +163,9 @@ pub async fn serve<F, S, B>(
     };
     tokio::select! {
         () = lingering => {}
-        () = accept_all(&mut ear, &slots, &serve_one) => {}
+        () = accept_all(&mut gated, &slots, &serve_one) => {}
     }
-    ear.close(&slots).into_iter().for_each(&serve_one);
+    gated.close(&slots).into_iter().for_each(&serve_one);
     // Wait a moment, so that these connections are read at least once. Closing a connection with
     // unread data would reset it.
     tokio::time::sleep(limits.linger / 5).await;
@@ -177,64 +174,72 @@ pub async fn serve<F, S, B>(
     connections.wait().await;
 }
 
-/// Tells a client, in the background, that there are too many connections.
-fn turn_away(connections: &TaskTracker, (stream, client, slot): Accepted, crowded: Crowded) {
-    tracing::debug!(%client, ?crowded, "no place for a connection");
-    let (status, error) = match crowded {
-        Crowded::All => ("503 Service Unavailable", "all connections of this node are in use"),
-        Crowded::Client => ("429 Too Many Requests", "too many connections from this address"),
+/// Spawns a task that responds to an excess connection with 503 or 429.
+fn reject(connections: &TaskTracker, (stream, client, slot): AcceptedConn, limit: ConnLimitError) {
+    tracing::debug!(%client, ?limit, "connection limit reached");
+    let (status, error) = match limit {
+        ConnLimitError::Total => {
+            ("503 Service Unavailable", "all connections of this node are in use")
+        }
+        ConnLimitError::PerClient => {
+            ("429 Too Many Requests", "too many connections from this address")
+        }
     };
     let head = format!("{status}\r\nretry-after: 1\r\ncontent-type: application/json");
     let body = format!("{{\"error\":\"{error}; try again shortly\",\"code\":\"busy\"}}");
-    let telling = async move {
+    let responding = async move {
         let _slot = slot;
-        let _ = tokio::time::timeout(REFUSAL_MAX, handshake::answer(stream, &head, &body)).await;
+        let _ =
+            tokio::time::timeout(REJECTION_TIMEOUT, handshake::respond(stream, &head, &body)).await;
     };
     #[cfg(sim)]
-    let telling = crate::sim::process::hosted(telling);
-    let _task = connections.spawn(telling);
+    let responding = crate::sim::process::hosted(responding);
+    let _task = connections.spawn(responding);
     #[cfg(sim)]
-    crate::sim::process::ends_with_process(_task.abort_handle());
+    crate::sim::process::register_task(_task.abort_handle());
 }
 
-/// Checks callers before they are served.
-struct Door {
-    guard: Guard,
-    refusals: Refusals,
+/// Runs the handshake on incoming connections, and logs failures.
+struct Acceptor {
+    security: PortSecurity,
+    rejections: RejectionLog,
 }
 
-impl Door {
-    fn new(guard: Guard) -> Self {
-        Self { guard, refusals: Refusals::default() }
+impl Acceptor {
+    fn new(security: PortSecurity) -> Self {
+        Self { security, rejections: RejectionLog::default() }
     }
 
     /// Returns true if connections need no handshake.
     fn is_plain(&self) -> bool {
-        matches!(self.guard, Guard::Clients(None) | Guard::Peers(PeerTrust::Open))
+        matches!(self.security, PortSecurity::Clients(None) | PortSecurity::Peers(PeerAuth::Open))
     }
 
-    /// Does the handshake with a caller. Returns `None` if the caller is rejected.
-    async fn let_in(
+    /// Returns the established session, or `None` if the handshake fails.
+    async fn handshake(
         &self,
         stream: super::TcpStream,
         client: SocketAddr,
         closing: &CancellationToken,
-    ) -> Option<Shaken> {
-        let shaking = tokio::time::timeout(HANDSHAKE_MAX, handshake::incoming(stream, &self.guard));
-        let shaken = tokio::select! {
+    ) -> Option<Session> {
+        let pending =
+            tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake::accept(stream, &self.security));
+        let session = tokio::select! {
             biased;
-            shaken = shaking => shaken,
+            session = pending => session,
             () = closing.cancelled() => return None,
         };
-        let late = || Untrusted::Broke(std::io::ErrorKind::TimedOut.into());
-        match shaken.unwrap_or_else(|_| Err(late())) {
-            Ok(shaken) => Some(shaken),
+        let timed_out = || HandshakeError::Io(std::io::ErrorKind::TimedOut.into());
+        match session.unwrap_or_else(|_| Err(timed_out())) {
+            Ok(session) => Some(session),
             Err(error) => {
-                match (&self.guard, &error) {
-                    (Guard::Peers(_), Untrusted::Said(cause)) => self.refusals.tell(client, cause),
+                match (&self.security, &error) {
+                    (PortSecurity::Peers(_), HandshakeError::Rejected(cause)) => {
+                        self.rejections.log(client, cause)
+                    }
                     // A connection that ends early is usually a port scan or a health check, and
                     // not worth a warning.
-                    _ => tracing::debug!(%client, cause = %error, "a connection was turned away"),
+                    _ => tracing::debug!(%client, cause = %error, "handshake failed"),
                 }
                 None
             }
@@ -242,17 +247,21 @@ impl Door {
     }
 }
 
-/// Accepts connections for ever.
+/// Runs the accept loop.
 ///
 /// # Cancel safety
 /// Safe: see [`accept`].
-async fn accept_all(ear: &mut Ear, slots: &Arc<Semaphore>, serve_one: &impl Fn(Accepted)) {
+async fn accept_all(
+    gated: &mut GatedListener,
+    slots: &Arc<Semaphore>,
+    serve_one: &impl Fn(AcceptedConn),
+) {
     loop {
-        match ear.accept(slots).await {
+        match gated.accept(slots).await {
             Ok(accepted) => serve_one(accepted),
             Err(error) => {
                 tracing::warn!(cause = %error, "a connection could not be accepted");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
             }
         }
     }
@@ -267,31 +276,31 @@ fn close_on_shutdown<B>(mut response: Response<B>, stop: &CancellationToken) -> 
     response
 }
 
-type Accepted = (super::TcpStream, SocketAddr, tokio::sync::OwnedSemaphorePermit);
+type AcceptedConn = (super::TcpStream, SocketAddr, tokio::sync::OwnedSemaphorePermit);
 
-/// A listener that is closed while the injected fault [`Gate::deafen`] lasts.
-struct Ear {
+/// A listener that is closed while the injected fault [`FaultGate::refuse_connections`] lasts.
+struct GatedListener {
     listener: Option<TcpListener>,
-    /// The listener's address, to open it again.
+    /// The address to bind again after a fault.
     addr: std::io::Result<SocketAddr>,
-    gate: Gate,
+    gate: FaultGate,
 }
 
-impl Ear {
-    fn new(listener: TcpListener, gate: &Gate) -> Self {
+impl GatedListener {
+    fn new(listener: TcpListener, gate: &FaultGate) -> Self {
         Self { addr: listener.local_addr(), listener: Some(listener), gate: gate.clone() }
     }
 
     /// # Cancel safety
     /// Safe: see [`accept`].
-    async fn accept(&mut self, slots: &Arc<Semaphore>) -> std::io::Result<Accepted> {
+    async fn accept(&mut self, slots: &Arc<Semaphore>) -> std::io::Result<AcceptedConn> {
         loop {
-            let deaf = self.gate.is_deaf();
+            let refusing = self.gate.is_refusing();
             match (&self.listener, &self.addr) {
                 // Close the listener, so that the kernel refuses new connections and resets those
                 // in the backlog.
-                (Some(_), Ok(_)) if deaf => self.listener = None,
-                (None, Ok(addr)) if !deaf => self.listener = Some(super::bind(*addr).await?),
+                (Some(_), Ok(_)) if refusing => self.listener = None,
+                (None, Ok(addr)) if !refusing => self.listener = Some(super::bind(*addr).await?),
                 _ => {}
             }
             let accepting = async {
@@ -301,19 +310,19 @@ impl Ear {
                 }
             };
             tokio::select! {
-                () = self.gate.is_no_longer(deaf) => {}
+                () = self.gate.refusing_changed(refusing) => {}
                 accepted = accepting => return accepted,
             }
         }
     }
 
-    /// Closes the listener. Returns the connections in its backlog, because closing resets those.
+    /// Closes the listener. First accepts and returns the backlog, which closing would reset.
     #[cfg(not(sim))]
-    fn close(self, slots: &Arc<Semaphore>) -> Vec<Accepted> {
+    fn close(self, slots: &Arc<Semaphore>) -> Vec<AcceptedConn> {
         let Some(Ok(listener)) = self.listener.map(TcpListener::into_std) else {
             return Vec::new();
         };
-        // Ask the kernel, because the runtime may not know of the newest connections yet.
+        // Accept directly, because the runtime may not have seen the newest connections yet.
         let accept = || {
             let slot = Arc::clone(slots).try_acquire_owned().ok()?;
             let (stream, client) = listener.accept().ok()?;
@@ -324,14 +333,14 @@ impl Ear {
     }
 
     #[cfg(sim)]
-    fn close(self, _slots: &Arc<Semaphore>) -> Vec<Accepted> {
+    fn close(self, _slots: &Arc<Semaphore>) -> Vec<AcceptedConn> {
         Vec::new()
     }
 }
 
 /// # Cancel safety
 /// Safe: a connection stays in the backlog until this returns it.
-async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> std::io::Result<Accepted> {
+async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> std::io::Result<AcceptedConn> {
     let slot = Arc::clone(slots).acquire_owned().await.map_err(std::io::Error::other)?;
     let (stream, client) = listener.accept().await?;
     stream.set_nodelay(true)?;
@@ -344,52 +353,53 @@ mod tests {
     use crate::host::net::TcpStream;
 
     #[tokio::test]
-    async fn a_listener_that_closes_returns_the_newest_connection_too() {
+    async fn close_returns_the_backlog() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
-        let (mut ear, slots) = (Ear::new(listener, &Gate::default()), Arc::new(Semaphore::new(8)));
-        let idle = tokio::time::timeout(Duration::ZERO, ear.accept(&slots)).await;
+        let (mut gated, slots) =
+            (GatedListener::new(listener, &FaultGate::default()), Arc::new(Semaphore::new(8)));
+        let idle = tokio::time::timeout(Duration::ZERO, gated.accept(&slots)).await;
         assert!(idle.is_err());
         // This blocks the runtime, so it cannot notice the connection.
         let client = std::net::TcpStream::connect(addr).unwrap();
-        let backlog = ear.close(&slots);
+        let backlog = gated.close(&slots);
         assert_eq!(backlog.len(), 1);
         assert_eq!(backlog[0].1, client.local_addr().unwrap());
     }
 
     #[tokio::test]
-    async fn a_deaf_listener_refuses_keeps_what_is_open_and_hears_again() {
+    async fn fault_refuses_only_new_connections_until_restored() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (addr, gate) = (listener.local_addr().unwrap(), Gate::default());
-        let (mut ear, slots) = (Ear::new(listener, &gate), Arc::new(Semaphore::new(8)));
+        let (addr, gate) = (listener.local_addr().unwrap(), FaultGate::default());
+        let (mut gated, slots) = (GatedListener::new(listener, &gate), Arc::new(Semaphore::new(8)));
         let first = TcpStream::connect(addr).await.unwrap();
-        let (accepted, ..) = ear.accept(&slots).await.unwrap();
+        let (accepted, ..) = gated.accept(&slots).await.unwrap();
 
-        gate.deafen();
-        let deaf = async {
+        gate.refuse_connections();
+        let refusing = async {
             while TcpStream::connect(addr).await.is_ok() {
                 tokio::task::yield_now().await;
             }
         };
         tokio::select! {
-            heard = ear.accept(&slots) => panic!("heard {heard:?}"),
-            () = deaf => {}
+            result = gated.accept(&slots) => panic!("accepted {result:?}"),
+            () = refusing => {}
         }
         accepted.writable().await.unwrap();
         accepted.try_write(b"x").unwrap();
         first.readable().await.unwrap();
         assert_eq!(first.try_read(&mut [0; 2]).unwrap(), 1);
 
-        gate.open();
-        let again = async {
+        gate.restore();
+        let reconnect = async {
             while TcpStream::connect(addr).await.is_err() {
                 tokio::task::yield_now().await;
             }
             std::future::pending::<()>().await
         };
         tokio::select! {
-            heard = ear.accept(&slots) => drop(heard.unwrap()),
-            () = again => {}
+            result = gated.accept(&slots) => drop(result.unwrap()),
+            () = reconnect => {}
         }
     }
 }

@@ -2,13 +2,13 @@
 //!
 //! RocksDB computes its own checksums only when it writes a block to a file. If faulty memory
 //! changes data before that, in a write buffer or during a compaction, RocksDB adds a valid
-//! checksum to wrong data. So each value is stored as a marker byte, a CRC-32 of column, key and
+//! checksum to wrong data. So each value is stored as a magic byte, a CRC-32 of column, key and
 //! value, and the value itself.
 
 use super::{Column, StoreError};
 
-const MARK: u8 = 2;
-const HEAD_BYTES: usize = 5;
+const MAGIC: u8 = 2;
+const HEADER_BYTES: usize = 5;
 
 fn checksum(column: Column, key: &[u8], value: &[u8]) -> [u8; 4] {
     let mut crc = crc32fast::Hasher::new();
@@ -19,22 +19,22 @@ fn checksum(column: Column, key: &[u8], value: &[u8]) -> [u8; 4] {
     crc.finalize().to_le_bytes()
 }
 
-/// Returns the value with its checksum, as it is stored.
-pub fn seal(column: Column, key: &[u8], value: &[u8]) -> Vec<u8> {
-    let mut sealed = Vec::with_capacity(HEAD_BYTES + value.len());
-    sealed.push(MARK);
-    sealed.extend_from_slice(&checksum(column, key, value));
-    sealed.extend_from_slice(value);
-    sealed
+/// Returns the stored form of `value`: a magic byte, a little-endian CRC-32, and the value.
+pub fn add_checksum(column: Column, key: &[u8], value: &[u8]) -> Vec<u8> {
+    let mut stored = Vec::with_capacity(HEADER_BYTES + value.len());
+    stored.push(MAGIC);
+    stored.extend_from_slice(&checksum(column, key, value));
+    stored.extend_from_slice(value);
+    stored
 }
 
-/// Checks the checksum and returns the original value.
+/// Verifies the checksum and returns the original value.
 ///
 /// # Errors
 /// The stored value has changed, or has no checksum.
-pub fn unseal<'a>(column: Column, key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], StoreError> {
+pub fn verify<'a>(column: Column, key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], StoreError> {
     match stored.split_first() {
-        Some((&MARK, rest)) => match rest.split_first_chunk() {
+        Some((&MAGIC, rest)) => match rest.split_first_chunk() {
             Some((crc, value)) if *crc == checksum(column, key, value) => Ok(value),
             _ => Err(StoreError::corrupt(
                 "a value",
@@ -54,20 +54,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_sealed_comes_back_and_nothing_else_does() {
+    fn only_the_original_column_key_and_value_verify() {
         for value in [&b""[..], b"{\"a\":1}"] {
-            let sealed = seal(Column::Log, b"key", value);
-            assert_eq!(unseal(Column::Log, b"key", &sealed).unwrap(), value);
-            assert!(unseal(Column::Meta, b"key", &sealed).is_err());
-            assert!(unseal(Column::Log, b"kez", &sealed).is_err());
-            for at in 1..sealed.len() {
+            let stored = add_checksum(Column::Log, b"key", value);
+            assert_eq!(verify(Column::Log, b"key", &stored).unwrap(), value);
+            assert!(verify(Column::Meta, b"key", &stored).is_err());
+            assert!(verify(Column::Log, b"kez", &stored).is_err());
+            for at in 1..stored.len() {
                 for bit in 0..8 {
-                    let mut flipped = sealed.clone();
+                    let mut flipped = stored.clone();
                     flipped[at] ^= 1 << bit;
-                    assert!(unseal(Column::Log, b"key", &flipped).is_err(), "{at}");
+                    assert!(verify(Column::Log, b"key", &flipped).is_err(), "{at}");
                 }
             }
-            assert!(unseal(Column::Log, b"key", value).is_err());
+            assert!(verify(Column::Log, b"key", value).is_err());
         }
     }
 }

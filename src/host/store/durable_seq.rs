@@ -1,10 +1,10 @@
-//! Remembers how many writes of a store are on stable storage, in a small file next to the store.
-//! Begin with [`Guard`].
+//! Records the sequence number of the last durable write, in a small file next to the store. Begin
+//! with [`SeqFile`].
 //!
 //! After each synced write, and before the write is acknowledged, its sequence number is written to
 //! this file. At the next start, the store must contain at least that many writes. This check
 //! distinguishes lost data from an incomplete last record: the log may end anywhere after the last
-//! synced write, but not before it. RocksDB alone cannot tell the two apart.
+//! synced write, but not before it. RocksDB cannot distinguish the two.
 //!
 //! The file is written without fsync, so that writes do not have to wait for a second fsync. If the
 //! process is killed, the file is still exact, because the kernel keeps the written data. After a
@@ -24,86 +24,85 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::StoreError;
-use crate::host::rt::pause_thread;
+use crate::host::rt::sleep_blocking;
 
-/// Disks write a sector of this size as a whole or not at all.
+/// One disk sector, which is written atomically.
 const SLOT_BYTES: usize = 512;
 const SLOTS: u64 = 2;
 /// Each slot begins with the length of its JSON (4 bytes) and the CRC-32 of the JSON (4 bytes).
-const HEAD_BYTES: usize = 8;
-/// How often the file is synced.
-const SYNC_EVERY: Duration = Duration::from_secs(1);
+const HEADER_BYTES: usize = 8;
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The content of a slot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Promise {
+pub struct DurableSeq {
     /// Number of writes on stable storage (RocksDB's sequence number).
     pub writes: u64,
-    /// The kernel's id of the boot in which this was written. If the id is still the same, no write
-    /// cache was lost. `None` if the system has no such id.
+    /// The kernel's boot id at the time of writing, if available. An unchanged id proves that the
+    /// page cache was not lost.
     pub boot: Option<String>,
     /// Increases with every write to the file, and shows which slot is newer.
-    turn: u64,
+    generation: u64,
 }
 
-impl Promise {
-    /// Returns true if the machine may have rebooted since. The number may then be too low.
-    pub fn may_be_older(&self) -> bool {
-        self.boot.is_none() || self.boot != boot()
+impl DurableSeq {
+    /// Returns true if the host may have rebooted, in which case `writes` may be too low.
+    pub fn may_be_stale(&self) -> bool {
+        self.boot.is_none() || self.boot != boot_id()
     }
 }
 
 /// Returns the kernel's id of the current boot.
-pub fn boot() -> Option<String> {
+pub fn boot_id() -> Option<String> {
     let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     Some(text.trim().to_owned())
 }
 
-/// Returns the path of the guard file for the store in `folder`.
-pub fn path_of(folder: &Path) -> PathBuf {
-    folder.with_extension("guard")
+/// Returns the path of the sequence file for the store in `dir`.
+pub fn path_for(dir: &Path) -> PathBuf {
+    dir.with_extension("seq")
 }
 
 /// Reads the newest valid slot. Returns `None` if there is no file.
 ///
 /// # Errors
 /// The file cannot be read, or it has no valid slot.
-pub fn read(path: &Path) -> Result<Option<Promise>, StoreError> {
+pub fn read(path: &Path) -> Result<Option<DurableSeq>, StoreError> {
     let bytes = match std::fs::read(path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io_error(path, &error)),
     };
-    let whole = bytes.chunks(SLOT_BYTES).filter_map(decode);
-    whole.max_by_key(|promise| promise.turn).map(Some).ok_or_else(|| StoreError::Corrupt {
-        what: "the store's guard",
+    let valid = bytes.chunks(SLOT_BYTES).filter_map(decode);
+    valid.max_by_key(|durable| durable.generation).map(Some).ok_or_else(|| StoreError::Corrupt {
+        what: "the sequence file",
         cause: format!("{}: it has no valid slot", path.display()),
     })
 }
 
-/// Changes the file as if the machine had rebooted since.
+/// Clears the stored boot id, to simulate a reboot.
 #[cfg(test)]
-pub fn age(path: &Path) {
-    let mut promise = read(path).unwrap().unwrap();
-    promise.boot = None;
-    std::fs::write(path, encode(&promise).unwrap()).unwrap();
+pub fn simulate_reboot(path: &Path) {
+    let mut durable = read(path).unwrap().unwrap();
+    durable.boot = None;
+    std::fs::write(path, encode(&durable).unwrap()).unwrap();
 }
 
-fn encode(promise: &Promise) -> io::Result<[u8; SLOT_BYTES]> {
-    let json = serde_json::to_vec(promise)?;
+fn encode(durable: &DurableSeq) -> io::Result<[u8; SLOT_BYTES]> {
+    let json = serde_json::to_vec(durable)?;
     let mut slot = [0; SLOT_BYTES];
-    let Some(body) = slot.get_mut(HEAD_BYTES..HEAD_BYTES + json.len()) else {
-        return Err(io::Error::other("the promise does not fit its slot"));
+    let Some(body) = slot.get_mut(HEADER_BYTES..HEADER_BYTES + json.len()) else {
+        return Err(io::Error::other("the sequence number does not fit its slot"));
     };
     body.copy_from_slice(&json);
     slot[..4].copy_from_slice(&(json.len() as u32).to_le_bytes());
-    slot[4..HEAD_BYTES].copy_from_slice(&crc32fast::hash(&json).to_le_bytes());
+    slot[4..HEADER_BYTES].copy_from_slice(&crc32fast::hash(&json).to_le_bytes());
     Ok(slot)
 }
 
-fn decode(slot: &[u8]) -> Option<Promise> {
+fn decode(slot: &[u8]) -> Option<DurableSeq> {
     let word = |at: usize| Some(u32::from_le_bytes(slot.get(at..at + 4)?.try_into().ok()?));
-    let json = slot.get(HEAD_BYTES..HEAD_BYTES + word(0)? as usize)?;
+    let json = slot.get(HEADER_BYTES..HEADER_BYTES + word(0)? as usize)?;
     (word(4)? == crc32fast::hash(json)).then(|| serde_json::from_slice(json).ok())?
 }
 
@@ -114,21 +113,21 @@ fn io_error(path: &Path, error: &io::Error) -> StoreError {
     }
 }
 
-struct Open {
+struct SeqFileState {
     path: PathBuf,
     file: File,
-    promise: Mutex<Promise>,
+    durable: Mutex<DurableSeq>,
     /// True if the file was written since the last sync.
     dirty: AtomicBool,
     failed: AtomicBool,
 }
 
-/// The guard file of an open store.
-pub struct Guard {
-    open: Arc<Open>,
+/// The sequence file of an open store.
+pub struct SeqFile {
+    state: Arc<SeqFileState>,
 }
 
-impl Guard {
+impl SeqFile {
     /// Replaces the file by a new one with the current number of writes. This is durable once the
     /// function returns.
     ///
@@ -136,24 +135,25 @@ impl Guard {
     /// The disk failed.
     pub fn open(path: &Path, writes: u64) -> Result<Self, StoreError> {
         let failed = |error: io::Error| io_error(path, &error);
-        let promise = Promise { writes, boot: boot(), turn: 0 };
-        let slot = encode(&promise).map_err(failed)?;
-        // Rename the file once it is complete: after a crash, an empty one would count as damage.
-        let temporary = path.with_extension("guard.tmp");
+        let durable = DurableSeq { writes, boot: boot_id(), generation: 0 };
+        let slot = encode(&durable).map_err(failed)?;
+        // Write to a temporary file: an empty file after a crash would look like corruption.
+        let temporary = path.with_extension("seq.tmp");
         let file = File::create(&temporary).map_err(failed)?;
         file.write_all_at(&[slot, slot].concat(), 0).map_err(failed)?;
         file.sync_all().map_err(failed)?;
         std::fs::rename(&temporary, path).map_err(failed)?;
-        if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-            File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed)?;
+        if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
+            File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
         }
         let (dirty, broken) = (AtomicBool::new(false), AtomicBool::new(false));
-        let promise = Mutex::new(promise);
-        let open = Arc::new(Open { path: path.to_owned(), file, promise, dirty, failed: broken });
-        let weak = Arc::downgrade(&open);
-        let thread = std::thread::Builder::new().name("store-guard".into());
-        thread.spawn(move || keep_synced(&weak)).map_err(failed)?;
-        Ok(Self { open })
+        let durable = Mutex::new(durable);
+        let state =
+            Arc::new(SeqFileState { path: path.to_owned(), file, durable, dirty, failed: broken });
+        let weak = Arc::downgrade(&state);
+        let thread = std::thread::Builder::new().name("store-seq".into());
+        thread.spawn(move || sync_loop(&weak)).map_err(failed)?;
+        Ok(Self { state })
     }
 
     /// Records that the store has `writes` synced writes. The caller must have synced them, and
@@ -162,36 +162,36 @@ impl Guard {
     /// # Errors
     /// The disk failed, now or when this file was last synced. The caller must not acknowledge the
     /// write.
-    pub fn note(&self, writes: u64) -> Result<(), StoreError> {
-        let Open { path, file, promise, dirty, failed } = &*self.open;
+    pub fn record(&self, writes: u64) -> Result<(), StoreError> {
+        let SeqFileState { path, file, durable, dirty, failed } = &*self.state;
         if failed.load(Ordering::Acquire) {
             return Err(StoreError::Io(format!("{}: it could not be synced", path.display())));
         }
-        let mut promise = promise.lock().unwrap_or_else(PoisonError::into_inner);
-        promise.writes = promise.writes.max(writes);
-        promise.turn += 1;
-        let place = (promise.turn % SLOTS) * SLOT_BYTES as u64;
-        let write = encode(&promise).and_then(|slot| file.write_all_at(&slot, place));
+        let mut durable = durable.lock().unwrap_or_else(PoisonError::into_inner);
+        durable.writes = durable.writes.max(writes);
+        durable.generation += 1;
+        let offset = (durable.generation % SLOTS) * SLOT_BYTES as u64;
+        let write = encode(&durable).and_then(|slot| file.write_all_at(&slot, offset));
         write.map_err(|error| io_error(path, &error))?;
         dirty.store(true, Ordering::Release);
         Ok(())
     }
 }
 
-fn keep_synced(weak: &Weak<Open>) {
+fn sync_loop(weak: &Weak<SeqFileState>) {
     loop {
-        pause_thread(SYNC_EVERY);
-        let Some(open) = weak.upgrade() else { return };
-        if !open.dirty.swap(false, Ordering::AcqRel) {
+        sleep_blocking(SYNC_INTERVAL);
+        let Some(state) = weak.upgrade() else { return };
+        if !state.dirty.swap(false, Ordering::AcqRel) {
             continue;
         }
-        if let Err(error) = open.file.sync_data() {
+        if let Err(error) = state.file.sync_data() {
             // Do not retry: after a failed fsync, the kernel may drop the unwritten data and report
             // success.
-            open.failed.store(true, Ordering::Release);
+            state.failed.store(true, Ordering::Release);
             tracing::error!(
-                file = %open.path.display(), cause = %error,
-                "the store's guard file cannot be synced"
+                file = %state.path.display(), cause = %error,
+                "the sequence file cannot be synced"
             );
             return;
         }
@@ -203,19 +203,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_whole_slot_counts() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = path_of(&folder.path().join("store"));
+    fn newest_valid_slot_wins() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = path_for(&dir.path().join("store"));
         assert_eq!(read(&path).unwrap(), None);
-        let guard = Guard::open(&path, 3).unwrap();
+        let seq_file = SeqFile::open(&path, 3).unwrap();
         for writes in [5, 9, 9, 12] {
-            guard.note(writes).unwrap();
+            seq_file.record(writes).unwrap();
             assert_eq!(read(&path).unwrap().unwrap().writes, writes);
         }
         let found = read(&path).unwrap().unwrap();
-        assert_eq!(found.may_be_older(), boot().is_none());
+        assert_eq!(found.may_be_stale(), boot_id().is_none());
         let bytes = std::fs::read(&path).unwrap();
-        let newest = (found.turn % SLOTS) as usize * SLOT_BYTES;
+        let newest = (found.generation % SLOTS) as usize * SLOT_BYTES;
         for at in 0..SLOT_BYTES {
             for bit in 0..8 {
                 let mut flipped = bytes.clone();
@@ -227,7 +227,7 @@ mod tests {
         }
         std::fs::write(&path, vec![0; 2 * SLOT_BYTES]).unwrap();
         assert!(matches!(read(&path), Err(StoreError::Corrupt { .. })));
-        let _repaired = Guard::open(&path, 2).unwrap();
+        let _repaired = SeqFile::open(&path, 2).unwrap();
         assert_eq!(read(&path).unwrap().unwrap().writes, 2);
     }
 }

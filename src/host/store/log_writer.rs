@@ -1,6 +1,6 @@
-//! Writes the Raft log and the journal to disk, in a thread of its own. All writes that arrive
-//! during one fsync share the next one (group commit). Each caller is told when its write is on
-//! stable storage. Begin with [`LogWriter`].
+//! Writes the Raft log and the journal on a dedicated thread. All writes that arrive during one
+//! fsync share the next (group commit). A callback reports when a write is durable. Begin with
+//! [`LogWriter`].
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -9,26 +9,26 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{Batch, Column, Durability, Store, StoreError};
 use crate::clock;
-use crate::host::rt::{start_thread, take_next};
+use crate::host::rt::{recv_blocking, start_thread};
 use crate::limits::LOG_WRITER_QUEUE_MAX;
 use crate::observe::metrics::Metrics;
 #[cfg(sim)]
 use crate::sim::mutation::{self, Bug};
 
 /// Called from the writer's thread when a write is durable, or failed.
-pub type Done = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
+pub type WriteCallback = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
 /// A write, or several that share one fsync.
 #[derive(Default)]
-struct Job {
+struct WriteJob {
     batch: Batch,
     /// Needs an fsync.
     synced: bool,
-    done: Vec<Done>,
-    /// How many writes joined this one.
-    others: usize,
+    callbacks: Vec<WriteCallback>,
+    /// Number of other writes that were merged into this job.
+    merged: usize,
     /// The writer must stop after this job.
-    last: bool,
+    stop: bool,
 }
 
 /// The maximum number of writes that share one fsync. The rest wait for the next one.
@@ -37,62 +37,65 @@ const GROUP_MAX: usize = 512;
 /// Written when there is nothing else to write, to check that the disk still works.
 const CANARY_KEY: &[u8] = b"raft/canary";
 
-/// Shows whether the disk still completes writes. A stuck disk can only be noticed by a write that
-/// does not end.
+/// Write timestamps, used to detect a stuck disk.
 #[derive(Debug, Clone, Copy, Default)]
-struct Progress {
-    /// When the current write began; `None` if there is none.
+struct WriteProgress {
+    /// When the current write started; `None` if there is none.
     writing_since: Option<clock::Instant>,
     /// When the last write with an fsync ended, even if it failed.
     synced_at: Option<clock::Instant>,
 }
 
-/// Sends writes to the writer's thread, which makes them in the same order. Cheap to clone.
+/// A handle to the writer thread, which executes writes in order. Cheap to clone.
 #[derive(Clone)]
 pub struct LogWriter {
-    // When the queue is full, senders wait. So Raft accepts no more work than the disk can do.
-    jobs: mpsc::Sender<Job>,
-    progress: Arc<Mutex<Progress>>,
+    // The bounded queue applies backpressure to Raft.
+    jobs: mpsc::Sender<WriteJob>,
+    progress: Arc<Mutex<WriteProgress>>,
 }
 
-/// The state of the writer's thread.
-struct Writer {
+struct WriterThread {
     store: Arc<dyn Store>,
     metrics: Arc<Metrics>,
-    progress: Arc<Mutex<Progress>>,
-    /// The error of a failed write for which a caller was waiting. After such an error, nothing
-    /// more is written, because the log would have a gap.
+    progress: Arc<Mutex<WriteProgress>>,
+    /// The error of an awaited write. All later writes fail too, to avoid a gap in the log.
     failed: Option<StoreError>,
     /// Dropped last: [`LogWriter::close`] waits for it.
-    receiver: mpsc::Receiver<Job>,
+    receiver: mpsc::Receiver<WriteJob>,
 }
 
-/// A reserved slot in the writer's queue. See [`LogWriter::place`].
-pub struct Place(mpsc::OwnedPermit<Job>);
+/// A reserved slot in the writer's queue. See [`LogWriter::reserve`].
+pub struct WritePermit(mpsc::OwnedPermit<WriteJob>);
 
-impl Place {
-    /// Queues a durable write, and calls `done` with its result. Never waits.
-    pub fn write(self, batch: Batch, done: Done) {
-        self.0.send(Job { batch, synced: true, done: vec![done], ..Job::default() });
+impl WritePermit {
+    /// Queues a durable write, and calls `callback` with its result. Never waits.
+    pub fn write(self, batch: Batch, callback: WriteCallback) {
+        self.0.send(WriteJob {
+            batch,
+            synced: true,
+            callbacks: vec![callback],
+            ..WriteJob::default()
+        });
     }
 }
 
 impl LogWriter {
-    /// Starts the thread. It ends when the last clone is dropped and everything is written.
+    /// Starts the thread. It exits when the last clone is dropped and everything is written.
     ///
     /// # Errors
     /// The operating system could not start a thread.
     pub fn start(store: Arc<dyn Store>, metrics: Arc<Metrics>) -> std::io::Result<Self> {
         let (jobs, receiver) = mpsc::channel(LOG_WRITER_QUEUE_MAX);
-        let progress = Arc::<Mutex<Progress>>::default();
+        let progress = Arc::<Mutex<WriteProgress>>::default();
         let own_progress = Arc::clone(&progress);
-        let mut writer = Writer { store, metrics, progress: own_progress, failed: None, receiver };
+        let mut writer =
+            WriterThread { store, metrics, progress: own_progress, failed: None, receiver };
         start_thread("raft-log", move || {
-            while let Some(first) = take_next(&mut writer.receiver) {
-                let group = writer.gather(first);
-                let last = group.last;
+            while let Some(first) = recv_blocking(&mut writer.receiver) {
+                let group = writer.coalesce(first);
+                let stop = group.stop;
                 writer.write(group);
-                if last {
+                if stop {
                     return;
                 }
             }
@@ -100,35 +103,35 @@ impl LogWriter {
         Ok(Self { jobs, progress })
     }
 
-    fn progress(&self) -> Progress {
+    fn progress(&self) -> WriteProgress {
         *self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns when the current write began, or `None` if there is none.
+    /// Returns when the current write started, or `None` if there is none.
     pub fn writing_since(&self) -> Option<clock::Instant> {
         self.progress().writing_since
     }
 
     /// Queues a durable write of a few bytes if nothing was written for `interval`, so that a stuck
     /// disk is noticed. Never waits.
-    pub fn try_disk(&self, interval: Duration) {
-        let Progress { writing_since, synced_at } = self.progress();
+    pub fn probe_disk(&self, interval: Duration) {
+        let WriteProgress { writing_since, synced_at } = self.progress();
         if writing_since.is_none() && synced_at.is_none_or(|at| at.elapsed() >= interval) {
             let mut batch = Batch::default();
             batch.put(Column::Meta, CANARY_KEY, []);
             // An error means that the queue is full or the writer has stopped. Both are fine here.
-            let _ = self.jobs.try_send(Job { batch, synced: true, ..Job::default() });
+            let _ = self.jobs.try_send(WriteJob { batch, synced: true, ..WriteJob::default() });
         }
     }
 
-    /// Finishes the queued writes, and then stops the writer. Call this before the process exits:
-    /// it would crash if the thread still used the database.
+    /// Flushes the queue and stops the writer. Call this before exiting: the process crashes if the
+    /// thread still uses the database.
     ///
     /// # Cancel safety
     /// Once the request is in the queue, the writer stops even if this future is dropped.
     pub async fn close(&self) {
         // An error means that the writer has stopped.
-        let _ = self.jobs.send(Job { last: true, ..Job::default() }).await;
+        let _ = self.jobs.send(WriteJob { stop: true, ..WriteJob::default() }).await;
         self.jobs.closed().await;
     }
 
@@ -137,41 +140,41 @@ impl LogWriter {
     ///
     /// # Errors
     /// The writer has stopped.
-    pub async fn place(&self) -> Result<Place, StoreError> {
-        self.jobs.clone().reserve_owned().await.map(Place).map_err(|_| stopped())
+    pub async fn reserve(&self) -> Result<WritePermit, StoreError> {
+        self.jobs.clone().reserve_owned().await.map(WritePermit).map_err(|_| stopped())
     }
 
-    /// Queues a durable write, and calls `done` with its result.
-    pub async fn write(&self, batch: Batch, done: Done) {
-        match self.place().await {
-            Ok(place) => place.write(batch, done),
-            Err(error) => done(Err(error)),
+    /// Queues a durable write, and calls `callback` with its result.
+    pub async fn write(&self, batch: Batch, callback: WriteCallback) {
+        match self.reserve().await {
+            Ok(permit) => permit.write(batch, callback),
+            Err(error) => callback(Err(error)),
         }
     }
 
-    /// Queues a durable write and waits for its end.
+    /// Queues a write and waits until it is durable.
     ///
     /// # Errors
     /// The disk failed, or the writer has stopped.
     ///
     /// # Cancel safety
-    /// Once the write is in the queue, it is made even if this future is dropped.
+    /// A queued write completes even if this future is dropped.
     pub async fn write_and_wait(&self, batch: Batch) -> Result<(), StoreError> {
-        let (sender, ended) = oneshot::channel();
-        let done = move |result| {
-            // An error means that nobody waits for the result any more.
+        let (sender, receiver) = oneshot::channel();
+        let callback = move |result| {
+            // Sending fails if the caller was cancelled.
             let _ = sender.send(result);
         };
-        self.write(batch, Box::new(done)).await;
-        ended.await.unwrap_or_else(|_| Err(stopped()))
+        self.write(batch, Box::new(callback)).await;
+        receiver.await.unwrap_or_else(|_| Err(stopped()))
     }
 
     /// Queues a write without an fsync of its own. It becomes durable with the next durable write.
     ///
     /// # Errors
     /// The writer has stopped.
-    pub async fn write_lazily(&self, batch: Batch) -> Result<(), StoreError> {
-        self.jobs.send(Job { batch, ..Job::default() }).await.map_err(|_| stopped())
+    pub async fn write_buffered(&self, batch: Batch) -> Result<(), StoreError> {
+        self.jobs.send(WriteJob { batch, ..WriteJob::default() }).await.map_err(|_| stopped())
     }
 }
 
@@ -179,44 +182,44 @@ fn stopped() -> StoreError {
     StoreError::Io("the log writer has stopped".into())
 }
 
-impl Writer {
-    /// Adds the other writes that are in the queue now to `group`.
-    fn gather(&mut self, mut group: Job) -> Job {
-        while !group.last && group.others + 1 < GROUP_MAX {
+impl WriterThread {
+    /// Merges the currently queued writes into `group`.
+    fn coalesce(&mut self, mut group: WriteJob) -> WriteJob {
+        while !group.stop && group.merged + 1 < GROUP_MAX {
             let Ok(job) = self.receiver.try_recv() else { break };
             group.batch.extend(job.batch);
             group.synced |= job.synced;
-            group.done.extend(job.done);
-            group.others += 1;
-            group.last = job.last;
+            group.callbacks.extend(job.callbacks);
+            group.merged += 1;
+            group.stop = job.stop;
         }
         group
     }
 
-    fn write(&mut self, group: Job) {
-        let Job { batch, synced, done, others, .. } = group;
-        if batch.is_empty() && done.is_empty() {
+    fn write(&mut self, group: WriteJob) {
+        let WriteJob { batch, synced, callbacks, merged, .. } = group;
+        if batch.is_empty() && callbacks.is_empty() {
             return;
         }
-        let acknowledge = |result: &Result<(), StoreError>, done: Vec<Done>| {
-            done.into_iter().for_each(|done| done(result.clone()));
+        let acknowledge = |result: &Result<(), StoreError>, callbacks: Vec<WriteCallback>| {
+            callbacks.into_iter().for_each(|callback| callback(result.clone()));
         };
         let started = clock::now();
-        self.note(|progress| progress.writing_since = Some(started));
-        let is_awaited = !done.is_empty();
+        self.update(|progress| progress.writing_since = Some(started));
+        let is_awaited = !callbacks.is_empty();
         #[cfg(sim)]
-        let done = if mutation::is(Bug::AcknowledgeBeforeFsync) {
-            acknowledge(&Ok(()), done);
+        let callbacks = if mutation::is_active(Bug::AcknowledgeBeforeFsync) {
+            acknowledge(&Ok(()), callbacks);
             Vec::new()
         } else {
-            done
+            callbacks
         };
         let durability = if synced { Durability::Synced } else { Durability::Buffered };
         let result = match &self.failed {
             Some(error) => Err(error.clone()),
             None => self.store.write(batch, durability),
         };
-        self.note(|progress| {
+        self.update(|progress| {
             progress.writing_since = None;
             if synced {
                 progress.synced_at = Some(clock::now());
@@ -224,20 +227,19 @@ impl Writer {
         });
         if synced {
             self.metrics.raft_fsync_seconds.observe(started.elapsed().as_secs_f64());
-            self.metrics.raft_group_commit_writes.observe((others + 1) as f64);
+            self.metrics.raft_group_commit_writes.observe((merged + 1) as f64);
         }
         if let Err(error) = &result {
             tracing::error!(cause = %error, "the Raft log and the journal cannot be written");
-            // A write for which nobody waits contains no log entry, so losing it leaves no gap in
-            // the log.
+            // Writes without a callback contain no log entries, so their failure leaves no gap.
             if is_awaited {
                 self.failed = Some(error.clone());
             }
         }
-        acknowledge(&result, done);
+        acknowledge(&result, callbacks);
     }
 
-    fn note(&self, change: impl FnOnce(&mut Progress)) {
+    fn update(&self, change: impl FnOnce(&mut WriteProgress)) {
         change(&mut self.progress.lock().unwrap_or_else(PoisonError::into_inner));
     }
 }
@@ -249,20 +251,20 @@ mod tests {
     use crate::host::store::{MemoryStore, Reader};
 
     #[tokio::test]
-    async fn a_closed_writer_has_written_all_and_writes_no_more() {
+    async fn close_flushes_the_queue_and_rejects_later_writes() {
         let store = Arc::new(MemoryStore::default());
         let writer =
             LogWriter::start(Arc::clone(&store) as Arc<dyn Store>, Arc::default()).unwrap();
         let mut batch = Batch::default();
         batch.put(Column::Meta, *b"before", []);
-        writer.write_lazily(batch).await.unwrap();
+        writer.write_buffered(batch).await.unwrap();
         writer.close().await;
         assert!(store.get(Column::Meta, b"before").unwrap().is_some());
-        assert_eq!(Arc::strong_count(&store), 1, "the thread let the store go");
+        assert_eq!(Arc::strong_count(&store), 1, "the thread released the store");
         let mut batch = Batch::default();
         batch.put(Column::Meta, *b"after", []);
         assert!(writer.write_and_wait(batch).await.is_err());
-        writer.try_disk(Duration::ZERO);
+        writer.probe_disk(Duration::ZERO);
         writer.close().await;
         assert_eq!(store.get(Column::Meta, b"after").unwrap(), None);
     }
@@ -272,19 +274,19 @@ mod tests {
         let store = Arc::new(MemoryStore::default());
         let writer =
             LogWriter::start(Arc::clone(&store) as Arc<dyn Store>, Arc::default()).unwrap();
-        let (sender, mut ended) = mpsc::channel(200);
+        let (sender, mut receiver) = mpsc::channel(200);
         for value in 0..100_u8 {
             let mut batch = Batch::default();
             batch.put(Column::Meta, *b"last", [value]);
             batch.put(Column::Log, [value], []);
             let sender = sender.clone();
-            let done = move |result| sender.try_send((value, result)).unwrap();
-            writer.write(batch, Box::new(done)).await;
+            let callback = move |result| sender.try_send((value, result)).unwrap();
+            writer.write(batch, Box::new(callback)).await;
         }
         for value in 0..100 {
-            let (ended, result) = ended.recv().await.unwrap();
+            let (acked, result) = receiver.recv().await.unwrap();
             result.unwrap();
-            assert_eq!(ended, value);
+            assert_eq!(acked, value);
         }
         store.crash();
         assert_eq!(store.get(Column::Meta, b"last").unwrap(), Some(vec![99]));

@@ -5,31 +5,32 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::{Batch, Column, Durability, Reader, Store, StoreError, Visit, Write};
+use super::{Batch, Column, Durability, Reader, Store, StoreError, Visitor, WriteOp};
 
-type Keys = BTreeMap<(Column, Vec<u8>), Vec<u8>>;
+type KeyMap = BTreeMap<(Column, Vec<u8>), Vec<u8>>;
 
 #[derive(Debug, Default)]
-struct Contents {
-    /// The data that readers see. Snapshots share them until they change.
-    current: Arc<Keys>,
+struct MemoryState {
+    /// The data that readers see, shared copy-on-write with snapshots.
+    current: Arc<KeyMap>,
     /// The data that would survive a crash.
-    synced: Arc<Keys>,
+    synced: Arc<KeyMap>,
     /// Writes that are in `current` but not yet in `synced`, in order.
-    pending: Vec<Write>,
+    pending: Vec<WriteOp>,
 }
 
+/// An in-memory [`Store`] that tracks which writes are synced.
 #[derive(Debug, Default)]
 pub struct MemoryStore {
-    contents: Mutex<Contents>,
+    state: Mutex<MemoryState>,
 }
 
 impl MemoryStore {
     /// Drops everything that was not synced, like a power cut.
     pub fn crash(&self) {
-        let mut contents = self.lock();
-        contents.current = Arc::clone(&contents.synced);
-        contents.pending.clear();
+        let mut state = self.lock();
+        state.current = Arc::clone(&state.synced);
+        state.pending.clear();
     }
 
     /// Reads the data that would survive a power cut now.
@@ -41,27 +42,27 @@ impl MemoryStore {
     pub fn stable(&self) -> Self {
         let synced = Arc::clone(&self.lock().synced);
         let current = Arc::clone(&synced);
-        Self { contents: Mutex::new(Contents { current, synced, pending: Vec::new() }) }
+        Self { state: Mutex::new(MemoryState { current, synced, pending: Vec::new() }) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Contents> {
-        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, MemoryState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn change(keys: &mut Keys, write: Write) {
+fn apply(keys: &mut KeyMap, write: WriteOp) {
     match write {
-        Write::Put { column, key, value } => {
+        WriteOp::Put { column, key, value } => {
             keys.insert((column, key), value);
         }
-        Write::Delete { column, key } => {
+        WriteOp::Delete { column, key } => {
             keys.remove(&(column, key));
         }
-        Write::DeleteRange { column, from, to } => {
+        WriteOp::DeleteRange { column, from, to } => {
             if from < to {
-                let doomed: Vec<_> =
+                let in_range: Vec<_> =
                     keys.range((column, from)..(column, to)).map(|(key, _)| key.clone()).collect();
-                for key in doomed {
+                for key in in_range {
                     keys.remove(&key);
                 }
             }
@@ -69,7 +70,7 @@ fn change(keys: &mut Keys, write: Write) {
     }
 }
 
-impl Reader for Keys {
+impl Reader for KeyMap {
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         Ok(BTreeMap::get(self, &(column, key.to_vec())).cloned())
     }
@@ -79,7 +80,7 @@ impl Reader for Keys {
         column: Column,
         from: &[u8],
         to: &[u8],
-        visit: &mut Visit<'_>,
+        visit: &mut Visitor<'_>,
     ) -> Result<(), StoreError> {
         if from < to {
             for ((_, key), value) in self.range((column, from.to_vec())..(column, to.to_vec())) {
@@ -102,7 +103,7 @@ impl Reader for MemoryStore {
         column: Column,
         from: &[u8],
         to: &[u8],
-        visit: &mut Visit<'_>,
+        visit: &mut Visitor<'_>,
     ) -> Result<(), StoreError> {
         // Release the lock first, so that `visit` may use the store.
         let current = Arc::clone(&self.lock().current);
@@ -112,16 +113,16 @@ impl Reader for MemoryStore {
 
 impl Store for MemoryStore {
     fn write(&self, batch: Batch, durability: Durability) -> Result<(), StoreError> {
-        let contents = &mut *self.lock();
-        let current = Arc::make_mut(&mut contents.current);
+        let state = &mut *self.lock();
+        let current = Arc::make_mut(&mut state.current);
         for write in batch.writes {
-            change(current, write.clone());
-            contents.pending.push(write);
+            apply(current, write.clone());
+            state.pending.push(write);
         }
         if durability == Durability::Synced {
-            let synced = Arc::make_mut(&mut contents.synced);
-            for write in contents.pending.drain(..) {
-                change(synced, write);
+            let synced = Arc::make_mut(&mut state.synced);
+            for write in state.pending.drain(..) {
+                apply(synced, write);
             }
         }
         Ok(())

@@ -1,9 +1,7 @@
-//! An ordered key-value store on disk. It can read a key, scan a range, and write a batch, durably
-//! or not.
+//! An ordered key-value store with point reads, range scans and atomic batches.
 //!
-//! It knows nothing of Raft or the ledger. There are two implementations of [`Store`]: RocksDB for
-//! real nodes, and memory for tests and simulations, where a crash loses everything that was not
-//! synced. Begin with the traits [`Reader`] and [`Store`].
+//! [`Store`] has two implementations: RocksDB for real nodes, and memory for tests and simulations.
+//! Both are independent of Raft and the ledger. Begin with the traits [`Reader`] and [`Store`].
 
 mod checksum;
 mod disk;
@@ -21,11 +19,11 @@ use std::ops::ControlFlow;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use disk::{Disk, Room, WatchedStore};
-pub use log_writer::{LogWriter, Place};
+pub use disk::{Disk, FreeSpace, WatchedStore};
+pub use log_writer::{LogWriter, WritePermit};
 pub use memory::MemoryStore;
 #[cfg(not(sim))]
-pub use rocks::{Expected, RocksStore};
+pub use rocks::{RequiredFiles, RocksStore};
 
 /// Why the store failed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -35,21 +33,21 @@ pub enum StoreError {
     /// The disk is full. It is unknown how much of the write reached it.
     #[error("the disk is full: {0}")]
     Full(String),
-    #[error("the data folder's store is locked by another process: {0}")]
+    #[error("the data directory's store is locked by another process: {0}")]
     Locked(String),
-    #[error("{what} in the store is damaged: {cause}")]
+    #[error("{what} in the store is corrupt: {cause}")]
     Corrupt { what: &'static str, cause: String },
     /// The store is readable, but writes that were on stable storage are missing.
     #[error(
-        "the store holds {found} writes, and {promised} were on stable storage: the last writes \
+        "the store holds {found} writes, and {expected} were on stable storage: the last writes \
          are lost"
     )]
-    Lost { promised: u64, found: u64 },
+    Lost { expected: u64, found: u64 },
 }
 
 impl StoreError {
-    /// Returns true if data are damaged or lost, so that a retry cannot help.
-    pub fn is_damage(&self) -> bool {
+    /// Returns true if data is corrupt or lost, so that a retry cannot help.
+    pub fn is_corruption(&self) -> bool {
         match self {
             Self::Corrupt { .. } | Self::Lost { .. } => true,
             Self::Io(_) | Self::Full(_) | Self::Locked(_) => false,
@@ -79,15 +77,16 @@ impl From<StoreError> for std::io::Error {
 pub enum Column {
     /// Raft log entries by index.
     Log,
-    /// Raft's vote and log positions, and small state of the ledger.
+    /// Raft's vote and log positions, and the ledger's metadata.
     Meta,
     /// Ledger records, and their index by digest.
     Ledger,
-    /// Records acknowledged by this node alone, until the ledger has them.
+    /// Records that were acknowledged in solo mode and are not in the ledger yet.
     Journal,
 }
 
 impl Column {
+    /// Every column.
     pub const ALL: [Self; 4] = [Self::Log, Self::Meta, Self::Ledger, Self::Journal];
 
     /// Returns the name of the RocksDB column family.
@@ -103,7 +102,7 @@ impl Column {
 
 /// A change to one key, or to a range of keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Write {
+pub enum WriteOp {
     Put {
         column: Column,
         key: Vec<u8>,
@@ -121,15 +120,16 @@ pub enum Write {
     },
 }
 
-/// Changes that are applied in order, and either all or not at all.
+/// Changes that are applied atomically and in order.
 #[derive(Debug, Clone, Default)]
 pub struct Batch {
-    writes: Vec<Write>,
+    writes: Vec<WriteOp>,
 }
 
 impl Batch {
+    /// Sets `key` to `value`.
     pub fn put(&mut self, column: Column, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) {
-        self.writes.push(Write::Put { column, key: key.into(), value: value.into() });
+        self.writes.push(WriteOp::Put { column, key: key.into(), value: value.into() });
     }
 
     /// Puts `value` as JSON. `what` names it in the error.
@@ -147,8 +147,9 @@ impl Batch {
         Ok(())
     }
 
+    /// Deletes `key`, if it exists.
     pub fn delete(&mut self, column: Column, key: impl Into<Vec<u8>>) {
-        self.writes.push(Write::Delete { column, key: key.into() });
+        self.writes.push(WriteOp::Delete { column, key: key.into() });
     }
 
     /// Deletes the keys in `from..to`.
@@ -158,7 +159,7 @@ impl Batch {
         from: impl Into<Vec<u8>>,
         to: impl Into<Vec<u8>>,
     ) {
-        self.writes.push(Write::DeleteRange { column, from: from.into(), to: to.into() });
+        self.writes.push(WriteOp::DeleteRange { column, from: from.into(), to: to.into() });
     }
 
     /// Appends the changes of `other`.
@@ -166,14 +167,15 @@ impl Batch {
         self.writes.extend(other.writes);
     }
 
+    /// Returns true if the batch has no changes.
     pub fn is_empty(&self) -> bool {
         self.writes.is_empty()
     }
 
-    /// Replaces each value with the result of `change`, which gets column, key and value.
+    /// Replaces each value with `change(column, key, value)`.
     fn map_values(mut self, change: impl Fn(Column, &[u8], &[u8]) -> Vec<u8>) -> Self {
         for write in &mut self.writes {
-            if let Write::Put { column, key, value } = write {
+            if let WriteOp::Put { column, key, value } = write {
                 *value = change(*column, key, value);
             }
         }
@@ -181,43 +183,47 @@ impl Batch {
     }
 }
 
-/// How safe a write is when it returns.
+/// The durability that a write has when it returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
-    /// On stable storage, with every write before it.
+    /// This write and all earlier writes are on stable storage.
     Synced,
-    /// Given to the operating system: the write survives a crash of the process, but not a power
-    /// cut. It becomes durable with the next synced write. Writes always become durable in order.
+    /// In the page cache: the write survives a crash of the process, but not a power cut. It
+    /// becomes durable with the next synced write. Writes always become durable in order.
     Buffered,
 }
 
 /// Called for each key and value of a scan. `Break` ends the scan.
-pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
+pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
-/// A [`Visit`] that may fail: see [`try_scan`].
-pub type TryVisit<'a> = dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, StoreError> + 'a;
+/// A [`Visitor`] that may fail: see [`try_scan`].
+pub type TryVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, StoreError> + 'a;
 
 /// Read access. Each call sees a consistent state. All calls may block on the disk.
 pub trait Reader {
+    /// Returns the value of `key`, or `None` if it does not exist.
+    ///
     /// # Errors
-    /// The disk failed or a block is damaged.
+    /// The disk failed or a block is corrupt.
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
     /// Visits the keys in `from..to` in ascending order.
     ///
     /// # Errors
-    /// The disk failed or a block is damaged.
+    /// The disk failed or a block is corrupt.
     fn scan(
         &self,
         column: Column,
         from: &[u8],
         to: &[u8],
-        visit: &mut Visit<'_>,
+        visit: &mut Visitor<'_>,
     ) -> Result<(), StoreError>;
 }
 
 /// A store with write access and snapshots.
 pub trait Store: Reader + Send + Sync + 'static {
+    /// Applies `batch` atomically.
+    ///
     /// # Errors
     /// The disk failed. It is unknown what reached it, so the caller must not acknowledge anything
     /// that depends on this write.
@@ -226,7 +232,7 @@ pub trait Store: Reader + Send + Sync + 'static {
     /// Calls `read` with a snapshot of the store, which later writes do not change.
     ///
     /// # Errors
-    /// Those of `read`.
+    /// Returns the error from `read`.
     fn view(
         &self,
         read: &mut dyn FnMut(&dyn Reader) -> Result<(), StoreError>,
@@ -236,13 +242,15 @@ pub trait Store: Reader + Send + Sync + 'static {
 /// Returns `value` as JSON. `what` names it in the error.
 ///
 /// # Errors
-/// The value cannot be written as JSON. That never happens to our types.
+/// Serialization failed.
 pub fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<u8>, StoreError> {
     serde_json::to_vec(value).map_err(|error| StoreError::corrupt(what, error))
 }
 
+/// Parses a stored JSON value. `what` names it in the error.
+///
 /// # Errors
-/// `json` is not a valid `T`, so the data is damaged.
+/// `json` is not a valid `T`, so the data is corrupt.
 pub fn decode<T: DeserializeOwned>(what: &'static str, json: &[u8]) -> Result<T, StoreError> {
     serde_json::from_slice(json).map_err(|error| StoreError::corrupt(what, error))
 }
@@ -250,7 +258,7 @@ pub fn decode<T: DeserializeOwned>(what: &'static str, json: &[u8]) -> Result<T,
 /// Reads a value that [`Batch::put_json`] wrote.
 ///
 /// # Errors
-/// The store failed, or its data is damaged.
+/// The store failed, or its data is corrupt.
 pub fn load<T: DeserializeOwned>(
     reader: &dyn Reader,
     column: Column,
@@ -269,7 +277,7 @@ pub fn try_scan(
     column: Column,
     from: &[u8],
     to: &[u8],
-    visit: &mut TryVisit<'_>,
+    visit: &mut TryVisitor<'_>,
 ) -> Result<(), StoreError> {
     let mut failed = Ok(());
     reader.scan(column, from, to, &mut |key, value| {
@@ -309,7 +317,7 @@ mod tests {
         found
     }
 
-    fn behaves_as_ordered_keys(store: &dyn Store) {
+    fn check_store_contract(store: &dyn Store) {
         let mut batch = Batch::default();
         for key in [b"a", b"b", b"c", b"d"] {
             batch.put(Column::Log, *key, *b"1");
@@ -334,18 +342,18 @@ mod tests {
     }
 
     #[test]
-    fn memory_behaves_as_ordered_keys() {
-        behaves_as_ordered_keys(&MemoryStore::default());
+    fn memory_store_meets_the_contract() {
+        check_store_contract(&MemoryStore::default());
     }
 
     #[test]
-    fn rocks_behaves_as_ordered_keys_and_keeps_them() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = RocksStore::open(folder.path()).unwrap();
-        behaves_as_ordered_keys(&store);
-        assert!(matches!(RocksStore::open(folder.path()), Err(StoreError::Locked(_))));
+    fn rocks_store_meets_the_contract_and_persists() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = RocksStore::open(dir.path()).unwrap();
+        check_store_contract(&store);
+        assert!(matches!(RocksStore::open(dir.path()), Err(StoreError::Locked(_))));
         drop(store);
-        let store = RocksStore::open(folder.path()).unwrap();
+        let store = RocksStore::open(dir.path()).unwrap();
         assert_eq!(keys(&store, b"a", b"z"), [b"c"]);
     }
 
@@ -355,34 +363,34 @@ mod tests {
         store.write(batch, durability).unwrap();
     }
 
-    /// Returns a copy of a running store's files, as a kill would leave them. `last` says whether
-    /// the last write was synced.
-    fn killed(folder: &std::path::Path, last: Durability) -> std::path::PathBuf {
-        let running = folder.join("store");
+    /// Copies a running store's files, as SIGKILL would leave them. `last` is the durability of the
+    /// final write.
+    fn copy_after_kill(dir: &std::path::Path, last: Durability) -> std::path::PathBuf {
+        let running = dir.join("store");
         let store = RocksStore::open(&running).unwrap();
         (0..20).for_each(|number| put(&store, &format!("{number:02}"), Durability::Synced));
         put(&store, "20", last);
-        let copy = folder.join("copy");
+        let copy = dir.join("copy");
         std::fs::create_dir(&copy).unwrap();
         for entry in std::fs::read_dir(&running).unwrap() {
             let path = entry.unwrap().path();
             std::fs::copy(&path, copy.join(path.file_name().unwrap())).unwrap();
         }
-        std::fs::copy(durable_seq::path_of(&running), durable_seq::path_of(&copy)).unwrap();
+        std::fs::copy(durable_seq::path_for(&running), durable_seq::path_for(&copy)).unwrap();
         copy
     }
 
-    fn log_of(folder: &std::path::Path) -> std::path::PathBuf {
-        let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    fn newest_wal(dir: &std::path::Path) -> std::path::PathBuf {
+        let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
         entries.filter(|path| path.extension().is_some_and(|e| e == "log")).max().unwrap()
     }
 
     #[test]
-    fn an_end_torn_off_is_a_loss_only_where_it_was_synced() {
+    fn torn_tail_is_data_loss_only_if_synced() {
         for (last, lost) in [(Durability::Buffered, false), (Durability::Synced, true)] {
-            let folder = tempfile::tempdir().unwrap();
-            let copy = killed(folder.path(), last);
-            let log = log_of(&copy);
+            let dir = tempfile::tempdir().unwrap();
+            let copy = copy_after_kill(dir.path(), last);
+            let log = newest_wal(&copy);
             let bytes = std::fs::read(&log).unwrap();
             std::fs::write(&log, &bytes[..bytes.len() - 30]).unwrap();
             match RocksStore::open(&copy) {
@@ -390,22 +398,22 @@ mod tests {
                     assert!(!lost);
                     assert_eq!(keys(&store, b"0", b"9").len(), 20);
                 }
-                Err(StoreError::Lost { promised, found }) => assert!(lost && found < promised),
+                Err(StoreError::Lost { expected, found }) => assert!(lost && found < expected),
                 Err(other) => panic!("{other}"),
             }
         }
     }
 
     #[test]
-    fn no_flipped_bit_in_the_log_goes_unseen() {
-        let folder = tempfile::tempdir().unwrap();
-        let copy = killed(folder.path(), Durability::Synced);
-        let (log, guard) = (log_of(&copy), durable_seq::path_of(&copy));
+    fn wal_bit_flips_are_detected() {
+        let dir = tempfile::tempdir().unwrap();
+        let copy = copy_after_kill(dir.path(), Durability::Synced);
+        let (log, seq_file) = (newest_wal(&copy), durable_seq::path_for(&copy));
         let names: Vec<_> =
             std::fs::read_dir(&copy).unwrap().map(|entry| entry.unwrap().path()).collect();
         let bytes = std::fs::read(&log).unwrap();
         let before: Vec<_> = names.iter().map(|name| std::fs::read(name).unwrap()).collect();
-        let guarded = std::fs::read(&guard).unwrap();
+        let seq_bytes = std::fs::read(&seq_file).unwrap();
         for at in (0..bytes.len()).step_by(37) {
             let mut flipped = bytes.clone();
             flipped[at] ^= 1 << (at % 8);
@@ -415,33 +423,33 @@ mod tests {
                 .iter()
                 .zip(&before)
                 .for_each(|(name, bytes)| std::fs::write(name, bytes).unwrap());
-            std::fs::write(&guard, &guarded).unwrap();
+            std::fs::write(&seq_file, &seq_bytes).unwrap();
             std::fs::write(&log, flipped).unwrap();
             match RocksStore::open(&copy) {
                 // The flipped bit was not part of a record, or the database can ignore it.
                 Ok(store) => assert_eq!(keys(&store, b"0", b"9").len(), 21, "byte {at}"),
-                Err(error) => assert!(error.is_damage(), "byte {at}: {error}"),
+                Err(error) => assert!(error.is_corruption(), "byte {at}: {error}"),
             }
         }
     }
 
     #[test]
-    fn a_store_that_should_be_there_is_not_created() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("store");
-        let expected = Expected { store: true, guard: false };
-        let refused = RocksStore::open_expected(&path, expected).err().unwrap();
-        assert!(refused.is_damage(), "{refused}");
+    fn missing_required_store_is_not_recreated() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("store");
+        let required = RequiredFiles { store: true, seq_file: false };
+        let error = RocksStore::open_requiring(&path, required).err().unwrap();
+        assert!(error.is_corruption(), "{error}");
         drop(RocksStore::open(&path).unwrap());
         std::fs::remove_file(path.join("CURRENT")).unwrap();
-        for expected in [expected, Expected::default()] {
-            let refused = RocksStore::open_expected(&path, expected).err().unwrap();
-            assert!(refused.is_damage(), "{refused}");
+        for required in [required, RequiredFiles::default()] {
+            let error = RocksStore::open_requiring(&path, required).err().unwrap();
+            assert!(error.is_corruption(), "{error}");
         }
-        std::fs::remove_file(durable_seq::path_of(&path)).unwrap();
-        let expected = Expected { store: true, guard: true };
-        let refused = RocksStore::open_expected(&path, expected).err().unwrap();
-        assert!(refused.to_string().contains("store.guard is missing"), "{refused}");
+        std::fs::remove_file(durable_seq::path_for(&path)).unwrap();
+        let required = RequiredFiles { store: true, seq_file: true };
+        let error = RocksStore::open_requiring(&path, required).err().unwrap();
+        assert!(error.to_string().contains("store.seq is missing"), "{error}");
     }
 
     #[test]
@@ -461,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn prefix_end_is_the_next_key_after_all() {
+    fn prefix_end_is_the_exclusive_upper_bound() {
         assert_eq!(prefix_end(&[1, 2]), Some(vec![1, 3]));
         assert_eq!(prefix_end(&[1, 255]), Some(vec![2]));
         assert_eq!(prefix_end(&[255, 255]), None);

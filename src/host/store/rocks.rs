@@ -7,15 +7,15 @@
 //! a flipped bit, it would silently drop all later writes, although they were acknowledged. For
 //! example, a node could forget its vote and vote twice. So opening a store takes these steps:
 //!
-//! 1. `wal` removes the records that a crash left incomplete, and reports other damage.
+//! 1. `wal` removes the records that a crash left incomplete, and reports other corruption.
 //! 2. RocksDB reads the log. It reports any bad checksum, and accepts only an incomplete last
 //!    record (`kTolerateCorruptedTailRecords`, without recycled logs). It also compares the sizes
 //!    of older logs with its manifest (`track_and_verify_wals_in_manifest`).
-//! 3. `guard` knows how many writes the store must contain. If some are missing, that is an error.
+//! 3. The store must reach the sequence number that `durable_seq` recorded.
 //!
-//! Recovered data are written to a new file and synced before the store opens
+//! Recovered data is written to a new file and synced before the store opens
 //! (`avoid_flush_during_recovery` is off). After a failed fsync, the kernel's cache may contain
-//! bytes that are not on the disk, so a log that can be read is no proof.
+//! bytes that are not on the disk, so a readable log is not necessarily durable.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -27,14 +27,14 @@ use rocksdb::{
     IteratorMode, Options, ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions,
 };
 
-use super::durable_seq::{self, Guard};
-use super::{Batch, Column, Durability, Reader, Store, StoreError, Visit, Write, wal};
+use super::durable_seq::{self, SeqFile};
+use super::{Batch, Column, Durability, Reader, Store, StoreError, Visitor, WriteOp, wal};
 
 /// Size of the block cache, which all columns share. It can be small, because records are small and
 /// are mostly read soon after they were written.
 const BLOCK_CACHE_BYTES: usize = 16 * 1024 * 1024;
 const WRITE_BUFFER_BYTES: usize = 8 * 1024 * 1024;
-/// How often to try to open a store for reading before it counts as damaged.
+/// Attempts to open a store read-only before the error is returned.
 const READ_ATTEMPTS: u32 = 3;
 /// Limit for the total size of the write-ahead log files, so that opening is quick.
 const WAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -43,9 +43,9 @@ impl From<rocksdb::Error> for StoreError {
     fn from(error: rocksdb::Error) -> Self {
         match error.kind() {
             rocksdb::ErrorKind::Corruption => Self::corrupt("the database", error),
-            // The manifest is missing, or a file that it names.
+            // The manifest or a file that it lists is missing.
             _ if error.as_ref().contains("No such file") => Self::corrupt("the database", error),
-            rocksdb::ErrorKind::InvalidArgument if error.as_ref().contains(GONE) => {
+            rocksdb::ErrorKind::InvalidArgument if error.as_ref().contains(NOT_FOUND) => {
                 Self::corrupt("the database", error)
             }
             _ if error.as_ref().contains("lock") && error.as_ref().contains("LOCK") => {
@@ -62,91 +62,92 @@ impl From<rocksdb::Error> for StoreError {
 }
 
 /// Part of RocksDB's message if the expected database does not exist.
-const GONE: &str = "does not exist";
+const NOT_FOUND: &str = "does not exist";
 
 /// The files that must already exist when the store is opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Expected {
-    /// The database. If it is missing, this is an error, and no new one is created.
+pub struct RequiredFiles {
+    /// Require the database, instead of creating it if it is missing.
     pub store: bool,
-    /// The guard file. `node::recover` does not require it.
-    pub guard: bool,
+    /// Require the sequence file. `node::recover` does not.
+    pub seq_file: bool,
 }
 
+/// A [`Store`] on RocksDB, with one column family per [`Column`].
 pub struct RocksStore {
     db: DB,
     /// Locked during each write, so that the sequence number after a synced write is exact. This
     /// costs nothing, since RocksDB also writes one batch at a time. `None` if the store is open
-    /// for reading only.
-    guard: Option<Mutex<Guard>>,
+    /// read-only.
+    seq_file: Option<Mutex<SeqFile>>,
 }
 
 impl RocksStore {
-    /// Opens the store in `folder`. Creates it if neither the store nor its guard file exists.
+    /// Opens the store in `dir`. Creates it if neither the store nor its sequence file exists.
     ///
     /// # Errors
-    /// The store is locked by another process, unreadable, damaged or incomplete.
-    pub fn open(folder: &Path) -> Result<Self, StoreError> {
-        Self::open_expected(folder, Expected::default())
+    /// The store is locked by another process, unreadable, corrupt or incomplete.
+    pub fn open(dir: &Path) -> Result<Self, StoreError> {
+        Self::open_requiring(dir, RequiredFiles::default())
     }
 
-    /// Like [`Self::open`], but does not create the store if `expected` says that it exists.
+    /// Like [`Self::open`], but fails if a `required` file is missing.
     ///
     /// # Errors
-    /// Those of [`Self::open`], or something expected is missing.
-    pub fn open_expected(folder: &Path, expected: Expected) -> Result<Self, StoreError> {
-        let guard_path = durable_seq::path_of(folder);
-        let promise = durable_seq::read(&guard_path)?;
-        if expected.guard && promise.is_none() {
-            let cause = format!("{} is missing", guard_path.display());
-            return Err(StoreError::corrupt("the store's guard", cause));
+    /// Same as [`Self::open`]. A missing file is reported as [`StoreError::Corrupt`].
+    pub fn open_requiring(dir: &Path, required: RequiredFiles) -> Result<Self, StoreError> {
+        let seq_path = durable_seq::path_for(dir);
+        let durable = durable_seq::read(&seq_path)?;
+        if required.seq_file && durable.is_none() {
+            let cause = format!("{} is missing", seq_path.display());
+            return Err(StoreError::corrupt("the sequence file", cause));
         }
-        wal::mend(folder, promise.as_ref(), || Self::first_live_log(folder))?;
-        let create = !expected.store && promise.is_none();
+        wal::recover(dir, durable.as_ref(), || Self::first_live_log(dir))?;
+        let create = !required.store && durable.is_none();
         let (options, columns) =
             Self::options(create, DBRecoveryMode::TolerateCorruptedTailRecords);
-        let db = DB::open_cf_descriptors(&options, folder, columns)?;
+        let db = DB::open_cf_descriptors(&options, dir, columns)?;
         let found = db.latest_sequence_number();
-        if let Some(promise) = promise.filter(|promise| promise.writes > found) {
-            return Err(StoreError::Lost { promised: promise.writes, found });
+        if let Some(durable) = durable.filter(|durable| durable.writes > found) {
+            return Err(StoreError::Lost { expected: durable.writes, found });
         }
-        let guard = Guard::open(&guard_path, found)?;
-        Ok(Self { db, guard: Some(Mutex::new(guard)) })
+        let seq_file = SeqFile::open(&seq_path, found)?;
+        Ok(Self { db, seq_file: Some(Mutex::new(seq_file)) })
     }
 
-    /// Returns the number of the first log in `folder` that the database still needs. Older logs
+    /// Returns the number of the first log in `dir` that the database still needs. Older logs
     /// may still exist.
-    fn first_live_log(folder: &Path) -> Result<u64, StoreError> {
-        let number = Self::open_remains(folder)?.db.property_int_value(MIN_LOG_NUMBER_TO_KEEP)?;
+    fn first_live_log(dir: &Path) -> Result<u64, StoreError> {
+        let number = Self::open_for_salvage(dir)?.db.property_int_value(MIN_LOG_NUMBER_TO_KEEP)?;
         Ok(number.unwrap_or(0))
     }
 
-    /// Opens the store in `folder` for reading only, and changes nothing.
+    /// Opens the store in `dir` read-only, and changes nothing.
     ///
     /// # Errors
-    /// The store does not exist, is unreadable, or is damaged.
-    pub fn open_read_only(folder: &Path) -> Result<Self, StoreError> {
-        Self::read_only(folder, DBRecoveryMode::TolerateCorruptedTailRecords)
+    /// The store does not exist, is unreadable, or is corrupt.
+    pub fn open_read_only(dir: &Path) -> Result<Self, StoreError> {
+        Self::read_only(dir, DBRecoveryMode::TolerateCorruptedTailRecords)
     }
 
-    /// Like [`Self::open_read_only`], but for a damaged store: skips unreadable records of its log.
+    /// Like [`Self::open_read_only`], but for a corrupt store: skips unreadable records of its log.
     ///
     /// # Errors
-    /// The store does not exist, or is too damaged to be opened.
-    pub fn open_remains(folder: &Path) -> Result<Self, StoreError> {
-        Self::read_only(folder, DBRecoveryMode::SkipAnyCorruptedRecord)
+    /// The store does not exist, or is too corrupt to be opened.
+    pub fn open_for_salvage(dir: &Path) -> Result<Self, StoreError> {
+        Self::read_only(dir, DBRecoveryMode::SkipAnyCorruptedRecord)
     }
 
-    fn read_only(folder: &Path, mode: DBRecoveryMode) -> Result<Self, StoreError> {
-        wal::check_types(folder)?;
+    fn read_only(dir: &Path, mode: DBRecoveryMode) -> Result<Self, StoreError> {
+        wal::check_types(dir)?;
         let mut attempt = 1;
         loop {
             // `options` must keep `track_and_verify_wals_in_manifest` on: without it, RocksDB
             // crashes here if the manifest names a log.
             let (options, columns) = Self::options(false, mode);
             // `false`: accept an existing write-ahead log, and read it too.
-            match DB::open_cf_descriptors_read_only(&options, folder, columns, false) {
-                Ok(db) => return Ok(Self { db, guard: None }),
+            match DB::open_cf_descriptors_read_only(&options, dir, columns, false) {
+                Ok(db) => return Ok(Self { db, seq_file: None }),
                 // A running node may have deleted a log since the manifest was read.
                 Err(_) if attempt < READ_ATTEMPTS => attempt += 1,
                 Err(error) => return Err(error.into()),
@@ -154,21 +155,21 @@ impl RocksStore {
         }
     }
 
-    /// Repairs a damaged store, so that it opens again with everything that can still be read.
-    /// Replaces the guard file, because writes may be missing.
+    /// Repairs a corrupt store, so that it opens again with everything that can still be read.
+    /// Replaces the sequence file, because writes may be missing.
     ///
     /// # Errors
     /// The disk failed, or the store cannot be repaired.
-    pub fn repair(folder: &Path) -> Result<Self, StoreError> {
-        wal::disarm(folder)?;
+    pub fn repair(dir: &Path) -> Result<Self, StoreError> {
+        wal::repair_types(dir)?;
         let (options, columns) = Self::options(false, DBRecoveryMode::SkipAnyCorruptedRecord);
-        if DB::open_cf_descriptors(&options, folder, columns).is_err() {
-            DB::repair(&options, folder)?;
+        if DB::open_cf_descriptors(&options, dir, columns).is_err() {
+            DB::repair(&options, dir)?;
         }
         let (options, columns) = Self::options(false, DBRecoveryMode::TolerateCorruptedTailRecords);
-        let db = DB::open_cf_descriptors(&options, folder, columns)?;
-        let guard = Guard::open(&durable_seq::path_of(folder), db.latest_sequence_number())?;
-        Ok(Self { db, guard: Some(Mutex::new(guard)) })
+        let db = DB::open_cf_descriptors(&options, dir, columns)?;
+        let seq_file = SeqFile::open(&durable_seq::path_for(dir), db.latest_sequence_number())?;
+        Ok(Self { db, seq_file: Some(Mutex::new(seq_file)) })
     }
 
     fn options(
@@ -206,7 +207,7 @@ impl RocksStore {
         self.db.cf_handle(column.name()).expect("every column was opened with the store")
     }
 
-    fn get_by(
+    fn get_with(
         &self,
         options: &ReadOptions,
         column: Column,
@@ -215,12 +216,12 @@ impl RocksStore {
         Ok(self.db.get_cf_opt(self.column(column), key, options)?)
     }
 
-    fn scan_by(
+    fn scan_with(
         &self,
         mut options: ReadOptions,
         column: Column,
         (from, to): (&[u8], &[u8]),
-        visit: &mut Visit<'_>,
+        visit: &mut Visitor<'_>,
     ) -> Result<(), StoreError> {
         options.set_iterate_lower_bound(from);
         options.set_iterate_upper_bound(to);
@@ -237,7 +238,7 @@ impl RocksStore {
 
 impl Reader for RocksStore {
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.get_by(&ReadOptions::default(), column, key)
+        self.get_with(&ReadOptions::default(), column, key)
     }
 
     fn scan(
@@ -245,19 +246,18 @@ impl Reader for RocksStore {
         column: Column,
         from: &[u8],
         to: &[u8],
-        visit: &mut Visit<'_>,
+        visit: &mut Visitor<'_>,
     ) -> Result<(), StoreError> {
-        self.scan_by(ReadOptions::default(), column, (from, to), visit)
+        self.scan_with(ReadOptions::default(), column, (from, to), visit)
     }
 }
 
-/// A snapshot of the store.
-struct View<'a> {
+struct RocksSnapshot<'a> {
     store: &'a RocksStore,
     snapshot: SnapshotWithThreadMode<'a, DB>,
 }
 
-impl View<'_> {
+impl RocksSnapshot<'_> {
     fn options(&self) -> ReadOptions {
         let mut options = ReadOptions::default();
         options.set_snapshot(&self.snapshot);
@@ -265,9 +265,9 @@ impl View<'_> {
     }
 }
 
-impl Reader for View<'_> {
+impl Reader for RocksSnapshot<'_> {
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.store.get_by(&self.options(), column, key)
+        self.store.get_with(&self.options(), column, key)
     }
 
     fn scan(
@@ -275,9 +275,9 @@ impl Reader for View<'_> {
         column: Column,
         from: &[u8],
         to: &[u8],
-        visit: &mut Visit<'_>,
+        visit: &mut Visitor<'_>,
     ) -> Result<(), StoreError> {
-        self.store.scan_by(self.options(), column, (from, to), visit)
+        self.store.scan_with(self.options(), column, (from, to), visit)
     }
 }
 
@@ -286,22 +286,22 @@ impl Store for RocksStore {
         let mut raw = WriteBatch::default();
         for write in batch.writes {
             match write {
-                Write::Put { column, key, value } => raw.put_cf(self.column(column), key, value),
-                Write::Delete { column, key } => raw.delete_cf(self.column(column), key),
-                Write::DeleteRange { column, from, to } => {
+                WriteOp::Put { column, key, value } => raw.put_cf(self.column(column), key, value),
+                WriteOp::Delete { column, key } => raw.delete_cf(self.column(column), key),
+                WriteOp::DeleteRange { column, from, to } => {
                     raw.delete_range_cf(self.column(column), from, to);
                 }
             }
         }
         let mut options = WriteOptions::default();
-        let Some(guard) = &self.guard else {
+        let Some(seq_file) = &self.seq_file else {
             return Err(StoreError::Io("this store is open for reading only".into()));
         };
         options.set_sync(durability == Durability::Synced);
-        let guard = guard.lock().unwrap_or_else(PoisonError::into_inner);
+        let seq_file = seq_file.lock().unwrap_or_else(PoisonError::into_inner);
         self.db.write_opt(raw, &options)?;
         match durability {
-            Durability::Synced => guard.note(self.db.latest_sequence_number()),
+            Durability::Synced => seq_file.record(self.db.latest_sequence_number()),
             Durability::Buffered => Ok(()),
         }
     }
@@ -310,7 +310,7 @@ impl Store for RocksStore {
         &self,
         read: &mut dyn FnMut(&dyn Reader) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        read(&View { store: self, snapshot: self.db.snapshot() })
+        read(&RocksSnapshot { store: self, snapshot: self.db.snapshot() })
     }
 }
 
@@ -321,8 +321,8 @@ mod tests {
 
     use super::*;
 
-    fn logs_of(folder: &Path) -> Vec<PathBuf> {
-        let files = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    fn wal_files(dir: &Path) -> Vec<PathBuf> {
+        let files = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
         let mut logs: Vec<_> =
             files.filter(|path| path.extension().is_some_and(|e| e == "log")).collect();
         logs.sort();
@@ -331,7 +331,7 @@ mod tests {
 
     /// Opens a store that keeps its older log, because it flushes only when three write buffers are
     /// full.
-    fn open_without_flushes(folder: &Path) -> RocksStore {
+    fn open_without_flushes(dir: &Path) -> RocksStore {
         let mode = DBRecoveryMode::TolerateCorruptedTailRecords;
         let (options, _) = RocksStore::options(true, mode);
         let columns = Column::ALL.map(|column| {
@@ -341,16 +341,16 @@ mod tests {
             options.set_min_write_buffer_number_to_merge(3);
             ColumnFamilyDescriptor::new(column.name(), options)
         });
-        let db = DB::open_cf_descriptors(&options, folder, columns).unwrap();
-        let guard =
-            Guard::open(&durable_seq::path_of(folder), db.latest_sequence_number()).unwrap();
-        RocksStore { db, guard: Some(Mutex::new(guard)) }
+        let db = DB::open_cf_descriptors(&options, dir, columns).unwrap();
+        let seq_file =
+            SeqFile::open(&durable_seq::path_for(dir), db.latest_sequence_number()).unwrap();
+        RocksStore { db, seq_file: Some(Mutex::new(seq_file)) }
     }
 
     #[test]
-    fn a_power_cut_that_tore_an_older_log_is_damage_only_where_that_was_synced() {
-        let folder = tempfile::tempdir().unwrap();
-        let running = folder.path().join("store");
+    fn torn_older_wal_is_corruption_only_if_synced() {
+        let dir = tempfile::tempdir().unwrap();
+        let running = dir.path().join("store");
         let store = open_without_flushes(&running);
         let put = |number: u32, durability| {
             let mut batch = Batch::default();
@@ -358,12 +358,12 @@ mod tests {
             store.write(batch, durability).unwrap();
         };
         (0..20).for_each(|number| put(number, Durability::Synced));
-        let synced = fs::metadata(&logs_of(&running)[0]).unwrap().len() as usize;
-        durable_seq::age(&durable_seq::path_of(&running));
-        let guard = fs::read(durable_seq::path_of(&running)).unwrap();
+        let synced = fs::metadata(&wal_files(&running)[0]).unwrap().len() as usize;
+        durable_seq::simulate_reboot(&durable_seq::path_for(&running));
+        let seq_file = fs::read(durable_seq::path_for(&running)).unwrap();
         let newer = |number: &u32| {
             put(*number, Durability::Buffered);
-            logs_of(&running).len() > 1
+            wal_files(&running).len() > 1
         };
         let last = (20..).find(newer).unwrap();
 
@@ -382,8 +382,8 @@ mod tests {
                 let path = entry.unwrap().path();
                 fs::copy(&path, torn.join(path.file_name().unwrap())).unwrap();
             }
-            fs::write(durable_seq::path_of(&torn), &guard).unwrap();
-            let older = &logs_of(&torn)[0];
+            fs::write(durable_seq::path_for(&torn), &seq_file).unwrap();
+            let older = &wal_files(&torn)[0];
             let mut bytes = fs::read(older).unwrap();
             tear(&mut bytes, synced);
             fs::write(older, bytes).unwrap();
@@ -397,37 +397,36 @@ mod tests {
         for (tear, expected) in tears.into_iter().zip([last - 1, 21, 20]) {
             assert!(open_torn(tear).unwrap().into_iter().eq(0..expected));
         }
-        // This synced write makes all earlier ones durable too. The old guard file does not know it
-        // yet.
+        // This write makes all earlier ones durable, but the saved sequence file predates it.
         put(last + 1, Durability::Synced);
         assert!(open_torn(|_, _| {}).unwrap().into_iter().eq(0..last + 2));
         for tear in tears {
-            let refused = open_torn(tear).unwrap_err();
-            assert!(refused.is_damage(), "{refused}");
+            let error = open_torn(tear).unwrap_err();
+            assert!(error.is_corruption(), "{error}");
         }
     }
 
     #[test]
-    fn a_record_that_seems_to_be_of_a_recycled_log_does_not_hang_the_reader() {
+    fn recycled_record_type_does_not_hang_the_reader() {
         for file in ["log", "MANIFEST"] {
-            let folder = tempfile::tempdir().unwrap();
-            let store = RocksStore::open(folder.path()).unwrap();
+            let dir = tempfile::tempdir().unwrap();
+            let store = RocksStore::open(dir.path()).unwrap();
             for key in 0..3_u8 {
                 let mut batch = Batch::default();
                 batch.put(Column::Log, [key], [key; 100]);
                 store.write(batch, Durability::Synced).unwrap();
             }
             drop(store);
-            let files = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path());
+            let files = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
             let path = files.filter(|path| path.to_string_lossy().contains(file)).max().unwrap();
             let mut bytes = fs::read(&path).unwrap();
             let second = 7 + usize::from(u16::from_le_bytes([bytes[4], bytes[5]]));
             bytes[second + 6] ^= 4;
             fs::write(&path, bytes).unwrap();
 
-            let refused = RocksStore::open_remains(folder.path()).map(drop).unwrap_err();
-            assert!(refused.is_damage(), "{refused}");
-            let store = RocksStore::repair(folder.path()).unwrap();
+            let error = RocksStore::open_for_salvage(dir.path()).map(drop).unwrap_err();
+            assert!(error.is_corruption(), "{error}");
+            let store = RocksStore::repair(dir.path()).unwrap();
             let mut found = 0;
             let visit = &mut |_: &[u8], _: &[u8]| {
                 found += 1;
@@ -439,9 +438,9 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_block_that_a_compaction_meets_ends_all_writing() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = RocksStore::open(&folder.path().join("store")).unwrap();
+    fn corrupt_block_in_compaction_fails_later_writes() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = RocksStore::open(&dir.path().join("store")).unwrap();
         let batch = |round: u8| {
             let mut batch = Batch::default();
             (0..200_u8).for_each(|key| batch.put(Column::Log, [key], [round; 300]));
@@ -451,15 +450,15 @@ mod tests {
             store.write(batch(round), Durability::Synced).unwrap();
             store.db.flush_cf(store.column(Column::Log)).unwrap();
         }
-        let files = fs::read_dir(folder.path().join("store")).unwrap().map(|e| e.unwrap().path());
+        let files = fs::read_dir(dir.path().join("store")).unwrap().map(|e| e.unwrap().path());
         let table =
             files.filter(|path| path.extension().is_some_and(|e| e == "sst")).min().unwrap();
         let mut bytes = fs::read(&table).unwrap();
         bytes[9000] ^= 1;
         fs::write(&table, bytes).unwrap();
         store.db.compact_range_cf(store.column(Column::Log), None::<&[u8]>, None::<&[u8]>);
-        let refused = store.write(batch(2), Durability::Synced).unwrap_err();
-        assert!(refused.is_damage(), "{refused}");
-        assert!(refused.to_string().contains(".sst"), "it names the file: {refused}");
+        let error = store.write(batch(2), Durability::Synced).unwrap_err();
+        assert!(error.is_corruption(), "{error}");
+        assert!(error.to_string().contains(".sst"), "it names the file: {error}");
     }
 }

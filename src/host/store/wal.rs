@@ -1,26 +1,24 @@
 //! Checks RocksDB's write-ahead log before RocksDB opens it, because RocksDB would silently skip
-//! some kinds of damage. Begin with [`mend`].
+//! some kinds of corruption. Begin with [`recover`].
 //!
-//! **Torn end.** After a power cut, all synced data are there, but any part of later data may be
-//! missing: the end of a file, or a sector in its middle (then full of zeros). Or the end of one
-//! file is missing although the next file already has records. RocksDB would continue after such a
-//! hole, and apply later writes without the earlier ones. So this module cuts the log at the first
-//! record that is incomplete, missing, or out of sequence (each record contains its sequence
-//! numbers). Everything after the cut is dropped, including later files.
+//! **Torn tail.** After a power cut, any unsynced data may be missing: the end of a file, a sector
+//! in its middle (read as zeros), or the end of an older file although the next has records.
+//! RocksDB would continue after such a hole, and apply later writes without the earlier ones. This
+//! module truncates the log at the first record that is incomplete, missing or out of sequence, and
+//! empties later files.
 //!
-//! No synced write is dropped unnoticed. `guard` knows how far the log reached, up to one second
-//! before the power cut. Also, before RocksDB reports a synced write in a new file, it syncs the
-//! previous file and stores its size in the manifest. It compares these sizes when it opens
+//! No synced write is dropped unnoticed. `durable_seq` knows how far the log reached, up to one
+//! second before the power cut. Also, before RocksDB reports a synced write in a new file, it syncs
+//! the previous file and stores its size in the manifest. It compares these sizes when it opens
 //! (`track_and_verify_wals_in_manifest`).
 //!
 //! If only the process was killed, the kernel still has everything that it wrote, so only the last
 //! record can be torn.
 //!
-//! **Damaged header.** A single flipped bit can turn a record's type into that of a recycled log,
-//! or make its length reach beyond the file. RocksDB takes both for the end of the file and
-//! continues with the next one, which leaves a hole. In the manifest, it would forget a whole table
-//! that way. So this module walks through each file from header to header. (Our logs are never
-//! recycled.)
+//! **Corrupt header.** One flipped bit can give a record a recycled-log type, or a length beyond
+//! the end of the file. RocksDB treats both as the end of the file and continues with the next,
+//! which leaves a hole. In the manifest, that loses a whole table. This module therefore validates
+//! every header. Our logs are never recycled.
 //!
 //! The format is that of RocksDB's `db/log_format.h`. A file consists of blocks of 32 KiB. A record
 //! has one or more fragments. A fragment is a CRC (4 bytes), a length (2), a type (1), and its
@@ -31,16 +29,16 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use super::StoreError;
-use super::durable_seq::Promise;
+use super::durable_seq::DurableSeq;
 
-/// The file with the data that the last cut removed, in case somebody wants to examine them.
-const TORN: &str = "cut-off.torn";
-/// A sector of this size that is full of zeros was never written: our records are mostly text.
+/// Keeps the data that the last truncation removed, for inspection.
+const TORN_FILE: &str = "cut-off.torn";
+/// An all-zero sector is treated as unwritten, since records are mostly text.
 const SECTOR_BYTES: usize = 512;
 const BLOCK_BYTES: usize = 32 * 1024;
-const HEAD_BYTES: usize = 7;
+const HEADER_BYTES: usize = 7;
 /// Position of the type in a fragment's header.
-const TYPE_AT: usize = 6;
+const TYPE_OFFSET: usize = 6;
 /// Fragment types: a whole record, or the first, a middle or the last fragment of a record.
 const FULL: u8 = 1;
 const FIRST: u8 = 2;
@@ -50,25 +48,24 @@ const LAST: u8 = 4;
 const RECYCLED: [u8; 6] = [5, 6, 7, 8, 11, 131];
 /// A record begins with the sequence number of its first write (8 bytes) and the number of its
 /// writes (4).
-const NUMBERS_BYTES: usize = 12;
+const BATCH_HEADER_BYTES: usize = 12;
 
-/// Checks the manifest and the logs of the database in `folder`, and cuts off what a crash left
-/// incomplete. `promise` is the content of the guard file. `first_live` returns the number of the
-/// first log that the database still needs.
+/// Validates the manifest and the logs in `dir`, and truncates a torn tail. `durable` comes from
+/// the sequence file. `first_live` returns the number of the oldest log that is still needed.
 ///
 /// # Errors
-/// The disk failed, something is damaged, or synced writes are missing.
-pub fn mend(
-    folder: &Path,
-    promise: Option<&Promise>,
+/// The disk failed, something is corrupt, or synced writes are missing.
+pub fn recover(
+    dir: &Path,
+    durable: Option<&DurableSeq>,
     first_live: impl FnOnce() -> Result<u64, StoreError>,
 ) -> Result<(), StoreError> {
-    let failed = |error| StoreError::Io(format!("{}: {error}", folder.display()));
-    let after_power_cut = promise.is_none_or(Promise::may_be_older);
-    check_manifest(folder, after_power_cut)?;
-    let mut logs = logs(folder).map_err(failed)?;
+    let failed = |error| StoreError::Io(format!("{}: {error}", dir.display()));
+    let after_power_cut = durable.is_none_or(DurableSeq::may_be_stale);
+    check_manifest(dir, after_power_cut)?;
+    let mut logs = logs(dir).map_err(failed)?;
     if after_power_cut && logs.len() > 1 {
-        // Logs that the database no longer needs may be missing, which is not a hole.
+        // Skip obsolete logs: some may be deleted already, which would look like a hole.
         let first = first_live()?;
         logs.retain(|(number, _)| *number >= first);
     }
@@ -79,101 +76,100 @@ pub fn mend(
         let zeros = |sector: &[u8]| sector.len() == SECTOR_BYTES && sector.iter().all(|b| *b == 0);
         let hole = bytes.chunks(SECTOR_BYTES).position(zeros).filter(|_| after_power_cut);
         let written = hole.map_or(bytes.len(), |sector| sector * SECTOR_BYTES);
-        let mut expected = next.filter(|_| after_power_cut);
-        let end = walk(&bytes[..written], |first, behind| {
-            let follows = expected.is_none_or(|expected| expected == first);
-            expected = if follows { Some(behind) } else { expected };
+        let mut want = next.filter(|_| after_power_cut);
+        let end = scan(&bytes[..written], |first, next_seq| {
+            let follows = want.is_none_or(|want| want == first);
+            want = if follows { Some(next_seq) } else { want };
             follows
         });
-        next = expected.or(next);
-        let cut = match end {
-            End::Whole => hole.map(|_| written),
-            End::Torn(at) => Some(at),
+        next = want.or(next);
+        let truncate_at = match end {
+            ScanEnd::Clean => hole.map(|_| written),
+            ScanEnd::Torn(at) => Some(at),
             // The end of the previous log is missing.
-            End::Jump(0) if after_power_cut && index > 0 => Some(0),
-            End::Jump(at) | End::Bad(at) => {
-                return Err(damaged(
+            ScanEnd::SequenceGap(0) if after_power_cut && index > 0 => Some(0),
+            ScanEnd::SequenceGap(at) | ScanEnd::Invalid(at) => {
+                return Err(corrupt(
                     log,
-                    format!("no record that belongs there begins at byte {at}"),
+                    format!("invalid or out-of-sequence record at byte {at}"),
                 ));
             }
         };
-        let Some(at) = cut else { continue };
+        let Some(at) = truncate_at else { continue };
         if !after_power_cut && index + 1 < logs.len() {
-            return Err(damaged(log, format!("it ends within the record at byte {at}")));
+            return Err(corrupt(log, format!("it ends within the record at byte {at}")));
         }
-        let promised = promise.map_or(0, |promise| promise.writes);
-        if let Some(found) = next.map(|next| next - 1).filter(|found| *found < promised) {
-            return Err(StoreError::Lost { promised, found });
+        let expected = durable.map_or(0, |durable| durable.writes);
+        if let Some(found) = next.map(|next| next - 1).filter(|found| *found < expected) {
+            return Err(StoreError::Lost { expected, found });
         }
         tracing::warn!(
             file = %log.display(), byte = at,
             "a crash left the end of the log incomplete; this part was never synced and is removed"
         );
-        return cut_off(folder, &logs[index..], at).map_err(failed);
+        return truncate(dir, &logs[index..], at).map_err(failed);
     }
     Ok(())
 }
 
-/// Checks that the files in `folder` have no fragment at which RocksDB would hang. It hangs at a
-/// fragment with the type of a recycled log, if the fragments before it have normal types.
+/// Checks that no fragment in `dir` has a recycled-log type. RocksDB hangs if such a fragment
+/// follows normal ones.
 ///
 /// # Errors
-/// There is such a fragment. [`disarm`] changes it.
-pub fn check_types(folder: &Path) -> Result<(), StoreError> {
-    match endless(folder)?.first() {
-        Some((file, at)) => Err(damaged(file, format!("byte {at} is no type of our records"))),
+/// Such a fragment exists. [`repair_types`] fixes it.
+pub fn check_types(dir: &Path) -> Result<(), StoreError> {
+    match recycled_fragments(dir)?.first() {
+        Some((file, at)) => Err(corrupt(file, format!("invalid record type at byte {at}"))),
         None => Ok(()),
     }
 }
 
-/// Corrects the fragments that [`check_types`] complains about. If one bit had flipped, the record
-/// can usually be read again. If not, its checksum fails, and RocksDB skips it.
+/// Resets the fragment types that [`check_types`] rejects. This usually undoes a single bit flip.
+/// Otherwise the checksum fails, and RocksDB skips the record.
 ///
 /// # Errors
 /// The disk failed.
-pub fn disarm(folder: &Path) -> Result<(), StoreError> {
-    for (path, at) in endless(folder)? {
-        let mend = || {
+pub fn repair_types(dir: &Path) -> Result<(), StoreError> {
+    for (path, at) in recycled_fragments(dir)? {
+        let repair = || {
             let mut bytes = fs::read(&path)?;
             bytes[at] &= FULL | FIRST;
             fs::write(&path, bytes)
         };
-        mend().map_err(|error| StoreError::Io(format!("{}: {error}", path.display())))?;
+        repair().map_err(|error| StoreError::Io(format!("{}: {error}", path.display())))?;
     }
     Ok(())
 }
 
-/// Returns each fragment that has the type of a recycled log: its file, and the position of the
-/// type.
-fn endless(folder: &Path) -> Result<Vec<(PathBuf, usize)>, StoreError> {
-    let failed = |error| StoreError::Io(format!("{}: {error}", folder.display()));
-    let logs = logs(folder).map_err(failed)?.into_iter().map(|(_, log)| log);
+/// Returns the file and byte offset of each recycled-log fragment type.
+fn recycled_fragments(dir: &Path) -> Result<Vec<(PathBuf, usize)>, StoreError> {
+    let failed = |error| StoreError::Io(format!("{}: {error}", dir.display()));
+    let logs = logs(dir).map_err(failed)?.into_iter().map(|(_, log)| log);
     let mut found = Vec::new();
-    for path in logs.chain(manifest(folder).map_err(failed)?) {
+    for path in logs.chain(manifest(dir).map_err(failed)?) {
         // A running node may have deleted the file.
         let Ok(bytes) = fs::read(&path) else { continue };
         for (number, block) in bytes.chunks(BLOCK_BYTES).enumerate() {
             let mut at = 0;
-            while let Some(head) = block.get(at..at + HEAD_BYTES) {
-                if RECYCLED.contains(&head[TYPE_AT]) {
-                    found.push((path.clone(), number * BLOCK_BYTES + at + TYPE_AT));
+            while let Some(header) = block.get(at..at + HEADER_BYTES) {
+                if RECYCLED.contains(&header[TYPE_OFFSET]) {
+                    found.push((path.clone(), number * BLOCK_BYTES + at + TYPE_OFFSET));
                 }
-                at += HEAD_BYTES + usize::from(u16::from_le_bytes([head[4], head[5]]));
+                at += HEADER_BYTES + usize::from(u16::from_le_bytes([header[4], header[5]]));
             }
         }
     }
     Ok(found)
 }
 
-fn damaged(log: &Path, cause: String) -> StoreError {
+fn corrupt(log: &Path, cause: String) -> StoreError {
     StoreError::corrupt("the write-ahead log", format!("{}: {cause}", log.display()))
 }
 
-/// Cuts the first of `logs` at byte `at` and empties the others. A copy of the removed data
-/// replaces the copy from the last cut.
-fn cut_off(folder: &Path, logs: &[(u64, PathBuf)], mut at: usize) -> io::Result<()> {
-    let mut torn = File::create(folder.join(TORN))?;
+/// Truncates the first of `logs` at byte `at` and empties the others. Overwrites [`TORN_FILE`] with
+/// the removed data.
+fn truncate(dir: &Path, logs: &[(u64, PathBuf)], mut at: usize) -> io::Result<()> {
+    let mut torn = File::create(dir.join(TORN_FILE))?;
     for (_, log) in logs {
         torn.write_all(&fs::read(log)?[at..])?;
         let file = OpenOptions::new().write(true).open(log)?;
@@ -186,101 +182,101 @@ fn cut_off(folder: &Path, logs: &[(u64, PathBuf)], mut at: usize) -> io::Result<
 
 /// Checks the manifest, which has the same format as a log. RocksDB syncs it after every record, so
 /// only a power cut can tear it.
-fn check_manifest(folder: &Path, after_power_cut: bool) -> Result<(), StoreError> {
-    let failed = |error| StoreError::Io(format!("{}: {error}", folder.display()));
-    let Some(manifest) = manifest(folder).map_err(failed)? else { return Ok(()) };
-    match walk(&fs::read(&manifest).map_err(failed)?, |_, _| true) {
-        End::Whole => Ok(()),
-        End::Torn(_) if after_power_cut => Ok(()),
-        End::Torn(at) | End::Jump(at) | End::Bad(at) => {
-            let cause = format!("{}: no whole record at byte {at}", manifest.display());
+fn check_manifest(dir: &Path, after_power_cut: bool) -> Result<(), StoreError> {
+    let failed = |error| StoreError::Io(format!("{}: {error}", dir.display()));
+    let Some(manifest) = manifest(dir).map_err(failed)? else { return Ok(()) };
+    match scan(&fs::read(&manifest).map_err(failed)?, |_, _| true) {
+        ScanEnd::Clean => Ok(()),
+        ScanEnd::Torn(_) if after_power_cut => Ok(()),
+        ScanEnd::Torn(at) | ScanEnd::SequenceGap(at) | ScanEnd::Invalid(at) => {
+            let cause = format!("{}: no complete record at byte {at}", manifest.display());
             Err(StoreError::Corrupt { what: "the database's manifest", cause })
         }
     }
 }
 
-/// How the walk through a file ended.
+/// How the scan of a log file ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
+enum ScanEnd {
     /// The file ends after a whole record.
-    Whole,
+    Clean,
     /// The record that begins at this byte is incomplete, or only zeros follow.
     Torn(usize),
     /// The record that begins at this byte is out of sequence.
-    Jump(usize),
+    SequenceGap(usize),
     /// The data at this byte cannot be a fragment.
-    Bad(usize),
+    Invalid(usize),
 }
 
-/// Walks through all fragments. For each whole record it calls `follows` with the sequence number
-/// of the record's first write and the number that must come next. The walk ends if `follows`
-/// returns false.
-fn walk(bytes: &[u8], mut follows: impl FnMut(u64, u64) -> bool) -> End {
-    // The start of a record whose last fragment is still to come, and the record's first bytes.
-    let (mut open, mut numbers) = (None, Vec::new());
+/// Scans all fragments, and calls `follows` with the half-open sequence range of each complete
+/// record. Stops if `follows` returns false.
+fn scan(bytes: &[u8], mut follows: impl FnMut(u64, u64) -> bool) -> ScanEnd {
+    // The offset and the leading bytes of the current, unfinished record.
+    let (mut open, mut batch_header) = (None, Vec::new());
     let mut at = 0;
     while at < bytes.len() {
         let left = BLOCK_BYTES - at % BLOCK_BYTES;
-        if left < HEAD_BYTES {
+        if left < HEADER_BYTES {
             at += left;
             continue;
         }
         let begin = open.unwrap_or(at);
-        let Some(head) = bytes.get(at..at + HEAD_BYTES) else { return End::Torn(begin) };
-        let (length, kind) = (usize::from(u16::from_le_bytes([head[4], head[5]])), head[TYPE_AT]);
+        let Some(header) = bytes.get(at..at + HEADER_BYTES) else { return ScanEnd::Torn(begin) };
+        let (length, kind) =
+            (usize::from(u16::from_le_bytes([header[4], header[5]])), header[TYPE_OFFSET]);
         if kind == 0 && length == 0 && bytes[at..].iter().all(|byte| *byte == 0) {
-            return End::Torn(begin);
+            return ScanEnd::Torn(begin);
         }
         let fits = match kind {
             FULL | FIRST => open.is_none(),
             MIDDLE | LAST => open.is_some(),
             _ => false,
         };
-        if !fits || HEAD_BYTES + length > left {
-            return End::Bad(at);
+        if !fits || HEADER_BYTES + length > left {
+            return ScanEnd::Invalid(at);
         }
-        let body = at + HEAD_BYTES..at + HEAD_BYTES + length;
+        let body = at + HEADER_BYTES..at + HEADER_BYTES + length;
         at = body.end;
-        let Some(body) = bytes.get(body) else { return End::Torn(begin) };
-        numbers.extend(body.iter().take(NUMBERS_BYTES - numbers.len()));
+        let Some(body) = bytes.get(body) else { return ScanEnd::Torn(begin) };
+        batch_header.extend(body.iter().take(BATCH_HEADER_BYTES - batch_header.len()));
         open = Some(begin);
         if matches!(kind, FULL | LAST) {
-            if let Some((first, behind)) = writes(&numbers)
-                && !follows(first, behind)
+            if let Some((first, next_seq)) = sequence_range(&batch_header)
+                && !follows(first, next_seq)
             {
-                return End::Jump(begin);
+                return ScanEnd::SequenceGap(begin);
             }
-            numbers.clear();
+            batch_header.clear();
             open = None;
         }
     }
-    open.map_or(End::Whole, End::Torn)
+    open.map_or(ScanEnd::Clean, ScanEnd::Torn)
 }
 
-/// Returns the sequence number of a record's first write, and the number after its last write.
-fn writes(numbers: &[u8]) -> Option<(u64, u64)> {
-    let (first, count) = numbers.split_first_chunk()?;
+/// Returns the half-open range of sequence numbers in a record.
+fn sequence_range(batch_header: &[u8]) -> Option<(u64, u64)> {
+    let (first, count) = batch_header.split_first_chunk()?;
     let first = u64::from_le_bytes(*first);
     let count = u32::from_le_bytes(count.try_into().ok()?);
     Some((first, first.wrapping_add(u64::from(count))))
 }
 
-/// Returns the current manifest, if there is a database. If the file `CURRENT` is damaged, this
-/// returns `None`, and RocksDB reports the damage itself.
-fn manifest(folder: &Path) -> io::Result<Option<PathBuf>> {
-    let current = match fs::read(folder.join("CURRENT")) {
+/// Returns the current manifest, if there is a database. If the file `CURRENT` is corrupt, this
+/// returns `None`, and RocksDB reports the corruption itself.
+fn manifest(dir: &Path) -> io::Result<Option<PathBuf>> {
+    let current = match fs::read(dir.join("CURRENT")) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         current => current?,
     };
     let name = String::from_utf8_lossy(&current).trim().to_owned();
-    let manifest = folder.join(&name);
+    let manifest = dir.join(&name);
     Ok((name.starts_with("MANIFEST-") && manifest.is_file()).then_some(manifest))
 }
 
 /// Returns the logs with their numbers, oldest first.
-fn logs(folder: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+fn logs(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut logs: Vec<(u64, PathBuf)> = Vec::new();
-    let entries = match fs::read_dir(folder) {
+    let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
@@ -298,7 +294,7 @@ fn logs(folder: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::host::store::durable_seq::boot;
+    use crate::host::store::durable_seq::boot_id;
 
     /// Returns a record of `count` writes, whose first write has the sequence number `first`.
     fn record(first: u64, count: u32, length: u16) -> Vec<u8> {
@@ -307,26 +303,29 @@ mod tests {
         record.push(FULL);
         record.extend(first.to_le_bytes());
         record.extend(count.to_le_bytes());
-        record.resize(HEAD_BYTES + usize::from(length), b'x');
+        record.resize(HEADER_BYTES + usize::from(length), b'x');
         record
     }
 
-    /// Returns the guard's content after a kill without a reboot.
-    fn killed(writes: u64) -> Promise {
-        let mut promise = Promise::default();
-        (promise.writes, promise.boot) = (writes, boot());
-        promise
+    /// Returns the sequence file's content after SIGKILL without a reboot.
+    fn after_sigkill(writes: u64) -> DurableSeq {
+        let mut durable = DurableSeq::default();
+        (durable.writes, durable.boot) = (writes, boot_id());
+        durable
     }
 
-    /// Mends two logs with these contents, and returns their new contents.
-    fn mended(logs: [&[u8]; 2], promise: Option<&Promise>) -> Result<[Vec<u8>; 2], StoreError> {
-        let folder = tempfile::tempdir().unwrap();
-        let paths = ["000009.log", "000010.log"].map(|name| folder.path().join(name));
+    /// Runs [`recover`] on two logs, and returns their new contents.
+    fn recovered(
+        logs: [&[u8]; 2],
+        durable: Option<&DurableSeq>,
+    ) -> Result<[Vec<u8>; 2], StoreError> {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = ["000009.log", "000010.log"].map(|name| dir.path().join(name));
         paths.iter().zip(logs).for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
-        let result = mend(folder.path(), promise, || Ok(0));
+        let result = recover(dir.path(), durable, || Ok(0));
         let after = paths.map(|path| fs::read(path).unwrap());
         if result.is_err() {
-            assert_eq!(after, logs, "a refused log stays unchanged");
+            assert_eq!(after, logs, "a rejected log stays unchanged");
         }
         result.map(|()| after)
     }
@@ -335,68 +334,68 @@ mod tests {
     fn after_a_power_cut_the_log_ends_at_the_first_hole() {
         let (one, two) = (record(1, 2, 700), record(3, 1, 1500));
         let (whole, next) = ([&one[..], &two].concat(), record(4, 1, 20));
-        assert_eq!(mended([&whole, &next], None).unwrap(), [whole.clone(), next.clone()]);
+        assert_eq!(recovered([&whole, &next], None).unwrap(), [whole.clone(), next.clone()]);
         let mut with_zeros = whole.clone();
         with_zeros[1024..1536].fill(0);
         for torn in [&whole[..1500], &one, &with_zeros, &[&one[..], &[0; 40]].concat()] {
-            assert_eq!(mended([torn, &next], None).unwrap(), [one.clone(), Vec::new()]);
-            assert_eq!(mended([&[], torn], None).unwrap(), [Vec::new(), one.clone()]);
+            assert_eq!(recovered([torn, &next], None).unwrap(), [one.clone(), Vec::new()]);
+            assert_eq!(recovered([&[], torn], None).unwrap(), [Vec::new(), one.clone()]);
         }
         // A missing synced write is an error.
-        let mut promise = killed(2);
-        promise.boot = None;
-        assert!(mended([&one, &next], Some(&promise)).is_ok());
-        promise.writes = 3;
-        let refused = mended([&whole[..1500], &next], Some(&promise)).unwrap_err();
-        assert!(matches!(refused, StoreError::Lost { promised: 3, found: 2 }), "{refused}");
+        let mut durable = after_sigkill(2);
+        durable.boot = None;
+        assert!(recovered([&one, &next], Some(&durable)).is_ok());
+        durable.writes = 3;
+        let error = recovered([&whole[..1500], &next], Some(&durable)).unwrap_err();
+        assert!(matches!(error, StoreError::Lost { expected: 3, found: 2 }), "{error}");
     }
 
     #[test]
     fn after_a_kill_only_the_last_record_may_be_torn() {
         let (one, two) = (record(1, 2, 700), record(3, 1, 1500));
         let (whole, next) = ([&one[..], &two].concat(), record(4, 1, 20));
-        let promise = killed(2);
-        let mended = |logs| mended(logs, Some(&promise));
-        assert_eq!(mended([&whole, &next[..9]]).unwrap(), [whole.clone(), Vec::new()]);
-        assert!(mended([&whole[..1500], &next]).unwrap_err().is_damage());
+        let durable = after_sigkill(2);
+        let recovered = |logs| recovered(logs, Some(&durable));
+        assert_eq!(recovered([&whole, &next[..9]]).unwrap(), [whole.clone(), Vec::new()]);
+        assert!(recovered([&whole[..1500], &next]).unwrap_err().is_corruption());
         // An older log may be missing if the database does not need it.
-        assert!(mended([&one, &next]).is_ok());
+        assert!(recovered([&one, &next]).is_ok());
     }
 
     #[test]
-    fn what_cannot_be_a_record_is_damage() {
+    fn invalid_record_is_corruption() {
         let (one, two) = (record(1, 2, 700), record(3, 1, 1500));
-        for promise in [None, Some(killed(0))] {
-            let refused = |log: &[u8]| {
-                let refused = mended([&[], log], promise.as_ref()).unwrap_err();
-                assert!(refused.is_damage(), "{refused}");
+        for durable in [None, Some(after_sigkill(0))] {
+            let assert_corrupt = |log: &[u8]| {
+                let error = recovered([&[], log], durable.as_ref()).unwrap_err();
+                assert!(error.is_corruption(), "{error}");
             };
             for bit in 0..8 {
                 let mut flipped = one.clone();
                 flipped[6] ^= 1 << bit;
-                refused(&flipped);
+                assert_corrupt(&flipped);
             }
-            refused(&[&two[..], &one].concat());
-            refused(&[&one[..], &[0; 40], &[7; 9]].concat());
-            refused(&[&one[..], &record(3, 1, 40_000)].concat());
+            assert_corrupt(&[&two[..], &one].concat());
+            assert_corrupt(&[&one[..], &[0; 40], &[7; 9]].concat());
+            assert_corrupt(&[&one[..], &record(3, 1, 40_000)].concat());
         }
     }
 
     #[test]
     fn a_manifest_is_torn_by_a_power_cut_only() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let whole = record(7, 7, 100);
         let mut recycled = whole.clone();
         recycled[6] = 5;
         let name = "MANIFEST-000005";
-        fs::write(folder.path().join("CURRENT"), format!("{name}\n")).unwrap();
+        fs::write(dir.path().join("CURRENT"), format!("{name}\n")).unwrap();
         for (bytes, after_kill, after_power_cut) in
             [(&whole[..], true, true), (&whole[..90], false, true), (&recycled, false, false)]
         {
-            fs::write(folder.path().join(name), bytes).unwrap();
-            let promise = killed(0);
-            assert_eq!(mend(folder.path(), Some(&promise), || Ok(0)).is_ok(), after_kill);
-            assert_eq!(mend(folder.path(), None, || Ok(0)).is_ok(), after_power_cut);
+            fs::write(dir.path().join(name), bytes).unwrap();
+            let durable = after_sigkill(0);
+            assert_eq!(recover(dir.path(), Some(&durable), || Ok(0)).is_ok(), after_kill);
+            assert_eq!(recover(dir.path(), None, || Ok(0)).is_ok(), after_power_cut);
         }
     }
 }

@@ -9,19 +9,19 @@ use http::StatusCode;
 use http::header::{ACCEPT_ENCODING, HeaderMap, IF_NONE_MATCH};
 
 use super::error::HttpError;
-use super::{Answer, origin, reply};
+use super::{HttpResult, origin, reply};
 use crate::record::Digest;
 use crate::service::Service;
 
 /// A file, compressed by `build.rs` with gzip (RFC 1952). This makes the binary 0.4 MB smaller, and
 /// the page loads four times as fast over a slow connection.
-pub struct File {
+pub struct Asset {
     pub name: &'static str,
-    pub packed: &'static [u8],
+    pub gzip: &'static [u8],
 }
 
-impl File {
-    fn named(name: &str) -> Option<&'static Self> {
+impl Asset {
+    fn find(name: &str) -> Option<&'static Self> {
         FILES.iter().find(|file| file.name == name)
     }
 
@@ -37,28 +37,27 @@ impl File {
     /// Returns the uncompressed text.
     fn text(&self) -> String {
         let mut text = String::new();
-        // Ignore errors: our own build compressed this data, and the tests would notice missing
-        // text.
-        let _ = flate2::read::GzDecoder::new(self.packed).read_to_string(&mut text);
+        // Cannot fail: we compressed this data ourselves.
+        let _ = flate2::read::GzDecoder::new(self.gzip).read_to_string(&mut text);
         text
     }
 }
 
 /// The files in `page`. `build.rs` lists them.
-static FILES: &[File] = include!(concat!(env!("OUT_DIR"), "/page/files.rs"));
+static FILES: &[Asset] = include!(concat!(env!("OUT_DIR"), "/page/files.rs"));
 
 /// The `ETag` of all files. They share one, so that a page never mixes files of two versions.
 static TAG: LazyLock<String> = LazyLock::new(|| etag(FILES));
 
 /// Returns a weak `ETag`: the compressed and the plain file share it (RFC 9110, section 8.8.1).
-pub fn etag(files: &[File]) -> String {
-    format!("W/\"{:.16}\"", Digest::of_parts(files.iter().map(|file| file.packed)).to_string())
+pub fn etag(files: &[Asset]) -> String {
+    format!("W/\"{:.16}\"", Digest::sha256_parts(files.iter().map(|file| file.gzip)).to_string())
 }
 
 /// Returns true if the browser has the version `etag` in its cache (RFC 9110, section 13.1.2).
 fn is_cached(headers: &HeaderMap, etag: &str) -> bool {
-    let known = headers.get(IF_NONE_MATCH).and_then(|known| known.to_str().ok());
-    known.is_some_and(|known| known.split(',').any(|tag| [etag, "*"].contains(&tag.trim())))
+    let tags = headers.get(IF_NONE_MATCH).and_then(|tags| tags.to_str().ok());
+    tags.is_some_and(|tags| tags.split(',').any(|tag| [etag, "*"].contains(&tag.trim())))
 }
 
 /// Returns the dashboard.
@@ -69,7 +68,7 @@ fn is_cached(headers: &HeaderMap, etag: &str) -> bool {
         (status = 304),
     ),
 )]
-pub async fn index(service: Service, headers: HeaderMap) -> Answer {
+pub async fn index(service: Service, headers: HeaderMap) -> HttpResult {
     file("index.html".into(), service, headers).await
 }
 
@@ -83,9 +82,9 @@ pub async fn index(service: Service, headers: HeaderMap) -> Answer {
         (status = 304),
     ),
 )]
-pub async fn file(name: String, service: Service, headers: HeaderMap) -> Answer {
-    let file = File::named(&name).ok_or(HttpError::NoSuchPath)?;
-    answer(
+pub async fn file(name: String, service: Service, headers: HeaderMap) -> HttpResult {
+    let file = Asset::find(&name).ok_or(HttpError::NoSuchPath)?;
+    serve(
         file,
         &TAG,
         &headers,
@@ -94,17 +93,17 @@ pub async fn file(name: String, service: Service, headers: HeaderMap) -> Answer 
 }
 
 /// Returns the file, compressed if the client accepts gzip, or 304 if the client has it already.
-pub fn answer(file: &File, etag: &str, headers: &HeaderMap, policy: String) -> Answer {
-    let is_packed = reply::quality(headers, ACCEPT_ENCODING, |coding| coding == "gzip") > 0.0;
+pub fn serve(file: &Asset, etag: &str, headers: &HeaderMap, policy: String) -> HttpResult {
+    let accepts_gzip = reply::quality(headers, ACCEPT_ENCODING, |coding| coding == "gzip") > 0.0;
     let (status, body) = if is_cached(headers, etag) {
         (StatusCode::NOT_MODIFIED, Bytes::new())
-    } else if is_packed {
-        (StatusCode::OK, Bytes::from_static(file.packed))
+    } else if accepts_gzip {
+        (StatusCode::OK, Bytes::from_static(file.gzip))
     } else {
         (StatusCode::OK, file.text().into())
     };
     let mut response = reply::bytes(status, file.media_type(), body);
-    if is_packed && status == StatusCode::OK {
+    if accepts_gzip && status == StatusCode::OK {
         reply::header(&mut response, "content-encoding", "gzip");
     }
     reply::header(&mut response, "vary", "accept-encoding");
@@ -112,7 +111,7 @@ pub fn answer(file: &File, etag: &str, headers: &HeaderMap, policy: String) -> A
     // changed.
     reply::header(&mut response, "content-security-policy", policy);
     reply::header(&mut response, "referrer-policy", "no-referrer");
-    // Make browsers check for a new version every time, so that an upgrade shows at once.
+    // Always revalidate, so that browsers pick up an upgrade immediately.
     reply::header(&mut response, "cache-control", "no-cache");
     reply::header(&mut response, "etag", etag);
     Ok(response)
@@ -133,7 +132,7 @@ mod tests {
         starts.filter_map(|rest| rest.split('"').next()).map(str::to_owned).collect()
     }
 
-    fn page() -> impl Iterator<Item = &'static File> {
+    fn page() -> impl Iterator<Item = &'static Asset> {
         FILES.iter()
     }
 
@@ -146,7 +145,7 @@ mod tests {
     #[test]
     fn page_loads_exactly_the_served_files() {
         let mut loaded = vec!["index.html".to_owned()];
-        loaded.extend(quoted(&File::named("index.html").unwrap().text(), "=\"page/"));
+        loaded.extend(quoted(&Asset::find("index.html").unwrap().text(), "=\"page/"));
         for file in page().filter(|file| file.name.ends_with(".js")) {
             loaded.extend(quoted(&file.text(), "from \"./"));
             loaded.extend(quoted(&file.text(), "import(\"./"));
@@ -160,8 +159,8 @@ mod tests {
     }
 
     #[test]
-    fn nothing_in_the_page_needs_a_weaker_policy() {
-        let page = File::named("index.html").unwrap().text();
+    fn page_complies_with_the_content_security_policy() {
+        let page = Asset::find("index.html").unwrap().text();
         for forbidden in [" style=", "<style", " onclick=", "javascript:", "http://", "https://"] {
             // The icon contains the URL of the SVG name space.
             let page = page.replace("xmlns='http://www.w3.org/2000/svg'", "");
@@ -173,42 +172,42 @@ mod tests {
     }
 
     #[test]
-    fn unchanged_page_is_answered_with_304() {
-        let answer = |known: Option<&str>| {
-            let known = known.map(|known| (IF_NONE_MATCH, known.parse().unwrap()));
-            answer(&FILES[0], &TAG, &HeaderMap::from_iter(known), String::new()).unwrap()
+    fn unchanged_page_gets_304() {
+        let get = |tags: Option<&str>| {
+            let tags = tags.map(|tags| (IF_NONE_MATCH, tags.parse().unwrap()));
+            serve(&FILES[0], &TAG, &HeaderMap::from_iter(tags), String::new()).unwrap()
         };
-        let first = answer(None);
+        let first = get(None);
         let tag = first.headers()[ETAG].to_str().unwrap().to_owned();
-        let known = format!("\"x\", {tag}");
-        let again = answer(Some(&known));
+        let tags = format!("\"x\", {tag}");
+        let again = get(Some(&tags));
         assert_eq!((first.status(), again.status()), (StatusCode::OK, StatusCode::NOT_MODIFIED));
-        let other = answer(Some("\"x\""));
+        let other = get(Some("\"x\""));
         assert_eq!(other.status(), StatusCode::OK);
     }
 
     #[tokio::test]
     async fn file_is_compressed_if_the_client_accepts_gzip() {
         use http_body_util::BodyExt;
-        let page = File::named("index.html").unwrap();
-        let answer = async |codings: Option<&str>| {
+        let page = Asset::find("index.html").unwrap();
+        let get = async |codings: Option<&str>| {
             let codings = codings.map(|codings| (ACCEPT_ENCODING, codings.parse().unwrap()));
             let response =
-                answer(page, &TAG, &HeaderMap::from_iter(codings), String::new()).unwrap();
+                serve(page, &TAG, &HeaderMap::from_iter(codings), String::new()).unwrap();
             let coding = response.headers().get(CONTENT_ENCODING).cloned();
             (coding, response.into_body().collect().await.unwrap().to_bytes())
         };
         let plain = include_bytes!("page/index.html");
         for codings in [None, Some("br"), Some("gzip;q=0, br"), Some("gzip;q=much"), Some("")] {
-            let (coding, body) = answer(codings).await;
+            let (coding, body) = get(codings).await;
             assert_eq!((coding, &body[..]), (None, &plain[..]), "{codings:?}");
         }
         for codings in ["gzip", "br, GZIP;q=0.5", "deflate , gzip ; q=1"] {
-            let (coding, body) = answer(Some(codings)).await;
+            let (coding, body) = get(Some(codings)).await;
             assert_eq!(coding.unwrap(), "gzip", "{codings}");
-            let mut unpacked = Vec::new();
-            flate2::read::GzDecoder::new(&body[..]).read_to_end(&mut unpacked).unwrap();
-            assert!(unpacked == plain && body.len() < plain.len() / 2, "{codings}");
+            let mut decoded = Vec::new();
+            flate2::read::GzDecoder::new(&body[..]).read_to_end(&mut decoded).unwrap();
+            assert!(decoded == plain && body.len() < plain.len() / 2, "{codings}");
         }
     }
 }

@@ -1,26 +1,26 @@
-//! Reads the coefficients of one restart interval.
+//! Huffman-decodes the DCT coefficients of one restart interval (ITU-T T.81, F.2.2 and G.2).
 
 use std::ops::Range;
 
 use super::JpegError;
-use super::frame::{Frame, Scan, ScanKind, ZIGZAG, find_large};
-use super::huffman::{Counts, Found, Lookup, signed};
+use super::frame::{FrameHeader, Scan, ScanKind, ZIGZAG, magnitude_mask};
+use super::huffman::{LookupEntry, LookupTable, SymbolCounts, extend_sign};
 
-const DAMAGED: JpegError = JpegError::Damaged("the coded coefficients are invalid");
+const CORRUPT: JpegError = JpegError::Corrupt("the coded coefficients are invalid");
 
 /// A Huffman table, and how often the file used each symbol.
 pub(super) struct DecodingTable {
-    pub lookup: Lookup,
-    pub counts: Counts,
+    pub lookup: LookupTable,
+    pub counts: SymbolCounts,
 }
 
-/// Reads bits from data without stuffing. The functions for blocks work on a copy, because the
-/// compiler can keep a copy in registers.
+/// Reads bits from unstuffed entropy-coded data. It is `Copy`, so that hot loops can hold a local
+/// copy in registers.
 #[derive(Clone, Copy)]
 pub(super) struct BitReader<'a> {
     data: &'a [u8],
     position: usize,
-    /// The next bits, the first one highest. Only `available` bits count.
+    /// The buffered bits, most significant first. Only the top `available` bits are valid.
     bits: u64,
     available: u32,
 }
@@ -30,7 +30,7 @@ impl<'a> BitReader<'a> {
         BitReader { data, position: 0, bits: 0, available: 0 }
     }
 
-    /// Makes at least 56 bits available. Zeros follow the end of the data.
+    /// Buffers at least 56 bits. Reads zeros past the end of the data.
     #[inline(always)]
     fn refill(&mut self) {
         let next = word_at(self.data, self.position);
@@ -45,7 +45,7 @@ impl<'a> BitReader<'a> {
         self.available -= count;
     }
 
-    /// Takes up to 16 bits. The caller refills first.
+    /// Consumes up to 16 bits. The caller must refill first.
     #[inline(always)]
     fn take(&mut self, count: u32) -> u32 {
         let bits = (self.bits >> 32 >> (32 - count)) as u32;
@@ -53,21 +53,21 @@ impl<'a> BitReader<'a> {
         bits
     }
 
-    /// Takes a code, and the coefficient after it if the symbol announces one.
+    /// Decodes one Huffman symbol and its additional bits, if any.
     #[inline(always)]
-    fn take_symbol(&mut self, table: &mut DecodingTable) -> Result<Found, JpegError> {
+    fn take_symbol(&mut self, table: &mut DecodingTable) -> Result<LookupEntry, JpegError> {
         self.refill();
-        let mut found = table.lookup.find(self.bits);
-        if found.length == 0 {
-            return Err(DAMAGED);
+        let mut entry = table.lookup.find(self.bits);
+        if entry.length == 0 {
+            return Err(CORRUPT);
         }
-        table.counts[usize::from(found.symbol)] += 1;
-        self.skip(found.length.into());
-        let size = u32::from(found.symbol & 15);
-        if found.value == 0 && size > 0 {
-            found.value = signed(self.take(size), size);
+        table.counts[usize::from(entry.symbol)] += 1;
+        self.skip(entry.length.into());
+        let size = u32::from(entry.symbol & 15);
+        if entry.value == 0 && size > 0 {
+            entry.value = extend_sign(self.take(size), size);
         }
-        Ok(found)
+        Ok(entry)
     }
 
     #[inline(always)]
@@ -76,11 +76,11 @@ impl<'a> BitReader<'a> {
     }
 
     fn check_end(&self) -> Result<(), JpegError> {
-        if self.bits_used() > self.data.len() * 8 { Err(DAMAGED) } else { Ok(()) }
+        if self.bits_used() > self.data.len() * 8 { Err(CORRUPT) } else { Ok(()) }
     }
 
-    /// Returns the number of bits that were used, and whether the rest of the last byte is filled
-    /// with zeros instead of ones.
+    /// Returns the number of bits consumed, and whether the last byte is padded with zeros instead
+    /// of ones.
     pub fn finish(self) -> Result<(usize, bool), JpegError> {
         self.check_end()?;
         let (bits, used) = (self.bits_used(), self.bits_used().div_ceil(8));
@@ -90,7 +90,7 @@ impl<'a> BitReader<'a> {
     }
 }
 
-/// Returns the 8 bytes at `position`. Zeros follow the end of the data.
+/// Returns the big-endian word at byte `position`, zero-padded past the end of the data.
 #[inline(always)]
 pub(super) fn word_at(data: &[u8], position: usize) -> u64 {
     match data.get(position..).and_then(<[u8]>::first_chunk) {
@@ -108,38 +108,39 @@ fn last_bytes(data: &[u8], position: usize) -> u64 {
     u64::from_be_bytes(bytes)
 }
 
-/// Reads the blocks of `units` (see `Frame::for_each_block`) into `coefficients`, which has one
-/// list for each component. In a sequential file, calls `luma_codes` with the place of each luma
-/// block and the range of its AC codes, in bits from the start of the interval.
+/// Decodes `mcus` into `coefficients`, which has one vector per component.
+///
+/// In a sequential scan, calls `luma_codes` with each luma block's index and the bit range of its
+/// AC codes within the interval.
 pub(super) fn decode_interval(
-    frame: &Frame,
+    frame: &FrameHeader,
     scan: &Scan,
-    units: Range<usize>,
+    mcus: Range<usize>,
     bits: &mut BitReader,
     tables: &mut [DecodingTable],
     coefficients: &mut [Vec<i16>],
     mut luma_codes: impl FnMut(usize, Range<usize>),
 ) -> Result<(), JpegError> {
     let mut dc = [0_i16; 4];
-    let mut end_run = 0;
-    frame.for_each_block(scan, units, |i, place| {
+    let mut eob_run = 0;
+    frame.for_each_block(scan, mcus, |i, pos| {
         let component = &scan.components[i];
-        let block = &mut coefficients[component.index].as_chunks_mut::<64>().0[place];
+        let block = &mut coefficients[component.index].as_chunks_mut::<64>().0[pos];
         match scan.kind {
             ScanKind::Sequential => {
                 let difference = bits.take_symbol(&mut tables[component.dc_table])?.value;
-                dc[i] = dc[i].checked_add(difference).ok_or(DAMAGED)?;
+                dc[i] = dc[i].checked_add(difference).ok_or(CORRUPT)?;
                 block[0] = dc[i];
                 let start = bits.bits_used();
                 decode_ac(bits, &mut tables[component.ac_table], block)?;
                 if component.index == 0 {
-                    luma_codes(place, start..bits.bits_used());
+                    luma_codes(pos, start..bits.bits_used());
                 }
             }
             ScanKind::DcFirst => {
                 let difference = bits.take_symbol(&mut tables[component.dc_table])?.value;
-                dc[i] = dc[i].checked_add(difference).ok_or(DAMAGED)?;
-                block[0] = shifted(dc[i], scan.low_bit)?;
+                dc[i] = dc[i].checked_add(difference).ok_or(CORRUPT)?;
+                block[0] = undo_point_transform(dc[i], scan.low_bit)?;
             }
             ScanKind::DcRefine => {
                 bits.refill();
@@ -147,20 +148,20 @@ pub(super) fn decode_interval(
             }
             ScanKind::AcFirst => {
                 let table = &mut tables[component.ac_table];
-                decode_ac_first(bits, table, scan, &mut end_run, block)?;
+                decode_ac_first(bits, table, scan, &mut eob_run, block)?;
             }
             ScanKind::AcRefine => {
                 let table = &mut tables[component.ac_table];
-                decode_ac_refine(bits, table, scan, &mut end_run, block)?;
+                decode_ac_refine(bits, table, scan, &mut eob_run, block)?;
             }
         }
         bits.check_end()
     })
 }
 
-fn shifted(value: i16, low_bit: u32) -> Result<i16, JpegError> {
+fn undo_point_transform(value: i16, low_bit: u32) -> Result<i16, JpegError> {
     let value = i32::from(value) << low_bit;
-    if value.abs() <= i16::MAX.into() { Ok(value as i16) } else { Err(DAMAGED) }
+    if value.abs() <= i16::MAX.into() { Ok(value as i16) } else { Err(CORRUPT) }
 }
 
 #[inline(always)]
@@ -172,12 +173,12 @@ fn decode_ac(
     let mut reader = *bits;
     let mut k = 1;
     while k < 64 {
-        let found = reader.take_symbol(table)?;
-        if found.value != 0 {
-            k += usize::from(found.symbol >> 4);
-            block[*ZIGZAG.get(k).ok_or(DAMAGED)?] = found.value;
+        let entry = reader.take_symbol(table)?;
+        if entry.value != 0 {
+            k += usize::from(entry.symbol >> 4);
+            block[*ZIGZAG.get(k).ok_or(CORRUPT)?] = entry.value;
             k += 1;
-        } else if found.symbol == 0xF0 {
+        } else if entry.symbol == 0xF0 {
             k += 16;
         } else {
             break;
@@ -187,9 +188,8 @@ fn decode_ac(
     Ok(())
 }
 
-/// Reads the rest of an end-of-band code. Returns for how many blocks, including this one, no new
-/// coefficients follow.
-fn take_end_run(bits: &mut BitReader, symbol: u8) -> u32 {
+/// Decodes an EOBn symbol. Returns the length of the end-of-band run, including this block.
+fn take_eob_run(bits: &mut BitReader, symbol: u8) -> u32 {
     let size = u32::from(symbol >> 4);
     (1 << size) + bits.take(size)
 }
@@ -198,26 +198,26 @@ fn decode_ac_first(
     bits: &mut BitReader,
     table: &mut DecodingTable,
     scan: &Scan,
-    end_run: &mut u32,
+    eob_run: &mut u32,
     block: &mut [i16; 64],
 ) -> Result<(), JpegError> {
     let mut k = scan.band.start;
-    while *end_run == 0 && k < scan.band.end {
-        let found = bits.take_symbol(table)?;
-        if found.value != 0 {
-            k += usize::from(found.symbol >> 4);
+    while *eob_run == 0 && k < scan.band.end {
+        let entry = bits.take_symbol(table)?;
+        if entry.value != 0 {
+            k += usize::from(entry.symbol >> 4);
             if k >= scan.band.end {
-                return Err(DAMAGED);
+                return Err(CORRUPT);
             }
-            block[ZIGZAG[k]] = shifted(found.value, scan.low_bit)?;
+            block[ZIGZAG[k]] = undo_point_transform(entry.value, scan.low_bit)?;
             k += 1;
-        } else if found.symbol == 0xF0 {
+        } else if entry.symbol == 0xF0 {
             k += 16;
         } else {
-            *end_run = take_end_run(bits, found.symbol);
+            *eob_run = take_eob_run(bits, entry.symbol);
         }
     }
-    *end_run = end_run.saturating_sub(1);
+    *eob_run = eob_run.saturating_sub(1);
     Ok(())
 }
 
@@ -225,47 +225,47 @@ fn decode_ac_refine(
     bits: &mut BitReader,
     table: &mut DecodingTable,
     scan: &Scan,
-    end_run: &mut u32,
+    eob_run: &mut u32,
     block: &mut [i16; 64],
 ) -> Result<(), JpegError> {
     let mut reader = *bits;
-    let mut known = find_large(block, 1) & scan.band_bits();
+    let mut nonzero = magnitude_mask(block, 1) & scan.band_mask();
     let mut k = scan.band.start;
     while k < scan.band.end {
-        // A symbol stands for a number of zeros and a new coefficient. Coefficients that are known
-        // already lie between them, and each takes one bit.
+        // Each symbol codes a zero run and one newly non-zero coefficient. Each already non-zero
+        // coefficient within the run takes one correction bit.
         let (mut zeros, mut value) = (64, 0);
-        if *end_run == 0 {
-            let found = reader.take_symbol(table)?;
-            match found.symbol & 15 {
-                0 if found.symbol != 0xF0 => *end_run = take_end_run(&mut reader, found.symbol),
+        if *eob_run == 0 {
+            let entry = reader.take_symbol(table)?;
+            match entry.symbol & 15 {
+                0 if entry.symbol != 0xF0 => *eob_run = take_eob_run(&mut reader, entry.symbol),
                 0 | 1 => {
-                    zeros = usize::from(found.symbol >> 4);
-                    value = found.value << scan.low_bit;
+                    zeros = usize::from(entry.symbol >> 4);
+                    value = entry.value << scan.low_bit;
                 }
-                _ => return Err(DAMAGED),
+                _ => return Err(CORRUPT),
             }
         }
-        while known != 0 && known.trailing_zeros() as usize - k <= zeros {
-            let place = known.trailing_zeros() as usize;
-            known &= known - 1;
-            zeros -= place - k;
-            k = place + 1;
+        while nonzero != 0 && nonzero.trailing_zeros() as usize - k <= zeros {
+            let pos = nonzero.trailing_zeros() as usize;
+            nonzero &= nonzero - 1;
+            zeros -= pos - k;
+            k = pos + 1;
             reader.refill();
-            let coefficient = &mut block[ZIGZAG[place]];
+            let coefficient = &mut block[ZIGZAG[pos]];
             let sign = *coefficient >> 15 | 1;
             *coefficient += sign * ((reader.take(1) as i16) << scan.low_bit);
         }
         k += zeros;
         if value != 0 {
             if k >= scan.band.end {
-                return Err(DAMAGED);
+                return Err(CORRUPT);
             }
             block[ZIGZAG[k]] = value;
         }
         k += 1;
     }
-    *end_run = end_run.saturating_sub(1);
+    *eob_run = eob_run.saturating_sub(1);
     *bits = reader;
     Ok(())
 }

@@ -1,45 +1,47 @@
-//! Writes the coefficients of one restart interval.
+//! Huffman-encodes the DCT coefficients of one restart interval (ITU-T T.81, F.1.2 and G.1.2).
 
 use std::convert::Infallible;
 use std::ops::Range;
 
 use super::decode::word_at;
 use super::file::has_ff;
-use super::frame::{Frame, Interval, Scan, ScanKind, ZIGZAG, find_large, take_lowest};
-use super::huffman::{Codes, Counts};
+use super::frame::{
+    FrameHeader, RestartInterval, Scan, ScanKind, ZIGZAG, magnitude_mask, pop_lowest_bit,
+};
+use super::huffman::{CodeTable, SymbolCounts};
 
-/// The longest end-of-band run (see [`EndRun`]) that the format allows.
-const END_RUN_MAX: u32 = 0x7FFF;
-/// libjpeg ends a run early if more than this many bits wait behind it.
-const WAITING_BITS_MAX: u32 = 937;
+/// The longest end-of-band run (see [`EobRun`]) that the format allows.
+const EOB_RUN_MAX: u32 = 0x7FFF;
+/// libjpeg flushes an end-of-band run once it has buffered more correction bits than this.
+const CORRECTION_BITS_MAX: u32 = 937;
 
-/// Receives the symbols of a scan: to count or to write them.
-pub(super) trait Sink {
-    /// Takes a symbol, and the `size` bits that follow its code.
+/// A consumer that counts or writes the symbols of a scan.
+pub(super) trait SymbolSink {
+    /// Emits a Huffman symbol, followed by `size` additional bits.
     fn symbol(&mut self, symbol: u8, bits: u32, size: u32);
-    /// Takes up to 63 bits.
+    /// Emits up to 63 raw bits.
     fn bits(&mut self, bits: u64, count: u32);
-    /// Takes the luma blocks that the symbols since the last call depend on.
+    /// Attributes all symbols since the previous call to the luma `blocks`.
     fn end_block(&mut self, blocks: Range<usize>);
     /// Selects the Huffman table for the next symbols.
     fn use_table(&mut self, table: usize);
-    /// Returns the longest end-of-band run that one symbol can stand for.
-    fn end_run_max(&self) -> u32;
+    /// Returns the longest end-of-band run that one symbol can encode.
+    fn eob_run_max(&self) -> u32;
 }
 
 /// Counts the symbols for each Huffman table.
-pub(super) struct Counter {
-    pub counts: Vec<Counts>,
+pub(super) struct SymbolCounter {
+    pub counts: Vec<SymbolCounts>,
     pub table: usize,
 }
 
-impl Counter {
+impl SymbolCounter {
     pub fn new(tables: usize) -> Self {
         Self { counts: vec![[0; 256]; tables], table: 0 }
     }
 }
 
-impl Sink for Counter {
+impl SymbolSink for SymbolCounter {
     #[inline(always)]
     fn symbol(&mut self, symbol: u8, _bits: u32, _size: u32) {
         self.counts[self.table][usize::from(symbol)] += 1;
@@ -50,47 +52,46 @@ impl Sink for Counter {
     fn use_table(&mut self, table: usize) {
         self.table = table;
     }
-    fn end_run_max(&self) -> u32 {
-        END_RUN_MAX
+    fn eob_run_max(&self) -> u32 {
+        EOB_RUN_MAX
     }
 }
 
-/// Writes the scans of a file.
+/// The output of the entropy encoder.
 #[derive(Default)]
 pub(super) struct ScanWriter {
     pub bytes: Vec<u8>,
-    /// For each time that the Huffman table lacked a code: the luma blocks whose changes can be the
-    /// cause.
+    /// For each missing Huffman code, the luma blocks that may have needed it.
     pub uncodable: Vec<Range<usize>>,
 }
 
-/// Up to 63 bits that still have to be written: the lowest `count` of `bits`.
+/// Up to 63 unwritten bits, held in the low `count` bits of `bits`.
 #[derive(Clone, Copy, Default)]
-struct Waiting {
+struct BitBuffer {
     bits: u64,
     count: u32,
 }
 
-/// Writes symbols.
-struct Coder<'a> {
+/// Writes Huffman-coded symbols to a [`ScanWriter`].
+struct EntropyEncoder<'a> {
     writer: &'a mut ScanWriter,
-    /// The codes of all Huffman tables, and of the current one.
-    tables: &'a [Codes],
-    codes: &'a Codes,
-    // A copy outside of the writer lets the compiler keep these in registers.
-    waiting: Waiting,
+    /// All Huffman tables of the file. `codes` is the selected one.
+    tables: &'a [CodeTable],
+    codes: &'a CodeTable,
+    // Stored outside `writer`, so that the compiler can hold it in registers.
+    buffer: BitBuffer,
     missing_code: bool,
 }
 
-impl<'a> Coder<'a> {
-    fn new(tables: &'a [Codes], writer: &'a mut ScanWriter) -> Self {
-        let waiting = Waiting::default();
-        Self { writer, tables, codes: &tables[0], waiting, missing_code: false }
+impl<'a> EntropyEncoder<'a> {
+    fn new(tables: &'a [CodeTable], writer: &'a mut ScanWriter) -> Self {
+        let buffer = BitBuffer::default();
+        Self { writer, tables, codes: &tables[0], buffer, missing_code: false }
     }
 
     /// Copies the bits in `range` from `data`.
     fn copy(&mut self, data: &[u8], range: Range<usize>) {
-        // A word holds that many bits, wherever in its first byte they begin.
+        // A 64-bit load yields at least 57 bits at any bit offset.
         const STEP: usize = 57;
         for at in range.clone().step_by(STEP) {
             let word = word_at(data, at / 8) << (at % 8);
@@ -99,18 +100,18 @@ impl<'a> Coder<'a> {
         }
     }
 
-    /// Writes the waiting bits, and fills the last byte as the old file did.
+    /// Flushes the buffer, and pads the last byte like the original file.
     fn finish(self, scan: &Scan) {
-        let padding = self.waiting.count.wrapping_neg() % 8;
+        let padding = self.buffer.count.wrapping_neg() % 8;
         let fill = if scan.zero_padding { 0 } else { (1 << padding) - 1 };
-        let last = u128::from(self.waiting.bits) << padding | fill;
-        for i in (0..self.waiting.count.div_ceil(8)).rev() {
+        let last = u128::from(self.buffer.bits) << padding | fill;
+        for i in (0..self.buffer.count.div_ceil(8)).rev() {
             put_byte(&mut self.writer.bytes, (last >> (8 * i)) as u8);
         }
     }
 }
 
-impl Sink for Coder<'_> {
+impl SymbolSink for EntropyEncoder<'_> {
     #[inline(always)]
     fn symbol(&mut self, symbol: u8, bits: u32, size: u32) {
         let (code, length) = self.codes.get(symbol);
@@ -120,14 +121,14 @@ impl Sink for Coder<'_> {
 
     #[inline(always)]
     fn bits(&mut self, bits: u64, count: u32) {
-        let Waiting { bits: first, count: waiting } = self.waiting;
-        let free = 64 - waiting;
+        let BitBuffer { bits: first, count: used } = self.buffer;
+        let free = 64 - used;
         if count < free {
-            self.waiting = Waiting { bits: first << count | bits, count: waiting + count };
+            self.buffer = BitBuffer { bits: first << count | bits, count: used + count };
         } else {
             let left = count - free;
             put_bytes(&mut self.writer.bytes, first << free | bits >> left);
-            self.waiting = Waiting { bits, count: left };
+            self.buffer = BitBuffer { bits, count: left };
         }
     }
 
@@ -144,150 +145,149 @@ impl Sink for Coder<'_> {
         self.codes = &self.tables[table];
     }
 
-    fn end_run_max(&self) -> u32 {
-        self.codes.longest_end_run()
+    fn eob_run_max(&self) -> u32 {
+        self.codes.eob_run_max()
     }
 }
 
-/// Appends 8 bytes, and a zero after each 0xFF.
+/// Appends 8 bytes, stuffing a zero byte after each 0xFF.
 #[inline(always)]
-fn put_bytes(to: &mut Vec<u8>, bytes: u64) {
+fn put_bytes(out: &mut Vec<u8>, bytes: u64) {
     if has_ff(bytes) {
-        bytes.to_be_bytes().into_iter().for_each(|byte| put_byte(to, byte));
+        bytes.to_be_bytes().into_iter().for_each(|byte| put_byte(out, byte));
     } else {
-        to.extend_from_slice(&bytes.to_be_bytes());
+        out.extend_from_slice(&bytes.to_be_bytes());
     }
 }
 
-fn put_byte(to: &mut Vec<u8>, byte: u8) {
-    to.push(byte);
+fn put_byte(out: &mut Vec<u8>, byte: u8) {
+    out.push(byte);
     if byte == 0xFF {
-        to.push(0);
+        out.push(0);
     }
 }
 
-/// The blocks of a picture, at their places (see `Frame::for_each_block`).
+/// The coefficient blocks of an image, indexed as in [`FrameHeader::for_each_block`].
 pub(super) struct Blocks<'a> {
     pub luma: &'a [[i16; 64]],
     pub luma_padding: &'a [[i16; 64]],
-    /// The blocks of each component. Those of luma are ignored.
+    /// The coefficients of each component. Entry 0 (luma) is unused.
     pub others: &'a [Vec<i16>],
 }
 
 impl<'a> Blocks<'a> {
     #[inline(always)]
-    fn of(&self, component: usize) -> &'a [[i16; 64]] {
+    fn component(&self, component: usize) -> &'a [[i16; 64]] {
         if component > 0 { self.others[component].as_chunks().0 } else { self.luma }
     }
 
     #[inline(always)]
-    fn get(&self, component: usize, place: usize) -> &'a [i16; 64] {
-        let blocks = self.of(component);
-        blocks.get(place).unwrap_or_else(|| &self.luma_padding[place - blocks.len()])
+    fn get(&self, component: usize, pos: usize) -> &'a [i16; 64] {
+        let blocks = self.component(component);
+        blocks.get(pos).unwrap_or_else(|| &self.luma_padding[pos - blocks.len()])
     }
 }
 
-/// Writes the blocks of `units` (see `Frame::for_each_block`). `tables` holds the codes of all
-/// Huffman tables.
+/// Encodes `mcus` as one restart interval. `tables` holds all Huffman tables of the file.
 pub(super) fn write_interval(
-    frame: &Frame,
+    frame: &FrameHeader,
     scan: &Scan,
-    units: Range<usize>,
+    mcus: Range<usize>,
     blocks: &Blocks,
-    tables: &[Codes],
+    tables: &[CodeTable],
     writer: &mut ScanWriter,
 ) {
-    let mut coder = Coder::new(tables, writer);
-    encode_interval(frame, scan, units, blocks, &mut coder);
-    coder.finish(scan);
+    let mut encoder = EntropyEncoder::new(tables, writer);
+    encode_interval(frame, scan, mcus, blocks, &mut encoder);
+    encoder.finish(scan);
 }
 
 /// A luma block whose AC coefficients changed.
-pub(super) struct Changed {
-    pub place: usize,
+pub(super) struct ChangedBlock {
+    pub pos: usize,
     pub block: [i16; 64],
-    /// Where the old AC codes are; see `File::luma_codes`.
+    /// The bit range of the original AC codes; see `ParsedFile::luma_codes`.
     pub codes: Range<usize>,
 }
 
-/// Writes an interval of a sequential scan in which only some luma blocks `changed`. Copies all
-/// other codes from `old`, which is the old interval without stuffing.
+/// Re-encodes only the `changed` luma blocks of a sequential interval. Copies all other codes from
+/// `old`, the unstuffed original interval.
 pub(super) fn patch_interval(
     scan: &Scan,
-    interval: &Interval,
+    interval: &RestartInterval,
     old: &[u8],
-    changed: &[Changed],
-    tables: &[Codes],
+    changed: &[ChangedBlock],
+    tables: &[CodeTable],
     writer: &mut ScanWriter,
 ) {
-    let mut coder = Coder::new(tables, writer);
+    let mut encoder = EntropyEncoder::new(tables, writer);
     if let Some(luma) = scan.luma() {
-        coder.use_table(luma.ac_table);
+        encoder.use_table(luma.ac_table);
     }
-    let (before, mut copied) = (interval.bytes.start * 8, 0);
-    for Changed { place, block, codes } in changed {
-        coder.copy(old, copied..codes.start - before);
-        encode_ac(block, &mut coder);
-        coder.end_block(*place..place + 1);
-        copied = codes.end - before;
+    let (base, mut copied) = (interval.bytes.start * 8, 0);
+    for ChangedBlock { pos, block, codes } in changed {
+        encoder.copy(old, copied..codes.start - base);
+        encode_ac(block, &mut encoder);
+        encoder.end_block(*pos..pos + 1);
+        copied = codes.end - base;
     }
-    coder.copy(old, copied..interval.bits);
-    coder.finish(scan);
+    encoder.copy(old, copied..interval.bits);
+    encoder.finish(scan);
 }
 
-/// Passes the symbols of the blocks of `units` to `sink`.
+/// Emits the symbols of `mcus` to `sink`.
 #[inline(always)]
 pub(super) fn encode_interval(
-    frame: &Frame,
+    frame: &FrameHeader,
     scan: &Scan,
-    units: Range<usize>,
+    mcus: Range<usize>,
     blocks: &Blocks,
-    sink: &mut impl Sink,
+    sink: &mut impl SymbolSink,
 ) {
     if scan.band.start > 0 {
-        let used = &scan.components[0];
-        sink.use_table(used.ac_table);
-        return encode_band(scan, units, blocks.of(used.index), sink);
+        let component = &scan.components[0];
+        sink.use_table(component.ac_table);
+        return encode_band(scan, mcus, blocks.component(component.index), sink);
     }
     let mut last_dc = [0_i16; 4];
-    let Ok(()) = frame.for_each_block(scan, units, |i, place| {
-        let used = &scan.components[i];
-        let block = blocks.get(used.index, place);
+    let Ok(()) = frame.for_each_block(scan, mcus, |i, pos| {
+        let component = &scan.components[i];
+        let block = blocks.get(component.index, pos);
         let dc = block[0] >> scan.low_bit;
         if scan.kind == ScanKind::DcRefine {
             sink.bits(dc as u64 & 1, 1);
             return Ok::<(), Infallible>(());
         }
-        sink.use_table(used.dc_table);
+        sink.use_table(component.dc_table);
         let (bits, size) = coefficient_bits(dc.wrapping_sub(last_dc[i]), 0);
         sink.symbol(size as u8, bits, size);
         last_dc[i] = dc;
         if scan.kind == ScanKind::Sequential {
-            sink.use_table(used.ac_table);
+            sink.use_table(component.ac_table);
             encode_ac(block, sink);
         }
-        let is_luma = used.index == 0 && place < blocks.luma.len();
-        sink.end_block(if is_luma { place..place + 1 } else { 0..0 });
+        let is_luma = component.index == 0 && pos < blocks.luma.len();
+        sink.end_block(if is_luma { pos..pos + 1 } else { 0..0 });
         Ok(())
     });
 }
 
-/// Returns the bits of a coefficient without its `low_bit` lowest ones, and their number.
+/// Returns the additional bits and the size category of `value`, after dropping `low_bit` bits.
 #[inline(always)]
 fn coefficient_bits(value: i16, low_bit: u32) -> (u32, u32) {
     let magnitude = u32::from(value.unsigned_abs()) >> low_bit;
     let size = (magnitude * 2 + 1).ilog2();
-    // Without a branch, because the processor cannot predict signs.
+    // Branchless, because signs are unpredictable.
     let bits = magnitude ^ (i32::from(value) >> 31) as u32;
     (bits & ((1 << size) - 1), size)
 }
 
-/// Codes the AC coefficients of a block in a sequential file.
+/// Encodes the AC coefficients of a block in a sequential scan.
 #[inline(always)]
-pub(super) fn encode_ac(block: &[i16; 64], sink: &mut impl Sink) {
-    let mut coefficients = find_large(block, 1) & !1;
+pub(super) fn encode_ac(block: &[i16; 64], sink: &mut impl SymbolSink) {
+    let mut coefficients = magnitude_mask(block, 1) & !1;
     let mut next = 1;
-    while let Some(k) = take_lowest(&mut coefficients) {
+    while let Some(k) = pop_lowest_bit(&mut coefficients) {
         let mut zeros = k - next;
         while zeros > 15 {
             sink.symbol(0xF0, 0, 0);
@@ -302,64 +302,63 @@ pub(super) fn encode_ac(block: &[i16; 64], sink: &mut impl Sink) {
     }
 }
 
-/// An end-of-band run: neighbouring blocks that have no new coefficients from here on. Only further
-/// bits of known coefficients follow.
+/// An end-of-band run (EOBRUN): consecutive blocks with no more newly non-zero coefficients.
 #[derive(Default)]
-struct EndRun {
+struct EobRun {
     blocks: u32,
-    /// The bits of the known coefficients of each block, and their number.
+    /// The buffered correction bits of each block, as `(bits, count)`.
     bits: Vec<(u64, u32)>,
-    bits_waiting: u32,
+    correction_bits: u32,
 }
 
-impl EndRun {
+impl EobRun {
     fn add(&mut self, bits: u64, count: u32) {
         self.blocks += 1;
         if count > 0 {
             self.bits.push((bits, count));
-            self.bits_waiting += count;
+            self.correction_bits += count;
         }
     }
 
     #[inline(always)]
-    fn write(&mut self, sink: &mut impl Sink) {
+    fn write(&mut self, sink: &mut impl SymbolSink) {
         if self.blocks > 0 {
             let size = self.blocks.ilog2();
             sink.symbol((size << 4) as u8, self.blocks - (1 << size), size);
             self.bits.drain(..).for_each(|(bits, count)| sink.bits(bits, count));
-            (self.blocks, self.bits_waiting) = (0, 0);
+            (self.blocks, self.correction_bits) = (0, 0);
         }
     }
 }
 
-/// Codes the blocks of a component in an AC scan of a progressive file.
-fn encode_band(scan: &Scan, units: Range<usize>, blocks: &[[i16; 64]], sink: &mut impl Sink) {
-    let end_run_max = sink.end_run_max();
-    let mut run = EndRun::default();
-    let mut run_start = units.start;
-    for place in units.clone() {
+/// Encodes one component's blocks in a progressive AC scan.
+fn encode_band(scan: &Scan, mcus: Range<usize>, blocks: &[[i16; 64]], sink: &mut impl SymbolSink) {
+    let eob_run_max = sink.eob_run_max();
+    let mut run = EobRun::default();
+    let mut run_start = mcus.start;
+    for pos in mcus.clone() {
         if scan.kind == ScanKind::AcFirst {
-            encode_ac_first(scan, &blocks[place], &mut run, sink);
+            encode_ac_first(scan, &blocks[pos], &mut run, sink);
         } else {
-            encode_ac_refine(scan, &blocks[place], &mut run, sink);
+            encode_ac_refine(scan, &blocks[pos], &mut run, sink);
         }
-        if run.blocks == end_run_max || run.bits_waiting > WAITING_BITS_MAX {
+        if run.blocks == eob_run_max || run.correction_bits > CORRECTION_BITS_MAX {
             run.write(sink);
         }
         // A change in the block before a run can make the run shorter.
-        sink.end_block(run_start.saturating_sub(1)..place + 1);
+        sink.end_block(run_start.saturating_sub(1)..pos + 1);
         if run.blocks <= 1 {
-            run_start = place;
+            run_start = pos;
         }
     }
     run.write(sink);
-    sink.end_block(run_start.saturating_sub(1)..units.end);
+    sink.end_block(run_start.saturating_sub(1)..mcus.end);
 }
 
-fn encode_ac_first(scan: &Scan, block: &[i16; 64], run: &mut EndRun, sink: &mut impl Sink) {
-    let mut coefficients = find_large(block, 1 << scan.low_bit) & scan.band_bits();
+fn encode_ac_first(scan: &Scan, block: &[i16; 64], run: &mut EobRun, sink: &mut impl SymbolSink) {
+    let mut coefficients = magnitude_mask(block, 1 << scan.low_bit) & scan.band_mask();
     let mut next = scan.band.start;
-    while let Some(k) = take_lowest(&mut coefficients) {
+    while let Some(k) = pop_lowest_bit(&mut coefficients) {
         run.write(sink);
         let mut zeros = k - next;
         while zeros > 15 {
@@ -375,15 +374,15 @@ fn encode_ac_first(scan: &Scan, block: &[i16; 64], run: &mut EndRun, sink: &mut 
     }
 }
 
-fn encode_ac_refine(scan: &Scan, block: &[i16; 64], run: &mut EndRun, sink: &mut impl Sink) {
-    let mut coefficients = find_large(block, 1 << scan.low_bit) & scan.band_bits();
-    let known = find_large(block, 2 << scan.low_bit);
-    let new_end = 64 - (coefficients & !known).leading_zeros() as usize;
+fn encode_ac_refine(scan: &Scan, block: &[i16; 64], run: &mut EobRun, sink: &mut impl SymbolSink) {
+    let mut coefficients = magnitude_mask(block, 1 << scan.low_bit) & scan.band_mask();
+    let nonzero = magnitude_mask(block, 2 << scan.low_bit);
+    let new_end = 64 - (coefficients & !nonzero).leading_zeros() as usize;
     let mut next = scan.band.start;
     let mut zeros = 0;
-    // Bits of known coefficients, which are written after the next symbol.
+    // Correction bits are buffered until after the next symbol.
     let (mut bits, mut count) = (0, 0);
-    while let Some(k) = take_lowest(&mut coefficients) {
+    while let Some(k) = pop_lowest_bit(&mut coefficients) {
         zeros += k - next;
         next = k + 1;
         while zeros > 15 && k < new_end {
@@ -394,7 +393,7 @@ fn encode_ac_refine(scan: &Scan, block: &[i16; 64], run: &mut EndRun, sink: &mut
             zeros -= 16;
         }
         let value = block[ZIGZAG[k]];
-        if known >> k & 1 == 1 {
+        if nonzero >> k & 1 == 1 {
             bits = bits << 1 | u64::from(value.unsigned_abs() >> scan.low_bit & 1);
             count += 1;
         } else {

@@ -1,103 +1,106 @@
-//! The geometry of a picture, and the order in which a scan visits its blocks.
+//! Frame and scan headers, and the order of blocks within a scan (ITU-T T.81, A.2).
 
 use std::ops::Range;
 
 use super::JpegError;
 
-/// The order in which a JPEG stores the coefficients of a block, as indices into the block.
+/// Maps a zigzag index to the row-major index in a block.
 pub(super) const ZIGZAG: [usize; 64] = [
     0, 1, 8, 16, 9, 2, 3, 10, 17, 24, 32, 25, 18, 11, 4, 5, 12, 19, 26, 33, 40, 48, 41, 34, 27, 20,
     13, 6, 7, 14, 21, 28, 35, 42, 49, 56, 57, 50, 43, 36, 29, 22, 15, 23, 30, 37, 44, 51, 58, 59,
     52, 45, 38, 31, 39, 46, 53, 60, 61, 54, 47, 55, 62, 63,
 ];
 
-/// Translates sets of coefficients to zigzag order. In `CHOICES[row][set]`, `set` has a bit for
-/// each column of the row, and the result has a bit for each coefficient of a block.
-static CHOICES: [[u64; 256]; 8] = zigzag_choices();
+/// Converts bitmasks to zigzag order. `ZIGZAG_MASKS[row][columns]` is the 64-bit zigzag mask for
+/// the 8-bit mask `columns` of that row.
+static ZIGZAG_MASKS: [[u64; 256]; 8] = zigzag_masks();
 
-const fn zigzag_choices() -> [[u64; 256]; 8] {
-    let mut choices = [[0; 256]; 8];
+const fn zigzag_masks() -> [[u64; 256]; 8] {
+    let mut masks = [[0; 256]; 8];
     let mut k = 0;
     while k < 64 {
         let (row, column) = (ZIGZAG[k] / 8, ZIGZAG[k] % 8);
-        let mut choice = 0;
-        while choice < 256 {
-            choices[row][choice] |= ((choice >> column & 1) as u64) << k;
-            choice += 1;
+        let mut columns = 0;
+        while columns < 256 {
+            masks[row][columns] |= ((columns >> column & 1) as u64) << k;
+            columns += 1;
         }
         k += 1;
     }
-    choices
+    masks
 }
 
-/// Finds the coefficients that are at least `least`, or at most `-least`. Returns a bit for each
-/// coefficient, in zigzag order.
+/// Returns a bitmask, in zigzag order, of the coefficients whose magnitude is at least `min`.
 #[inline(always)]
-pub(super) fn find_large(block: &[i16; 64], least: i16) -> u64 {
+pub(super) fn magnitude_mask(block: &[i16; 64], min: i16) -> u64 {
     let mut large = [0_u8; 64];
     for (large, &value) in large.iter_mut().zip(block) {
-        *large = u8::from(value >= least) | u8::from(value <= -least);
+        *large = u8::from(value >= min) | u8::from(value <= -min);
     }
-    let rows = large.as_chunks::<8>().0.iter().zip(&CHOICES);
-    rows.fold(0, |found, (row, choices)| {
+    let rows = large.as_chunks::<8>().0.iter().zip(&ZIGZAG_MASKS);
+    rows.fold(0, |mask, (row, masks)| {
         // The product gathers the lowest bit of each byte in the highest byte.
-        let choice = u64::from_le_bytes(*row).wrapping_mul(0x0102_0408_1020_4080) >> 56;
-        found | choices[choice as usize]
+        let columns = u64::from_le_bytes(*row).wrapping_mul(0x0102_0408_1020_4080) >> 56;
+        mask | masks[columns as usize]
     })
 }
 
 /// Clears the lowest bit that is set, and returns its position. Returns `None` if no bit is set.
 #[inline(always)]
-pub(super) fn take_lowest(bits: &mut u64) -> Option<usize> {
-    let place = bits.trailing_zeros() as usize;
+pub(super) fn pop_lowest_bit(bits: &mut u64) -> Option<usize> {
+    let pos = bits.trailing_zeros() as usize;
     *bits &= bits.wrapping_sub(1);
-    (place < 64).then_some(place)
+    (pos < 64).then_some(pos)
 }
 
-pub(super) struct Frame {
+/// A parsed SOF segment (T.81, B.2.2).
+pub(super) struct FrameHeader {
     pub width: u16,
     pub height: u16,
     pub progressive: bool,
     pub components: Vec<Component>,
-    /// An MCU holds the blocks of all components for one part of the picture.
+    /// The image width in minimum coded units (MCUs).
     mcus_wide: usize,
     mcus_high: usize,
 }
 
+/// A colour component of a frame.
 pub(super) struct Component {
     id: u8,
-    /// The blocks of this component in an MCU.
-    mcu_wide: usize,
-    mcu_high: usize,
-    /// The blocks that hold samples of the picture.
+    /// The horizontal sampling factor: the width of an MCU in blocks of this component.
+    h_factor: usize,
+    v_factor: usize,
+    /// The width in blocks, without MCU padding.
     pub blocks_wide: usize,
     pub blocks_high: usize,
-    /// The number of the quantisation table, 0 to 3.
-    pub steps: usize,
+    /// The quantisation table selector, 0 to 3.
+    pub quant_table: usize,
 }
 
+/// A parsed SOS segment (T.81, B.2.3), and the location of its data.
 pub(super) struct Scan {
     pub kind: ScanKind,
     pub components: Vec<ScanComponent>,
-    /// The coefficients that the scan codes, in zigzag order.
+    /// The spectral selection: the zigzag indices that this scan codes.
     pub band: Range<usize>,
-    /// The scan leaves out this many of the lowest bits.
+    /// The point transform (Al): the number of low bits that this scan omits.
     pub low_bit: u32,
-    /// The number of units (see [`Frame::units`]) between two restart markers.
-    pub interval_units: usize,
-    /// The encoder fills the last byte of an interval with zeros instead of ones.
+    /// The number of MCUs between two restart markers.
+    pub restart_interval: usize,
+    /// True if the original encoder padded intervals with zero bits instead of ones.
     pub zero_padding: bool,
-    pub intervals: Vec<Interval>,
+    pub intervals: Vec<RestartInterval>,
 }
 
 /// The data between two restart markers.
-pub(super) struct Interval {
+pub(super) struct RestartInterval {
     /// The position of the data in the file.
     pub bytes: Range<usize>,
     /// The length of the data without stuffing and padding.
     pub bits: usize,
 }
 
+/// A sequential scan, or one of the four kinds of progressive scan.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ScanKind {
     Sequential,
@@ -107,6 +110,7 @@ pub(super) enum ScanKind {
     AcRefine,
 }
 
+/// A component of a scan, with its Huffman tables.
 pub(super) struct ScanComponent {
     pub index: usize,
     /// Indices of Huffman tables, or `usize::MAX` if the scan needs no such table.
@@ -114,20 +118,26 @@ pub(super) struct ScanComponent {
     pub ac_table: usize,
 }
 
-impl Frame {
-    /// Reads a frame header. It allocates nothing that depends on the size of the picture.
-    pub fn read(header: &[u8], progressive: bool, pixels_max: u64) -> Result<Frame, JpegError> {
-        const BAD: JpegError = JpegError::Damaged("the frame header is invalid");
-        let &[precision, h1, h0, w1, w0, count, ref list @ ..] = header else { return Err(BAD) };
+impl FrameHeader {
+    /// Parses the body of an SOF segment. Rejects images with more than `pixels_max` pixels.
+    pub fn read(
+        header: &[u8],
+        progressive: bool,
+        pixels_max: u64,
+    ) -> Result<FrameHeader, JpegError> {
+        const INVALID: JpegError = JpegError::Corrupt("the frame header is invalid");
+        let &[precision, h1, h0, w1, w0, count, ref list @ ..] = header else {
+            return Err(INVALID);
+        };
         let (width, height) = (u16::from_be_bytes([w1, w0]), u16::from_be_bytes([h1, h0]));
         if precision != 8 {
             return Err(JpegError::Unsupported("more than 8 bits per sample"));
         }
         if height == 0 {
-            return Err(JpegError::Unsupported("the height follows after the picture"));
+            return Err(JpegError::Unsupported("height in a DNL marker"));
         }
         if width == 0 || !(1..=4).contains(&count) || list.len() != usize::from(count) * 3 {
-            return Err(BAD);
+            return Err(INVALID);
         }
         let pixels = u64::from(width) * u64::from(height);
         if pixels > pixels_max {
@@ -135,33 +145,33 @@ impl Frame {
         }
 
         let sampling = |entry: &[u8]| (usize::from(entry[1] >> 4), usize::from(entry[1] & 15));
-        let (mut most_wide, mut most_high) = (1, 1);
+        let (mut h_max, mut v_max) = (1, 1);
         for entry in list.chunks_exact(3) {
-            let (wide, high) = sampling(entry);
-            if !(1..=4).contains(&wide) || !(1..=4).contains(&high) || entry[2] > 3 {
-                return Err(BAD);
+            let (h, v) = sampling(entry);
+            if !(1..=4).contains(&h) || !(1..=4).contains(&v) || entry[2] > 3 {
+                return Err(INVALID);
             }
-            (most_wide, most_high) = (most_wide.max(wide), most_high.max(high));
+            (h_max, v_max) = (h_max.max(h), v_max.max(v));
         }
         let (width_px, height_px) = (usize::from(width), usize::from(height));
         let component = |entry: &[u8]| {
-            let (mcu_wide, mcu_high) = sampling(entry);
+            let (h_factor, v_factor) = sampling(entry);
             Component {
                 id: entry[0],
-                mcu_wide,
-                mcu_high,
-                blocks_wide: (width_px * mcu_wide).div_ceil(most_wide * 8),
-                blocks_high: (height_px * mcu_high).div_ceil(most_high * 8),
-                steps: entry[2].into(),
+                h_factor,
+                v_factor,
+                blocks_wide: (width_px * h_factor).div_ceil(h_max * 8),
+                blocks_high: (height_px * v_factor).div_ceil(v_max * 8),
+                quant_table: entry[2].into(),
             }
         };
-        Ok(Frame {
+        Ok(FrameHeader {
             width,
             height,
             progressive,
             components: list.chunks_exact(3).map(component).collect(),
-            mcus_wide: width_px.div_ceil(most_wide * 8),
-            mcus_high: height_px.div_ceil(most_high * 8),
+            mcus_wide: width_px.div_ceil(h_max * 8),
+            mcus_high: height_px.div_ceil(v_max * 8),
         })
     }
 
@@ -169,36 +179,32 @@ impl Frame {
         self.components.iter().position(|component| component.id == id)
     }
 
-    /// Checks that the first component is brightness, in full resolution. For `marked` see
-    /// `File::marked_brightness`.
-    pub fn check_brightness(&self, marked: Option<bool>) -> Result<(), JpegError> {
+    /// Checks that the first component is full-resolution luma. See `ParsedFile::declares_luma`.
+    pub fn check_luma(&self, declares_luma: Option<bool>) -> Result<(), JpegError> {
         let all = &self.components;
-        let is_brightness = match all.len() {
+        let is_luma = match all.len() {
             1 => true,
-            3 => marked.unwrap_or_else(|| !all.iter().map(|one| one.id).eq(*b"RGB")),
+            3 => declares_luma.unwrap_or_else(|| !all.iter().map(|c| c.id).eq(*b"RGB")),
             _ => false,
         };
-        if !is_brightness {
-            return Err(JpegError::Unsupported("its first component is not brightness"));
+        if !is_luma {
+            return Err(JpegError::Unsupported("its first component is not luma"));
         }
-        let finer =
-            |one: &Component| one.mcu_wide > all[0].mcu_wide || one.mcu_high > all[0].mcu_high;
-        if all.iter().any(finer) {
-            return Err(JpegError::Unsupported("its brightness has a lower resolution"));
+        let is_finer = |c: &Component| c.h_factor > all[0].h_factor || c.v_factor > all[0].v_factor;
+        if all.iter().any(is_finer) {
+            return Err(JpegError::Unsupported("its luma is subsampled"));
         }
         Ok(())
     }
 
-    /// Returns the number of blocks that the file can hold for a component: those of the picture,
-    /// and padding that completes the MCUs.
+    /// Returns the number of blocks of component `index`, including MCU padding.
     pub fn blocks_with_padding(&self, index: usize) -> usize {
         let component = &self.components[index];
-        self.mcus_wide * component.mcu_wide * self.mcus_high * component.mcu_high
+        self.mcus_wide * component.h_factor * self.mcus_high * component.v_factor
     }
 
-    /// Returns the number of units in a scan. A unit is what can stand between two restart markers:
-    /// a block if the scan has one component, else an MCU.
-    pub fn units(&self, scan: &Scan) -> usize {
+    /// Returns the number of MCUs in a scan. In a single-component scan, an MCU is one block.
+    pub fn mcu_count(&self, scan: &Scan) -> usize {
         match &scan.components[..] {
             [only] => {
                 let component = &self.components[only.index];
@@ -208,35 +214,34 @@ impl Frame {
         }
     }
 
-    /// Returns the units between restart markers.
+    /// Returns the MCU range of each restart interval.
     pub fn intervals(&self, scan: &Scan) -> impl Iterator<Item = Range<usize>> + use<> {
-        let (units, step) = (self.units(scan), scan.interval_units);
-        (0..units).step_by(step).map(move |first| first..units.min(first + step))
+        let (mcus, step) = (self.mcu_count(scan), scan.restart_interval);
+        (0..mcus).step_by(step).map(move |first| first..mcus.min(first + step))
     }
 
-    /// Visits the blocks in the order of the file. `visit` receives an index into
-    /// `scan.components`, and the block's place: its index among all blocks of the component. The
-    /// blocks of the picture have the first places, from left to right, then down. The padding
-    /// follows.
+    /// Visits the blocks of `mcus` in scan order. `visit` receives an index into `scan.components`
+    /// and the block's index within that component. Visible blocks are indexed first, in row-major
+    /// order; padding blocks follow.
     #[inline(always)]
     pub fn for_each_block<E>(
         &self,
         scan: &Scan,
-        units: Range<usize>,
+        mcus: Range<usize>,
         mut visit: impl FnMut(usize, usize) -> Result<(), E>,
     ) -> Result<(), E> {
         if scan.components.len() == 1 {
-            return units.into_iter().try_for_each(|place| visit(0, place));
+            return mcus.into_iter().try_for_each(|pos| visit(0, pos));
         }
-        for unit in units {
-            let (mcu_x, mcu_y) = (unit % self.mcus_wide, unit / self.mcus_wide);
-            for (i, used) in scan.components.iter().enumerate() {
-                let component = &self.components[used.index];
-                for y in 0..component.mcu_high {
-                    for x in 0..component.mcu_wide {
-                        let x = mcu_x * component.mcu_wide + x;
-                        let y = mcu_y * component.mcu_high + y;
-                        visit(i, component.place(x, y, self.mcus_wide))?;
+        for mcu in mcus {
+            let (mcu_x, mcu_y) = (mcu % self.mcus_wide, mcu / self.mcus_wide);
+            for (i, selector) in scan.components.iter().enumerate() {
+                let component = &self.components[selector.index];
+                for y in 0..component.v_factor {
+                    for x in 0..component.h_factor {
+                        let x = mcu_x * component.h_factor + x;
+                        let y = mcu_y * component.v_factor + y;
+                        visit(i, component.block_index(x, y, self.mcus_wide))?;
                     }
                 }
             }
@@ -246,20 +251,21 @@ impl Frame {
 }
 
 impl Scan {
+    /// Returns the frame's first component, if this scan codes it.
     pub fn luma(&self) -> Option<&ScanComponent> {
-        self.components.iter().find(|used| used.index == 0)
+        self.components.iter().find(|selector| selector.index == 0)
     }
 
-    /// Returns a bit for each coefficient that the scan codes, in zigzag order.
-    pub fn band_bits(&self) -> u64 {
+    /// Returns `band` as a bitmask in zigzag order.
+    pub fn band_mask(&self) -> u64 {
         u64::MAX << self.band.start & u64::MAX >> (64 - self.band.end)
     }
 }
 
 impl Component {
-    fn place(&self, x: usize, y: usize, mcus_wide: usize) -> usize {
+    fn block_index(&self, x: usize, y: usize, mcus_wide: usize) -> usize {
         let (wide, high) = (self.blocks_wide, self.blocks_high);
-        let padded_wide = mcus_wide * self.mcu_wide;
+        let padded_wide = mcus_wide * self.h_factor;
         if y >= high {
             y * padded_wide + x
         } else if x >= wide {

@@ -1,8 +1,7 @@
-//! Reads the luma (brightness) coefficients of a JPEG, changes some, and keeps the rest of the
-//! file.
+//! Edits the luma DCT coefficients of a JPEG (ITU-T T.81), and preserves the rest of the file.
 //!
-//! Begin with [`Jpeg::read`]. To hide data, [`Jpeg::write`] changes single coefficients and leaves
-//! no other traces. To mark a picture, [`Jpeg::with_changes`] changes the brightness of pixels.
+//! Begin with [`Jpeg::read`]. Steganography uses [`Jpeg::write`] to change single coefficients.
+//! Watermarking uses [`Jpeg::with_changes`] to add a signal to the luma samples.
 
 mod decode;
 mod encode;
@@ -17,41 +16,42 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use encode::{
-    Blocks, Changed, Counter, ScanWriter, encode_ac, encode_interval, patch_interval,
+    Blocks, ChangedBlock, ScanWriter, SymbolCounter, encode_ac, encode_interval, patch_interval,
     write_interval,
 };
-use file::{File, FileTable, Part, unstuff};
+use file::{ParsedFile, Section, TableEntry, unstuff};
 use frame::Scan;
-use huffman::{Codes, Counts, HuffmanTable};
+use huffman::{CodeTable, HuffmanTable, SymbolCounts};
 
+/// An error from reading or writing DCT coefficients.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum JpegError {
     #[error("the file is not a JPEG")]
     NotJpeg,
-    #[error("the JPEG ends too early")]
+    #[error("the JPEG is truncated")]
     Truncated,
-    #[error("the JPEG is damaged: {0}")]
-    Damaged(&'static str),
+    #[error("the JPEG is corrupt: {0}")]
+    Corrupt(&'static str),
     #[error("this kind of JPEG is not supported: {0}")]
     Unsupported(&'static str),
-    #[error("the picture has {pixels} pixels; at most {pixels_max} are allowed")]
+    #[error("the image has {pixels} pixels; at most {pixels_max} are allowed")]
     TooLarge { pixels: u64, pixels_max: u64 },
-    /// `places` are indices into `Plane::values`, and never empty. The caller must leave these
-    /// coefficients as they were, and try again.
-    #[error("the Huffman tables of the JPEG have no code for {} changed coefficients", places.len())]
-    Uncodable { places: Vec<usize> },
+    /// Some changes cannot be encoded; the caller must retry without them. `positions` holds their
+    /// indices into [`DctPlane::values`], and is never empty.
+    #[error("the JPEG has no Huffman code for {} changed coefficients", positions.len())]
+    Uncodable { positions: Vec<usize> },
 }
 
-/// The brightness of a picture, as coefficients.
+/// The quantised DCT coefficients of one component.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plane {
-    /// Blocks that hold samples of the picture. Padding blocks are not included.
+pub struct DctPlane {
+    /// The width in blocks, without MCU padding.
     pub blocks_wide: usize,
     pub blocks_high: usize,
-    /// 64 coefficients for each block: blocks from left to right, then down; coefficients row by
-    /// row, so the index in a block is 8 * vertical frequency + horizontal frequency.
+    /// 64 coefficients per block, with blocks in row-major order. Within a block, the index is `8 *
+    /// vertical frequency + horizontal frequency`.
     pub values: Vec<i16>,
-    /// The quantisation steps, row by row.
+    /// The quantisation table, in row-major order.
     pub steps: [u16; 64],
 }
 
@@ -59,47 +59,51 @@ pub struct Plane {
 /// for DC.
 const COEFFICIENT_MAX: i16 = 1023;
 
-/// A JPEG file that was read once and can be written many times.
+/// A parsed JPEG, from which many modified copies can be written.
 pub struct Jpeg {
     bytes: Vec<u8>,
-    /// Its luma coefficients are only those of the padding blocks. `luma` has the others.
-    file: File,
-    luma: Plane,
+    /// For the first component this holds only the padding blocks; `luma` holds the visible ones.
+    file: ParsedFile,
+    luma: DctPlane,
 }
 
 impl Jpeg {
-    /// Reads a baseline, extended sequential or progressive JPEG.
+    /// Parses a baseline, extended sequential or progressive JPEG.
+    ///
+    /// # Errors
+    /// If the file is corrupt, uses another coding process, or has more than `pixels_max` pixels.
     pub fn read(bytes: &[u8], pixels_max: u64) -> Result<Jpeg, JpegError> {
-        let mut file = File::read(bytes, pixels_max)?;
+        let mut file = ParsedFile::read(bytes, pixels_max)?;
         let component = &file.frame.components[0];
         let (blocks_wide, blocks_high) = (component.blocks_wide, component.blocks_high);
         let padding = file.coefficients[0].split_off(blocks_wide * blocks_high * 64);
         let values = std::mem::replace(&mut file.coefficients[0], padding);
-        let luma = Plane { blocks_wide, blocks_high, values, steps: file.luma_steps };
+        let luma = DctPlane { blocks_wide, blocks_high, values, steps: file.luma_steps };
         Ok(Jpeg { bytes: bytes.to_vec(), file, luma })
     }
 
+    /// Returns the stored width in pixels.
     pub fn width(&self) -> u16 {
         self.file.frame.width
     }
 
+    /// Returns the stored height in pixels.
     pub fn height(&self) -> u16 {
         self.file.frame.height
     }
 
-    /// Returns the first component: brightness, unless the file holds RGB or CMYK.
-    pub fn luma(&self) -> &Plane {
+    /// Returns the first component, which is luma unless the file is RGB or CMYK.
+    pub fn luma(&self) -> &DctPlane {
         &self.luma
     }
 
     /// Returns the file with some luma AC coefficients changed. Each change is an index into
-    /// `Plane::values` and the new value, from -1023 to 1023. All bytes that do not depend on the
-    /// changes stay the same.
+    /// [`DctPlane::values`] and a new value from -1023 to 1023. Unrelated bytes are preserved.
     ///
-    /// The Huffman tables stay too, unless the encoder computed them from the coefficients. Then
-    /// this function computes new ones, because the old tables would reveal the changes.
+    /// Optimised Huffman tables are recomputed, because stale tables would reveal the changes.
     ///
-    /// Fails with [`JpegError::Uncodable`] if the caller must take some changes back.
+    /// # Errors
+    /// [`JpegError::Uncodable`] if the caller must revert some changes.
     pub fn write(&self, changes: &[(usize, i16)]) -> Result<Vec<u8>, JpegError> {
         let changed = self.changed_blocks(changes)?;
         let scan = self.luma_scan();
@@ -108,7 +112,7 @@ impl Jpeg {
             (Some((scan, _)), Some(None)) => self.patch(scan, &changed),
             (scan, table) => {
                 let mut luma = self.luma.values.clone();
-                changes.iter().for_each(|&(place, value)| luma[place] = value);
+                changes.iter().for_each(|&(pos, value)| luma[pos] = value);
                 let blocks = self.blocks(&luma, &self.file.coefficients[0]);
                 let tables = match (scan, table) {
                     (Some((_, index)), Some(new)) => {
@@ -124,22 +128,20 @@ impl Jpeg {
         if writer.uncodable.is_empty() {
             return Ok(writer.bytes);
         }
-        // The writer knows only in which blocks a Huffman code was missing. Every change there may
-        // be the cause.
+        // The encoder reports only the blocks with a missing code, so blame all changes in them.
         let blocks: BTreeSet<usize> = writer.uncodable.into_iter().flatten().collect();
-        let places = changes.iter().map(|&(place, _)| place);
-        let places: Vec<usize> = places.filter(|place| blocks.contains(&(place / 64))).collect();
-        if places.is_empty() {
+        let positions = changes.iter().map(|&(pos, _)| pos);
+        let positions: Vec<usize> = positions.filter(|pos| blocks.contains(&(pos / 64))).collect();
+        if positions.is_empty() {
             return Err(JpegError::Unsupported("its Huffman tables lack common codes"));
         }
-        Err(JpegError::Uncodable { places })
+        Err(JpegError::Uncodable { positions })
     }
 
-    /// Returns the file with other luma coefficients, DC included. `luma` has the layout of
-    /// `Plane::values`. Values that the format does not allow become the nearest allowed ones.
+    /// Returns the file with all luma coefficients replaced, including DC. `luma` has the layout of
+    /// [`DctPlane::values`]. Out-of-range values are clamped.
     ///
-    /// Computes new Huffman tables where the old ones lack a code, or where the encoder computed
-    /// them from luma AC coefficients.
+    /// Recomputes optimised Huffman tables, and tables that lack a needed code.
     pub fn rewrite(&self, mut luma: Vec<i16>) -> Vec<u8> {
         assert_eq!(luma.len(), self.luma.values.len(), "the number of coefficients differs");
         let mut padding = self.file.coefficients[0].clone();
@@ -148,7 +150,7 @@ impl Jpeg {
             *block = block.map(|value| value.clamp(-COEFFICIENT_MAX, COEFFICIENT_MAX));
             block[0] = dc;
         }
-        // Most files have all codes, so the first try is enough.
+        // The first attempt usually succeeds, because most tables have all codes.
         let blocks = self.blocks(&luma, &padding);
         let writer = self.encode(&blocks, &self.new_tables(&blocks, false));
         if writer.uncodable.is_empty() {
@@ -162,24 +164,24 @@ impl Jpeg {
         Blocks { luma, luma_padding, others: &self.file.coefficients }
     }
 
-    /// Writes the whole file. `new_tables` has a Huffman table for each one that changes.
+    /// Encodes the whole file. Each `Some` in `new_tables` replaces the Huffman table at its index.
     fn encode(&self, blocks: &Blocks, new_tables: &[Option<HuffmanTable>]) -> ScanWriter {
         let frame = &self.file.frame;
         let table =
             |index: usize| new_tables[index].as_ref().unwrap_or(&self.file.tables[index].table);
-        let codes: Vec<Codes> =
-            (0..new_tables.len()).map(|index| Codes::new(table(index))).collect();
+        let codes: Vec<CodeTable> =
+            (0..new_tables.len()).map(|index| CodeTable::new(table(index))).collect();
         let is_new = |index: usize| new_tables.get(index).is_some_and(Option::is_some);
 
         let mut writer = ScanWriter::default();
         writer.bytes.reserve(self.bytes.len() + self.bytes.len() / 16);
         let mut copied = 0;
-        for part in &self.file.parts {
-            match part {
-                Part::Tables { bytes, tables } => {
+        for section in &self.file.sections {
+            match section {
+                Section::Tables { bytes, tables } => {
                     let mut segment = vec![0, 0];
                     for index in tables.clone() {
-                        segment.push(self.file.tables[index].name);
+                        segment.push(self.file.tables[index].id);
                         segment.extend_from_slice(&table(index).lengths);
                         segment.extend_from_slice(&table(index).symbols);
                     }
@@ -189,17 +191,18 @@ impl Jpeg {
                     writer.bytes.extend_from_slice(&segment);
                     copied = bytes.end;
                 }
-                Part::Scan(scan) => {
-                    let changes = scan.components.iter().any(|used| {
-                        used.index == 0 || is_new(used.dc_table) || is_new(used.ac_table)
-                    });
-                    if !changes {
+                Section::Scan(scan) => {
+                    let is_changed = scan
+                        .components
+                        .iter()
+                        .any(|c| c.index == 0 || is_new(c.dc_table) || is_new(c.ac_table));
+                    if !is_changed {
                         continue;
                     }
-                    for (interval, units) in scan.intervals.iter().zip(frame.intervals(scan)) {
+                    for (interval, mcus) in scan.intervals.iter().zip(frame.intervals(scan)) {
                         let bytes = &interval.bytes;
                         writer.bytes.extend_from_slice(&self.bytes[copied..bytes.start]);
-                        write_interval(frame, scan, units, blocks, &codes, &mut writer);
+                        write_interval(frame, scan, mcus, blocks, &codes, &mut writer);
                         copied = bytes.end;
                     }
                 }
@@ -209,25 +212,24 @@ impl Jpeg {
         writer
     }
 
-    /// Groups the changes by block, in the order of the file. Refuses changes of DC coefficients,
-    /// and values that the format does not allow.
-    fn changed_blocks(&self, changes: &[(usize, i16)]) -> Result<Vec<Changed>, JpegError> {
-        let is_refused = |&(place, value): &(usize, i16)| {
-            place % 64 == 0 || value.unsigned_abs() > COEFFICIENT_MAX as u16
+    /// Groups the changes by block, in scan order. Rejects DC changes and out-of-range values.
+    fn changed_blocks(&self, changes: &[(usize, i16)]) -> Result<Vec<ChangedBlock>, JpegError> {
+        let is_invalid = |&(pos, value): &(usize, i16)| {
+            pos % 64 == 0 || value.unsigned_abs() > COEFFICIENT_MAX as u16
         };
-        let refused = changes.iter().filter(|change| is_refused(change)).map(|&(place, _)| place);
-        let refused: Vec<usize> = refused.collect();
-        if !refused.is_empty() {
-            return Err(JpegError::Uncodable { places: refused });
+        let invalid = changes.iter().filter(|change| is_invalid(change)).map(|&(pos, _)| pos);
+        let invalid: Vec<usize> = invalid.collect();
+        if !invalid.is_empty() {
+            return Err(JpegError::Uncodable { positions: invalid });
         }
         let old = self.luma.values.as_chunks::<64>().0;
         let mut blocks: BTreeMap<usize, [i16; 64]> = BTreeMap::new();
-        for &(place, value) in changes {
-            blocks.entry(place / 64).or_insert_with(|| old[place / 64])[place % 64] = value;
+        for &(pos, value) in changes {
+            blocks.entry(pos / 64).or_insert_with(|| old[pos / 64])[pos % 64] = value;
         }
-        let codes = |place: usize| self.file.luma_codes.get(place).cloned().unwrap_or_default();
-        let changed = |(place, block)| Changed { place, block, codes: codes(place) };
-        let mut changed: Vec<Changed> = blocks.into_iter().map(changed).collect();
+        let codes = |pos: usize| self.file.luma_codes.get(pos).cloned().unwrap_or_default();
+        let changed = |(pos, block)| ChangedBlock { pos, block, codes: codes(pos) };
+        let mut changed: Vec<ChangedBlock> = blocks.into_iter().map(changed).collect();
         changed.sort_by_key(|changed| changed.codes.start);
         Ok(changed)
     }
@@ -235,51 +237,52 @@ impl Jpeg {
     /// Returns the only scan with luma coefficients, and the index of its luma AC table. Returns
     /// `None` for a progressive file, which has several such scans.
     fn luma_scan(&self) -> Option<(&Scan, usize)> {
-        let mut scans = self.file.parts.iter().filter_map(|part| match part {
-            Part::Scan(scan) => Some((scan, scan.luma()?.ac_table)),
-            Part::Tables { .. } => None,
+        let mut scans = self.file.sections.iter().filter_map(|section| match section {
+            Section::Scan(scan) => Some((scan, scan.luma()?.ac_table)),
+            Section::Tables { .. } => None,
         });
         scans.next().filter(|_| !self.file.frame.progressive)
     }
 
-    /// Returns the luma AC table that the encoder would compute with the `changed` blocks, or
-    /// `Some(None)` if the old table stays. Returns `None` if the encoder coded the old blocks in
-    /// another way than this module. Then the counts cannot be corrected, only computed anew.
+    /// Re-optimises the luma AC table by updating its symbol counts for the `changed` blocks.
+    ///
+    /// Returns `Some(None)` if the table is unchanged. Returns `None` if a full recount is needed,
+    /// because the original encoder chose different symbols than ours.
     fn luma_table(
         &self,
         (_, table): (&Scan, usize),
-        changed: &[Changed],
+        changed: &[ChangedBlock],
     ) -> Option<Option<HuffmanTable>> {
         let table = &self.file.tables[table];
         if !table.optimal {
             return Some(None);
         }
         let old_blocks = self.luma.values.as_chunks::<64>().0;
-        let (mut old, mut new) = (Counter::new(1), Counter::new(1));
-        for Changed { place, block, .. } in changed {
-            encode_ac(&old_blocks[*place], &mut old);
+        let (mut old, mut new) = (SymbolCounter::new(1), SymbolCounter::new(1));
+        for ChangedBlock { pos, block, .. } in changed {
+            encode_ac(&old_blocks[*pos], &mut old);
             encode_ac(block, &mut new);
         }
         let mut counts = table.counts;
         for (count, (old, new)) in counts.iter_mut().zip(old.counts[0].iter().zip(new.counts[0])) {
             *count = (*count + new).checked_sub(*old)?;
         }
-        let best = HuffmanTable::optimal(&counts);
-        Some((best != table.table).then_some(best))
+        let optimal = HuffmanTable::optimal(&counts);
+        Some((optimal != table.table).then_some(optimal))
     }
 
-    /// Writes a sequential file in which only some blocks `changed`, and copies all other codes.
+    /// Re-encodes only the `changed` blocks of a sequential file, and copies all other codes.
     /// This is much faster than [`Jpeg::encode`].
-    fn patch(&self, scan: &Scan, changed: &[Changed]) -> ScanWriter {
-        let codes: Vec<Codes> =
-            self.file.tables.iter().map(|table| Codes::new(&table.table)).collect();
+    fn patch(&self, scan: &Scan, changed: &[ChangedBlock]) -> ScanWriter {
+        let codes: Vec<CodeTable> =
+            self.file.tables.iter().map(|table| CodeTable::new(&table.table)).collect();
         let mut writer = ScanWriter::default();
         writer.bytes.reserve(self.bytes.len() + self.bytes.len() / 16);
-        let (mut copied, mut left, mut unstuffed) = (0, changed, Vec::new());
+        let (mut copied, mut rest, mut unstuffed) = (0, changed, Vec::new());
         for interval in &scan.intervals {
-            let here = left.partition_point(|one| one.codes.start < interval.bytes.end * 8);
-            let (changed, others) = left.split_at(here);
-            left = others;
+            let count = rest.partition_point(|block| block.codes.start < interval.bytes.end * 8);
+            let (changed, others) = rest.split_at(count);
+            rest = others;
             if !changed.is_empty() {
                 writer.bytes.extend_from_slice(&self.bytes[copied..interval.bytes.start]);
                 copied = interval.bytes.end;
@@ -292,21 +295,21 @@ impl Jpeg {
         writer
     }
 
-    /// Returns a new table for each table that the encoder computed from luma AC coefficients. If
-    /// `complete`, also replaces tables that lack a code. `None` means that the old table stays.
+    /// Recomputes the optimised luma AC tables and, if `complete`, all tables that lack a needed
+    /// code. Returns `None` for each other table.
     fn new_tables(&self, blocks: &Blocks, complete: bool) -> Vec<Option<HuffmanTable>> {
         let tables = &self.file.tables;
         let is_optimal = |index: usize| tables.get(index).is_some_and(|table| table.optimal);
-        let mut counter = Counter::new(tables.len());
-        for part in &self.file.parts {
-            let Part::Scan(scan) = part else { continue };
-            if complete || scan.components.iter().any(|used| is_optimal(used.ac_table)) {
-                for units in self.file.frame.intervals(scan) {
-                    encode_interval(&self.file.frame, scan, units, blocks, &mut counter);
+        let mut counter = SymbolCounter::new(tables.len());
+        for section in &self.file.sections {
+            let Section::Scan(scan) = section else { continue };
+            if complete || scan.components.iter().any(|c| is_optimal(c.ac_table)) {
+                for mcus in self.file.frame.intervals(scan) {
+                    encode_interval(&self.file.frame, scan, mcus, blocks, &mut counter);
                 }
             }
         }
-        let new_table = |(old, counts): (&FileTable, &Counts)| {
+        let new_table = |(old, counts): (&TableEntry, &SymbolCounts)| {
             let has_code = |symbol: u8| old.table.symbols.contains(&symbol);
             let lacks_code =
                 || (0..=255).any(|symbol| counts[usize::from(symbol)] > 0 && !has_code(symbol));

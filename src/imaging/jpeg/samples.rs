@@ -1,28 +1,29 @@
-//! Decodes the brightness of pixels, and changes it.
+//! Reads and modifies a JPEG's luma in the spatial domain.
 //!
-//! All sums have a fixed order, so the results do not depend on the processor.
+//! All sums have a fixed order, so the results do not depend on the CPU.
 
 use super::{Jpeg, JpegError};
 use crate::imaging::dct::{decode_block, forward_dct};
 
-/// Rounds to the nearest whole number. Only its lowest 22 bits are right.
+/// Rounds to the nearest integer. Requires a magnitude below 2^22.
 #[inline(always)]
-fn nearest(value: f32) -> i32 {
+fn round_to_i32(value: f32) -> i32 {
     const SHIFT: f32 = 12_582_912.0;
     (value + SHIFT).to_bits() as i32 - SHIFT.to_bits() as i32
 }
 
 impl Jpeg {
-    /// Returns the brightness of each pixel, row by row.
+    /// Returns `width * height` luma samples in row-major order.
     ///
-    /// Fails if the first component is not brightness, or has a lower resolution than the picture.
+    /// # Errors
+    /// [`JpegError::Unsupported`] unless the first component is full-resolution luma.
     pub fn luma_samples(&self) -> Result<Vec<u8>, JpegError> {
-        self.file.frame.check_brightness(self.file.marked_brightness)?;
+        self.file.frame.check_luma(self.file.declares_luma)?;
         let (width, height) = (usize::from(self.width()), usize::from(self.height()));
         let blocks_wide = self.luma.blocks_wide;
         let steps = self.luma.steps.map(f32::from);
         let mut samples = vec![0; width * height];
-        // 8 rows of the picture, padding included.
+        // 8 rows of the image, padding included.
         let mut band = vec![[0; 8]; 8 * blocks_wide];
         let blocks = self.luma.values.as_chunks::<64>().0.chunks_exact(blocks_wide);
         for (blocks, rows) in blocks.zip(samples.chunks_mut(8 * width)) {
@@ -30,7 +31,7 @@ impl Jpeg {
                 let decoded = decode_block(block, &steps);
                 for (y, row) in decoded.into_iter().enumerate() {
                     band[y * blocks_wide + x] =
-                        row.map(|value| nearest((value + 128.0).clamp(0.0, 255.0)) as u8);
+                        row.map(|value| round_to_i32((value + 128.0).clamp(0.0, 255.0)) as u8);
                 }
             }
             for (row, decoded) in rows.chunks_exact_mut(width).zip(band.chunks_exact(blocks_wide)) {
@@ -40,17 +41,17 @@ impl Jpeg {
         Ok(samples)
     }
 
-    /// Changes the brightness of pixels and returns the new file. `change` receives the number of a
-    /// row, and a slice with a zero for each pixel. It replaces the zeros by the number of grey
-    /// levels by which the pixels become brighter.
+    /// Adds a delta to each luma sample and returns the new file. `change` receives a row index and
+    /// a zeroed row, and fills in the deltas in grey levels. Quantisation may round small deltas
+    /// away.
     ///
-    /// Each coefficient changes by a whole number of steps, so small changes can get lost. Fails
-    /// like `luma_samples`.
+    /// # Errors
+    /// See [`Self::luma_samples`].
     pub fn with_changes(
         &self,
         mut change: impl FnMut(usize, &mut [f32]),
     ) -> Result<Vec<u8>, JpegError> {
-        self.file.frame.check_brightness(self.file.marked_brightness)?;
+        self.file.frame.check_luma(self.file.declares_luma)?;
         let (width, height) = (usize::from(self.width()), usize::from(self.height()));
         let blocks_wide = self.luma.blocks_wide;
         let factors = self.luma.steps.map(|step| 1.0 / f32::from(step));
@@ -64,7 +65,7 @@ impl Jpeg {
                 if first_row + y < height {
                     row.fill(0.0);
                     change(first_row + y, &mut row[..width]);
-                    // Changes continue beyond the edges, because a jump would disturb the block.
+                    // Replicate the last delta into the padding, to avoid an edge in the block.
                     let last = row[width - 1];
                     row[width..].fill(last);
                 } else {
@@ -76,7 +77,7 @@ impl Jpeg {
                 let changes = forward_dct(&changes);
                 let changes = changes.as_flattened().iter().zip(&factors);
                 for (value, (change, factor)) in block.iter_mut().zip(changes) {
-                    let change = nearest((change * factor).clamp(-2047.0, 2047.0));
+                    let change = round_to_i32((change * factor).clamp(-2047.0, 2047.0));
                     *value = value.saturating_add(change as i16);
                 }
             }

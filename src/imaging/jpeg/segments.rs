@@ -1,9 +1,7 @@
-//! Finds the segments of a JPEG without decoding it, refuses JPEGs with too many scans, and removes
-//! metadata.
+//! Splits a JPEG into marker segments, enforces the scan limit, and strips metadata.
 //!
-//! A progressive JPEG may have any number of scans (ITU T.81, section B.2.1). A scan without
-//! changes takes only a few bytes of the file, but the decoder must still walk over the whole
-//! picture.
+//! A progressive JPEG may have any number of scans (ITU-T T.81, B.2.1). An empty scan takes only a
+//! few bytes, but costs the decoder a pass over the whole image.
 
 use std::ops::Range;
 
@@ -14,7 +12,7 @@ use crate::limits::JPEG_SCANS_MAX;
 const MARKER: u8 = 0xff;
 /// Start of scan.
 const SOS: u8 = 0xda;
-/// End of the picture.
+/// End of the image.
 const EOI: u8 = 0xd9;
 /// JFIF.
 const APP0: u8 = 0xe0;
@@ -35,18 +33,17 @@ const JFIF_BYTES: usize = 14;
 pub(crate) struct Segment {
     /// The second byte of the marker.
     pub kind: u8,
-    /// Where marker and segment are in the file. If the file is truncated, the range may exceed it.
+    /// The byte range of marker and segment. It may extend past the end of a truncated file.
     pub bytes: Range<usize>,
 }
 
 /// Returns false if the file has more than [`JPEG_SCANS_MAX`] scans. Ignores all other errors: the
 /// decoder reports them.
-pub(crate) fn are_few(file: &[u8]) -> bool {
+pub(crate) fn is_within_scan_limit(file: &[u8]) -> bool {
     segments(file).filter(|segment| segment.kind == SOS).count() <= JPEG_SCANS_MAX
 }
 
-/// Returns the segments of a JPEG after its first marker, up to the end of the picture or the first
-/// place that cannot be parsed. The compressed samples lie between segments.
+/// Iterates over the segments after SOI, up to EOI or the first parse error.
 fn segments(file: &[u8]) -> impl Iterator<Item = Segment> {
     std::iter::successors(next_segment(file, 2), |last| match last.kind {
         EOI => None,
@@ -60,7 +57,7 @@ pub(super) fn next_segment(file: &[u8], from: usize) -> Option<Segment> {
     let is_marker = |pair: &[u8]| pair[0] == MARKER && !matches!(pair[1], 0x00 | MARKER);
     let start = from + file.get(from..)?.windows(2).position(is_marker)?;
     let kind = file[start + 1];
-    // A few markers stand alone. All others are followed by the length of their segment.
+    // TEM, RSTn, SOI and EOI have no length field.
     let length = match kind {
         0x01 | 0xd0..=EOI => 0,
         _ => usize::from(u16::from_be_bytes(*file[start + 2..].first_chunk()?)),
@@ -68,49 +65,48 @@ pub(super) fn next_segment(file: &[u8], from: usize) -> Option<Segment> {
     Some(Segment { kind, bytes: start..start + 2 + length })
 }
 
-/// Returns the JPEG without everything that could reveal where it comes from: texts, camera data,
-/// thumbnails, and any data after the picture. Keeps its colours and its orientation.
-pub(crate) fn without_metadata(file: &[u8]) -> Vec<u8> {
-    let mut kept = Vec::with_capacity(file.len());
+/// Returns the JPEG without comments, camera data, thumbnails and data after EOI. Preserves colour
+/// information and orientation.
+pub(crate) fn strip_metadata(file: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(file.len());
     let mut copied = 0;
     for Segment { kind, bytes } in segments(file) {
         if kind == EOI {
-            kept.extend_from_slice(&file[copied..bytes.end]);
-            return kept;
+            out.extend_from_slice(&file[copied..bytes.end]);
+            return out;
         }
         let content = file.get(bytes.start + 4..bytes.end).unwrap_or_default();
-        let stays = match kind {
+        let keep = match kind {
             APP0 => content.starts_with(b"JFIF\0") && content.len() <= JFIF_BYTES,
             APP2 => content.starts_with(b"ICC_PROFILE\0"),
             APP14 => content.starts_with(b"Adobe"),
             APP1..=APP15 | COMMENT => false,
             _ => true,
         };
-        if !stays {
-            kept.extend_from_slice(&file[copied..bytes.start]);
+        if !keep {
+            out.extend_from_slice(&file[copied..bytes.start]);
             copied = bytes.end.min(file.len());
             if kind == APP0 && content.starts_with(b"JFIF\0") {
                 // The last two bytes are the width and height of the thumbnail.
-                kept.extend_from_slice(b"\xff\xe0\0\x10");
-                kept.extend_from_slice(&content[..JFIF_BYTES - 2]);
-                kept.extend_from_slice(&[0, 0]);
+                out.extend_from_slice(b"\xff\xe0\0\x10");
+                out.extend_from_slice(&content[..JFIF_BYTES - 2]);
+                out.extend_from_slice(&[0, 0]);
             }
             if let Some(exif) = content.strip_prefix(b"Exif\0\0")
                 && let Some(orientation) = Orientation::from_exif_chunk(exif)
                 && orientation != Orientation::NoTransforms
             {
-                kept.extend_from_slice(&exif_with(orientation));
+                out.extend_from_slice(&orientation_segment(orientation));
             }
         }
     }
-    kept.extend_from_slice(&file[copied..]);
-    kept
+    out.extend_from_slice(&file[copied..]);
+    out
 }
 
 /// Returns an EXIF segment with an orientation and nothing else.
-fn exif_with(orientation: Orientation) -> Vec<u8> {
-    // The length, the name, and the header of a big-endian TIFF file with one entry: tag 0x112, one
-    // 16-bit number. No other entries follow.
+fn orientation_segment(orientation: Orientation) -> Vec<u8> {
+    // An APP1 header, then a big-endian TIFF with one SHORT entry: orientation (tag 0x112).
     let mut segment =
         b"\xff\xe1\0\x22Exif\0\0MM\0*\0\0\0\x08\0\x01\x01\x12\0\x03\0\0\0\x01".to_vec();
     segment.extend_from_slice(&[0, orientation.to_exif(), 0, 0, 0, 0, 0, 0]);
@@ -121,10 +117,9 @@ fn exif_with(orientation: Orientation) -> Vec<u8> {
 mod tests {
     use super::*;
     use crate::imaging::ImageError;
-    use crate::imaging::decode::Source;
+    use crate::imaging::decode::ImageFile;
 
-    /// Returns the markers of a JPEG with `scans` scans, and a thumbnail that contains more of
-    /// them.
+    /// Returns a JPEG skeleton with `scans` scans, and with more SOS markers inside a thumbnail.
     fn jpeg(scans: usize) -> Vec<u8> {
         let mut file = b"\xff\xd8".to_vec();
         let thumbnail = [b"\xff\xda".repeat(500), vec![0; 4]].concat();
@@ -133,36 +128,36 @@ mod tests {
         file.extend_from_slice(&thumbnail);
         for _ in 0..scans {
             file.extend_from_slice(b"\xff\xda\0\x08\x01\x01\0\0\x3f\0");
-            // Samples with an escaped byte and a restart marker.
+            // Entropy-coded data with a stuffed byte and a restart marker.
             file.extend_from_slice(b"\x12\x34\xff\0\x56\xff\xd0\x78");
         }
         file.extend_from_slice(b"\xff\xd9");
-        // Anything may follow the end of the picture.
+        // Anything may follow the end of the image.
         file.extend_from_slice(&b"\xff\xda\0\x02".repeat(1000));
         file
     }
 
     #[test]
     fn only_real_scans_are_counted() {
-        for (scans, few) in
+        for (scans, ok) in
             [(0, true), (1, true), (JPEG_SCANS_MAX, true), (JPEG_SCANS_MAX + 1, false)]
         {
-            assert_eq!(are_few(&jpeg(scans)), few, "{scans}");
+            assert_eq!(is_within_scan_limit(&jpeg(scans)), ok, "{scans}");
         }
-        let cut = jpeg(JPEG_SCANS_MAX);
-        for end in 0..cut.len() {
-            assert!(are_few(&cut[..end]));
+        let file = jpeg(JPEG_SCANS_MAX);
+        for end in 0..file.len() {
+            assert!(is_within_scan_limit(&file[..end]));
         }
     }
 
     #[test]
-    fn metadata_goes_and_the_orientation_stays() {
+    fn stripping_metadata_preserves_orientation() {
         let segment = |kind: u8, content: &[u8]| {
             let length = (content.len() as u16 + 2).to_be_bytes();
             [&[0xff, kind], &length[..], content].concat()
         };
-        let turned = exif_with(Orientation::Rotate90);
-        let camera = [&turned[4..], b"made in Paris"].concat();
+        let rotated = orientation_segment(Orientation::Rotate90);
+        let camera = [&rotated[4..], b"made in Paris"].concat();
         let jfif = segment(APP0, b"JFIF\0\x01\x02\x01\0\x48\0\x48\0\0");
         let thumbnail = segment(APP0, b"JFIF\0\x01\x02\x01\0\x48\0\x48\x01\x01rgb");
         let icc = segment(APP2, b"ICC_PROFILE\0colours");
@@ -179,23 +174,21 @@ mod tests {
             b"a film".to_vec(),
         ]
         .concat();
-        let expected = [start, jfif, turned, icc, samples].concat();
-        assert_eq!(without_metadata(&file), expected);
-        assert_eq!(without_metadata(&expected), expected);
+        let expected = [start, jfif, rotated, icc, samples].concat();
+        assert_eq!(strip_metadata(&file), expected);
+        assert_eq!(strip_metadata(&expected), expected);
         for end in 0..file.len() {
-            assert!(without_metadata(&file[..end]).len() <= end.max(40));
+            assert!(strip_metadata(&file[..end]).len() <= end.max(40));
         }
     }
 
-    /// A large picture with far more scans than allowed.
+    /// A large image with far more scans than allowed.
     #[test]
-    fn a_bomb_of_scans_is_refused_before_it_is_decoded() {
+    fn scan_bomb_is_rejected_before_decoding() {
         let mut bomb = b"\xff\xd8".to_vec();
         bomb.extend_from_slice(b"\xff\xc2\0\x0b\x08\x1f\xff\x1f\xff\x01\x01\x11\0");
         bomb.extend_from_slice(&b"\xff\xda\0\x08\x01\x01\0\x01\x01\0\0".repeat(100_000));
-        let verdict = Source::open(&bomb).map(drop);
-        assert!(
-            matches!(verdict, Err(ImageError::NotAPicture { cause }) if cause.contains("scans"))
-        );
+        let result = ImageFile::open(&bomb).map(drop);
+        assert!(matches!(result, Err(ImageError::NotAnImage { cause }) if cause.contains("scans")));
     }
 }

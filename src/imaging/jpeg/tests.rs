@@ -1,11 +1,11 @@
-//! Reads, changes and writes small files, and damages them.
+//! Round-trip and corruption tests on small JPEG files.
 
 use rand::RngExt;
 
 use super::*;
 use crate::imaging::testing::rng;
 
-/// Made with cjpeg and Pillow from a photograph: 17 x 33 pixels, all but the last with 4:2:0.
+/// Made with cjpeg and Pillow from a photo: 17 x 33 pixels, all but the last with 4:2:0.
 const FILES: [&[u8]; 4] = [
     include_bytes!("testdata/progressive_restarts.jpg"),
     include_bytes!("testdata/odd_scans.jpg"),
@@ -18,7 +18,7 @@ fn read(bytes: &[u8]) -> Jpeg {
 }
 
 /// Returns the luma coefficients with one AC coefficient in 10 changed by 1.
-fn changed(jpeg: &Jpeg, seed: u64) -> Vec<i16> {
+fn perturb(jpeg: &Jpeg, seed: u64) -> Vec<i16> {
     let mut random = rng(seed);
     let mut luma = jpeg.luma().values.clone();
     for (i, value) in luma.iter_mut().enumerate() {
@@ -36,17 +36,17 @@ fn write(jpeg: &Jpeg, luma: &[i16]) -> Result<Vec<u8>, JpegError> {
     jpeg.write(&changes.collect::<Vec<_>>())
 }
 
-/// Returns the number of tables that the encoder computed from the coefficients.
+/// Returns the number of optimised Huffman tables.
 fn optimal_tables(jpeg: &Jpeg) -> usize {
     jpeg.file.tables.iter().filter(|table| table.optimal).count()
 }
 
 fn encode_with_image_crate(width: u32, height: u32) -> Vec<u8> {
-    let picture = image::RgbImage::from_fn(width, height, |x, y| {
+    let image = image::RgbImage::from_fn(width, height, |x, y| {
         image::Rgb([(x * 7 + y * y) as u8, (x * y) as u8, (x * x) as u8])
     });
     let mut bytes = std::io::Cursor::new(Vec::new());
-    picture.write_to(&mut bytes, image::ImageFormat::Jpeg).unwrap();
+    image.write_to(&mut bytes, image::ImageFormat::Jpeg).unwrap();
     bytes.into_inner()
 }
 
@@ -66,14 +66,14 @@ fn unchanged_coefficients_give_the_same_file() {
 }
 
 #[test]
-fn bytes_after_the_picture_are_copied() {
+fn bytes_after_the_image_are_copied() {
     let bytes = [FILES[0], b"more \xFF\xD8 bytes"].concat();
     let jpeg = read(&bytes);
     assert!(jpeg.write(&[]).unwrap() == bytes);
 }
 
 #[test]
-fn padding_with_zeros_stays() {
+fn zero_padding_is_preserved() {
     let mut bytes = FILES[3].to_vec();
     let last = bytes.len() - 3;
     // The last 4 bits of the scan are padding.
@@ -84,25 +84,25 @@ fn padding_with_zeros_stays() {
 }
 
 #[test]
-fn coefficients_are_in_rows() {
-    // A picture that changes only from left to right has only horizontal frequencies.
-    let picture = image::GrayImage::from_fn(8, 8, |x, _| image::Luma([(x * 30) as u8]));
+fn coefficients_are_row_major() {
+    // An image that changes only from left to right has only horizontal frequencies.
+    let image = image::GrayImage::from_fn(8, 8, |x, _| image::Luma([(x * 30) as u8]));
     let mut bytes = std::io::Cursor::new(Vec::new());
-    picture.write_to(&mut bytes, image::ImageFormat::Jpeg).unwrap();
+    image.write_to(&mut bytes, image::ImageFormat::Jpeg).unwrap();
     let values = &read(&bytes.into_inner()).luma.values;
     assert!(values[1] < 0);
     assert!(values[8..].iter().all(|&value| value == 0));
 }
 
 #[test]
-fn changed_coefficients_are_read_again() {
+fn changed_coefficients_round_trip() {
     for (seed, bytes) in (0..).zip(FILES) {
         let jpeg = read(bytes);
-        let luma = changed(&jpeg, seed);
+        let luma = perturb(&jpeg, seed);
         let written = write(&jpeg, &luma).unwrap();
-        let again = read(&written);
-        assert!(again.luma.values == luma);
-        assert_eq!(optimal_tables(&again), optimal_tables(&jpeg));
+        let reread = read(&written);
+        assert!(reread.luma.values == luma);
+        assert_eq!(optimal_tables(&reread), optimal_tables(&jpeg));
         image::load_from_memory(&written).unwrap();
     }
 }
@@ -113,52 +113,52 @@ fn optimal_tables_are_recognised() {
 }
 
 #[test]
-fn changes_without_a_code_are_named() {
+fn uncodable_changes_are_reported() {
     for bytes in &FILES[..3] {
         let mut jpeg = read(bytes);
         for table in &mut jpeg.file.tables {
             table.optimal = false;
         }
-        let mut luma = changed(&jpeg, 1);
-        let mut refused = 0;
+        let mut luma = perturb(&jpeg, 1);
+        let mut rejected = 0;
         let written = loop {
             match write(&jpeg, &luma) {
                 Ok(written) => break written,
-                Err(JpegError::Uncodable { places }) => {
-                    refused += places.len();
-                    for place in places {
-                        assert_ne!(luma[place], jpeg.luma.values[place]);
-                        luma[place] = jpeg.luma.values[place];
+                Err(JpegError::Uncodable { positions }) => {
+                    rejected += positions.len();
+                    for pos in positions {
+                        assert_ne!(luma[pos], jpeg.luma.values[pos]);
+                        luma[pos] = jpeg.luma.values[pos];
                     }
                 }
                 Err(error) => panic!("{error}"),
             }
         };
-        assert!(refused > 0);
+        assert!(rejected > 0);
         assert!(read(&written).luma.values == luma);
     }
 }
 
 #[test]
-fn dc_and_values_out_of_range_are_refused() {
+fn dc_and_out_of_range_changes_are_rejected() {
     let jpeg = read(FILES[0]);
     let mut luma = jpeg.luma.values.clone();
     luma[64] += 1;
     luma[130] = 1024;
-    assert_eq!(write(&jpeg, &luma), Err(JpegError::Uncodable { places: vec![64, 130] }));
+    assert_eq!(write(&jpeg, &luma), Err(JpegError::Uncodable { positions: vec![64, 130] }));
 }
 
 #[test]
-fn rewritten_coefficients_are_read_again() {
+fn rewritten_coefficients_round_trip() {
     for (seed, bytes) in (0..).zip(FILES) {
         let jpeg = read(bytes);
-        let mut luma = changed(&jpeg, seed);
+        let mut luma = perturb(&jpeg, seed);
         luma.iter_mut().step_by(64).for_each(|dc| *dc = -*dc);
         (luma[0], luma[64]) = (1023, -1024);
         let written = jpeg.rewrite(luma.clone());
-        let again = read(&written);
-        assert!(again.luma.values == luma);
-        assert!(again.file.coefficients == jpeg.file.coefficients);
+        let reread = read(&written);
+        assert!(reread.luma.values == luma);
+        assert!(reread.file.coefficients == jpeg.file.coefficients);
         image::load_from_memory(&written).unwrap();
     }
 }
@@ -168,11 +168,11 @@ fn rewritten_values_out_of_range_are_clamped() {
     let jpeg = read(FILES[0]);
     let mut luma = jpeg.luma.values.clone();
     (luma[0], luma[1], luma[64], luma[65]) = (i16::MAX, i16::MAX, i16::MIN, i16::MIN);
-    let again = read(&jpeg.rewrite(luma)).luma.values;
-    assert_eq!((again[0], again[1], again[64], again[65]), (1023, 1023, -1024, -1023));
+    let reread = read(&jpeg.rewrite(luma)).luma.values;
+    assert_eq!((reread[0], reread[1], reread[64], reread[65]), (1023, 1023, -1024, -1023));
 }
 
-/// Returns a picture of zeros in three scans, which share two tables with only the code for zero.
+/// Returns an all-zero JPEG with three scans. They share Huffman tables that only code symbol 0.
 fn three_scans(chroma_sampling: u8) -> Vec<u8> {
     let mut bytes = b"\xFF\xD8\xFF\xDB\0\x43\0".to_vec();
     bytes.extend([1; 64]);
@@ -190,19 +190,19 @@ fn three_scans(chroma_sampling: u8) -> Vec<u8> {
 }
 
 #[test]
-fn scans_that_share_a_new_table_are_written_anew() {
+fn scans_that_share_a_new_table_are_reencoded() {
     let jpeg = read(&three_scans(0x11));
     let luma: Vec<i16> = (0..64).collect();
-    let again = read(&jpeg.rewrite(luma.clone()));
-    assert!(again.luma.values == luma);
-    assert!(again.file.coefficients == jpeg.file.coefficients);
+    let reread = read(&jpeg.rewrite(luma.clone()));
+    assert!(reread.luma.values == luma);
+    assert!(reread.file.coefficients == jpeg.file.coefficients);
 }
 
 #[test]
-fn samples_equal_those_of_a_decoder() {
-    let picture = image::GrayImage::from_fn(50, 31, |x, y| image::Luma([(x * 7 + y * y) as u8]));
+fn luma_samples_match_the_image_crate() {
+    let image = image::GrayImage::from_fn(50, 31, |x, y| image::Luma([(x * 7 + y * y) as u8]));
     let mut bytes = std::io::Cursor::new(Vec::new());
-    picture.write_to(&mut bytes, image::ImageFormat::Jpeg).unwrap();
+    image.write_to(&mut bytes, image::ImageFormat::Jpeg).unwrap();
     let bytes = bytes.into_inner();
     let decoded = image::load_from_memory(&bytes).unwrap().into_luma8().into_raw();
     let samples = read(&bytes).luma_samples().unwrap();
@@ -211,73 +211,73 @@ fn samples_equal_those_of_a_decoder() {
 }
 
 #[test]
-fn pixels_change_as_asked() {
+fn luma_deltas_are_applied() {
     for bytes in &FILES[..3] {
         let mut jpeg = read(bytes);
-        // Small steps lose little.
+        // Minimise the quantisation error.
         jpeg.luma.steps = [1; 64];
-        let wanted = |x: usize, y: usize| (x * 2 + y) as f32 - 30.0;
+        let delta = |x: usize, y: usize| (x * 2 + y) as f32 - 30.0;
         let written = jpeg.with_changes(|y, row| {
-            row.iter_mut().enumerate().for_each(|(x, change)| *change += wanted(x, y));
+            row.iter_mut().enumerate().for_each(|(x, change)| *change += delta(x, y));
         });
-        let mut again = read(&written.unwrap());
-        again.luma.steps = [1; 64];
-        let (old, new) = (jpeg.luma_samples().unwrap(), again.luma_samples().unwrap());
+        let mut reread = read(&written.unwrap());
+        reread.luma.steps = [1; 64];
+        let (old, new) = (jpeg.luma_samples().unwrap(), reread.luma_samples().unwrap());
         for (i, (old, new)) in old.into_iter().zip(new).enumerate() {
-            let expected = (f32::from(old) + wanted(i % 17, i / 17)).clamp(0.0, 255.0);
+            let expected = (f32::from(old) + delta(i % 17, i / 17)).clamp(0.0, 255.0);
             assert!((f32::from(new) - expected).abs() < 3.0);
         }
     }
 }
 
 #[test]
-fn pixels_without_own_brightness_are_refused() {
-    let unsupported = |bytes: &[u8]| {
+fn files_without_full_resolution_luma_are_rejected() {
+    let assert_unsupported = |bytes: &[u8]| {
         let jpeg = read(bytes);
         assert!(matches!(jpeg.with_changes(|_, _| ()), Err(JpegError::Unsupported(_))));
         assert!(matches!(jpeg.luma_samples(), Err(JpegError::Unsupported(_))));
     };
-    unsupported(FILES[3]);
+    assert_unsupported(FILES[3]);
     // Chroma has twice the resolution.
-    unsupported(&three_scans(0x21));
+    assert_unsupported(&three_scans(0x21));
     assert!(read(&three_scans(0x11)).luma_samples().is_ok());
     let bytes = encode_with_image_crate(16, 16);
     let find = |marker: [u8; 2]| bytes.windows(2).position(|two| two == marker).unwrap();
     let (frame, scan) = (find([0xFF, 0xC0]), find([0xFF, 0xDA]));
-    // RGB, first by the names of the components, then by an Adobe marker.
+    // Declare RGB, first through component ids, then through an Adobe marker.
     let mut named = bytes.clone();
     for (i, name) in b"RGB".iter().enumerate() {
         (named[frame + 10 + 3 * i], named[scan + 5 + 2 * i]) = (*name, *name);
     }
     let jfif = named.windows(4).position(|four| four == b"JFIF").unwrap();
     named[jfif] = b'X';
-    unsupported(&named);
-    let mut marked = bytes.clone();
-    marked[jfif] = b'X';
-    marked.splice(2..2, *b"\xFF\xEE\0\x0EAdobe\0\x64\0\0\0\0\0");
-    unsupported(&marked);
+    assert_unsupported(&named);
+    let mut adobe = bytes.clone();
+    adobe[jfif] = b'X';
+    adobe.splice(2..2, *b"\xFF\xEE\0\x0EAdobe\0\x64\0\0\0\0\0");
+    assert_unsupported(&adobe);
 }
 
 #[test]
-fn pictures_over_the_limit_are_refused() {
+fn oversized_images_are_rejected() {
     let error = Jpeg::read(FILES[0], 560).err();
     assert_eq!(error, Some(JpegError::TooLarge { pixels: 561, pixels_max: 560 }));
 }
 
 #[test]
-fn other_kinds_of_jpeg_are_refused() {
+fn unsupported_coding_processes_are_rejected() {
     let frame = FILES[3].windows(2).position(|marker| marker == [0xFF, 0xC0]).unwrap();
-    for (place, value) in [(1, 0xC3), (1, 0xC5), (1, 0xC9), (4, 12)] {
+    for (pos, value) in [(1, 0xC3), (1, 0xC5), (1, 0xC9), (4, 12)] {
         let mut bytes = FILES[3].to_vec();
-        bytes[frame + place] = value;
+        bytes[frame + pos] = value;
         assert!(matches!(Jpeg::read(&bytes, 1000), Err(JpegError::Unsupported(_))));
     }
     assert_eq!(Jpeg::read(b"\x89PNG", 1000).err(), Some(JpegError::NotJpeg));
 }
 
 #[test]
-fn too_many_scans_are_refused() {
-    // A grey block of zeros. One scan codes the DC, and two scans each AC coefficient.
+fn too_many_scans_are_rejected() {
+    // One all-zero grey block, with a DC scan and one or two scans per AC coefficient.
     let mut bytes = b"\xFF\xD8\xFF\xDB\0\x43\0".to_vec();
     bytes.extend([1; 64]);
     bytes.extend(b"\xFF\xC2\0\x0B\x08\0\x08\0\x08\x01\x01\x11\0");
@@ -295,7 +295,7 @@ fn too_many_scans_are_refused() {
 }
 
 #[test]
-fn truncated_files_are_refused() {
+fn truncated_files_are_rejected() {
     for bytes in FILES {
         for length in 2..bytes.len() {
             assert_eq!(Jpeg::read(&bytes[..length], 1000).err(), Some(JpegError::Truncated));
@@ -304,23 +304,23 @@ fn truncated_files_are_refused() {
 }
 
 #[test]
-fn damaged_files_never_panic() {
+fn corrupt_files_never_panic() {
     let mut random = rng(1);
     let mut readable = 0;
     for round in 0..8000 {
         let mut bytes = FILES[round % FILES.len()].to_vec();
         for _ in 0..=random.random_range(0..4) {
-            let place = random.random_range(0..bytes.len());
+            let pos = random.random_range(0..bytes.len());
             match random.random_range(0..4) {
-                0 => bytes[place] = random.random_range(0..256) as u8,
-                1 => bytes[place] ^= 1 << random.random_range(0..8),
-                2 => drop(bytes.remove(place)),
-                _ => bytes.insert(place, [0, 0xFF, 0xD0, 0xDA][random.random_range(0..4)]),
+                0 => bytes[pos] = random.random_range(0..256) as u8,
+                1 => bytes[pos] ^= 1 << random.random_range(0..8),
+                2 => drop(bytes.remove(pos)),
+                _ => bytes.insert(pos, [0, 0xFF, 0xD0, 0xDA][random.random_range(0..4)]),
             }
         }
         if let Ok(jpeg) = Jpeg::read(&bytes, 1 << 16) {
             readable += 1;
-            let luma = changed(&jpeg, 1);
+            let luma = perturb(&jpeg, 1);
             if let Ok(written) = write(&jpeg, &luma) {
                 assert!(read(&written).luma.values == luma);
             }

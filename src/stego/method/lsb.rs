@@ -1,12 +1,12 @@
-//! Writes payload bits into the low bits of colour samples, one sample after the other.
+//! Sequential LSB replacement: overwrites the least significant bits of consecutive colour samples.
 //!
 //! With n bits per sample, eight samples carry n bytes. So the code handles eight samples at a
-//! time, as one 64-bit word. [`Field`] lets the other methods change single samples by 1.
+//! time, as one 64-bit word. [`CarrierRegion`] lets the other methods change single samples by 1.
 
 use crate::imaging::decode::Shape;
 use crate::stego::error::StegoError;
 
-/// Samples that are copied at a time if they are not adjacent in memory. A multiple of 8.
+/// The batch size for carriers that are not contiguous in memory. Must be a multiple of 8.
 const GROUP_CARRIERS: usize = 4096;
 
 /// The number of low bits per sample that carry payload: 1 to 4.
@@ -17,6 +17,10 @@ impl Bits {
     pub const ONE: Self = Self(1);
     pub const ALL: [Self; 4] = [Self(1), Self(2), Self(3), Self(4)];
 
+    /// Validates a bit count.
+    ///
+    /// # Errors
+    /// [`StegoError::UnsupportedBits`] unless `bits` is 1 to 4.
     pub fn new(bits: u8) -> Result<Self, StegoError> {
         if (1..=4).contains(&bits) {
             Ok(Self(bits))
@@ -29,23 +33,23 @@ impl Bits {
         self.0
     }
 
-    /// Returns how many samples `bytes` of payload take. The last one may be used only in part.
+    /// Returns the number of carriers needed for `bytes` of payload, rounded up.
     pub fn carriers(self, bytes: usize) -> usize {
         (bytes * 8).div_ceil(usize::from(self.0))
     }
 }
 
-/// Finds the bytes of a raster that carry payload: the low byte of each colour sample. Carrier `k`
-/// is channel `k mod colours` of pixel `k / colours`.
+/// Maps carriers to raster offsets. Carrier `k` is the low byte of channel `k % colours` of pixel
+/// `k / colours`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Lattice {
+pub(crate) struct PixelLayout {
     pub pixel_bytes: usize,
     pub colours: usize,
     pub sample_bytes: usize,
 }
 
-impl Lattice {
-    pub fn of(shape: &Shape) -> Self {
+impl PixelLayout {
+    pub fn new(shape: &Shape) -> Self {
         Self {
             pixel_bytes: shape.pixel_bytes(),
             colours: usize::from(shape.colours),
@@ -68,8 +72,8 @@ impl Lattice {
         pixel * self.pixel_bytes + (channel + 1) * self.sample_bytes - 1
     }
 
-    /// Calls `visit` with the index (from 0) and the raster position of `count` carriers, beginning
-    /// at carrier `first`.
+    /// Calls `visit(i, offset)` with the raster offset of carrier `first + i`, for `i` in
+    /// `0..count`.
     fn visit(&self, first: usize, count: usize, mut visit: impl FnMut(usize, usize)) {
         let mut pixel = first / self.colours * self.pixel_bytes;
         let mut channel = first % self.colours;
@@ -83,8 +87,7 @@ impl Lattice {
         }
     }
 
-    /// Writes `payload` from carrier `first` on. Unused payload bits of the last carrier become 0;
-    /// no other bit changes.
+    /// Writes `payload`, starting at carrier `first`. Zero-pads it to a whole carrier.
     ///
     /// # Panics
     /// If the raster is too small. Callers check the capacity first.
@@ -93,18 +96,18 @@ impl Lattice {
             scatter(bits, &mut raster[first..first + bits.carriers(payload.len())], payload);
             return;
         }
-        let mut lows = [0; GROUP_CARRIERS];
-        let mut at = first;
-        for piece in payload.chunks(GROUP_CARRIERS / 8 * usize::from(bits.0)) {
-            let lows = &mut lows[..bits.carriers(piece.len())];
-            self.visit(at, lows.len(), |index, offset| lows[index] = raster[offset]);
-            scatter(bits, lows, piece);
-            self.visit(at, lows.len(), |index, offset| raster[offset] = lows[index]);
-            at += lows.len();
+        let mut lsbs = [0; GROUP_CARRIERS];
+        let mut pos = first;
+        for chunk in payload.chunks(GROUP_CARRIERS / 8 * usize::from(bits.0)) {
+            let lsbs = &mut lsbs[..bits.carriers(chunk.len())];
+            self.visit(pos, lsbs.len(), |index, offset| lsbs[index] = raster[offset]);
+            scatter(bits, lsbs, chunk);
+            self.visit(pos, lsbs.len(), |index, offset| raster[offset] = lsbs[index]);
+            pos += lsbs.len();
         }
     }
 
-    /// Reads `bytes` of payload from carrier `first` on.
+    /// Reads `bytes` of payload, starting at carrier `first`.
     ///
     /// # Panics
     /// If the raster is too small. Callers check the capacity first.
@@ -114,13 +117,13 @@ impl Lattice {
             gather(bits, &raster[first..first + bits.carriers(bytes)], &mut payload);
             return payload;
         }
-        let mut lows = [0; GROUP_CARRIERS];
-        let mut at = first;
-        for piece in payload.chunks_mut(GROUP_CARRIERS / 8 * usize::from(bits.0)) {
-            let lows = &mut lows[..bits.carriers(piece.len())];
-            self.visit(at, lows.len(), |index, offset| lows[index] = raster[offset]);
-            gather(bits, lows, piece);
-            at += lows.len();
+        let mut lsbs = [0; GROUP_CARRIERS];
+        let mut pos = first;
+        for chunk in payload.chunks_mut(GROUP_CARRIERS / 8 * usize::from(bits.0)) {
+            let lsbs = &mut lsbs[..bits.carriers(chunk.len())];
+            self.visit(pos, lsbs.len(), |index, offset| lsbs[index] = raster[offset]);
+            gather(bits, lsbs, chunk);
+            pos += lsbs.len();
         }
         payload
     }
@@ -147,31 +150,30 @@ fn gather(bits: Bits, carriers: &[u8], payload: &mut [u8]) {
 }
 
 /// Returns a mask of the low `BITS * lane / 8` bits in each group of `lane` bits.
-const fn lanes<const BITS: usize>(lane: usize) -> u64 {
+const fn lane_mask<const BITS: usize>(lane: usize) -> u64 {
     let mut mask = 0;
-    let mut at = 0;
-    while at < 64 {
-        mask |= ((1 << (BITS * lane / 8)) - 1) << at;
-        at += lane;
+    let mut pos = 0;
+    while pos < 64 {
+        mask |= ((1 << (BITS * lane / 8)) - 1) << pos;
+        pos += lane;
     }
     mask
 }
 
-/// Distributes the low `8 * BITS` bits of `word` over the low bits of eight bytes, the highest bits
-/// first. Each step halves the parts: 64 bits become two parts, then four, then eight.
+/// Spreads the low `8 * BITS` bits of `word` over eight bytes, `BITS` per byte, like x86's PDEP.
 #[inline]
-fn deal<const BITS: usize>(word: u64) -> u64 {
-    let halves = (word | word << (32 - 4 * BITS)) & const { lanes::<BITS>(32) };
-    let quarters = (halves | halves << (16 - 2 * BITS)) & const { lanes::<BITS>(16) };
-    (quarters | quarters << (8 - BITS)) & const { lanes::<BITS>(8) }
+fn deposit_bits<const BITS: usize>(word: u64) -> u64 {
+    let halves = (word | word << (32 - 4 * BITS)) & const { lane_mask::<BITS>(32) };
+    let quarters = (halves | halves << (16 - 2 * BITS)) & const { lane_mask::<BITS>(16) };
+    (quarters | quarters << (8 - BITS)) & const { lane_mask::<BITS>(8) }
 }
 
-/// Reverses [`deal`].
+/// Reverses [`deposit_bits`].
 #[inline]
-fn collect<const BITS: usize>(word: u64) -> u64 {
-    let eighths = word & const { lanes::<BITS>(8) };
-    let quarters = (eighths | eighths >> (8 - BITS)) & const { lanes::<BITS>(16) };
-    let halves = (quarters | quarters >> (16 - 2 * BITS)) & const { lanes::<BITS>(32) };
+fn extract_bits<const BITS: usize>(word: u64) -> u64 {
+    let eighths = word & const { lane_mask::<BITS>(8) };
+    let quarters = (eighths | eighths >> (8 - BITS)) & const { lane_mask::<BITS>(16) };
+    let halves = (quarters | quarters >> (16 - 2 * BITS)) & const { lane_mask::<BITS>(32) };
     (halves | halves >> (32 - 4 * BITS)) & ((1 << (8 * BITS)) - 1)
 }
 
@@ -181,19 +183,19 @@ fn load(payload: &[u8]) -> u64 {
 }
 
 fn scatter_by<const BITS: usize>(carriers: &mut [u8], payload: &[u8]) {
-    let (pieces, rest) = payload.split_at(payload.len() / BITS * BITS);
-    let (groups, last) = carriers.split_at_mut(pieces.len() / BITS * 8);
-    for (piece, group) in pieces.chunks_exact(BITS).zip(groups.chunks_exact_mut(8)) {
-        let bits = deal::<BITS>(load(piece));
+    let (chunks, rest) = payload.split_at(payload.len() / BITS * BITS);
+    let (groups, last) = carriers.split_at_mut(chunks.len() / BITS * 8);
+    for (chunk, group) in chunks.chunks_exact(BITS).zip(groups.chunks_exact_mut(8)) {
+        let bits = deposit_bits::<BITS>(load(chunk));
         let mut word = [0; 8];
         word.copy_from_slice(group);
-        let kept = u64::from_be_bytes(word) & !const { lanes::<BITS>(8) };
+        let kept = u64::from_be_bytes(word) & !const { lane_mask::<BITS>(8) };
         group.copy_from_slice(&(kept | bits).to_be_bytes());
     }
     if rest.is_empty() {
         return;
     }
-    let bits = deal::<BITS>(load(rest) << (8 * (BITS - rest.len()))).to_be_bytes();
+    let bits = deposit_bits::<BITS>(load(rest) << (8 * (BITS - rest.len()))).to_be_bytes();
     for (carrier, low) in last.iter_mut().zip(bits) {
         *carrier = *carrier & !((1 << BITS) - 1) | low;
     }
@@ -201,74 +203,73 @@ fn scatter_by<const BITS: usize>(carriers: &mut [u8], payload: &[u8]) {
 
 fn gather_by<const BITS: usize>(carriers: &[u8], payload: &mut [u8]) {
     let whole = payload.len() / BITS;
-    let (pieces, rest) = payload.split_at_mut(whole * BITS);
+    let (chunks, rest) = payload.split_at_mut(whole * BITS);
     let (groups, last) = carriers.split_at(whole * 8);
-    for (piece, group) in pieces.chunks_exact_mut(BITS).zip(groups.chunks_exact(8)) {
+    for (chunk, group) in chunks.chunks_exact_mut(BITS).zip(groups.chunks_exact(8)) {
         let mut word = [0; 8];
         word.copy_from_slice(group);
-        let bits = collect::<BITS>(u64::from_be_bytes(word)).to_be_bytes();
-        piece.copy_from_slice(&bits[8 - BITS..]);
+        let bits = extract_bits::<BITS>(u64::from_be_bytes(word)).to_be_bytes();
+        chunk.copy_from_slice(&bits[8 - BITS..]);
     }
     if rest.is_empty() {
         return;
     }
     let mut word = [0; 8];
     word[..last.len()].copy_from_slice(last);
-    let bits = collect::<BITS>(u64::from_be_bytes(word)).to_be_bytes();
+    let bits = extract_bits::<BITS>(u64::from_be_bytes(word)).to_be_bytes();
     rest.copy_from_slice(&bits[8 - BITS..8 - BITS + rest.len()]);
 }
 
-/// The carriers that a keyed payload may use: `carriers` of them, beginning with carrier `first` of
-/// the picture. Functions of this type count them from 0.
+/// The range of carriers that a keyed payload may use. Its methods take carrier indices relative to
+/// `first`.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Field {
-    pub lattice: Lattice,
+pub(crate) struct CarrierRegion {
+    pub layout: PixelLayout,
     pub first: usize,
     pub carriers: u32,
 }
 
-impl Field {
+impl CarrierRegion {
     /// Returns the position of a carrier's low byte in the raster.
     #[inline]
     pub fn offset(&self, carrier: u32) -> usize {
-        self.lattice.offset(self.first + carrier as usize)
+        self.layout.offset(self.first + carrier as usize)
     }
 
-    /// Returns the range of the raster that holds exactly the carriers, or `None` if other bytes
-    /// lie between them.
-    pub fn dense(&self) -> Option<std::ops::Range<usize>> {
-        self.lattice.is_dense().then(|| self.first..self.first + self.carriers as usize)
+    /// Returns the carriers' byte range in the raster, or `None` if they are not contiguous.
+    pub fn dense_range(&self) -> Option<std::ops::Range<usize>> {
+        self.layout.is_dense().then(|| self.first..self.first + self.carriers as usize)
     }
 
-    /// Flips the low bit of a carrier by adding 1 if `up`, else by subtracting 1. A sample at the
-    /// end of its range can change in one direction only.
+    /// Flips a carrier's LSB by adding 1 if `up`, else subtracting 1. Reverses the direction if the
+    /// sample would overflow.
     #[inline]
-    pub fn step(&self, raster: &mut [u8], carrier: u32, up: bool) {
+    pub fn flip(&self, raster: &mut [u8], carrier: u32, up: bool) {
         let other = raster[self.offset(carrier)] & 1 ^ 1;
         self.set(raster, carrier, other, up);
     }
 
-    /// Like [`Self::step`], but only if the carrier's low bit is not `bit` (0 or 1) already.
+    /// Like [`Self::flip`], but does nothing if the LSB already equals `bit`.
     #[inline]
     pub fn set(&self, raster: &mut [u8], carrier: u32, bit: u8, up: bool) {
-        let at = self.offset(carrier);
-        if self.lattice.sample_bytes == 1 {
-            raster[at] = with_low_bit(raster[at], bit, up);
+        let pos = self.offset(carrier);
+        if self.layout.sample_bytes == 1 {
+            raster[pos] = match_lsb(raster[pos], bit, up);
         } else {
-            let value = u16::from_be_bytes([raster[at - 1], raster[at]]);
-            let way = if (up | (value == 0)) & (value != u16::MAX) { 1 } else { u16::MAX };
-            let stepped = value.wrapping_add(way.wrapping_mul((value ^ u16::from(bit)) & 1));
-            raster[at - 1..=at].copy_from_slice(&stepped.to_be_bytes());
+            let value = u16::from_be_bytes([raster[pos - 1], raster[pos]]);
+            let delta = if (up | (value == 0)) & (value != u16::MAX) { 1 } else { u16::MAX };
+            let stepped = value.wrapping_add(delta.wrapping_mul((value ^ u16::from(bit)) & 1));
+            raster[pos - 1..=pos].copy_from_slice(&stepped.to_be_bytes());
         }
     }
 }
 
-/// Returns `value` if its low bit is `bit` (0 or 1), else `value` plus or minus 1. Has no branch on
-/// the bit: payload bits are random, so the processor could not predict it.
+/// LSB matching: returns `value` if its LSB equals `bit`, else `value` plus or minus 1. It is
+/// branchless, because payload bits are unpredictable.
 #[inline]
-pub(crate) fn with_low_bit(value: u8, bit: u8, up: bool) -> u8 {
-    let way = if (up | (value == 0)) & (value != u8::MAX) { 1 } else { u8::MAX };
-    value.wrapping_add(way.wrapping_mul((value ^ bit) & 1))
+pub(crate) fn match_lsb(value: u8, bit: u8, up: bool) -> u8 {
+    let delta = if (up | (value == 0)) & (value != u8::MAX) { 1 } else { u8::MAX };
+    value.wrapping_add(delta.wrapping_mul((value ^ bit) & 1))
 }
 
 #[cfg(test)]
@@ -278,26 +279,32 @@ mod tests {
     use super::*;
 
     /// Writes one bit at a time, as `docs/FORMAT.md` describes it.
-    fn write_slowly(lattice: Lattice, raster: &mut [u8], first: usize, bits: u8, payload: &[u8]) {
+    fn reference_write(
+        layout: PixelLayout,
+        raster: &mut [u8],
+        first: usize,
+        bits: u8,
+        payload: &[u8],
+    ) {
         let mut stream: Vec<u8> =
-            payload.iter().flat_map(|byte| (0..8).rev().map(move |at| byte >> at & 1)).collect();
+            payload.iter().flat_map(|byte| (0..8).rev().map(move |pos| byte >> pos & 1)).collect();
         while !stream.len().is_multiple_of(usize::from(bits)) {
             stream.push(0);
         }
         for (index, low) in stream.chunks(usize::from(bits)).enumerate() {
             let carrier = first + index;
-            let offset = carrier / lattice.colours * lattice.pixel_bytes
-                + carrier % lattice.colours * lattice.sample_bytes
-                + lattice.sample_bytes
+            let offset = carrier / layout.colours * layout.pixel_bytes
+                + carrier % layout.colours * layout.sample_bytes
+                + layout.sample_bytes
                 - 1;
             let value = low.iter().fold(0, |value, bit| value << 1 | bit);
             raster[offset] = raster[offset] & !((1 << bits) - 1) | value;
         }
     }
 
-    fn lattices() -> impl Strategy<Value = Lattice> {
+    fn layouts() -> impl Strategy<Value = PixelLayout> {
         (prop_oneof![Just(1_usize), Just(3)], any::<bool>(), 1..=2_usize).prop_map(
-            |(colours, alpha, sample_bytes)| Lattice {
+            |(colours, alpha, sample_bytes)| PixelLayout {
                 pixel_bytes: (colours + usize::from(alpha)) * sample_bytes,
                 colours,
                 sample_bytes,
@@ -307,41 +314,41 @@ mod tests {
 
     proptest! {
         #[test]
-        fn words_write_what_single_bits_would(
-            lattice in lattices(),
+        fn write_matches_the_bitwise_reference(
+            layout in layouts(),
             bits in 1..=4_u8,
             first in 0..200_usize,
             payload in prop::collection::vec(any::<u8>(), 0..1500),
             fill in any::<u8>(),
         ) {
             let carriers = first + (payload.len() * 8).div_ceil(usize::from(bits));
-            let size = carriers.div_ceil(lattice.colours) * lattice.pixel_bytes;
-            let cover: Vec<u8> = (0..size).map(|at| fill.wrapping_add(at as u8)).collect();
+            let size = carriers.div_ceil(layout.colours) * layout.pixel_bytes;
+            let cover: Vec<u8> = (0..size).map(|pos| fill.wrapping_add(pos as u8)).collect();
             let mut slow = cover.clone();
-            write_slowly(lattice, &mut slow, first, bits, &payload);
+            reference_write(layout, &mut slow, first, bits, &payload);
             let mut fast = cover;
             let bits = Bits::new(bits).unwrap();
-            lattice.write(&mut fast, first, bits, &payload);
+            layout.write(&mut fast, first, bits, &payload);
             prop_assert_eq!(&fast, &slow);
-            prop_assert_eq!(lattice.read(&fast, first, bits, payload.len()), payload);
+            prop_assert_eq!(layout.read(&fast, first, bits, payload.len()), payload);
         }
     }
 
-    fn field(sample_bytes: usize) -> Field {
-        let lattice = Lattice { pixel_bytes: sample_bytes, colours: 1, sample_bytes };
-        Field { lattice, first: 0, carriers: 4 }
+    fn region(sample_bytes: usize) -> CarrierRegion {
+        let layout = PixelLayout { pixel_bytes: sample_bytes, colours: 1, sample_bytes };
+        CarrierRegion { layout, first: 0, carriers: 4 }
     }
 
     #[test]
-    fn a_step_is_one_and_stays_in_range() {
+    fn flip_changes_by_one_and_stays_in_range() {
         let mut raster = [0, 255, 7, 7];
         for (carrier, up) in [(0, false), (1, true), (2, true), (3, false)] {
-            field(1).step(&mut raster, carrier, up);
+            region(1).flip(&mut raster, carrier, up);
         }
         assert_eq!(raster, [1, 254, 8, 6]);
         let mut raster = [0, 0, 255, 255, 0, 255, 1, 0];
         for (carrier, up) in [(0, false), (1, true), (2, true), (3, false)] {
-            field(2).step(&mut raster, carrier, up);
+            region(2).flip(&mut raster, carrier, up);
         }
         assert_eq!(raster, [0, 1, 255, 254, 1, 0, 0, 255]);
     }

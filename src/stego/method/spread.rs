@@ -1,220 +1,234 @@
-//! Writes payload bits to places all over the picture that depend on the key. If a sample has the
-//! wrong low bit, it goes up or down by one, as the key says (LSB matching, Sharp 2001). Replacing
-//! the bit instead would even out how often the values 2k and 2k + 1 occur, and the classical
-//! detectors look for exactly that.
+//! LSB matching (Sharp 2001) at keyed positions across the whole image. A sample with the wrong LSB
+//! is randomly incremented or decremented. Unlike LSB replacement, this does not equalise the
+//! histogram pairs 2k and 2k + 1, which classical detectors exploit.
 //!
-//! The picture is divided into as many equal parts as there are bits, and one place is drawn from
-//! each part. So the places ascend, one pass without a table finds them, and the time is
-//! proportional to the payload.
+//! Positions come from stratified sampling, with one stratum per payload bit. They therefore
+//! ascend, need no permutation table, and take time proportional to the payload.
 
-use super::lsb::{Field, with_low_bit};
+use super::lsb::{CarrierRegion, match_lsb};
 use crate::stego::payload::envelope::{HEAD_BYTES, Nonce};
-use crate::stego::payload::keys::{Draws, Key, Master};
+use crate::stego::payload::keys::{Key, Keystream, MasterKey};
 
 const HEAD_BITS: u32 = HEAD_BYTES as u32 * 8;
 
 /// The head takes one carrier for each bit.
 pub(crate) const HEAD_CARRIERS: usize = HEAD_BITS as usize;
 
-/// A carrier that was drawn for one bit.
+/// The carrier chosen for one payload bit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Place {
+struct EmbedSite {
     carrier: u32,
-    /// The direction in which the sample moves if it must change and is not at the end of its
-    /// range.
+    /// True to increment the sample if its LSB is wrong, false to decrement it.
     up: bool,
 }
 
-/// Draws one carrier from each of `count` parts, in ascending order. The parts are as equal as
-/// possible: part `i` begins at `floor(i * carriers / count)`.
-struct Parts {
-    draws: Draws,
+/// Draws one carrier from each of `count` strata, in ascending order. Stratum `i` starts at
+/// `floor(i * carriers / count)`.
+struct StratifiedSampler {
+    keystream: Keystream,
     count: u32,
-    left: u32,
-    /// Every part has `whole` carriers, and `rest` of the parts have one more.
-    whole: u32,
-    rest: u32,
-    begin: u32,
-    /// The fraction that was cut off `begin`, in units of `1 / count`.
-    behind: u32,
+    remaining: u32,
+    /// Each stratum has `quotient` carriers, and `remainder` strata have one more.
+    quotient: u32,
+    remainder: u32,
+    start: u32,
+    /// The rounding error of `start`, in units of `1 / count`.
+    error: u32,
 }
 
-impl Parts {
+impl StratifiedSampler {
     /// `count` must be at most `carriers`.
     fn new(key: &Key, carriers: u32, count: u32) -> Self {
-        let (whole, rest) = (carriers / count.max(1), carriers % count.max(1));
-        Self { draws: Draws::new(key), count, left: count, whole, rest, begin: 0, behind: 0 }
-    }
-}
-
-impl Iterator for Parts {
-    type Item = Place;
-
-    #[inline]
-    fn next(&mut self) -> Option<Place> {
-        self.left = self.left.checked_sub(1)?;
-        let begin = self.begin;
-        // Adding step by step avoids a division for each bit, which would double the time.
-        self.begin += self.whole;
-        self.behind += self.rest;
-        let one_more = u32::from(self.behind >= self.count);
-        self.behind -= self.count * one_more;
-        self.begin += one_more;
-        let draw = u64::from(self.draws.next());
-        let within = ((draw >> 1) * u64::from(self.begin - begin)) >> 31;
-        Some(Place { carrier: begin + within as u32, up: draw & 1 == 1 })
-    }
-}
-
-/// Returns the places of the head.
-fn head_places(master: &Master, carriers: u32) -> Vec<Place> {
-    Parts::new(&master.expand(b"spread head", b""), carriers, HEAD_BITS).collect()
-}
-
-/// Iterates over the places of the body, with a key that is different for each picture. Places are
-/// drawn as if the head's carriers did not exist. To get the real carrier, add the number of head
-/// places before it.
-struct BodyPlaces<'a> {
-    parts: Parts,
-    /// The places of the head that are still to come.
-    head: &'a [Place],
-    /// The number of head places before the current place.
-    passed: u32,
-    /// If a drawn carrier is not below this number, the next place of the head lies before it.
-    next_passes: u32,
-}
-
-impl<'a> BodyPlaces<'a> {
-    fn new(master: &Master, nonce: &Nonce, carriers: u32, head: &'a [Place], bits: u32) -> Self {
-        let parts = Parts::new(&master.expand(b"spread body", nonce), carriers - HEAD_BITS, bits);
-        let mut places = Self { parts, head, passed: 0, next_passes: 0 };
-        places.look_ahead();
-        places
-    }
-
-    fn look_ahead(&mut self) {
-        self.next_passes = self.head.first().map_or(u32::MAX, |head| head.carrier - self.passed);
-    }
-}
-
-impl Iterator for BodyPlaces<'_> {
-    type Item = Place;
-
-    #[inline]
-    fn next(&mut self) -> Option<Place> {
-        let drawn = self.parts.next()?;
-        while drawn.carrier >= self.next_passes {
-            self.head = &self.head[1..];
-            self.passed += 1;
-            self.look_ahead();
+        let (quotient, remainder) = (carriers / count.max(1), carriers % count.max(1));
+        Self {
+            keystream: Keystream::new(key),
+            count,
+            remaining: count,
+            quotient,
+            remainder,
+            start: 0,
+            error: 0,
         }
-        Some(Place { carrier: drawn.carrier + self.passed, up: drawn.up })
     }
 }
 
-/// Writes head and body into the picture.
+impl Iterator for StratifiedSampler {
+    type Item = EmbedSite;
+
+    #[inline]
+    fn next(&mut self) -> Option<EmbedSite> {
+        self.remaining = self.remaining.checked_sub(1)?;
+        let start = self.start;
+        // Advance as in Bresenham's algorithm: a division per bit would double the run time.
+        self.start += self.quotient;
+        self.error += self.remainder;
+        let carry = u32::from(self.error >= self.count);
+        self.error -= self.count * carry;
+        self.start += carry;
+        let draw = u64::from(self.keystream.next());
+        let offset = ((draw >> 1) * u64::from(self.start - start)) >> 31;
+        Some(EmbedSite { carrier: start + offset as u32, up: draw & 1 == 1 })
+    }
+}
+
+fn head_sites(master: &MasterKey, carriers: u32) -> Vec<EmbedSite> {
+    StratifiedSampler::new(&master.expand(b"spread head", b""), carriers, HEAD_BITS).collect()
+}
+
+/// Iterates over the body's sites, which depend on the nonce. It samples only among the carriers
+/// that the head does not use.
+struct BodySites<'a> {
+    sampler: StratifiedSampler,
+    /// The head sites not yet skipped.
+    head: &'a [EmbedSite],
+    /// The number of head sites before the current site.
+    skipped: u32,
+    /// The sampled index at which the next head site must be skipped.
+    next_skip: u32,
+}
+
+impl<'a> BodySites<'a> {
+    fn new(
+        master: &MasterKey,
+        nonce: &Nonce,
+        carriers: u32,
+        head: &'a [EmbedSite],
+        bits: u32,
+    ) -> Self {
+        let sampler = StratifiedSampler::new(
+            &master.expand(b"spread body", nonce),
+            carriers - HEAD_BITS,
+            bits,
+        );
+        let mut sites = Self { sampler, head, skipped: 0, next_skip: 0 };
+        sites.update_next_skip();
+        sites
+    }
+
+    fn update_next_skip(&mut self) {
+        self.next_skip = self.head.first().map_or(u32::MAX, |head| head.carrier - self.skipped);
+    }
+}
+
+impl Iterator for BodySites<'_> {
+    type Item = EmbedSite;
+
+    #[inline]
+    fn next(&mut self) -> Option<EmbedSite> {
+        let drawn = self.sampler.next()?;
+        while drawn.carrier >= self.next_skip {
+            self.head = &self.head[1..];
+            self.skipped += 1;
+            self.update_next_skip();
+        }
+        Some(EmbedSite { carrier: drawn.carrier + self.skipped, up: drawn.up })
+    }
+}
+
+/// Writes head and body into the image.
 ///
 /// # Panics
-/// If the field has too few carriers. Callers check the capacity first.
+/// If `region` has too few carriers. Callers check the capacity first.
 pub(crate) fn write(
     raster: &mut [u8],
-    field: &Field,
-    master: &Master,
+    region: &CarrierRegion,
+    master: &MasterKey,
     nonce: &Nonce,
     head: &[u8; HEAD_BYTES],
     body: &[u8],
 ) {
-    let head_places = head_places(master, field.carriers);
-    write_bits(raster, field, head_places.iter().copied(), head);
+    let head_sites = head_sites(master, region.carriers);
+    write_bits(raster, region, head_sites.iter().copied(), head);
     let bits = u32::try_from(body.len() * 8).expect("callers check capacity first");
-    let places = BodyPlaces::new(master, nonce, field.carriers, &head_places, bits);
-    write_bits(raster, field, places, body);
+    let sites = BodySites::new(master, nonce, region.carriers, &head_sites, bits);
+    write_bits(raster, region, sites, body);
 }
 
 fn write_bits(
     raster: &mut [u8],
-    field: &Field,
-    places: impl Iterator<Item = Place>,
+    region: &CarrierRegion,
+    sites: impl Iterator<Item = EmbedSite>,
     payload: &[u8],
 ) {
-    if let Some(dense) = field.dense() {
+    if let Some(dense) = region.dense_range() {
         let carriers = &mut raster[dense];
-        each_bit(places, payload, |Place { carrier, up }, bit| {
+        for_each_bit(sites, payload, |EmbedSite { carrier, up }, bit| {
             let sample = &mut carriers[carrier as usize];
-            *sample = with_low_bit(*sample, bit, up);
+            *sample = match_lsb(*sample, bit, up);
         });
     } else {
-        each_bit(places, payload, |place, bit| field.set(raster, place.carrier, bit, place.up));
+        for_each_bit(sites, payload, |site, bit| region.set(raster, site.carrier, bit, site.up));
     }
 }
 
-/// Calls `put` for each bit of `payload`, with its place.
+/// Calls `put` for each bit of `payload`, with its site.
 #[inline]
-fn each_bit(
-    mut places: impl Iterator<Item = Place>,
+fn for_each_bit(
+    mut sites: impl Iterator<Item = EmbedSite>,
     payload: &[u8],
-    mut put: impl FnMut(Place, u8),
+    mut put: impl FnMut(EmbedSite, u8),
 ) {
     for &byte in payload {
         for shift in (0..8).rev() {
-            let Some(place) = places.next() else { return };
-            put(place, byte >> shift & 1);
+            let Some(site) = sites.next() else { return };
+            put(site, byte >> shift & 1);
         }
     }
 }
 
-/// The places of a head that was read, for [`read_body`].
-pub(crate) struct HeadPlaces(Vec<Place>);
+/// The sites that the head occupies, which [`read_body`] must skip.
+pub(crate) struct HeadSites(Vec<EmbedSite>);
 
-impl HeadPlaces {
+impl HeadSites {
+    /// Returns the carrier indices in ascending order.
     pub fn carriers(&self) -> impl Iterator<Item = u32> {
-        self.0.iter().map(|place| place.carrier)
+        self.0.iter().map(|site| site.carrier)
     }
 }
 
-/// Reads the bytes where a head would be. Returns `None` if the field has too few carriers.
+/// Reads the candidate head, without authenticating it. Returns `None` if a head cannot fit.
 pub(crate) fn read_head(
     raster: &[u8],
-    field: &Field,
-    master: &Master,
-) -> Option<([u8; HEAD_BYTES], HeadPlaces)> {
-    if field.carriers < HEAD_BITS {
+    region: &CarrierRegion,
+    master: &MasterKey,
+) -> Option<([u8; HEAD_BYTES], HeadSites)> {
+    if region.carriers < HEAD_BITS {
         return None;
     }
-    let places = head_places(master, field.carriers);
+    let sites = head_sites(master, region.carriers);
     let mut head = [0; HEAD_BYTES];
-    read_bits(raster, field, places.iter().copied(), &mut head);
-    Some((head, HeadPlaces(places)))
+    read_bits(raster, region, sites.iter().copied(), &mut head);
+    Some((head, HeadSites(sites)))
 }
 
-/// Reads the body that belongs to a head.
+/// Reads `bytes` bytes of encrypted body.
 ///
 /// # Panics
-/// If the field has too few carriers. Callers check the capacity first.
+/// If `region` has too few carriers. Callers check the capacity first.
 pub(crate) fn read_body(
     raster: &[u8],
-    field: &Field,
-    master: &Master,
+    region: &CarrierRegion,
+    master: &MasterKey,
     nonce: &Nonce,
-    head: &HeadPlaces,
+    head: &HeadSites,
     bytes: usize,
 ) -> Vec<u8> {
     let bits = u32::try_from(bytes * 8).expect("callers check capacity first");
     let mut body = vec![0; bytes];
-    let places = BodyPlaces::new(master, nonce, field.carriers, &head.0, bits);
-    read_bits(raster, field, places, &mut body);
+    let sites = BodySites::new(master, nonce, region.carriers, &head.0, bits);
+    read_bits(raster, region, sites, &mut body);
     body
 }
 
 fn read_bits(
     raster: &[u8],
-    field: &Field,
-    mut places: impl Iterator<Item = Place>,
+    region: &CarrierRegion,
+    mut sites: impl Iterator<Item = EmbedSite>,
     payload: &mut [u8],
 ) {
     for byte in payload {
-        for (shift, place) in (0..8).rev().zip(places.by_ref()) {
-            *byte |= (raster[field.offset(place.carrier)] & 1) << shift;
+        for (shift, site) in (0..8).rev().zip(sites.by_ref()) {
+            *byte |= (raster[region.offset(site.carrier)] & 1) << shift;
         }
     }
 }
@@ -226,55 +240,57 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::stego::method::lsb::Lattice;
+    use crate::stego::method::lsb::PixelLayout;
 
-    fn field(carriers: u32) -> Field {
-        let lattice = Lattice { pixel_bytes: 1, colours: 1, sample_bytes: 1 };
-        Field { lattice, first: 0, carriers }
+    fn region(carriers: u32) -> CarrierRegion {
+        let layout = PixelLayout { pixel_bytes: 1, colours: 1, sample_bytes: 1 };
+        CarrierRegion { layout, first: 0, carriers }
     }
 
     proptest! {
         #[test]
-        fn places_ascend_and_are_as_many_as_asked_for(
+        fn sites_ascend_and_are_distinct(
             carriers in HEAD_BITS..5000_u32,
-            share in 0.0..=1.0_f64,
+            fraction in 0.0..=1.0_f64,
             nonce: [u8; 24],
         ) {
-            let master = Master::open();
-            let bits = (f64::from(carriers - HEAD_BITS) * share) as u32;
-            let head = head_places(&master, carriers);
-            let body: Vec<_> = BodyPlaces::new(&master, &nonce, carriers, &head, bits).collect();
+            let master = MasterKey::well_known();
+            let bits = (f64::from(carriers - HEAD_BITS) * fraction) as u32;
+            let head = head_sites(&master, carriers);
+            let body: Vec<_> = BodySites::new(&master, &nonce, carriers, &head, bits).collect();
             prop_assert!(head.is_sorted_by(|a, b| a.carrier < b.carrier));
             prop_assert!(body.is_sorted_by(|a, b| a.carrier < b.carrier));
-            let all: BTreeSet<u32> = head.iter().chain(&body).map(|place| place.carrier).collect();
+            let all: BTreeSet<u32> = head.iter().chain(&body).map(|site| site.carrier).collect();
             prop_assert_eq!(all.len(), (HEAD_BITS + bits) as usize);
             prop_assert!(all.last().is_none_or(|last| *last < carriers));
         }
     }
 
     #[test]
-    fn each_part_gives_one_place_and_both_ways_are_as_frequent() {
-        let places: Vec<_> = Parts::new(&Master::open().expand(b"x", b""), 100_003, 1000).collect();
-        for (index, place) in places.iter().enumerate() {
-            let begin = index * 100_003 / 1000;
-            assert!((begin..begin + 101).contains(&(place.carrier as usize)), "{index}");
+    fn each_stratum_has_one_site_and_signs_are_balanced() {
+        let sites: Vec<_> =
+            StratifiedSampler::new(&MasterKey::well_known().expand(b"x", b""), 100_003, 1000)
+                .collect();
+        for (index, site) in sites.iter().enumerate() {
+            let start = index * 100_003 / 1000;
+            assert!((start..start + 101).contains(&(site.carrier as usize)), "{index}");
         }
-        let ups = places.iter().filter(|place| place.up).count();
+        let ups = sites.iter().filter(|site| site.up).count();
         assert!((420..580).contains(&ups), "{ups}");
     }
 
     #[test]
     fn payload_that_uses_every_carrier_is_read_back() {
-        let master = Master::open();
+        let master = MasterKey::well_known();
         let carriers = HEAD_BITS + 800;
-        let mut raster: Vec<u8> = (0..carriers).map(|at| (at * 7) as u8).collect();
+        let mut raster: Vec<u8> = (0..carriers).map(|i| (i * 7) as u8).collect();
         let (head, nonce) = ([0xa5; HEAD_BYTES], [9; 24]);
         let body: Vec<u8> = (0..100).collect();
-        write(&mut raster, &field(carriers), &master, &nonce, &head, &body);
-        let (found, places) = read_head(&raster, &field(carriers), &master).unwrap();
-        assert_eq!(found, head);
-        let found = read_body(&raster, &field(carriers), &master, &nonce, &places, 100);
-        assert_eq!(found, body);
-        assert!(read_head(&raster, &field(HEAD_BITS - 1), &master).is_none());
+        write(&mut raster, &region(carriers), &master, &nonce, &head, &body);
+        let (read, sites) = read_head(&raster, &region(carriers), &master).unwrap();
+        assert_eq!(read, head);
+        let read = read_body(&raster, &region(carriers), &master, &nonce, &sites, 100);
+        assert_eq!(read, body);
+        assert!(read_head(&raster, &region(HEAD_BITS - 1), &master).is_none());
     }
 }

@@ -1,37 +1,39 @@
-//! Encrypts and decrypts keyed payloads: all payloads except those that `lsb` writes without a
-//! passphrase. A keyed payload has a head of fixed size and a body. Both look like random bytes to
-//! anyone without the key.
+//! Encrypts and decrypts keyed payloads with XChaCha20-Poly1305. All payloads are keyed, except
+//! `lsb` without a passphrase. A keyed payload is a fixed-size head and a body, both
+//! indistinguishable from random bytes.
 //!
-//! Nothing here is random, because a retry of the same request must give the same picture. The
-//! nonce is a keyed hash of everything that it protects (a synthetic IV, as in RFC 5297), so two
-//! different secrets never share a nonce.
+//! Encryption is deterministic, because a retried request must give the same image. The nonce is a
+//! keyed hash of the plaintext (a synthetic IV, as in RFC 5297), so different secrets never share a
+//! nonce.
 
 use chacha20poly1305::aead::AeadInPlace;
 use chacha20poly1305::{KeyInit, Tag, XChaCha20Poly1305, XNonce};
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 
-use super::compress::How;
-use super::keys::{Key, Master};
+use super::compress::PackFlags;
+use super::keys::{Key, MasterKey};
 use crate::record::Method;
 use crate::stego::error::StegoError;
 use crate::stego::method::lsb::Bits;
 
 pub(crate) const NONCE_BYTES: usize = 24;
+/// Size of a Poly1305 authentication tag.
 pub(crate) const TAG_BYTES: usize = 16;
-const FACTS_BYTES: usize = 8;
-/// Size of a head: nonce, encrypted facts, and tag.
-pub(crate) const HEAD_BYTES: usize = NONCE_BYTES + FACTS_BYTES + TAG_BYTES;
+const DESCRIPTOR_BYTES: usize = 8;
+/// Size of a head: nonce, encrypted descriptor, and tag.
+pub(crate) const HEAD_BYTES: usize = NONCE_BYTES + DESCRIPTOR_BYTES + TAG_BYTES;
 
 const VERSION: u8 = 2;
 
+/// An XChaCha20 nonce.
 pub(crate) type Nonce = [u8; NONCE_BYTES];
 
-/// The description of the body that a head contains.
+/// The plaintext of a head: the size and encoding of the body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Facts {
-    /// How the secret was packed before it was sealed.
-    pub how: How,
+pub(crate) struct Descriptor {
+    /// How the secret was packed before encryption.
+    pub flags: PackFlags,
     pub method: Method,
     /// Low bits of each sample that carry the body. Always one, except for `lsb`.
     pub bits: Bits,
@@ -39,10 +41,10 @@ pub(crate) struct Facts {
     pub body_bytes: u32,
 }
 
-/// Returns the number that stands for a method in a picture. These numbers never change.
-fn number_of(method: Method) -> u8 {
+/// Returns a method's id in the payload format. These ids must never change.
+fn method_id(method: Method) -> u8 {
     match method {
-        // No embed uses these methods.
+        // These are not steganographic methods.
         Method::Mark | Method::None => 0,
         Method::Lsb => 1,
         Method::Spread => 2,
@@ -51,93 +53,98 @@ fn number_of(method: Method) -> u8 {
     }
 }
 
-impl Facts {
-    fn encode(&self) -> [u8; FACTS_BYTES] {
+impl Descriptor {
+    fn encode(&self) -> [u8; DESCRIPTOR_BYTES] {
         let [b0, b1, b2, b3] = self.body_bytes.to_be_bytes();
-        [VERSION, self.how.flags(), number_of(self.method), self.bits.get(), b0, b1, b2, b3]
+        [VERSION, self.flags.to_byte(), method_id(self.method), self.bits.get(), b0, b1, b2, b3]
     }
 
-    /// Decodes facts that were authenticated. They are not damaged, so an unknown version can only
-    /// mean that a newer program wrote them.
-    fn decode(bytes: [u8; FACTS_BYTES], method: Method) -> Result<Self, StegoError> {
-        let [version, flags, number, bits, b0, b1, b2, b3] = bytes;
+    /// Decodes an authenticated descriptor. An unknown version therefore means a newer release, not
+    /// corruption.
+    fn decode(bytes: [u8; DESCRIPTOR_BYTES], method: Method) -> Result<Self, StegoError> {
+        let [version, flags, id, bits, b0, b1, b2, b3] = bytes;
         if version != VERSION {
             return Err(StegoError::UnsupportedVersion { version });
         }
-        let (Some(how), Ok(bits), true) =
-            (How::of_flags(flags), Bits::new(bits), number == number_of(method))
+        let (Some(flags), Ok(bits), true) =
+            (PackFlags::from_byte(flags), Bits::new(bits), id == method_id(method))
         else {
             return Err(StegoError::NoPayload);
         };
-        Ok(Self { how, method, bits, body_bytes: u32::from_be_bytes([b0, b1, b2, b3]) })
+        Ok(Self { flags, method, bits, body_bytes: u32::from_be_bytes([b0, b1, b2, b3]) })
     }
 }
 
-/// A sealed payload, ready to be written into a picture.
+/// An encrypted payload, ready to embed.
 #[derive(Debug)]
-pub(crate) struct Sealed {
+pub(crate) struct Ciphertext {
     pub head: [u8; HEAD_BYTES],
     pub body: Vec<u8>,
 }
 
-impl Sealed {
+impl Ciphertext {
     pub fn nonce(&self) -> Nonce {
-        nonce_of(&self.head)
+        head_nonce(&self.head)
     }
 }
 
 /// Returns the nonce, which is the first part of a head.
-pub(crate) fn nonce_of(head: &[u8; HEAD_BYTES]) -> Nonce {
+pub(crate) fn head_nonce(head: &[u8; HEAD_BYTES]) -> Nonce {
     let mut nonce = [0; NONCE_BYTES];
     nonce.copy_from_slice(&head[..NONCE_BYTES]);
     nonce
 }
 
-/// Seals `plain`. `facts.body_bytes` must include the tag. Requests that differ only in `seed` give
-/// different results.
-pub(crate) fn seal(master: &Master, seed: &[u8], facts: &Facts, plain: &[u8]) -> Sealed {
-    let facts = facts.encode();
-    let nonce = synthetic_nonce(&master.expand(b"nonce", b""), [seed, &facts, plain]);
+/// Encrypts `plain`. `descriptor.body_bytes` must include the tag. A different `seed` gives a
+/// different ciphertext.
+pub(crate) fn seal(
+    master: &MasterKey,
+    seed: &[u8],
+    descriptor: &Descriptor,
+    plain: &[u8],
+) -> Ciphertext {
+    let descriptor = descriptor.encode();
+    let nonce = synthetic_nonce(&master.expand(b"nonce", b""), [seed, &descriptor, plain]);
     let mut head = [0; HEAD_BYTES];
     head[..NONCE_BYTES].copy_from_slice(&nonce);
-    let (sealed, tag) = head[NONCE_BYTES..].split_at_mut(FACTS_BYTES);
-    sealed.copy_from_slice(&facts);
-    tag.copy_from_slice(&encrypt(&master.expand(b"head", &nonce), &nonce, b"", sealed));
+    let (text, tag) = head[NONCE_BYTES..].split_at_mut(DESCRIPTOR_BYTES);
+    text.copy_from_slice(&descriptor);
+    tag.copy_from_slice(&encrypt(&master.expand(b"head", &nonce), &nonce, b"", text));
     let mut body = Vec::with_capacity(plain.len() + TAG_BYTES);
     body.extend_from_slice(plain);
     let tag = encrypt(&master.expand(b"body", &nonce), &nonce, &head, &mut body);
     body.extend_from_slice(&tag);
-    Sealed { head, body }
+    Ciphertext { head, body }
 }
 
-/// Decrypts a head that was found where `method` writes one.
+/// Decrypts a candidate head that was read with `method`.
 ///
 /// # Errors
-/// [`StegoError::NoPayload`] if it was sealed with another key or is not a head;
-/// [`StegoError::UnsupportedVersion`] if it is from a newer program.
+/// [`StegoError::NoPayload`] if authentication fails, or [`StegoError::UnsupportedVersion`] if a
+/// newer release wrote the head.
 pub(crate) fn open_head(
-    master: &Master,
+    master: &MasterKey,
     head: &[u8; HEAD_BYTES],
     method: Method,
-) -> Result<Facts, StegoError> {
-    let nonce = nonce_of(head);
-    let (text, tag) = head[NONCE_BYTES..].split_at(FACTS_BYTES);
-    let mut facts = [0; FACTS_BYTES];
-    facts.copy_from_slice(text);
-    decrypt(&master.expand(b"head", &nonce), &nonce, b"", &mut facts, tag)?;
-    Facts::decode(facts, method)
+) -> Result<Descriptor, StegoError> {
+    let nonce = head_nonce(head);
+    let (text, tag) = head[NONCE_BYTES..].split_at(DESCRIPTOR_BYTES);
+    let mut descriptor = [0; DESCRIPTOR_BYTES];
+    descriptor.copy_from_slice(text);
+    decrypt(&master.expand(b"head", &nonce), &nonce, b"", &mut descriptor, tag)?;
+    Descriptor::decode(descriptor, method)
 }
 
 /// Decrypts the body that belongs to `head`.
 ///
 /// # Errors
-/// [`StegoError::NoPayload`] if the body was changed.
+/// [`StegoError::NoPayload`] if authentication fails.
 pub(crate) fn open_body(
-    master: &Master,
+    master: &MasterKey,
     head: &[u8; HEAD_BYTES],
     mut body: Vec<u8>,
 ) -> Result<Vec<u8>, StegoError> {
-    let nonce = nonce_of(head);
+    let nonce = head_nonce(head);
     let text_bytes = body.len().checked_sub(TAG_BYTES).ok_or(StegoError::NoPayload)?;
     let (text, tag) = body.split_at_mut(text_bytes);
     decrypt(&master.expand(b"body", &nonce), &nonce, head, text, tag)?;
@@ -145,30 +152,25 @@ pub(crate) fn open_body(
     Ok(body)
 }
 
-fn encrypt(key: &Key, nonce: &Nonce, associated: &[u8], text: &mut [u8]) -> Tag {
+fn encrypt(key: &Key, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Tag {
     XChaCha20Poly1305::new(key.as_slice().into())
-        .encrypt_in_place_detached(XNonce::from_slice(nonce), associated, text)
+        .encrypt_in_place_detached(XNonce::from_slice(nonce), aad, text)
         .expect("a secret is far shorter than the cipher's 256 GiB")
 }
 
 fn decrypt(
     key: &Key,
     nonce: &Nonce,
-    associated: &[u8],
+    aad: &[u8],
     text: &mut [u8],
     tag: &[u8],
 ) -> Result<(), StegoError> {
     XChaCha20Poly1305::new(key.as_slice().into())
-        .decrypt_in_place_detached(
-            XNonce::from_slice(nonce),
-            associated,
-            text,
-            Tag::from_slice(tag),
-        )
+        .decrypt_in_place_detached(XNonce::from_slice(nonce), aad, text, Tag::from_slice(tag))
         .map_err(|_| StegoError::NoPayload)
 }
 
-/// Returns a nonce that depends on everything that is sealed, and on the request's seed.
+/// Derives a nonce as the truncated HMAC-SHA256 of the length-prefixed `parts`.
 fn synthetic_nonce(key: &Key, parts: [&[u8]; 3]) -> Nonce {
     let mut mac = <Hmac<Sha256> as Mac>::new_from_slice(key.as_slice())
         .expect("HMAC takes keys of any length (RFC 2104)");
@@ -186,9 +188,9 @@ fn synthetic_nonce(key: &Key, parts: [&[u8]; 3]) -> Nonce {
 mod tests {
     use super::*;
 
-    fn facts(plain: &[u8]) -> Facts {
-        Facts {
-            how: How { compressed: true, named: true },
+    fn descriptor(plain: &[u8]) -> Descriptor {
+        Descriptor {
+            flags: PackFlags { compressed: true, named: true },
             method: Method::Lsb,
             bits: Bits::new(3).unwrap(),
             body_bytes: (plain.len() + TAG_BYTES) as u32,
@@ -196,22 +198,22 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sealed_opens() {
-        let master = Master::open();
-        let sealed = seal(&master, b"seed", &facts(b"plain"), b"plain");
-        assert_eq!(open_head(&master, &sealed.head, Method::Lsb), Ok(facts(b"plain")));
-        assert_eq!(open_body(&master, &sealed.head, sealed.body), Ok(b"plain".to_vec()));
+    fn seal_and_open_round_trip() {
+        let master = MasterKey::well_known();
+        let ciphertext = seal(&master, b"seed", &descriptor(b"plain"), b"plain");
+        assert_eq!(open_head(&master, &ciphertext.head, Method::Lsb), Ok(descriptor(b"plain")));
+        assert_eq!(open_body(&master, &ciphertext.head, ciphertext.body), Ok(b"plain".to_vec()));
     }
 
     #[test]
-    fn any_flipped_bit_is_noticed() {
-        let master = Master::open();
-        let Sealed { head, body } = seal(&master, b"seed", &facts(b"plain"), b"plain");
+    fn any_bit_flip_is_detected() {
+        let master = MasterKey::well_known();
+        let Ciphertext { head, body } = seal(&master, b"seed", &descriptor(b"plain"), b"plain");
         for bit in 0..HEAD_BYTES * 8 {
             let mut head = head;
             head[bit / 8] ^= 1 << (bit % 8);
-            let refused = open_head(&master, &head, Method::Lsb);
-            assert_eq!(refused, Err(StegoError::NoPayload), "bit {bit}");
+            let result = open_head(&master, &head, Method::Lsb);
+            assert_eq!(result, Err(StegoError::NoPayload), "bit {bit}");
             assert_eq!(open_body(&master, &head, body.clone()), Err(StegoError::NoPayload));
         }
         for bit in 0..body.len() * 8 {
@@ -225,8 +227,9 @@ mod tests {
 
     #[test]
     fn every_secret_and_request_has_its_own_nonce() {
-        let master = Master::open();
-        let nonce = |seed: &[u8], plain: &[u8]| seal(&master, seed, &facts(plain), plain).nonce();
+        let master = MasterKey::well_known();
+        let nonce =
+            |seed: &[u8], plain: &[u8]| seal(&master, seed, &descriptor(plain), plain).nonce();
         assert_eq!(nonce(b"seed", b"one"), nonce(b"seed", b"one"));
         assert_ne!(nonce(b"seed", b"one"), nonce(b"seed", b"two"));
         assert_ne!(nonce(b"seed", b"one"), nonce(b"sead", b"one"));
@@ -234,14 +237,14 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_version_is_named() {
+    fn newer_version_is_reported() {
         let newer = [3, 0, 1, 1, 0, 0, 0, 16];
-        let refused = Facts::decode(newer, Method::Lsb);
-        assert_eq!(refused, Err(StegoError::UnsupportedVersion { version: 3 }));
+        let result = Descriptor::decode(newer, Method::Lsb);
+        assert_eq!(result, Err(StegoError::UnsupportedVersion { version: 3 }));
         for unknown in
             [[2, 4, 1, 1, 0, 0, 0, 16], [2, 0, 1, 5, 0, 0, 0, 16], [2, 0, 2, 1, 0, 0, 0, 16]]
         {
-            assert_eq!(Facts::decode(unknown, Method::Lsb), Err(StegoError::NoPayload));
+            assert_eq!(Descriptor::decode(unknown, Method::Lsb), Err(StegoError::NoPayload));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The header of a plain payload: one that `lsb` writes without a passphrase. The header is not
 //! encrypted. `docs/FORMAT.md` describes each byte.
 
-use super::compress::How;
+use super::compress::PackFlags;
 use crate::stego::error::StegoError;
 use crate::stego::method::lsb::Bits;
 
@@ -15,26 +15,27 @@ const MAGIC: [u8; 4] = [0xd3, b'S', b'g', 0x9c];
 const VERSION: u8 = 1;
 const METHOD_LSB: u8 = 1;
 
-/// The description of the body that follows a header.
+/// The size and encoding of a plain payload's body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Header {
+pub(crate) struct PlainHeader {
     /// How the secret was packed.
-    pub how: How,
+    pub flags: PackFlags,
     /// Low bits of each sample that carry the body.
     pub bits: Bits,
     pub body_bytes: u32,
 }
 
-impl Header {
+impl PlainHeader {
     /// Returns the header without its checksum.
     pub fn prefix(&self) -> [u8; HEADER_BYTES - 4] {
         let mut prefix = [0; HEADER_BYTES - 4];
         prefix[..4].copy_from_slice(&MAGIC);
-        prefix[4..8].copy_from_slice(&[VERSION, self.how.flags(), METHOD_LSB, self.bits.get()]);
+        prefix[4..8].copy_from_slice(&[VERSION, self.flags.to_byte(), METHOD_LSB, self.bits.get()]);
         prefix[8..].copy_from_slice(&self.body_bytes.to_be_bytes());
         prefix
     }
 
+    /// Encodes the header, with a checksum that also covers `body`.
     pub fn encode(&self, body: &[u8]) -> [u8; HEADER_BYTES] {
         let mut header = [0; HEADER_BYTES];
         header[..HEADER_BYTES - 4].copy_from_slice(&self.prefix());
@@ -42,8 +43,11 @@ impl Header {
         header
     }
 
-    /// Reads a header. The second value is the checksum from the picture: compare it with
+    /// Decodes a header and its stored checksum, which the caller must compare with
     /// [`Self::checksum`].
+    ///
+    /// # Errors
+    /// [`StegoError::NoPayload`] if a field is invalid, or [`StegoError::UnsupportedVersion`].
     pub fn decode(bytes: &[u8]) -> Result<(Self, u32), StegoError> {
         let Some((header, [])) = bytes.split_first_chunk::<HEADER_BYTES>() else {
             return Err(StegoError::NoPayload);
@@ -56,11 +60,12 @@ impl Header {
         if version != VERSION {
             return Err(StegoError::UnsupportedVersion { version });
         }
-        let (Some(how), Ok(bits), METHOD_LSB) = (How::of_flags(flags), Bits::new(bits), method)
+        let (Some(flags), Ok(bits), METHOD_LSB) =
+            (PackFlags::from_byte(flags), Bits::new(bits), method)
         else {
             return Err(StegoError::NoPayload);
         };
-        let header = Self { how, bits, body_bytes: u32::from_be_bytes([b0, b1, b2, b3]) };
+        let header = Self { flags, bits, body_bytes: u32::from_be_bytes([b0, b1, b2, b3]) };
         Ok((header, u32::from_be_bytes([c0, c1, c2, c3])))
     }
 
@@ -77,34 +82,34 @@ impl Header {
 mod tests {
     use super::*;
 
-    fn header() -> Header {
-        let how = How { compressed: true, named: true };
-        Header { how, bits: Bits::new(3).unwrap(), body_bytes: 5 }
+    fn header() -> PlainHeader {
+        let flags = PackFlags { compressed: true, named: true };
+        PlainHeader { flags, bits: Bits::new(3).unwrap(), body_bytes: 5 }
     }
 
     #[test]
     fn header_round_trips() {
         let bytes = header().encode(b"hello");
-        assert_eq!(Header::decode(&bytes), Ok((header(), header().checksum(b"hello"))));
+        assert_eq!(PlainHeader::decode(&bytes), Ok((header(), header().checksum(b"hello"))));
     }
 
     #[test]
-    fn any_flipped_bit_of_header_or_body_is_noticed() {
-        let whole = [header().encode(b"hello").as_slice(), b"hello"].concat();
-        for bit in 0..whole.len() * 8 {
-            let mut bytes = whole.clone();
+    fn any_bit_flip_is_detected() {
+        let payload = [header().encode(b"hello").as_slice(), b"hello"].concat();
+        for bit in 0..payload.len() * 8 {
+            let mut bytes = payload.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
             let (head, body) = bytes.split_at(HEADER_BYTES);
             let accepted =
-                Header::decode(head).is_ok_and(|(header, sum)| sum == header.checksum(body));
+                PlainHeader::decode(head).is_ok_and(|(header, sum)| sum == header.checksum(body));
             assert!(!accepted, "bit {bit}");
         }
     }
 
     #[test]
-    fn a_newer_version_is_named() {
+    fn newer_version_is_reported() {
         let mut bytes = header().encode(b"");
         bytes[4] = 2;
-        assert_eq!(Header::decode(&bytes), Err(StegoError::UnsupportedVersion { version: 2 }));
+        assert_eq!(PlainHeader::decode(&bytes), Err(StegoError::UnsupportedVersion { version: 2 }));
     }
 }

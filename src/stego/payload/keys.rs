@@ -1,7 +1,7 @@
-//! Derives the keys for a picture from a passphrase.
+//! Derives the keys for an image from a passphrase.
 //!
-//! Argon2id is slow on purpose, and its salt comes from the picture. So an attacker must try each
-//! passphrase again for each picture. `docs/FORMAT.md` explains the choices.
+//! Argon2id is slow on purpose, and its salt comes from the image. So an attacker must try each
+//! passphrase again for each image. `docs/FORMAT.md` explains the choices.
 
 use std::fmt;
 
@@ -26,8 +26,8 @@ pub(crate) const KEY_BYTES: usize = 32;
 
 /// Prefix of the label of every derived key.
 const DOMAIN: &[u8] = b"stegcluster/2/";
-/// The key for pictures without a passphrase is the hash of this.
-const OPEN: &[u8] = b"stegcluster/2/open";
+/// Hashed to get the master key for payloads without a passphrase.
+const WELL_KNOWN_SEED: &[u8] = b"stegcluster/2/open";
 
 /// A key that is wiped when dropped.
 pub(crate) type Key = Zeroizing<[u8; KEY_BYTES]>;
@@ -43,28 +43,29 @@ pub(crate) fn stretch(passphrase: &Passphrase, salt: &[u8; SALT_BYTES], key: &mu
     blocks.iter_mut().for_each(Zeroize::zeroize);
 }
 
-/// The key from which all other keys of a picture are derived.
+/// The key from which all other keys of an image are derived.
 #[derive(Clone)]
-pub(crate) struct Master(Key);
+pub(crate) struct MasterKey(Key);
 
-impl fmt::Debug for Master {
+impl fmt::Debug for MasterKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Master([hidden])")
+        f.write_str("MasterKey([hidden])")
     }
 }
 
-impl Master {
-    /// Returns the key for pictures without a passphrase. This key is public and protects nothing,
-    /// but with it such pictures can use the same code as all others.
-    pub fn open() -> Self {
-        Self(Zeroizing::new(Sha256::digest(OPEN).into()))
+impl MasterKey {
+    /// Returns the key for payloads without a passphrase. It protects nothing, but lets them share
+    /// the code path of encrypted payloads.
+    pub fn well_known() -> Self {
+        Self(Zeroizing::new(Sha256::digest(WELL_KNOWN_SEED).into()))
     }
 
-    /// Returns the master key for a passphrase and a salt, or [`Self::open`] without a passphrase.
-    /// A derivation takes about 20 ms and 19 MiB each time.
-    /// The result is not cached: a fast answer would reveal that a passphrase was used before.
+    /// Derives the key with Argon2id, or returns [`Self::well_known`] without a passphrase.
+    ///
+    /// Takes about 20 ms and 19 MiB. The result is not cached, because response times would reveal
+    /// that a passphrase was used before.
     pub fn new(passphrase: Option<&Passphrase>, salt: &[u8; SALT_BYTES]) -> Self {
-        let Some(passphrase) = passphrase else { return Self::open() };
+        let Some(passphrase) = passphrase else { return Self::well_known() };
         let mut key = Zeroizing::new([0; KEY_BYTES]);
         stretch(passphrase, salt, key.as_mut_slice());
         Self(key)
@@ -84,32 +85,32 @@ impl Master {
                 hkdf.expand_multi_info(&[DOMAIN, label, context], key.as_mut_slice())
                     .map_err(|_| hkdf::InvalidPrkLength)
             })
-            .expect("a master key is as long as the hash, and one block is not too much to ask");
+            .expect("the master key and the output both have the length of one hash");
         key
     }
 }
 
-/// Pseudo-random numbers that only the holder of a key can predict. They are the keystream of
-/// ChaCha20 (RFC 8439) with a nonce of zeros, as 32-bit little-endian numbers.
-pub(crate) struct Draws {
+/// A keyed random generator: the ChaCha20 keystream (RFC 8439) with an all-zero nonce, read as
+/// little-endian 32-bit words.
+pub(crate) struct Keystream {
     cipher: ChaCha20,
     block: Zeroizing<[u8; 1024]>,
-    /// The content of `block` as numbers.
+    /// `block`, decoded into words.
     words: Zeroizing<[u32; 256]>,
-    at: usize,
+    pos: usize,
 }
 
-impl Draws {
+impl Keystream {
     pub fn new(key: &Key) -> Self {
         let cipher = ChaCha20::new(key.as_slice().into(), &[0; 12].into());
         let (block, words) = (Zeroizing::new([0; 1024]), Zeroizing::new([0; 256]));
-        Self { cipher, block, words, at: 256 }
+        Self { cipher, block, words, pos: 256 }
     }
 
     #[inline]
     pub fn next(&mut self) -> u32 {
-        if let Some(word) = self.words.get(self.at) {
-            self.at += 1;
+        if let Some(word) = self.words.get(self.pos) {
+            self.pos += 1;
             return *word;
         }
         self.refill();
@@ -123,13 +124,13 @@ impl Draws {
         for (word, bytes) in self.words.iter_mut().zip(self.block.as_chunks().0) {
             *word = u32::from_le_bytes(*bytes);
         }
-        self.at = 1;
+        self.pos = 1;
     }
 
-    /// Returns a number from 0 to `count - 1`. Some numbers are more likely than others by a factor
-    /// of up to `1 + count / 2^32`, which is too little to be visible in any picture.
+    /// Returns a number in `0..count`. Its bias of at most `count / 2^32` is too small to detect in
+    /// an image.
     #[inline]
-    pub fn below(&mut self, count: u32) -> u32 {
+    pub fn next_below(&mut self, count: u32) -> u32 {
         ((u64::from(self.next()) * u64::from(count)) >> 32) as u32
     }
 }
@@ -140,9 +141,10 @@ impl Draws {
 pub struct Passphrase(Zeroizing<String>);
 
 impl Passphrase {
+    /// Takes ownership of `text` and validates its length.
+    ///
     /// # Errors
-    /// [`StegoError::PassphraseLength`] if it is empty or too long. An empty passphrase would only
-    /// seem to protect the secret.
+    /// [`StegoError::PassphraseLength`] if `text` is empty or too long.
     pub fn new(text: String) -> Result<Self, StegoError> {
         let text = Zeroizing::new(text);
         let (bytes, max_bytes) = (text.len(), limits::PASSPHRASE_BYTES_MAX);
@@ -168,9 +170,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn passphrase_and_salt_make_the_key() {
+    fn key_depends_on_passphrase_and_salt() {
         let master = |text: &str, salt| {
-            Master::new(Some(&Passphrase::new(text.to_owned()).unwrap()), &[salt; 16])
+            MasterKey::new(Some(&Passphrase::new(text.to_owned()).unwrap()), &[salt; 16])
         };
         let first = master("a", 1);
         assert_eq!(first.0, master("a", 1).0);
@@ -179,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_passphrase_is_bounded_and_hidden() {
+    fn passphrase_is_bounded_and_redacted() {
         let max_bytes = limits::PASSPHRASE_BYTES_MAX;
         for bytes in [0, max_bytes + 1] {
             assert_eq!(

@@ -1,6 +1,6 @@
-//! Guesses what recovered bytes are, so that a client can name and show them.
+//! Detects the media type of an extracted secret, so that a client can name and display it.
 
-/// The first bytes of a file, and the media type that they prove.
+/// Magic numbers and their media types.
 const SIGNATURES: [(&[u8], &str); 10] = [
     (b"\x89PNG\r\n\x1a\n", "image/png"),
     (b"\xff\xd8\xff", "image/jpeg"),
@@ -28,7 +28,7 @@ pub fn sniff_mime(bytes: &[u8]) -> &'static str {
         return "image/webp";
     }
     match std::str::from_utf8(bytes) {
-        Ok(text) if is_printable(text) && looks_like_json(text) => "application/json",
+        Ok(text) if is_printable(text) && is_json(text) => "application/json",
         Ok(text) if is_printable(text) => "text/plain; charset=utf-8",
         Ok(_) | Err(_) => "application/octet-stream",
     }
@@ -38,7 +38,7 @@ fn is_printable(text: &str) -> bool {
     !text.is_empty() && !text.chars().any(|c| c.is_control() && !matches!(c, '\t' | '\n' | '\r'))
 }
 
-fn looks_like_json(text: &str) -> bool {
+fn is_json(text: &str) -> bool {
     // A single number or `true` is valid JSON too, but more likely plain text.
     text.trim_start().starts_with(['{', '['])
         && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn content_decides() {
+    fn media_type_is_sniffed_from_content() {
         let cases: [(&[u8], &str); 12] = [
             (b"\x89PNG\r\n\x1a\n....", "image/png"),
             (b"\xff\xd8\xff\xe0", "image/jpeg"),

@@ -1,7 +1,7 @@
-//! Turns a secret into a payload and back. Knows nothing about images.
+//! Converts between secrets and payloads, independently of any image.
 //!
-//! `compress` comes first. A plain payload then gets a `header`. All others are encrypted in an
-//! `envelope`, with `keys` from the passphrase.
+//! [`compress`] packs the secret. A plain payload then gets a [`header`]. For all other payloads,
+//! [`envelope`] encrypts it with [`keys`] derived from the passphrase.
 
 pub(crate) mod compress;
 pub(crate) mod envelope;

@@ -1,70 +1,71 @@
 //! Sends admin requests, through the node on this host if there is one.
 
 use super::bodies::json;
-use super::transport::Outgoing;
-use super::{Asked, Client, ClientError, Relay, Server};
+use super::transport::RawRequest;
+use super::{Client, ClientError, ClientResult, Relay, Server};
 use crate::api::cluster::{
-    AdminResponse, FailRequest, FormRequest, MarkKeysRequest, MembersRequest, RestoreRequest,
-    RestoreResponse, TransferRequest,
+    AdminResponse, FailRequest, FormRequest, MembersRequest, RestoreRequest, RestoreResponse,
+    TransferRequest, WatermarkKeysRequest,
 };
 use crate::ident::NodeName;
 
 impl Client {
-    /// Inflicts a fault on `node`, whose address is `server`. After a crash there may be no answer:
-    /// see [`ClientError::NoAnswer`].
+    /// Injects a fault into `node` at `server`. A crash may result in [`ClientError::NoResponse`].
     pub fn fail(
         &self,
         node: &NodeName,
         server: &Server,
         request: FailRequest,
-    ) -> Asked<AdminResponse> {
+    ) -> ClientResult<AdminResponse> {
         let request = FailRequest { node: Some(node.clone()), ..request };
         self.admin(Some((node, server)), "/admin/fail", json(&request))
     }
 
-    /// Ends faults made by [`Client::fail`].
-    pub fn restore(&self, node: &NodeName, server: &Server) -> Asked<AdminResponse> {
+    /// Clears the faults injected by [`Client::fail`].
+    pub fn restore(&self, node: &NodeName, server: &Server) -> ClientResult<AdminResponse> {
         let request = RestoreRequest { node: Some(node.clone()) };
         self.admin(Some((node, server)), "/admin/restore", json(&request))
     }
 
-    /// Hands leadership over. Any member accepts the request. [`Patience::attempt_max`] must be
-    /// longer than the transfer takes.
-    pub fn transfer(&self, request: &TransferRequest) -> Asked<AdminResponse> {
+    /// Transfers leadership through any member. [`RetryPolicy::attempt_timeout`] must cover the
+    /// whole transfer.
+    pub fn transfer(&self, request: &TransferRequest) -> ClientResult<AdminResponse> {
         self.admin(None, "/admin/transfer-leader", json(request))
     }
 
-    /// Changes the members. Any member accepts the request. [`Patience::attempt_max`] must be
-    /// longer than the change takes.
-    pub fn members(&self, request: &MembersRequest) -> Asked<AdminResponse> {
+    /// Changes the membership through any member. [`RetryPolicy::attempt_timeout`] must cover the
+    /// whole change.
+    pub fn members(&self, request: &MembersRequest) -> ClientResult<AdminResponse> {
         self.admin(None, "/admin/members", json(request))
     }
 
-    /// Forms a cluster although some configured nodes are missing. Any configured node accepts the
-    /// request.
-    pub fn form(&self, request: &FormRequest) -> Asked<AdminResponse> {
+    /// Bootstraps a cluster without waiting for missing nodes, through any configured node.
+    pub fn form(&self, request: &FormRequest) -> ClientResult<AdminResponse> {
         self.admin(None, "/admin/form", json(request))
     }
 
     /// Writes the records of a backup, given as JSON lines, into the ledger. Nodes accept at most
     /// [`RECORDS_PAGE_MAX`](crate::limits::RECORDS_PAGE_MAX) records at a time.
-    pub fn restore_records(&self, lines: Vec<u8>) -> Asked<RestoreResponse> {
+    pub fn restore_records(&self, lines: Vec<u8>) -> ClientResult<RestoreResponse> {
         self.admin(None, "/admin/records", lines)
     }
 
-    /// Adds a backup's keys for invisible marks to the ledger.
-    pub fn restore_mark_keys(&self, request: &MarkKeysRequest) -> Asked<AdminResponse> {
+    /// Adds a backup's watermark keys to the ledger.
+    pub fn restore_watermark_keys(
+        &self,
+        request: &WatermarkKeysRequest,
+    ) -> ClientResult<AdminResponse> {
         self.admin(None, "/admin/mark-keys", json(request))
     }
 
-    /// Sends an admin request to the relays and then to the other servers, until one is reachable
-    /// and authorises it. Within both groups, `target` comes first, which saves the forwarding.
+    /// Tries the relays and then the other servers, until one is reachable and authorises the
+    /// request. Prefers `target` within each group, to avoid a forwarding hop.
     fn admin<T: serde::de::DeserializeOwned>(
         &self,
         target: Option<(&NodeName, &Server)>,
         path: &str,
         body: Vec<u8>,
-    ) -> Asked<T> {
+    ) -> ClientResult<T> {
         let (node, address) = target.unzip();
         let mut relays: Vec<&Relay> = self.servers.relays.iter().collect();
         relays.sort_by_key(|relay| Some(&relay.node) != node);
@@ -73,12 +74,12 @@ impl Client {
         let direct = address.into_iter().chain(others).map(|server| (server, None));
         let mut errors = Vec::new();
         for (server, token) in relays.chain(direct) {
-            let mut outgoing = Outgoing::post(path, "application/json", body.clone());
-            outgoing.headers.extend(token.map(|token| ("authorization", token.bearer())));
-            match self.ask(server, &outgoing, self.patience.attempt_max) {
+            let mut request = RawRequest::post(path, "application/json", body.clone());
+            request.headers.extend(token.map(|token| ("authorization", token.bearer())));
+            match self.send_once(server, &request, self.policy.attempt_timeout) {
                 Err(
                     error @ (ClientError::NotSent { .. }
-                    | ClientError::Refused { status: 401 | 403, .. }),
+                    | ClientError::Rejected { status: 401 | 403, .. }),
                 ) => errors.push(error),
                 response => return response,
             }

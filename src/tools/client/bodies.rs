@@ -2,29 +2,27 @@
 //! in memory so that every retry sends the same bytes.
 
 use super::EmbedRequest;
-use super::transport::Outgoing;
-use crate::api::codec::{Consistency, IDEMPOTENCY_KEY, WantedFormat};
+use super::transport::RawRequest;
+use crate::api::codec::{Consistency, IDEMPOTENCY_KEY, OutputFormat};
 use crate::api::percent_encode;
 use crate::clock;
 use crate::ident::RecordId;
 
 pub(super) fn json(value: &impl serde::Serialize) -> Vec<u8> {
-    // This cannot fail: these types contain only numbers and names.
     serde_json::to_vec(value).expect("request bodies are plain data")
 }
 
-pub(super) fn commit(id: &RecordId) -> Outgoing {
-    Outgoing::post("/api/commit", "application/json", b"{}".to_vec())
+pub(super) fn commit(id: &RecordId) -> RawRequest {
+    RawRequest::post("/api/commit", "application/json", b"{}".to_vec())
         .header(IDEMPOTENCY_KEY, id.as_str())
 }
 
-pub(super) fn embed_form(id: &RecordId, request: &EmbedRequest<'_>) -> Outgoing {
-    // Send small fields first, so that a server that streams the form knows them before the files
-    // arrive.
-    let mut form = Form::new()
+pub(super) fn embed_form(id: &RecordId, request: &EmbedRequest<'_>) -> RawRequest {
+    // Send the options first, so that a streaming server has them before the files.
+    let mut form = MultipartForm::new()
         .text("method", request.method)
         .text("bits", request.bits)
-        .text("format", Some(request.format).filter(|format| *format != WantedFormat::Auto))
+        .text("format", Some(request.format).filter(|format| *format != OutputFormat::Auto))
         .text("keep_metadata", request.keep_metadata)
         .text("report", request.report.then_some(true))
         .text("passphrase", request.passphrase);
@@ -35,29 +33,29 @@ pub(super) fn embed_form(id: &RecordId, request: &EmbedRequest<'_>) -> Outgoing 
     form.post("/api/embed").header(IDEMPOTENCY_KEY, id.as_str())
 }
 
-pub(super) fn picture_form(path: &str, picture: &[u8], passphrase: Option<&str>) -> Outgoing {
-    Form::new().text("passphrase", passphrase).file("file", picture).post(path)
+pub(super) fn image_form(path: &str, image: &[u8], passphrase: Option<&str>) -> RawRequest {
+    MultipartForm::new().text("passphrase", passphrase).file("file", image).post(path)
 }
 
-pub(super) fn record(id: &RecordId) -> Outgoing {
-    Outgoing::get(format!("/api/records/{}", percent_encode(id.as_str())))
+pub(super) fn record(id: &RecordId) -> RawRequest {
+    RawRequest::get(format!("/api/records/{}", percent_encode(id.as_str())))
 }
 
-pub(super) fn page(after: Option<&RecordId>, limit: usize, consistency: Consistency) -> Outgoing {
+pub(super) fn page(after: Option<&RecordId>, limit: usize, consistency: Consistency) -> RawRequest {
     let after = after.map_or(String::new(), |id| format!("&after={}", percent_encode(id.as_str())));
-    Outgoing::get(format!("/api/records?limit={limit}&consistency={consistency}{after}"))
+    RawRequest::get(format!("/api/records?limit={limit}&consistency={consistency}{after}"))
 }
 
 /// Builds a `multipart/form-data` body.
-pub(crate) struct Form {
+pub(crate) struct MultipartForm {
     boundary: String,
     body: Vec<u8>,
 }
 
-impl Form {
+impl MultipartForm {
     pub fn new() -> Self {
         // With 122 random bits, no file contains the boundary by chance.
-        Self { boundary: format!("stegcluster-{}", clock::fresh_uuid().simple()), body: Vec::new() }
+        Self { boundary: format!("stegcluster-{}", clock::uuid_v4().simple()), body: Vec::new() }
     }
 
     /// Adds a file. The name of the field is also the file name.
@@ -65,7 +63,7 @@ impl Form {
         self.named_file(name, name, bytes)
     }
 
-    /// Like [`Form::file`], but with another file name.
+    /// Like [`MultipartForm::file`], but with another file name.
     pub fn named_file(self, name: &str, file_name: &str, bytes: &[u8]) -> Self {
         // Escape as browsers do (WHATWG HTML, section 4.10.21.8).
         let file_name = file_name.replace('"', "%22").replace('\r', "%0D").replace('\n', "%0A");
@@ -91,9 +89,13 @@ impl Form {
     }
 
     /// Returns a request that posts the form to `path`.
-    pub fn post(mut self, path: &str) -> Outgoing {
+    pub fn post(mut self, path: &str) -> RawRequest {
         self.body.extend_from_slice(format!("--{}--\r\n", self.boundary).as_bytes());
-        Outgoing::post(path, &format!("multipart/form-data; boundary={}", self.boundary), self.body)
+        RawRequest::post(
+            path,
+            &format!("multipart/form-data; boundary={}", self.boundary),
+            self.body,
+        )
     }
 }
 
@@ -102,8 +104,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn form_has_the_format_of_the_rfc() {
-        let request = Form::new().file("file", b"\r\n--\0").text("passphrase", Some("p")).post("/");
+    fn form_follows_rfc_7578() {
+        let request =
+            MultipartForm::new().file("file", b"\r\n--\0").text("passphrase", Some("p")).post("/");
         let (content_type, body) = (&request.headers[0].1, request.body.unwrap());
         let boundary = content_type.strip_prefix("multipart/form-data; boundary=").unwrap();
         let expected = format!(

@@ -1,4 +1,4 @@
-//! The errors of a call, grouped by what the caller may conclude from them.
+//! Client errors, classified by whether the request may have taken effect.
 
 use std::time::Duration;
 
@@ -12,38 +12,37 @@ pub enum ClientError {
     /// There was no connection, so the server has not seen the request.
     #[error("{server}: {cause}")]
     NotSent { server: String, cause: String },
-    /// The server is not trusted or does not speak the expected protocol. It has not carried out
+    /// The server is not trusted or does not speak the expected protocol. It has not executed
     /// the request.
     #[error("{server}: {cause}")]
     Untrusted { server: String, cause: String },
-    /// The connection broke or timed out. The server may have carried out the request.
-    #[error("{server}: no answer: {cause}")]
-    NoAnswer { server: String, cause: String },
-    /// The server refused the request.
+    /// The connection broke or timed out. The server may have executed the request.
+    #[error("{server}: no response: {cause}")]
+    NoResponse { server: String, cause: String },
+    /// The server rejected the request.
     #[error("{server}: {status}: {message}")]
-    Refused {
+    Rejected {
         server: String,
         status: u16,
-        /// `None` if the answer was not one of our JSON errors.
+        /// `None` if the response was not one of our JSON errors.
         code: Option<Code>,
         message: String,
         retry_after: Option<Duration>,
     },
-    /// The server reported success, but its answer could not be parsed.
-    #[error("{server}: answer not understood: {cause}")]
-    BadAnswer { server: String, cause: String },
-    /// Servers respond, but none of them has a quorum. `advice` names the cause and the way out.
+    /// The server reported success, but its response could not be parsed.
+    #[error("{server}: invalid response: {cause}")]
+    BadResponse { server: String, cause: String },
+    /// Servers respond, but none has a quorum. `advice` gives the cause and the remedy.
     #[error("no quorum: {advice}")]
     NoQuorum { advice: String },
     /// The client was stopped before it sent anything.
-    #[error("stopped before a server was asked")]
+    #[error("stopped before sending the request")]
     Stopped,
 }
 
 impl ClientError {
-    /// Creates the error for a refusal. The message comes from our JSON error if the body is one,
-    /// and otherwise from the body's first line.
-    pub(crate) fn refused(
+    /// Parses an error response. Falls back to the body's first line if it is not a JSON error.
+    pub(crate) fn rejected(
         server: &str,
         status: u16,
         retry_after: Option<Duration>,
@@ -58,7 +57,7 @@ impl ClientError {
                 (None, if line.is_empty() { "no reason given".to_owned() } else { line })
             }
         };
-        Self::Refused { server: server.to_owned(), status, code, message, retry_after }
+        Self::Rejected { server: server.to_owned(), status, code, message, retry_after }
     }
 
     /// Explains why the node that sent `status` has no quorum, and what to do.
@@ -86,71 +85,70 @@ impl ClientError {
         Self::NoQuorum { advice }
     }
 
-    /// Returns true if a missing quorum may have caused this refusal.
+    /// Returns true if a missing quorum may have caused this rejection.
     pub(crate) fn suggests_no_quorum(&self) -> bool {
         matches!(
             self,
-            Self::Refused { code: Some(Code::NoQuorum | Code::NotReady | Code::JournalFull), .. }
+            Self::Rejected { code: Some(Code::NoQuorum | Code::NotReady | Code::JournalFull), .. }
         )
     }
 
     /// Returns true if another server, or the same server later, may accept the request.
     pub fn is_retryable(&self) -> bool {
         match self {
-            Self::NotSent { .. } | Self::Untrusted { .. } | Self::NoAnswer { .. } => true,
-            Self::Refused { status, .. } => matches!(status, 429 | 502 | 503 | 504),
-            Self::BadAnswer { .. } | Self::NoQuorum { .. } | Self::Stopped => false,
+            Self::NotSent { .. } | Self::Untrusted { .. } | Self::NoResponse { .. } => true,
+            Self::Rejected { status, .. } => matches!(status, 429 | 502 | 503 | 504),
+            Self::BadResponse { .. } | Self::NoQuorum { .. } | Self::Stopped => false,
         }
     }
 
-    /// Returns true if the server may have carried out the request.
+    /// Returns true if the server may have executed the request.
     pub fn outcome_unknown(&self) -> bool {
         match self {
             Self::NotSent { .. } | Self::Untrusted { .. } | Self::Stopped => false,
-            Self::NoAnswer { .. } | Self::BadAnswer { .. } | Self::NoQuorum { .. } => true,
-            // A node that is busy or faulted refuses before it does anything. But a node that is
-            // stopping (`not_ready`) or without a quorum may have proposed the record, which may
-            // still be committed.
-            Self::Refused { code: Some(Code::Busy | Code::Faulted), .. } => false,
-            Self::Refused { status, .. } => *status >= 500,
+            Self::NoResponse { .. } | Self::BadResponse { .. } | Self::NoQuorum { .. } => true,
+            // A busy or faulted node rejects before doing any work. After other 5xx errors, the
+            // record may have been proposed and may still commit.
+            Self::Rejected { code: Some(Code::Busy | Code::Faulted), .. } => false,
+            Self::Rejected { status, .. } => *status >= 500,
         }
     }
 
-    /// Returns true if there was no answer at all, not even a refusal.
+    /// Returns true if no HTTP response was received.
     pub fn is_unreachable(&self) -> bool {
         match self {
             Self::NotSent { .. }
             | Self::Untrusted { .. }
-            | Self::NoAnswer { .. }
+            | Self::NoResponse { .. }
             | Self::Stopped => true,
-            Self::Refused { .. } | Self::BadAnswer { .. } | Self::NoQuorum { .. } => false,
+            Self::Rejected { .. } | Self::BadResponse { .. } | Self::NoQuorum { .. } => false,
         }
     }
 
-    /// Returns how long the client should wait before it asks this server again.
+    /// Returns the server's `Retry-After`, if any.
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         match self {
-            Self::Refused { retry_after, .. } => *retry_after,
+            Self::Rejected { retry_after, .. } => *retry_after,
             _ => None,
         }
     }
 }
 
-/// A call failed after all its retries.
+/// A request failed after all retries.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
-#[error("{last}{}", tries(*.attempts, *.elapsed))]
-pub struct CallError {
+#[error("{last}{}", retry_suffix(*.attempts, *.elapsed))]
+pub struct RetryError {
     /// Why the last attempt failed.
     pub last: ClientError,
     /// Number of requests sent, including the last.
     pub attempts: u32,
     pub elapsed: Duration,
-    /// True if any attempt may have been carried out. A retry with the same id is safe; a retry
+    /// True if any attempt may have been executed. A retry with the same id is safe; a retry
     /// with a new id may store the record twice.
     pub outcome_unknown: bool,
 }
 
-fn tries(attempts: u32, elapsed: Duration) -> String {
+fn retry_suffix(attempts: u32, elapsed: Duration) -> String {
     if attempts <= 1 {
         return String::new();
     }
@@ -161,21 +159,21 @@ fn tries(attempts: u32, elapsed: Duration) -> String {
 mod tests {
     use super::*;
 
-    fn refused(status: u16, body: &str) -> ClientError {
-        ClientError::refused("http://a:1", status, None, body.as_bytes())
+    fn rejected(status: u16, body: &str) -> ClientError {
+        ClientError::rejected("http://a:1", status, None, body.as_bytes())
     }
 
     #[test]
-    fn a_refusal_names_the_server_and_the_reason() {
-        let error = refused(413, r#"{"error":"cover holds 5 bytes","code":"cover_too_small"}"#);
+    fn rejection_names_the_server_and_the_reason() {
+        let error = rejected(413, r#"{"error":"cover holds 5 bytes","code":"cover_too_small"}"#);
         assert_eq!(error.to_string(), "http://a:1: 413: cover holds 5 bytes");
         assert!(!error.is_retryable());
-        assert_eq!(refused(502, "").to_string(), "http://a:1: 502: no reason given");
-        assert_eq!(refused(500, "oops\nmore").to_string(), "http://a:1: 500: oops");
+        assert_eq!(rejected(502, "").to_string(), "http://a:1: 502: no reason given");
+        assert_eq!(rejected(500, "oops\nmore").to_string(), "http://a:1: 500: oops");
     }
 
     #[test]
-    fn outcome_is_known_if_the_node_refused_before_any_work() {
+    fn outcome_is_known_after_early_rejection() {
         let busy = r#"{"error":"x","code":"busy"}"#;
         let no_quorum = r#"{"error":"x","code":"no_quorum"}"#;
         let stopping = r#"{"error":"this node is stopping","code":"not_ready"}"#;
@@ -188,7 +186,7 @@ mod tests {
             (500, "", true, false),
             (400, "", false, false),
         ] {
-            let error = refused(status, body);
+            let error = rejected(status, body);
             assert_eq!(error.outcome_unknown(), unknown, "{status} {body}");
             assert_eq!(error.is_retryable(), retryable, "{status} {body}");
         }

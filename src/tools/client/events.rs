@@ -1,5 +1,4 @@
-//! Reads the event stream `/cluster/events` of every node, with one thread for each node, to
-//! measure drills.
+//! Subscribes to `/cluster/events` on every node, with one thread per node.
 
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader};
@@ -10,21 +9,19 @@ use std::time::Duration;
 use ureq::Agent;
 
 use super::transport;
-use super::{Server, Servers, Stop};
+use super::{Server, Servers, StopSignal};
 use crate::clock::{self, Instant};
 use crate::observe::events::Event;
 
-/// At most this many events are kept. Older ones are dropped, because a drill needs only those
-/// since the last fault.
-const KEPT_MAX: usize = 4096;
-/// Pause before reconnecting to a node that is down. Short, because the events right after a
-/// restart matter too.
-const RECONNECT: Duration = Duration::from_millis(50);
+/// Capacity of the event buffer. A drill needs only the events since the last fault.
+const BUFFERED_MAX: usize = 4096;
+/// Short, so that events right after a node's restart are not missed.
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
-/// An event, and when it arrived here. The nodes' own clocks may differ from ours.
+/// An event with its local arrival time, which is unaffected by clock skew between nodes.
 #[derive(Debug, Clone)]
-pub struct Seen {
-    /// Index in [`Servers`] of the node that sent it.
+pub struct ReceivedEvent {
+    /// The sender's index in [`Servers`].
     pub server: usize,
     pub at: Instant,
     pub event: Event,
@@ -33,38 +30,38 @@ pub struct Seen {
 /// Reads the events of every server until this is dropped.
 #[derive(Debug)]
 pub struct EventWatch {
-    seen: Arc<Mutex<VecDeque<Seen>>>,
-    stop: Stop,
+    events: Arc<Mutex<VecDeque<ReceivedEvent>>>,
+    stop: StopSignal,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl EventWatch {
-    /// Starts to read the events of all servers, and returns at once. If a node is down, its events
-    /// are read as soon as it is up.
+    /// Subscribes to all servers in the background. Keeps reconnecting to nodes that are down.
     pub fn open(servers: &Servers) -> Self {
-        let seen = Arc::new(Mutex::new(VecDeque::new()));
-        let stop = Stop::new();
-        let follow = |(number, server): (usize, &Server)| {
-            let (server, seen, stop) = (server.clone(), seen.clone(), stop.clone());
-            // When `stop` trips, this ends a read that waits for the next event.
+        let events = Arc::new(Mutex::new(VecDeque::new()));
+        let stop = StopSignal::new();
+        let follow = |(index, server): (usize, &Server)| {
+            let (server, events, stop) = (server.clone(), events.clone(), stop.clone());
+            // The agent aborts a blocked read when `stop` is triggered.
             let agent = transport::agent(Duration::from_millis(300), servers, &stop);
-            let on_event = move |at, event| keep(&seen, Seen { server: number, at, event });
+            let on_event =
+                move |at, event| push_bounded(&events, ReceivedEvent { server: index, at, event });
             std::thread::spawn(move || follow(&server, &agent, &stop, on_event))
         };
         let threads = servers.iter().enumerate().map(follow).collect();
-        Self { seen, stop, threads }
+        Self { events, stop, threads }
     }
 
     /// Returns the events that arrived after `at`, in order of arrival.
-    pub fn since(&self, at: Instant) -> Vec<Seen> {
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.iter().filter(|seen| seen.at > at).cloned().collect()
+    pub fn since(&self, at: Instant) -> Vec<ReceivedEvent> {
+        let events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
+        events.iter().filter(|event| event.at > at).cloned().collect()
     }
 }
 
 impl Drop for EventWatch {
     fn drop(&mut self) {
-        self.stop.trip();
+        self.stop.trigger();
         for thread in self.threads.drain(..) {
             // If the thread panicked, there is nothing left to stop.
             let _ = thread.join();
@@ -72,35 +69,35 @@ impl Drop for EventWatch {
     }
 }
 
-/// Passes the events of `server` to `on_event`, and reconnects until `stop` trips.
-fn follow(server: &Server, agent: &Agent, stop: &Stop, on_event: impl Fn(Instant, Event)) {
+/// Passes the events of `server` to `on_event`, and reconnects until `stop` is triggered.
+fn follow(server: &Server, agent: &Agent, stop: &StopSignal, on_event: impl Fn(Instant, Event)) {
     loop {
         let timeout = Duration::from_secs(2);
-        if let Ok(body) = transport::open(agent, server.url(), "/cluster/events", timeout) {
+        if let Ok(body) = transport::stream(agent, server.url(), "/cluster/events", timeout) {
             for line in BufReader::new(body).lines().map_while(Result::ok) {
                 let at = clock::now();
-                if let Some(event) = event_of(&line) {
+                if let Some(event) = parse_event(&line) {
                     on_event(at, event);
                 }
             }
         }
-        if stop.wait(RECONNECT) {
+        if stop.wait(RECONNECT_DELAY) {
             return;
         }
     }
 }
 
-fn keep(seen: &Mutex<VecDeque<Seen>>, new: Seen) {
-    let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
-    if seen.len() >= KEPT_MAX {
-        seen.pop_front();
+fn push_bounded(events: &Mutex<VecDeque<ReceivedEvent>>, event: ReceivedEvent) {
+    let mut events = events.lock().unwrap_or_else(PoisonError::into_inner);
+    if events.len() >= BUFFERED_MAX {
+        events.pop_front();
     }
-    seen.push_back(new);
+    events.push_back(event);
 }
 
-/// Parses one line of the event stream. Returns `None` for everything but an [`Event`], such as
-/// comments and statuses.
-fn event_of(line: &str) -> Option<Event> {
+/// Parses one line of the event stream. Returns `None` for comments, statuses and other lines
+/// without an [`Event`].
+fn parse_event(line: &str) -> Option<Event> {
     serde_json::from_str(line.strip_prefix("data:")?.trim()).ok()
 }
 
@@ -112,11 +109,11 @@ mod tests {
     #[test]
     fn only_data_lines_carry_events() {
         let line = r#"data: {"time_ms":1,"reporter":"n1","term":2,"kind":"suspected","leader":"n2","cause":"closed","attempt":1}"#;
-        let event = event_of(line).unwrap();
+        let event = parse_event(line).unwrap();
         assert!(
             matches!(event.change, Change::Suspected { ref leader, .. } if leader.as_str() == "n2")
         );
-        assert!(event_of(": keep-alive").is_none());
-        assert!(event_of("data: {}").is_none());
+        assert!(parse_event(": keep-alive").is_none());
+        assert!(parse_event("data: {}").is_none());
     }
 }

@@ -1,10 +1,8 @@
 //! A blocking client of the public API, for our own commands and tests.
 //!
-//! Begin with [`Client`]. `retry` decides which server comes next, and `error` says whether a
-//! failed request may have taken effect.
+//! See [`Client`]. `retry` selects the next server, and `error` classifies failures.
 //!
-//! Every call that writes has an id, and each retry sends the same id. So even if the answer to a
-//! write is lost, a retry does not write a second time.
+//! Every write carries an idempotency key, so retrying after a lost response is safe.
 
 mod admin;
 mod bodies;
@@ -24,270 +22,275 @@ use std::time::Duration;
 
 use ureq::Agent;
 
-pub use error::{CallError, ClientError};
-pub use servers::{Relay, Server, ServerError, Servers};
-pub use stop::{Interrupt, Stop, TripOnDrop};
-pub use token::{NoToken, Token};
+pub use error::{ClientError, RetryError};
+pub use servers::{ParseServerError, Relay, Server, Servers};
+pub use stop::{Interrupt, StopGuard, StopSignal};
+pub use token::{InvalidToken, Token};
 
 use crate::api::cluster::{ClusterStatus, NodeReport};
 use crate::api::codec::{
     CapacityResponse, Consistency, EmbedResponse, ExtractResponse, IDEMPOTENCY_KEY, MarkResponse,
-    RecordView, RecordsResponse, TraceResponse, WantedFormat,
+    OutputFormat, RecordView, RecordsResponse, TraceResponse,
 };
 use crate::clock;
 use crate::ident::{RecordId, Term};
 use crate::record::{Durability, Method, Record};
-use bodies::{Form, commit, embed_form, page, picture_form, record};
-use retry::{Against, asked_pause, choose, jittered, less_busy, pause};
-use transport::{Outgoing, Reply, exchange};
-use watchdog::{Notice, Waiting};
+use bodies::{MultipartForm, commit, embed_form, image_form, page, record};
+use retry::{ServerState, backoff, jittered, next_attempt, pick_of_two, retry_delay};
+use transport::{RawRequest, RawResponse, send};
+use watchdog::{SlowRequestHook, Watchdog};
 
-/// For this long, an unreachable server is tried only after the others. So a dead host costs one
-/// connect timeout a second, and not one for each request.
-const AVOID: Duration = Duration::from_secs(1);
+/// How long an unreachable server is deprioritised, so that a dead host does not cost a connect
+/// timeout on every request.
+const UNREACHABLE_COOLDOWN: Duration = Duration::from_secs(1);
 
-/// Timeout for asking the servers whether they have a quorum.
 const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The timeouts and retry limits of a call.
+/// The timeouts and retry limits of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Patience {
-    /// Timeout for connecting. A node on the same network answers within a few ms, or it is down.
-    pub connect_max: Duration,
-    /// Timeout for the whole answer of one server.
-    pub attempt_max: Duration,
-    /// Timeout for the call with all its retries.
-    pub deadline: Duration,
-    /// How long to keep trying while no server accepts a connection, or no server has a quorum.
-    /// After that, all later calls fail at once too. `None`: each call tries until its deadline.
-    pub refused_max: Option<Duration>,
-    /// Maximum number of requests in one call.
+pub struct RetryPolicy {
+    /// Timeout for connecting. A live node on the same network accepts within a few ms.
+    pub connect_timeout: Duration,
+    /// Timeout for one attempt, including the response body.
+    pub attempt_timeout: Duration,
+    /// Timeout for the request, including all retries.
+    pub total_timeout: Duration,
+    /// How long to retry while no server accepts connections or has a quorum. After that, all
+    /// further requests fail fast. `None` disables this circuit breaker.
+    pub outage_timeout: Option<Duration>,
+    /// Maximum number of attempts per request.
     pub attempts_max: u32,
 }
 
-impl Patience {
-    /// Returns timeouts for work on pictures. Such a request may wait in the node's queue first.
-    pub fn for_pictures() -> Self {
-        let attempt_max = crate::limits::PATIENCE + Duration::from_secs(10);
-        Self { attempt_max, deadline: attempt_max * 2, ..Self::default() }
+impl RetryPolicy {
+    /// Returns a policy for image requests, which may wait in the node's job queue.
+    pub fn for_images() -> Self {
+        let attempt_timeout = crate::limits::QUEUE_TIMEOUT + Duration::from_secs(10);
+        Self { attempt_timeout, total_timeout: attempt_timeout * 2, ..Self::default() }
     }
 }
 
-impl Default for Patience {
-    /// An attempt may take longer than the node's own retries ([`crate::limits::SUBMIT_MAX`]). So
-    /// the client waits for a slow commit instead of sending the write again.
+impl Default for RetryPolicy {
+    /// The attempt timeout exceeds [`crate::limits::SUBMIT_TIMEOUT`], so that a slow commit does
+    /// not cause a retry.
     fn default() -> Self {
         Self {
-            connect_max: Duration::from_millis(300),
-            attempt_max: Duration::from_secs(10),
-            deadline: Duration::from_secs(30),
-            refused_max: None,
+            connect_timeout: Duration::from_millis(300),
+            attempt_timeout: Duration::from_secs(10),
+            total_timeout: Duration::from_secs(30),
+            outage_timeout: None,
             attempts_max: u32::MAX,
         }
     }
 }
 
-/// A call's result, with the server that answered, the attempts and the time.
+/// A successful response, with retry statistics.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Answer<T> {
+pub struct Response<T> {
     pub value: T,
     /// The server's index in [`Servers`].
     pub server_index: usize,
-    /// Number of requests sent; 1 if the first was answered.
+    /// Number of attempts, including the successful one.
     pub attempts: u32,
     pub elapsed: Duration,
-    /// For a picture: whether a quorum or one node alone acknowledged its record. `None` if the
-    /// server did not say.
+    /// Durability of the written record, if the server reported it.
     pub durability: Option<Durability>,
 }
 
-/// The result of a call, after all its retries.
-pub type Called<T> = Result<Answer<T>, CallError>;
+/// The result of a request after all retries.
+pub type RetryResult<T> = Result<Response<T>, RetryError>;
 /// The result of one request to one server.
-pub type Asked<T> = Result<T, ClientError>;
+pub type ClientResult<T> = Result<T, ClientError>;
 
-/// What to hide, in which cover, and how.
+/// The parameters of an embed request.
 #[derive(Clone, Copy, Default)]
 pub struct EmbedRequest<'a> {
     pub secret: &'a [u8],
-    /// The secret's file name, which is hidden with it.
+    /// The secret's file name, which is embedded with it.
     pub name: Option<&'a str>,
-    /// `None`: the node's default cover.
+    /// The cover image file, or `None` for the default cover.
     pub cover: Option<&'a [u8]>,
     pub passphrase: Option<&'a str>,
-    /// `None`: the node's choice.
+    /// The embedding method, or `None` to let the node choose.
     pub method: Option<Method>,
-    /// Low bits of each colour sample to use; `None`: the node's choice.
+    /// LSBs to use per colour sample, or `None` to let the node choose.
     pub bits: Option<u8>,
-    pub format: WantedFormat,
-    /// Whether to keep the cover's texts, camera data and dates. These can reveal where the cover
-    /// comes from. `None`: a JPEG keeps them, a PNG does not.
+    pub format: OutputFormat,
+    /// Whether to keep the cover's metadata, which can reveal its origin. Defaults to true for JPEG
+    /// and false for PNG.
     pub keep_metadata: Option<bool>,
-    /// Asks for [`EmbedResponse::quality`]. Nodes refuse this for [`Client::embed_picture`].
+    /// Requests [`EmbedResponse::quality`]. Not supported by [`Client::embed_image`].
     pub report: bool,
 }
 
-/// Calls the nodes in [`Servers`]. Clones share their connections and what they know about the
-/// servers.
+/// A blocking API client. Clones share their connection pool and per-server state.
+///
+/// Methods that take `first` start at that server index, retry on other servers, and fail with
+/// [`RetryError`]. Methods that take a `server` make one attempt and fail with [`ClientError`].
 #[derive(Clone)]
 pub struct Client {
     servers: Servers,
     agent: Agent,
-    patience: Patience,
-    stop: Stop,
-    known: Arc<Mutex<Vec<Against>>>,
-    /// See [`Client::telling`].
-    notice: Option<Notice>,
+    policy: RetryPolicy,
+    stop: StopSignal,
+    states: Arc<Mutex<Vec<ServerState>>>,
+    /// See [`Client::on_slow_request`].
+    on_slow: Option<SlowRequestHook>,
     /// See [`Client::outage`].
     outage: Arc<OnceLock<ClientError>>,
 }
 
 impl Client {
-    /// Creates a client. When `stop` trips, all its requests fail at once, running and later ones,
-    /// and no call tries again.
-    pub fn new(servers: Servers, patience: Patience, stop: Stop) -> Self {
-        let known = Arc::new(Mutex::new(vec![Against::default(); servers.len()]));
-        let agent = transport::agent(patience.connect_max, &servers, &stop);
-        Self { agent, servers, patience, stop, known, notice: None, outage: Arc::default() }
+    /// Creates a client. Triggering `stop` aborts all its current and future requests.
+    pub fn new(servers: Servers, policy: RetryPolicy, stop: StopSignal) -> Self {
+        let states = Arc::new(Mutex::new(vec![ServerState::default(); servers.len()]));
+        let agent = transport::agent(policy.connect_timeout, &servers, &stop);
+        Self { agent, servers, policy, stop, states, on_slow: None, outage: Arc::default() }
     }
 
-    /// Sets the timeout for one server's answer.
-    pub fn with_attempt_max(mut self, attempt_max: Duration) -> Self {
-        self.patience.attempt_max = attempt_max;
+    /// Sets [`RetryPolicy::attempt_timeout`].
+    pub fn with_attempt_timeout(mut self, timeout: Duration) -> Self {
+        self.policy.attempt_timeout = timeout;
         self
     }
 
-    /// If a call has no answer after a second, `notice` gets a sentence that says what the call
-    /// waits for.
-    pub fn telling(self, notice: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        Self { notice: Some(Arc::new(notice)), ..self }
+    /// Calls `on_slow` with a progress message when a request takes longer than a second.
+    pub fn on_slow_request(self, on_slow: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        Self { on_slow: Some(Arc::new(on_slow)), ..self }
     }
 
-    /// Returns why this client has given up, if it has: see [`Patience::refused_max`].
+    /// Returns the error that opened the circuit breaker ([`RetryPolicy::outage_timeout`]), if any.
     pub fn outage(&self) -> Option<&ClientError> {
         self.outage.get()
     }
 
+    /// Returns the configured servers.
     pub fn servers(&self) -> &Servers {
         &self.servers
     }
 
-    /// Returns a client with its own connections. Use this if there are thousands of threads,
-    /// because only one thread at a time can search a shared pool. Both clients share what they
-    /// know about the servers, and the signal that stops them.
-    pub fn with_own_connections(&self) -> Self {
-        let agent = transport::agent(self.patience.connect_max, &self.servers, &self.stop);
+    /// Returns a clone with its own connection pool, which avoids lock contention between thousands
+    /// of threads.
+    pub fn with_own_pool(&self) -> Self {
+        let agent = transport::agent(self.policy.connect_timeout, &self.servers, &self.stop);
         Self { agent, ..self.clone() }
     }
 
-    /// Hides a secret. Returns the picture in base64, with details about it. `first` is the index
-    /// of the server to try first.
+    /// Embeds a secret. Returns the stego image in base64, with its details.
     pub fn embed(
         &self,
         first: usize,
         id: &RecordId,
         request: &EmbedRequest<'_>,
-    ) -> Called<EmbedResponse> {
-        let outgoing = embed_form(id, request).header("accept", "application/json");
-        self.call(first, &outgoing, Reply::json)
+    ) -> RetryResult<EmbedResponse> {
+        let raw = embed_form(id, request).header("accept", "application/json");
+        self.send_with_retry(first, &raw, RawResponse::json)
     }
 
-    /// Hides a secret and returns the picture alone.
-    pub fn embed_picture(
+    /// Embeds a secret and returns the raw stego image.
+    pub fn embed_image(
         &self,
         first: usize,
         id: &RecordId,
         request: &EmbedRequest<'_>,
-    ) -> Called<Vec<u8>> {
-        let outgoing = embed_form(id, request).header("accept", "image/*");
-        self.call(first, &outgoing, |reply| Ok(reply.body))
+    ) -> RetryResult<Vec<u8>> {
+        let raw = embed_form(id, request).header("accept", "image/*");
+        self.send_with_retry(first, &raw, |response| Ok(response.body))
     }
 
     /// Extracts a secret. Returns it in base64, with its media type and file name.
     pub fn extract(
         &self,
         first: usize,
-        picture: &[u8],
+        image: &[u8],
         passphrase: Option<&str>,
-    ) -> Called<ExtractResponse> {
-        let outgoing = picture_form("/api/extract", picture, passphrase);
-        self.call(first, &outgoing.header("accept", "application/json"), Reply::json)
+    ) -> RetryResult<ExtractResponse> {
+        let request = image_form("/api/extract", image, passphrase);
+        self.send_with_retry(
+            first,
+            &request.header("accept", "application/json"),
+            RawResponse::json,
+        )
     }
 
     /// Extracts a secret and returns only its bytes.
     pub fn extract_bytes(
         &self,
         first: usize,
-        picture: &[u8],
+        image: &[u8],
         passphrase: Option<&str>,
-    ) -> Called<Vec<u8>> {
-        let outgoing = picture_form("/api/extract", picture, passphrase)
+    ) -> RetryResult<Vec<u8>> {
+        let request = image_form("/api/extract", image, passphrase)
             .header("accept", "application/octet-stream");
-        self.call(first, &outgoing, |reply| Ok(reply.body))
+        self.send_with_retry(first, &request, |response| Ok(response.body))
     }
 
-    /// Returns how many bytes a cover can hide with each method. If `cover` is `None`, asks about
-    /// the server's default cover. `encrypted` says whether the secret will have a passphrase.
+    /// Returns the capacity in bytes of `cover`, or of the default cover, for each method. Set
+    /// `encrypted` if the secret will have a passphrase.
     pub fn capacity(
         &self,
         first: usize,
         cover: Option<&[u8]>,
         encrypted: bool,
-    ) -> Called<CapacityResponse> {
-        let outgoing = match cover {
-            None => Outgoing::get(format!("/api/capacity?encrypted={encrypted}")),
-            Some(cover) => Form::new()
+    ) -> RetryResult<CapacityResponse> {
+        let request = match cover {
+            None => RawRequest::get(format!("/api/capacity?encrypted={encrypted}")),
+            Some(cover) => MultipartForm::new()
                 .text("encrypted", Some(encrypted))
                 .file("cover", cover)
                 .post("/api/capacity"),
         };
-        self.call(first, &outgoing, Reply::json)
+        self.send_with_retry(first, &request, RawResponse::json)
     }
 
-    /// Marks a picture invisibly for one recipient.
+    /// Watermarks an image for one recipient.
     pub fn mark(
         &self,
         first: usize,
         id: &RecordId,
-        picture: &[u8],
+        image: &[u8],
         recipient: &str,
-    ) -> Called<MarkResponse> {
-        let form = Form::new().text("for", Some(recipient)).file("file", picture);
-        let outgoing = form.post("/api/mark").header(IDEMPOTENCY_KEY, id.as_str());
-        self.call(first, &outgoing.header("accept", "application/json"), Reply::json)
+    ) -> RetryResult<MarkResponse> {
+        let form = MultipartForm::new().text("for", Some(recipient)).file("file", image);
+        let request = form.post("/api/mark").header(IDEMPOTENCY_KEY, id.as_str());
+        self.send_with_retry(
+            first,
+            &request.header("accept", "application/json"),
+            RawResponse::json,
+        )
     }
 
-    /// Searches for the record of a picture.
+    /// Searches for the record of an image.
     pub fn trace(
         &self,
         first: usize,
-        picture: &[u8],
+        image: &[u8],
         consistency: Consistency,
-    ) -> Called<TraceResponse> {
+    ) -> RetryResult<TraceResponse> {
         let path = format!("/api/trace?consistency={consistency}");
-        self.call(first, &picture_form(&path, picture, None), Reply::json)
+        self.send_with_retry(first, &image_form(&path, image, None), RawResponse::json)
     }
 
-    /// Stores a record without a picture: the smallest possible write.
-    pub fn commit(&self, first: usize, id: &RecordId) -> Called<Record> {
-        let answer: Answer<Record> = self.call(first, &commit(id), Reply::json)?;
-        Ok(Answer { durability: Some(answer.value.durability), ..answer })
+    /// Stores a record without an image: the smallest possible write.
+    pub fn commit(&self, first: usize, id: &RecordId) -> RetryResult<Record> {
+        let response: Response<Record> =
+            self.send_with_retry(first, &commit(id), RawResponse::json)?;
+        Ok(Response { durability: Some(response.value.durability), ..response })
     }
 
-    /// Like [`Client::commit`], but sends one request to one server, with the timeout
-    /// `attempt_max`.
+    /// Like [`Client::commit`], but makes a single attempt on `server`.
     pub fn commit_once(
         &self,
         server: &Server,
         id: &RecordId,
-        attempt_max: Duration,
-    ) -> Asked<Record> {
-        self.ask(server, &commit(id), attempt_max)
+        timeout: Duration,
+    ) -> ClientResult<Record> {
+        self.send_once(server, &commit(id), timeout)
     }
 
     /// Reads one record linearizably.
-    pub fn record(&self, first: usize, id: &RecordId) -> Called<RecordView> {
-        self.call(first, &record(id), Reply::json)
+    pub fn record(&self, first: usize, id: &RecordId) -> RetryResult<RecordView> {
+        self.send_with_retry(first, &record(id), RawResponse::json)
     }
 
     /// Reads one page of the ledger from any server.
@@ -297,57 +300,55 @@ impl Client {
         after: Option<&RecordId>,
         limit: usize,
         consistency: Consistency,
-    ) -> Called<RecordsResponse> {
-        self.call(first, &page(after, limit, consistency), Reply::json)
+    ) -> RetryResult<RecordsResponse> {
+        self.send_with_retry(first, &page(after, limit, consistency), RawResponse::json)
     }
 
     /// Reads one page of the ledger from `server` only.
-    pub fn records_of(
+    pub fn records_from(
         &self,
         server: &Server,
         after: Option<&RecordId>,
         limit: usize,
         consistency: Consistency,
-    ) -> Asked<RecordsResponse> {
-        self.ask(server, &page(after, limit, consistency), self.patience.attempt_max)
+    ) -> ClientResult<RecordsResponse> {
+        self.send_once(server, &page(after, limit, consistency), self.policy.attempt_timeout)
     }
 
     /// Reads one record from `server` only, without retries.
-    pub fn record_of(&self, server: &Server, id: &RecordId) -> Asked<RecordView> {
-        self.ask(server, &record(id), self.patience.attempt_max)
+    pub fn record_from(&self, server: &Server, id: &RecordId) -> ClientResult<RecordView> {
+        self.send_once(server, &record(id), self.policy.attempt_timeout)
     }
 
-    /// Returns the cluster's status as `server` sees it. Sends one request, with the timeout
-    /// `within`.
-    pub fn status(&self, server: &Server, within: Duration) -> Asked<ClusterStatus> {
-        self.ask(server, &Outgoing::get("/cluster/status"), within)
+    /// Returns the cluster's status as `server` sees it.
+    pub fn status(&self, server: &Server, timeout: Duration) -> ClientResult<ClusterStatus> {
+        self.send_once(server, &RawRequest::get("/cluster/status"), timeout)
     }
 
-    /// Succeeds if `server` serves requests. Sends one request.
-    pub fn ready(&self, server: &Server, within: Duration) -> Asked<serde::de::IgnoredAny> {
-        self.ask(server, &Outgoing::get("/readyz"), within)
+    /// Succeeds if `server` is ready to serve requests.
+    pub fn ready(&self, server: &Server, timeout: Duration) -> ClientResult<serde::de::IgnoredAny> {
+        self.send_once(server, &RawRequest::get("/readyz"), timeout)
     }
 
-    /// Returns the settings of `server` and the resources of its machine. Sends one request.
-    pub fn report(&self, server: &Server, within: Duration) -> Asked<NodeReport> {
-        self.ask(server, &Outgoing::get("/cluster/node"), within)
+    /// Returns the settings of `server` and the resources of its host.
+    pub fn report(&self, server: &Server, timeout: Duration) -> ClientResult<NodeReport> {
+        self.send_once(server, &RawRequest::get("/cluster/node"), timeout)
     }
 
-    /// Asks all servers for their [`Client::status`] at the same time. Returns the answers in the
-    /// order of the servers.
-    pub fn statuses(&self, within: Duration) -> Vec<Result<ClusterStatus, ClientError>> {
+    /// Fetches [`Client::status`] from all servers concurrently. Results are in server order.
+    pub fn statuses(&self, timeout: Duration) -> Vec<Result<ClusterStatus, ClientError>> {
         std::thread::scope(|scope| {
-            let ask = |server| scope.spawn(move || self.status(server, within));
-            let asked: Vec<_> = self.servers.iter().map(ask).collect();
-            asked
+            let spawn = |server| scope.spawn(move || self.status(server, timeout));
+            let threads: Vec<_> = self.servers.iter().map(spawn).collect();
+            threads
                 .into_iter()
-                .map(|asked| asked.join().unwrap_or(Err(ClientError::Stopped)))
+                .map(|thread| thread.join().unwrap_or(Err(ClientError::Stopped)))
                 .collect()
         })
     }
 
     /// Streams the whole ledger of `server` to `sink`. Returns the number of bytes written. There
-    /// is no timeout once the answer has begun.
+    /// is no timeout once the response has begun.
     ///
     /// # Errors
     /// The request fails, the connection breaks, or `sink` cannot be written.
@@ -356,92 +357,92 @@ impl Client {
         server: &Server,
         consistency: Consistency,
         sink: &mut dyn std::io::Write,
-    ) -> Asked<u64> {
+    ) -> ClientResult<u64> {
         let path = format!("/api/ledger?consistency={consistency}");
         let mut body =
-            transport::open(&self.agent, server.url(), &path, self.patience.attempt_max)?;
-        std::io::copy(&mut body, sink).map_err(|error| ClientError::NoAnswer {
+            transport::stream(&self.agent, server.url(), &path, self.policy.attempt_timeout)?;
+        std::io::copy(&mut body, sink).map_err(|error| ClientError::NoResponse {
             server: server.to_string(),
-            cause: format!("the answer broke off: {}", transport::plain(&error)),
+            cause: format!("truncated body: {}", transport::describe(&error)),
         })
     }
 
     /// Sends one request to one server, without retries.
-    fn ask<T: serde::de::DeserializeOwned>(
+    fn send_once<T: serde::de::DeserializeOwned>(
         &self,
         server: &Server,
-        outgoing: &Outgoing,
-        within: Duration,
-    ) -> Asked<T> {
-        exchange(&self.agent, server.url(), outgoing, within)?.json()
+        request: &RawRequest,
+        timeout: Duration,
+    ) -> ClientResult<T> {
+        send(&self.agent, server.url(), request, timeout)?.json()
     }
 
-    /// Tries one server after the other until one succeeds or returns a final error. Gives up at
-    /// the deadline, or after the maximum number of attempts.
-    fn call<T>(
+    /// Tries the servers in turn until success, a permanent error, or the retry policy's limits.
+    fn send_with_retry<T>(
         &self,
         first: usize,
-        outgoing: &Outgoing,
-        read: impl Fn(Reply) -> Asked<T>,
-    ) -> Called<T> {
+        request: &RawRequest,
+        parse: impl Fn(RawResponse) -> ClientResult<T>,
+    ) -> RetryResult<T> {
         let started = clock::now();
-        let until = started + self.patience.deadline;
-        let mut asked_until = vec![None; self.servers.len()];
+        let deadline = started + self.policy.total_timeout;
+        let mut backoff_until = vec![None; self.servers.len()];
         let mut attempts: u32 = 0;
         let mut outcome_unknown = false;
         let mut last = ClientError::Stopped;
         let mut refused_since = started;
-        let waiting = self.notice.clone().map(Waiting::start);
-        while !self.stop.is_tripped()
-            && attempts < self.patience.attempts_max
+        let watchdog = self.on_slow.clone().map(Watchdog::start);
+        while !self.stop.is_triggered()
+            && attempts < self.policy.attempts_max
             && self.outage().is_none()
         {
             let now = clock::now();
-            let left = until.saturating_duration_since(now);
-            if left.is_zero() {
+            let remaining = deadline.saturating_duration_since(now);
+            if remaining.is_zero() {
                 break;
             }
-            let choice = choose(first + attempts as usize, &self.known(&asked_until), now);
+            let choice =
+                next_attempt(first + attempts as usize, &self.server_states(&backoff_until), now);
             if !choice.wait.is_zero() {
-                if choice.wait >= left || self.stop.wait(choice.wait) {
+                if choice.wait >= remaining || self.stop.wait(choice.wait) {
                     break;
                 }
                 continue;
             }
             let server_index = choice.server;
             let server = self.servers.nth(server_index).url();
-            if let Some(waiting) = waiting.as_ref().filter(|_| attempts == 0) {
-                waiting.says(format!("waiting for {server}"));
+            if let Some(watchdog) = watchdog.as_ref().filter(|_| attempts == 0) {
+                watchdog.set_message(format!("waiting for {server}"));
             }
             attempts += 1;
-            let attempt_max = self.patience.attempt_max.min(left);
-            let reply = exchange(&self.agent, server, outgoing, attempt_max);
-            if let Ok(Reply { busy: Some(busy), .. }) = &reply {
-                self.lock_known()[server_index].busy = Some((*busy, clock::now()));
+            let timeout = self.policy.attempt_timeout.min(remaining);
+            let response = send(&self.agent, server, request, timeout);
+            if let Ok(RawResponse { queue_delay: Some(busy), .. }) = &response {
+                self.lock_states()[server_index].queue_delay = Some((*busy, clock::now()));
             }
-            let durability = reply.as_ref().ok().and_then(|reply| reply.durability);
-            let result = reply.and_then(&read);
+            let durability = response.as_ref().ok().and_then(|response| response.durability);
+            let result = response.and_then(&parse);
             let is_unreachable = result.as_ref().is_err_and(ClientError::is_unreachable);
-            self.lock_known()[server_index].unreachable_until =
-                is_unreachable.then(|| clock::now() + AVOID);
+            self.lock_states()[server_index].unreachable_until =
+                is_unreachable.then(|| clock::now() + UNREACHABLE_COOLDOWN);
             let error = match result {
                 Ok(value) => {
                     let elapsed = clock::now() - started;
-                    return Ok(Answer { value, server_index, attempts, elapsed, durability });
+                    return Ok(Response { value, server_index, attempts, elapsed, durability });
                 }
                 Err(error) => error,
             };
             outcome_unknown |= error.outcome_unknown();
             if let Some(wait) = error.retry_after() {
-                asked_until[server_index] = Some(clock::now() + asked_pause(wait));
+                backoff_until[server_index] = Some(clock::now() + backoff(wait));
             }
             if matches!(error, ClientError::Untrusted { .. }) {
-                // Retries do not make a server trusted, so this call does not ask it again.
-                asked_until[server_index] = Some(until);
+                // Trust errors are permanent, so skip this server for the rest of the request.
+                backoff_until[server_index] = Some(deadline);
             }
             let refused = matches!(error, ClientError::NotSent { .. });
-            if let Some(waiting) = &waiting {
-                waiting.says(format!("no success yet ({error}); trying again"));
+            if let Some(watchdog) = &watchdog {
+                watchdog.set_message(format!("request failed ({error}); retrying"));
             }
             if !refused {
                 refused_since = clock::now();
@@ -451,24 +452,24 @@ impl Client {
             if !last.is_retryable() {
                 break;
             }
-            self.stop.wait(jittered(pause(attempts), 0.5).min(left));
+            self.stop.wait(jittered(retry_delay(attempts), 0.5).min(remaining));
         }
         let last = self.outage().cloned().unwrap_or(last);
-        Err(CallError { last, attempts, elapsed: clock::now() - started, outcome_unknown })
+        Err(RetryError { last, attempts, elapsed: clock::now() - started, outcome_unknown })
     }
 
-    /// Gives up if `error` belongs to an outage that is longer than [`Patience::refused_max`]. The
-    /// call began at `started`, and no server has accepted a connection since `refused_since`.
+    /// Opens the circuit breaker once an outage exceeds [`RetryPolicy::outage_timeout`]. `started`
+    /// is the start of the request; all connections have failed since `refused_since`.
     fn detect_outage(
         &self,
         error: &ClientError,
         started: clock::Instant,
         refused_since: clock::Instant,
     ) {
-        let Some(max) = self.patience.refused_max else { return };
-        if matches!(error, ClientError::NotSent { .. }) && refused_since.elapsed() >= max {
+        let Some(timeout) = self.policy.outage_timeout else { return };
+        if matches!(error, ClientError::NotSent { .. }) && refused_since.elapsed() >= timeout {
             self.outage.get_or_init(|| error.clone());
-        } else if error.suggests_no_quorum() && started.elapsed() >= max {
+        } else if error.suggests_no_quorum() && started.elapsed() >= timeout {
             let statuses: Vec<_> =
                 self.statuses(QUORUM_CHECK_TIMEOUT).into_iter().flatten().collect();
             let best = statuses.iter().max_by_key(|status| (status.quorum, status.term));
@@ -478,24 +479,23 @@ impl Client {
         }
     }
 
-    /// Returns the reasons not to try each server now, including those that arose during this call.
-    fn known(&self, asked_until: &[Option<clock::Instant>]) -> Vec<Against> {
-        let known = self.lock_known();
-        let with_asked = |(against, asked): (&Against, &Option<clock::Instant>)| Against {
-            asked_until: *asked,
-            ..*against
+    /// Returns the shared server states, merged with this request's backoffs.
+    fn server_states(&self, backoff_until: &[Option<clock::Instant>]) -> Vec<ServerState> {
+        let states = self.lock_states();
+        let with_backoff = |(state, until): (&ServerState, &Option<clock::Instant>)| ServerState {
+            backoff_until: *until,
+            ..*state
         };
-        known.iter().zip(asked_until).map(with_asked).collect()
+        states.iter().zip(backoff_until).map(with_backoff).collect()
     }
 
-    /// Returns the index of the server to begin a call with: `first` or a random other server, more
-    /// often the one with the shorter queue.
-    pub fn less_busy(&self, first: usize) -> usize {
-        less_busy(first, &self.lock_known(), clock::now(), rand::random())
+    /// Picks between server `first` and a random other one, favouring the shorter queue.
+    pub fn pick_server(&self, first: usize) -> usize {
+        pick_of_two(first, &self.lock_states(), clock::now(), rand::random())
     }
 
-    fn lock_known(&self) -> MutexGuard<'_, Vec<Against>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_states(&self) -> MutexGuard<'_, Vec<ServerState>> {
+        self.states.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -505,18 +505,18 @@ impl std::fmt::Debug for Client {
     }
 }
 
-/// Returns true if `status` shows a new leader after `old_leader` of `old_term` was lost: another
-/// node, or the same node elected again.
+/// Returns true if `status` shows a leader elected after `old_term`, including a re-elected
+/// `old_leader`.
 pub fn shows_new_leader(status: &ClusterStatus, old_leader: &str, old_term: Term) -> bool {
     let Some(leader) = &status.leader_id else { return false };
-    let elected_anew = || {
+    let is_reelected = || {
         status.nodes.iter().any(|node| {
             node.id == *leader
                 && node.role == crate::api::cluster::Role::Leader
                 && node.term > old_term.0
         })
     };
-    status.term > old_term.0 && (leader.as_str() != old_leader || elected_anew())
+    status.term > old_term.0 && (leader.as_str() != old_leader || is_reelected())
 }
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! Lets ureq use the DNS cache and the choice of addresses in `host::net`. Begin with
-//! [`ResolveFirst`].
+//! Connects ureq to the DNS cache and address selection of `host::net`. See [`DnsMiddleware`].
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,56 +15,56 @@ use ureq::unversioned::transport::NextTimeout;
 use ureq::{Body, SendBody};
 
 use super::servers::Servers;
-use super::stop::Stop;
+use super::stop::StopSignal;
 use crate::host::net::dial::{self, DialError};
 use crate::host::net::dns;
-use crate::limits::DNS_LOOKUP_MAX;
+use crate::limits::DNS_TIMEOUT;
 
-/// Runs the asynchronous functions of `host::net` on the threads that wait for them.
+/// Runs the async functions of `host::net` on the calling thread.
 static RUNTIME: LazyLock<io::Result<Runtime>> =
     LazyLock::new(|| Builder::new_current_thread().enable_all().build());
 
 /// Returns `HOST:PORT` of a URL.
-fn addr_of(uri: &Uri) -> Option<String> {
+fn host_port(uri: &Uri) -> Option<String> {
     DefaultResolver::host_and_port(uri.scheme()?, uri.authority()?)
 }
 
 /// Resolves the host name before a request's timeouts begin, so that slow DNS does not make a
 /// server look dead.
-pub(super) struct ResolveFirst {
-    connect_max: Duration,
+pub(super) struct DnsMiddleware {
+    connect_timeout: Duration,
     stopped: CancellationToken,
 }
 
-impl ResolveFirst {
-    /// Starts to look up all `servers` in parallel.
-    pub fn new(connect_max: Duration, servers: &Servers, stop: &Stop) -> Self {
-        for addr in servers.iter().filter_map(|server| addr_of(&server.url().parse().ok()?)) {
+impl DnsMiddleware {
+    /// Starts resolving all `servers` in the background.
+    pub fn new(connect_timeout: Duration, servers: &Servers, stop: &StopSignal) -> Self {
+        for addr in servers.iter().filter_map(|server| host_port(&server.url().parse().ok()?)) {
             dns::cached(&addr);
         }
         let stopped = CancellationToken::new();
         let token = stopped.clone();
-        stop.when_tripped(move || token.cancel());
-        Self { connect_max, stopped }
+        stop.on_trigger(move || token.cancel());
+        Self { connect_timeout, stopped }
     }
 
     async fn choose_address(&self, addr: &str) -> Result<(), DialError> {
-        match dns::resolve(addr, DNS_LOOKUP_MAX).await?[..] {
+        match dns::resolve(addr, DNS_TIMEOUT).await?[..] {
             [only] => dns::prefer(addr, Some(only)),
             // ureq cannot race connections, so a trial connection finds the address that works.
-            _ => drop(dial::connect(addr, self.connect_max).await?),
+            _ => drop(dial::connect(addr, self.connect_timeout).await?),
         }
         Ok(())
     }
 }
 
-impl Middleware for ResolveFirst {
+impl Middleware for DnsMiddleware {
     fn handle(
         &self,
         request: Request<SendBody>,
         next: MiddlewareNext,
     ) -> Result<Response<Body>, ureq::Error> {
-        let name = addr_of(request.uri()).filter(|addr| addr.parse::<SocketAddr>().is_err());
+        let name = host_port(request.uri()).filter(|addr| addr.parse::<SocketAddr>().is_err());
         let Some(name) = name else { return next.handle(request) };
         if !dns::has_preferred(&name) {
             let runtime = RUNTIME.as_ref().map_err(|error| io::Error::other(error.to_string()))?;
@@ -77,7 +76,7 @@ impl Middleware for ResolveFirst {
     }
 }
 
-/// Gives ureq the addresses that [`ResolveFirst`] has found. Never waits.
+/// A non-blocking resolver that returns the addresses cached by [`DnsMiddleware`].
 #[derive(Debug)]
 pub(super) struct CachedResolver;
 
@@ -89,7 +88,7 @@ impl Resolver for CachedResolver {
         _: NextTimeout,
     ) -> Result<ResolvedSocketAddrs, ureq::Error> {
         let mut addresses = self.empty();
-        for address in addr_of(uri).iter().flat_map(|addr| dns::cached(addr)) {
+        for address in host_port(uri).iter().flat_map(|addr| dns::cached(addr)) {
             addresses.push(address);
         }
         if addresses.is_empty() { Err(ureq::Error::HostNotFound) } else { Ok(addresses) }

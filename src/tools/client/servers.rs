@@ -6,12 +6,12 @@ use std::str::FromStr;
 use ureq::http::Uri;
 
 use super::token::Token;
-use crate::auth::Roots;
+use crate::auth::RootCerts;
 use crate::ident::NodeName;
 
-/// Why a text is not a valid server.
+/// An invalid server address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ServerError {
+pub enum ParseServerError {
     #[error("{0:?} is not a server; write HOST:PORT, https://HOST:PORT or http://HOST:PORT")]
     Malformed(String),
     #[error("{0:?}: only https:// and http:// are supported")]
@@ -25,25 +25,25 @@ pub enum ServerError {
 /// The client address of one node. Prints as its URL. Servers with the same URL are equal.
 #[derive(Debug, Clone)]
 pub struct Server {
-    /// `http://HOST:PORT` or `https://HOST:PORT`, and the path of a reverse proxy, if there is one.
-    /// There is no slash at the end.
+    /// `http(s)://HOST:PORT`, with an optional reverse proxy path and no trailing slash.
     url: String,
     /// True if the user wrote no scheme.
     bare: bool,
 }
 
 impl Server {
+    /// Returns the base URL, without a trailing slash.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// `HOST:PORT`.
+    /// Returns `HOST:PORT`.
     pub fn address(&self) -> &str {
         self.url.split('/').nth(2).unwrap_or(&self.url)
     }
 
     /// Returns the server with `https://`, unless the user wrote a scheme.
-    fn securely(self) -> Self {
+    fn default_to_https(self) -> Self {
         if self.bare {
             Self { url: format!("https://{}", self.address()), bare: false }
         } else {
@@ -61,17 +61,17 @@ impl PartialEq for Server {
 impl Eq for Server {}
 
 impl FromStr for Server {
-    type Err = ServerError;
+    type Err = ParseServerError;
 
-    fn from_str(text: &str) -> Result<Self, ServerError> {
+    fn from_str(text: &str) -> Result<Self, ParseServerError> {
         let text = text.trim();
         let (scheme, address, bare) = match text.split_once("://") {
             Some((scheme @ ("http" | "https"), address)) => (scheme, address, false),
-            Some(_) => return Err(ServerError::Scheme(text.to_owned())),
+            Some(_) => return Err(ParseServerError::Scheme(text.to_owned())),
             None => ("http", text, true),
         };
         let address = address.trim_end_matches('/');
-        let malformed = || ServerError::Malformed(text.to_owned());
+        let malformed = || ParseServerError::Malformed(text.to_owned());
         let url = format!("{scheme}://{address}");
         let uri: Uri = url.parse().map_err(|_| malformed())?;
         let authority = uri.authority().ok_or_else(malformed)?;
@@ -85,7 +85,7 @@ impl FromStr for Server {
         match authority.port_u16() {
             Some(0) => Err(malformed()),
             Some(_) => Ok(Self { url, bare }),
-            None if bare => Err(ServerError::NoPort(text.to_owned())),
+            None if bare => Err(ParseServerError::NoPort(text.to_owned())),
             None if authority.as_str() != authority.host() => Err(malformed()),
             None => {
                 let port = if scheme == "https" { 443 } else { 80 };
@@ -106,7 +106,7 @@ impl fmt::Display for Server {
 pub struct Relay {
     pub node: NodeName,
     pub server: Server,
-    /// The node's own admin token. No other server gets it.
+    /// The node's local admin token, which is never sent to another server.
     pub token: Token,
 }
 
@@ -116,31 +116,34 @@ pub struct Servers {
     list: Vec<Server>,
     pub(super) token: Option<Token>,
     /// The CAs that `https://` servers are checked against.
-    pub(super) roots: Option<Roots>,
+    pub(super) roots: Option<RootCerts>,
     pub(super) relays: Vec<Relay>,
 }
 
 impl Servers {
+    /// Creates a list without credentials, dropping duplicates.
+    ///
     /// # Errors
-    /// [`ServerError::None`] if `servers` is empty.
-    pub fn new(servers: impl IntoIterator<Item = Server>) -> Result<Self, ServerError> {
-        let list = distinct(servers);
+    /// [`ParseServerError::None`] if `servers` is empty.
+    pub fn new(servers: impl IntoIterator<Item = Server>) -> Result<Self, ParseServerError> {
+        let list = dedup(servers);
         if list.is_empty() {
-            Err(ServerError::None)
+            Err(ParseServerError::None)
         } else {
             Ok(Self { list, token: None, roots: None, relays: Vec::new() })
         }
     }
 
-    /// Returns only the `wanted` servers, or all servers if none is wanted.
-    pub fn only(&self, mut wanted: impl FnMut(&Server) -> bool) -> Self {
-        let list: Vec<Server> = self.list.iter().filter(|server| wanted(server)).cloned().collect();
+    /// Returns the servers that match `predicate`, or all servers if none matches.
+    pub fn filter(&self, mut predicate: impl FnMut(&Server) -> bool) -> Self {
+        let list: Vec<Server> =
+            self.list.iter().filter(|server| predicate(server)).cloned().collect();
         if list.is_empty() { self.clone() } else { Self { list, ..self.clone() } }
     }
 
     /// Returns other servers with the same credentials, or `None` if `servers` is empty.
     pub fn with_list(&self, servers: impl IntoIterator<Item = Server>) -> Option<Self> {
-        let list = distinct(servers);
+        let list = dedup(servers);
         (!list.is_empty()).then(|| Self { list, ..self.clone() })
     }
 
@@ -156,38 +159,38 @@ impl Servers {
 
     /// Accepts `https://` servers only if their certificate is signed by one of `roots`. Servers
     /// that were written without a scheme now use `https://`.
-    pub fn trusting(self, roots: Roots) -> Self {
-        let list = distinct(self.list.into_iter().map(Server::securely));
+    pub fn with_roots(self, roots: RootCerts) -> Self {
+        let list = dedup(self.list.into_iter().map(Server::default_to_https));
         Self { list, roots: Some(roots), ..self }
     }
 
-    /// Returns `other`, a node of the same cluster, with `https://` if these servers have a CA. If
-    /// the user wrote a scheme, the scheme stays.
-    pub fn securely(&self, other: Server) -> Server {
-        if self.roots.is_some() { other.securely() } else { other }
+    /// Switches `other` to `https://` if it has no explicit scheme and this list has a CA.
+    pub fn default_to_https(&self, other: Server) -> Server {
+        if self.roots.is_some() { other.default_to_https() } else { other }
     }
 
+    /// Returns the number of servers.
     pub fn len(&self) -> usize {
         self.list.len()
     }
 
-    /// Always false, because there is at least one server. Clippy requires this method if there is
-    /// `len`.
+    /// Always false: there is at least one server.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
+    /// Iterates over the servers in order.
     pub fn iter(&self) -> std::slice::Iter<'_, Server> {
         self.list.iter()
     }
 
-    /// Returns the server with this index. Indexes after the last server continue with the first.
-    pub fn nth(&self, number: usize) -> &Server {
-        &self.list[number % self.list.len()]
+    /// Returns the server at `index`, wrapping around.
+    pub fn nth(&self, index: usize) -> &Server {
+        &self.list[index % self.list.len()]
     }
 }
 
-fn distinct(servers: impl IntoIterator<Item = Server>) -> Vec<Server> {
+fn dedup(servers: impl IntoIterator<Item = Server>) -> Vec<Server> {
     let mut list = Vec::new();
     for server in servers {
         if !list.contains(&server) {
@@ -198,10 +201,10 @@ fn distinct(servers: impl IntoIterator<Item = Server>) -> Vec<Server> {
 }
 
 impl FromStr for Servers {
-    type Err = ServerError;
+    type Err = ParseServerError;
 
-    /// Parses servers that are separated by commas.
-    fn from_str(text: &str) -> Result<Self, ServerError> {
+    /// Parses a comma-separated list.
+    fn from_str(text: &str) -> Result<Self, ParseServerError> {
         let parts = text.split(',').filter(|part| !part.trim().is_empty());
         Self::new(parts.map(str::parse).collect::<Result<Vec<Server>, _>>()?)
     }
@@ -219,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn servers_are_read_with_and_without_a_scheme() {
+    fn scheme_is_optional() {
         let servers: Servers =
             "127.0.0.1:8081, http://n2.example:8082/,http://[::1]:8083,http://127.0.0.1:8081"
                 .parse()
@@ -240,31 +243,34 @@ mod tests {
     }
 
     #[test]
-    fn https_is_asked_for_by_scheme_or_by_naming_a_ca() {
+    fn scheme_or_ca_enables_https() {
         let servers: Servers = "a:1,http://b:2,https://c:3,https://a:1".parse().unwrap();
         let urls =
             |servers: &Servers| servers.iter().map(|s| s.url().to_owned()).collect::<Vec<_>>();
         let given = ["http://a:1", "http://b:2", "https://c:3", "https://a:1"];
         assert_eq!(urls(&servers), given);
-        assert_eq!(servers.securely("d:4".parse().unwrap()).url(), "http://d:4");
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("ca.pem");
-        let (_, ca) = crate::auth::issue::Authority::new("test", 1).unwrap();
+        assert_eq!(servers.default_to_https("d:4".parse().unwrap()).url(), "http://d:4");
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("ca.pem");
+        let (_, ca) = crate::auth::issue::CertAuthority::new("test", 1).unwrap();
         std::fs::write(&file, ca.cert).unwrap();
-        let servers = servers.trusting(Roots::read(&file).unwrap());
+        let servers = servers.with_roots(RootCerts::read(&file).unwrap());
         assert_eq!(urls(&servers), ["https://a:1", "http://b:2", "https://c:3"]);
         assert_eq!(servers.nth(2).address(), "c:3");
-        assert_eq!(servers.securely("d:4".parse().unwrap()).url(), "https://d:4");
+        assert_eq!(servers.default_to_https("d:4".parse().unwrap()).url(), "https://d:4");
     }
 
     #[test]
-    fn what_is_no_server_is_refused_with_the_reason() {
-        let refused = |text: &str| text.parse::<Server>().unwrap_err();
-        assert!(matches!(refused("ftp://a:1"), ServerError::Scheme(_)));
-        assert!(matches!(refused("localhost"), ServerError::NoPort(_)));
+    fn invalid_servers_are_rejected() {
+        let error = |text: &str| text.parse::<Server>().unwrap_err();
+        assert!(matches!(error("ftp://a:1"), ParseServerError::Scheme(_)));
+        assert!(matches!(error("localhost"), ParseServerError::NoPort(_)));
         for bad in ["", "http://", "a b:1", "a:1/x", "a:0", "a:99999", "u@a:1", ":1"] {
-            assert!(matches!(refused(bad), ServerError::Malformed(_) | ServerError::NoPort(_)));
+            assert!(matches!(
+                error(bad),
+                ParseServerError::Malformed(_) | ParseServerError::NoPort(_)
+            ));
         }
-        assert_eq!(" , ".parse::<Servers>(), Err(ServerError::None));
+        assert_eq!(" , ".parse::<Servers>(), Err(ParseServerError::None));
     }
 }

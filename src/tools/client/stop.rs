@@ -1,4 +1,4 @@
-//! A signal that ends waits early: for Ctrl-C, the end of a load, or a time limit.
+//! Cancellation for blocking code, such as on Ctrl-C or at the end of a load test.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -6,56 +6,56 @@ use std::time::Duration;
 type Callback = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
-struct State {
-    tripped: bool,
+struct SignalState {
+    triggered: bool,
     callbacks: Vec<Callback>,
 }
 
-/// A signal that every clone can trip. It then stays tripped for all clones, and all waits for it
-/// end at once.
+/// A one-shot cancellation signal, shared by all its clones.
 #[derive(Clone, Default)]
-pub struct Stop {
-    shared: Arc<(Mutex<State>, Condvar)>,
+pub struct StopSignal {
+    shared: Arc<(Mutex<SignalState>, Condvar)>,
 }
 
-impl Stop {
+impl StopSignal {
+    /// Creates an untriggered signal.
     pub fn new() -> Self {
         Self::default()
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        // The code that holds this lock cannot panic half-way, so a poisoned state is still
-        // consistent.
+    fn state(&self) -> MutexGuard<'_, SignalState> {
+        // No critical section can panic midway, so poisoning is harmless.
         self.shared.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Ends every current and future wait, and runs the callbacks of [`Stop::when_tripped`].
-    pub fn trip(&self) {
+    /// Wakes all waiters and runs the [`StopSignal::on_trigger`] callbacks.
+    pub fn trigger(&self) {
         let callbacks = {
             let mut state = self.state();
-            state.tripped = true;
+            state.triggered = true;
             std::mem::take(&mut state.callbacks)
         };
         self.shared.1.notify_all();
         callbacks.into_iter().for_each(|callback| callback());
     }
 
-    pub fn is_tripped(&self) -> bool {
-        self.state().tripped
+    /// Returns true if any clone has triggered the signal.
+    pub fn is_triggered(&self) -> bool {
+        self.state().triggered
     }
 
-    /// Waits for `duration`, or until the signal trips. Returns true if it has tripped.
+    /// Waits up to `duration` for the signal. Returns true if it was triggered.
     pub fn wait(&self, duration: Duration) -> bool {
         let waited =
-            self.shared.1.wait_timeout_while(self.state(), duration, |state| !state.tripped);
-        waited.unwrap_or_else(PoisonError::into_inner).0.tripped
+            self.shared.1.wait_timeout_while(self.state(), duration, |state| !state.triggered);
+        waited.unwrap_or_else(PoisonError::into_inner).0.triggered
     }
 
-    /// Runs `callback` when the signal trips, in the thread that trips it. If it has already
-    /// tripped, runs `callback` at once.
-    pub fn when_tripped(&self, callback: impl FnOnce() + Send + 'static) {
+    /// Registers `callback` to run on the triggering thread. Runs it immediately if the signal is
+    /// already triggered.
+    pub fn on_trigger(&self, callback: impl FnOnce() + Send + 'static) {
         let mut state = self.state();
-        if state.tripped {
+        if state.triggered {
             drop(state);
             callback();
         } else {
@@ -63,43 +63,42 @@ impl Stop {
         }
     }
 
-    /// Returns a guard that trips the signal when it is dropped, even in a panic. So threads that
-    /// wait for the signal never outlive the thread that should stop them.
-    pub fn trip_on_drop(&self) -> TripOnDrop {
-        TripOnDrop(self.clone())
+    /// Returns a guard that triggers the signal on drop, so that waiters also stop after a panic.
+    pub fn drop_guard(&self) -> StopGuard {
+        StopGuard(self.clone())
     }
 }
 
-impl std::fmt::Debug for Stop {
+impl std::fmt::Debug for StopSignal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Stop").field(&self.is_tripped()).finish()
+        f.debug_tuple("StopSignal").field(&self.is_triggered()).finish()
     }
 }
 
-/// See [`Stop::trip_on_drop`].
+/// See [`StopSignal::drop_guard`].
 #[derive(Debug)]
-pub struct TripOnDrop(Stop);
+pub struct StopGuard(StopSignal);
 
-impl Drop for TripOnDrop {
+impl Drop for StopGuard {
     fn drop(&mut self) {
-        self.0.trip();
+        self.0.trigger();
     }
 }
 
-/// Ctrl-C: the first one asks for a clean end, the second one ends the program at once.
+/// Ctrl-C state: the first press requests a graceful stop, and the second forces it.
 #[derive(Debug, Clone, Default)]
 pub struct Interrupt {
-    pub clean: Stop,
-    pub at_once: Stop,
+    pub graceful: StopSignal,
+    pub forced: StopSignal,
 }
 
 impl Interrupt {
     /// Handles one Ctrl-C.
-    pub fn press(&self) {
-        if self.clean.is_tripped() {
-            self.at_once.trip();
+    pub fn raise(&self) {
+        if self.graceful.is_triggered() {
+            self.forced.trigger();
         } else {
-            self.clean.trip();
+            self.graceful.trigger();
         }
     }
 }
@@ -111,45 +110,45 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_ends_when_another_thread_trips() {
-        let stop = Stop::new();
+    fn trigger_wakes_waiting_thread() {
+        let stop = StopSignal::new();
         std::thread::scope(|scope| {
-            scope.spawn(|| stop.trip());
+            scope.spawn(|| stop.trigger());
             assert!(stop.wait(Duration::from_secs(60)));
         });
-        assert!(!Stop::new().wait(Duration::from_millis(1)));
+        assert!(!StopSignal::new().wait(Duration::from_millis(1)));
     }
 
     #[test]
-    fn the_guard_trips_also_by_a_panic() {
-        let stop = Stop::new();
-        let guard = stop.trip_on_drop();
+    fn guard_triggers_on_panic() {
+        let stop = StopSignal::new();
+        let guard = stop.drop_guard();
         let panicked = std::thread::spawn(move || {
             let _guard = guard;
             panic!("on purpose");
         });
         assert!(panicked.join().is_err());
-        assert!(stop.is_tripped());
+        assert!(stop.is_triggered());
     }
 
     #[test]
-    fn callbacks_run_once_whether_left_before_or_after() {
-        let stop = Stop::new();
+    fn early_and_late_callbacks_run_once() {
+        let stop = StopSignal::new();
         let ran = Arc::new([AtomicBool::new(false), AtomicBool::new(false)]);
         let (first, second) = (ran.clone(), ran.clone());
-        stop.when_tripped(move || assert!(!first[0].swap(true, Ordering::SeqCst)));
-        stop.trip();
-        stop.trip();
-        stop.when_tripped(move || assert!(!second[1].swap(true, Ordering::SeqCst)));
+        stop.on_trigger(move || assert!(!first[0].swap(true, Ordering::SeqCst)));
+        stop.trigger();
+        stop.trigger();
+        stop.on_trigger(move || assert!(!second[1].swap(true, Ordering::SeqCst)));
         assert!(ran.iter().all(|flag| flag.load(Ordering::SeqCst)));
     }
 
     #[test]
-    fn the_second_ctrl_c_ends_at_once() {
+    fn second_ctrl_c_forces_the_stop() {
         let interrupt = Interrupt::default();
-        interrupt.press();
-        assert!(interrupt.clean.is_tripped() && !interrupt.at_once.is_tripped());
-        interrupt.press();
-        assert!(interrupt.at_once.is_tripped());
+        interrupt.raise();
+        assert!(interrupt.graceful.is_triggered() && !interrupt.forced.is_triggered());
+        interrupt.raise();
+        assert!(interrupt.forced.is_triggered());
     }
 }

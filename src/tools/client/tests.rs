@@ -1,4 +1,4 @@
-//! Tests the client against small servers on loopback.
+//! Tests the client against mock servers on loopback.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -7,49 +7,51 @@ use std::sync::Mutex;
 use super::*;
 use crate::ident::NodeName;
 
-/// How a [`Responder`] answers a request.
+/// How a [`MockServer`] handles a request.
 #[derive(Clone)]
-enum Reaction {
-    Say(String),
-    /// Reads the request, then closes the connection without an answer.
+enum MockAction {
+    Respond(String),
+    /// Reads the request, then closes the connection without a response.
     HangUp,
 }
 
-fn say(status: &str, headers: &str, body: &str) -> Reaction {
+fn respond(status: &str, headers: &str, body: &str) -> MockAction {
     let length = body.len();
-    Reaction::Say(format!("HTTP/1.1 {status}\r\ncontent-length: {length}\r\n{headers}\r\n{body}"))
+    MockAction::Respond(format!(
+        "HTTP/1.1 {status}\r\ncontent-length: {length}\r\n{headers}\r\n{body}"
+    ))
 }
 
-/// Answers each request with the next reaction, and repeats the last one.
-struct Responder {
+/// Handles each request with the next scripted action, and repeats the last one.
+struct MockServer {
     server: Server,
     requests: Arc<Mutex<Vec<String>>>,
-    stop: Stop,
+    stop: StopSignal,
     address: std::net::SocketAddr,
 }
 
-impl Responder {
-    fn start(reactions: Vec<Reaction>) -> Self {
+impl MockServer {
+    fn start(actions: Vec<MockAction>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let requests = Arc::new(Mutex::new(Vec::new()));
-        let stop = Stop::new();
-        let (seen, stopped) = (requests.clone(), stop.clone());
+        let stop = StopSignal::new();
+        let (received, stopped) = (requests.clone(), stop.clone());
         std::thread::spawn(move || {
             for stream in listener.incoming() {
-                if stopped.is_tripped() {
+                if stopped.is_triggered() {
                     return;
                 }
                 let mut stream = stream.unwrap();
-                let number = seen.lock().unwrap().len();
+                let index = received.lock().unwrap().len();
                 let Some(request) = read_request(&mut stream) else { continue };
-                seen.lock().unwrap().push(request);
-                match &reactions[number.min(reactions.len() - 1)] {
-                    Reaction::Say(text) => {
+                received.lock().unwrap().push(request);
+                match &actions[index.min(actions.len() - 1)] {
+                    MockAction::Respond(text) => {
                         let text = text.replacen("\r\n", "\r\nconnection: close\r\n", 1);
                         stream.write_all(text.as_bytes()).unwrap();
                     }
-                    Reaction::HangUp => {}
+                    MockAction::HangUp => {}
                 }
             }
         });
@@ -62,9 +64,9 @@ impl Responder {
     }
 }
 
-impl Drop for Responder {
+impl Drop for MockServer {
     fn drop(&mut self) {
-        self.stop.trip();
+        self.stop.trigger();
         let _ = TcpStream::connect(self.address);
     }
 }
@@ -97,8 +99,9 @@ fn dead_server() -> Server {
 
 fn client(servers: &[&Server]) -> Client {
     let servers = Servers::new(servers.iter().map(|server| (*server).clone())).unwrap();
-    let patience = Patience { deadline: Duration::from_millis(500), ..Patience::default() };
-    Client::new(servers, patience, Stop::new())
+    let policy =
+        RetryPolicy { total_timeout: Duration::from_millis(500), ..RetryPolicy::default() };
+    Client::new(servers, policy, StopSignal::new())
 }
 
 fn id() -> RecordId {
@@ -116,24 +119,24 @@ fn record_json() -> String {
 
 #[test]
 fn a_retry_goes_to_another_server_with_the_same_key() {
-    let silent = Responder::start(vec![Reaction::HangUp]);
-    let busy = Responder::start(vec![say("503 Service Unavailable", "", "busy")]);
-    let good = Responder::start(vec![say("200 OK", "", &record_json())]);
+    let silent = MockServer::start(vec![MockAction::HangUp]);
+    let busy = MockServer::start(vec![respond("503 Service Unavailable", "", "busy")]);
+    let good = MockServer::start(vec![respond("200 OK", "", &record_json())]);
     let client = client(&[&silent.server, &busy.server, &good.server]);
-    let answer = client.commit(0, &id()).unwrap();
-    assert_eq!(answer.attempts, 3);
-    assert_eq!(answer.server_index, 2);
-    assert_eq!(answer.value.id, id());
-    for responder in [&silent, &busy, &good] {
-        let requests = responder.requests();
+    let response = client.commit(0, &id()).unwrap();
+    assert_eq!(response.attempts, 3);
+    assert_eq!(response.server_index, 2);
+    assert_eq!(response.value.id, id());
+    for mock in [&silent, &busy, &good] {
+        let requests = mock.requests();
         assert_eq!(requests.len(), 1);
         assert!(requests[0].to_ascii_lowercase().contains("idempotency-key: key-1\r\n"));
     }
 }
 
 #[test]
-fn a_dead_server_is_passed_over_afterwards() {
-    let good = Responder::start(vec![say("200 OK", "", &record_json())]);
+fn dead_server_is_skipped_by_later_requests() {
+    let good = MockServer::start(vec![respond("200 OK", "", &record_json())]);
     let dead = dead_server();
     let client = client(&[&dead, &good.server]);
     assert_eq!(client.commit(0, &id()).unwrap().attempts, 2);
@@ -141,9 +144,9 @@ fn a_dead_server_is_passed_over_afterwards() {
 }
 
 #[test]
-fn a_final_no_is_not_retried() {
+fn permanent_error_is_not_retried() {
     let body = r#"{"error":"wrong passphrase","code":"no_payload"}"#;
-    let strict = Responder::start(vec![say("422 Unprocessable Content", "", body)]);
+    let strict = MockServer::start(vec![respond("422 Unprocessable Content", "", body)]);
     let client = client(&[&strict.server]);
     let error = client.extract_bytes(0, b"x", Some("p")).unwrap_err();
     assert_eq!((error.attempts, error.outcome_unknown), (1, false));
@@ -151,22 +154,22 @@ fn a_final_no_is_not_retried() {
 }
 
 #[test]
-fn an_untrusted_server_does_not_end_the_wait_for_a_busy_one() {
-    let refusal = say("503 Service Unavailable", "retry-after: 0\r\n", "busy");
-    let busy = Responder::start(vec![refusal, say("200 OK", "", &record_json())]);
+fn untrusted_server_does_not_abort_retries() {
+    let rejection = respond("503 Service Unavailable", "retry-after: 0\r\n", "busy");
+    let busy = MockServer::start(vec![rejection, respond("200 OK", "", &record_json())]);
     // The client has no CA, so it trusts no https:// server.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let untrusted = format!("https://{}", listener.local_addr().unwrap()).parse().unwrap();
-    let answer = client(&[&busy.server, &untrusted]).commit(0, &id()).unwrap();
-    assert_eq!((answer.attempts, answer.server_index), (3, 0));
+    let response = client(&[&busy.server, &untrusted]).commit(0, &id()).unwrap();
+    assert_eq!((response.attempts, response.server_index), (3, 0));
 }
 
 #[test]
-fn an_unanswered_write_is_unknown_and_a_refused_one_is_not() {
-    let silent = Responder::start(vec![Reaction::HangUp]);
+fn outcome_is_unknown_only_if_the_write_was_sent() {
+    let silent = MockServer::start(vec![MockAction::HangUp]);
     let error = client(&[&silent.server]).commit(0, &id()).unwrap_err();
     assert!(error.outcome_unknown && error.attempts > 1, "{error}");
-    assert!(matches!(error.last, ClientError::NoAnswer { .. }));
+    assert!(matches!(error.last, ClientError::NoResponse { .. }));
 
     let error = client(&[&dead_server()]).commit(0, &id()).unwrap_err();
     assert!(!error.outcome_unknown);
@@ -174,8 +177,9 @@ fn an_unanswered_write_is_unknown_and_a_refused_one_is_not() {
 }
 
 #[test]
-fn retry_after_beyond_the_deadline_ends_the_call() {
-    let busy = Responder::start(vec![say("429 Too Many Requests", "retry-after: 60\r\n", "{}")]);
+fn retry_after_beyond_the_deadline_fails_fast() {
+    let busy =
+        MockServer::start(vec![respond("429 Too Many Requests", "retry-after: 60\r\n", "{}")]);
     let error = client(&[&busy.server]).commit(0, &id()).unwrap_err();
     assert_eq!(error.attempts, 1);
     assert!(error.elapsed < Duration::from_millis(400));
@@ -183,12 +187,12 @@ fn retry_after_beyond_the_deadline_ends_the_call() {
 }
 
 #[test]
-fn a_tripped_client_asks_nobody() {
-    let good = Responder::start(vec![say("200 OK", "", &record_json())]);
+fn stopped_client_sends_nothing() {
+    let good = MockServer::start(vec![respond("200 OK", "", &record_json())]);
     let servers = Servers::new([good.server.clone()]).unwrap();
-    let stop = Stop::new();
-    let client = Client::new(servers, Patience::default(), stop.clone());
-    stop.trip();
+    let stop = StopSignal::new();
+    let client = Client::new(servers, RetryPolicy::default(), stop.clone());
+    stop.trigger();
     let error = client.commit(0, &id()).unwrap_err();
     assert_eq!((error.attempts, error.last), (0, ClientError::Stopped));
     assert!(good.requests().is_empty());
@@ -198,32 +202,32 @@ fn a_tripped_client_asks_nobody() {
 fn a_stopped_client_abandons_its_request_and_does_not_retry() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let servers: Servers = listener.local_addr().unwrap().to_string().parse().unwrap();
-    let stop = Stop::new();
-    let client = Client::new(servers, Patience::default(), stop.clone());
-    // The server accepts the connection and never answers.
+    let stop = StopSignal::new();
+    let client = Client::new(servers, RetryPolicy::default(), stop.clone());
+    // The server accepts the connection and never responds.
     let silent = std::thread::spawn(move || {
         let connection = listener.accept().unwrap();
-        stop.trip();
+        stop.trigger();
         (listener, connection)
     });
     let error = client.commit(0, &id()).unwrap_err();
     assert_eq!(error.attempts, 1);
-    assert!(error.elapsed < Patience::default().attempt_max, "{error}");
+    assert!(error.elapsed < RetryPolicy::default().attempt_timeout, "{error}");
     drop(silent.join());
 }
 
 #[test]
-fn an_answer_that_makes_no_sense_names_its_server() {
-    let odd = Responder::start(vec![say("200 OK", "", "<html>")]);
-    let client = client(&[&odd.server]);
-    let error = client.status(&odd.server, Duration::from_secs(1)).unwrap_err();
-    assert!(matches!(error, ClientError::BadAnswer { .. }));
-    assert!(error.to_string().starts_with(odd.server.url()));
+fn parse_error_names_the_server() {
+    let broken = MockServer::start(vec![respond("200 OK", "", "<html>")]);
+    let client = client(&[&broken.server]);
+    let error = client.status(&broken.server, Duration::from_secs(1)).unwrap_err();
+    assert!(matches!(error, ClientError::BadResponse { .. }));
+    assert!(error.to_string().starts_with(broken.server.url()));
 }
 
 #[test]
 fn an_embed_sends_its_fields_and_its_key() {
-    let good = Responder::start(vec![say("200 OK", "", "png")]);
+    let good = MockServer::start(vec![respond("200 OK", "", "png")]);
     let client = client(&[&good.server]);
     let request = EmbedRequest {
         name: None,
@@ -232,11 +236,11 @@ fn an_embed_sends_its_fields_and_its_key() {
         passphrase: Some("pass"),
         method: None,
         bits: Some(2),
-        format: WantedFormat::Jpeg,
+        format: OutputFormat::Jpeg,
         keep_metadata: Some(true),
         report: true,
     };
-    assert_eq!(client.embed_picture(0, &id(), &request).unwrap().value, b"png");
+    assert_eq!(client.embed_image(0, &id(), &request).unwrap().value, b"png");
     let sent = good.requests().remove(0);
     assert!(sent.starts_with("POST /api/embed HTTP/1.1\r\n"));
     let parts = [
@@ -258,7 +262,7 @@ fn an_embed_sends_its_fields_and_its_key() {
 
 #[test]
 fn ids_are_escaped_in_paths() {
-    let good = Responder::start(vec![say("200 OK", "", &record_json())]);
+    let good = MockServer::start(vec![respond("200 OK", "", &record_json())]);
     let client = client(&[&good.server]);
     client.record(0, &"a?b#c%d".parse().unwrap()).unwrap();
     assert!(good.requests()[0].starts_with("GET /api/records/a%3Fb%23c%25d "));
@@ -281,15 +285,15 @@ fn a_new_leader_needs_a_higher_term() {
 }
 
 #[test]
-fn call_ends_early_if_no_server_accepts_a_connection() {
-    let patience = Patience { refused_max: Some(Duration::ZERO), ..Patience::default() };
+fn fails_fast_if_no_server_accepts_a_connection() {
+    let policy = RetryPolicy { outage_timeout: Some(Duration::ZERO), ..RetryPolicy::default() };
     let servers = Servers::new([dead_server()]).unwrap();
-    let error = Client::new(servers, patience, Stop::new()).commit(0, &id()).unwrap_err();
+    let error = Client::new(servers, policy, StopSignal::new()).commit(0, &id()).unwrap_err();
     assert_eq!(error.attempts, 1);
-    // A server that accepts the connection is asked again.
-    let silent = Responder::start(vec![Reaction::HangUp, say("200 OK", "", &record_json())]);
+    // A server that accepts the connection is retried.
+    let silent = MockServer::start(vec![MockAction::HangUp, respond("200 OK", "", &record_json())]);
     let servers = Servers::new([silent.server.clone()]).unwrap();
-    let patience = Patience { refused_max: Some(Duration::from_secs(5)), ..patience };
-    let answer = Client::new(servers, patience, Stop::new()).commit(0, &id()).unwrap();
-    assert_eq!(answer.attempts, 2);
+    let policy = RetryPolicy { outage_timeout: Some(Duration::from_secs(5)), ..policy };
+    let response = Client::new(servers, policy, StopSignal::new()).commit(0, &id()).unwrap();
+    assert_eq!(response.attempts, 2);
 }

@@ -5,32 +5,31 @@ use std::io::{self, ErrorKind};
 use ureq::tls::{Certificate, TlsConfig};
 use ureq::unversioned::transport::{ConnectionDetails, Connector, DefaultConnector, Transport};
 
-use crate::auth::{Roots, certificates, tls_errors};
+use crate::auth::{RootCerts, certificates, tls_errors};
 
-/// Nothing was sent, because the server is not trusted. The text follows the server's name in the
-/// error.
+/// A failed TLS handshake, with its cause. The request was not sent.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct NoTrust(String);
+pub(super) struct UntrustedServer(String);
 
 /// Returns settings that allow only TLS 1.3. Without `roots`, no server is trusted.
-pub(super) fn tls_config(roots: Option<&Roots>) -> TlsConfig {
-    let roots = roots.into_iter().flat_map(Roots::certificates);
+pub(super) fn tls_config(roots: Option<&RootCerts>) -> TlsConfig {
+    let roots = roots.into_iter().flat_map(RootCerts::certificates);
     TlsConfig::builder()
         .root_certs(roots.map(|root| Certificate::from_der(root).to_owned()).into())
         .unversioned_rustls_crypto_provider(certificates::provider())
         .build()
 }
 
-/// Turns the handshake errors of ureq's connector into [`NoTrust`]. ureq reports them like errors
-/// of an open connection, after which the outcome of a request would be unknown.
+/// Maps handshake errors to [`UntrustedServer`]. ureq reports them as plain I/O errors, which would
+/// make the request's outcome unknown.
 #[derive(Debug)]
-pub(super) struct HandshakeErrors {
+pub(super) struct HandshakeConnector {
     pub connector: DefaultConnector,
     pub has_roots: bool,
 }
 
-impl Connector for HandshakeErrors {
+impl Connector for HandshakeConnector {
     type Out = Box<dyn Transport>;
 
     fn connect(
@@ -43,16 +42,16 @@ impl Connector for HandshakeErrors {
             other => return other,
         };
         let closed = matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset);
-        let cause = match tls_errors::of(&error) {
+        let cause = match tls_errors::explain(&error) {
             None if !closed => return Err(error.into()),
             _ if !self.has_roots => {
                 "https:// needs the certificate of the nodes' CA: --ca FILE, or STEGCLUSTER_CA"
                     .into()
             }
-            None => "it closed the connection during the TLS handshake".into(),
+            None => "the server closed the connection during the TLS handshake".into(),
             Some(cause) => cause,
         };
-        Err(io::Error::other(NoTrust(cause)).into())
+        Err(io::Error::other(UntrustedServer(cause)).into())
     }
 }
 
@@ -66,15 +65,15 @@ mod tests {
     use rustls::ServerConfig;
 
     use super::*;
-    use crate::auth::issue::{self, Authority};
+    use crate::auth::issue::{self, CertAuthority};
     use crate::auth::{Tls, TlsFiles};
-    use crate::tools::client::{Client, ClientError, Patience, Servers, Stop};
+    use crate::tools::client::{Client, ClientError, RetryPolicy, Servers, StopSignal};
 
     /// Sends a request to a server with `config`. Returns why the client does not trust the server.
     fn handshake_error(
         config: Arc<ServerConfig>,
         host: &str,
-        roots: Option<Roots>,
+        roots: Option<RootCerts>,
     ) -> Option<String> {
         let listener = TcpListener::bind((host, 0)).unwrap();
         let mut servers: Servers =
@@ -91,13 +90,13 @@ mod tests {
             }
         });
         if let Some(roots) = roots {
-            servers = servers.trusting(roots);
+            servers = servers.with_roots(roots);
         }
         let timeout = Duration::from_secs(20);
         let client = Client::new(
             servers,
-            Patience { connect_max: timeout, ..Patience::default() },
-            Stop::new(),
+            RetryPolicy { connect_timeout: timeout, ..RetryPolicy::default() },
+            StopSignal::new(),
         );
         match client.ready(client.servers().nth(0), timeout) {
             Ok(_) => None,
@@ -106,14 +105,14 @@ mod tests {
         }
     }
 
-    /// Connects to a node as `host`, and returns what the client says is wrong. The node's
-    /// certificate is issued by `ca` and valid for `days`; the client trusts the CAs in `trusted`.
-    fn wrong(ca: &Authority, days: u32, host: &str, trusted: &str) -> Option<String> {
-        let folder = tempfile::tempdir().unwrap();
+    /// Connects to `host` and returns the handshake error, if any. `ca` issues the node's
+    /// certificate for `days`; the client trusts the CAs in `trusted`.
+    fn cert_error(ca: &CertAuthority, days: u32, host: &str, trusted: &str) -> Option<String> {
+        let dir = tempfile::tempdir().unwrap();
         let (node, hosts) = ("n1".parse().unwrap(), ["10.0.0.1".to_owned()]);
         let issued = ca.node(&node, &hosts, days).unwrap();
-        issue::write_node(folder.path(), ca.cert(), &issued).unwrap();
-        let file = |name| folder.path().join(name);
+        issue::write_node(dir.path(), ca.cert(), &issued).unwrap();
+        let file = |name| dir.path().join(name);
         let files = TlsFiles {
             ca: file(issue::CA_CERT),
             cert: file(issue::NODE_CERT),
@@ -129,40 +128,40 @@ mod tests {
         }
         assert_eq!(tls.warnings().is_empty(), days > 0, "{:?}", tls.warnings());
         std::fs::write(file("trusted.pem"), trusted).unwrap();
-        let roots = (!trusted.is_empty()).then(|| Roots::read(&file("trusted.pem")).unwrap());
+        let roots = (!trusted.is_empty()).then(|| RootCerts::read(&file("trusted.pem")).unwrap());
         handshake_error(tls.client_server(), host, roots)
     }
 
     #[test]
-    fn tls_1_2_is_refused() {
-        let (ca, _) = Authority::new("test", 10).unwrap();
+    fn tls_1_2_is_rejected() {
+        let (ca, _) = CertAuthority::new("test", 10).unwrap();
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, ca.cert()).unwrap();
         let config = ServerConfig::builder_with_protocol_versions(&[&rustls::version::TLS12])
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(rustls::server::ResolvesServerCertUsingSni::new()));
-        let error = handshake_error(config.into(), "127.0.0.1", Roots::read(file.path()).ok());
+        let error = handshake_error(config.into(), "127.0.0.1", RootCerts::read(file.path()).ok());
         assert_eq!(error.as_deref(), Some("it does not speak TLS 1.3"));
     }
 
     #[test]
     fn certificate_errors_are_explained() {
-        let (ours, _) = Authority::new("test", 10).unwrap();
-        let (other, _) = Authority::new("test", 10).unwrap();
-        assert_eq!(wrong(&ours, 5, "localhost", ours.cert()), None);
-        assert_eq!(wrong(&ours, 5, "127.0.0.1", ours.cert()), None);
-        assert_eq!(wrong(&ours, 5, "127.0.0.1", &[other.cert(), ours.cert()].concat()), None);
-        // Other systems have only one loopback address.
+        let (ours, _) = CertAuthority::new("test", 10).unwrap();
+        let (other, _) = CertAuthority::new("test", 10).unwrap();
+        assert_eq!(cert_error(&ours, 5, "localhost", ours.cert()), None);
+        assert_eq!(cert_error(&ours, 5, "127.0.0.1", ours.cert()), None);
+        assert_eq!(cert_error(&ours, 5, "127.0.0.1", &[other.cert(), ours.cert()].concat()), None);
+        // Only Linux has more than one loopback address.
         if cfg!(target_os = "linux") {
-            let said = wrong(&ours, 5, "127.0.0.2", ours.cert()).unwrap();
-            let for_others = "its certificate is not for 127.0.0.2, but for 10.0.0.1, localhost,";
-            assert!(said.starts_with(for_others), "{said}");
+            let error = cert_error(&ours, 5, "127.0.0.2", ours.cert()).unwrap();
+            let expected = "its certificate is not for 127.0.0.2, but for 10.0.0.1, localhost,";
+            assert!(error.starts_with(expected), "{error}");
         }
-        let said = wrong(&ours, 5, "127.0.0.1", "").unwrap();
-        assert!(said.contains("--ca FILE"), "{said}");
-        let said = wrong(&ours, 5, "localhost", other.cert()).unwrap();
-        assert_eq!(said, "its certificate is not of the CA that is trusted here");
-        let said = wrong(&ours, 0, "localhost", ours.cert()).unwrap();
-        assert!(said.starts_with("its certificate expired on 20"), "{said}");
+        let error = cert_error(&ours, 5, "127.0.0.1", "").unwrap();
+        assert!(error.contains("--ca FILE"), "{error}");
+        let error = cert_error(&ours, 5, "localhost", other.cert()).unwrap();
+        assert_eq!(error, "its certificate is not issued by a trusted CA");
+        let error = cert_error(&ours, 0, "localhost", ours.cert()).unwrap();
+        assert!(error.starts_with("its certificate expired on 20"), "{error}");
     }
 }

@@ -13,22 +13,22 @@ use zeroize::Zeroizing;
 use crate::auth::access::is_token;
 use crate::limits::{TOKEN_BYTES_MAX, TOKEN_BYTES_MIN};
 
-/// The text is not a valid token. The error does not show it.
+/// A malformed token. The error omits the input, which may be secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a token has {TOKEN_BYTES_MIN} to {TOKEN_BYTES_MAX} letters, digits and -._~+/=")]
-pub struct NoToken;
+pub struct InvalidToken;
 
 /// A bearer token (RFC 6750). Wiped from memory when dropped; `Debug` does not show it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token(Arc<Zeroizing<String>>);
 
 impl FromStr for Token {
-    type Err = NoToken;
+    type Err = InvalidToken;
 
     /// Ignores white space around the token, such as the end of a line.
-    fn from_str(text: &str) -> Result<Self, NoToken> {
+    fn from_str(text: &str) -> Result<Self, InvalidToken> {
         let text = text.trim();
-        is_token(text).then(|| Self(Arc::new(Zeroizing::new(text.to_owned())))).ok_or(NoToken)
+        is_token(text).then(|| Self(Arc::new(Zeroizing::new(text.to_owned())))).ok_or(InvalidToken)
     }
 }
 
@@ -65,12 +65,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_checked_and_hidden() {
+    fn token_is_validated_and_redacted() {
         let token: Token = " abcdefghijklmnop-._~+/=\n".parse().unwrap();
         assert_eq!(token.0.as_str(), "abcdefghijklmnop-._~+/=");
         assert_eq!(format!("{token:?}"), "Token([hidden])");
         for bad in ["", "short", "with a space in the middle", "0123456789abcdef\u{e9}"] {
-            assert_eq!(bad.parse::<Token>(), Err(NoToken), "{bad}");
+            assert_eq!(bad.parse::<Token>(), Err(InvalidToken), "{bad}");
         }
     }
 }

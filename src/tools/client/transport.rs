@@ -7,28 +7,27 @@ use ureq::http::Response;
 use ureq::unversioned::transport::DefaultConnector;
 use ureq::{Agent, Body, RequestBuilder, Timeout};
 
-use super::resolver::{CachedResolver, ResolveFirst};
+use super::resolver::{CachedResolver, DnsMiddleware};
 use super::servers::Servers;
-use super::stop::Stop;
-use super::tls::{HandshakeErrors, NoTrust, tls_config};
-use super::{Asked, ClientError};
+use super::stop::StopSignal;
+use super::tls::{HandshakeConnector, UntrustedServer, tls_config};
+use super::{ClientError, ClientResult};
 use crate::api::codec::{BUSY_MS, DURABILITY};
 use crate::auth::tls_errors;
 use crate::host::net::dial::DialError;
 use crate::limits::BODY_BYTES_MAX;
 use crate::record::Durability;
 
-/// Largest answer that is read, in bytes. Twice the largest request, because base64 adds a third.
-const ANSWER_BYTES_MAX: u64 = 2 * BODY_BYTES_MAX;
-/// How many idle connections to keep, per server and in total. The clients of a drill share them,
-/// and there may be 1000.
-const IDLE_MAX: usize = 1024;
+/// Maximum response size: twice the request limit, to allow for base64 overhead.
+const RESPONSE_BYTES_MAX: u64 = 2 * BODY_BYTES_MAX;
+/// Idle connection limit, per server and in total. Up to 1000 drill clients share one pool.
+const IDLE_CONNECTIONS_MAX: usize = 1024;
 /// Size of a connection's read buffer and of its write buffer. They are small, because a load test
 /// may have thousands of connections.
 const BUFFER_BYTES: usize = 32 * 1024;
 
 /// A request that can be sent to any server.
-pub(crate) struct Outgoing {
+pub(crate) struct RawRequest {
     /// The path with its query. Begins with a slash.
     pub path: String,
     /// Names in lower case.
@@ -37,7 +36,7 @@ pub(crate) struct Outgoing {
     pub body: Option<Vec<u8>>,
 }
 
-impl Outgoing {
+impl RawRequest {
     pub fn get(path: impl Into<String>) -> Self {
         Self { path: path.into(), headers: Vec::new(), body: None }
     }
@@ -60,29 +59,28 @@ impl Outgoing {
     }
 }
 
-/// A 2xx answer.
-pub(crate) struct Reply {
+/// A 2xx response.
+pub(crate) struct RawResponse {
     pub server: String,
-    /// For a picture: whether a quorum or one node alone acknowledged its record.
+    /// Durability of the record, for responses that return a raw image.
     pub durability: Option<Durability>,
-    /// How long a job would wait at this server, if the server says so.
-    pub busy: Option<Duration>,
+    /// The job queue delay that the server reported, if any.
+    pub queue_delay: Option<Duration>,
     pub body: Vec<u8>,
 }
 
-impl Reply {
+impl RawResponse {
     pub fn json<T: serde::de::DeserializeOwned>(self) -> Result<T, ClientError> {
-        serde_json::from_slice(&self.body).map_err(|error| ClientError::BadAnswer {
+        serde_json::from_slice(&self.body).map_err(|error| ClientError::BadResponse {
             server: self.server,
             cause: error.to_string(),
         })
     }
 }
 
-/// Returns an HTTP agent for many threads. It keeps connections open, uses no proxy and follows no
-/// redirects. It checks `https://` servers against the CAs in `servers`, and sends the token in
-/// `servers`. When `stop` trips, all its requests fail at once, running and later ones.
-pub(crate) fn agent(connect_max: Duration, servers: &Servers, stop: &Stop) -> Agent {
+/// Returns a pooled HTTP agent that uses the CAs and token in `servers`, without proxies or
+/// redirects. Triggering `stop` aborts all current and future requests.
+pub(crate) fn agent(connect_timeout: Duration, servers: &Servers, stop: &StopSignal) -> Agent {
     let config = Agent::config_builder()
         .input_buffer_size(BUFFER_BYTES)
         .output_buffer_size(BUFFER_BYTES)
@@ -92,101 +90,108 @@ pub(crate) fn agent(connect_max: Duration, servers: &Servers, stop: &Stop) -> Ag
         // Nodes are on the local network, which a proxy for the Internet cannot reach.
         .proxy(None)
         .tls_config(tls_config(servers.roots.as_ref()))
-        .timeout_connect(Some(connect_max))
-        .middleware(ResolveFirst::new(connect_max, servers, stop))
-        .max_idle_connections(IDLE_MAX)
-        .max_idle_connections_per_host(IDLE_MAX)
+        .timeout_connect(Some(connect_timeout))
+        .middleware(DnsMiddleware::new(connect_timeout, servers, stop))
+        .max_idle_connections(IDLE_CONNECTIONS_MAX)
+        .max_idle_connections_per_host(IDLE_CONNECTIONS_MAX)
         .user_agent(concat!("stegcluster/", env!("CARGO_PKG_VERSION")));
     let config = match &servers.token {
         Some(token) => config.middleware(token.clone()),
         None => config,
     };
-    let connector = HandshakeErrors {
+    let connector = HandshakeConnector {
         connector: DefaultConnector::default(),
         has_roots: servers.roots.is_some(),
     };
     let agent = Agent::with_parts(config.build(), connector, CachedResolver);
-    let stopping = agent.clone();
-    stop.when_tripped(move || stopping.shutdown());
+    let handle = agent.clone();
+    stop.on_trigger(move || handle.shutdown());
     agent
 }
 
-/// Sends `outgoing` once to `server` (a URL without path), with the timeout `attempt_max`.
-pub(crate) fn exchange(
+/// Sends `request` once to the base URL `server`.
+pub(crate) fn send(
     agent: &Agent,
     server: &str,
-    outgoing: &Outgoing,
-    attempt_max: Duration,
-) -> Result<Reply, ClientError> {
-    let url = format!("{server}{}", outgoing.path);
-    let sent = match &outgoing.body {
-        None => outgoing.prepare(agent.get(url), attempt_max).call(),
-        Some(body) => outgoing.prepare(agent.post(url), attempt_max).send(&body[..]),
+    request: &RawRequest,
+    timeout: Duration,
+) -> Result<RawResponse, ClientError> {
+    let url = format!("{server}{}", request.path);
+    let result = match &request.body {
+        None => request.prepare(agent.get(url), timeout).call(),
+        Some(body) => request.prepare(agent.post(url), timeout).send(&body[..]),
     };
-    let response = successful(server, sent)?;
-    let word = header::<String>(&response, DURABILITY);
-    let durability = word.and_then(|word| serde_json::from_value(word.into()).ok());
-    let busy = header(&response, BUSY_MS).map(Duration::from_millis);
-    Ok(Reply { server: server.to_owned(), durability, busy, body: read_body(server, response)? })
+    let response = check_status(server, result)?;
+    let value = header::<String>(&response, DURABILITY);
+    let durability = value.and_then(|value| serde_json::from_value(value.into()).ok());
+    let queue_delay = header(&response, BUSY_MS).map(Duration::from_millis);
+    Ok(RawResponse {
+        server: server.to_owned(),
+        durability,
+        queue_delay,
+        body: read_body(server, response)?,
+    })
 }
 
 /// Sends a GET, and returns the body of the response as a stream. Only the response's head must
 /// arrive within `timeout`.
-pub(crate) fn open(
+pub(crate) fn stream(
     agent: &Agent,
     server: &str,
     path: &str,
     timeout: Duration,
-) -> Asked<impl io::Read> {
+) -> ClientResult<impl io::Read> {
     let request = agent.get(format!("{server}{path}"));
     let request = request.config().timeout_recv_response(Some(timeout)).build();
-    Ok(successful(server, request.call())?.into_body().into_reader())
+    Ok(check_status(server, request.call())?.into_body().into_reader())
 }
 
 /// Turns everything but a 2xx response into an error.
-fn successful(server: &str, sent: Result<Response<Body>, ureq::Error>) -> Asked<Response<Body>> {
-    let response = sent.map_err(|error| failed(server, &error))?;
+fn check_status(
+    server: &str,
+    result: Result<Response<Body>, ureq::Error>,
+) -> ClientResult<Response<Body>> {
+    let response = result.map_err(|error| classify(server, &error))?;
     let status = response.status();
     if status.is_success() {
         return Ok(response);
     }
     // `Retry-After` may also be a date (RFC 9110, section 10.2.3), which we ignore.
     let retry_after = header(&response, "retry-after").map(Duration::from_secs);
-    Err(ClientError::refused(server, status.as_u16(), retry_after, &read_body(server, response)?))
+    Err(ClientError::rejected(server, status.as_u16(), retry_after, &read_body(server, response)?))
 }
 
-/// Reads the whole body. An incomplete body counts as no response, whatever the status says.
-fn read_body(server: &str, response: Response<Body>) -> Asked<Vec<u8>> {
-    let body = response.into_body().into_with_config().limit(ANSWER_BYTES_MAX);
-    body.read_to_vec().map_err(|error| failed(server, &error))
+/// Reads the whole body. A truncated body counts as no response, regardless of the status.
+fn read_body(server: &str, response: Response<Body>) -> ClientResult<Vec<u8>> {
+    let body = response.into_body().into_with_config().limit(RESPONSE_BYTES_MAX);
+    body.read_to_vec().map_err(|error| classify(server, &error))
 }
 
 fn header<T: std::str::FromStr>(response: &Response<Body>, name: &str) -> Option<T> {
     response.headers().get(name)?.to_str().ok()?.trim().parse().ok()
 }
 
-/// Converts an error of ureq. Distinguishes requests that were never sent from those whose outcome
-/// is unknown.
-fn failed(server: &str, error: &ureq::Error) -> ClientError {
+/// Classifies a ureq error by whether the request may have reached the server.
+fn classify(server: &str, error: &ureq::Error) -> ClientError {
     let not_sent = |cause| ClientError::NotSent { server: server.to_owned(), cause };
     let untrusted = |cause| ClientError::Untrusted { server: server.to_owned(), cause };
-    let unknown = |cause| ClientError::NoAnswer { server: server.to_owned(), cause };
+    let unknown = |cause| ClientError::NoResponse { server: server.to_owned(), cause };
     match error {
         ureq::Error::Io(error) => match (error.get_ref(), error.kind()) {
-            (Some(cause), _) if cause.is::<NoTrust>() => untrusted(cause.to_string()),
+            (Some(cause), _) if cause.is::<UntrustedServer>() => untrusted(cause.to_string()),
             (Some(cause), _) if cause.is::<DialError>() => not_sent(cause.to_string()),
-            // After any other TLS error, the server may have carried out the request.
+            // After any other TLS error, the server may have executed the request.
             _ if tls_errors::is_certificate_missing(error) => {
-                untrusted("it asks for a node's certificate; is this a Raft port?".into())
+                untrusted("the server requires a node certificate; is this a Raft port?".into())
             }
             // These two kinds happen only while connecting. Others may also mean that an open
             // connection broke.
             (_, io::ErrorKind::ConnectionRefused | io::ErrorKind::AddrNotAvailable) => {
-                not_sent(plain(error))
+                not_sent(describe(error))
             }
-            _ => unknown(plain(error)),
+            _ => unknown(describe(error)),
         },
-        ureq::Error::Timeout(Timeout::Connect) => not_sent("no connection in time".into()),
+        ureq::Error::Timeout(Timeout::Connect) => not_sent("connection timed out".into()),
         ureq::Error::Timeout(Timeout::Resolve) => not_sent("timed out".into()),
         ureq::Error::Timeout(_) => unknown("timed out".into()),
         ureq::Error::HostNotFound | ureq::Error::ConnectionFailed | ureq::Error::BadUri(_) => {
@@ -197,7 +202,7 @@ fn failed(server: &str, error: &ureq::Error) -> ClientError {
 }
 
 /// Describes common errors in plain words, without the operating system's error number.
-pub(super) fn plain(error: &io::Error) -> String {
+pub(super) fn describe(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
         io::ErrorKind::ConnectionReset => "connection reset".to_owned(),
@@ -215,10 +220,11 @@ mod tests {
 
     #[test]
     fn outcome_is_unknown_after_most_tls_errors() {
-        let of = |error: Error| failed("https://a:1", &ureq::Error::Io(io::Error::other(error)));
-        assert!(of(Error::DecryptError).outcome_unknown());
-        assert!(of(Error::AlertReceived(AlertDescription::InternalError)).outcome_unknown());
-        let refused = of(Error::AlertReceived(AlertDescription::CertificateRequired));
-        assert!(matches!(refused, ClientError::Untrusted { .. }), "{refused}");
+        let convert =
+            |error: Error| classify("https://a:1", &ureq::Error::Io(io::Error::other(error)));
+        assert!(convert(Error::DecryptError).outcome_unknown());
+        assert!(convert(Error::AlertReceived(AlertDescription::InternalError)).outcome_unknown());
+        let rejected = convert(Error::AlertReceived(AlertDescription::CertificateRequired));
+        assert!(matches!(rejected, ClientError::Untrusted { .. }), "{rejected}");
     }
 }

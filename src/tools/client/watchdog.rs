@@ -1,50 +1,47 @@
-//! Tells the user what a call is waiting for, once the call has taken a second. Otherwise a slow
-//! command would look as if it hung.
+//! Reports slow requests to the user, so that a command does not appear to hang.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::Stop;
+use super::StopSignal;
 
-/// Receives the sentence for the user.
-pub(crate) type Notice = Arc<dyn Fn(&str) + Send + Sync>;
+/// Receives the progress message of a slow request.
+pub(crate) type SlowRequestHook = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// How long a call may take before the user is told.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
+const SLOW_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// A running call. After this is dropped, nothing more is reported.
-pub(crate) struct Waiting {
-    sentence: Arc<Mutex<String>>,
-    done: Stop,
-    teller: Option<JoinHandle<()>>,
+/// Monitors one in-flight request until dropped.
+pub(crate) struct Watchdog {
+    message: Arc<Mutex<String>>,
+    done: StopSignal,
+    thread: Option<JoinHandle<()>>,
 }
 
-impl Waiting {
-    /// Starts a thread that calls `notice` if the call is slow. If the thread cannot be started,
-    /// the user is not told.
-    pub fn start(notice: Notice) -> Self {
-        let (sentence, done) = (Arc::<Mutex<String>>::default(), Stop::new());
-        let (told, until) = (Arc::clone(&sentence), done.clone());
-        let teller = std::thread::Builder::new().name("notice".into()).spawn(move || {
-            if !until.wait(SILENCE_MAX) {
-                notice(&told.lock().unwrap_or_else(PoisonError::into_inner));
+impl Watchdog {
+    /// Spawns a thread that calls `hook` after [`SLOW_THRESHOLD`]. Ignores a failure to spawn.
+    pub fn start(hook: SlowRequestHook) -> Self {
+        let (message, done) = (Arc::<Mutex<String>>::default(), StopSignal::new());
+        let (shared, stop) = (Arc::clone(&message), done.clone());
+        let thread = std::thread::Builder::new().name("watchdog".into()).spawn(move || {
+            if !stop.wait(SLOW_THRESHOLD) {
+                hook(&shared.lock().unwrap_or_else(PoisonError::into_inner));
             }
         });
-        Self { sentence, done, teller: teller.ok() }
+        Self { message, done, thread: thread.ok() }
     }
 
-    /// Sets the sentence that the user gets if the call is slow.
-    pub fn says(&self, sentence: String) {
-        *self.sentence.lock().unwrap_or_else(PoisonError::into_inner) = sentence;
+    /// Sets the message to report if the request is slow.
+    pub fn set_message(&self, message: String) {
+        *self.message.lock().unwrap_or_else(PoisonError::into_inner) = message;
     }
 }
 
-impl Drop for Waiting {
+impl Drop for Watchdog {
     fn drop(&mut self) {
-        self.done.trip();
-        if let Some(teller) = self.teller.take() {
-            drop(teller.join());
+        self.done.trigger();
+        if let Some(thread) = self.thread.take() {
+            drop(thread.join());
         }
     }
 }
@@ -54,20 +51,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_slow_call_is_reported() {
-        let said = Arc::new(Mutex::new(Vec::new()));
-        let hears = Arc::clone(&said);
-        let notice: Notice =
-            Arc::new(move |text: &str| hears.lock().unwrap().push(text.to_owned()));
-        drop(Waiting::start(Arc::clone(&notice)));
-        assert!(said.lock().unwrap().is_empty());
-        let waiting = Waiting::start(notice);
-        waiting.says("waiting for http://a:1".into());
-        let until = crate::clock::now() + Duration::from_secs(20);
-        while said.lock().unwrap().is_empty() && crate::clock::now() < until {
+    fn only_slow_requests_are_reported() {
+        let messages = Arc::new(Mutex::new(Vec::new()));
+        let sink = Arc::clone(&messages);
+        let hook: SlowRequestHook =
+            Arc::new(move |text: &str| sink.lock().unwrap().push(text.to_owned()));
+        drop(Watchdog::start(Arc::clone(&hook)));
+        assert!(messages.lock().unwrap().is_empty());
+        let watchdog = Watchdog::start(hook);
+        watchdog.set_message("waiting for http://a:1".into());
+        let deadline = crate::clock::now() + Duration::from_secs(20);
+        while messages.lock().unwrap().is_empty() && crate::clock::now() < deadline {
             std::thread::yield_now();
         }
-        drop(waiting);
-        assert_eq!(*said.lock().unwrap(), ["waiting for http://a:1"]);
+        drop(watchdog);
+        assert_eq!(*messages.lock().unwrap(), ["waiting for http://a:1"]);
     }
 }

@@ -2,27 +2,32 @@
 
 use super::report::DrillReport;
 use super::timeline::IterationReport;
-use crate::tools::plot::{Axis, Colour, Figure, Panel, Series, Shape, colours};
+use crate::tools::plot::{Axis, Colour, Figure, Panel, Series, SeriesStyle, colours};
 
-type Pick = fn(&IterationReport) -> Option<f64>;
+type MetricFn = fn(&IterationReport) -> Option<f64>;
 
 /// Draws the client gap and the first commit of every iteration, grouped by fault. The scale is
 /// logarithmic, because some faults cost milliseconds and others seconds.
 pub fn gaps(report: &DrillReport) -> Figure {
     let faults: Vec<&str> = report.summary.by_fault.keys().copied().collect();
     let mut panel = Panel::new(Axis::logarithmic("ms from the fault"));
-    let measures: [(&str, Colour, f64, Pick); 2] = [
+    let metrics: [(&str, Colour, f64, MetricFn); 2] = [
         ("client gap", colours::BLUE, -0.14, |iteration| iteration.client_gap_ms),
         ("first commit", colours::ORANGE, 0.14, |iteration| iteration.first_commit_ms),
     ];
-    for (name, colour, aside, pick) in measures {
+    for (name, colour, offset, metric) in metrics {
         let point = |iteration: &IterationReport| {
-            let place = faults.iter().position(|fault| *fault == iteration.fault)?;
-            Some((place as f64 + aside, pick(iteration)?))
+            let index = faults.iter().position(|fault| *fault == iteration.fault)?;
+            Some((index as f64 + offset, metric(iteration)?))
         };
         let points: Vec<(f64, f64)> = report.iterations.iter().filter_map(point).collect();
         if !points.is_empty() {
-            panel.series.push(Series { name: name.into(), colour, shape: Shape::Dots, points });
+            panel.series.push(Series {
+                name: name.into(),
+                colour,
+                style: SeriesStyle::Dots,
+                points,
+            });
         }
     }
     // Shorten the longest names, so that all fit side by side.
@@ -33,10 +38,10 @@ pub fn gaps(report: &DrillReport) -> Figure {
     };
     let names = faults.iter().map(short).collect();
     Figure {
-        title: "What each fault cost the clients".into(),
+        title: "Client impact by fault".into(),
         subtitle: subtitle(report),
         footer: format!("stegcluster {}, seed {}", report.config.version, report.seed),
-        x: Axis::of_names("", names),
+        x: Axis::categorical("", names),
         panels: vec![panel],
     }
 }
@@ -44,7 +49,7 @@ pub fn gaps(report: &DrillReport) -> Figure {
 fn subtitle(report: &DrillReport) -> String {
     let (summary, nodes) = (&report.summary, report.config.servers.len());
     format!(
-        "{} faults on {nodes} nodes, {} acknowledged records: {} lost, {} doubled, \
+        "{} faults on {nodes} nodes, {} acknowledged records: {} lost, {} duplicated, \
          {} not linearizable",
         report.iterations.len(),
         summary.acked,

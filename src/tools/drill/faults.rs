@@ -1,4 +1,4 @@
-//! The faults that a drill can inflict, and the order in which they come.
+//! The faults that a drill can inject, and their schedule.
 
 use std::str::FromStr;
 
@@ -9,14 +9,14 @@ use serde::Serialize;
 
 use crate::tools::load::seeded_rng;
 
-/// A fault that `--faults` can name. `docs/OPERATE.md` says what must still work during each fault.
+/// A value of `--faults`. `docs/OPERATE.md` lists the guarantees under each fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Display, Serialize)]
-#[display("{}", self.word())]
+#[display("{}", self.as_str())]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultKind {
-    /// The leader's process ends at once.
+    /// The leader's process is killed.
     Crash,
-    /// The leader is told to stop, and hands over leadership first.
+    /// The leader shuts down gracefully, after transferring leadership.
     Term,
     /// The leader's process is paused until a new leader has acknowledged a write. In a remote
     /// cluster, it is paused for a fixed time.
@@ -25,21 +25,22 @@ pub enum FaultKind {
     Isolate,
     /// Peer traffic of the leader is dropped in one direction only.
     IsolateOneway,
-    /// Every write of the leader's database takes so long that the leader must hand over.
+    /// The leader's disk is so slow that it must transfer leadership.
     DiskSlow,
     /// The leader's disk is full.
     DiskFull,
-    /// The leader hands over leadership, and no process stops.
+    /// The leader transfers leadership and keeps running.
     Transfer,
-    /// All followers are killed, and the leader serves alone.
+    /// All followers are killed, and the leader switches to solo mode.
     KillBothFollowers,
-    /// Each node in turn is told to stop, and is started again.
+    /// Each node in turn is restarted gracefully.
     RollingRestart,
-    /// A follower is killed, and comes back with an empty data folder.
+    /// A follower is killed, and comes back with an empty data directory.
     Wipe,
 }
 
 impl FaultKind {
+    /// Every fault, as selected by `--faults all`.
     pub const ALL: [Self; 11] = [
         Self::Crash,
         Self::Term,
@@ -54,7 +55,8 @@ impl FaultKind {
         Self::Wipe,
     ];
 
-    pub fn word(self) -> &'static str {
+    /// Returns the fault's name in `--faults`.
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Crash => "crash",
             Self::Term => "term",
@@ -70,15 +72,13 @@ impl FaultKind {
         }
     }
 
-    /// Returns true if a request to the node may hang, without an answer and without a connection
-    /// error.
+    /// Returns true if requests to the node may hang instead of failing.
     pub fn is_silent(self) -> bool {
         matches!(self, Self::Freeze | Self::Isolate | Self::IsolateOneway)
     }
 
-    /// Returns true if the node is cut off from its peers: it still answers clients, but must not
-    /// acknowledge a write before it serves alone (`solo_after`).
-    pub fn cuts_off(self) -> bool {
+    /// Returns true if the node is partitioned from its peers but still reachable by clients.
+    pub fn is_partition(self) -> bool {
         matches!(self, Self::Isolate | Self::IsolateOneway)
     }
 
@@ -89,7 +89,7 @@ impl FaultKind {
             Self::Wipe => 0,
             // Each node may be the leader when its turn comes.
             Self::RollingRestart => nodes as u64,
-            // The returning followers may start an election before they hear from their leader.
+            // The restarted followers may campaign before they receive a heartbeat.
             Self::KillBothFollowers => 2,
             _ => 1,
         }
@@ -100,9 +100,12 @@ impl FromStr for FaultKind {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let known = Self::ALL.into_iter().find(|kind| kind.word() == text);
+        let known = Self::ALL.into_iter().find(|kind| kind.as_str() == text);
         known.ok_or_else(|| {
-            format!("unknown fault {text:?}; known: {}, all", Self::ALL.map(Self::word).join(", "))
+            format!(
+                "unknown fault {text:?}; known: {}, all",
+                Self::ALL.map(Self::as_str).join(", ")
+            )
         })
     }
 }
@@ -110,39 +113,38 @@ impl FromStr for FaultKind {
 /// Parses a list such as `crash,term`, or `all`.
 ///
 /// # Errors
-/// Names the unknown fault, and lists all known ones.
-pub fn faults(text: &str) -> Result<Vec<FaultKind>, String> {
+/// The list contains an unknown fault.
+pub fn parse_faults(text: &str) -> Result<Vec<FaultKind>, String> {
     let mut faults = Vec::new();
-    for word in text.split(',').map(str::trim) {
-        match word {
+    for name in text.split(',').map(str::trim) {
+        match name {
             "all" => faults.extend(FaultKind::ALL),
-            word => faults.push(word.parse()?),
+            name => faults.push(name.parse()?),
         }
     }
     Ok(faults)
 }
 
-/// Chooses the next fault. Each round has every planned fault once, in a random order that depends
-/// on the seed. So over time, each kind of fault follows each other kind.
+/// Yields faults in rounds. Each round is a seeded random permutation of the planned faults.
 #[derive(Debug)]
-pub(super) struct Schedule {
+pub(super) struct FaultSchedule {
     kinds: Vec<FaultKind>,
     round: Vec<FaultKind>,
-    random: SmallRng,
+    rng: SmallRng,
 }
 
-impl Schedule {
+impl FaultSchedule {
     pub fn new(kinds: &[FaultKind], seed: u64) -> Self {
         let kinds = if kinds.is_empty() { vec![FaultKind::Crash] } else { kinds.to_vec() };
-        Self { kinds, round: Vec::new(), random: seeded_rng(seed, 3) }
+        Self { kinds, round: Vec::new(), rng: seeded_rng(seed, 3) }
     }
 
     pub fn next(&mut self) -> FaultKind {
         if self.round.is_empty() {
             self.round.clone_from(&self.kinds);
         }
-        let drawn = self.random.random_range(0..self.round.len());
-        self.round.swap_remove(drawn)
+        let index = self.rng.random_range(0..self.round.len());
+        self.round.swap_remove(index)
     }
 }
 
@@ -155,15 +157,15 @@ mod tests {
         for kind in FaultKind::ALL {
             assert_eq!(kind.to_string().parse(), Ok(kind));
         }
-        assert_eq!(faults("crash, wipe").unwrap(), [FaultKind::Crash, FaultKind::Wipe]);
-        assert_eq!(faults("all").unwrap(), FaultKind::ALL);
-        assert!(faults("fire").unwrap_err().contains("; known: crash, term"));
+        assert_eq!(parse_faults("crash, wipe").unwrap(), [FaultKind::Crash, FaultKind::Wipe]);
+        assert_eq!(parse_faults("all").unwrap(), FaultKind::ALL);
+        assert!(parse_faults("fire").unwrap_err().contains("; known: crash, term"));
     }
 
     #[test]
     fn each_round_has_every_fault_and_the_seed_repeats_the_order() {
         let draw = |seed| {
-            let mut schedule = Schedule::new(&FaultKind::ALL, seed);
+            let mut schedule = FaultSchedule::new(&FaultKind::ALL, seed);
             (0..55).map(|_| schedule.next()).collect::<Vec<_>>()
         };
         let drawn = draw(1);
@@ -172,7 +174,7 @@ mod tests {
         for round in drawn.chunks(FaultKind::ALL.len()) {
             assert!(FaultKind::ALL.iter().all(|kind| round.contains(kind)), "{round:?}");
         }
-        let mut only = Schedule::new(&[], 1);
+        let mut only = FaultSchedule::new(&[], 1);
         assert_eq!([only.next(), only.next()], [FaultKind::Crash; 2]);
     }
 }

@@ -1,4 +1,4 @@
-//! Records every operation of every client of a drill: the request, its time, and how it ended.
+//! The drill's history: the invocation, completion and result of every client operation.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,27 +10,26 @@ use crate::clock::{self, Instant};
 use crate::ident::RecordId;
 use crate::record::Digest;
 
-/// Clients read only the newest records, at most this many. The number is small, so that each
-/// record is read often while it is new.
+/// Number of recent ids that readers pick from. Small, so that new records are read often.
 const RECENT_MAX: usize = 24;
 
 /// The kind of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Act {
-    /// Hide a secret in a picture, and store its record.
+pub enum OpKind {
+    /// Embed a secret in an image, and store its record.
     Embed,
-    /// Store a record without a picture.
+    /// Store a record without an image.
     Commit,
     /// Read a record linearizably.
     Read,
 }
 
-/// Who sent the request.
+/// The role of the client that sent a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Part {
-    /// A client of the load.
+pub enum ClientRole {
+    /// A writer that generates load.
     Load,
     /// The drill itself, to measure the failover.
     Probe,
@@ -38,16 +37,16 @@ pub enum Part {
     Reader,
 }
 
-/// How an operation ended.
+/// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "outcome", rename_all = "lowercase")]
-pub enum Ended {
-    /// A write was acknowledged with this digest. `local` means that one node alone acknowledged
-    /// it, so the other nodes may show it later.
+pub enum OpResult {
+    /// An acknowledged write. `local` marks a solo mode write, which other nodes may see only
+    /// later.
     Ok { digest: Digest, local: bool },
-    /// A read was answered with the record's digest, or with `None` if there is no such record.
+    /// A successful read. `digest` is `None` if the record does not exist.
     Found { digest: Option<Digest> },
-    /// A write was refused or never sent, so it had no effect. Or a read failed for any reason.
+    /// A write that definitely had no effect, or any failed read.
     Failed { cause: String },
     /// The client does not know whether the operation took effect.
     Unknown { cause: String },
@@ -56,27 +55,26 @@ pub enum Ended {
 /// One operation of one client.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Operation {
-    pub part: Part,
-    /// Index of the server that answered. `None` if a write of the load failed. Probes and readers
-    /// use only one server, which is named here even if it did not answer.
+    pub role: ClientRole,
+    /// Index of the server used. `None` for a failed load write, which may have tried several.
     pub server: Option<usize>,
-    pub act: Act,
+    pub kind: OpKind,
     pub id: RecordId,
-    /// Time since the drill began; written in microseconds.
-    #[serde(rename = "called_us", serialize_with = "micros")]
-    pub called: Duration,
-    #[serde(rename = "ended_us", serialize_with = "micros")]
-    pub ended: Duration,
+    /// Time since the start of the drill, serialized in microseconds.
+    #[serde(rename = "invoked_us", serialize_with = "micros")]
+    pub invoked: Duration,
+    #[serde(rename = "completed_us", serialize_with = "micros")]
+    pub completed: Duration,
     /// Number of requests sent.
     pub attempts: u32,
     #[serde(flatten)]
-    pub result: Ended,
+    pub result: OpResult,
 }
 
 impl Operation {
-    /// Returns true for a write of the load that was acknowledged.
+    /// Returns true for an acknowledged load write.
     pub(super) fn is_acked_load(&self) -> bool {
-        self.part == Part::Load && matches!(self.result, Ended::Ok { .. })
+        self.role == ClientRole::Load && matches!(self.result, OpResult::Ok { .. })
     }
 }
 
@@ -84,134 +82,140 @@ fn micros<S: serde::Serializer>(time: &Duration, serializer: S) -> Result<S::Ok,
     serializer.serialize_u64(u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
 }
 
-/// An operation that has begun.
+/// An in-flight operation.
 #[derive(Debug, Clone)]
-pub(super) struct Call {
-    part: Part,
-    act: Act,
+pub(super) struct Invocation {
+    role: ClientRole,
+    kind: OpKind,
     pub id: RecordId,
-    pub called: Instant,
+    pub invoked: Instant,
 }
 
 /// An acknowledged record, with the digest that the client received.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Acked {
+pub struct AckedWrite {
     pub id: RecordId,
     pub digest: Digest,
 }
 
-/// Counts the load's writes by how they ended.
+/// Numbers of load writes, by outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub struct Counts {
+pub struct WriteCounts {
     pub ok: u64,
     /// Does not include writes of unknown outcome.
     pub failed: u64,
     /// Writes that may or may not have taken effect.
     pub unknown: u64,
-    /// Writes that needed more than one attempt. They are also counted above.
+    /// Writes that needed more than one attempt, regardless of outcome.
     pub retried: u64,
 }
 
-impl Counts {
-    fn count(&mut self, operation: &Operation) {
-        self.retried += u64::from(operation.attempts > 1);
-        match operation.result {
-            Ended::Ok { .. } | Ended::Found { .. } => self.ok += 1,
-            Ended::Failed { .. } => self.failed += 1,
-            Ended::Unknown { .. } => self.unknown += 1,
+impl WriteCounts {
+    fn count(&mut self, op: &Operation) {
+        self.retried += u64::from(op.attempts > 1);
+        match op.result {
+            OpResult::Ok { .. } | OpResult::Found { .. } => self.ok += 1,
+            OpResult::Failed { .. } => self.failed += 1,
+            OpResult::Unknown { .. } => self.unknown += 1,
         }
     }
 }
 
 #[derive(Debug, Default)]
-struct Written {
+struct HistoryState {
     operations: Vec<Operation>,
-    counts: Counts,
+    counts: WriteCounts,
     recent: VecDeque<RecordId>,
 }
 
-/// Shared by all clients of a drill.
+/// The operation log that all clients of a drill share.
 #[derive(Debug)]
 pub struct History {
-    begun: Instant,
-    written: Mutex<Written>,
+    started: Instant,
+    state: Mutex<HistoryState>,
 }
 
 impl Default for History {
     fn default() -> Self {
-        Self { begun: clock::now(), written: Mutex::default() }
+        Self { started: clock::now(), state: Mutex::default() }
     }
 }
 
 impl History {
-    fn written(&self) -> MutexGuard<'_, Written> {
-        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, HistoryState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that an operation begins. Call this just before sending the request.
-    pub(super) fn call(&self, part: Part, act: Act, id: RecordId) -> Call {
-        if act != Act::Read {
-            let mut written = self.written();
-            if written.recent.len() == RECENT_MAX {
-                written.recent.pop_front();
+    /// Records an invocation. Call this just before sending the request.
+    pub(super) fn invoke(&self, role: ClientRole, kind: OpKind, id: RecordId) -> Invocation {
+        if kind != OpKind::Read {
+            let mut state = self.lock();
+            if state.recent.len() == RECENT_MAX {
+                state.recent.pop_front();
             }
-            written.recent.push_back(id.clone());
+            state.recent.push_back(id.clone());
         }
-        Call { part, act, id, called: clock::now() }
+        Invocation { role, kind, id, invoked: clock::now() }
     }
 
-    /// Notes how an operation ended. Call this just after the answer.
-    pub(super) fn end(&self, call: Call, server: Option<usize>, attempts: u32, result: Ended) {
+    /// Records a completion. Call this just after the response arrives.
+    pub(super) fn complete(
+        &self,
+        op: Invocation,
+        server: Option<usize>,
+        attempts: u32,
+        result: OpResult,
+    ) {
         let now = clock::now();
-        let since = |at: Instant| at.saturating_duration_since(self.begun);
-        let Call { part, act, id, called } = call;
-        let (called, ended) = (since(called), since(now));
-        let operation = Operation { part, server, act, id, called, ended, attempts, result };
-        let mut written = self.written();
-        if part == Part::Load {
-            written.counts.count(&operation);
+        let since = |at: Instant| at.saturating_duration_since(self.started);
+        let Invocation { role, kind, id, invoked } = op;
+        let (invoked, completed) = (since(invoked), since(now));
+        let op = Operation { role, server, kind, id, invoked, completed, attempts, result };
+        let mut state = self.lock();
+        if role == ClientRole::Load {
+            state.counts.count(&op);
         }
-        written.operations.push(operation);
+        state.operations.push(op);
     }
 
-    /// Returns one of the newest records. `draw` gets the number of records and returns an index.
-    pub(super) fn recent(&self, draw: impl FnOnce(u64) -> u64) -> Option<RecordId> {
-        let written = self.written();
-        let drawn = draw(written.recent.len() as u64) as usize;
-        written.recent.get(drawn).cloned()
+    /// Returns one of the newest records. `pick` gets the number of records and returns an index.
+    pub(super) fn recent(&self, pick: impl FnOnce(u64) -> u64) -> Option<RecordId> {
+        let state = self.lock();
+        let index = pick(state.recent.len() as u64) as usize;
+        state.recent.get(index).cloned()
     }
 
-    pub fn counts(&self) -> Counts {
-        self.written().counts
+    /// Returns the outcome counts of the load writes so far.
+    pub fn counts(&self) -> WriteCounts {
+        self.lock().counts
     }
 
+    /// Returns all completed operations, in completion order.
     pub fn operations(&self) -> Vec<Operation> {
-        self.written().operations.clone()
+        self.lock().operations.clone()
     }
 
-    /// Returns when the first write of the load was acknowledged. Ignores writes that were sent
-    /// before `from`.
-    pub(super) fn first_answer(&self, from: Instant) -> Option<Instant> {
-        let since = from.saturating_duration_since(self.begun);
-        let written = self.written();
-        let answered =
-            |operation: &&Operation| operation.is_acked_load() && operation.called >= since;
-        let first = written.operations.iter().filter(answered).map(|done| done.ended).min();
-        first.map(|ended| self.begun + ended)
+    /// Returns the earliest acknowledgement time of a load write sent at or after `from`.
+    pub(super) fn first_response(&self, from: Instant) -> Option<Instant> {
+        let since = from.saturating_duration_since(self.started);
+        let state = self.lock();
+        let is_acked = |op: &&Operation| op.is_acked_load() && op.invoked >= since;
+        let first = state.operations.iter().filter(is_acked).map(|op| op.completed).min();
+        first.map(|completed| self.started + completed)
     }
 
-    /// Returns the longest time without an acknowledged write of the load since `from`. A gap that
-    /// began before `from`, or has not ended yet, counts in full.
+    /// Returns the longest gap between acknowledged load writes since `from`. Includes a gap that
+    /// spans `from` or is still open.
     pub(super) fn longest_gap(&self, from: Instant) -> Duration {
-        let written = self.written();
-        let acked = written.operations.iter().filter(|operation| operation.is_acked_load());
-        let acked = acked.map(|operation| self.begun + operation.ended);
+        let state = self.lock();
+        let acked = state.operations.iter().filter(|op| op.is_acked_load());
+        let acked = acked.map(|op| self.started + op.completed);
         longest_gap(acked.chain([clock::now()]).collect(), from).unwrap_or_default()
     }
 }
 
-/// Returns the longest gap between two of `acks`. Only gaps that ended after `from` count. If no
-/// ack came before `from`, the first gap begins at `from`.
+/// Returns the longest gap between consecutive `acks` that ends after `from`. Without an earlier
+/// ack, the first gap starts at `from`.
 pub(super) fn longest_gap(mut acks: Vec<Instant>, from: Instant) -> Option<Duration> {
     if acks.iter().all(|ack| *ack > from) {
         acks.push(from);
@@ -222,10 +226,10 @@ pub(super) fn longest_gap(mut acks: Vec<Instant>, from: Instant) -> Option<Durat
 }
 
 /// Returns every record whose write was acknowledged.
-pub fn acked(operations: &[Operation]) -> Vec<Acked> {
-    let acked = |operation: &Operation| match operation.result {
-        Ended::Ok { digest, .. } => Some(Acked { id: operation.id.clone(), digest }),
-        Ended::Found { .. } | Ended::Failed { .. } | Ended::Unknown { .. } => None,
+pub fn acked(operations: &[Operation]) -> Vec<AckedWrite> {
+    let acked = |op: &Operation| match op.result {
+        OpResult::Ok { digest, .. } => Some(AckedWrite { id: op.id.clone(), digest }),
+        OpResult::Found { .. } | OpResult::Failed { .. } | OpResult::Unknown { .. } => None,
     };
     operations.iter().filter_map(acked).collect()
 }
@@ -238,27 +242,27 @@ mod tests {
     fn only_the_load_is_counted_and_every_acknowledgement_is_kept() {
         let history = History::default();
         let id = |text: &str| text.parse::<RecordId>().unwrap();
-        let digest = Digest::of(b"x");
-        let ok = Ended::Ok { digest, local: false };
-        let begun = clock::now();
-        for (part, name, attempts, result) in [
-            (Part::Load, "a", 2, ok.clone()),
-            (Part::Load, "b", 1, Ended::Unknown { cause: "cut".into() }),
-            (Part::Probe, "c", 1, ok.clone()),
-            (Part::Probe, "d", 1, Ended::Failed { cause: "no".into() }),
+        let digest = Digest::sha256(b"x");
+        let ok = OpResult::Ok { digest, local: false };
+        let started = clock::now();
+        for (role, name, attempts, result) in [
+            (ClientRole::Load, "a", 2, ok.clone()),
+            (ClientRole::Load, "b", 1, OpResult::Unknown { cause: "reset".into() }),
+            (ClientRole::Probe, "c", 1, ok.clone()),
+            (ClientRole::Probe, "d", 1, OpResult::Failed { cause: "no".into() }),
         ] {
-            let call = history.call(part, Act::Commit, id(name));
-            history.end(call, Some(0), attempts, result);
+            let op = history.invoke(role, OpKind::Commit, id(name));
+            history.complete(op, Some(0), attempts, result);
         }
         let counts = history.counts();
-        assert_eq!(counts, Counts { ok: 1, failed: 0, unknown: 1, retried: 1 });
-        let known = acked(&history.operations());
-        assert_eq!(known, ["a", "c"].map(|name| Acked { id: id(name), digest }));
-        assert!(history.first_answer(begun).is_some());
-        assert_eq!(history.first_answer(clock::now()), None);
-        assert_eq!(history.recent(|many| many - 1), Some(id("d")));
+        assert_eq!(counts, WriteCounts { ok: 1, failed: 0, unknown: 1, retried: 1 });
+        let writes = acked(&history.operations());
+        assert_eq!(writes, ["a", "c"].map(|name| AckedWrite { id: id(name), digest }));
+        assert!(history.first_response(started).is_some());
+        assert_eq!(history.first_response(clock::now()), None);
+        assert_eq!(history.recent(|len| len - 1), Some(id("d")));
         let line = serde_json::to_value(&history.operations()[1]).unwrap();
-        assert_eq!((&line["part"], &line["outcome"]), (&"load".into(), &"unknown".into()));
+        assert_eq!((&line["role"], &line["outcome"]), (&"load".into(), &"unknown".into()));
     }
 
     #[test]

@@ -1,39 +1,39 @@
-//! Records which node led in which term, as the nodes report it. A term may have only one leader.
+//! Checks Raft's election safety: each term has at most one leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::api::cluster::ClusterStatus;
 use crate::observe::events::Change;
-use crate::tools::client::events::Seen;
+use crate::tools::client::events::ReceivedEvent;
 
-/// Shared by all threads that watch the cluster.
+/// The leaders that nodes have reported for each term.
 #[derive(Debug, Default)]
-pub(super) struct Leaders {
+pub(super) struct LeaderHistory {
     by_term: Mutex<BTreeMap<u64, BTreeSet<String>>>,
 }
 
-impl Leaders {
+impl LeaderHistory {
     fn by_term(&self) -> MutexGuard<'_, BTreeMap<u64, BTreeSet<String>>> {
         self.by_term.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note(&self, term: u64, leader: &str) {
+    fn record(&self, term: u64, leader: &str) {
         self.by_term().entry(term).or_default().insert(leader.to_owned());
     }
 
-    /// Notes the leader that a status names.
-    pub fn said(&self, status: &ClusterStatus) {
+    /// Records the leader reported in `status`.
+    pub fn record_status(&self, status: &ClusterStatus) {
         if let Some(leader) = &status.leader_id {
-            self.note(status.term, leader.as_str());
+            self.record(status.term, leader.as_str());
         }
     }
 
-    /// Notes the leaders that events name.
-    pub fn told(&self, seen: &[Seen]) {
-        for Seen { event, .. } in seen {
+    /// Records the leaders reported in `events`.
+    pub fn record_events(&self, events: &[ReceivedEvent]) {
+        for ReceivedEvent { event, .. } in events {
             if let Change::LeaderChanged { leader: Some(leader) } = &event.change {
-                self.note(event.term.0, leader.as_str());
+                self.record(event.term.0, leader.as_str());
             }
         }
     }
@@ -48,15 +48,15 @@ impl Leaders {
         self.by_term().len() as u64
     }
 
-    /// Returns a sentence for each term that had more than one leader.
+    /// Returns a message for each term that had more than one leader.
     pub fn conflicts(&self) -> Vec<String> {
         let by_term = self.by_term();
-        let several = by_term.iter().filter(|(_, leaders)| leaders.len() > 1);
-        let sentence = |(term, leaders): (&u64, &BTreeSet<String>)| {
+        let conflicts = by_term.iter().filter(|(_, leaders)| leaders.len() > 1);
+        let message = |(term, leaders): (&u64, &BTreeSet<String>)| {
             let leaders: Vec<&str> = leaders.iter().map(String::as_str).collect();
             format!("term {term} had {} leaders: {}", leaders.len(), leaders.join(", "))
         };
-        several.map(sentence).collect()
+        conflicts.map(message).collect()
     }
 }
 
@@ -70,14 +70,14 @@ mod tests {
     }
 
     #[test]
-    fn a_planted_second_leader_of_one_term_is_caught() {
-        let leaders = Leaders::default();
+    fn detects_two_leaders_in_one_term() {
+        let leaders = LeaderHistory::default();
         for (term, leader) in [(1, Some("n1")), (2, None), (2, Some("n2")), (2, Some("n2"))] {
-            leaders.said(&status(term, leader));
+            leaders.record_status(&status(term, leader));
         }
         assert_eq!(leaders.conflicts(), Vec::<String>::new());
         assert_eq!((leaders.highest_term(), leaders.terms()), (2, 2));
-        leaders.said(&status(2, Some("n3")));
+        leaders.record_status(&status(2, Some("n3")));
         assert_eq!(leaders.conflicts(), ["term 2 had 2 leaders: n2, n3"]);
     }
 }

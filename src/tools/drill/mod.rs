@@ -1,9 +1,7 @@
-//! Tests that the cluster never loses or doubles a record: runs load, makes nodes fail, and checks
-//! every acknowledged record. The drill uses only the public API of the nodes, and the processes of
-//! local nodes.
+//! A Jepsen-style fault drill: runs a workload, injects faults, and checks that no acknowledged
+//! record is lost or duplicated. It uses only the public API and signals to local processes.
 //!
-//! Begin with [`run`]. `iteration` has the steps that all faults share. `check` and `linear`
-//! compute the verdicts.
+//! See [`run`]. `iteration` drives the faults; `check` and `linearizability` are the checkers.
 
 pub mod artifacts;
 pub mod chart;
@@ -25,24 +23,24 @@ mod workload;
 
 use std::time::Duration;
 
-pub use faults::{FaultKind, faults};
+pub use faults::{FaultKind, parse_faults};
 pub use plan::{DrillPlan, Slo};
 pub use report::DrillReport;
-pub use target::{Ground, RestartCommand};
+pub use target::{DrillTarget, RestartCommand};
 
 use crate::api::cluster::ClusterStatus;
 use crate::clock::{self, millis};
-use crate::tools::client::{Client, ClientError, Interrupt, Patience, Stop};
+use crate::tools::client::{Client, ClientError, Interrupt, RetryPolicy, StopSignal};
 use crate::tools::fleet::FleetError;
-use check::{Listing, Verdict};
+use check::{LedgerCheck, LedgerDump};
 use history::{History, Operation};
 use iteration::{Drill, WARM_UP};
-use leaders::Leaders;
-use report::Summary;
-use timeline::{IterationReport, Spread};
-use workload::Clients;
+use leaders::LeaderHistory;
+use report::DrillSummary;
+use timeline::{IterationReport, Quantiles};
+use workload::Workload;
 
-/// The drill could not run. This says nothing about lost records.
+/// The drill could not run. Safety violations appear in the report instead.
 #[derive(Debug, thiserror::Error)]
 pub enum DrillError {
     #[error(transparent)]
@@ -51,19 +49,19 @@ pub enum DrillError {
     NotReady(String),
     #[error("the ledger could not be read back: {0}")]
     Ledger(String),
-    #[error("the node could not be made to fail: {0}")]
+    #[error("fault injection failed: {0}")]
     Fault(ClientError),
     #[error("{0} works only with local nodes: use --local, or leave it out of --faults")]
     LocalOnly(FaultKind),
     #[error("--restart-cmd for {node} failed: {cause}")]
     RestartCommand { node: String, cause: String },
-    #[error("{node} did not stop cleanly within {within:?} of SIGTERM")]
-    BadStop { node: String, within: Duration },
+    #[error("{node} did not stop cleanly within {timeout:?} of SIGTERM")]
+    UncleanStop { node: String, timeout: Duration },
 }
 
 /// Callbacks that report progress while a drill runs.
-pub struct Telling<'a> {
-    /// Receives a text about the current step.
+pub struct ProgressHooks<'a> {
+    /// Receives a description of the current step.
     pub progress: &'a (dyn Fn(&str) + Sync),
     /// Receives the number and the report of each finished iteration.
     pub iteration: &'a dyn Fn(u32, &IterationReport),
@@ -71,118 +69,113 @@ pub struct Telling<'a> {
 
 /// The result of a finished drill: the report, and the data behind it.
 #[derive(Debug)]
-pub struct Drilled {
+pub struct DrillRun {
     pub report: DrillReport,
-    /// The operations of all clients, in the order in which they ended.
+    /// The operations of all clients, in completion order.
     pub operations: Vec<Operation>,
-    /// Every node's ledger at the end. Empty if not all nodes came back.
-    pub listings: Vec<Listing>,
+    /// Every node's final ledger. Empty if a node failed to rejoin.
+    pub ledgers: Vec<LedgerDump>,
 }
 
-/// How long a load client waits for one server, if the plan has faults that make a server silent.
-/// This is longer than a slow answer takes, but short enough that not all clients end up waiting
-/// for a silent server.
-const SILENT_ATTEMPT_MAX: Duration = Duration::from_secs(1);
+/// Attempt timeout of load clients when a fault can make a server hang. It allows for slow
+/// responses, but prevents all clients from blocking on the hung server.
+const SILENT_FAULT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs the drill to its end, or stops it early and cleanly when `interrupt` is pressed.
+/// Runs the drill until it completes or is interrupted.
 ///
 /// # Errors
-/// See [`DrillError`]. If the cluster recovers from a fault too late or never, that is no error: the
-/// report says so.
+/// See [`DrillError`]. A slow or failed recovery is not an error; it appears in the report.
 pub fn run(
-    ground: &mut Ground,
+    target: &mut DrillTarget,
     plan: &DrillPlan,
     interrupt: &Interrupt,
-    telling: &Telling<'_>,
-) -> Result<Drilled, DrillError> {
-    ground.can(&plan.faults)?;
-    let stop = interrupt.at_once.clone();
-    let client = Client::new(ground.servers().clone(), Patience::default(), stop.clone());
+    hooks: &ProgressHooks<'_>,
+) -> Result<DrillRun, DrillError> {
+    target.check_supported(&plan.faults)?;
+    let stop = interrupt.forced.clone();
+    let client = Client::new(target.servers().clone(), RetryPolicy::default(), stop.clone());
     let is_silent = plan.faults.iter().any(|kind| kind.is_silent());
-    let mut loading = Client::new(ground.servers().clone(), Patience::default(), stop);
+    let mut load_client = Client::new(target.servers().clone(), RetryPolicy::default(), stop);
     if is_silent {
-        loading = loading.with_attempt_max(SILENT_ATTEMPT_MAX);
+        load_client = load_client.with_attempt_timeout(SILENT_FAULT_TIMEOUT);
     }
-    let (history, leaders) = (History::default(), Leaders::default());
+    let (history, leaders) = (History::default(), LeaderHistory::default());
     let mut drill = Drill::new(client.clone(), plan, interrupt, &history, &leaders);
-    (telling.progress)("waiting for the cluster to be whole");
-    let first_term = drill.await_whole(ground)?;
-    let load_stop = Stop::new();
+    (hooks.progress)("waiting for the cluster to stabilise");
+    let first_term = drill.await_stable(target)?;
+    let load_stop = StopSignal::new();
     let on_interrupt = load_stop.clone();
-    interrupt.clean.when_tripped(move || on_interrupt.trip());
+    interrupt.graceful.on_trigger(move || on_interrupt.trigger());
 
     let mut iterations: Vec<IterationReport> = Vec::new();
-    let clients = Clients { client: &loading, plan, history: &history, stop: &load_stop };
-    let load_begun = clock::now();
+    let workload = Workload { client: &load_client, plan, history: &history, stop: &load_stop };
+    let load_started = clock::now();
     let mut unfinished = std::thread::scope(|scope| {
-        // The guard stops the load however this closure ends. Otherwise the scope would wait
-        // forever.
-        let _guard = load_stop.trip_on_drop();
-        scope.spawn(|| clients.run());
-        drill.iterate(ground, &mut iterations, telling)
+        // Stop the load on every exit path, or the scope would never join.
+        let _guard = load_stop.drop_guard();
+        scope.spawn(|| workload.run());
+        drill.iterate(target, &mut iterations, hooks)
     })?;
-    let max_gap_ms = millis(history.longest_gap(load_begun));
+    let max_gap_ms = millis(history.longest_gap(load_started));
 
-    (telling.progress)("reading the ledger back from every node");
-    let back = drill.bring_all_back(ground);
-    let read = back.and_then(|()| check::read_all(&client).map_err(DrillError::Ledger));
+    (hooks.progress)("reading the ledger back from every node");
+    let healed = drill.heal_all(target);
+    let read = healed.and_then(|()| check::read_all(&client).map_err(DrillError::Ledger));
     let operations = history.operations();
-    (telling.progress)("checking the history");
-    let (verdict, listings) = match read {
-        Ok(listings) => (check::check(&history::acked(&operations), &listings), listings),
+    (hooks.progress)("checking the history");
+    let (verdict, ledgers) = match read {
+        Ok(ledgers) => (check::check(&history::acked(&operations), &ledgers), ledgers),
         // The second Ctrl-C ends the drill without a report.
-        Err(error) if interrupt.at_once.is_tripped() => return Err(error),
+        Err(error) if interrupt.forced.is_triggered() => return Err(error),
         Err(error) => {
-            let before = unfinished.map_or(String::new(), |why| why + "; ");
+            let before = unfinished.map_or(String::new(), |reason| reason + "; ");
             unfinished = Some(format!("{before}no record was checked: {error}"));
-            (Verdict::default(), Vec::new())
+            (LedgerCheck::default(), Vec::new())
         }
     };
     let linear = linearizability::check(&operations);
     let conflicts = leaders.conflicts();
-    let latency = |operation: &Operation| {
-        operation.is_acked_load().then(|| millis(operation.ended - operation.called))
-    };
-    let summary = Summary {
+    let latency = |op: &Operation| op.is_acked_load().then(|| millis(op.completed - op.invoked));
+    let summary = DrillSummary {
         counts: history.counts(),
         acked: verdict.acked,
         lost: verdict.lost,
         duplicated: verdict.duplicated,
-        linearizable: linear.holds(),
+        linearizable: linear.is_valid(),
         linearizable_checked: linear.checked,
         linearizable_reads: linear.reads,
-        linearizable_missed: linear.missed,
+        linearizable_missed: linear.violations,
         terms_led: leaders.terms(),
         terms_conflicting: conflicts.len() as u64,
         spurious_elections: drill.spurious_elections(first_term),
         max_gap_ms,
-        p99_ms: Spread::of(operations.iter().map(latency)).p99,
-        interrupted: interrupt.clean.is_tripped(),
+        p99_ms: Quantiles::from_samples(operations.iter().map(latency)).p99,
+        interrupted: interrupt.graceful.is_triggered(),
         unfinished,
         violations: drill.violations.len() + conflicts.len(),
         examples: [drill.violations, conflicts, linear.examples, verdict.examples].concat(),
-        ..Summary::default()
+        ..DrillSummary::default()
     };
-    let report = DrillReport::new(plan, ground, iterations, summary);
-    Ok(Drilled { report, operations, listings })
+    let report = DrillReport::new(plan, target, iterations, summary);
+    Ok(DrillRun { report, operations, ledgers })
 }
 
-/// Causes the plan's first fault on the leader that `status` names, without load, and measures the
-/// failover. If the cluster does not recover, also returns the reason.
+/// Injects the plan's first fault into the leader, without load, and measures the failover. Also
+/// returns the reason if the cluster does not recover.
 ///
 /// # Errors
-/// The fault could not be caused or ended.
+/// The fault could not be injected or healed.
 pub fn fail_over(
-    ground: &mut Ground,
+    target: &mut DrillTarget,
     plan: &DrillPlan,
     interrupt: &Interrupt,
     status: &ClusterStatus,
 ) -> Result<(IterationReport, Option<String>), DrillError> {
-    let stop = interrupt.at_once.clone();
-    let client = Client::new(ground.servers().clone(), Patience::default(), stop);
-    let (history, leaders) = (History::default(), Leaders::default());
+    let stop = interrupt.forced.clone();
+    let client = Client::new(target.servers().clone(), RetryPolicy::default(), stop);
+    let (history, leaders) = (History::default(), LeaderHistory::default());
     let mut drill = Drill::new(client, plan, interrupt, &history, &leaders);
     // Wait a moment for the event streams to open.
-    interrupt.at_once.wait(WARM_UP);
-    drill.failover(plan.faults[0], ground, status)
+    interrupt.forced.wait(WARM_UP);
+    drill.failover(plan.faults[0], target, status)
 }

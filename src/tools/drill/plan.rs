@@ -1,9 +1,8 @@
-//! The settings of a drill, and its targets, such as `client_gap_ms.p99<250,failed<0.1%`.
+//! The drill's settings and service level objectives (SLOs), such as `client_gap_ms.p99<250`.
 //!
-//! A target has three parts: a measure from the report's summary, a comparison sign, and a limit.
-//! If the measure is a time, a statistic may follow after a dot: `p50`, `p99` or `max` (the
-//! default). The limit of a time is in milliseconds, or in seconds with an `s`. The limit of a
-//! count may be a percentage of all writes, with a `%`.
+//! An SLO is `METRIC[.STAT] OPERATOR LIMIT`, where the metric is a field of the report's summary.
+//! Durations take a statistic (`p50`, `p99` or the default `max`) and a limit in ms, or in seconds
+//! with an `s` suffix. Counts take an absolute limit or a percentage of all writes.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -14,41 +13,39 @@ use serde_json::Value;
 use super::faults::FaultKind;
 use super::timeline::TIMES;
 
-/// Counts in the summary that targets can name. Targets can also name the times in [`TIMES`].
+/// The count metrics that an SLO can use. [`TIMES`] lists the duration metrics.
 const COUNTS: [&str; 8] =
     ["ok", "failed", "unknown", "retried", "acked", "lost", "duplicated", "spurious_elections"];
 const STATS: [&str; 3] = ["p50", "p99", "max"];
-/// Longer signs come first, because a search for `<` would also find `<=`.
-const SIGNS: [(&str, Holds); 4] = [
+/// Longer operators come first, because `<` would also match `<=`.
+const OPERATORS: [(&str, Comparator); 4] = [
     ("<=", |value, limit| value <= limit),
     (">=", |value, limit| value >= limit),
     ("<", |value, limit| value < limit),
     (">", |value, limit| value > limit),
 ];
 
-type Holds = fn(f64, f64) -> bool;
+type Comparator = fn(f64, f64) -> bool;
 
-/// Which faults to inflict, how many, under what load, and the time limits.
+/// The faults, workload and timeouts of a drill.
 #[derive(Debug, Clone, Serialize)]
 pub struct DrillPlan {
     pub iterations: u32,
-    /// Each round has all of these faults, in a random order that depends on the seed. A fault that
-    /// is listed twice comes twice in each round.
+    /// The faults of one round, which are shuffled by the seed. Duplicates are allowed.
     pub faults: Vec<FaultKind>,
-    /// Clients that embed. If there are any, one more client for each server writes small records.
+    /// Number of embed clients. If nonzero, each server also gets one commit client.
     pub clients: usize,
-    /// Minimum time between the starts of two writes of one client, in milliseconds. The load must
-    /// not use all of the machine: otherwise the gap would measure the machine and not the
-    /// failover.
+    /// Minimum interval between one client's writes. It keeps the load from saturating the host,
+    /// which would distort the failover gap.
     pub pace_ms: u64,
     pub secret_bytes: usize,
     pub seed: u64,
-    /// How long to wait before a fault until all nodes follow one leader.
-    pub settle_max: Duration,
+    /// How long to wait for a stable leader before each fault.
+    pub settle_timeout: Duration,
     /// Time limit from the fault to the first acknowledged write.
-    pub failover_max: Duration,
+    pub failover_timeout: Duration,
     /// Time limit from the end of the fault until the node is back and has caught up.
-    pub return_max: Duration,
+    pub rejoin_timeout: Duration,
     /// How long a node of a remote cluster stays frozen. This is long enough for a new leader to
     /// take over.
     #[serde(skip)]
@@ -57,7 +54,7 @@ pub struct DrillPlan {
     /// has a supervisor. `None`: it stays down.
     #[serde(skip)]
     pub downtime: Option<Duration>,
-    /// Targets for the drill as a whole.
+    /// The SLOs that the whole drill must meet.
     pub slo: Vec<Slo>,
 }
 
@@ -70,9 +67,9 @@ impl Default for DrillPlan {
             pace_ms: 50,
             secret_bytes: 1024,
             seed: 0,
-            settle_max: Duration::from_secs(30),
-            failover_max: Duration::from_secs(15),
-            return_max: Duration::from_secs(60),
+            settle_timeout: Duration::from_secs(30),
+            failover_timeout: Duration::from_secs(15),
+            rejoin_timeout: Duration::from_secs(60),
             freeze: Duration::from_millis(1500),
             downtime: Some(Duration::from_secs(1)),
             slo: Vec::new(),
@@ -80,54 +77,54 @@ impl Default for DrillPlan {
     }
 }
 
-/// One target for the drill as a whole.
+/// A service level objective, such as `failed<0.1%`.
 #[derive(Debug, Clone)]
 pub struct Slo {
     text: String,
-    measure: Measure,
-    holds: Holds,
+    metric: SloMetric,
+    compare: Comparator,
     limit: f64,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Measure {
-    /// A time and its statistic.
+enum SloMetric {
+    /// A duration metric and its statistic, such as `p99`.
     Time(&'static str, &'static str),
     Count(&'static str),
     /// A count as a percentage of all writes.
-    Share(&'static str),
+    Percent(&'static str),
 }
 
 impl Slo {
-    /// Parses targets that are separated by commas.
+    /// Parses a comma-separated list of SLOs.
     ///
     /// # Errors
-    /// Names the first target that is invalid.
-    pub fn list(text: &str) -> Result<Vec<Self>, String> {
-        let targets = text.split(',').map(str::trim).filter(|target| !target.is_empty());
-        let parse = |target: &str| target.parse().map_err(|error| format!("{target:?}: {error}"));
-        let targets: Vec<Self> = targets.map(parse).collect::<Result<_, _>>()?;
-        if targets.is_empty() {
-            return Err("no target; for example client_gap_ms.p99<250".to_owned());
+    /// The list is empty or contains an invalid SLO.
+    pub fn parse_list(text: &str) -> Result<Vec<Self>, String> {
+        let slos = text.split(',').map(str::trim).filter(|slo| !slo.is_empty());
+        let parse = |slo: &str| slo.parse().map_err(|error| format!("{slo:?}: {error}"));
+        let slos: Vec<Self> = slos.map(parse).collect::<Result<_, _>>()?;
+        if slos.is_empty() {
+            return Err("no SLO; for example client_gap_ms.p99<250".to_owned());
         }
-        Ok(targets)
+        Ok(slos)
     }
 
-    /// Returns a sentence if `summary`, the report's summary as JSON, misses the target.
-    pub(super) fn missed(&self, summary: &Value) -> Option<String> {
+    /// Describes the violation if the report's JSON `summary` misses this SLO.
+    pub(super) fn violation(&self, summary: &Value) -> Option<String> {
         let count = |name: &str| summary[name].as_f64();
-        let (value, unit) = match self.measure {
-            Measure::Time(time, stat) => (summary[time][stat].as_f64(), " ms"),
-            Measure::Count(name) => (count(name), ""),
-            Measure::Share(name) => {
+        let (value, unit) = match self.metric {
+            SloMetric::Time(time, stat) => (summary[time][stat].as_f64(), " ms"),
+            SloMetric::Count(name) => (count(name), ""),
+            SloMetric::Percent(name) => {
                 let writes: f64 = ["ok", "failed", "unknown"].into_iter().filter_map(count).sum();
                 (count(name).filter(|_| writes > 0.0).map(|count| count * 100.0 / writes), "%")
             }
         };
         match value {
             None => Some(format!("{}: it was not measured", self.text)),
-            Some(value) if (self.holds)(value, self.limit) => None,
-            Some(value) => Some(format!("{}: it was {}{unit}", self.text, plain(value))),
+            Some(value) if (self.compare)(value, self.limit) => None,
+            Some(value) => Some(format!("{}: it was {}{unit}", self.text, format_number(value))),
         }
     }
 }
@@ -139,7 +136,7 @@ impl Serialize for Slo {
 }
 
 /// Formats `value` with up to three decimals and without trailing zeros.
-fn plain(value: f64) -> String {
+fn format_number(value: f64) -> String {
     let text = format!("{value:.3}");
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
@@ -148,11 +145,11 @@ impl FromStr for Slo {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let split = |(word, holds): &(&str, Holds)| {
-            text.split_once(word).map(|(name, limit)| (name.trim(), *holds, limit.trim()))
+        let split = |(operator, compare): &(&str, Comparator)| {
+            text.split_once(operator).map(|(name, limit)| (name.trim(), *compare, limit.trim()))
         };
-        let Some((name, holds, limit)) = SIGNS.iter().find_map(split) else {
-            return Err("a target has one of <, <=, > and >= in it".to_owned());
+        let Some((name, compare, limit)) = OPERATORS.iter().find_map(split) else {
+            return Err("expected one of <, <=, > and >=".to_owned());
         };
         let (base, stat) = match name.split_once('.') {
             Some((base, stat)) => (base, Some(stat)),
@@ -161,43 +158,43 @@ impl FromStr for Slo {
         let known =
             |names: &[&'static str], name| names.iter().copied().find(|known| *known == name);
         let times = TIMES.map(|(name, _)| name);
-        let (measure, limit) = if let Some(time) = known(&times, base) {
+        let (metric, limit) = if let Some(time) = known(&times, base) {
             let stat = stat.unwrap_or("max");
             let Some(stat) = known(&STATS, stat) else {
-                return Err(format!("no statistic {stat:?}; known: {}", STATS.join(", ")));
+                return Err(format!("unknown statistic {stat:?}; known: {}", STATS.join(", ")));
             };
-            (Measure::Time(time, stat), milliseconds(limit)?)
+            (SloMetric::Time(time, stat), parse_millis(limit)?)
         } else if let Some(count) = known(&COUNTS, base) {
             if stat.is_some() {
                 return Err(format!("{base} is a count and has no statistic"));
             }
             match limit.strip_suffix('%') {
-                Some(share) => (Measure::Share(count), number(share)?),
-                None => (Measure::Count(count), number(limit)?),
+                Some(percent) => (SloMetric::Percent(count), parse_number(percent)?),
+                None => (SloMetric::Count(count), parse_number(limit)?),
             }
         } else {
             let all = [&times[..], &COUNTS].concat().join(", ");
-            return Err(format!("no measure {base:?}; known: {all}"));
+            return Err(format!("unknown metric {base:?}; known: {all}"));
         };
-        Ok(Self { text: text.to_owned(), measure, holds, limit })
+        Ok(Self { text: text.to_owned(), metric, compare, limit })
     }
 }
 
-fn milliseconds(limit: &str) -> Result<f64, String> {
+fn parse_millis(limit: &str) -> Result<f64, String> {
     if limit.ends_with('%') {
-        return Err("a time is limited in ms or s, not in %".to_owned());
+        return Err("a duration limit must be in ms or s, not in %".to_owned());
     }
     match (limit.strip_suffix("ms"), limit.strip_suffix('s')) {
-        (Some(ms), _) => number(ms),
-        (None, Some(seconds)) => Ok(number(seconds)? * 1e3),
-        (None, None) => number(limit),
+        (Some(ms), _) => parse_number(ms),
+        (None, Some(seconds)) => Ok(parse_number(seconds)? * 1e3),
+        (None, None) => parse_number(limit),
     }
 }
 
-fn number(text: &str) -> Result<f64, String> {
+fn parse_number(text: &str) -> Result<f64, String> {
     let number: Option<f64> = text.trim().parse().ok();
     let number = number.filter(|number| number.is_finite() && *number >= 0.0);
-    number.ok_or_else(|| format!("{text:?} is no limit: a number, 0 or greater"))
+    number.ok_or_else(|| format!("{text:?} is not a valid limit: expected a number, 0 or greater"))
 }
 
 #[cfg(test)]
@@ -206,26 +203,26 @@ mod tests {
 
     use super::*;
 
-    fn missed(text: &str) -> Vec<String> {
-        let targets = Slo::list(text).unwrap();
-        let spread = json!({"p50": 12.0, "p99": 240.0, "max": 1250.5});
-        let summary = json!({"client_gap_ms": spread, "view_ms": {"max": null}, "ok": 1990,
+    fn violations(text: &str) -> Vec<String> {
+        let slos = Slo::parse_list(text).unwrap();
+        let stats = json!({"p50": 12.0, "p99": 240.0, "max": 1250.5});
+        let summary = json!({"client_gap_ms": stats, "view_ms": {"max": null}, "ok": 1990,
             "failed": 2, "unknown": 8, "lost": 0});
-        targets.iter().filter_map(|target| target.missed(&summary)).collect()
+        slos.iter().filter_map(|slo| slo.violation(&summary)).collect()
     }
 
     #[test]
-    fn met_targets_are_not_reported() {
+    fn met_slos_are_not_reported() {
         let met = "client_gap_ms.p99<250, client_gap_ms.p50<=12,client_gap_ms<1.5s,failed<0.2%,\
                    lost<=0,ok>1000,ok>=1990,unknown<9,client_gap_ms.p99<240.5ms";
-        assert_eq!(missed(met), Vec::<String>::new());
+        assert_eq!(violations(met), Vec::<String>::new());
     }
 
     #[test]
-    fn missed_targets_are_reported_with_their_values() {
+    fn missed_slos_are_reported_with_their_values() {
         let text = "client_gap_ms.p99<240,client_gap_ms<=1s,failed<0.1%,ok>5000,view_ms<9";
         assert_eq!(
-            missed(text),
+            violations(text),
             [
                 "client_gap_ms.p99<240: it was 240 ms",
                 "client_gap_ms<=1s: it was 1250.5 ms",
@@ -237,20 +234,20 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_explained() {
-        for (text, part) in [
-            ("client_gap.p99<250", "no measure \"client_gap\"; known: detect_ms,"),
-            ("faild<1", "no measure \"faild\""),
-            ("client_gap_ms.p98<250", "no statistic \"p98\"; known: p50, p99, max"),
+    fn parse_errors_are_explained() {
+        for (text, expected) in [
+            ("client_gap.p99<250", "unknown metric \"client_gap\"; known: detect_ms,"),
+            ("faild<1", "unknown metric \"faild\""),
+            ("client_gap_ms.p98<250", "unknown statistic \"p98\"; known: p50, p99, max"),
             ("failed.p99<1", "is a count and has no statistic"),
             ("client_gap_ms=5", "one of <, <=, > and >="),
             ("client_gap_ms<5%", "not in %"),
-            ("client_gap_ms<soon", "\"soon\" is no limit"),
+            ("client_gap_ms<soon", "\"soon\" is not a valid limit"),
             ("failed<-1", "0 or greater"),
-            ("", "no target"),
+            ("", "no SLO"),
         ] {
-            let error = Slo::list(text).unwrap_err();
-            assert!(error.contains(part), "{text}: {error}");
+            let error = Slo::parse_list(text).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 }

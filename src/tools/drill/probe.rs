@@ -1,138 +1,140 @@
-//! Watches the survivors, the nodes that the fault does not hit, from just before the fault. Polls
-//! their statuses, and sends new writes to each of them at a steady rate, without waiting for the
-//! answers to earlier writes.
+//! Probes the surviving nodes during a failover: polls their status, and sends open-loop writes to
+//! each of them.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use super::history::History;
-use super::leaders::Leaders;
-use super::observations::{Board, Old, Seen};
-use super::target::Timing;
+use super::leaders::LeaderHistory;
+use super::observations::{Observations, Observer, OldLeader};
+use super::target::FaultTime;
 use super::workload::commit;
 use crate::clock::{self, Instant};
-use crate::limits::SUBMIT_MAX;
-use crate::tools::client::{Client, Server, Stop};
+use crate::limits::SUBMIT_TIMEOUT;
+use crate::tools::client::{Client, Server, StopSignal};
 
-/// Pause between two status requests to one survivor. The drill notices detection and election up
-/// to this much too late. More frequent requests would take a tenth of a core from the nodes that
-/// are measured.
-const STATUS_EVERY: Duration = Duration::from_millis(4);
-const STATUS_WITHIN: Duration = Duration::from_millis(500);
+/// Poll interval per survivor, which is also the resolution of detection and election times. Faster
+/// polling would take a tenth of a core from the nodes.
+const STATUS_INTERVAL: Duration = Duration::from_millis(4);
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Interval between two writes to one survivor.
-const WRITE_EVERY: Duration = Duration::from_millis(5);
-/// At most this many writes wait for an answer from one survivor. If all of them wait, no more are
-/// sent until one is answered.
+const WRITE_INTERVAL: Duration = Duration::from_millis(5);
+/// Maximum number of in-flight writes per survivor.
 const WRITERS: usize = 16;
-/// Writes begin this long before the fault, so that the connections are already open, as they are
-/// for a real client.
+/// Writes start this long before the fault, to warm up the connections.
 const LEAD_IN: Duration = Duration::from_millis(50);
-/// Pause between two writes to the old leader while it is cut off, and the timeout of each write.
-const TEMPT_EVERY: Duration = Duration::from_millis(40);
-const TEMPT_MAX: Duration = Duration::from_millis(200);
+/// Interval between writes to the partitioned old leader.
+const ISOLATED_WRITE_INTERVAL: Duration = Duration::from_millis(40);
+const ISOLATED_WRITE_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often to check for Ctrl-C.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The nodes to watch, and the data that the watching threads share.
-pub(super) struct Watch<'a> {
+/// The state that the probe threads of one failover share.
+pub(super) struct FailoverProbe<'a> {
     pub client: &'a Client,
     pub history: &'a History,
-    pub leaders: &'a Leaders,
+    pub leaders: &'a LeaderHistory,
     pub survivors: &'a [Server],
-    /// The old leader, if it is cut off but still reachable for clients. The drill also sends
-    /// writes to it. If it acknowledges one, the record is checked like any other.
-    pub cut_off: Option<&'a Server>,
-    pub old: &'a Old,
+    /// The old leader, if it is partitioned but reachable by clients. It also receives writes, to
+    /// check that none it acknowledges is lost.
+    pub isolated: Option<&'a Server>,
+    pub old: &'a OldLeader,
 }
 
-impl Watch<'_> {
-    /// Watches until the failover is complete ([`Board::complete`]), `within` is over or `stop`
-    /// trips. Calls `fault` once, when all threads run. `fault` causes the fault, and returns its
-    /// time.
+impl FailoverProbe<'_> {
+    /// Starts the probe threads and calls `fault` to inject the fault. Returns when the failover is
+    /// complete ([`Observer::complete`]), on timeout, or when `stop` is triggered.
     pub fn run<E>(
         &self,
-        within: Duration,
-        stop: &Stop,
-        fault: impl FnOnce() -> Result<Timing, E>,
-    ) -> Result<(Timing, Seen), E> {
-        let (board, done) = (Board::new(self.old, self.survivors.len()), Stop::new());
+        timeout: Duration,
+        stop: &StopSignal,
+        fault: impl FnOnce() -> Result<FaultTime, E>,
+    ) -> Result<(FaultTime, Observations), E> {
+        let (observer, done) = (Observer::new(self.old, self.survivors.len()), StopSignal::new());
         let next: Vec<Mutex<Instant>> =
             self.survivors.iter().map(|_| Mutex::new(clock::now())).collect();
         let timing = std::thread::scope(|scope| {
-            let (board, done) = (&board, &done);
-            let guard = done.trip_on_drop();
-            for (number, (server, next)) in self.survivors.iter().zip(&next).enumerate() {
-                scope.spawn(move || self.poll(number, server, board, done));
+            let (observer, done) = (&observer, &done);
+            let guard = done.drop_guard();
+            for (index, (server, next)) in self.survivors.iter().zip(&next).enumerate() {
+                scope.spawn(move || self.poll(index, server, observer, done));
                 for _ in 0..WRITERS {
-                    scope.spawn(move || self.offer(server, next, board, done));
+                    scope.spawn(move || self.write_to_survivor(server, next, observer, done));
                 }
             }
-            if let Some(server) = self.cut_off {
-                scope.spawn(move || self.tempt(server, board, done));
+            if let Some(server) = self.isolated {
+                scope.spawn(move || self.write_to_isolated(server, observer, done));
             }
             stop.wait(LEAD_IN);
-            board.begin(clock::now());
+            observer.start(clock::now());
             let timing = fault()?;
-            board.happened(timing);
-            let until = timing.at + within;
-            while !stop.is_tripped() {
-                let left = until.saturating_duration_since(clock::now());
-                if left.is_zero() || board.complete().wait(left.min(LOOK_EVERY)) {
+            observer.record_fault(timing);
+            let deadline = timing.at + timeout;
+            while !stop.is_triggered() {
+                let remaining = deadline.saturating_duration_since(clock::now());
+                if remaining.is_zero()
+                    || observer.complete().wait(remaining.min(STOP_POLL_INTERVAL))
+                {
                     break;
                 }
             }
             drop(guard);
             Ok(timing)
         })?;
-        Ok((timing, board.seen()))
+        Ok((timing, observer.finish()))
     }
 
-    fn poll(&self, number: usize, server: &Server, board: &Board<'_>, done: &Stop) {
+    fn poll(&self, index: usize, server: &Server, observer: &Observer<'_>, done: &StopSignal) {
         loop {
-            let asked = clock::now();
-            if let Ok(status) = self.client.status(server, STATUS_WITHIN) {
-                self.leaders.said(&status);
-                board.said(number, asked, clock::now(), &status);
+            let sent = clock::now();
+            if let Ok(status) = self.client.status(server, STATUS_TIMEOUT) {
+                self.leaders.record_status(&status);
+                observer.record_status(index, sent, clock::now(), &status);
             }
-            if done.wait(STATUS_EVERY) {
+            if done.wait(STATUS_INTERVAL) {
                 return;
             }
         }
     }
 
-    /// Sends new small writes. All writer threads of a survivor share one schedule in `next`, so
-    /// that a write without an answer does not delay the next one.
-    fn offer(&self, server: &Server, next: &Mutex<Instant>, board: &Board<'_>, done: &Stop) {
+    /// Sends commits at a fixed rate. A survivor's writer threads share the schedule in `next`, so
+    /// that a stalled write does not delay later ones.
+    fn write_to_survivor(
+        &self,
+        server: &Server,
+        next: &Mutex<Instant>,
+        observer: &Observer<'_>,
+        done: &StopSignal,
+    ) {
         loop {
             let due = {
                 let mut next = next.lock().unwrap_or_else(PoisonError::into_inner);
                 let due = (*next).max(clock::now());
-                *next = due + WRITE_EVERY;
+                *next = due + WRITE_INTERVAL;
                 due
             };
             if done.wait(due.saturating_duration_since(clock::now())) {
                 return;
             }
-            let offered = clock::now();
-            // A node without a leader keeps the write until there is a leader, and refuses it after
-            // `SUBMIT_MAX`.
-            if self.write(server, SUBMIT_MAX) {
-                board.acked(offered, clock::now());
+            let sent = clock::now();
+            // A node without a leader holds the write for up to `SUBMIT_TIMEOUT`.
+            if self.write(server, SUBMIT_TIMEOUT) {
+                observer.record_ack(sent, clock::now());
             }
         }
     }
 
-    fn tempt(&self, server: &Server, board: &Board<'_>, done: &Stop) {
-        while !done.wait(TEMPT_EVERY) {
-            if board.has_happened() {
-                self.write(server, TEMPT_MAX);
+    fn write_to_isolated(&self, server: &Server, observer: &Observer<'_>, done: &StopSignal) {
+        while !done.wait(ISOLATED_WRITE_INTERVAL) {
+            if observer.has_fault() {
+                self.write(server, ISOLATED_WRITE_TIMEOUT);
             }
         }
     }
 
     /// Returns true if the write was acknowledged.
-    fn write(&self, server: &Server, within: Duration) -> bool {
-        let number = self.client.servers().iter().position(|known| known == server);
-        commit(self.client, self.history, number, server, within).is_some()
+    fn write(&self, server: &Server, timeout: Duration) -> bool {
+        let index = self.client.servers().iter().position(|known| known == server);
+        commit(self.client, self.history, index, server, timeout).is_some()
     }
 }

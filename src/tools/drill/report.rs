@@ -4,29 +4,29 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::history::Counts;
+use super::history::WriteCounts;
 use super::plan::DrillPlan;
-use super::target::Ground;
-use super::timeline::{IterationReport, Times, times};
+use super::target::DrillTarget;
+use super::timeline::{IterationReport, TimingStats, times};
 
-/// All faults of one kind.
+/// Timing statistics for one kind of fault.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct FaultSummary {
     pub iterations: usize,
     #[serde(flatten)]
-    pub times: Times,
+    pub times: TimingStats,
 }
 
-/// The drill as a whole.
+/// Statistics and checker results for the whole drill.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct Summary {
+pub struct DrillSummary {
     #[serde(flatten)]
-    pub times: Times,
-    /// Keyed by the fault's name in the iterations.
+    pub times: TimingStats,
+    /// Statistics per fault, keyed by [`IterationReport::fault`].
     pub by_fault: BTreeMap<&'static str, FaultSummary>,
     /// The load's writes, by outcome.
     #[serde(flatten)]
-    pub counts: Counts,
+    pub counts: WriteCounts,
     /// Acknowledged records that were checked. 0 if the ledgers could not be read.
     pub acked: u64,
     pub lost: u64,
@@ -35,7 +35,7 @@ pub struct Summary {
     pub linearizable: bool,
     /// How many operations the linearizability check covered.
     pub linearizable_checked: u64,
-    /// How many of these operations were reads.
+    /// How many of the checked operations were reads.
     pub linearizable_reads: u64,
     /// Records whose history is not linearizable.
     pub linearizable_missed: u64,
@@ -48,24 +48,24 @@ pub struct Summary {
     /// The longest time without a successful write in the whole drill. Without load, the longest
     /// gap of any iteration.
     pub max_gap_ms: f64,
+    /// 99th percentile latency of acknowledged load writes.
     pub p99_ms: Option<f64>,
     /// True if Ctrl-C ended the drill early.
     pub interrupted: bool,
-    /// Why iterations or the check of the records are missing, unless Ctrl-C ended the drill.
+    /// Why the drill aborted or skipped the ledger check. Not set by Ctrl-C.
     pub unfinished: Option<String>,
-    /// Targets that were missed, with a sentence for each.
+    /// Descriptions of the missed SLOs.
     pub missed: Vec<String>,
-    /// Violations, with a sentence for each: two leaders of one term, histories that are not
-    /// linearizable, records lost or doubled. For records, only the first few examples are listed.
+    /// Descriptions of safety violations. Only the first few per-record violations are listed.
     pub examples: Vec<String>,
-    /// Number of violations that are not about a record, such as two leaders of one term.
+    /// Number of cluster-level violations, such as two leaders in one term.
     #[serde(skip)]
     pub violations: usize,
 }
 
 /// The settings of the drill.
 #[derive(Debug, Clone, Serialize)]
-pub struct Setup {
+pub struct DrillConfig {
     pub local: bool,
     pub servers: Vec<String>,
     #[serde(flatten)]
@@ -78,18 +78,18 @@ pub struct Setup {
 pub struct DrillReport {
     pub schema: u32,
     pub iterations: Vec<IterationReport>,
-    pub summary: Summary,
+    pub summary: DrillSummary,
     pub seed: u64,
-    pub config: Setup,
+    pub config: DrillConfig,
 }
 
 impl DrillReport {
     /// Creates the report. Calculates the fields of `summary` that depend on the iterations.
     pub(super) fn new(
         plan: &DrillPlan,
-        ground: &Ground,
+        target: &DrillTarget,
         iterations: Vec<IterationReport>,
-        mut summary: Summary,
+        mut summary: DrillSummary,
     ) -> Self {
         summary.times = times(iterations.iter());
         summary.by_fault = by_fault(&iterations);
@@ -97,25 +97,25 @@ impl DrillReport {
             summary.max_gap_ms = summary.times["client_gap_ms"].max.unwrap_or(0.0);
         }
         let measured = serde_json::to_value(&summary).unwrap_or_default();
-        summary.missed = plan.slo.iter().filter_map(|target| target.missed(&measured)).collect();
-        let config = Setup {
-            local: matches!(ground, Ground::Local(_)),
-            servers: ground.servers().iter().map(|server| server.url().to_owned()).collect(),
+        summary.missed = plan.slo.iter().filter_map(|slo| slo.violation(&measured)).collect();
+        let config = DrillConfig {
+            local: matches!(target, DrillTarget::Local(_)),
+            servers: target.servers().iter().map(|server| server.url().to_owned()).collect(),
             plan: plan.clone(),
             version: env!("CARGO_PKG_VERSION"),
         };
         Self { schema: 1, iterations, summary, seed: plan.seed, config }
     }
 
-    /// Returns true if no acknowledged record was lost, doubled or changed, every record's history
-    /// is linearizable, and there was no other violation, such as two leaders of one term.
-    pub fn is_sound(&self) -> bool {
-        let Summary { lost, duplicated, linearizable_missed, violations, .. } = &self.summary;
+    /// Returns true if there was no safety violation, such as a lost or duplicated record, a
+    /// non-linearizable history, or two leaders in one term.
+    pub fn is_safe(&self) -> bool {
+        let DrillSummary { lost, duplicated, linearizable_missed, violations, .. } = &self.summary;
         (*lost, *duplicated, *linearizable_missed, *violations) == (0, 0, 0, 0)
     }
 
-    /// Returns true if the cluster recovered from every fault and met all targets.
-    pub fn met_targets(&self) -> bool {
+    /// Returns true if the cluster recovered from every fault and met all SLOs.
+    pub fn meets_slos(&self) -> bool {
         self.summary.unfinished.is_none() && self.summary.missed.is_empty()
     }
 }
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_fault_is_summed_up_apart_and_all_together() {
+    fn summarises_per_fault_and_overall() {
         let iterations =
             [("sigkill", 4.0), ("sigstop", 200.0), ("sigkill", 6.0)].map(|(fault, ms)| {
                 IterationReport { fault, first_commit_ms: Some(ms), ..IterationReport::default() }

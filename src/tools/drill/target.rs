@@ -1,5 +1,4 @@
-//! The cluster that a drill runs on, local or remote. This module causes the faults there, and ends
-//! them.
+//! Injects and heals faults in the cluster under test, which is local or remote.
 
 use std::process::Command;
 use std::time::Duration;
@@ -10,33 +9,33 @@ use super::plan::DrillPlan;
 use crate::api::cluster::{Direction, FailRequest, FaultAction, TransferRequest};
 use crate::clock::{self, Instant};
 use crate::ident::NodeName;
-use crate::tools::client::{Client, ClientError, Patience, Server, Servers, Stop};
+use crate::tools::client::{Client, ClientError, RetryPolicy, Server, Servers, StopSignal};
 use crate::tools::fleet::Fleet;
 
 /// How long a node may take to stop after SIGTERM.
-pub(super) const STOP_MAX: Duration = Duration::from_secs(15);
-/// A full disk has space again after this time. This is long enough for a new leader to take over.
-const FULL_MS: u64 = 2000;
-/// A node that was told to fail counts as failed if it does not answer within this time.
-const SILENT_AFTER: Duration = Duration::from_millis(100);
-/// How long a node may go on answering after it was told to fail.
-const FAIL_MAX: Duration = Duration::from_secs(5);
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+/// Duration of a disk-full fault: long enough for a failover.
+const DISK_FULL_MS: u64 = 2000;
+/// A victim counts as down once a status request exceeds this timeout.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long an injected fault may take to bring a node down.
+const FAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Network and disk faults end by themselves after this time, in case the drill is killed.
+/// Network and disk faults expire after this time, in case the drill is killed.
 const FAULT_MS_MAX: u64 = 60_000;
 
 /// When a fault happened.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Timing {
-    /// Just before the fault. If a remote node crashes or freezes: the time of its last answer.
-    /// If a node is isolated: the time at which it confirmed that.
+pub(super) struct FaultTime {
+    /// Just before the injection. For a remote crash or freeze, this is the node's last response;
+    /// for a partition, its response to the fault request.
     pub at: Instant,
-    /// The old leader cannot acknowledge a write that is sent after this moment. Exceptions: after
-    /// a planned hand-over and with a slow disk, the old leader still works.
+    /// When the fault took effect. The old leader cannot acknowledge later writes, except after a
+    /// leadership transfer or with a slow disk.
     pub effective: Instant,
 }
 
-impl Timing {
+impl FaultTime {
     fn at(at: Instant) -> Self {
         Self { at, effective: at }
     }
@@ -44,16 +43,16 @@ impl Timing {
 
 /// The cluster that the drill runs on.
 #[derive(Debug)]
-pub enum Ground {
+pub enum DrillTarget {
     /// Processes that the drill starts, kills and restarts itself.
     Local(Box<Fleet>),
-    /// A running cluster. The drill causes faults through `/admin/fail`. Stopped nodes are started
-    /// again by themselves, by their supervisor, or by the given command.
+    /// A running cluster, with faults injected through `/admin/fail`. Stopped nodes restart on
+    /// their own, through a supervisor, or through the given command.
     Remote(Servers, Option<RestartCommand>),
 }
 
-/// A shell command that starts a node again. The variables `STEGCLUSTER_NODE`, `STEGCLUSTER_HOST`
-/// and `STEGCLUSTER_PORT` tell it which node.
+/// A shell command that restarts the node given by `STEGCLUSTER_NODE`, `STEGCLUSTER_HOST` and
+/// `STEGCLUSTER_PORT`.
 #[derive(Debug, Clone)]
 pub struct RestartCommand(pub String);
 
@@ -68,20 +67,21 @@ impl RestartCommand {
         if output.status.success() {
             return Ok(());
         }
-        let said = String::from_utf8_lossy(&output.stderr);
-        Err(failed(format!("{}: {}", output.status, said.trim())))
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        Err(failed(format!("{}: {}", output.status, stderr.trim())))
     }
 }
 
-/// The node that a fault hits.
+/// The node into which a fault is injected.
 #[derive(Debug, Clone)]
 pub(super) struct Victim {
     pub name: NodeName,
     /// Index in the list of servers.
-    pub number: usize,
+    pub index: usize,
 }
 
-impl Ground {
+impl DrillTarget {
+    /// Returns the client addresses of the nodes.
     pub fn servers(&self) -> &Servers {
         match self {
             Self::Local(fleet) => fleet.servers(),
@@ -90,12 +90,12 @@ impl Ground {
     }
 
     /// Returns the name of the fault in the report.
-    pub fn word(&self, kind: FaultKind) -> &'static str {
+    pub fn fault_name(&self, kind: FaultKind) -> &'static str {
         match (self, kind) {
             (Self::Local(_), FaultKind::Crash) => "sigkill",
             (Self::Local(_), FaultKind::Term) => "sigterm",
             (Self::Local(_), FaultKind::Freeze) => "sigstop",
-            (_, kind) => kind.word(),
+            (_, kind) => kind.as_str(),
         }
     }
 
@@ -103,7 +103,7 @@ impl Ground {
     ///
     /// # Errors
     /// [`DrillError::LocalOnly`] for the first fault that needs local nodes.
-    pub fn can(&self, kinds: &[FaultKind]) -> Result<(), DrillError> {
+    pub fn check_supported(&self, kinds: &[FaultKind]) -> Result<(), DrillError> {
         let local =
             |kind: &&FaultKind| matches!(kind, FaultKind::KillBothFollowers | FaultKind::Wipe);
         match (self, kinds.iter().find(local)) {
@@ -112,9 +112,8 @@ impl Ground {
         }
     }
 
-    /// Returns true if the drill can learn only from the node's first answer that the node is back
-    /// after this fault.
-    pub(super) fn returns_unannounced(&self, kind: FaultKind) -> bool {
+    /// Returns true if the node may still be down when [`Self::heal`] returns.
+    pub(super) fn recovers_asynchronously(&self, kind: FaultKind) -> bool {
         match kind {
             FaultKind::Crash | FaultKind::Term | FaultKind::DiskFull => true,
             FaultKind::Freeze => matches!(self, Self::Remote(..)),
@@ -122,22 +121,22 @@ impl Ground {
         }
     }
 
-    /// Causes the fault on `victim` and returns when it happened. `way` matters only for faults
-    /// that cut one direction.
-    pub(super) fn inflict(
+    /// Injects a fault into `victim` and returns its time. `direction` applies only to one-way
+    /// partitions.
+    pub(super) fn inject(
         &mut self,
         client: &Client,
         victim: &Victim,
         kind: FaultKind,
-        way: Direction,
+        direction: Direction,
         plan: &DrillPlan,
-    ) -> Result<Timing, DrillError> {
-        let number = victim.number;
+    ) -> Result<FaultTime, DrillError> {
+        let index = victim.index;
         if let Self::Local(fleet) = self {
             match kind {
-                FaultKind::Crash => return Ok(Timing::at(fleet.kill(number)?)),
-                FaultKind::Term => return Ok(Timing::at(fleet.terminate(number)?)),
-                FaultKind::Freeze => return Ok(Timing::at(fleet.freeze(number)?)),
+                FaultKind::Crash => return Ok(FaultTime::at(fleet.kill(index)?)),
+                FaultKind::Term => return Ok(FaultTime::at(fleet.terminate(index)?)),
+                FaultKind::Freeze => return Ok(FaultTime::at(fleet.freeze(index)?)),
                 _ => {}
             }
         }
@@ -146,84 +145,87 @@ impl Ground {
         let request =
             |action| FailRequest { duration_ms: Some(FAULT_MS_MAX), ..FailRequest::new(action) };
         let restart_after_ms = plan.downtime.map(|time| time.as_millis() as u64);
-        let ending = |action| FailRequest { restart_after_ms, ..FailRequest::new(action) };
+        let exit = |action| FailRequest { restart_after_ms, ..FailRequest::new(action) };
         let request = match kind {
             FaultKind::Transfer => {
-                let handed = client.transfer(&TransferRequest::default());
-                return handed.map(|_| Timing::at(at)).map_err(DrillError::Fault);
+                let result = client.transfer(&TransferRequest::default());
+                return result.map(|_| FaultTime::at(at)).map_err(DrillError::Fault);
             }
-            FaultKind::Crash => ending(FaultAction::Crash),
-            FaultKind::Term => ending(FaultAction::Term),
+            FaultKind::Crash => exit(FaultAction::Crash),
+            FaultKind::Term => exit(FaultAction::Term),
             FaultKind::Freeze => {
                 let duration_ms = Some(freeze.as_millis() as u64);
                 FailRequest { duration_ms, ..request(FaultAction::Freeze) }
             }
             FaultKind::Isolate => request(FaultAction::Isolate),
             FaultKind::IsolateOneway => {
-                FailRequest { direction: Some(way), ..request(FaultAction::Isolate) }
+                FailRequest { direction: Some(direction), ..request(FaultAction::Isolate) }
             }
             FaultKind::DiskSlow => request(FaultAction::DiskSlow),
             FaultKind::DiskFull => {
-                FailRequest { duration_ms: Some(FULL_MS), ..request(FaultAction::DiskFull) }
+                FailRequest { duration_ms: Some(DISK_FULL_MS), ..request(FaultAction::DiskFull) }
             }
             FaultKind::KillBothFollowers | FaultKind::RollingRestart | FaultKind::Wipe => {
                 return Err(DrillError::LocalOnly(kind));
             }
         };
-        let server = self.servers().nth(number);
+        let server = self.servers().nth(index);
         match client.fail(&victim.name, server, request) {
-            // A crash may leave no time to answer.
-            Ok(_) | Err(ClientError::NoAnswer { .. }) => {}
-            // Then the forwarding node reports 503. The wait below verifies the crash.
-            Err(ClientError::Refused { status: 503, .. }) if kind == FaultKind::Crash => {}
+            // The node may crash before it responds.
+            Ok(_) | Err(ClientError::NoResponse { .. }) => {}
+            // A relay reports a crashed node as 503. The wait below verifies the crash.
+            Err(ClientError::Rejected { status: 503, .. }) if kind == FaultKind::Crash => {}
             Err(error) => return Err(DrillError::Fault(error)),
         }
         match kind {
-            // The node froze before it could answer, and by now it runs again.
+            // The node froze before responding and has already resumed.
             FaultKind::Freeze if at.elapsed() >= freeze => {
-                Ok(Timing { at, effective: at + SILENT_AFTER })
+                Ok(FaultTime { at, effective: at + PROBE_TIMEOUT })
             }
-            FaultKind::Crash | FaultKind::Freeze => await_silence(client, server, FAIL_MAX),
-            // The node works on while it authorises the request, and cuts its links as it responds.
-            FaultKind::Isolate | FaultKind::IsolateOneway => Ok(Timing::at(clock::now())),
-            _ => Ok(Timing { at, effective: clock::now() }),
+            FaultKind::Crash | FaultKind::Freeze => await_down(client, server, FAULT_TIMEOUT),
+            // The partition starts only when the node responds.
+            FaultKind::Isolate | FaultKind::IsolateOneway => Ok(FaultTime::at(clock::now())),
+            _ => Ok(FaultTime { at, effective: clock::now() }),
         }
     }
 
-    /// Ends the fault, unless the fault ends by itself. Returns the time just before.
-    pub(super) fn relieve(
+    /// Heals the fault, unless it expires on its own. Returns the time at which healing started.
+    pub(super) fn heal(
         &mut self,
         client: &Client,
         victim: &Victim,
         kind: FaultKind,
     ) -> Result<Instant, DrillError> {
-        let (begun, number) = (clock::now(), victim.number);
+        let (started, index) = (clock::now(), victim.index);
         match (&mut *self, kind) {
-            (Self::Local(fleet), FaultKind::Crash) => drop(fleet.start(number)?),
+            (Self::Local(fleet), FaultKind::Crash) => drop(fleet.start(index)?),
             (Self::Local(fleet), FaultKind::Term) => {
-                if !fleet.await_exit(number, STOP_MAX)? {
-                    let node = fleet.name(number).to_string();
-                    return Err(DrillError::BadStop { node, within: STOP_MAX });
+                if !fleet.await_exit(index, STOP_TIMEOUT)? {
+                    let node = fleet.name(index).to_string();
+                    return Err(DrillError::UncleanStop { node, timeout: STOP_TIMEOUT });
                 }
-                fleet.start(number)?;
+                fleet.start(index)?;
             }
-            (Self::Local(fleet), FaultKind::Freeze) => drop(fleet.thaw(number)?),
-            (ground, FaultKind::Isolate | FaultKind::IsolateOneway | FaultKind::DiskSlow) => {
-                let server = ground.servers().nth(number);
-                // Use a new client, so that the fault ends even after a second Ctrl-C.
-                let client =
-                    Client::new(ground.servers().clone(), Patience::default(), Stop::new());
+            (Self::Local(fleet), FaultKind::Freeze) => drop(fleet.thaw(index)?),
+            (target, FaultKind::Isolate | FaultKind::IsolateOneway | FaultKind::DiskSlow) => {
+                let server = target.servers().nth(index);
+                // Use a new client, so that healing works even after a second Ctrl-C.
+                let client = Client::new(
+                    target.servers().clone(),
+                    RetryPolicy::default(),
+                    StopSignal::new(),
+                );
                 client.restore(&victim.name, server).map_err(DrillError::Fault)?;
             }
             (Self::Remote(servers, Some(command)), FaultKind::Crash | FaultKind::Term) => {
                 if kind == FaultKind::Term {
-                    await_silence(client, servers.nth(number), STOP_MAX)?;
+                    await_down(client, servers.nth(index), STOP_TIMEOUT)?;
                 }
-                command.run(victim.name.as_str(), servers.nth(number))?;
+                command.run(victim.name.as_str(), servers.nth(index))?;
             }
             _ => {}
         }
-        Ok(begun)
+        Ok(started)
     }
 
     /// Returns the local nodes, for a fault that works only with local nodes.
@@ -234,39 +236,41 @@ impl Ground {
         }
     }
 
-    /// Ends all faults of these `kinds` that any node still has. Starts local nodes that do not
-    /// run.
-    pub(super) fn relieve_all(
+    /// Heals any remaining faults of these `kinds`, and restarts stopped local nodes.
+    pub(super) fn heal_all(
         &mut self,
         client: &Client,
         nodes: &[Victim],
         kinds: &[FaultKind],
     ) -> Result<(), DrillError> {
         if let Self::Local(fleet) = self {
-            // Ignore errors: a process that does not run is not frozen.
-            (0..fleet.len()).for_each(|number| drop(fleet.thaw(number)));
+            // Ignore errors: an exited process needs no thawing.
+            (0..fleet.len()).for_each(|index| drop(fleet.thaw(index)));
             fleet.start_all()?;
         }
-        if kinds.iter().any(|kind| kind.cuts_off() || *kind == FaultKind::DiskSlow) {
-            // Ignore errors: a node that is down lost its fault with its process.
+        if kinds.iter().any(|kind| kind.is_partition() || *kind == FaultKind::DiskSlow) {
+            // Ignore errors: injected faults do not survive a node's exit.
             for node in nodes {
-                drop(client.restore(&node.name, self.servers().nth(node.number)));
+                drop(client.restore(&node.name, self.servers().nth(node.index)));
             }
         }
         Ok(())
     }
 }
 
-/// Waits until the victim stops answering. Returns the time of its last answer as the time of
-/// the fault.
-fn await_silence(client: &Client, victim: &Server, within: Duration) -> Result<Timing, DrillError> {
-    let asked = clock::now();
-    let mut answered = asked;
-    while clock::now() < asked + within {
-        match client.status(victim, SILENT_AFTER) {
-            Ok(_) => answered = clock::now(),
-            Err(_) => return Ok(Timing::at(answered)),
+/// Waits until `victim` stops responding. The fault time is that of its last response.
+fn await_down(
+    client: &Client,
+    victim: &Server,
+    timeout: Duration,
+) -> Result<FaultTime, DrillError> {
+    let started = clock::now();
+    let mut last_response = started;
+    while clock::now() < started + timeout {
+        match client.status(victim, PROBE_TIMEOUT) {
+            Ok(_) => last_response = clock::now(),
+            Err(_) => return Ok(FaultTime::at(last_response)),
         }
     }
-    Err(DrillError::NotReady(format!("{victim} was told to fail and still answers")))
+    Err(DrillError::NotReady(format!("{victim} still responds after the fault")))
 }

@@ -1,14 +1,13 @@
-//! The measurements of one iteration: its times, its timeline, and the stages between the fault and
-//! the new leader, taken from the survivors' events. Begin with [`IterationReport`].
+//! The timings, milestones and failover stages of one iteration. See [`IterationReport`].
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::history::Counts;
+use super::history::WriteCounts;
 use crate::clock::{Instant, millis};
 use crate::observe::events::Change;
-use crate::tools::client::events::Seen;
+use crate::tools::client::events::ReceivedEvent;
 
 /// One fault and its effects. A survivor is a node that the fault did not hit. Times are in
 /// milliseconds; `None` means that the event was not seen.
@@ -24,16 +23,16 @@ pub struct IterationReport {
     pub detect_ms: Option<f64>,
     /// From the fault until a survivor showed a new leader.
     pub elect_ms: Option<f64>,
-    /// From the fault until a survivor acknowledged a write that was sent after the fault. If all
-    /// followers were killed: until the leader acknowledged a write alone.
+    /// From the fault until a survivor acknowledged a new write. If all followers were killed:
+    /// until the first solo mode write.
     pub first_commit_ms: Option<f64>,
-    /// From the fault until the load got an acknowledgement for a write that began after the fault.
-    pub first_answer_ms: Option<f64>,
-    /// The longest time without a successful write around the fault. Counts the writes of the load.
-    /// Without load, counts the small writes that the drill itself sends.
+    /// From the fault until the first new load write was acknowledged.
+    pub first_response_ms: Option<f64>,
+    /// The longest gap between acknowledged load writes around the fault. Uses probe writes if
+    /// there is no load.
     pub client_gap_ms: Option<f64>,
-    /// From the node's first answer after the fault until the node had stepped down and caught up.
-    /// If the node never stopped answering, the time counts from the end of the fault.
+    /// From the victim's first response until it had caught up. If it stayed responsive, the time
+    /// counts from healing.
     ///
     /// In a rolling restart, this is the longest time of any node. If all followers were killed, it
     /// is the time from their restart until all nodes had caught up.
@@ -44,9 +43,9 @@ pub struct IterationReport {
     /// this happened before the first commit.
     pub view_ms: Option<f64>,
     /// The stages between the fault and the new leader.
-    pub stages: Stages,
+    pub stages: FailoverStages,
     /// All events, in order.
-    pub timeline: Vec<Moment>,
+    pub timeline: Vec<Milestone>,
     pub ok: u64,
     pub failed: u64,
     pub unknown: u64,
@@ -54,26 +53,27 @@ pub struct IterationReport {
 
 impl IterationReport {
     /// Adds the counts of the load's writes between `before` and `after`.
-    pub(super) fn counted(self, before: Counts, after: Counts) -> Self {
+    pub(super) fn with_counts(self, before: WriteCounts, after: WriteCounts) -> Self {
         let (ok, failed) = (after.ok - before.ok, after.failed - before.failed);
         Self { ok, failed, unknown: after.unknown - before.unknown, ..self }
     }
 }
 
-/// Percentiles over the iterations that measured a time, by nearest rank.
+/// Nearest-rank percentiles. `None` if there are no samples.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
-pub struct Spread {
+pub struct Quantiles {
     pub p50: Option<f64>,
     pub p99: Option<f64>,
     pub max: Option<f64>,
 }
 
-impl Spread {
-    pub fn of(values: impl Iterator<Item = Option<f64>>) -> Self {
+impl Quantiles {
+    /// Computes the percentiles of `values`, skipping `None`.
+    pub fn from_samples(values: impl Iterator<Item = Option<f64>>) -> Self {
         let mut values: Vec<f64> = values.flatten().collect();
         values.sort_unstable_by(f64::total_cmp);
-        let rank = |share: f64| {
-            let rank = (share * values.len() as f64).ceil() as usize;
+        let rank = |quantile: f64| {
+            let rank = (quantile * values.len() as f64).ceil() as usize;
             values.get(rank.saturating_sub(1)).copied()
         };
         Self { p50: rank(0.5), p99: rank(0.99), max: rank(1.0) }
@@ -81,51 +81,56 @@ impl Spread {
 }
 
 /// Reads one time from a report, in milliseconds.
-type TimeOf = fn(&IterationReport) -> Option<f64>;
+type MetricFn = fn(&IterationReport) -> Option<f64>;
 
-/// The times of each iteration, by their names in the report.
-pub const TIMES: [(&str, TimeOf); 12] = [
+/// The duration metrics of an iteration, by name.
+pub const TIMES: [(&str, MetricFn); 12] = [
     ("detect_ms", |iteration| iteration.detect_ms),
     ("elect_ms", |iteration| iteration.elect_ms),
     ("first_commit_ms", |iteration| iteration.first_commit_ms),
-    ("first_answer_ms", |iteration| iteration.first_answer_ms),
+    ("first_response_ms", |iteration| iteration.first_response_ms),
     ("client_gap_ms", |iteration| iteration.client_gap_ms),
     ("rejoin_ms", |iteration| iteration.rejoin_ms),
     ("caught_up_ms", |iteration| iteration.caught_up_ms),
     ("view_ms", |iteration| iteration.view_ms),
     ("suspected_ms", |iteration| iteration.stages.suspected_ms),
-    ("condemned_ms", |iteration| iteration.stages.condemned_ms),
+    ("declared_dead_ms", |iteration| iteration.stages.declared_dead_ms),
     ("agreed_ms", |iteration| iteration.stages.agreed_ms),
     ("won_ms", |iteration| iteration.stages.won_ms),
 ];
 
-/// The spread of each of [`TIMES`] over several iterations.
-pub type Times = BTreeMap<&'static str, Spread>;
+/// The percentiles of each metric in [`TIMES`].
+pub type TimingStats = BTreeMap<&'static str, Quantiles>;
 
-/// Returns the spread of each time over `iterations`.
-pub(super) fn times<'a>(iterations: impl Iterator<Item = &'a IterationReport> + Clone) -> Times {
-    TIMES.into_iter().map(|(name, pick)| (name, Spread::of(iterations.clone().map(pick)))).collect()
+/// Computes the percentiles of each duration metric over `iterations`.
+pub(super) fn times<'a>(
+    iterations: impl Iterator<Item = &'a IterationReport> + Clone,
+) -> TimingStats {
+    TIMES
+        .into_iter()
+        .map(|(name, get)| (name, Quantiles::from_samples(iterations.clone().map(get))))
+        .collect()
 }
 
 /// An event, with its time after the fault.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Moment {
+pub struct Milestone {
     pub t_ms: f64,
     /// A few words, such as `first commit`.
-    pub what: String,
+    pub label: String,
 }
 
-/// Collects the moments of one iteration.
+/// Collects the milestones of one iteration.
 #[derive(Debug, Clone)]
 pub(super) struct Timeline {
     fault: Instant,
-    moments: Vec<Moment>,
+    milestones: Vec<Milestone>,
 }
 
 impl Timeline {
-    /// Starts a timeline at the time of the fault. `what` describes the fault.
-    pub fn new(fault: Instant, what: impl Into<String>) -> Self {
-        Self { fault, moments: vec![Moment { t_ms: 0.0, what: what.into() }] }
+    /// Starts a timeline at the time of the fault. `label` describes the fault.
+    pub fn new(fault: Instant, label: impl Into<String>) -> Self {
+        Self { fault, milestones: vec![Milestone { t_ms: 0.0, label: label.into() }] }
     }
 
     /// Returns the milliseconds from the fault to `at`.
@@ -133,60 +138,64 @@ impl Timeline {
         millis(at.saturating_duration_since(self.fault))
     }
 
-    pub fn at(&mut self, at: Instant, what: impl Into<String>) {
+    pub fn at(&mut self, at: Instant, label: impl Into<String>) {
         let t_ms = self.ms(at);
-        self.after(Some(t_ms), what);
+        self.after(Some(t_ms), label);
     }
 
-    /// Adds a moment at `t_ms` after the fault. Adds nothing if `t_ms` is `None`, because then the
-    /// event was not seen.
-    pub fn after(&mut self, t_ms: Option<f64>, what: impl Into<String>) {
+    /// Adds a milestone `t_ms` after the fault, unless `t_ms` is `None`.
+    pub fn after(&mut self, t_ms: Option<f64>, label: impl Into<String>) {
         if let Some(t_ms) = t_ms {
-            self.moments.push(Moment { t_ms, what: what.into() });
+            self.milestones.push(Milestone { t_ms, label: label.into() });
         }
     }
 
-    /// Returns the moments, sorted by time.
-    pub fn into_moments(mut self) -> Vec<Moment> {
-        self.moments.sort_by(|a, b| a.t_ms.total_cmp(&b.t_ms));
-        self.moments
+    /// Returns the milestones, sorted by time.
+    pub fn into_milestones(mut self) -> Vec<Milestone> {
+        self.milestones.sort_by(|a, b| a.t_ms.total_cmp(&b.t_ms));
+        self.milestones
     }
 }
 
-/// When each stage was reached, in milliseconds after the fault. The times are those at which the
-/// drill received the events. `None` means that no event came.
+/// When the drill received each stage's event, in milliseconds after the fault. `None` if the event
+/// never arrived.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
-pub struct Stages {
-    /// A survivor had its first evidence that the old leader is dead.
+pub struct FailoverStages {
+    /// A survivor first suspected the old leader.
     pub suspected_ms: Option<f64>,
-    /// The node that later won the election was sure that the old leader is dead.
-    pub condemned_ms: Option<f64>,
-    /// A quorum agreed that the leader is dead, and the winner began to campaign.
+    /// The eventual winner declared the old leader dead.
+    pub declared_dead_ms: Option<f64>,
+    /// A quorum agreed that the leader is dead, and the winner started to campaign.
     pub agreed_ms: Option<f64>,
     /// The winner became leader.
     pub won_ms: Option<f64>,
 }
 
-impl Stages {
-    /// Finds the stages in `seen`: the events since the fault, in order of arrival.
-    pub(super) fn of(seen: &[Seen], fault: Instant, old: &str, winner: Option<&str>) -> Self {
-        let since = |seen: &Seen| millis(seen.at.saturating_duration_since(fault));
-        let is_winner = |seen: &&Seen| Some(seen.event.reporter.as_str()) == winner;
-        let suspects = |seen: &&Seen| match &seen.event.change {
+impl FailoverStages {
+    /// Derives the stages from the `events` since the fault, which must be in arrival order.
+    pub(super) fn from_events(
+        events: &[ReceivedEvent],
+        fault: Instant,
+        old: &str,
+        winner: Option<&str>,
+    ) -> Self {
+        let since = |e: &ReceivedEvent| millis(e.at.saturating_duration_since(fault));
+        let is_winner = |e: &&ReceivedEvent| Some(e.event.reporter.as_str()) == winner;
+        let suspects = |e: &&ReceivedEvent| match &e.event.change {
             Change::Suspected { leader, .. } => leader.as_str() == old,
             _ => false,
         };
-        let campaigns = |seen: &Seen| matches!(seen.event.change, Change::Campaigning { .. });
-        let wins = |seen: &&Seen| {
-            let Change::LeaderChanged { leader } = &seen.event.change else { return false };
-            leader.as_ref() == Some(&seen.event.reporter)
+        let campaigns = |e: &ReceivedEvent| matches!(e.event.change, Change::Campaigning { .. });
+        let wins = |e: &&ReceivedEvent| {
+            let Change::LeaderChanged { leader } = &e.event.change else { return false };
+            leader.as_ref() == Some(&e.event.reporter)
         };
-        let before = seen.iter().filter(is_winner).take_while(|seen| !campaigns(seen));
-        let own = seen.iter().filter(is_winner);
+        let before = events.iter().filter(is_winner).take_while(|e| !campaigns(e));
+        let own = events.iter().filter(is_winner);
         Self {
-            suspected_ms: seen.iter().find(suspects).map(since),
-            condemned_ms: before.filter(suspects).last().map(since),
-            agreed_ms: own.clone().find(|seen| campaigns(seen)).map(since),
+            suspected_ms: events.iter().find(suspects).map(since),
+            declared_dead_ms: before.filter(suspects).last().map(since),
+            agreed_ms: own.clone().find(|e| campaigns(e)).map(since),
             won_ms: own.clone().find(wins).map(since),
         }
     }
@@ -202,28 +211,30 @@ mod tests {
     use crate::observe::events::Event;
 
     #[test]
-    fn spreads_take_the_nearest_rank_and_skip_what_was_not_seen() {
-        let spread = Spread::of([Some(3.0), None, Some(1.0), Some(2.0)].into_iter());
-        assert_eq!(spread, Spread { p50: Some(2.0), p99: Some(3.0), max: Some(3.0) });
-        assert_eq!(Spread::of(std::iter::empty()), Spread::default());
+    fn quantiles_use_nearest_rank_and_skip_missing_samples() {
+        let quantiles =
+            Quantiles::from_samples([Some(3.0), None, Some(1.0), Some(2.0)].into_iter());
+        assert_eq!(quantiles, Quantiles { p50: Some(2.0), p99: Some(3.0), max: Some(3.0) });
+        assert_eq!(Quantiles::from_samples(std::iter::empty()), Quantiles::default());
     }
 
     #[test]
-    fn moments_are_in_order() {
+    fn milestones_are_sorted_by_time() {
         let fault = clock::now();
         let mut timeline = Timeline::new(fault, "sigkill of n1");
         timeline.at(fault + Duration::from_millis(20), "first commit");
         timeline.after(Some(5.25), "n2 suspects");
         timeline.after(None, "nothing");
-        let moments = timeline.into_moments();
-        let words: Vec<&str> = moments.iter().map(|moment| moment.what.as_str()).collect();
-        assert_eq!(words, ["sigkill of n1", "n2 suspects", "first commit"]);
+        let milestones = timeline.into_milestones();
+        let labels: Vec<&str> =
+            milestones.iter().map(|milestone| milestone.label.as_str()).collect();
+        assert_eq!(labels, ["sigkill of n1", "n2 suspects", "first commit"]);
     }
 
-    fn seen(fault: Instant, ms: u64, reporter: &str, change: Change) -> Seen {
+    fn received(fault: Instant, ms: u64, reporter: &str, change: Change) -> ReceivedEvent {
         let reporter = reporter.parse().unwrap();
         let event = Event { time_ms: 0, reporter, term: Term(3), change };
-        Seen { server: 0, at: fault + Duration::from_millis(ms), event }
+        ReceivedEvent { server: 0, at: fault + Duration::from_millis(ms), event }
     }
 
     fn suspected(attempt: u32) -> Change {
@@ -236,20 +247,20 @@ mod tests {
         let campaigning = Change::Campaigning { node: "n2".parse().unwrap() };
         let leads = |name: &str| Change::LeaderChanged { leader: name.parse().ok() };
         let events = [
-            seen(fault, 1, "n3", suspected(1)),
-            seen(fault, 2, "n2", suspected(1)),
-            seen(fault, 4, "n2", suspected(3)),
-            seen(fault, 5, "n3", suspected(3)),
-            seen(fault, 6, "n2", campaigning),
-            seen(fault, 7, "n2", Change::LeaderChanged { leader: None }),
-            seen(fault, 8, "n3", leads("n2")),
-            seen(fault, 9, "n2", leads("n2")),
-            seen(fault, 12, "n2", suspected(1)),
+            received(fault, 1, "n3", suspected(1)),
+            received(fault, 2, "n2", suspected(1)),
+            received(fault, 4, "n2", suspected(3)),
+            received(fault, 5, "n3", suspected(3)),
+            received(fault, 6, "n2", campaigning),
+            received(fault, 7, "n2", Change::LeaderChanged { leader: None }),
+            received(fault, 8, "n3", leads("n2")),
+            received(fault, 9, "n2", leads("n2")),
+            received(fault, 12, "n2", suspected(1)),
         ];
-        let stages = Stages::of(&events, fault, "n1", Some("n2"));
+        let stages = FailoverStages::from_events(&events, fault, "n1", Some("n2"));
         let expected = [Some(1.0), Some(4.0), Some(6.0), Some(9.0)];
-        let Stages { suspected_ms, condemned_ms, agreed_ms, won_ms } = stages;
-        assert_eq!([suspected_ms, condemned_ms, agreed_ms, won_ms], expected);
-        assert_eq!(Stages::of(&[], fault, "n1", None), Stages::default());
+        let FailoverStages { suspected_ms, declared_dead_ms, agreed_ms, won_ms } = stages;
+        assert_eq!([suspected_ms, declared_dead_ms, agreed_ms, won_ms], expected);
+        assert_eq!(FailoverStages::from_events(&[], fault, "n1", None), FailoverStages::default());
     }
 }

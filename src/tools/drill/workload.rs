@@ -1,131 +1,126 @@
-//! The clients of a drill: some embed, some write small records, and some read the records of the
-//! others. Each client is a thread that sends one request at a time, at a steady pace. The history
-//! records how each operation ended.
+//! The drill's workload: embed, commit and read clients. Each is a thread that sends one request at
+//! a time at a fixed rate, and records it in the history.
 
 use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 
-use super::history::{Act, Ended, History, Part};
+use super::history::{ClientRole, History, OpKind, OpResult};
 use super::plan::DrillPlan;
 use crate::clock;
 use crate::ident::RecordId;
 use crate::record::{Digest, Durability, Record};
-use crate::tools::client::{Answer, CallError, Client, ClientError, EmbedRequest, Server, Stop};
+use crate::tools::client::{
+    Client, ClientError, EmbedRequest, Response, RetryError, Server, StopSignal,
+};
 use crate::tools::load::{fresh_prefix, seeded_rng};
 
-/// Pause between two reads at one node.
-const READ_EVERY: Duration = Duration::from_millis(25);
-/// Pause between two reads if there is no load. This gives enough reads for the check, but does not
-/// disturb the measurement.
-const READ_IDLE_EVERY: Duration = Duration::from_millis(250);
+const READ_INTERVAL: Duration = Duration::from_millis(25);
+/// Read interval without load: enough for the linearizability check, without disturbing timings.
+const IDLE_READ_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Shared by all clients of a drill.
-pub(super) struct Clients<'a> {
+pub(super) struct Workload<'a> {
     pub client: &'a Client,
     pub plan: &'a DrillPlan,
     pub history: &'a History,
-    pub stop: &'a Stop,
+    pub stop: &'a StopSignal,
 }
 
-impl Clients<'_> {
-    /// Runs all clients until `stop` trips.
+impl Workload<'_> {
+    /// Runs all clients until `stop` is triggered.
     pub fn run(&self) {
         let prefix = fresh_prefix("drill");
         let servers = self.client.servers().len();
-        // One more client for each server writes small records. These writes are fast, so they
-        // measure the gap more exactly. Each client begins with its own server, like clients behind
-        // a load balancer. So a silent server delays only its own clients.
+        // Add one commit client per server: fast writes measure the gap more precisely. Clients are
+        // sticky, so a hung server delays only its own clients.
         let committers = if self.plan.clients > 0 { servers } else { 0 };
         std::thread::scope(|scope| {
-            for number in 0..self.plan.clients {
-                let prefix = format!("{prefix}-e{number}");
-                scope.spawn(move || self.write(Act::Embed, number, &prefix));
+            for index in 0..self.plan.clients {
+                let prefix = format!("{prefix}-e{index}");
+                scope.spawn(move || self.write(OpKind::Embed, index, &prefix));
             }
-            for number in 0..committers {
-                let prefix = format!("{prefix}-c{number}");
-                scope.spawn(move || self.write(Act::Commit, number, &prefix));
+            for index in 0..committers {
+                let prefix = format!("{prefix}-c{index}");
+                scope.spawn(move || self.write(OpKind::Commit, index, &prefix));
             }
-            for (number, server) in self.client.servers().iter().enumerate() {
-                scope.spawn(move || self.read(number, server));
+            for (index, server) in self.client.servers().iter().enumerate() {
+                scope.spawn(move || self.read(index, server));
             }
         });
     }
 
-    fn write(&self, act: Act, number: usize, prefix: &str) {
-        let pace = Duration::from_millis(self.plan.pace_ms);
-        let mut random = seeded_rng(self.plan.seed, 16 + number as u64);
+    fn write(&self, kind: OpKind, index: usize, prefix: &str) {
+        let interval = Duration::from_millis(self.plan.pace_ms);
+        let mut rng = seeded_rng(self.plan.seed, 16 + index as u64);
         let mut next = clock::now();
         for sequence in 0_u64.. {
             if self.stop.wait(next.saturating_duration_since(clock::now())) {
                 return;
             }
-            // Do not send missed requests later: a burst after a failover would hide how the
-            // service behaves at the steady rate.
-            next = clock::now().max(next + pace);
-            // This cannot fail: the prefix has only letters, digits and dashes, which are valid in
-            // ids.
+            // Skip missed ticks: a catch-up burst after a failover would distort the steady rate.
+            next = clock::now().max(next + interval);
+            // Cannot fail: letters, digits and dashes are valid in ids.
             let Ok(id) = format!("{prefix}-{sequence}").parse::<RecordId>() else { return };
-            self.write_one(act, number, id, &mut random);
+            self.write_one(kind, index, id, &mut rng);
         }
     }
 
-    fn write_one(&self, act: Act, first: usize, id: RecordId, random: &mut SmallRng) {
+    fn write_one(&self, kind: OpKind, first: usize, id: RecordId, rng: &mut SmallRng) {
         let client = self.client;
-        let mut secret = vec![0; if act == Act::Embed { self.plan.secret_bytes } else { 0 }];
-        random.fill(&mut secret[..]);
-        let call = self.history.call(Part::Load, act, id.clone());
-        let (server, attempts, result) = if act == Act::Embed {
+        let mut secret = vec![0; if kind == OpKind::Embed { self.plan.secret_bytes } else { 0 }];
+        rng.fill(&mut secret[..]);
+        let op = self.history.invoke(ClientRole::Load, kind, id.clone());
+        let (server, attempts, result) = if kind == OpKind::Embed {
             let request = EmbedRequest { secret: &secret, ..EmbedRequest::default() };
-            told(client.embed_picture(first, &id, &request), |answer| {
-                let local = answer.durability == Some(Durability::Local);
-                Ended::Ok { digest: Digest::of(&answer.value), local }
+            classify(client.embed_image(first, &id, &request), |response| {
+                let local = response.durability == Some(Durability::Local);
+                OpResult::Ok { digest: Digest::sha256(&response.value), local }
             })
         } else {
-            told(client.commit(first, &id), |answer| written(&answer.value))
+            classify(client.commit(first, &id), |response| acked(&response.value))
         };
-        self.history.end(call, server, attempts, result);
+        self.history.complete(op, server, attempts, result);
     }
 
-    /// Reads only from `server`, because every node must show the records that other nodes
-    /// acknowledged.
-    fn read(&self, number: usize, server: &Server) {
-        let every = if self.plan.clients > 0 { READ_EVERY } else { READ_IDLE_EVERY };
-        let mut random = seeded_rng(self.plan.seed, 4096 + number as u64);
-        while !self.stop.wait(every) {
-            let Some(id) = self.history.recent(|many| random.random_range(0..many.max(1))) else {
+    /// Reads recent records from `server` only, to detect stale reads on that node.
+    fn read(&self, index: usize, server: &Server) {
+        let interval = if self.plan.clients > 0 { READ_INTERVAL } else { IDLE_READ_INTERVAL };
+        let mut rng = seeded_rng(self.plan.seed, 4096 + index as u64);
+        while !self.stop.wait(interval) {
+            let Some(id) = self.history.recent(|len| rng.random_range(0..len.max(1))) else {
                 continue;
             };
-            let call = self.history.call(Part::Reader, Act::Read, id.clone());
-            let result = match self.client.record_of(server, &id) {
-                Ok(view) => Ended::Found { digest: Some(view.record.stego_sha256) },
-                Err(ClientError::Refused { status: 404, .. }) => Ended::Found { digest: None },
-                Err(error) => Ended::Failed { cause: error.to_string() },
+            let op = self.history.invoke(ClientRole::Reader, OpKind::Read, id.clone());
+            let result = match self.client.record_from(server, &id) {
+                Ok(view) => OpResult::Found { digest: Some(view.record.stego_sha256) },
+                Err(ClientError::Rejected { status: 404, .. }) => OpResult::Found { digest: None },
+                Err(error) => OpResult::Failed { cause: error.to_string() },
             };
-            self.history.end(call, Some(number), 1, result);
+            self.history.complete(op, Some(index), 1, result);
         }
     }
 }
 
-/// Returns the server that answered, the number of attempts, and how the operation ended.
-fn told<T>(
-    called: Result<Answer<T>, CallError>,
-    acknowledged: impl FnOnce(&Answer<T>) -> Ended,
-) -> (Option<usize>, u32, Ended) {
-    match called {
-        Ok(answer) => (Some(answer.server_index), answer.attempts, acknowledged(&answer)),
+/// Returns the responding server's index, the number of attempts and the operation's result.
+fn classify<T>(
+    result: Result<Response<T>, RetryError>,
+    acknowledged: impl FnOnce(&Response<T>) -> OpResult,
+) -> (Option<usize>, u32, OpResult) {
+    match result {
+        Ok(response) => (Some(response.server_index), response.attempts, acknowledged(&response)),
         Err(error) => (None, error.attempts, failed(&error.last, error.outcome_unknown)),
     }
 }
 
-fn written(record: &Record) -> Ended {
-    Ended::Ok { digest: record.stego_sha256, local: record.durability == Durability::Local }
+fn acked(record: &Record) -> OpResult {
+    OpResult::Ok { digest: record.stego_sha256, local: record.durability == Durability::Local }
 }
 
-fn failed(error: &ClientError, outcome_unknown: bool) -> Ended {
+fn failed(error: &ClientError, outcome_unknown: bool) -> OpResult {
     let cause = error.to_string();
-    if outcome_unknown { Ended::Unknown { cause } } else { Ended::Failed { cause } }
+    if outcome_unknown { OpResult::Unknown { cause } } else { OpResult::Failed { cause } }
 }
 
 /// Writes a small record at `server`, without retries. Returns its durability if it was
@@ -133,16 +128,16 @@ fn failed(error: &ClientError, outcome_unknown: bool) -> Ended {
 pub(super) fn commit(
     client: &Client,
     history: &History,
-    number: Option<usize>,
+    index: Option<usize>,
     server: &Server,
-    within: Duration,
+    timeout: Duration,
 ) -> Option<Durability> {
-    let id = RecordId::from(clock::fresh_time_ordered_uuid());
-    let call = history.call(Part::Probe, Act::Commit, id.clone());
-    let (durability, result) = match client.commit_once(server, &id, within) {
-        Ok(record) => (Some(record.durability), written(&record)),
+    let id = RecordId::from(clock::uuid_v7());
+    let op = history.invoke(ClientRole::Probe, OpKind::Commit, id.clone());
+    let (durability, result) = match client.commit_once(server, &id, timeout) {
+        Ok(record) => (Some(record.durability), acked(&record)),
         Err(error) => (None, failed(&error, error.outcome_unknown())),
     };
-    history.end(call, number, 1, result);
+    history.complete(op, index, 1, result);
     durability
 }

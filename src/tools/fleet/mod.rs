@@ -1,5 +1,5 @@
 //! Runs local nodes as real processes: starts, kills and stops them, and waits for them. It uses
-//! only the command line of `serve` and the public API. Begin with [`Fleet`].
+//! only the command line of `serve` and the public API. See [`Fleet`].
 //!
 //! No process is left behind: dropping the fleet, even in a panic, kills and reaps every node.
 
@@ -15,24 +15,20 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::api::cluster::ClusterStatus;
-use crate::auth::issue::{self, Authority};
-use crate::auth::{Roots, TrustError};
+use crate::auth::issue::{self, CertAuthority};
+use crate::auth::{CredentialError, RootCerts};
 use crate::clock::{self, Instant};
 use crate::host::datadir::SECRET_FILE;
 use crate::ident::NodeName;
-use crate::tools::client::{Client, Patience, Server, Servers, Stop};
+use crate::tools::client::{Client, RetryPolicy, Server, Servers, StopSignal};
 
 /// Short compared to the times that a drill measures.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// Timeout of a status request.
-const STATUS_WITHIN: Duration = Duration::from_millis(500);
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the certificates of a fleet are valid: longer than any drill.
-const FLEET_DAYS: u32 = 30;
-/// Nodes listen on ports of this range. It is above well-known services and our own defaults, and
-/// below the ports that Linux uses for outgoing connections. The last point matters while a node is
-/// down and its peers try to connect: Linux could choose the node's own port for such an outgoing
-/// connection. The peer would then be connected to itself, and the node could not open its port
-/// again.
+const CERT_VALIDITY_DAYS: u32 = 30;
+/// Listen ports: above well-known ports and our defaults, and below Linux's ephemeral range. With
+/// an ephemeral port, a peer dialling a stopped node could self-connect and block its restart.
 const PORTS: std::ops::Range<u16> = 10_240..32_240;
 /// How many random ports to try for each port needed.
 const PORT_TRIES: usize = 200;
@@ -42,41 +38,41 @@ pub const NODES_MAX: usize = 9;
 /// Local nodes could not be started, or did not reach the expected state.
 #[derive(Debug, thiserror::Error)]
 pub enum FleetError {
-    #[error("{asked} local nodes: 1 to {max} can be started")]
-    Size { asked: usize, max: usize },
-    #[error("cannot tell where this program is: {0}")]
+    #[error("{requested} local nodes: 1 to {max} can be started")]
+    Size { requested: usize, max: usize },
+    #[error("cannot locate the current binary: {0}")]
     Binary(#[source] io::Error),
-    #[error("cannot write to {}: {cause}", folder.display())]
-    Folder { folder: PathBuf, cause: io::Error },
+    #[error("cannot write to {}: {cause}", dir.display())]
+    Dir { dir: PathBuf, cause: io::Error },
     /// Certificates could not be created.
     #[error(transparent)]
-    Issue(#[from] issue::MakeError),
+    Issue(#[from] issue::IssueError),
     #[error(transparent)]
-    Trust(#[from] TrustError),
+    Trust(#[from] CredentialError),
     #[error("no free ports on 127.0.0.1: {0}")]
     Ports(#[source] io::Error),
     #[error("cannot run {}: {cause}", binary.display())]
     Start { binary: PathBuf, cause: io::Error },
-    #[error("{0} does not run")]
+    #[error("{0} is not running")]
     NotRunning(NodeName),
-    #[error("{0} still runs")]
+    #[error("{0} is still running")]
     Running(NodeName),
-    /// A node ended without being told to.
-    #[error("{node} ended by itself ({status}); the end of its log:\n{last_lines}")]
-    Ended { node: NodeName, status: ExitStatus, last_lines: String },
-    /// `said` describes the last status of each node.
-    #[error("timed out after {within:?}, waiting for {what}: {}", said.join("; "))]
-    Late { what: String, within: Duration, said: Vec<String> },
+    /// A node exited unexpectedly.
+    #[error("{node} exited unexpectedly ({status}); the end of its log:\n{log_tail}")]
+    Exited { node: NodeName, status: ExitStatus, log_tail: String },
+    /// `statuses` describes the last status of each node.
+    #[error("timed out after {timeout:?}, waiting for {what}: {}", statuses.join("; "))]
+    Timeout { what: String, timeout: Duration, statuses: Vec<String> },
     #[error("stopped while waiting")]
     Stopped,
 }
 
 /// The settings of a fleet.
 #[derive(Debug, Clone)]
-pub struct FleetPlan {
+pub struct FleetConfig {
     /// Number of nodes, 1 to [`NODES_MAX`].
     pub nodes: usize,
-    /// The `stegcluster` binary to run. `None`: the running one.
+    /// The `stegcluster` binary to run. Defaults to the current executable.
     pub binary: Option<PathBuf>,
     /// Gives each node a TLS certificate from a CA that is made for this fleet.
     pub tls: bool,
@@ -84,8 +80,8 @@ pub struct FleetPlan {
     pub extra_args: Vec<OsString>,
 }
 
-impl FleetPlan {
-    /// Plans `nodes` nodes that run the current binary.
+impl FleetConfig {
+    /// Configures `nodes` nodes that run the current binary, without TLS.
     pub fn new(nodes: usize) -> Self {
         Self { nodes, binary: None, tls: false, extra_args: Vec::new() }
     }
@@ -93,7 +89,7 @@ impl FleetPlan {
 
 /// One node: its addresses, its log file, and its process while it runs.
 #[derive(Debug)]
-struct Node {
+struct LocalNode {
     name: NodeName,
     server: Server,
     raft_address: String,
@@ -101,57 +97,57 @@ struct Node {
     process: Option<Child>,
 }
 
-/// Nodes `n1`, `n2`, ... on loopback. Their temporary folder is deleted with the fleet.
+/// Nodes `n1`, `n2`, ... on loopback. Their temporary directory is deleted with the fleet.
 #[derive(Debug)]
 pub struct Fleet {
-    nodes: Vec<Node>,
+    nodes: Vec<LocalNode>,
     binary: PathBuf,
     extra_args: Vec<OsString>,
     tls: bool,
     client: Client,
-    // `Drop` ends the nodes before this folder is removed, so that no process still writes there.
-    folder: tempfile::TempDir,
+    // `Drop` kills the nodes before this directory is removed.
+    dir: tempfile::TempDir,
 }
 
 impl Fleet {
-    /// Chooses ports and creates the folder. Starts no node yet.
+    /// Chooses ports and creates the directory. Starts no node yet.
     ///
     /// # Errors
-    /// The number of nodes is invalid, no ports are free, or the folder or the certificates cannot
-    /// be created.
-    pub fn new(plan: FleetPlan, stop: &Stop) -> Result<Self, FleetError> {
-        if !(1..=NODES_MAX).contains(&plan.nodes) {
-            return Err(FleetError::Size { asked: plan.nodes, max: NODES_MAX });
+    /// The number of nodes is invalid, no ports are free, or the directory or the certificates
+    /// cannot be created.
+    pub fn new(config: FleetConfig, stop: &StopSignal) -> Result<Self, FleetError> {
+        if !(1..=NODES_MAX).contains(&config.nodes) {
+            return Err(FleetError::Size { requested: config.nodes, max: NODES_MAX });
         }
-        let binary = match plan.binary {
+        let binary = match config.binary {
             Some(binary) => binary,
             None => std::env::current_exe().map_err(FleetError::Binary)?,
         };
-        let folder = tempfile::Builder::new()
+        let dir = tempfile::Builder::new()
             .prefix("stegcluster-")
             .tempdir()
-            .map_err(|cause| FleetError::Folder { folder: std::env::temp_dir(), cause })?;
-        let ports = free_ports(2 * plan.nodes).map_err(FleetError::Ports)?;
-        let node = |(number, ports): (usize, &[u16])| {
-            let name = format!("n{}", number + 1);
+            .map_err(|cause| FleetError::Dir { dir: std::env::temp_dir(), cause })?;
+        let ports = free_ports(2 * config.nodes).map_err(FleetError::Ports)?;
+        let node = |(index, ports): (usize, &[u16])| {
+            let name = format!("n{}", index + 1);
             let address = format!("127.0.0.1:{}", ports[0]);
-            Node {
-                log: folder.path().join(format!("{name}.log")),
+            LocalNode {
+                log: dir.path().join(format!("{name}.log")),
                 name: name.parse().expect("n and a number is a node name"),
                 server: address.parse().expect("an IP address and a port are a server"),
                 raft_address: format!("127.0.0.1:{}", ports[1]),
                 process: None,
             }
         };
-        let nodes: Vec<Node> = ports.chunks_exact(2).enumerate().map(node).collect();
+        let nodes: Vec<LocalNode> = ports.chunks_exact(2).enumerate().map(node).collect();
         let servers = Servers::new(nodes.iter().map(|node| node.server.clone()))
             .expect("there is at least one node");
-        let servers = match plan.tls {
-            true => servers.trusting(certify(folder.path(), &nodes)?),
+        let servers = match config.tls {
+            true => servers.with_roots(issue_certs(dir.path(), &nodes)?),
             false => servers,
         };
-        let client = Client::new(servers, Patience::default(), stop.clone());
-        Ok(Self { nodes, binary, extra_args: plan.extra_args, tls: plan.tls, client, folder })
+        let client = Client::new(servers, RetryPolicy::default(), stop.clone());
+        Ok(Self { nodes, binary, extra_args: config.extra_args, tls: config.tls, client, dir })
     }
 
     /// Returns the nodes' client addresses, in the order of the nodes.
@@ -164,198 +160,194 @@ impl Fleet {
         self.nodes.len()
     }
 
-    /// Always false, because a fleet has at least one node. Clippy requires this method if there is
-    /// `len`.
+    /// Always false: a fleet has at least one node.
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty()
     }
 
-    /// Returns the name of node `number`.
-    pub fn name(&self, number: usize) -> &NodeName {
-        &self.nodes[number].name
+    /// Returns the name of node `index`.
+    pub fn name(&self, index: usize) -> &NodeName {
+        &self.nodes[index].name
     }
 
-    /// Returns the `HOST:PORT` at which the other nodes reach node `number`.
-    pub fn raft_address(&self, number: usize) -> &str {
-        &self.nodes[number].raft_address
+    /// Returns the `HOST:PORT` at which the other nodes reach node `index`.
+    pub fn raft_address(&self, index: usize) -> &str {
+        &self.nodes[index].raft_address
     }
 
-    /// Returns the folder with the nodes' data, logs (`n1.log`) and certificates (`tls`).
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    /// Returns the directory with the nodes' data, logs (`n1.log`) and certificates (`tls`).
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
-    /// Keeps the folder when the fleet is dropped.
-    pub fn keep_folder(&mut self) {
-        self.folder.disable_cleanup(true);
+    /// Keeps the directory when the fleet is dropped.
+    pub fn keep_dir(&mut self) {
+        self.dir.disable_cleanup(true);
     }
 
-    /// Returns the process id of node `number` while it runs.
-    pub fn pid(&self, number: usize) -> Option<u32> {
-        self.nodes[number].process.as_ref().map(Child::id)
+    /// Returns the process id of node `index` while it runs.
+    pub fn pid(&self, index: usize) -> Option<u32> {
+        self.nodes[index].process.as_ref().map(Child::id)
     }
 
-    /// Starts every node that does not run.
+    /// Starts every node that is not running.
     ///
     /// # Errors
     /// See [`Fleet::start`].
     pub fn start_all(&mut self) -> Result<(), FleetError> {
-        (0..self.nodes.len()).try_for_each(|number| self.start(number).map(|_| ()))
+        (0..self.nodes.len()).try_for_each(|index| self.start(index).map(|_| ()))
     }
 
-    /// Starts node `number` and returns the time of the start. A restarted node keeps its data.
-    /// Does nothing if the node runs.
+    /// Starts node `index` and returns the time of the start. A restarted node keeps its data.
+    /// Does nothing if the node is running.
     ///
     /// # Errors
     /// The binary cannot be run, or the log file cannot be opened.
-    pub fn start(&mut self, number: usize) -> Result<Instant, FleetError> {
+    pub fn start(&mut self, index: usize) -> Result<Instant, FleetError> {
         let started = clock::now();
-        if self.nodes[number].process.is_some() {
+        if self.nodes[index].process.is_some() {
             return Ok(started);
         }
-        let mut command = self.command(number)?;
+        let mut command = self.command(index)?;
         let process = command
             .spawn()
             .map_err(|cause| FleetError::Start { binary: self.binary.clone(), cause })?;
-        self.nodes[number].process = Some(process);
+        self.nodes[index].process = Some(process);
         Ok(started)
     }
 
-    /// Kills node `number` with SIGKILL, waits until the process is gone, and returns the time of
+    /// Kills node `index` with SIGKILL, waits until the process is gone, and returns the time of
     /// the kill.
     ///
     /// # Errors
-    /// The node does not run.
-    pub fn kill(&mut self, number: usize) -> Result<Instant, FleetError> {
-        let node = &mut self.nodes[number];
+    /// The node is not running.
+    pub fn kill(&mut self, index: usize) -> Result<Instant, FleetError> {
+        let node = &mut self.nodes[index];
         let mut process = node.process.take().ok_or(FleetError::NotRunning(node.name.clone()))?;
         let killed = clock::now();
-        // An error means that the process has just ended by itself. `wait` reaps it either way.
+        // An error means that the process has already exited. `wait` reaps it either way.
         let _ = process.kill();
         let _ = process.wait();
         Ok(killed)
     }
 
-    /// Empties the data folder of node `number`, so that it starts as a new node. Keeps the
+    /// Empties the data directory of node `index`, so that it starts as a new node. Keeps the
     /// cluster's secret, as an operator would.
     ///
     /// # Errors
-    /// The node runs, or the folder cannot be emptied.
-    pub fn wipe(&mut self, number: usize) -> Result<(), FleetError> {
-        let node = &self.nodes[number];
+    /// The node is running, or the directory cannot be emptied.
+    pub fn wipe(&mut self, index: usize) -> Result<(), FleetError> {
+        let node = &self.nodes[index];
         if node.process.is_some() {
             return Err(FleetError::Running(node.name.clone()));
         }
-        let folder = self.folder.path().join(node.name.as_str());
-        let secret = folder.join(SECRET_FILE);
-        // There is no secret file if the nodes use certificates or a secret of the operator.
-        let kept = std::fs::read(&secret).ok();
-        let emptying = std::fs::remove_dir_all(&folder).and_then(|()| match kept {
-            Some(kept) => std::fs::create_dir(&folder).and_then(|()| std::fs::write(&secret, kept)),
+        let dir = self.dir.path().join(node.name.as_str());
+        let secret = dir.join(SECRET_FILE);
+        // There is no secret file if the nodes use certificates or a configured secret.
+        let bytes = std::fs::read(&secret).ok();
+        let result = std::fs::remove_dir_all(&dir).and_then(|()| match bytes {
+            Some(bytes) => std::fs::create_dir(&dir).and_then(|()| std::fs::write(&secret, bytes)),
             None => Ok(()),
         });
-        emptying.map_err(|cause| FleetError::Folder { folder, cause })
+        result.map_err(|cause| FleetError::Dir { dir, cause })
     }
 
-    /// Pauses node `number` with SIGSTOP and returns the time of the signal. The process does
+    /// Pauses node `index` with SIGSTOP and returns the time of the signal. The process does
     /// nothing until [`Fleet::thaw`], but the kernel still accepts connections for it.
     ///
     /// # Errors
-    /// The node does not run.
-    pub fn freeze(&mut self, number: usize) -> Result<Instant, FleetError> {
-        let pid = self.running_pid(number)?;
-        let frozen = self.signal(number, Signal::STOP)?;
-        // `NOWAIT`: if the process ends meanwhile, `try_wait` or `wait` must still be able to reap
-        // it.
+    /// The node is not running.
+    pub fn freeze(&mut self, index: usize) -> Result<Instant, FleetError> {
+        let pid = self.running_pid(index)?;
+        let frozen = self.signal(index, Signal::STOP)?;
+        // `NOWAIT` leaves an exited process for `try_wait` or `wait` to reap.
         let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         let _ = waitid(WaitId::Pid(pid), options);
         Ok(frozen)
     }
 
-    /// Resumes node `number` after [`Fleet::freeze`] and returns the time of the signal. Does
+    /// Resumes node `index` after [`Fleet::freeze`] and returns the time of the signal. Does
     /// nothing if the node is not paused.
     ///
     /// # Errors
-    /// The node does not run.
-    pub fn thaw(&mut self, number: usize) -> Result<Instant, FleetError> {
-        self.signal(number, Signal::CONT)
+    /// The node is not running.
+    pub fn thaw(&mut self, index: usize) -> Result<Instant, FleetError> {
+        self.signal(index, Signal::CONT)
     }
 
-    /// Asks node `number` to stop (SIGTERM) and returns the time of the signal. Call
-    /// [`Fleet::await_exit`] to wait until the process has ended.
+    /// Sends SIGTERM to node `index` and returns the time of the signal. Call [`Fleet::await_exit`]
+    /// to wait for the process.
     ///
     /// # Errors
-    /// The node does not run.
-    pub fn terminate(&mut self, number: usize) -> Result<Instant, FleetError> {
-        self.signal(number, Signal::TERM)
+    /// The node is not running.
+    pub fn terminate(&mut self, index: usize) -> Result<Instant, FleetError> {
+        self.signal(index, Signal::TERM)
     }
 
-    /// Waits for node `number` to end, and kills it after `within`. Returns true if the node ended
-    /// by itself with exit code 0.
+    /// Waits for node `index` to exit, and kills it after `timeout`. Returns true for exit code 0.
     ///
     /// # Errors
-    /// The node does not run.
-    pub fn await_exit(&mut self, number: usize, within: Duration) -> Result<bool, FleetError> {
-        let node = &mut self.nodes[number];
+    /// The node is not running.
+    pub fn await_exit(&mut self, index: usize, timeout: Duration) -> Result<bool, FleetError> {
+        let node = &mut self.nodes[index];
         let process = node.process.as_mut().ok_or(FleetError::NotRunning(node.name.clone()))?;
         let exited = || process.try_wait().ok()?;
-        if let Some(status) = poll_until(clock::now() + within, &Stop::new(), exited) {
+        if let Some(status) = poll_until(clock::now() + timeout, &StopSignal::new(), exited) {
             node.process = None;
             return Ok(status.success());
         }
-        self.kill(number)?;
+        self.kill(index)?;
         Ok(false)
     }
 
     /// Calls [`Fleet::terminate`] and then [`Fleet::await_exit`].
     ///
     /// # Errors
-    /// The node does not run.
-    pub fn stop(&mut self, number: usize, within: Duration) -> Result<bool, FleetError> {
-        self.terminate(number)?;
-        self.await_exit(number, within)
+    /// The node is not running.
+    pub fn stop(&mut self, index: usize, timeout: Duration) -> Result<bool, FleetError> {
+        self.terminate(index)?;
+        self.await_exit(index, timeout)
     }
 
-    /// Sends `signal`, and returns the time just before.
-    fn signal(&self, number: usize, signal: Signal) -> Result<Instant, FleetError> {
-        let pid = self.running_pid(number)?;
+    /// Sends `signal` and returns the time at which it was sent.
+    fn signal(&self, index: usize, signal: Signal) -> Result<Instant, FleetError> {
+        let pid = self.running_pid(index)?;
         let at = clock::now();
-        // An error means that the process has ended by itself, which the next check notices. The
-        // process id cannot have been reused, because only `try_wait` or `wait` reaps the process.
+        // An error means that the process has exited, which the next check reports. The pid cannot
+        // have been reused, because the process is not reaped yet.
         let _ = kill_process(pid, signal);
         Ok(at)
     }
 
-    fn running_pid(&self, number: usize) -> Result<Pid, FleetError> {
-        let pid = self.nodes[number].process.as_ref().map(Pid::from_child);
-        pid.ok_or_else(|| FleetError::NotRunning(self.name(number).clone()))
+    fn running_pid(&self, index: usize) -> Result<Pid, FleetError> {
+        let pid = self.nodes[index].process.as_ref().map(Pid::from_child);
+        pid.ok_or_else(|| FleetError::NotRunning(self.name(index).clone()))
     }
 
-    /// Waits until `condition` is true for the statuses of all nodes, and returns these statuses in
-    /// the order of the nodes. `None` means that a node did not answer. `what` completes "waiting
-    /// for ..." in the error.
+    /// Polls all nodes until their statuses satisfy `condition`, and returns them in node order.
+    /// Unresponsive nodes are `None`. `what` describes the condition in the timeout error.
     ///
     /// # Errors
-    /// The time is over, a node has ended by itself, or `stop` was tripped.
+    /// The wait timed out, a node exited unexpectedly, or `stop` was triggered.
     pub fn wait(
         &mut self,
         what: &str,
-        within: Duration,
-        stop: &Stop,
+        timeout: Duration,
+        stop: &StopSignal,
         mut condition: impl FnMut(&[Option<ClusterStatus>]) -> bool,
     ) -> Result<Vec<Option<ClusterStatus>>, FleetError> {
-        let until = clock::now() + within;
+        let deadline = clock::now() + timeout;
         loop {
             self.check_alive()?;
             let statuses: Vec<Option<ClusterStatus>> =
-                self.client.statuses(STATUS_WITHIN).into_iter().map(Result::ok).collect();
+                self.client.statuses(STATUS_TIMEOUT).into_iter().map(Result::ok).collect();
             if condition(&statuses) {
                 return Ok(statuses);
             }
-            if clock::now() >= until {
+            if clock::now() >= deadline {
                 let what = what.to_owned();
-                let said = statuses.iter().map(|status| said(status.as_ref())).collect();
-                return Err(FleetError::Late { what, within, said });
+                let statuses = statuses.iter().map(|status| describe(status.as_ref())).collect();
+                return Err(FleetError::Timeout { what, timeout, statuses });
             }
             if stop.wait(POLL_INTERVAL) {
                 return Err(FleetError::Stopped);
@@ -367,42 +359,43 @@ impl Fleet {
     ///
     /// # Errors
     /// See [`Fleet::wait`].
-    pub fn wait_formed(&mut self, within: Duration, stop: &Stop) -> Result<(), FleetError> {
-        self.wait("all nodes to follow one leader", within, stop, whole).map(|_| ())
+    pub fn wait_formed(&mut self, timeout: Duration, stop: &StopSignal) -> Result<(), FleetError> {
+        self.wait("all nodes to follow one leader", timeout, stop, is_stable).map(|_| ())
     }
 
-    /// Returns an error if a node has ended without being told to.
+    /// Returns an error if a node has exited unexpectedly.
     fn check_alive(&mut self) -> Result<(), FleetError> {
         for node in &mut self.nodes {
             let Some(process) = &mut node.process else { continue };
             if let Ok(Some(status)) = process.try_wait() {
                 node.process = None;
-                let last_lines = last_lines(&node.log);
-                return Err(FleetError::Ended { node: node.name.clone(), status, last_lines });
+                let log_tail = log_tail(&node.log);
+                return Err(FleetError::Exited { node: node.name.clone(), status, log_tail });
             }
         }
         Ok(())
     }
 
-    fn command(&self, number: usize) -> Result<Command, FleetError> {
-        let node = &self.nodes[number];
-        let folder = |cause| FleetError::Folder { folder: node.log.clone(), cause };
-        let out = OpenOptions::new().create(true).append(true).open(&node.log).map_err(folder)?;
-        let err = out.try_clone().map_err(folder)?;
-        let peer = |node: &Node| {
+    fn command(&self, index: usize) -> Result<Command, FleetError> {
+        let node = &self.nodes[index];
+        let dir_error = |cause| FleetError::Dir { dir: node.log.clone(), cause };
+        let out =
+            OpenOptions::new().create(true).append(true).open(&node.log).map_err(dir_error)?;
+        let err = out.try_clone().map_err(dir_error)?;
+        let peer = |node: &LocalNode| {
             let raft_port = node.raft_address.rsplit(':').next().unwrap_or_default();
             format!("{}={}/{raft_port}", node.name, node.server.address())
         };
         let mut command = Command::new(&self.binary);
         command.args(["serve", "--id", node.name.as_str(), "--listen", node.server.address()]);
         command.args(["--raft-listen", &node.raft_address, "--log-format", "text", "--temporary"]);
-        command.arg("--data-dir").arg(self.folder.path().join(node.name.as_str()));
+        command.arg("--data-dir").arg(self.dir.path().join(node.name.as_str()));
         if self.nodes.len() > 1 {
             let peers: Vec<String> = self.nodes.iter().map(peer).collect();
             command.args(["--peers", &peers.join(",")]);
         }
         if self.tls {
-            command.arg("--tls-dir").arg(tls_folder(self.folder.path(), node));
+            command.arg("--tls-dir").arg(tls_dir(self.dir.path(), node));
         }
         command.args(&self.extra_args);
         for (name, _) in std::env::vars_os() {
@@ -411,9 +404,9 @@ impl Fleet {
                 command.env_remove(name);
             }
         }
-        // Start the node in its own process group, so that Ctrl-C in the terminal reaches only this
-        // program. This program then stops the nodes.
-        command.process_group(0).current_dir(self.folder.path());
+        // Use a separate process group, so that Ctrl-C reaches only the parent, which then stops
+        // the nodes.
+        command.process_group(0).current_dir(self.dir.path());
         command.stdin(Stdio::null()).stdout(out).stderr(err);
         Ok(command)
     }
@@ -421,8 +414,7 @@ impl Fleet {
 
 impl Drop for Fleet {
     fn drop(&mut self) {
-        // Kill all nodes before waiting for the first to end, so that the survivors do not start
-        // elections.
+        // Kill all nodes before reaping any, so that survivors do not start elections.
         for process in self.nodes.iter_mut().filter_map(|node| node.process.as_mut()) {
             let _ = process.kill();
         }
@@ -432,10 +424,10 @@ impl Drop for Fleet {
     }
 }
 
-/// Calls `poll` until it returns a value. Returns `None` from `deadline` on, or once `stop` trips.
+/// Calls `poll` until it returns a value. Returns `None` at `deadline` or when stopped.
 pub(super) fn poll_until<T>(
     deadline: Instant,
-    stop: &Stop,
+    stop: &StopSignal,
     mut poll: impl FnMut() -> Option<T>,
 ) -> Option<T> {
     while clock::now() < deadline {
@@ -451,38 +443,37 @@ pub(super) fn poll_until<T>(
 fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     let free = || {
         let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-        let tried = (0..PORT_TRIES).find_map(|_| bind(rand::random_range(PORTS)).ok());
-        tried.map_or_else(|| bind(0), Ok)
+        let listener = (0..PORT_TRIES).find_map(|_| bind(rand::random_range(PORTS)).ok());
+        listener.map_or_else(|| bind(0), Ok)
     };
     // Keep each port bound until all are found, so that none is chosen twice.
-    let held = (0..count).map(|_| free()).collect::<io::Result<Vec<TcpListener>>>()?;
-    held.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
+    let listeners = (0..count).map(|_| free()).collect::<io::Result<Vec<TcpListener>>>()?;
+    listeners.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
 }
 
-fn tls_folder(folder: &Path, node: &Node) -> PathBuf {
-    folder.join("tls").join(node.name.as_str())
+fn tls_dir(dir: &Path, node: &LocalNode) -> PathBuf {
+    dir.join("tls").join(node.name.as_str())
 }
 
 /// Creates a CA and a certificate for each node. Returns the CA certificate that clients need.
-fn certify(folder: &Path, nodes: &[Node]) -> Result<Roots, FleetError> {
-    let (ca, issued) = Authority::new("local", FLEET_DAYS)?;
+fn issue_certs(dir: &Path, nodes: &[LocalNode]) -> Result<RootCerts, FleetError> {
+    let (ca, issued) = CertAuthority::new("local", CERT_VALIDITY_DAYS)?;
     for node in nodes {
-        let issued = ca.node(&node.name, &[], FLEET_DAYS)?;
-        issue::write_node(&tls_folder(folder, node), ca.cert(), &issued)?;
+        let issued = ca.node(&node.name, &[], CERT_VALIDITY_DAYS)?;
+        issue::write_node(&tls_dir(dir, node), ca.cert(), &issued)?;
     }
-    // Also save the CA's key, so that more certificates can be made. Nothing but this fleet trusts
-    // this CA.
-    let folder = folder.join("tls");
-    let (cert, key) = (folder.join(issue::CA_CERT), folder.join(issue::CA_KEY));
+    // Save the CA key for issuing more certificates. Only this fleet trusts the CA.
+    let dir = dir.join("tls");
+    let (cert, key) = (dir.join(issue::CA_CERT), dir.join(issue::CA_KEY));
     issue::write_new(&key, issued.key.as_bytes(), 0o600)?;
     issue::write_new(&cert, issued.cert.as_bytes(), 0o644)?;
-    Ok(Roots::read(&cert)?)
+    Ok(RootCerts::read(&cert)?)
 }
 
-/// Returns true if every node answers, is a voter and follows the same leader in the same term.
-pub fn whole(statuses: &[Option<ClusterStatus>]) -> bool {
-    let mut said = statuses.iter().flatten();
-    let Some(first) = said.next() else { return false };
+/// Returns true if every node responds, is a voter and follows the same leader in the same term.
+pub fn is_stable(statuses: &[Option<ClusterStatus>]) -> bool {
+    let mut responses = statuses.iter().flatten();
+    let Some(first) = responses.next() else { return false };
     let same = |status: &ClusterStatus| {
         status.leader_id.is_some()
             && status.leader_id == first.leader_id
@@ -495,16 +486,16 @@ pub fn whole(statuses: &[Option<ClusterStatus>]) -> bool {
     statuses.iter().all(|status| status.as_ref().is_some_and(same)) && voters >= statuses.len()
 }
 
-/// Describes a status in a few words, for the error of a wait.
-fn said(status: Option<&ClusterStatus>) -> String {
-    let Some(status) = status else { return "no answer".to_owned() };
+/// Summarises a status for a timeout error.
+fn describe(status: Option<&ClusterStatus>) -> String {
+    let Some(status) = status else { return "no response".to_owned() };
     let leader = status.leader_id.as_ref().map_or("none", NodeName::as_str);
     let node = status.node.as_ref().map_or("?", NodeName::as_str);
     format!("{node}: leader {leader}, term {}, quorum {}", status.term, status.quorum)
 }
 
 /// Returns the last three lines of a node's log.
-fn last_lines(log: &Path) -> String {
+fn log_tail(log: &Path) -> String {
     let text = std::fs::read(log).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     let lines: Vec<&str> = text.lines().rev().take(3).collect();

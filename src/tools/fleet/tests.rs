@@ -4,38 +4,37 @@
 use super::*;
 
 /// Returns a fleet whose nodes are shell scripts.
-fn fleet_of(script: &str) -> (Fleet, tempfile::TempDir) {
+fn script_fleet(script: &str) -> (Fleet, tempfile::TempDir) {
     use std::os::unix::fs::PermissionsExt;
-    let folder = tempfile::tempdir().unwrap();
-    let binary = folder.path().join("node.sh");
+    let dir = tempfile::tempdir().unwrap();
+    let binary = dir.path().join("node.sh");
     std::fs::write(&binary, format!("#!/bin/sh\n{script}\n")).unwrap();
     std::fs::set_permissions(&binary, std::fs::Permissions::from_mode(0o755)).unwrap();
-    let plan = FleetPlan { binary: Some(binary), ..FleetPlan::new(2) };
-    (Fleet::new(plan, &Stop::new()).unwrap(), folder)
+    let config = FleetConfig { binary: Some(binary), ..FleetConfig::new(2) };
+    (Fleet::new(config, &StopSignal::new()).unwrap(), dir)
 }
 
-fn runs(pid: u32) -> bool {
+fn is_running(pid: u32) -> bool {
     let pid = rustix::process::Pid::from_raw(pid.try_into().unwrap()).unwrap();
     rustix::process::test_kill_process(pid).is_ok()
 }
 
-const LONG: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
-fn dropping_the_fleet_leaves_no_process_and_no_folder() {
-    let (mut fleet, _script) = fleet_of("exec sleep 60");
+fn dropping_the_fleet_leaves_no_process_and_no_dir() {
+    let (mut fleet, _script) = script_fleet("exec sleep 60");
     fleet.start_all().unwrap();
-    let (pids, folder) =
-        ([fleet.pid(0).unwrap(), fleet.pid(1).unwrap()], fleet.folder().to_owned());
-    assert!(pids.iter().all(|pid| runs(*pid)));
+    let (pids, dir) = ([fleet.pid(0).unwrap(), fleet.pid(1).unwrap()], fleet.dir().to_owned());
+    assert!(pids.iter().all(|pid| is_running(*pid)));
     drop(fleet);
-    assert!(!pids.iter().any(|pid| runs(*pid)));
-    assert!(!folder.exists());
+    assert!(!pids.iter().any(|pid| is_running(*pid)));
+    assert!(!dir.exists());
 }
 
 #[test]
 fn a_panic_leaves_no_process() {
-    let (mut fleet, _script) = fleet_of("exec sleep 60");
+    let (mut fleet, _script) = script_fleet("exec sleep 60");
     fleet.start(0).unwrap();
     let pid = fleet.pid(0).unwrap();
     let panicked = std::thread::spawn(move || {
@@ -43,27 +42,27 @@ fn a_panic_leaves_no_process() {
         panic!("on purpose");
     });
     assert!(panicked.join().is_err());
-    assert!(!runs(pid));
+    assert!(!is_running(pid));
 }
 
 #[test]
-fn a_node_that_ends_by_itself_is_named_with_its_last_words() {
-    let (mut fleet, _script) = fleet_of("echo 'address in use'; exit 2");
+fn unexpected_exit_reports_the_log_tail() {
+    let (mut fleet, _script) = script_fleet("echo 'address in use'; exit 2");
     fleet.start(1).unwrap();
-    let error = fleet.wait("nothing", LONG, &Stop::new(), |_| false).unwrap_err();
+    let error = fleet.wait("nothing", TIMEOUT, &StopSignal::new(), |_| false).unwrap_err();
     let text = error.to_string();
-    assert!(matches!(error, FleetError::Ended { .. }), "{text}");
+    assert!(matches!(error, FleetError::Exited { .. }), "{text}");
     assert!(text.contains("n2") && text.contains("address in use"), "{text}");
     assert!(matches!(fleet.kill(1), Err(FleetError::NotRunning(_))));
 }
 
 #[test]
-fn a_node_is_told_its_place_and_its_peers_and_nothing_of_our_environment() {
-    let (mut fleet, _script) = fleet_of("echo \"$@\"; env; exit 0");
+fn node_gets_its_flags_and_a_clean_environment() {
+    let (mut fleet, _script) = script_fleet("echo \"$@\"; env; exit 0");
     fleet.start(0).unwrap();
-    let ended = fleet.wait("its end", LONG, &Stop::new(), |_| false).unwrap_err();
-    assert!(matches!(ended, FleetError::Ended { .. }), "{ended}");
-    let log = std::fs::read_to_string(fleet.folder().join("n1.log")).unwrap();
+    let error = fleet.wait("its end", TIMEOUT, &StopSignal::new(), |_| false).unwrap_err();
+    assert!(matches!(error, FleetError::Exited { .. }), "{error}");
+    let log = std::fs::read_to_string(fleet.dir().join("n1.log")).unwrap();
     let args = log.lines().next().unwrap();
     assert!(args.starts_with("serve --id n1 --listen 127.0.0.1:"), "{args}");
     let n2 = format!("n2={}/", fleet.servers().nth(1).address());
@@ -72,49 +71,53 @@ fn a_node_is_told_its_place_and_its_peers_and_nothing_of_our_environment() {
 }
 
 #[test]
-fn stop_asks_first() {
+fn stop_sends_sigterm_first() {
     let (mut fleet, _script) =
-        fleet_of("trap 'exit 0' TERM; echo ready; while :; do sleep 0.01; done");
+        script_fleet("trap 'exit 0' TERM; echo ready; while :; do sleep 0.01; done");
     fleet.start(0).unwrap();
-    let log = fleet.folder().join("n1.log");
+    let log = fleet.dir().join("n1.log");
     let ready = |_: &[Option<ClusterStatus>]| {
         std::fs::read_to_string(&log).is_ok_and(|text| text.contains("ready"))
     };
-    fleet.wait("the trap", LONG, &Stop::new(), ready).unwrap();
-    assert!(fleet.stop(0, LONG).unwrap());
+    fleet.wait("the trap", TIMEOUT, &StopSignal::new(), ready).unwrap();
+    assert!(fleet.stop(0, TIMEOUT).unwrap());
     assert!(fleet.pid(0).is_none());
 }
 
 #[test]
-fn waits_end_with_a_sentence_or_when_stopped() {
-    let (mut fleet, _script) = fleet_of("exit 0");
-    let late = fleet.wait("spring", Duration::from_millis(1), &Stop::new(), whole).unwrap_err();
-    assert!(late.to_string().contains("waiting for spring: no answer; no answer"), "{late}");
-    let stop = Stop::new();
-    stop.trip();
-    assert!(matches!(fleet.wait("spring", LONG, &stop, whole), Err(FleetError::Stopped)));
-    let none = Fleet::new(FleetPlan::new(0), &Stop::new());
+fn wait_fails_on_timeout_or_stop() {
+    let (mut fleet, _script) = script_fleet("exit 0");
+    let timed_out = fleet
+        .wait("a leader", Duration::from_millis(1), &StopSignal::new(), is_stable)
+        .unwrap_err();
+    assert!(
+        timed_out.to_string().contains("waiting for a leader: no response; no response"),
+        "{timed_out}"
+    );
+    let stop = StopSignal::new();
+    stop.trigger();
+    assert!(matches!(fleet.wait("a leader", TIMEOUT, &stop, is_stable), Err(FleetError::Stopped)));
+    let none = Fleet::new(FleetConfig::new(0), &StopSignal::new());
     assert!(matches!(none, Err(FleetError::Size { .. })));
 }
 
 #[test]
 fn a_frozen_node_does_nothing_until_it_is_thawed() {
-    let (mut fleet, _script) = fleet_of("while :; do echo tick; sleep 0.01; done");
+    let (mut fleet, _script) = script_fleet("while :; do echo tick; sleep 0.01; done");
     fleet.start(0).unwrap();
-    let log = fleet.folder().join("n1.log");
+    let log = fleet.dir().join("n1.log");
     let length = || std::fs::metadata(&log).map_or(0, |log| log.len());
-    fleet.wait("a tick", LONG, &Stop::new(), |_| length() > 0).unwrap();
+    fleet.wait("a tick", TIMEOUT, &StopSignal::new(), |_| length() > 0).unwrap();
     fleet.freeze(0).unwrap();
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", fleet.pid(0).unwrap()));
-    // Only Linux has this file. On other systems, only the check of the ticks below shows that the
-    // node is frozen.
+    // Only Linux has `/proc`. Other systems rely on the tick check below.
     assert!(stat.map_or(true, |stat| stat.contains(") T ")));
     let before = length();
     let wait = Duration::from_millis(60);
-    let late = fleet.wait("a tick", wait, &Stop::new(), |_| length() > before);
-    assert!(matches!(late, Err(FleetError::Late { .. })), "it ticks while it is frozen");
+    let timed_out = fleet.wait("a tick", wait, &StopSignal::new(), |_| length() > before);
+    assert!(matches!(timed_out, Err(FleetError::Timeout { .. })), "it ticks while it is frozen");
     fleet.thaw(0).unwrap();
-    fleet.wait("a tick", LONG, &Stop::new(), |_| length() > before).unwrap();
+    fleet.wait("a tick", TIMEOUT, &StopSignal::new(), |_| length() > before).unwrap();
     assert!(matches!(fleet.freeze(1), Err(FleetError::NotRunning(_))));
 }
 

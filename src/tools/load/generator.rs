@@ -1,12 +1,10 @@
 //! Generates load with many clients, one thread each. In a closed loop each client sends a request,
-//! waits for the answer, and sends the next. In an open loop requests are due at a steady rate, and
-//! any free client sends the next one.
+//! waits for the response, and sends the next. In an open loop requests are due at a steady rate,
+//! and any free client sends the next one.
 //!
-//! In an open loop, latency counts from when a request is *due*, not from when a client was free to
-//! send it. Otherwise, if a server stops for a second, each client would have only one slow request
-//! and send nothing else in that second. The percentiles would hardly show the problem. This error
-//! is called "coordinated omission" (G. Tene, "How NOT to Measure Latency", 2013; his `wrk2` counts
-//! like this module).
+//! Open-loop latency is measured from a request's *due* time, not its send time, as in `wrk2`. This
+//! avoids coordinated omission, which hides server stalls from the percentiles (G. Tene, "How NOT
+//! to Measure Latency", 2013).
 //!
 //! Clients are threads and not async tasks, because our client blocks. One machine can run 2,000 of
 //! them, with 443 MB of memory.
@@ -18,154 +16,164 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 
 use super::meter::Meter;
-use super::mix::Mode;
+use super::mix::LoadMode;
 use super::plan::{LoadError, LoadPlan};
-use super::request::{Context, Done, Failure, Prepared, prepare};
+use super::request::{ExtractInput, RequestContext, RequestFailure, RequestSample, prepare};
 use super::seeded_rng;
 use crate::clock::{self, Instant};
-use crate::tools::client::{Client, Stop};
+use crate::tools::client::{Client, StopSignal};
 
-/// Stack size of each client thread. A client uses some 32 KiB, measured with 2,000 clients. The
-/// default of 2 MiB would only reserve address space that is never used.
+/// Stack size of each client thread. Measured use is about 32 KiB, far below the 2 MiB default.
 const STACK_BYTES: usize = 128 * 1024;
 /// Up to this many clients share one connection pool. With more, each client has its own
 /// connections, because every request searches the whole pool.
 const SHARED_POOL_MAX: usize = 64;
-/// Overdue requests of an open loop are still sent for this long after its end. After that they
-/// count as failed.
-const OVERDUE_MAX: Duration = Duration::from_secs(10);
+/// How long an open loop keeps sending its backlog after the deadline. Unsent requests then count
+/// as failed.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Shared by all clients of a load.
-struct Common<'a> {
+/// The state that all client threads share.
+struct LoadGenerator<'a> {
     client: &'a Client,
     plan: &'a LoadPlan,
-    stop: &'a Stop,
+    stop: &'a StopSignal,
     meter: &'a Meter,
-    pictures: Vec<Prepared>,
-    /// The number of the next request of an open loop.
+    images: Vec<ExtractInput>,
+    /// Sequence number of the next open-loop request.
     next: AtomicU64,
 }
 
-/// When each phase of the load begins. Set once all client threads run.
+/// The phase boundaries of a load test. Set once all client threads have started.
 #[derive(Debug, Clone, Copy)]
-struct Start {
-    begin: Instant,
-    /// Requests that are due from this time on are counted.
-    counted_from: Instant,
-    until: Option<Instant>,
+struct LoadSchedule {
+    start: Instant,
+    /// End of the warm-up. Requests that were due earlier are not measured.
+    measure_from: Instant,
+    deadline: Option<Instant>,
 }
 
 /// Runs the whole load on `plan.clients` threads and returns when it is done or stopped.
 ///
 /// # Errors
 /// See [`LoadError`]. Requests that fail are counted, not returned.
-pub fn run(client: &Client, plan: &LoadPlan, stop: &Stop, meter: &Meter) -> Result<(), LoadError> {
+pub fn run(
+    client: &Client,
+    plan: &LoadPlan,
+    stop: &StopSignal,
+    meter: &Meter,
+) -> Result<(), LoadError> {
     plan.record_id(0, 0)?;
     if plan.rate_rps.is_some() && plan.duration.is_none() {
-        return Err(LoadError::Endless);
+        return Err(LoadError::NoDuration);
     }
-    let pictures = prepare(client, plan)?;
-    let common = &Common { client, plan, stop, meter, pictures, next: AtomicU64::new(0) };
-    // Client threads wait until all of them run. If one cannot be started, the others get `None`.
-    let start = &OnceLock::<Option<Start>>::new();
+    let images = prepare(client, plan)?;
+    let generator = &LoadGenerator { client, plan, stop, meter, images, next: AtomicU64::new(0) };
+    // Start barrier for the client threads. `None` aborts them if a spawn fails.
+    let schedule = &OnceLock::<Option<LoadSchedule>>::new();
     std::thread::scope(|scope| {
-        for number in 0..plan.clients {
-            let client = move || start.wait().map(|start| common.run_client(number, start));
+        for index in 0..plan.clients {
+            let client =
+                move || schedule.wait().map(|schedule| generator.run_client(index, schedule));
             let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
             if let Err(cause) = thread.spawn_scoped(scope, client) {
-                start.get_or_init(|| None);
+                schedule.get_or_init(|| None);
                 let wanted = plan.clients;
-                return Err(LoadError::Threads { started: number, wanted, cause });
+                return Err(LoadError::Threads { started: index, wanted, cause });
             }
         }
-        let begin = clock::now();
-        let counted_from = begin + plan.warm_up;
-        let until = plan.duration.map(|duration| counted_from + duration);
-        meter.restart(counted_from);
-        start.get_or_init(|| Some(Start { begin, counted_from, until }));
+        let start = clock::now();
+        let measure_from = start + plan.warm_up;
+        let deadline = plan.duration.map(|duration| measure_from + duration);
+        meter.restart(measure_from);
+        schedule.get_or_init(|| Some(LoadSchedule { start, measure_from, deadline }));
         Ok(())
     })
 }
 
-impl Common<'_> {
-    fn run_client(&self, number: usize, start: Start) {
-        keep_time_well();
-        let own = (self.plan.clients > SHARED_POOL_MAX).then(|| self.client.with_own_connections());
+impl LoadGenerator<'_> {
+    fn run_client(&self, index: usize, schedule: LoadSchedule) {
+        reduce_timer_slack();
+        let own = (self.plan.clients > SHARED_POOL_MAX).then(|| self.client.with_own_pool());
         let client = own.as_ref().unwrap_or(self.client);
-        let context = Context { client, plan: self.plan, pictures: &self.pictures };
-        let random = seeded_rng(self.plan.seed, number as u64);
+        let context = RequestContext { client, plan: self.plan, images: &self.images };
+        let rng = seeded_rng(self.plan.seed, index as u64);
         match self.plan.rate_rps {
-            None => self.run_closed(&context, number, start, random),
-            Some(rate_rps) => self.run_open(&context, number, start, random, rate_rps),
+            None => self.run_closed(&context, index, schedule, rng),
+            Some(rate_rps) => self.run_open(&context, index, schedule, rng, rate_rps),
         }
     }
 
-    fn run_closed(&self, context: &Context<'_>, number: usize, start: Start, mut random: SmallRng) {
-        let mut counted = 0;
+    fn run_closed(
+        &self,
+        context: &RequestContext<'_>,
+        index: usize,
+        schedule: LoadSchedule,
+        mut rng: SmallRng,
+    ) {
+        let mut measured = 0;
         for sequence in 0.. {
-            let enough = self.plan.requests.is_some_and(|most| counted >= most);
-            let late = start.until.is_some_and(|until| clock::now() >= until);
-            if enough || late || self.stop.is_tripped() || self.client.outage().is_some() {
+            let done = self.plan.requests.is_some_and(|max| measured >= max);
+            let expired = schedule.deadline.is_some_and(|deadline| clock::now() >= deadline);
+            if done || expired || self.stop.is_triggered() || self.client.outage().is_some() {
                 return;
             }
             // The prefix was checked before the threads were started.
-            let Ok(id) = self.plan.record_id(number, sequence) else { return };
-            let first = self.first_server(context, number, number + sequence as usize);
-            let done = context.send(first, &id, &mut random, None);
-            counted += u64::from(done.started >= start.counted_from);
-            self.meter.record(&done);
+            let Ok(id) = self.plan.record_id(index, sequence) else { return };
+            let first = self.first_server(context, index, index + sequence as usize);
+            let sample = context.send(first, &id, &mut rng, None);
+            measured += u64::from(sample.due >= schedule.measure_from);
+            self.meter.record(&sample);
         }
     }
 
     fn run_open(
         &self,
-        context: &Context<'_>,
-        number: usize,
-        start: Start,
-        mut random: SmallRng,
+        context: &RequestContext<'_>,
+        index: usize,
+        schedule: LoadSchedule,
+        mut rng: SmallRng,
         rate_rps: f64,
     ) {
-        // An open loop has a duration: `run` checks it.
-        let Some(until) = start.until else { return };
-        let total = (rate_rps * (until - start.begin).as_secs_f64()).round() as u64;
+        // `run` has checked that an open loop has a duration.
+        let Some(deadline) = schedule.deadline else { return };
+        let total = (rate_rps * (deadline - schedule.start).as_secs_f64()).round() as u64;
         loop {
-            let ticket = self.next.fetch_add(1, Ordering::Relaxed);
-            // Calculate each due time from the start of the load: adding up intervals would also
-            // add up rounding errors.
-            let due = start.begin + Duration::from_secs_f64(ticket as f64 / rate_rps);
+            let sequence = self.next.fetch_add(1, Ordering::Relaxed);
+            // Compute due times from the start, so that rounding errors do not accumulate.
+            let due = schedule.start + Duration::from_secs_f64(sequence as f64 / rate_rps);
             let now = clock::now();
-            if ticket >= total
+            if sequence >= total
                 || self.client.outage().is_some()
                 || self.stop.wait(due.saturating_duration_since(now))
             {
                 return;
             }
-            let Ok(id) = self.plan.record_id(number, ticket) else { return };
-            let done = if now > until + OVERDUE_MAX {
+            let Ok(id) = self.plan.record_id(index, sequence) else { return };
+            let sample = if now > deadline + DRAIN_TIMEOUT {
                 self.never_sent(due, now)
             } else {
-                let first = self.first_server(context, number, ticket as usize);
-                context.send(first, &id, &mut random, Some(due))
+                let first = self.first_server(context, index, sequence as usize);
+                context.send(first, &id, &mut rng, Some(due))
             };
-            self.meter.record(&done);
+            self.meter.record(&sample);
         }
     }
 
-    /// Returns the server to ask first. A sticky client always begins with its own server.
-    /// Otherwise the servers take turns, and busy ones are avoided.
-    fn first_server(&self, context: &Context<'_>, number: usize, turn: usize) -> usize {
-        if self.plan.sticky { number } else { context.client.less_busy(turn) }
+    /// Returns the server to try first: a fixed one for sticky clients, and otherwise load-aware
+    /// round robin.
+    fn first_server(&self, context: &RequestContext<'_>, index: usize, turn: usize) -> usize {
+        if self.plan.sticky { index } else { context.client.pick_server(turn) }
     }
 
     /// Returns the result of a request that was not sent, because it was overdue for too long.
-    fn never_sent(&self, due: Instant, now: Instant) -> Done {
+    fn never_sent(&self, due: Instant, now: Instant) -> RequestSample {
         let cause = format!("overdue and never sent: all {} clients were busy", self.plan.clients);
-        Done {
-            mode: self.plan.mix.modes().next().unwrap_or(Mode::Embed),
-            started: due,
+        RequestSample {
+            mode: self.plan.mix.modes().next().unwrap_or(LoadMode::Embed),
+            due,
             sent: now,
-            ended: now,
-            outcome: Err(Failure { cause, outcome_unknown: false }),
+            completed: now,
+            outcome: Err(RequestFailure { cause, outcome_unknown: false }),
             verified: None,
             server: None,
             attempts: 0,
@@ -173,26 +181,26 @@ impl Common<'_> {
     }
 }
 
-/// Makes waits of this thread end at most about 1 µs late. By default Linux allows 50 µs, which an
-/// open loop would add to each latency.
-fn keep_time_well() {
+/// Reduces this thread's timer slack to 1 µs. Linux's default of 50 µs would add to every open-loop
+/// latency.
+fn reduce_timer_slack() {
     #[cfg(target_os = "linux")]
     {
-        // If this is not permitted, the measured latencies are a little longer, but still true.
+        // Best effort: a failure only increases the measured latencies slightly.
         let _ = rustix::thread::set_current_timer_slack(std::num::NonZeroU64::new(1000));
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::meter::Totals;
+    use super::super::meter::LoadStats;
     use super::super::plan::fresh_prefix;
     use super::*;
-    use crate::tools::client::{Patience, Servers};
+    use crate::tools::client::{RetryPolicy, Servers};
 
     fn plan() -> LoadPlan {
         LoadPlan {
-            mix: Mode::Commit.into(),
+            mix: LoadMode::Commit.into(),
             clients: 3,
             requests: Some(4),
             secret_bytes: 16,
@@ -203,21 +211,22 @@ mod tests {
             rate_rps: None,
             sticky: false,
             verify: false,
-            material: Default::default(),
+            corpus: Default::default(),
         }
     }
 
-    /// Returns a client that gives up soon, for a server that refuses connections.
-    fn client_of_nobody() -> Client {
+    /// Returns a client with a short timeout, whose server refuses connections.
+    fn failing_client() -> Client {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let server = listener.local_addr().unwrap().to_string().parse().unwrap();
-        let patience = Patience { deadline: Duration::from_millis(20), ..Patience::default() };
-        Client::new(Servers::new([server]).unwrap(), patience, Stop::new())
+        let policy =
+            RetryPolicy { total_timeout: Duration::from_millis(20), ..RetryPolicy::default() };
+        Client::new(Servers::new([server]).unwrap(), policy, StopSignal::new())
     }
 
-    fn totals(plan: &LoadPlan) -> Result<Totals, LoadError> {
+    fn totals(plan: &LoadPlan) -> Result<LoadStats, LoadError> {
         let meter = Meter::start();
-        run(&client_of_nobody(), plan, &Stop::new(), &meter)?;
+        run(&failing_client(), plan, &StopSignal::new(), &meter)?;
         Ok(meter.totals())
     }
 
@@ -229,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn open_loop_makes_as_many_requests_as_were_due_however_slow_they_are() {
+    fn open_loop_sends_every_scheduled_request() {
         // Each request takes 20 ms, so two clients cannot keep up with 200 requests a second.
         let open = LoadPlan {
             rate_rps: Some(200.0),
@@ -239,23 +248,23 @@ mod tests {
             requests: None,
             ..plan()
         };
-        let made = totals(&open).unwrap();
-        assert_eq!(made.counts.failed, 60);
-        assert!(made.send_delay.percentiles().max.unwrap() > 100.0, "{made:?}");
+        let result = totals(&open).unwrap();
+        assert_eq!(result.counts.failed, 60);
+        assert!(result.send_delay.percentiles().max.unwrap() > 100.0, "{result:?}");
         let endless = LoadPlan { duration: None, ..open };
-        assert!(matches!(totals(&endless), Err(LoadError::Endless)));
+        assert!(matches!(totals(&endless), Err(LoadError::NoDuration)));
     }
 
     #[test]
-    fn requests_of_the_warm_up_are_not_counted() {
+    fn warm_up_requests_are_not_counted() {
         let warm_up = Duration::from_millis(60);
-        let begun = clock::now();
+        let started = clock::now();
         assert_eq!(totals(&LoadPlan { warm_up, ..plan() }).unwrap().counts.failed, 12);
-        assert!(clock::now() - begun > warm_up);
+        assert!(clock::now() - started > warm_up);
     }
 
     #[test]
-    fn many_clients_have_connections_of_their_own() {
+    fn many_clients_use_separate_pools() {
         let clients = SHARED_POOL_MAX + 1;
         let totals = totals(&LoadPlan { clients, requests: Some(1), ..plan() }).unwrap();
         assert_eq!(totals.counts.failed, clients as u64);
@@ -263,14 +272,14 @@ mod tests {
 
     #[test]
     fn stopped_load_ends() {
-        let (client, stop, meter) = (client_of_nobody(), Stop::new(), Meter::start());
+        let (client, stop, meter) = (failing_client(), StopSignal::new(), Meter::start());
         let endless = LoadPlan { requests: None, ..plan() };
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 while meter.live().failed == 0 {
                     std::thread::yield_now();
                 }
-                stop.trip();
+                stop.trigger();
             });
             run(&client, &endless, &stop, &meter).unwrap();
         });
@@ -278,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn prefix_that_is_no_id_is_refused_at_once() {
+    fn invalid_id_prefix_is_rejected() {
         let bad = LoadPlan { id_prefix: "a b".into(), ..plan() };
         assert!(matches!(totals(&bad), Err(LoadError::Prefix(_))));
     }

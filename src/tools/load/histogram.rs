@@ -5,12 +5,12 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// The longest latency that can be recorded: two minutes. Longer ones count as two minutes.
+/// Latencies are clamped to two minutes.
 const MICROS_MAX: u64 = 120_000_000;
 
 /// A histogram of latencies or delays.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Latencies {
+pub struct LatencyHistogram {
     micros: Histogram<u64>,
 }
 
@@ -27,29 +27,30 @@ pub struct Percentiles {
     pub max: Option<f64>,
 }
 
-impl Latencies {
-    /// Creates a histogram with `digits` significant digits, 1 to 3. Use 2 for the histogram of a
-    /// single second, to keep it small.
+impl LatencyHistogram {
+    /// Creates a histogram with 1 to 3 significant `digits`. Fewer digits use less memory.
     pub fn new(digits: u8) -> Self {
         let micros = Histogram::new_with_bounds(1, MICROS_MAX, digits.clamp(1, 3));
-        Self { micros: micros.expect("1 to two minutes at 1 to 3 digits are valid bounds") }
+        Self { micros: micros.expect("the histogram bounds are valid") }
     }
 
+    /// Records a latency, clamped to between 1 µs and two minutes.
     pub fn record(&mut self, latency: Duration) {
         let micros = u64::try_from(latency.as_micros()).unwrap_or(MICROS_MAX);
         self.micros.saturating_record(micros.clamp(1, MICROS_MAX));
     }
 
+    /// Removes all samples.
     pub fn clear(&mut self) {
         self.micros.clear();
     }
 
-    /// Returns a percentile in milliseconds: the share `quantile` (0 to 1) of the requests was
-    /// answered within this time.
+    /// Returns the latency at `quantile` (0 to 1) in milliseconds, or `None` without samples.
     pub fn quantile_ms(&self, quantile: f64) -> Option<f64> {
         (!self.micros.is_empty()).then(|| self.micros.value_at_quantile(quantile) as f64 / 1e3)
     }
 
+    /// Returns the mean and the standard percentiles.
     pub fn percentiles(&self) -> Percentiles {
         Percentiles {
             mean: (!self.micros.is_empty()).then(|| self.micros.mean() / 1e3),
@@ -70,12 +71,12 @@ mod tests {
 
     #[test]
     fn percentiles_are_within_a_thousandth() {
-        let mut latencies = Latencies::new(3);
+        let mut latencies = LatencyHistogram::new(3);
         assert_eq!(latencies.percentiles(), Percentiles::default());
         (1..=1000).for_each(|ms| latencies.record(Duration::from_millis(ms)));
-        let close = |found: Option<f64>, expected: f64| {
-            let found = found.unwrap();
-            assert!((found - expected).abs() <= expected / 500.0, "{found} for {expected}");
+        let close = |actual: Option<f64>, expected: f64| {
+            let actual = actual.unwrap();
+            assert!((actual - expected).abs() <= expected / 500.0, "{actual} for {expected}");
         };
         let percentiles = latencies.percentiles();
         close(percentiles.p50, 500.0);
@@ -84,8 +85,8 @@ mod tests {
     }
 
     #[test]
-    fn latencies_out_of_range_count_as_the_nearest_bound() {
-        let mut latencies = Latencies::new(2);
+    fn out_of_range_latencies_are_clamped() {
+        let mut latencies = LatencyHistogram::new(2);
         latencies.record(Duration::ZERO);
         latencies.record(Duration::from_secs(3600));
         assert_eq!(latencies.micros.len(), 2);

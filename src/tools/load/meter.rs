@@ -1,4 +1,4 @@
-//! Counts the results of all clients of a load, second by second.
+//! Aggregates the request samples of a load test.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,36 +6,35 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::histogram::Latencies;
-use super::mix::Mode;
-use super::request::Done;
-use super::timeline::{Second, Timeline};
+use super::histogram::LatencyHistogram;
+use super::mix::LoadMode;
+use super::request::RequestSample;
+use super::timeline::{TimeBucket, TimeSeries};
 use crate::clock::{self, Instant};
 
-/// How many different failures are listed. The rest are only counted.
-const FAILURES_KEPT_MAX: usize = 8;
-/// The timeline has at most this many seconds: a day. Later seconds count only in the totals.
+/// How many distinct failures are listed. The rest are only counted.
+const FAILURE_KINDS_MAX: usize = 8;
+/// The timeline covers at most one day. Later requests count only in the totals.
 const TIMELINE_MAX: usize = 24 * 3600;
-/// Length of the slices that the chart of a short run shows instead of seconds. There are at most
-/// [`SLICES_MAX`] of them: two minutes.
+/// Bucket width for charts of short runs. [`SLICES_MAX`] buckets cover two minutes.
 const SLICE: Duration = Duration::from_millis(100);
 const SLICES_MAX: usize = 1200;
 
 /// Counts for one kind of request or for one server.
 #[derive(Debug, Clone)]
-pub struct Part {
+pub struct GroupStats {
     pub ok: u64,
     pub failed: u64,
-    pub latency: Latencies,
+    pub latency: LatencyHistogram,
 }
 
-impl Default for Part {
+impl Default for GroupStats {
     fn default() -> Self {
-        Self { ok: 0, failed: 0, latency: Latencies::new(2) }
+        Self { ok: 0, failed: 0, latency: LatencyHistogram::new(2) }
     }
 }
 
-impl Part {
+impl GroupStats {
     fn record(&mut self, ok: bool, latency: Duration) {
         if ok {
             self.ok += 1;
@@ -48,96 +47,96 @@ impl Part {
 
 /// Numbers of finished requests, by outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
-pub struct Counts {
+pub struct RequestCounts {
     pub ok: u64,
     /// Includes requests of unknown outcome.
     pub failed: u64,
     pub unknown: u64,
     /// Requests that needed more than one attempt.
     pub retried: u64,
-    /// Results that were read back and were correct. `mismatched` counts those that were wrong or
-    /// could not be read back. They also count as failed.
+    /// Results that were read back and were correct.
     pub verified: u64,
+    /// Results that were wrong or could not be read back. They also count as failed.
     pub mismatched: u64,
 }
 
-/// All results since counting began.
+/// Cumulative statistics since the end of the warm-up.
 #[derive(Debug, Clone)]
-pub struct Totals {
+pub struct LoadStats {
     pub started: Instant,
-    pub counts: Counts,
-    /// Time from when a request was due until its answer.
-    pub latency: Latencies,
-    /// Time from when a request was sent until its answer, without the wait for a free client.
-    pub service: Latencies,
+    pub counts: RequestCounts,
+    /// Time from when a request was due until its response.
+    pub latency: LatencyHistogram,
+    /// Time from when a request was sent until its response, without the wait for a free client.
+    pub service: LatencyHistogram,
     /// Time from when a request was due until it was sent.
-    pub send_delay: Latencies,
-    pub by_mode: BTreeMap<Mode, Part>,
-    /// By index in the list of servers.
-    pub per_server: BTreeMap<usize, Part>,
-    pub seconds: Timeline,
-    pub slices: Timeline,
-    /// The first few different failures, and how often each occurred.
+    pub send_delay: LatencyHistogram,
+    pub by_mode: BTreeMap<LoadMode, GroupStats>,
+    /// Statistics keyed by server index.
+    pub per_server: BTreeMap<usize, GroupStats>,
+    pub seconds: TimeSeries,
+    pub slices: TimeSeries,
+    /// The first few distinct failures, and how often each occurred.
     pub failures: Vec<(String, u64)>,
     last_success: Instant,
-    last_done: Instant,
+    last_completed: Instant,
     gap_max: Duration,
 }
 
-/// The state of a running load.
+/// A progress snapshot of a running load test.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Live {
+pub struct LiveStats {
     pub ok: u64,
     pub failed: u64,
-    /// The last full second. Its number of successes is the current rate.
-    pub last: Option<Second>,
-    /// Time since counting began; zero during the warm-up.
+    /// The last complete second, whose success count is the current throughput.
+    pub last: Option<TimeBucket>,
+    /// Time since measurement started; zero during the warm-up.
     pub elapsed: Duration,
 }
 
-/// Counts results. All clients of a load share one meter; each request locks it only for a moment.
+/// A thread-safe collector of [`LoadStats`], shared by all clients.
 #[derive(Debug)]
-pub struct Meter(Mutex<Totals>);
+pub struct Meter(Mutex<LoadStats>);
 
 impl Meter {
     /// Starts counting now.
     pub fn start() -> Self {
-        Self(Mutex::new(Totals::new(clock::now())))
+        Self(Mutex::new(LoadStats::new(clock::now())))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Totals> {
+    fn lock(&self) -> MutexGuard<'_, LoadStats> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets all counts to zero, and from now on counts only requests that are due at `started` or
-    /// later. Keeps the name of the leader.
+    /// Resets all statistics except the current leader. Requests due before `started` are ignored.
     pub fn restart(&self, started: Instant) {
         let mut totals = self.lock();
         let leader = totals.seconds.leader();
-        *totals = Totals::new(started);
+        *totals = LoadStats::new(started);
         totals.seconds.set_leader(leader);
     }
 
-    /// Counts a finished request, unless it was due before counting began.
-    pub fn record(&self, done: &Done) {
+    /// Counts a finished request, unless it was due before measurement started.
+    pub fn record(&self, sample: &RequestSample) {
         let mut totals = self.lock();
-        if done.started >= totals.started {
-            totals.record(done);
+        if sample.due >= totals.started {
+            totals.record(sample);
         }
     }
 
-    /// Sets the current leader for the timeline. [`Monitor`](super::Monitor) calls this.
+    /// Sets the current leader for the timeline.
     pub fn set_leader(&self, leader: Option<String>) {
         let mut totals = self.lock();
         totals.advance(clock::now());
         totals.seconds.set_leader(leader);
     }
 
-    pub fn live(&self) -> Live {
+    /// Returns a cheap snapshot for progress output.
+    pub fn live(&self) -> LiveStats {
         let mut totals = self.lock();
         let now = clock::now();
         totals.advance(now);
-        Live {
+        LiveStats {
             ok: totals.counts.ok,
             failed: totals.counts.failed,
             last: totals.seconds.last_closed().cloned(),
@@ -145,26 +144,27 @@ impl Meter {
         }
     }
 
-    pub fn totals(&self) -> Totals {
+    /// Returns a copy of all statistics.
+    pub fn totals(&self) -> LoadStats {
         self.lock().clone()
     }
 }
 
-impl Totals {
+impl LoadStats {
     fn new(started: Instant) -> Self {
         Self {
             started,
-            counts: Counts::default(),
-            latency: Latencies::new(3),
-            service: Latencies::new(3),
-            send_delay: Latencies::new(3),
+            counts: RequestCounts::default(),
+            latency: LatencyHistogram::new(3),
+            service: LatencyHistogram::new(3),
+            send_delay: LatencyHistogram::new(3),
             by_mode: BTreeMap::new(),
             per_server: BTreeMap::new(),
-            seconds: Timeline::new(Duration::from_secs(1), TIMELINE_MAX),
-            slices: Timeline::new(SLICE, SLICES_MAX),
+            seconds: TimeSeries::new(Duration::from_secs(1), TIMELINE_MAX),
+            slices: TimeSeries::new(SLICE, SLICES_MAX),
             failures: Vec::new(),
             last_success: started,
-            last_done: started,
+            last_completed: started,
             gap_max: Duration::ZERO,
         }
     }
@@ -175,83 +175,83 @@ impl Totals {
         self.slices.advance(elapsed);
     }
 
-    fn record(&mut self, done: &Done) {
-        self.advance(done.ended);
-        self.last_done = self.last_done.max(done.ended);
-        self.counts.retried += u64::from(done.attempts > 1);
-        self.counts.verified += u64::from(done.verified == Some(true));
-        self.counts.mismatched += u64::from(done.verified == Some(false));
-        let latency = done.ended.saturating_duration_since(done.started);
-        let ok = done.outcome.is_ok();
-        if let Some(server) = done.server {
+    fn record(&mut self, sample: &RequestSample) {
+        self.advance(sample.completed);
+        self.last_completed = self.last_completed.max(sample.completed);
+        self.counts.retried += u64::from(sample.attempts > 1);
+        self.counts.verified += u64::from(sample.verified == Some(true));
+        self.counts.mismatched += u64::from(sample.verified == Some(false));
+        let latency = sample.completed.saturating_duration_since(sample.due);
+        let ok = sample.outcome.is_ok();
+        if let Some(server) = sample.server {
             self.per_server.entry(server).or_default().record(ok, latency);
         }
-        self.by_mode.entry(done.mode).or_default().record(ok, latency);
-        if done.attempts > 0 {
-            self.send_delay.record(done.sent.saturating_duration_since(done.started));
+        self.by_mode.entry(sample.mode).or_default().record(ok, latency);
+        if sample.attempts > 0 {
+            self.send_delay.record(sample.sent.saturating_duration_since(sample.due));
         }
-        match &done.outcome {
+        match &sample.outcome {
             Ok(()) => {
                 self.counts.ok += 1;
                 self.latency.record(latency);
-                self.service.record(done.ended.saturating_duration_since(done.sent));
+                self.service.record(sample.completed.saturating_duration_since(sample.sent));
                 self.seconds.success(latency);
                 self.slices.success(latency);
                 // Clients may report slightly out of order.
-                let gap = done.ended.saturating_duration_since(self.last_success);
+                let gap = sample.completed.saturating_duration_since(self.last_success);
                 self.gap_max = self.gap_max.max(gap);
-                self.last_success = self.last_success.max(done.ended);
+                self.last_success = self.last_success.max(sample.completed);
             }
             Err(failure) => {
                 self.counts.failed += 1;
                 self.counts.unknown += u64::from(failure.outcome_unknown);
                 self.seconds.failure();
                 self.slices.failure();
-                self.remember(&failure.cause);
+                self.record_failure(&failure.cause);
             }
         }
     }
 
-    fn remember(&mut self, cause: &str) {
-        let room = self.failures.len() < FAILURES_KEPT_MAX;
+    fn record_failure(&mut self, cause: &str) {
+        let has_space = self.failures.len() < FAILURE_KINDS_MAX;
         match self.failures.iter_mut().find(|(known, _)| known == cause) {
             Some((_, count)) => *count += 1,
-            None if room => self.failures.push((cause.to_owned(), 1)),
+            None if has_space => self.failures.push((cause.to_owned(), 1)),
             None => {}
         }
     }
 
     /// Returns the time from the start until the last request ended.
     pub fn duration(&self) -> Duration {
-        self.last_done - self.started
+        self.last_completed - self.started
     }
 
     /// Returns the longest time in which no request of any client succeeded. The time after the
     /// last request does not count, because no client was waiting.
     pub fn longest_gap(&self) -> Duration {
-        self.gap_max.max(self.last_done.saturating_duration_since(self.last_success))
+        self.gap_max.max(self.last_completed.saturating_duration_since(self.last_success))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tools::load::request::Failure;
+    use crate::tools::load::request::RequestFailure;
 
-    fn done(
+    fn sample(
         meter: &Meter,
         at_ms: u64,
-        took_ms: u64,
-        outcome: Result<(), Failure>,
+        latency_ms: u64,
+        outcome: Result<(), RequestFailure>,
         server: usize,
-    ) -> Done {
-        let ended = meter.totals().started + Duration::from_millis(at_ms);
-        let started = ended - Duration::from_millis(took_ms);
-        Done {
-            mode: Mode::Commit,
-            started,
-            sent: started,
-            ended,
+    ) -> RequestSample {
+        let completed = meter.totals().started + Duration::from_millis(at_ms);
+        let due = completed - Duration::from_millis(latency_ms);
+        RequestSample {
+            mode: LoadMode::Commit,
+            due,
+            sent: due,
+            completed,
             outcome,
             verified: None,
             server: Some(server),
@@ -259,16 +259,16 @@ mod tests {
         }
     }
 
-    fn failed(cause: &str, outcome_unknown: bool) -> Result<(), Failure> {
-        Err(Failure { cause: cause.to_owned(), outcome_unknown })
+    fn failed(cause: &str, outcome_unknown: bool) -> Result<(), RequestFailure> {
+        Err(RequestFailure { cause: cause.to_owned(), outcome_unknown })
     }
 
     #[test]
     fn seconds_without_requests_are_in_the_timeline() {
         let meter = Meter::start();
-        meter.record(&done(&meter, 100, 10, Ok(()), 0));
-        meter.record(&done(&meter, 2500, 20, Ok(()), 1));
-        meter.record(&done(&meter, 2600, 20, failed("down", false), 1));
+        meter.record(&sample(&meter, 100, 10, Ok(()), 0));
+        meter.record(&sample(&meter, 2500, 20, Ok(()), 1));
+        meter.record(&sample(&meter, 2600, 20, failed("down", false), 1));
         let totals = meter.totals();
         let counts: Vec<(f64, u64, u64)> = totals
             .seconds
@@ -286,12 +286,12 @@ mod tests {
     }
 
     #[test]
-    fn latency_counts_from_when_a_request_was_due_and_service_from_when_it_was_sent() {
+    fn latency_includes_send_delay_and_service_time_does_not() {
         let meter = Meter::start();
-        let late = done(&meter, 1000, 900, Ok(()), 0);
-        meter.record(&Done { sent: late.ended - Duration::from_millis(5), ..late });
+        let late = sample(&meter, 1000, 900, Ok(()), 0);
+        meter.record(&RequestSample { sent: late.completed - Duration::from_millis(5), ..late });
         let totals = meter.totals();
-        let near = |found: Option<f64>, ms: f64| (found.unwrap() - ms).abs() < 1.0;
+        let near = |actual: Option<f64>, ms: f64| (actual.unwrap() - ms).abs() < 1.0;
         assert!(
             near(totals.latency.percentiles().p50, 900.0)
                 && near(totals.service.percentiles().p50, 5.0),
@@ -303,10 +303,10 @@ mod tests {
     #[test]
     fn requests_due_before_the_restart_do_not_count() {
         let meter = Meter::start();
-        meter.record(&done(&meter, 300, 10, Ok(()), 0));
+        meter.record(&sample(&meter, 300, 10, Ok(()), 0));
         meter.restart(meter.totals().started + Duration::from_secs(2));
-        meter.record(&done(&meter, 5, 10, Ok(()), 0));
-        meter.record(&done(&meter, 50, 10, Ok(()), 0));
+        meter.record(&sample(&meter, 5, 10, Ok(()), 0));
+        meter.record(&sample(&meter, 50, 10, Ok(()), 0));
         let totals = meter.totals();
         assert_eq!((totals.counts.ok, totals.longest_gap()), (1, Duration::from_millis(50)));
         assert_eq!(totals.duration(), Duration::from_millis(50));
@@ -315,19 +315,19 @@ mod tests {
     #[test]
     fn unknown_outcome_counts_as_failed_and_as_unknown() {
         let meter = Meter::start();
-        let unknown = done(&meter, 5, 1, failed("lost", true), 0);
-        meter.record(&Done { verified: Some(false), ..unknown });
+        let unknown = sample(&meter, 5, 1, failed("lost", true), 0);
+        meter.record(&RequestSample { verified: Some(false), ..unknown });
         let totals = meter.totals();
         assert_eq!((totals.counts.ok, totals.counts.failed, totals.counts.unknown), (0, 1, 1));
         assert_eq!((totals.counts.verified, totals.counts.mismatched), (0, 1));
-        assert_eq!(totals.by_mode[&Mode::Commit].failed, 1);
+        assert_eq!(totals.by_mode[&LoadMode::Commit].failed, 1);
     }
 
     #[test]
     fn late_reports_do_not_lengthen_a_gap() {
         let meter = Meter::start();
         for ms in [20, 10, 25] {
-            meter.record(&done(&meter, ms, 0, Ok(()), 0));
+            meter.record(&sample(&meter, ms, 0, Ok(()), 0));
         }
         assert_eq!(meter.totals().longest_gap(), Duration::from_millis(20));
     }
@@ -335,12 +335,12 @@ mod tests {
     #[test]
     fn only_the_first_few_kinds_of_failure_are_listed() {
         let meter = Meter::start();
-        for number in 0..100 {
-            let cause = failed(&format!("cause {}", number % 20), false);
-            meter.record(&done(&meter, 1, 1, cause, 0));
+        for index in 0..100 {
+            let cause = failed(&format!("cause {}", index % 20), false);
+            meter.record(&sample(&meter, 1, 1, cause, 0));
         }
         let totals = meter.totals();
-        assert_eq!(totals.failures.len(), FAILURES_KEPT_MAX);
+        assert_eq!(totals.failures.len(), FAILURE_KINDS_MAX);
         assert_eq!((totals.failures[0].1, totals.counts.failed), (5, 100));
     }
 }

@@ -1,4 +1,4 @@
-//! The kinds of requests that clients send: a single kind, or several with weights.
+//! The weighted mix of request kinds in a load test.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,23 +10,23 @@ use rand::seq::IndexedRandom as _;
 /// A kind of request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Display)]
 #[display(rename_all = "lowercase")]
-pub enum Mode {
-    /// Hide a secret in the node's default cover, or in a given one.
+pub enum LoadMode {
+    /// Embed a secret in the node's default cover, or in a given one.
     Embed,
-    /// Extract a hidden secret.
+    /// Extract a secret from a stego image.
     Extract,
-    /// Hide a secret, extract it again, and compare.
+    /// Embed a secret, extract it again, and compare.
     Roundtrip,
-    /// Store a record without a picture.
+    /// Store a record without an image.
     Commit,
 }
 
-impl Mode {
+impl LoadMode {
     /// Every mode, for help texts.
     pub const ALL: [Self; 4] = [Self::Embed, Self::Extract, Self::Roundtrip, Self::Commit];
 }
 
-impl FromStr for Mode {
+impl FromStr for LoadMode {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -37,35 +37,36 @@ impl FromStr for Mode {
     }
 }
 
-/// Modes with their weights. There is at least one mode, no mode is listed twice, and no weight is
-/// 0.
+/// A non-empty list of distinct modes with positive weights.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mix(Vec<(Mode, u32)>);
+pub struct RequestMix(Vec<(LoadMode, u32)>);
 
-impl Mix {
-    pub fn modes(&self) -> impl Iterator<Item = Mode> + '_ {
+impl RequestMix {
+    /// Iterates over the modes, without their weights.
+    pub fn modes(&self) -> impl Iterator<Item = LoadMode> + '_ {
         self.0.iter().map(|(mode, _)| *mode)
     }
 
-    pub fn has(&self, mode: Mode) -> bool {
+    /// Returns true if the mix includes `mode`.
+    pub fn has(&self, mode: LoadMode) -> bool {
         self.modes().any(|each| each == mode)
     }
 
     /// Chooses a random mode by weight.
-    pub(crate) fn pick(&self, random: &mut SmallRng) -> Mode {
-        let chosen = self.0.choose_weighted(random, |(_, weight)| u64::from(*weight));
+    pub(crate) fn pick(&self, rng: &mut SmallRng) -> LoadMode {
+        let chosen = self.0.choose_weighted(rng, |(_, weight)| u64::from(*weight));
         chosen.expect("a mix has a mode with a positive weight").0
     }
 }
 
-impl From<Mode> for Mix {
-    fn from(mode: Mode) -> Self {
+impl From<LoadMode> for RequestMix {
+    fn from(mode: LoadMode) -> Self {
         Self(vec![(mode, 1)])
     }
 }
 
-impl fmt::Display for Mix {
-    /// Writes what [`FromStr`] reads: `embed`, or `embed=70,extract=30`.
+impl fmt::Display for RequestMix {
+    /// Formats the mix as `embed` or `embed=70,extract=30`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let [(mode, _)] = &self.0[..] {
             return mode.fmt(f);
@@ -76,11 +77,11 @@ impl fmt::Display for Mix {
     }
 }
 
-impl FromStr for Mix {
+impl FromStr for RequestMix {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut parts: Vec<(Mode, u32)> = Vec::new();
+        let mut parts: Vec<(LoadMode, u32)> = Vec::new();
         for part in text.split(',') {
             let (name, weight) = match part.split_once('=') {
                 Some(split) => split,
@@ -90,10 +91,10 @@ impl FromStr for Mix {
                     return Err(format!("{part:?} has no weight; write {part}=50, for instance"));
                 }
             };
-            let mode = name.trim().parse::<Mode>()?;
+            let mode = name.trim().parse::<LoadMode>()?;
             let weight = weight.trim().parse().ok().filter(|weight| *weight > 0);
             let weight =
-                weight.ok_or_else(|| format!("{part:?}: a weight is a whole number from 1"))?;
+                weight.ok_or_else(|| format!("{part:?}: a weight must be a positive integer"))?;
             if parts.iter().any(|(known, _)| *known == mode) {
                 return Err(format!("{mode} is given twice"));
             }
@@ -108,39 +109,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modes_and_mixes_are_read_as_they_are_written() {
-        for mode in Mode::ALL {
+    fn display_and_parse_round_trip() {
+        for mode in LoadMode::ALL {
             assert_eq!(mode.to_string().parse(), Ok(mode));
-            assert_eq!(mode.to_string().parse::<Mix>(), Ok(mode.into()));
+            assert_eq!(mode.to_string().parse::<RequestMix>(), Ok(mode.into()));
         }
-        let mix: Mix = "embed=70, extract=30".parse().unwrap();
+        let mix: RequestMix = "embed=70, extract=30".parse().unwrap();
         assert_eq!(mix.to_string(), "embed=70,extract=30");
-        assert!(mix.has(Mode::Extract) && !mix.has(Mode::Commit));
+        assert!(mix.has(LoadMode::Extract) && !mix.has(LoadMode::Commit));
     }
 
     #[test]
-    fn what_is_no_mix_is_refused_with_the_reason() {
+    fn invalid_mixes_are_rejected() {
         for (text, reason) in [
             ("flood", "known: embed"),
             ("embed,extract", "has no weight"),
-            ("embed=0", "from 1"),
+            ("embed=0", "positive integer"),
             ("embed=1,embed=2", "given twice"),
             ("embed=1,", "has no weight"),
         ] {
-            let refused = text.parse::<Mix>().unwrap_err();
-            assert!(refused.contains(reason), "{text}: {refused}");
+            let error = text.parse::<RequestMix>().unwrap_err();
+            assert!(error.contains(reason), "{text}: {error}");
         }
     }
 
     #[test]
-    fn modes_are_drawn_as_often_as_their_weights_say() {
-        let mix: Mix = "embed=70,extract=20,commit=10".parse().unwrap();
-        let mut random = crate::tools::load::seeded_rng(3, 0);
-        let drawn: Vec<Mode> = (0..10_000).map(|_| mix.pick(&mut random)).collect();
-        for (mode, share) in [(Mode::Embed, 7000), (Mode::Extract, 2000), (Mode::Commit, 1000)] {
-            let found = drawn.iter().filter(|each| **each == mode).count();
-            assert!(found.abs_diff(share) < 200, "{mode}: {found}");
+    fn modes_are_sampled_by_weight() {
+        let mix: RequestMix = "embed=70,extract=20,commit=10".parse().unwrap();
+        let mut rng = crate::tools::load::seeded_rng(3, 0);
+        let drawn: Vec<LoadMode> = (0..10_000).map(|_| mix.pick(&mut rng)).collect();
+        for (mode, expected) in
+            [(LoadMode::Embed, 7000), (LoadMode::Extract, 2000), (LoadMode::Commit, 1000)]
+        {
+            let count = drawn.iter().filter(|each| **each == mode).count();
+            assert!(count.abs_diff(expected) < 200, "{mode}: {count}");
         }
-        assert_eq!(Mix::from(Mode::Commit).pick(&mut random), Mode::Commit);
+        assert_eq!(RequestMix::from(LoadMode::Commit).pick(&mut rng), LoadMode::Commit);
     }
 }

@@ -1,7 +1,6 @@
-//! Puts load on a cluster and measures what clients see: latencies, the longest gap without a
-//! success, a timeline. This module uses only the public API of the nodes.
+//! Load testing through the public API: measures latency, throughput and availability gaps.
 //!
-//! Begin with [`generator::run`]. `plan` has the settings, and `meter` counts the results.
+//! See [`generator::run`]. `plan` has the settings, and `meter` counts the results.
 
 pub mod generator;
 pub mod histogram;
@@ -17,9 +16,9 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 
 pub use meter::Meter;
-pub use mix::{Mix, Mode};
-pub use monitor::Monitor;
-pub use plan::{LoadError, LoadPlan, Material, fresh_prefix};
+pub use mix::{LoadMode, RequestMix};
+pub use monitor::LeaderMonitor;
+pub use plan::{Corpus, LoadError, LoadPlan, fresh_prefix};
 pub use report::BenchReport;
 
 /// Returns a reproducible generator for test data. Each `stream` of a seed has its own sequence.

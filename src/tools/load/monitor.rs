@@ -1,51 +1,51 @@
-//! Watches the cluster during a load: who leads, since when, and how often the leader changes.
+//! Tracks leader changes during a load test.
 
 use std::time::Duration;
 
 use super::meter::Meter;
 use crate::api::cluster::ClusterStatus;
 use crate::clock::{self, Instant};
-use crate::tools::client::{Client, Stop};
+use crate::tools::client::{Client, StopSignal};
 
-/// How often to ask for statuses. A change of leader is seen up to this much too late.
-const INTERVAL: Duration = Duration::from_millis(100);
-/// Timeout of a status request.
-const WITHIN: Duration = Duration::from_secs(1);
+/// Status poll interval, which is also the time resolution of leader changes.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// At most this many leader changes are listed. Later ones only count as elections.
 const CHANGES_MAX: usize = 1000;
 
 /// A node became leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderChange {
-    /// When the monitor first saw it.
+    /// When the monitor first observed the new leader.
     pub at: Instant,
     pub leader: String,
     pub term: u64,
 }
 
-/// Polls every server's status, and keeps what it has learned.
+/// Tracks node names, terms and leaders by polling every server's status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Monitor {
+pub struct LeaderMonitor {
     /// The node name of each server, in the order of the servers. `None` if unknown.
     pub names: Vec<Option<String>>,
     pub first_term: Option<u64>,
     pub last_term: Option<u64>,
     pub leader: Option<String>,
     leader_term: Option<u64>,
-    /// All changes of leader. The first leader that was seen is not a change.
+    /// All leader changes, excluding the initial leader.
     pub changes: Vec<LeaderChange>,
 }
 
-impl Monitor {
-    /// Asks every server once.
+impl LeaderMonitor {
+    /// Polls every server once.
     pub fn poll(&mut self, client: &Client) {
-        let statuses: Vec<_> = client.statuses(WITHIN).into_iter().map(Result::ok).collect();
-        self.take_in(&statuses, clock::now());
+        let statuses: Vec<_> =
+            client.statuses(STATUS_TIMEOUT).into_iter().map(Result::ok).collect();
+        self.observe(&statuses, clock::now());
     }
 
-    /// Polls until `stop` trips, and tells `meter` who leads. Run it in its own thread.
-    pub fn watch(&mut self, client: &Client, meter: &Meter, stop: &Stop) {
-        while !stop.wait(INTERVAL) {
+    /// Polls and reports the leader to `meter`. Blocks until `stop` is triggered.
+    pub fn watch(&mut self, client: &Client, meter: &Meter, stop: &StopSignal) {
+        while !stop.wait(POLL_INTERVAL) {
             self.poll(client);
             meter.set_leader(self.leader.clone());
         }
@@ -62,28 +62,27 @@ impl Monitor {
         known.unwrap_or_else(|| client.servers().nth(server).address().to_owned())
     }
 
-    /// Learns from the status of each server, in the order of the servers. `None` means that the
-    /// server did not answer.
-    fn take_in(&mut self, statuses: &[Option<ClusterStatus>], at: Instant) {
+    /// Updates the monitor from `statuses`, in server order. Unresponsive servers are `None`.
+    fn observe(&mut self, statuses: &[Option<ClusterStatus>], at: Instant) {
         self.names.resize(statuses.len(), None);
         for (name, status) in self.names.iter_mut().zip(statuses) {
             if let Some(node) = status.as_ref().and_then(|status| status.node.as_ref()) {
                 *name = Some(node.to_string());
             }
         }
-        let said = || statuses.iter().flatten();
-        // If nodes name different leaders, the one with the later term is right.
-        let latest = said().filter(|status| status.leader_id.is_some()).max_by_key(|s| s.term);
+        let responses = || statuses.iter().flatten();
+        // If nodes report different leaders, the highest term wins.
+        let latest = responses().filter(|status| status.leader_id.is_some()).max_by_key(|s| s.term);
         if let Some((status, leader)) = latest.and_then(|s| Some((s, s.leader_id.as_ref()?))) {
-            self.leads(leader.as_str(), status.term, at);
+            self.record_leader(leader.as_str(), status.term, at);
         }
-        if let Some(term) = said().map(|status| status.term).max() {
+        if let Some(term) = responses().map(|status| status.term).max() {
             self.first_term.get_or_insert(term);
             self.last_term = self.last_term.max(Some(term));
         }
     }
 
-    fn leads(&mut self, leader: &str, term: u64, at: Instant) {
+    fn record_leader(&mut self, leader: &str, term: u64, at: Instant) {
         // A term has only one leader, so a second report about the same term is not a new change.
         if self.leader_term.is_some_and(|known| term <= known) {
             return;
@@ -112,31 +111,31 @@ mod tests {
     }
 
     #[test]
-    fn elections_are_rises_of_the_highest_term() {
+    fn each_new_term_counts_as_an_election() {
         let now = clock::now();
-        let mut learned = Monitor::default();
-        learned.take_in(&[status("n1", "n1", 3), None], now);
-        learned.take_in(&[None, status("n2", "n2", 4)], now);
-        learned.take_in(&[status("n1", "n1", 3), status("n2", "n2", 4)], now);
-        assert_eq!(learned.elections(), 1);
-        assert_eq!(learned.leader.as_deref(), Some("n2"));
-        assert_eq!(learned.names, [Some("n1".to_owned()), Some("n2".to_owned())]);
+        let mut monitor = LeaderMonitor::default();
+        monitor.observe(&[status("n1", "n1", 3), None], now);
+        monitor.observe(&[None, status("n2", "n2", 4)], now);
+        monitor.observe(&[status("n1", "n1", 3), status("n2", "n2", 4)], now);
+        assert_eq!(monitor.elections(), 1);
+        assert_eq!(monitor.leader.as_deref(), Some("n2"));
+        assert_eq!(monitor.names, [Some("n1".to_owned()), Some("n2".to_owned())]);
         let change = LeaderChange { at: now, leader: "n2".into(), term: 4 };
-        assert_eq!(learned.changes, [change]);
-        assert_eq!(Monitor::default().elections(), 0);
+        assert_eq!(monitor.changes, [change]);
+        assert_eq!(LeaderMonitor::default().elections(), 0);
     }
 
     #[test]
-    fn node_that_is_elected_again_is_a_change_of_leader() {
+    fn reelection_counts_as_a_leader_change() {
         let start = clock::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut learned = Monitor::default();
-        learned.take_in(&[status("n1", "n1", 3)], start);
+        let mut monitor = LeaderMonitor::default();
+        monitor.observe(&[status("n1", "n1", 3)], start);
         // First the monitor sees the candidacy, and later a report from the old term.
-        learned.take_in(&[status("n1", "", 4)], at(100));
-        learned.take_in(&[status("n1", "n1", 4)], at(200));
-        learned.take_in(&[status("n2", "n1", 3)], at(300));
-        let changes: Vec<Instant> = learned.changes.iter().map(|change| change.at).collect();
-        assert_eq!((changes, learned.elections()), (vec![at(200)], 1));
+        monitor.observe(&[status("n1", "", 4)], at(100));
+        monitor.observe(&[status("n1", "n1", 4)], at(200));
+        monitor.observe(&[status("n2", "n1", 3)], at(300));
+        let changes: Vec<Instant> = monitor.changes.iter().map(|change| change.at).collect();
+        assert_eq!((changes, monitor.elections()), (vec![at(200)], 1));
     }
 }

@@ -1,5 +1,4 @@
-//! The settings of a load, and what its clients send: the covers and secrets that the user gave, or
-//! random bytes.
+//! The settings and input data of a load test.
 
 use std::borrow::Cow;
 use std::io;
@@ -10,50 +9,47 @@ use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 
-use super::mix::Mix;
+use super::mix::RequestMix;
 use crate::clock;
 use crate::ident::RecordId;
 use crate::record::Method;
-use crate::tools::client::{CallError, EmbedRequest};
+use crate::tools::client::{EmbedRequest, RetryError};
 
-/// The requests of a load: which kinds, how many and how fast.
+/// The request mix, concurrency, rate and duration of a load test.
 #[derive(Clone)]
 pub struct LoadPlan {
-    pub mix: Mix,
+    pub mix: RequestMix,
     pub clients: usize,
-    /// How many requests each client of a closed loop makes, without the warm-up. `None`: until
-    /// stopped.
+    /// Requests per closed-loop client, excluding the warm-up. `None` means unlimited.
     pub requests: Option<u64>,
-    /// How long the load runs after the warm-up. `None`: no limit. An open loop needs a limit.
+    /// Run time after the warm-up. `None` means unlimited, which an open loop does not allow.
     pub duration: Option<Duration>,
     /// The load starts with a warm-up of this length, whose requests are not counted.
     pub warm_up: Duration,
-    /// `Some`: an open loop with this many requests a second from all clients together. `None`: a
-    /// closed loop.
+    /// Total requests per second of an open loop, or `None` for a closed loop.
     pub rate_rps: Option<f64>,
-    /// True: each client sends every request to its own server first, as behind a load balancer.
-    /// False: requests are spread over all servers, and busy ones are avoided.
+    /// Whether each client prefers one fixed server instead of balancing over all servers.
     pub sticky: bool,
     /// Reads each result back through another server and compares it. This is not part of the
     /// latency.
     pub verify: bool,
-    /// Size of the random secrets that are used if `material` has none.
+    /// Size of the random secrets that are used if `corpus` has none.
     pub secret_bytes: usize,
-    pub material: Material,
+    pub corpus: Corpus,
     pub seed: u64,
-    /// All record ids of this load begin with this prefix. No other load may use the same prefix.
+    /// Prefix of all record ids. It must be unique to this run.
     pub id_prefix: String,
 }
 
-/// Why the load could not begin.
+/// Why a load test could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    #[error("no stego picture to extract from: {0}")]
-    Preparation(#[source] Box<CallError>),
+    #[error("no stego image to extract from: {0}")]
+    Preparation(#[source] Box<RetryError>),
     #[error("record ids cannot begin with {0:?}")]
     Prefix(String),
     #[error("an open loop needs a duration")]
-    Endless,
+    NoDuration,
     #[error("only {started} of {wanted} clients could be started: {cause}")]
     Threads { started: usize, wanted: usize, cause: io::Error },
 }
@@ -67,44 +63,43 @@ impl LoadPlan {
 }
 
 /// Returns a new unique prefix. Prefixes sort by time.
-pub fn fresh_prefix(word: &str) -> String {
-    format!("{word}-{}", clock::fresh_time_ordered_uuid().simple())
+pub fn fresh_prefix(label: &str) -> String {
+    format!("{label}-{}", clock::uuid_v7().simple())
 }
 
 /// The covers, secrets and options for embeds. Cheap to clone, because clones share the bytes.
 /// There is no `Debug`, which would show the passphrase.
 #[derive(Clone, Default)]
-pub struct Material {
-    /// Each embed uses a random one of these. If empty, the node's own cover is used.
+pub struct Corpus {
+    /// Covers to pick from at random. If empty, embeds use the default cover.
     pub covers: Arc<Vec<Vec<u8>>>,
-    /// Each embed uses a random one of these. If empty, the secret is new random bytes.
+    /// Secrets to pick from at random. If empty, embeds use random bytes.
     pub secrets: Arc<Vec<Vec<u8>>>,
     pub passphrase: Option<String>,
-    /// `None`: the node's choice.
+    /// The embedding method, or `None` to let the node choose.
     pub method: Option<Method>,
-    /// Low bits of each colour sample to use; `None`: the node's choice.
+    /// LSBs to use per colour sample, or `None` to let the node choose.
     pub bits: Option<u8>,
 }
 
-impl Material {
-    /// Returns a random one of the given secrets, or `made_up_bytes` random bytes if there are
-    /// none.
-    pub(super) fn secret(&self, random: &mut SmallRng, made_up_bytes: usize) -> Cow<'_, [u8]> {
-        match self.secrets.choose(random) {
+impl Corpus {
+    /// Picks a random secret, or generates `random_len` random bytes if there are none.
+    pub(super) fn secret(&self, rng: &mut SmallRng, random_len: usize) -> Cow<'_, [u8]> {
+        match self.secrets.choose(rng) {
             Some(secret) => Cow::Borrowed(secret),
             None => {
-                let mut secret = vec![0; made_up_bytes];
-                random.fill(&mut secret[..]);
+                let mut secret = vec![0; random_len];
+                rng.fill(&mut secret[..]);
                 Cow::Owned(secret)
             }
         }
     }
 
-    /// Returns the request that hides `secret` in a random one of the given covers.
-    pub(super) fn embed<'a>(&'a self, secret: &'a [u8], random: &mut SmallRng) -> EmbedRequest<'a> {
+    /// Builds a request that embeds `secret` in a randomly picked cover.
+    pub(super) fn embed<'a>(&'a self, secret: &'a [u8], rng: &mut SmallRng) -> EmbedRequest<'a> {
         EmbedRequest {
             secret,
-            cover: self.covers.choose(random).map(Vec::as_slice),
+            cover: self.covers.choose(rng).map(Vec::as_slice),
             passphrase: self.passphrase.as_deref(),
             method: self.method,
             bits: self.bits,
@@ -118,20 +113,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_given_goes_before_what_is_made_up() {
-        let mut random = crate::tools::load::seeded_rng(1, 0);
-        let nothing = Material::default();
-        let secret = nothing.secret(&mut random, 9);
+    fn corpus_takes_precedence_over_random_data() {
+        let mut rng = crate::tools::load::seeded_rng(1, 0);
+        let empty = Corpus::default();
+        let secret = empty.secret(&mut rng, 9);
         assert_eq!(secret.len(), 9);
-        assert!(nothing.embed(&secret, &mut random).cover.is_none());
-        let given = Material {
+        assert!(empty.embed(&secret, &mut rng).cover.is_none());
+        let given = Corpus {
             covers: Arc::new(vec![b"a".to_vec(), b"b".to_vec()]),
             secrets: Arc::new(vec![b"s".to_vec()]),
-            ..Material::default()
+            ..Corpus::default()
         };
-        assert_eq!(&*given.secret(&mut random, 9), b"s");
+        assert_eq!(&*given.secret(&mut rng, 9), b"s");
         let drawn: Vec<Option<&[u8]>> =
-            (0..50).map(|_| given.embed(b"s", &mut random).cover).collect();
+            (0..50).map(|_| given.embed(b"s", &mut rng).cover).collect();
         assert!(drawn.contains(&Some(b"a")) && drawn.contains(&Some(b"b")));
     }
 }

@@ -5,35 +5,33 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::histogram::Percentiles;
-use super::meter::{Counts, Part, Totals};
-use super::monitor::Monitor;
+use super::meter::{GroupStats, LoadStats, RequestCounts};
+use super::monitor::LeaderMonitor;
 use super::plan::LoadPlan;
-use super::timeline::Second;
+use super::timeline::TimeBucket;
 use crate::clock::{self, Instant, millis};
 use crate::tools::client::Client;
 
-/// The report that `bench --json` writes. Times are in milliseconds unless a name says otherwise.
+/// The report that `bench --json` writes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct BenchReport {
     pub schema: u32,
-    /// Version of the program.
+    /// Version of the binary.
     pub version: String,
-    /// When counting began, in milliseconds since the Unix epoch.
-    pub begun_unix_ms: u64,
+    /// When measurement started, in milliseconds since the Unix epoch.
+    pub started_unix_ms: u64,
     pub mode: String,
-    /// `closed`: each client waits for its answer before it sends the next request, and latency
-    /// counts from when a request was sent. `open`: requests are due at a steady rate, and latency
-    /// counts from when a request was due.
+    /// The load model, `closed` or `open`. See [`generator`](super::generator).
     pub model: String,
     pub clients: usize,
-    /// In an open loop: how many requests were due each second.
+    /// The target request rate of an open loop.
     pub rate_rps: Option<f64>,
     pub warm_up_s: f64,
     /// Finished requests, without the warm-up.
     pub requests: u64,
     #[serde(flatten)]
-    pub counts: Counts,
-    /// Share of requests that failed, 0 to 1.
+    pub counts: RequestCounts,
+    /// Fraction of requests that failed, 0 to 1.
     pub error_rate: f64,
     pub duration_s: f64,
     pub throughput_rps: f64,
@@ -44,12 +42,12 @@ pub struct BenchReport {
     /// In an open loop: time from when a request was due until it was sent.
     pub send_delay_ms: Option<Percentiles>,
     pub max_gap_ms: f64,
-    pub per_node: BTreeMap<String, PartReport>,
-    pub by_mode: BTreeMap<String, PartReport>,
+    pub per_node: BTreeMap<String, GroupReport>,
+    pub by_mode: BTreeMap<String, GroupReport>,
     /// Elections during the run. Each new term counts as one election.
     pub elections: u64,
     pub leader_changes: Vec<LeaderChangeReport>,
-    pub timeline: Vec<Second>,
+    pub timeline: Vec<TimeBucket>,
     pub secret_bytes: usize,
     /// Number of files given with `--cover`.
     pub covers: usize,
@@ -59,50 +57,52 @@ pub struct BenchReport {
     pub servers: Vec<String>,
     /// True if Ctrl-C ended the run early.
     pub interrupted: bool,
-    /// The first few different failures, and how often each occurred.
+    /// The first few distinct failures, and how often each occurred.
     pub failures: BTreeMap<String, u64>,
 }
 
-/// Requests of one mode, or of one node.
+/// Statistics for one mode or one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct PartReport {
+pub struct GroupReport {
     pub ok: u64,
     pub failed: u64,
     pub latency_ms: Percentiles,
 }
 
-impl From<&Part> for PartReport {
-    fn from(part: &Part) -> Self {
-        Self { ok: part.ok, failed: part.failed, latency_ms: part.latency.percentiles() }
+impl From<&GroupStats> for GroupReport {
+    fn from(stats: &GroupStats) -> Self {
+        Self { ok: stats.ok, failed: stats.failed, latency_ms: stats.latency.percentiles() }
     }
 }
 
 /// A node became leader.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct LeaderChangeReport {
-    /// Seconds since counting began. Negative during the warm-up.
+    /// Seconds since measurement started. Negative during the warm-up.
     pub t_s: f64,
     pub leader: String,
     pub term: u64,
 }
 
 impl BenchReport {
+    /// Builds the report of a finished load test.
     pub fn new(
         client: &Client,
         plan: &LoadPlan,
-        totals: &Totals,
-        monitor: &Monitor,
+        totals: &LoadStats,
+        monitor: &LeaderMonitor,
         interrupted: bool,
     ) -> Self {
-        let named = |(server, part): (&usize, &Part)| (monitor.name(client, *server), part.into());
+        let named =
+            |(server, stats): (&usize, &GroupStats)| (monitor.name(client, *server), stats.into());
         let open = plan.rate_rps.is_some();
         let age_ms = clock::now().saturating_duration_since(totals.started).as_millis() as u64;
-        let Counts { ok, failed, .. } = totals.counts;
+        let RequestCounts { ok, failed, .. } = totals.counts;
         let (requests, duration_s) = (ok + failed, totals.duration().as_secs_f64());
         Self {
             schema: 1,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            begun_unix_ms: clock::unix_ms().saturating_sub(age_ms),
+            started_unix_ms: clock::unix_ms().saturating_sub(age_ms),
             mode: plan.mix.to_string(),
             model: if open { "open" } else { "closed" }.to_owned(),
             clients: plan.clients,
@@ -118,14 +118,18 @@ impl BenchReport {
             send_delay_ms: open.then(|| totals.send_delay.percentiles()),
             max_gap_ms: millis(totals.longest_gap()),
             per_node: totals.per_server.iter().map(named).collect(),
-            by_mode: totals.by_mode.iter().map(|(m, part)| (m.to_string(), part.into())).collect(),
+            by_mode: totals
+                .by_mode
+                .iter()
+                .map(|(m, stats)| (m.to_string(), stats.into()))
+                .collect(),
             elections: monitor.elections(),
             leader_changes: changes(monitor, totals.started),
             timeline: totals.seconds.rows(),
             secret_bytes: plan.secret_bytes,
-            covers: plan.material.covers.len(),
-            secrets: plan.material.secrets.len(),
-            method: plan.material.method.map(|method| method.to_string()),
+            covers: plan.corpus.covers.len(),
+            secrets: plan.corpus.secrets.len(),
+            method: plan.corpus.method.map(|method| method.to_string()),
             seed: plan.seed,
             servers: client.servers().iter().map(|server| server.url().to_owned()).collect(),
             interrupted,
@@ -134,7 +138,7 @@ impl BenchReport {
     }
 }
 
-fn changes(monitor: &Monitor, started: Instant) -> Vec<LeaderChangeReport> {
+fn changes(monitor: &LeaderMonitor, started: Instant) -> Vec<LeaderChangeReport> {
     let since = |at: Instant| match at.checked_duration_since(started) {
         Some(after) => after.as_secs_f64(),
         None => -(started - at).as_secs_f64(),

@@ -1,25 +1,24 @@
-//! Sends one request of a load, and checks the result.
+//! Sends one load test request and verifies its result.
 
 use std::borrow::Cow;
 
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 
-use super::mix::Mode;
+use super::mix::LoadMode;
 use super::plan::{LoadError, LoadPlan};
 use super::seeded_rng;
 use crate::clock::{self, Instant};
 use crate::ident::RecordId;
 use crate::record::{Digest, Durability};
-use crate::tools::client::{Answer, CallError, Client};
+use crate::tools::client::{Client, Response, RetryError};
 
-/// Maximum number of pictures that are prepared for extract mode. All clients share them. A few are
-/// enough, and each needs memory.
-const PREPARED_MAX: usize = 8;
+/// Maximum number of stego images that extract clients share. This bounds memory use.
+const EXTRACT_INPUTS_MAX: usize = 8;
 
 /// Why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
+pub struct RequestFailure {
     pub cause: String,
     /// True if the request may have taken effect.
     pub outcome_unknown: bool,
@@ -27,165 +26,165 @@ pub struct Failure {
 
 /// One finished request.
 #[derive(Debug, Clone)]
-pub struct Done {
-    pub mode: Mode,
+pub struct RequestSample {
+    pub mode: LoadMode,
     /// When the request was due. In a closed loop, when it was sent.
-    pub started: Instant,
+    pub due: Instant,
     pub sent: Instant,
-    /// When the request was answered. Does not include reading the result back.
-    pub ended: Instant,
-    pub outcome: Result<(), Failure>,
+    /// When the response arrived, before any verification.
+    pub completed: Instant,
+    pub outcome: Result<(), RequestFailure>,
     /// Whether the result was correct. `None` if it was not read back.
     pub verified: Option<bool>,
-    /// Index of the server that answered. If none did, the server that was asked first. `None` if
-    /// the request was never sent.
+    /// Index of the server that responded, or else of the first one tried. `None` if the request
+    /// was never sent.
     pub server: Option<usize>,
     /// Number of attempts; 0 if the request was never sent.
     pub attempts: u32,
 }
 
-/// A picture to extract from, and the secret in it.
-pub(super) struct Prepared {
+/// An image to extract from, and the secret in it.
+pub(super) struct ExtractInput {
     secret: Vec<u8>,
-    picture: Vec<u8>,
+    image: Vec<u8>,
 }
 
-/// Shared by all requests of a load.
-pub(super) struct Context<'a> {
+/// The inputs that all requests of one client share.
+pub(super) struct RequestContext<'a> {
     pub client: &'a Client,
     pub plan: &'a LoadPlan,
-    pub pictures: &'a [Prepared],
+    pub images: &'a [ExtractInput],
 }
 
-impl Context<'_> {
-    /// Sends one request and checks the result. Asks server `first` before the others. `due` is
-    /// `None` in a closed loop.
+impl RequestContext<'_> {
+    /// Sends one request, starting at server `first`, and verifies the result. `due` is `None` in a
+    /// closed loop.
     pub fn send(
         &self,
         first: usize,
         id: &RecordId,
-        random: &mut SmallRng,
+        rng: &mut SmallRng,
         due: Option<Instant>,
-    ) -> Done {
-        let Self { client, plan, pictures } = self;
-        let mode = plan.mix.pick(random);
+    ) -> RequestSample {
+        let Self { client, plan, images } = self;
+        let mode = plan.mix.pick(rng);
         let server = Some(first % client.servers().len());
-        // Prepare the input before the clock starts, because the time to make random bytes is not
-        // part of the latency.
-        let picture = pictures.choose(random).filter(|_| mode == Mode::Extract);
-        let secret = match picture {
-            Some(prepared) => Cow::Borrowed(&prepared.secret[..]),
-            None => plan.material.secret(random, plan.secret_bytes),
+        // Generate the input before the clock starts, to exclude it from the latency.
+        let image = images.choose(rng).filter(|_| mode == LoadMode::Extract);
+        let secret = match image {
+            Some(input) => Cow::Borrowed(&input.secret[..]),
+            None => plan.corpus.secret(rng, plan.secret_bytes),
         };
-        let embed = plan.material.embed(&secret, random);
+        let embed = plan.corpus.embed(&secret, rng);
         let sent = clock::now();
-        let mut done = Done {
+        let mut sample = RequestSample {
             mode,
-            started: due.unwrap_or(sent),
+            due: due.unwrap_or(sent),
             sent,
-            ended: sent,
+            completed: sent,
             outcome: Ok(()),
             verified: None,
             server,
             attempts: 0,
         };
-        let answered = match (mode, picture) {
-            (Mode::Commit, _) => {
-                done.count(client.commit(first, id)).map(|record| Made::Record(record.stego_sha256))
+        let output = match (mode, image) {
+            (LoadMode::Commit, _) => sample
+                .record(client.commit(first, id))
+                .map(|record| RequestOutput::Record(record.stego_sha256)),
+            (_, Some(input)) => {
+                sample.record(self.extract(first, &input.image)).map(RequestOutput::Secret)
             }
-            (_, Some(prepared)) => {
-                done.count(self.extract(first, &prepared.picture)).map(Made::Secret)
+            (_, None) => {
+                sample.record(client.embed_image(first, id, &embed)).map(RequestOutput::Image)
             }
-            (_, None) => done.count(client.embed_picture(first, id, &embed)).map(Made::Picture),
         };
-        let answered = match answered {
-            Ok(Made::Picture(picture)) if mode == Mode::Roundtrip => {
-                done.count(self.extract(first + 1, &picture)).map(Made::Secret)
+        let output = match output {
+            Ok(RequestOutput::Image(image)) if mode == LoadMode::Roundtrip => {
+                sample.record(self.extract(first + 1, &image)).map(RequestOutput::Secret)
             }
             other => other,
         };
-        done.ended = clock::now();
-        let wrong = match answered {
-            Err(failure) => return Done { outcome: Err(failure), ..done },
-            Ok(Made::Secret(found)) => differs(&found, &secret),
-            Ok(_) if !plan.verify => return done,
-            Ok(Made::Picture(picture)) => match self.extract(first + 1, &picture) {
-                Ok(answer) => differs(&answer.value, &secret),
-                Err(error) => Some(format!("not read back: {}", error.last)),
+        sample.completed = clock::now();
+        let error = match output {
+            Err(failure) => return RequestSample { outcome: Err(failure), ..sample },
+            Ok(RequestOutput::Secret(actual)) => mismatch(&actual, &secret),
+            Ok(_) if !plan.verify => return sample,
+            Ok(RequestOutput::Image(image)) => match self.extract(first + 1, &image) {
+                Ok(response) => mismatch(&response.value, &secret),
+                Err(error) => Some(format!("read-back failed: {}", error.last)),
             },
-            Ok(Made::Record(digest)) => match client.record(first + 1, id) {
-                Ok(answer) if answer.value.record.stego_sha256 == digest => None,
-                Ok(answer) => {
-                    let found = answer.value.record.stego_sha256;
-                    Some(format!("the ledger has {found}, not {digest}"))
+            Ok(RequestOutput::Record(digest)) => match client.record(first + 1, id) {
+                Ok(response) if response.value.record.stego_sha256 == digest => None,
+                Ok(response) => {
+                    let actual = response.value.record.stego_sha256;
+                    Some(format!("the ledger has {actual}, not {digest}"))
                 }
-                Err(error) => Some(format!("not read back: {}", error.last)),
+                Err(error) => Some(format!("read-back failed: {}", error.last)),
             },
         };
-        done.verified = Some(wrong.is_none());
-        let failure = |cause| Err(Failure { cause, outcome_unknown: false });
-        Done { outcome: wrong.map_or(Ok(()), failure), ..done }
+        sample.verified = Some(error.is_none());
+        let failure = |cause| Err(RequestFailure { cause, outcome_unknown: false });
+        RequestSample { outcome: error.map_or(Ok(()), failure), ..sample }
     }
 
-    fn extract(&self, server: usize, picture: &[u8]) -> Result<Answer<Vec<u8>>, CallError> {
-        let passphrase = self.plan.material.passphrase.as_deref();
-        self.client.extract_bytes(server, picture, passphrase)
+    fn extract(&self, server: usize, image: &[u8]) -> Result<Response<Vec<u8>>, RetryError> {
+        let passphrase = self.plan.corpus.passphrase.as_deref();
+        self.client.extract_bytes(server, image, passphrase)
     }
 }
 
 /// The result of a successful request.
-enum Made {
-    Picture(Vec<u8>),
+enum RequestOutput {
+    Image(Vec<u8>),
     Secret(Vec<u8>),
     Record(Digest),
 }
 
-/// Returns a sentence that describes the difference if `found` is not `secret`.
-fn differs(found: &[u8], secret: &[u8]) -> Option<String> {
-    let (found_bytes, hidden_bytes) = (found.len(), secret.len());
-    (found != secret)
-        .then(|| format!("extract gave {found_bytes} bytes that are not the {hidden_bytes} hidden"))
+/// Describes the mismatch if `actual` differs from `secret`.
+fn mismatch(actual: &[u8], secret: &[u8]) -> Option<String> {
+    let (actual_len, expected_len) = (actual.len(), secret.len());
+    (actual != secret)
+        .then(|| format!("extracted {actual_len} bytes differ from the {expected_len} embedded"))
 }
 
-impl Done {
-    /// Notes the server that answered and the number of attempts. A write that no quorum stored is
-    /// a failure.
-    fn count<T>(&mut self, called: Result<Answer<T>, CallError>) -> Result<T, Failure> {
-        match called {
-            Ok(answer) => {
-                self.server = Some(answer.server_index);
-                self.attempts = self.attempts.max(answer.attempts);
-                if answer.durability == Some(Durability::Local) {
+impl RequestSample {
+    /// Records the responding server and the attempt count. A solo mode write counts as a failure.
+    fn record<T>(&mut self, result: Result<Response<T>, RetryError>) -> Result<T, RequestFailure> {
+        match result {
+            Ok(response) => {
+                self.server = Some(response.server_index);
+                self.attempts = self.attempts.max(response.attempts);
+                if response.durability == Some(Durability::Local) {
                     let cause =
                         "no quorum: only one node stored the record; see `stegcluster status`";
-                    return Err(Failure { cause: cause.to_owned(), outcome_unknown: false });
+                    return Err(RequestFailure { cause: cause.to_owned(), outcome_unknown: false });
                 }
-                Ok(answer.value)
+                Ok(response.value)
             }
-            Err(CallError { last, attempts, outcome_unknown, .. }) => {
+            Err(RetryError { last, attempts, outcome_unknown, .. }) => {
                 self.attempts = self.attempts.max(attempts);
-                Err(Failure { cause: last.to_string(), outcome_unknown })
+                Err(RequestFailure { cause: last.to_string(), outcome_unknown })
             }
         }
     }
 }
 
-/// Makes the pictures for extract mode, if the mix has it.
-pub(super) fn prepare(client: &Client, plan: &LoadPlan) -> Result<Vec<Prepared>, LoadError> {
-    if !plan.mix.has(Mode::Extract) {
+/// Creates the stego images for extract requests, if the mix includes any.
+pub(super) fn prepare(client: &Client, plan: &LoadPlan) -> Result<Vec<ExtractInput>, LoadError> {
+    if !plan.mix.has(LoadMode::Extract) {
         return Ok(Vec::new());
     }
-    let count = plan.clients.max(plan.material.covers.len()).clamp(1, PREPARED_MAX);
-    let mut random = seeded_rng(plan.seed, u64::MAX);
+    let count = plan.clients.max(plan.corpus.covers.len()).clamp(1, EXTRACT_INPUTS_MAX);
+    let mut rng = seeded_rng(plan.seed, u64::MAX);
     (0..count)
-        .map(|number| {
-            // No client has this number, so these ids are unique.
-            let id = plan.record_id(plan.clients, number as u64)?;
-            let secret = plan.material.secret(&mut random, plan.secret_bytes).into_owned();
-            let request = plan.material.embed(&secret, &mut random);
-            let answer = client.embed_picture(number, &id, &request);
-            let picture = answer.map_err(|error| LoadError::Preparation(Box::new(error)))?.value;
-            Ok(Prepared { secret, picture })
+        .map(|index| {
+            // Use an index past the last client, so that the ids are unique.
+            let id = plan.record_id(plan.clients, index as u64)?;
+            let secret = plan.corpus.secret(&mut rng, plan.secret_bytes).into_owned();
+            let request = plan.corpus.embed(&secret, &mut rng);
+            let response = client.embed_image(index, &id, &request);
+            let image = response.map_err(|error| LoadError::Preparation(Box::new(error)))?.value;
+            Ok(ExtractInput { secret, image })
         })
         .collect()
 }

@@ -1,15 +1,15 @@
-//! The timeline of a load: one row for each second, or for slices of another length.
+//! Aggregates load test results into fixed time buckets.
 
 use std::time::Duration;
 
 use serde::Serialize;
 
-use super::histogram::Latencies;
+use super::histogram::LatencyHistogram;
 
-/// One row: a second of a load, or a slice of another length.
+/// The request counts and latencies of one interval.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct Second {
-    /// Start of this row, in seconds since counting began.
+pub struct TimeBucket {
+    /// Start of the bucket, in seconds since measurement started.
     pub t_s: f64,
     pub ok: u64,
     pub failed: u64,
@@ -17,35 +17,36 @@ pub struct Second {
     pub p90_ms: Option<f64>,
     pub p99_ms: Option<f64>,
     pub max_ms: Option<f64>,
-    /// The last known leader in this row.
+    /// The last known leader in this bucket.
     pub leader: Option<String>,
 }
 
-/// Builds the rows. A request counts in the row in which its answer arrived.
+/// Contiguous time buckets. Requests are bucketed by completion time.
 #[derive(Debug, Clone)]
-pub struct Timeline {
-    length: Duration,
+pub struct TimeSeries {
+    interval: Duration,
     rows_max: usize,
-    closed: Vec<Second>,
-    open: Second,
-    latencies: Latencies,
+    closed: Vec<TimeBucket>,
+    open: TimeBucket,
+    latencies: LatencyHistogram,
 }
 
-impl Timeline {
-    /// Creates a timeline that leaves out everything after `rows_max` rows.
-    pub(super) fn new(length: Duration, rows_max: usize) -> Self {
-        let latencies = Latencies::new(2);
-        let open = Second::default();
-        Self { length, rows_max, closed: Vec::new(), open, latencies }
+impl TimeSeries {
+    /// Creates a series that is truncated after `rows_max` buckets.
+    pub(super) fn new(interval: Duration, rows_max: usize) -> Self {
+        let latencies = LatencyHistogram::new(2);
+        let open = TimeBucket::default();
+        Self { interval, rows_max, closed: Vec::new(), open, latencies }
     }
 
-    /// Closes the rows that are over at `elapsed`.
+    /// Closes the buckets that end at or before `elapsed`.
     pub(super) fn advance(&mut self, elapsed: Duration) {
-        let current = (elapsed.as_nanos() / self.length.as_nanos().max(1)) as usize;
+        let current = (elapsed.as_nanos() / self.interval.as_nanos().max(1)) as usize;
         while self.closed.len() < current.min(self.rows_max) {
-            self.closed.push(self.filled());
-            let t_s = self.length.as_secs_f64() * self.closed.len() as f64;
-            self.open = Second { t_s, leader: self.open.leader.take(), ..Second::default() };
+            self.closed.push(self.snapshot());
+            let t_s = self.interval.as_secs_f64() * self.closed.len() as f64;
+            self.open =
+                TimeBucket { t_s, leader: self.open.leader.take(), ..TimeBucket::default() };
             self.latencies.clear();
         }
     }
@@ -67,23 +68,22 @@ impl Timeline {
         self.open.leader.clone()
     }
 
-    /// Returns the last finished row.
-    pub(super) fn last_closed(&self) -> Option<&Second> {
+    pub(super) fn last_closed(&self) -> Option<&TimeBucket> {
         self.closed.last()
     }
 
-    /// Returns all rows, including the open one unless it is empty.
-    pub fn rows(&self) -> Vec<Second> {
+    /// Returns all buckets, including the current one unless it is empty.
+    pub fn rows(&self) -> Vec<TimeBucket> {
         let mut rows = self.closed.clone();
-        let room = self.closed.len() < self.rows_max;
-        if room && self.open.ok + self.open.failed > 0 {
-            rows.push(self.filled());
+        let has_space = self.closed.len() < self.rows_max;
+        if has_space && self.open.ok + self.open.failed > 0 {
+            rows.push(self.snapshot());
         }
         rows
     }
 
-    fn filled(&self) -> Second {
-        Second {
+    fn snapshot(&self) -> TimeBucket {
+        TimeBucket {
             p50_ms: self.latencies.quantile_ms(0.5),
             p90_ms: self.latencies.quantile_ms(0.9),
             p99_ms: self.latencies.quantile_ms(0.99),
@@ -100,8 +100,8 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[test]
-    fn rows_have_no_holes_and_end_at_rows_max() {
-        let mut timeline = Timeline::new(100 * MS, 4);
+    fn rows_are_contiguous_and_bounded() {
+        let mut timeline = TimeSeries::new(100 * MS, 4);
         timeline.set_leader(Some("n1".into()));
         timeline.success(7 * MS);
         timeline.advance(250 * MS);

@@ -1,4 +1,4 @@
-//! Encodes forms as browsers do.
+//! Encodes multipart forms.
 
 /// A field of a form: its name, its file name (empty if it is not a file), and its content.
 pub type Field<'a> = (&'a str, &'a str, &'a [u8]);

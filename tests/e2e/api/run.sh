@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Tests the API of a real node with schemathesis. It sends everything that the description
-# (openapi.json) allows, and much that it does not. Each answer must match the description: no 5xx
+# (openapi.json) allows, and much that it does not. Each response must match the description: no 5xx
 # except a described 503, and no other status, header, content type or body.
 #
-# usage: tests/e2e/api/run.sh BINARY TOOLS_FOLDER [ARGUMENTS OF SCHEMATHESIS]
+# usage: tests/e2e/api/run.sh BINARY TOOLS_DIR [ARGUMENTS OF SCHEMATHESIS]
 # Needs python3 with venv, and PyPI the first time. Without them the script prints a note and
 # succeeds, unless STEGCLUSTER_API_TEST=must.
 set -euo pipefail
@@ -20,24 +20,24 @@ skip() {
 }
 reason=$(tests/python.sh "$venv" "$wanted") || skip "$reason"
 
-# The system chooses free ports. If another process takes one first, the node reports that.
+# The kernel chooses free ports. If another process takes one first, the node reports that.
 ports() {
   python3 -c 'import socket
-held = [socket.create_server(("127.0.0.1", 0)) for _ in range(2)]
-print(*(s.getsockname()[1] for s in held))'
+sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(2)]
+print(*(s.getsockname()[1] for s in sockets))'
 }
 read -r client raft <<<"$(ports)"
-folder=$(mktemp -d)
+dir=$(mktemp -d)
 "$binary" serve --listen "127.0.0.1:$client" --raft-listen "127.0.0.1:$raft" \
-  --data-dir "$folder/n1" >"$folder/log" 2>&1 &
+  --data-dir "$dir/n1" >"$dir/log" 2>&1 &
 node=$!
-trap 'kill "$node" 2>/dev/null || true; wait "$node" 2>/dev/null || true; rm -rf "$folder"' EXIT
+trap 'kill "$node" 2>/dev/null || true; wait "$node" 2>/dev/null || true; rm -rf "$dir"' EXIT
 
 # Excluded, with the reasons:
-# - POST /admin/fail makes the node fail on purpose; tests/cluster tests it.
+# - POST /admin/fail injects faults; tests/cluster tests it.
 # - GET /cluster/events never ends; src/http/tests.rs reads it.
 # - positive_data_acceptance: a valid request can still fail because of its content (a broken
-#   picture, an unknown record), which a schema cannot express.
+#   image, an unknown record), which a schema cannot express.
 # - negative_data_rejection: all form fields are texts, so a number instead of a text is no visible
 #   error. And unknown query parameters are ignored on purpose, because some proxies add them.
 status=0
@@ -49,9 +49,9 @@ SCHEMATHESIS_HOOKS=hooks PYTHONPATH=tests/e2e/api PYTHONDONTWRITEBYTECODE=1 \
   --checks all --exclude-checks positive_data_acceptance,negative_data_rejection \
   --warnings off "$@" || status=$?
 [ "$status" = 124 ] && echo "the API test took too long" >&2
-if grep -q panicked "$folder/log"; then
-  grep -A3 panicked "$folder/log" >&2
+if grep -q panicked "$dir/log"; then
+  grep -A3 panicked "$dir/log" >&2
   status=1
 fi
-kill -0 "$node" 2>/dev/null || { echo "the node ended:" >&2; tail -5 "$folder/log" >&2; status=1; }
+kill -0 "$node" 2>/dev/null || { echo "the node exited:" >&2; tail -5 "$dir/log" >&2; status=1; }
 exit "$status"

@@ -1,5 +1,5 @@
 // Starts real nodes for the tests: the binary that was just built, on free ports, with temporary
-// folders. Stops only the processes that it started.
+// directories. Stops only the processes that it started.
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -47,14 +47,14 @@ export class Cluster {
   static async start(count, { only = count, flags = [] } = {}) {
     if (!BINARY) throw new Error("STEGCLUSTER names the binary to test");
     const cluster = new Cluster();
-    cluster.folder = await mkdtemp(path.join(tmpdir(), "stegcluster-browser-"));
+    cluster.dir = await mkdtemp(path.join(tmpdir(), "stegcluster-browser-"));
     cluster.flags = flags;
     const ports = await freePorts(count * 2);
     cluster.nodes = new Map(
       Array.from({ length: count }, (_, i) => [`n${i + 1}`, { port: ports[2 * i], raft: ports[2 * i + 1], process: null }]),
     );
     const lines = [...cluster.nodes].map(([id, { port, raft }]) => `  ${id}: {address: "127.0.0.1:${port}", raft: "127.0.0.1:${raft}"}`);
-    await writeFile(path.join(cluster.folder, "cluster.yaml"), `cluster: browser-test\nnodes:\n${lines.join("\n")}\ndata_dir: ${cluster.folder}/{id}\n`);
+    await writeFile(path.join(cluster.dir, "cluster.yaml"), `cluster: browser-test\nnodes:\n${lines.join("\n")}\ndata_dir: ${cluster.dir}/{id}\n`);
     for (const id of [...cluster.nodes.keys()].slice(0, only)) cluster.run(id);
     return cluster;
   }
@@ -62,7 +62,7 @@ export class Cluster {
   run(id) {
     const node = this.nodes.get(id);
     node.log = "";
-    node.process = spawn(BINARY, ["serve", "--config", path.join(this.folder, "cluster.yaml"), "--id", id, ...this.flags], {
+    node.process = spawn(BINARY, ["serve", "--config", path.join(this.dir, "cluster.yaml"), "--id", id, ...this.flags], {
       stdio: ["ignore", "pipe", "pipe"],
     });
     for (const stream of [node.process.stdout, node.process.stderr]) stream.on("data", (text) => (node.log += text));
@@ -94,11 +94,11 @@ export class Cluster {
   }
 
   async adminToken(id) {
-    return (await readFile(path.join(this.folder, id, "admin.token"), "utf8")).trim();
+    return (await readFile(path.join(this.dir, id, "admin.token"), "utf8")).trim();
   }
 
   async stop() {
     for (const id of this.nodes.keys()) await this.kill(id);
-    await rm(this.folder, { recursive: true, force: true });
+    await rm(this.dir, { recursive: true, force: true });
   }
 }

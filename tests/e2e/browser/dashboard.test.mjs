@@ -15,14 +15,14 @@ const ASSETS = new URL("../../../assets/", import.meta.url);
 const COVER = await readFile(new URL("dandelions.jpg", ASSETS));
 const PNG_COVER = await readFile(new URL("astronaut.png", ASSETS));
 const AXE = await readFile(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
-const VIEWS = ["cluster", "hide", "find", "mark", "trace", "load", "records"];
+const VIEWS = ["cluster", "embed", "extract", "mark", "trace", "load", "records"];
 const SECRET = Buffer.from("What nobody should see: größer als ein Satz.\n");
 
 const text = (name, buffer = SECRET) => ({ name, mimeType: "text/plain", buffer });
 const jpeg = { name: "photo.jpg", mimeType: "image/jpeg", buffer: COVER };
 const png = { name: "photo.png", mimeType: "image/png", buffer: PNG_COVER };
 
-/** A white picture of 24 bits, as a BMP file. */
+/** A white image of 24 bits, as a BMP file. */
 function bmp(side) {
   const row = Math.ceil((side * 3) / 4) * 4;
   const file = Buffer.alloc(54 + row * side, 0xff);
@@ -41,8 +41,8 @@ function bmp(side) {
 async function assertAccessible(page, what) {
   if (!(await page.evaluate(() => "axe" in globalThis))) await page.evaluate(AXE);
   const { violations } = await page.evaluate(() => axe.run(document, { resultTypes: ["violations"] }));
-  const told = violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => `${node.target} ${node.failureSummary}`).join("; ")}`);
-  assert.deepEqual(told, [], what);
+  const messages = violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => `${node.target} ${node.failureSummary}`).join("; ")}`);
+  assert.deepEqual(messages, [], what);
 }
 
 after(close);
@@ -57,7 +57,7 @@ describe("three nodes", () => {
 
   after(() => cluster.stop());
 
-  test("formation is seen as it happens", async () => {
+  test("bootstrap is shown live", async () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
       await textIs(page, "#tile-leader", /^none$/);
       await textIs(page, "#banner", /^No cluster yet.*n2, n3/);
@@ -74,25 +74,25 @@ describe("three nodes", () => {
     });
   });
 
-  test("a file is hidden, shown beside its original, and found again", async () => {
+  test("a file is embedded, shown beside its cover, and extracted", async () => {
     await withPage(cluster.url("n2"), {}, async (page) => {
-      await show(page, "hide");
-      await page.setInputFiles("#hide-secret input", text("letter.txt"));
-      await page.setInputFiles("#hide-cover input", png);
-      await textIs(page, "#room-text", /of 96\.0 KiB/);
-      await page.fill("#hide-pass", "correct horse");
-      await textIs(page, "#room-text", /of 47\.2 KiB/);
-      await page.click("#hide-form button[type=submit]");
-      await page.waitForSelector("#hide-result:not([hidden]) #hide-facts dd");
-      const facts = await page.textContent("#hide-facts");
-      assert.match(facts, /adaptive/);
-      assert.match(facts, /a quorum/);
-      assert.match(facts, /PSNR\d+\.\d dB/);
+      await show(page, "embed");
+      await page.setInputFiles("#embed-secret input", text("letter.txt"));
+      await page.setInputFiles("#embed-cover input", png);
+      await textIs(page, "#capacity-text", /of 96\.0 KiB/);
+      await page.fill("#embed-pass", "correct horse");
+      await textIs(page, "#capacity-text", /of 47\.2 KiB/);
+      await page.click("#embed-form button[type=submit]");
+      await page.waitForSelector("#embed-result:not([hidden]) #embed-details dd");
+      const details = await page.textContent("#embed-details");
+      assert.match(details, /adaptive/);
+      assert.match(details, /a quorum/);
+      assert.match(details, /PSNR\d+\.\d dB/);
       // The page must show the number of changes, and draw them as bright points.
-      const changed = facts.match(/Changed([\d,]+) of/)[1];
-      const seen = await page.textContent("#difference-note");
-      assert.match(seen, /pixels differ/);
-      assert.ok(Number(changed.replace(",", "")) > 50, facts);
+      const changed = details.match(/Changed([\d,]+) of/)[1];
+      const note = await page.textContent("#difference-note");
+      assert.match(note, /pixels differ/);
+      assert.ok(Number(changed.replace(",", "")) > 50, details);
       const lit = await page.$eval("#shown-difference", (canvas) => {
         const { data } = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height);
         let count = 0;
@@ -101,44 +101,44 @@ describe("three nodes", () => {
       });
       assert.ok(lit > 50, `${lit} points are lit`);
 
-      const [download] = await Promise.all([page.waitForEvent("download"), page.click("#hide-download")]);
-      const picture = await readFile(await download.path());
-      await show(page, "find");
-      await page.setInputFiles("#find-picture input", { name: "holiday.png", mimeType: "image/png", buffer: picture });
-      await page.fill("#find-pass", "correct horse");
-      await page.click("#find-form button[type=submit]");
-      await textIs(page, "#found-text", /größer als ein Satz/);
-      const [found] = await Promise.all([page.waitForEvent("download"), page.click("#found-download")]);
-      assert.deepEqual(await readFile(await found.path()), SECRET);
+      const [download] = await Promise.all([page.waitForEvent("download"), page.click("#embed-download")]);
+      const image = await readFile(await download.path());
+      await show(page, "extract");
+      await page.setInputFiles("#extract-image input", { name: "holiday.png", mimeType: "image/png", buffer: image });
+      await page.fill("#extract-pass", "correct horse");
+      await page.click("#extract-form button[type=submit]");
+      await textIs(page, "#extracted-text", /größer als ein Satz/);
+      const [extracted] = await Promise.all([page.waitForEvent("download"), page.click("#extracted-download")]);
+      assert.deepEqual(await readFile(await extracted.path()), SECRET);
 
-      await page.fill("#find-pass", "wrong horse");
-      await page.click("#find-form button[type=submit]");
-      await textIs(page, "#find-message", /Could not find anything.*passphrase/);
-      assert.ok(await page.isVisible("#find-message"));
+      await page.fill("#extract-pass", "wrong horse");
+      await page.click("#extract-form button[type=submit]");
+      await textIs(page, "#extract-message", /Could not extract a secret.*passphrase/);
+      assert.ok(await page.isVisible("#extract-message"));
 
       await show(page, "trace");
-      await page.setInputFiles("#trace-picture input", { name: "holiday.png", mimeType: "image/png", buffer: picture });
-      await textIs(page, "#trace-verdict", /^Made by this cluster/);
+      await page.setInputFiles("#trace-image input", { name: "holiday.png", mimeType: "image/png", buffer: image });
+      await textIs(page, "#trace-verdict", /^Created by this cluster/);
     });
   });
 
   test("a JPEG stays a JPEG", async () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
-      await show(page, "hide");
-      await page.setInputFiles("#hide-secret input", text("letter.txt"));
-      await page.setInputFiles("#hide-cover input", jpeg);
-      await textIs(page, "#room-text", /hard to detect/);
-      await page.click("#hide-form button[type=submit]");
-      await page.waitForSelector("#hide-result:not([hidden]) #hide-facts dd");
-      const [download] = await Promise.all([page.waitForEvent("download"), page.click("#hide-download")]);
+      await show(page, "embed");
+      await page.setInputFiles("#embed-secret input", text("letter.txt"));
+      await page.setInputFiles("#embed-cover input", jpeg);
+      await textIs(page, "#capacity-text", /hard to detect/);
+      await page.click("#embed-form button[type=submit]");
+      await page.waitForSelector("#embed-result:not([hidden]) #embed-details dd");
+      const [download] = await Promise.all([page.waitForEvent("download"), page.click("#embed-download")]);
       assert.match(download.suggestedFilename(), /\.jpg$/);
       assert.equal((await readFile(await download.path())).readUInt16BE(0), 0xffd8);
 
       // A secret that is too large for the JPEG goes into a PNG, and the page says why.
-      await page.setInputFiles("#hide-secret input", text("noise.bin", randomBytes(COVER.length)));
-      await page.click("#hide-form button[type=submit]");
-      await textIs(page, "#hide-note", /^The result is a PNG, because /);
-      assert.match(await page.getAttribute("#hide-download", "download"), /\.png$/);
+      await page.setInputFiles("#embed-secret input", text("noise.bin", randomBytes(COVER.length)));
+      await page.click("#embed-form button[type=submit]");
+      await textIs(page, "#embed-note", /^The result is a PNG, because /);
+      assert.match(await page.getAttribute("#embed-download", "download"), /\.png$/);
     });
   });
 
@@ -146,8 +146,8 @@ describe("three nodes", () => {
     await withPage(cluster.url("n2"), {}, async (page) => {
       await show(page, "mark");
       await page.click("#mark-form button[type=submit]");
-      await textIs(page, "#mark-message", /^Choose a picture/);
-      await page.setInputFiles("#mark-picture input", jpeg);
+      await textIs(page, "#mark-message", /^Choose an image/);
+      await page.setInputFiles("#mark-image input", jpeg);
       await page.click("#mark-form button[type=submit]");
       await textIs(page, "#mark-message", /^Name at least one recipient/);
       await page.fill("#mark-names", "press, legal\n press\n");
@@ -164,87 +164,87 @@ describe("three nodes", () => {
 
       const [download] = await Promise.all([page.waitForEvent("download"), page.click("#mark-copies li:nth-child(2) a")]);
       const copy = await readFile(await download.path());
-      const leak = async (isTurned) => {
-        const part = await page.evaluate(async ([copy, isTurned]) => {
+      const leak = async (isRotated) => {
+        const part = await page.evaluate(async ([copy, isRotated]) => {
           const bytes = Uint8Array.from(atob(copy), (char) => char.charCodeAt(0));
-          const picture = await createImageBitmap(new Blob([bytes]));
-          const [width, height] = [picture.width * 0.7, picture.height * 0.8].map(Math.round);
-          const canvas = Object.assign(document.createElement("canvas"), isTurned ? { width: height, height: width } : { width, height });
+          const image = await createImageBitmap(new Blob([bytes]));
+          const [width, height] = [image.width * 0.7, image.height * 0.8].map(Math.round);
+          const canvas = Object.assign(document.createElement("canvas"), isRotated ? { width: height, height: width } : { width, height });
           const context = canvas.getContext("2d");
-          if (isTurned) context.setTransform(0, 1, -1, 0, height, 0);
-          context.drawImage(picture, -picture.width * 0.2, -picture.height * 0.1);
+          if (isRotated) context.setTransform(0, 1, -1, 0, height, 0);
+          context.drawImage(image, -image.width * 0.2, -image.height * 0.1);
           return canvas.toDataURL("image/jpeg", 0.8).split(",")[1];
-        }, [copy.toString("base64"), isTurned]);
-        await page.setInputFiles("#trace-picture input", { name: "leaked.jpg", mimeType: "image/jpeg", buffer: Buffer.from(part, "base64") });
+        }, [copy.toString("base64"), isRotated]);
+        await page.setInputFiles("#trace-image input", { name: "leaked.jpg", mimeType: "image/jpeg", buffer: Buffer.from(part, "base64") });
       };
       await show(page, "trace");
       await leak(false);
       await textIs(page, "#trace-verdict", /^This is the copy for legal$/);
-      assert.match(await page.textContent("#trace-facts"), /cropped to 5\d %.*less than 1 in/);
+      assert.match(await page.textContent("#trace-details"), /cropped to 5\d %.*less than 1 in/);
       // The outline must show where the part was cut out.
       const [x, y] = (await page.getAttribute("#trace-outline polygon", "points")).split(",").map(Number);
       const { width, height } = await page.$eval("#trace-outline rect", (all) => ({ width: all.width.baseVal.value, height: all.height.baseVal.value }));
       assert.ok(Math.abs(x / width - 0.2) < 0.03 && Math.abs(y / height - 0.1) < 0.03, `${x}, ${y} of ${width} x ${height}`);
-      await assertAccessible(page, "a traced picture");
-      // The outline must show the found picture upright.
+      await assertAccessible(page, "a traced image");
+      // The outline must show the traced image upright.
       await leak(true);
-      await textIs(page, "#trace-facts", /turned by 90° to the right/);
+      await textIs(page, "#trace-details", /rotated by 90° to the right/);
       assert.equal(await page.getAttribute("#trace-outline g", "transform"), "rotate(90)");
 
-      await page.setInputFiles("#trace-picture input", { name: "copy.jpg", mimeType: "image/jpeg", buffer: copy });
-      await textIs(page, "#trace-facts", /this is the exact file/);
-      await page.setInputFiles("#trace-picture input", jpeg);
-      await textIs(page, "#trace-verdict", /^Only similar to a known picture$/);
-      await textIs(page, "#trace-alike", /The copy for legal/);
-      await page.setInputFiles("#trace-picture input", { name: "white.bmp", mimeType: "image/bmp", buffer: bmp(300) });
+      await page.setInputFiles("#trace-image input", { name: "copy.jpg", mimeType: "image/jpeg", buffer: copy });
+      await textIs(page, "#trace-details", /this is the exact file/);
+      await page.setInputFiles("#trace-image input", jpeg);
+      await textIs(page, "#trace-verdict", /^Only similar to a known image$/);
+      await textIs(page, "#trace-similar", /The copy for legal/);
+      await page.setInputFiles("#trace-image input", { name: "white.bmp", mimeType: "image/bmp", buffer: bmp(300) });
       await textIs(page, "#trace-verdict", /^Not found$/);
-      await page.setInputFiles("#trace-picture input", text("notes.txt"));
-      await textIs(page, "#trace-message", /Could not trace the picture/);
-      assert.ok(await page.isVisible("#trace-again"));
+      await page.setInputFiles("#trace-image input", text("notes.txt"));
+      await textIs(page, "#trace-message", /Could not trace the image/);
+      assert.ok(await page.isVisible("#trace-retry"));
     });
   });
 
-  test("a hidden picture is shown, also with the node's own cover", async () => {
+  test("an extracted image is shown, also with the default cover", async () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
-      await show(page, "hide");
+      await show(page, "embed");
       const small = await (await fetch(`${cluster.url("n1")}/api/dataset/3`)).arrayBuffer();
-      await page.setInputFiles("#hide-secret input", { name: "map.png", mimeType: "image/png", buffer: Buffer.from(small) });
-      await textIs(page, "#room-text", /KiB/);
-      await page.selectOption("#hide-method", "lsb");
-      await page.selectOption("#hide-bits", "4");
-      await page.click("#hide-form button[type=submit]");
-      await page.waitForSelector("#hide-result:not([hidden]) #hide-facts dd");
-      assert.ok(await page.isVisible("#shown-before"), "the node's own cover is shown");
-      const [download] = await Promise.all([page.waitForEvent("download"), page.click("#hide-download")]);
-      await show(page, "find");
-      await page.setInputFiles("#find-picture input", await download.path());
-      await page.click("#find-form button[type=submit]");
-      await page.waitForFunction(() => document.getElementById("found-image").naturalWidth === 333);
+      await page.setInputFiles("#embed-secret input", { name: "map.png", mimeType: "image/png", buffer: Buffer.from(small) });
+      await textIs(page, "#capacity-text", /KiB/);
+      await page.selectOption("#embed-method", "lsb");
+      await page.selectOption("#embed-bits", "4");
+      await page.click("#embed-form button[type=submit]");
+      await page.waitForSelector("#embed-result:not([hidden]) #embed-details dd");
+      assert.ok(await page.isVisible("#shown-before"), "the default cover is shown");
+      const [download] = await Promise.all([page.waitForEvent("download"), page.click("#embed-download")]);
+      await show(page, "extract");
+      await page.setInputFiles("#extract-image input", await download.path());
+      await page.click("#extract-form button[type=submit]");
+      await page.waitForFunction(() => document.getElementById("extracted-image").naturalWidth === 333);
     });
   });
 
-  test("the page explains why a file cannot be hidden", async () => {
+  test("the page explains why a file cannot be embedded", async () => {
     await withPage(cluster.url("n3"), {}, async (page) => {
-      await show(page, "hide");
-      await page.click("#hide-form button[type=submit]");
-      await textIs(page, "#hide-message", /Choose a file/);
+      await show(page, "embed");
+      await page.click("#embed-form button[type=submit]");
+      await textIs(page, "#embed-message", /Choose a file/);
 
-      await page.setInputFiles("#hide-secret input", text("letter.txt"));
-      await page.setInputFiles("#hide-cover input", text("notes.txt"));
-      await textIs(page, "#hide-message", /Could not use this cover.*not a readable picture/);
-      await page.click("#hide-form button[type=submit]");
-      await textIs(page, "#hide-message", /Could not hide the file.*n\d says.*Choose a PNG/);
+      await page.setInputFiles("#embed-secret input", text("letter.txt"));
+      await page.setInputFiles("#embed-cover input", text("notes.txt"));
+      await textIs(page, "#embed-message", /Could not use this cover.*not a readable image/);
+      await page.click("#embed-form button[type=submit]");
+      await textIs(page, "#embed-message", /Could not embed the file.*n\d reports.*Choose a PNG/);
 
-      await page.setInputFiles("#hide-cover input", { name: "dot.bmp", mimeType: "image/bmp", buffer: bmp(12) });
+      await page.setInputFiles("#embed-cover input", { name: "dot.bmp", mimeType: "image/bmp", buffer: bmp(12) });
       // The meter must warn before anything is sent.
-      await textIs(page, "#room-text", /more than the room/);
-      await page.click("#hide-form button[type=submit]");
-      await textIs(page, "#hide-message", /Could not hide the file.*holds \d+ bytes.*use a cover of \d+ × \d+ pixels/);
+      await textIs(page, "#capacity-text", /exceed the capacity/);
+      await page.click("#embed-form button[type=submit]");
+      await textIs(page, "#embed-message", /Could not embed the file.*holds \d+ bytes.*use a cover of \d+ × \d+ pixels/);
 
-      await show(page, "find");
-      await page.setInputFiles("#find-picture input", png);
-      await page.click("#find-form button[type=submit]");
-      await textIs(page, "#find-message", /Could not find anything.*Nothing to recover/);
+      await show(page, "extract");
+      await page.setInputFiles("#extract-image input", png);
+      await page.click("#extract-form button[type=submit]");
+      await textIs(page, "#extract-message", /Could not extract a secret.*No payload found/);
     });
   });
 
@@ -254,22 +254,22 @@ describe("three nodes", () => {
       const ids = [];
       await page.route("**/api/embed", (route) => {
         ids.push(route.request().headers()["idempotency-key"]);
-        return route.fulfill({ status: 500, json: { error: "the test refuses" } });
+        return route.fulfill({ status: 500, json: { error: "the test rejects" } });
       });
       const send = async () => {
-        await page.click("#hide-form button[type=submit]");
-        await textIs(page, "#hide-message", /[Tt]he test refuses/);
+        await page.click("#embed-form button[type=submit]");
+        await textIs(page, "#embed-message", /[Tt]he test rejects/);
       };
-      await show(page, "hide");
-      await page.setInputFiles("#hide-secret input", text("letter.txt"));
+      await show(page, "embed");
+      await page.setInputFiles("#embed-secret input", text("letter.txt"));
       await send();
       await send();
-      await page.$eval("#hide-secret", (zone) => {
+      await page.$eval("#embed-secret", (zone) => {
         const dataTransfer = new DataTransfer();
         dataTransfer.items.add(new File(["another"], "dropped.txt"));
         zone.dispatchEvent(new DragEvent("drop", { dataTransfer, bubbles: true, cancelable: true }));
       });
-      await textIs(page, "#hide-secret", /dropped\.txt, 7 bytes/);
+      await textIs(page, "#embed-secret", /dropped\.txt, 7 bytes/);
       await send();
       assert.equal(ids.length, 3);
       assert.equal(ids[0], ids[1]);
@@ -292,11 +292,11 @@ describe("three nodes", () => {
       await page.fill("#records-search", "adaptive");
       await page.waitForFunction(() => document.querySelectorAll("#records-table tbody tr").length === 1);
       await page.click("#records-table tbody button");
-      await textIs(page, "#record-facts", /adaptive/);
+      await textIs(page, "#record-details", /adaptive/);
       await page.click("#record-close");
       await page.fill("#records-search", "no-such-record");
       await textIs(page, "#records-table", /Nothing in the ledger matches/);
-      // A search must not undo the choice of the time.
+      // A search must not undo the time filter.
       await page.selectOption("#records-since", "60");
       await page.fill("#records-search", "0-old");
       await textIs(page, "#records-table", /Nothing in the ledger matches “0-old”/);
@@ -305,12 +305,12 @@ describe("three nodes", () => {
     });
   });
 
-  test("a killed leader and the next are shown at once", async () => {
-    const took = [];
+  test("a killed leader and its successor are shown immediately", async () => {
+    const delays = [];
     for (let round = 0; round < 5; round += 1) {
       const { leader_id: leader } = await cluster.healthy("n1");
-      const witness = ["n1", "n2", "n3"].find((id) => id !== leader);
-      await withPage(cluster.url(witness), {}, async (page) => {
+      const follower = ["n1", "n2", "n3"].find((id) => id !== leader);
+      await withPage(cluster.url(follower), {}, async (page) => {
         await textIs(page, "#banner", /^All 3 nodes healthy/);
         await page.evaluate((old) => {
           const tile = document.getElementById("tile-leader");
@@ -322,21 +322,21 @@ describe("three nodes", () => {
         const shown = await (await page.waitForFunction(() => globalThis.shown)).jsonValue();
         await textIs(page, "#events", new RegExp(`${shown.leader} leads`));
         // The time that the page shows for the event.
-        const told_ms = await page.$$eval(
+        const event_ms = await page.$$eval(
           "#events [data-kind=leader_changed]",
           (lines, leader) => Date.parse(lines.find((line) => line.querySelector(".text").textContent === `${leader} leads`).querySelector("time").dateTime),
           shown.leader,
         );
-        took.push(shown.at_ms - told_ms);
+        delays.push(shown.at_ms - event_ms);
         await textIs(page, "#banner", new RegExp(`Not healthy: ${leader}`));
       });
       cluster.run(leader);
-      await cluster.healthy(witness);
+      await cluster.healthy(follower);
     }
-    took.sort((a, b) => a - b);
-    console.log(`from a new leader's event to the page: median ${took[2]} ms, of ${took.join(", ")} ms`);
+    delays.sort((a, b) => a - b);
+    console.log(`from a new leader's event to the page: median ${delays[2]} ms, of ${delays.join(", ")} ms`);
     // The usual time is much shorter, but this limit must also hold on a busy machine.
-    assert.ok(took[2] < 1000, `${took}`);
+    assert.ok(delays[2] < 1000, `${delays}`);
   });
 
   test("the page keeps working when its node dies, and returns to it later", async () => {
@@ -344,30 +344,30 @@ describe("three nodes", () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
       await textIs(page, "#live", /^live from n1$/);
       await textIs(page, "#banner", /^All 3 nodes healthy/);
-      // The first reconnect gets no answer, as behind a firewall. The page must give it up.
+      // The first reconnect gets no response, as behind a firewall. The page must time out.
       await page.route(`${cluster.url("n1")}/cluster/events*`, () => {}, { times: 1 });
       await cluster.kill("n1");
       await textIs(page, "#live", /^live from n[23]$/);
-      await textIs(page, "#banner", /n1, which this page came from, does not answer/);
+      await textIs(page, "#banner", /n1, which this page came from, does not respond/);
       await textIs(page, "#tile-leader", /^n[23]$/);
       // Embedding still works, through another node.
-      await show(page, "hide");
-      await page.setInputFiles("#hide-secret input", text("letter.txt"));
-      await page.click("#hide-form button[type=submit]");
-      await page.waitForSelector("#hide-result:not([hidden]) #hide-facts dd");
-      assert.match(await page.textContent("#hide-facts"), /Made byn[23]/);
+      await show(page, "embed");
+      await page.setInputFiles("#embed-secret input", text("letter.txt"));
+      await page.click("#embed-form button[type=submit]");
+      await page.waitForSelector("#embed-result:not([hidden]) #embed-details dd");
+      assert.match(await page.textContent("#embed-details"), /Created byn[23]/);
       cluster.run("n1");
       await textIs(page, "#live", /^live from n1$/);
       await textIs(page, "#banner", /^All 3 nodes healthy/);
     });
   });
 
-  test("a page without any node says so, and comes back with the first", async () => {
+  test("the page reports that all nodes are down, and reconnects", async () => {
     await withPage(cluster.url("n2"), {}, async (page) => {
       await textIs(page, "#banner", /^All 3 nodes healthy/);
       for (const id of ["n1", "n2", "n3"]) await cluster.kill(id);
-      await textIs(page, "#live", /^no node answers$/);
-      await textIs(page, "#banner", /^No node answers\. This page shows the state at \d\d:/);
+      await textIs(page, "#live", /^no node responds$/);
+      await textIs(page, "#banner", /^No node responds\. This page shows the state at \d\d:/);
       for (const id of ["n1", "n2", "n3"]) cluster.run(id);
       await textIs(page, "#banner", /^All 3 nodes healthy/);
       await textIs(page, "#live", /^live from n2$/);
@@ -379,34 +379,34 @@ describe("three nodes", () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
       await textIs(page, "#banner", /^All 3 nodes healthy/);
       await show(page, "load");
-      // If the user answers No, nothing may happen.
+      // If the user cancels, nothing may happen.
       await page.click('[aria-label="Pause n2"]');
       await page.click("#confirm-no");
-      // Answer Yes, but with a wrong token.
+      // Confirm, but with a wrong token.
       await page.click('[aria-label="Pause n2"]');
       await page.selectOption("#confirm-select", "");
       await page.click("#confirm-yes");
-      await textIs(page, "#token-why", /n\d wants its admin token/);
-      const asked = (await page.textContent("#token-why")).match(/n\d(?= wants)/)[0];
+      await textIs(page, "#token-why", /n\d requires its admin token/);
+      const node = (await page.textContent("#token-why")).match(/n\d(?= requires)/)[0];
       await page.fill("#token-input", "x".repeat(43));
       await page.keyboard.press("Enter");
       await textIs(page, "#token-why", /did not accept the token/);
-      await page.fill("#token-input", await cluster.adminToken(asked));
+      await page.fill("#token-input", await cluster.adminToken(node));
       await page.keyboard.press("Enter");
       await textIs(page, "#drill-message", /n2/);
-      await textIs(page, "#banner", /Failing on purpose: n2/);
+      await textIs(page, "#banner", /Fault injected: n2/);
       assert.equal((await fetch(`${cluster.url("n2")}/api/capacity`)).status, 503);
       await page.click('[aria-label="Restore n2"]');
       await textIs(page, "#banner", /^All 3 nodes healthy/);
 
-      // Hand over the leadership. The page still knows the token.
+      // Transfer leadership. The page still has the token.
       const { leader_id: leader } = await cluster.status("n1");
       const next = ["n1", "n2", "n3"].find((id) => id !== leader);
       await page.click(`[aria-label="Make leader ${next}"]`);
       await page.click("#confirm-yes");
       await textIs(page, "#tile-leader", new RegExp(`^${next}$`));
       await show(page, "cluster");
-      await textIs(page, "#events", new RegExp(`${leader} handed over to ${next}`));
+      await textIs(page, "#events", new RegExp(`${leader} transferred leadership to ${next}`));
     });
   });
 
@@ -422,7 +422,7 @@ describe("three nodes", () => {
       await textIs(page, "#bench-state", /^running$/);
       await textIs(page, "#bench-now", /[1-9]\d* ok, 0 failed/);
       await textIs(page, "#bench-state", /^done$/);
-      assert.match(await page.textContent("#bench-facts"), /ok, 0 failed.*Latencyp50/);
+      assert.match(await page.textContent("#bench-details"), /ok, 0 failed.*Latencyp50/);
       assert.ok((await page.$$("#chart-nodes .u-series")).length >= 4, "a line for each node");
 
       // Cancel a second load test, of which all requests fail.
@@ -432,7 +432,7 @@ describe("three nodes", () => {
       await textIs(page, "#bench-now", /^0 ok, \d{2,} failed/);
       await page.click("#bench-cancel");
       await textIs(page, "#bench-state", /^cancelled$/);
-      assert.match(await page.textContent("#bench-facts"), /Longest gap(\d{3} ms|[\d.]+ s) in which/);
+      assert.match(await page.textContent("#bench-details"), /Longest gap(\d{3} ms|[\d.]+ s) in which/);
     });
   });
 
@@ -472,11 +472,11 @@ describe("three nodes", () => {
       const dark = await page.evaluate(() => getComputedStyle(document.body).backgroundColor);
       await page.reload();
       assert.equal(await page.evaluate(() => getComputedStyle(document.body).backgroundColor), dark);
-      await page.focus('nav a[href="#/find"]');
+      await page.focus('nav a[href="#/extract"]');
       await page.keyboard.press("Enter");
-      await page.waitForSelector("#view-find:not([hidden])");
+      await page.waitForSelector("#view-extract:not([hidden])");
       // The focus must move to the view's heading, where a screen reader continues.
-      assert.match(await page.evaluate(() => document.activeElement.textContent), /^Find/);
+      assert.match(await page.evaluate(() => document.activeElement.textContent), /^Extract/);
     });
   });
 
@@ -505,9 +505,9 @@ describe("three nodes", () => {
 
 test("a node with tokens requires one, and each token allows its role", async () => {
   const [reader, embedder] = ["r".repeat(43), "e".repeat(43)];
-  const folder = await mkdtemp(path.join(tmpdir(), "stegcluster-tokens-"));
-  const file = path.join(folder, "tokens");
-  await writeFile(file, `read looker ${reader}\nembed worker ${embedder}\n`, { mode: 0o600 });
+  const dir = await mkdtemp(path.join(tmpdir(), "stegcluster-tokens-"));
+  const file = path.join(dir, "tokens");
+  await writeFile(file, `read viewer ${reader}\nembed worker ${embedder}\n`, { mode: 0o600 });
   const cluster = await Cluster.start(1, { flags: ["--tokens", file] });
   try {
     await until("the node to listen", async () => (await fetch(`${cluster.url("n1")}/healthz`)).ok);
@@ -515,23 +515,23 @@ test("a node with tokens requires one, and each token allows its role", async ()
     await withPage(cluster.url("n1"), {}, async (page) => {
       await textIs(page, "#token-why", /requires an access token/);
       await page.click("#token-cancel");
-      await page.click("#give-token");
+      await page.click("#enter-token");
       await page.fill("#token-input", reader);
       await page.keyboard.press("Enter");
       await textIs(page, "#tile-leader", /^n1$/);
-      await show(page, "hide");
-      await page.setInputFiles("#hide-secret input", text("letter.txt"));
-      await page.click("#hide-form button[type=submit]");
-      await textIs(page, "#hide-message", /Could not hide the file.*Give a token with enough rights/);
+      await show(page, "embed");
+      await page.setInputFiles("#embed-secret input", text("letter.txt"));
+      await page.click("#embed-form button[type=submit]");
+      await textIs(page, "#embed-message", /Could not embed the file.*Enter a token with enough rights/);
       await page.click("#forget-token");
-      await page.click("#hide-form button[type=submit]");
+      await page.click("#embed-form button[type=submit]");
       await page.fill("#token-input", embedder);
       await page.keyboard.press("Enter");
-      await page.waitForSelector("#hide-result:not([hidden]) #hide-facts dd");
+      await page.waitForSelector("#embed-result:not([hidden]) #embed-details dd");
     });
   } finally {
     await cluster.stop();
-    await rm(folder, { recursive: true, force: true });
+    await rm(dir, { recursive: true, force: true });
   }
 });
 
@@ -546,13 +546,13 @@ describe("behind nginx", () => {
 
   after(() => cluster.stop());
 
-  async function hide(page, cover) {
-    await show(page, "hide");
-    await page.setInputFiles("#hide-secret input", text("letter.txt"));
-    await page.setInputFiles("#hide-cover input", cover);
-    const [response] = await Promise.all([page.waitForResponse(/api\/embed/), page.click("#hide-form button[type=submit]")]);
+  async function embed(page, cover) {
+    await show(page, "embed");
+    await page.setInputFiles("#embed-secret input", text("letter.txt"));
+    await page.setInputFiles("#embed-cover input", cover);
+    const [response] = await Promise.all([page.waitForResponse(/api\/embed/), page.click("#embed-form button[type=submit]")]);
     assert.equal(response.status(), 200);
-    await textIs(page, "#hide-facts", /a quorum/);
+    await textIs(page, "#embed-details", /a quorum/);
   }
 
   test("a bare proxy_pass serves the dashboard, but no foreign page", async () => {
@@ -561,7 +561,7 @@ describe("behind nginx", () => {
     await withNginx(cluster, site, port, () =>
       withPage(url, {}, async (page) => {
         await textIs(page, "#banner", /^All 3 nodes healthy/);
-        await hide(page, png);
+        await embed(page, png);
         const foreign = await page.context().newPage();
         await foreign.goto(`http://evil.example.com:${port}/`);
         const request = { method: "POST", headers: { "X-Requested-With": "stegcluster", "Idempotency-Key": "forged" } };
@@ -593,7 +593,7 @@ describe("behind nginx", () => {
         await textIs(page, "#unreached", /only the messages of n\d/);
         const home = (await page.textContent("#unreached")).match(/n\d/)[0];
         // This cover is larger than nginx's default limit.
-        await hide(page, { name: "large.bmp", mimeType: "image/bmp", buffer: bmp(800) });
+        await embed(page, { name: "large.bmp", mimeType: "image/bmp", buffer: bmp(800) });
 
         await show(page, "load");
         const { leader_id } = await cluster.status(home);
@@ -602,12 +602,12 @@ describe("behind nginx", () => {
         await page.click("#confirm-yes");
         await page.fill("#token-input", await cluster.adminToken(home));
         await page.keyboard.press("Enter");
-        await textIs(page, "#drill-message", new RegExp(`handed over to ${next}`));
+        await textIs(page, "#drill-message", new RegExp(`transferred leadership to ${next}`));
 
         await cluster.kill(home);
         await show(page, "cluster");
         await textIs(page, "#tile-quorum-more", /^2 of 3 voters up$/);
-        await hide(page, png);
+        await embed(page, png);
         urls.push(...(await page.$$eval("a[href]", (links) => links.map((link) => link.href))));
         assert.deepEqual(urls.filter((other) => other.startsWith("http") && !other.startsWith(url)), []);
       }),

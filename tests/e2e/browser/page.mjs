@@ -9,7 +9,7 @@ const executablePath = process.env.CHROMIUM || "/usr/bin/chromium";
 let browser = null;
 
 async function launch() {
-  // Chromium refuses to start with its sandbox if it runs as root, as in a container.
+  // Chromium does not start with its sandbox if it runs as root, as in a container.
   browser ??= await chromium.launch({ executablePath, args: ["--no-sandbox", "--no-proxy-server", "--host-resolver-rules=MAP *.example.com 127.0.0.1"] });
   return browser;
 }
@@ -23,13 +23,13 @@ export async function close() {
 export async function withPage(url, { width = 1440, height = 900, colorScheme = "light", reducedMotion } = {}, work) {
   const context = await (await launch()).newContext({ viewport: { width, height }, colorScheme, reducedMotion, acceptDownloads: true });
   const page = await context.newPage();
-  const wrong = [];
-  page.on("pageerror", (error) => wrong.push(error.stack));
+  const errors = [];
+  page.on("pageerror", (error) => errors.push(error.stack));
   page.on("console", (message) => {
     if (message.type() !== "error") return;
-    // Ignore failed requests: a node may be gone or refuse, and the page must handle both itself.
+    // Ignore failed requests: a node may be down or reject them, and the page must handle both itself.
     if (/^Failed to load resource/.test(message.text())) return;
-    wrong.push(message.text());
+    errors.push(message.text());
   });
   await page.addInitScript(() => {
     addEventListener("securitypolicyviolation", (event) => console.error(`CSP: ${event.violatedDirective} ${event.blockedURI}`));
@@ -38,7 +38,7 @@ export async function withPage(url, { width = 1440, height = 900, colorScheme = 
   try {
     await page.goto(url);
     await work(page);
-    assert.deepEqual(wrong, [], "the page logged errors");
+    assert.deepEqual(errors, [], "the page logged errors");
   } finally {
     await context.close();
   }

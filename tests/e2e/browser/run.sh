@@ -24,7 +24,7 @@ skip() {
 
 have() { command -v "$1" >/dev/null 2>&1; }
 
-[ -x "$binary" ] || { echo "browser tests: there is no $binary; cargo build makes it" >&2; exit 1; }
+[ -x "$binary" ] || { echo "browser tests: there is no $binary; cargo build builds it" >&2; exit 1; }
 have node || skip 'There is no node (Debian: apt-get install nodejs npm chromium).'
 [ "$(node -p 'process.versions.node.split(".")[0]')" -ge 18 ] || skip "Node 18 or newer is needed, this is $(node --version)."
 
@@ -32,7 +32,7 @@ chromium=${CHROMIUM:-}
 for name in chromium chromium-browser google-chrome-stable google-chrome; do
   [ -n "$chromium" ] || chromium=$(command -v "$name" || true)
 done
-[ -n "$chromium" ] || skip 'There is no Chromium; say where with CHROMIUM=/path/to/it.'
+[ -n "$chromium" ] || skip 'There is no Chromium; set CHROMIUM=/path/to/it.'
 
 PATH=$PATH:/usr/sbin
 have nginx || skip 'There is no nginx (Debian: apt-get install nginx).'

@@ -2,7 +2,7 @@
 """Uses three nodes as ordinary users do: with curl, with Python, and with wrk if it is installed.
 No client retries.
 
-usage: run.py BINARY [--photos FOLDER] [--requests 50]
+usage: run.py BINARY [--photos DIR] [--requests 50]
 
 Starts three nodes under --supervise with default settings, and stops them again. Fails if a request
 fails, except those that a killed node was handling. Also fails after an unnecessary election, or if
@@ -30,25 +30,25 @@ ASSETS = HERE.parents[2] / "assets"
 
 def ports(count):
     """Returns free ports."""
-    held = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    return [held.getsockname()[1] for held in held]
+    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
+    return [sock.getsockname()[1] for sock in sockets]
 
 
 def status(server):
-    with urllib.request.urlopen(f"{server}/cluster/status", timeout=5) as answer:
-        return json.load(answer)
+    with urllib.request.urlopen(f"{server}/cluster/status", timeout=5) as response:
+        return json.load(response)
 
 
-def wait(what, holds):
-    until = time.monotonic() + 30
-    while time.monotonic() < until:
+def wait(what, condition):
+    deadline = time.monotonic() + 30
+    while time.monotonic() < deadline:
         try:
-            if holds():
+            if condition():
                 return
         except OSError:
             pass
         time.sleep(0.05)
-    sys.exit(f"not within 30 s: {what}")
+    sys.exit(f"timed out after 30 s: {what}")
 
 
 def node_pids(supervisor):
@@ -58,15 +58,15 @@ def node_pids(supervisor):
 
 
 def curl(*arguments, cwd=None):
-    told = ["curl", "-sS", "-w", "%{http_code}", *arguments]
-    return subprocess.run(told, capture_output=True, text=True, cwd=cwd).stdout
+    command = ["curl", "-sS", "-w", "%{http_code}", *arguments]
+    return subprocess.run(command, capture_output=True, text=True, cwd=cwd).stdout
 
 
 def load(servers, *arguments, failed_max=0.0):
     command = [sys.executable, HERE / "load.py", *servers, "--failed-max", str(failed_max), *arguments]
-    done = subprocess.run(list(map(str, command)), capture_output=True, text=True)
-    print(" ".join(map(str, arguments)) or "defaults", done.stdout.strip(), done.stderr.strip(), flush=True)
-    return done.returncode == 0
+    result = subprocess.run(list(map(str, command)), capture_output=True, text=True)
+    print(" ".join(map(str, arguments)) or "defaults", result.stdout.strip(), result.stderr.strip(), flush=True)
+    return result.returncode == 0
 
 
 def kill_under_load(server, pid):
@@ -78,32 +78,32 @@ def kill_under_load(server, pid):
     os.kill(pid, signal.SIGKILL)
 
 
-def single_calls(server, folder):
-    """Does what one person does with curl or a browser's form."""
-    secret, picture = folder / "Br\u00fccke 1.txt", folder / "out.png"
+def single_requests(server, directory):
+    """Sends single requests as curl or a browser form would."""
+    secret, image = directory / "Br\u00fccke 1.txt", directory / "out.png"
     secret.write_text("attack at dawn")
     form = ["-F", f"file=@{secret}", "-F", "cover=@/dev/null;filename=", "-F", "passphrase="]
-    yield "embed", curl(*form, "-H", "Accept: image/png", "-o", picture, f"{server}/api/embed") == "200"
-    answer = folder / "answer.json"
-    found = curl("-F", f"file=@{picture}", "-o", answer, f"{server}/api/extract") == "200"
+    yield "embed", curl(*form, "-H", "Accept: image/png", "-o", image, f"{server}/api/embed") == "200"
+    response = directory / "response.json"
+    found = curl("-F", f"file=@{image}", "-o", response, f"{server}/api/extract") == "200"
     yield "extract", found
-    yield "the name comes back", json.loads(answer.read_text())["recovered_name"] == secret.name
+    yield "the file name round-trips", json.loads(response.read_text())["recovered_name"] == secret.name
     empty = ["-F", f"file=@{secret}", "-F", "cover=@/dev/null;filename=photo.jpg"]
-    yield "an empty photograph is an error", curl(*empty, "-o", answer, f"{server}/api/embed") == "400"
+    yield "an empty photo is an error", curl(*empty, "-o", response, f"{server}/api/embed") == "400"
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary")
     parser.add_argument("--photos", type=pathlib.Path, default=ASSETS)
-    parser.add_argument("--requests", type=int, default=50, help="of each of 20 clients")
+    parser.add_argument("--requests", type=int, default=50, help="requests for each of 20 clients")
     options = parser.parse_args()
     clients, rafts = ports(3), ports(3)
     servers = [f"http://127.0.0.1:{port}" for port in clients]
     peers = ",".join(f"n{n + 1}=127.0.0.1:{clients[n]}/{rafts[n]}" for n in range(3))
-    with tempfile.TemporaryDirectory(prefix="stegcluster-outside-") as folder:
-        folder = pathlib.Path(folder)
-        photos = folder / "photos"
+    with tempfile.TemporaryDirectory(prefix="stegcluster-outside-") as directory:
+        directory = pathlib.Path(directory)
+        photos = directory / "photos"
         photos.mkdir()
         for photo in options.photos.iterdir():
             if photo.suffix in (".jpg", ".png"):
@@ -111,32 +111,32 @@ def main():
         binary, nodes = os.path.abspath(options.binary), []
         for name in ("n1", "n2", "n3"):
             serve = [binary, "serve", "--id", name, "--peers", peers, "--supervise"]
-            log = open(folder / f"{name}.log", "w")
-            nodes.append(subprocess.Popen(serve, cwd=folder, stdout=log, stderr=log))
+            log = open(directory / f"{name}.log", "w")
+            nodes.append(subprocess.Popen(serve, cwd=directory, stdout=log, stderr=log))
         try:
-            held = dict(check(servers, nodes, folder, photos, options.requests))
+            results = dict(check(servers, nodes, directory, photos, options.requests))
         finally:
             for node in nodes:
                 node.send_signal(signal.SIGTERM)
             for node in nodes:
                 node.wait(30)
-    for what, holds in held.items():
-        print("ok    " if holds else "FAILED", what)
-    return int(not all(held.values()))
+    for what, passed in results.items():
+        print("ok    " if passed else "FAILED", what)
+    return int(not all(results.values()))
 
 
-def check(servers, nodes, folder, photos, requests):
+def check(servers, nodes, directory, photos, requests):
     wait("a cluster", lambda: all(status(server)["quorum"] for server in servers))
-    yield from single_calls(servers[0], folder)
+    yield from single_requests(servers[0], directory)
     term = status(servers[0])["term"]
     yield "one client", load(servers, "--clients", 1, "--requests", 10)
     yield "20 clients", load(servers, "--requests", requests)
-    yield "200 clients with photographs", load(
+    yield "200 clients with photos", load(
         servers, "--clients", 200, "--requests", 5, "--covers", photos, "--seconds", 20)
     if shutil.which("wrk"):
-        said = subprocess.run(["wrk", "-t1", "-c50", "-d3s", f"{servers[0]}/api/dataset/3"],
+        output = subprocess.run(["wrk", "-t1", "-c50", "-d3s", f"{servers[0]}/api/dataset/3"],
                               capture_output=True, text=True).stdout
-        yield "wrk", "Non-2xx" not in said and "Socket errors" not in said
+        yield "wrk", "Non-2xx" not in output and "Socket errors" not in output
     yield "there was no election", status(servers[0])["term"] == term
     leader = int(status(servers[0])["leader_id"][1]) - 1
     killing = threading.Thread(target=kill_under_load, args=[servers[0], node_pids(nodes[leader])[0]])

@@ -1,5 +1,5 @@
-//! Simulates disks: how long writes take, whether they fail or hang, and the small files of a data
-//! folder. `store::MemoryStore` holds what a database contains.
+//! Simulates disk latency, failures and stalls, and stores the small files of a data directory. The
+//! database contents live in `store::MemoryStore`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -16,61 +16,60 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use super::{process, random, thread};
 
 struct Disk {
-    /// The shortest and longest fsync, in milliseconds.
+    /// Minimum and maximum fsync latency.
     fsync_ms: (u64, u64),
     failing: bool,
     stuck: bool,
     waiting: Vec<Waker>,
     files: BTreeMap<PathBuf, Vec<u8>>,
-    /// The lock with which the database's writes take turns.
-    turns: Arc<Mutex<Turn>>,
-    /// How many writes have asked for a turn so far.
-    asked: u64,
+    /// Serialises the database's writes.
+    write_lock: Arc<Mutex<SyncState>>,
+    /// The sequence number of the latest queued write.
+    write_seq: u64,
 }
 
 impl Default for Disk {
     fn default() -> Self {
         Self {
-            fsync_ms: HEALTHY_MS.get(),
+            fsync_ms: HEALTHY_FSYNC_MS.get(),
             failing: false,
             stuck: false,
             waiting: Vec::new(),
             files: BTreeMap::new(),
-            turns: Arc::default(),
-            asked: 0,
+            write_lock: Arc::default(),
+            write_seq: 0,
         }
     }
 }
 
 /// A write without fsync is faster than an fsync by this factor.
-const BUFFERED: u64 = 8;
+const BUFFERED_SPEEDUP: u64 = 8;
 
-const USUAL_MS: (u64, u64) = (0, 2);
+const DEFAULT_FSYNC_MS: (u64, u64) = (0, 2);
 
 thread_local! {
     static DISKS: RefCell<BTreeMap<IpAddr, Disk>> = const { RefCell::new(BTreeMap::new()) };
-    /// The shortest and longest fsync of a healthy disk.
-    static HEALTHY_MS: Cell<(u64, u64)> = const { Cell::new(USUAL_MS) };
+    /// Minimum and maximum fsync latency of a healthy disk.
+    static HEALTHY_FSYNC_MS: Cell<(u64, u64)> = const { Cell::new(DEFAULT_FSYNC_MS) };
 }
 
-pub(super) fn forget_all() {
+pub(super) fn reset_all() {
     DISKS.take();
-    HEALTHY_MS.set(USUAL_MS);
+    HEALTHY_FSYNC_MS.set(DEFAULT_FSYNC_MS);
 }
 
 fn with<T>(host: IpAddr, change: impl FnOnce(&mut Disk) -> T) -> T {
     DISKS.with_borrow_mut(|disks| change(disks.entry(host).or_default()))
 }
 
-/// Sets the longest fsync of a healthy disk. Affects disks that are used for the first time, or
-/// mended, after this.
-pub fn set_default(longest_ms: u64) {
-    HEALTHY_MS.set((longest_ms / 4, longest_ms));
+/// Sets the maximum fsync latency of disks that are created or repaired after this call.
+pub fn set_default(max_ms: u64) {
+    HEALTHY_FSYNC_MS.set((max_ms / 4, max_ms));
 }
 
-/// Sets how long an fsync takes from now on.
-pub fn slow_down(host: IpAddr, shortest_ms: u64, longest_ms: u64) {
-    with(host, |disk| disk.fsync_ms = (shortest_ms, longest_ms));
+/// Sets the range of the host's fsync latency.
+pub fn slow_down(host: IpAddr, min_ms: u64, max_ms: u64) {
+    with(host, |disk| disk.fsync_ms = (min_ms, max_ms));
 }
 
 /// Makes all reads and writes fail from now on.
@@ -79,14 +78,14 @@ pub fn fail(host: IpAddr) {
 }
 
 /// Makes every fsync hang from now on.
-pub fn stick(host: IpAddr) {
+pub fn stall(host: IpAddr) {
     with(host, |disk| disk.stuck = true);
 }
 
-/// Makes the disk healthy again. Its files stay as they are.
-pub fn mend(host: IpAddr) {
+/// Clears all disk faults. Files are unchanged.
+pub fn repair(host: IpAddr) {
     let waiting = with(host, |disk| {
-        disk.fsync_ms = HEALTHY_MS.get();
+        disk.fsync_ms = HEALTHY_FSYNC_MS.get();
         disk.failing = false;
         disk.stuck = false;
         std::mem::take(&mut disk.waiting)
@@ -96,7 +95,7 @@ pub fn mend(host: IpAddr) {
 
 /// Replaces the disk with a new, empty one.
 pub fn replace(host: IpAddr) {
-    mend(host);
+    repair(host);
     with(host, |disk| disk.files.clear());
 }
 
@@ -110,59 +109,58 @@ pub fn restore_files(host: IpAddr, files: BTreeMap<PathBuf, Vec<u8>>) {
     with(host, |disk| disk.files = files);
 }
 
-/// Waits as long as one fsync takes on the running process's disk. Every simulated blocking job
-/// begins with this.
+/// Sleeps for one fsync on the current host's disk. Called before each simulated blocking job.
 pub async fn delay() {
     let Some(host) = process::try_host() else { return };
-    busy(host, 1).await;
+    io_delay(host, 1).await;
 }
 
-/// Performs a write of the current process's database, and takes as long as a real disk would.
+/// Runs a database write with simulated disk latency. Other simulated threads run meanwhile.
 ///
-/// Writes take turns. Those that wait during one fsync share the next, as in RocksDB. Data can be
-/// read once its write has had its turn. Other threads run meanwhile.
+/// Writes are serialised. Writes queued during an fsync share the next one, like RocksDB's group
+/// commit. Data becomes readable only after the delay.
 pub fn write<T>(synced: bool, write: impl FnOnce() -> T) -> T {
-    let host = process::try_host().filter(|_| thread::may_wait());
-    let _turn = host.map(|host| thread::wait(turn(host, synced)));
+    let host = process::try_host().filter(|_| thread::can_block());
+    let _guard = host.map(|host| thread::block_on(begin_write(host, synced)));
     write()
 }
 
-/// Records which writes the last fsync covered.
+/// Group commit state.
 #[derive(Default)]
-struct Turn {
-    /// The number of the last write that the fsync covered.
-    covered: u64,
+struct SyncState {
+    /// The sequence number of the last write covered by an fsync.
+    synced_seq: u64,
 }
 
-async fn turn(host: IpAddr, synced: bool) -> OwnedMutexGuard<Turn> {
-    let (turns, number) = with(host, |disk| {
-        disk.asked += 1;
-        (Arc::clone(&disk.turns), disk.asked)
+async fn begin_write(host: IpAddr, synced: bool) -> OwnedMutexGuard<SyncState> {
+    let (write_lock, seq) = with(host, |disk| {
+        disk.write_seq += 1;
+        (Arc::clone(&disk.write_lock), disk.write_seq)
     });
-    let mut turn = turns.lock_owned().await;
-    if number > turn.covered {
-        let covered = with(host, |disk| disk.asked);
+    let mut state = write_lock.lock_owned().await;
+    if seq > state.synced_seq {
+        let synced_seq = with(host, |disk| disk.write_seq);
         if synced {
-            busy(host, 1).await;
-            turn.covered = covered;
+            io_delay(host, 1).await;
+            state.synced_seq = synced_seq;
         } else {
-            busy(host, BUFFERED).await;
+            io_delay(host, BUFFERED_SPEEDUP).await;
         }
     }
-    turn
+    state
 }
 
-/// Waits as long as an fsync takes, divided by `part`. A whole fsync (`part` is 1) hangs while the
-/// disk is stuck.
-async fn busy(host: IpAddr, part: u64) {
+/// Sleeps for the fsync latency divided by `divisor`. A full fsync (`divisor` 1) also blocks while
+/// the disk is stuck.
+async fn io_delay(host: IpAddr, divisor: u64) {
     let ms = with(host, |disk| {
-        let (shortest, longest) = disk.fsync_ms;
-        random::draw(|random| random.within(shortest..=longest)) / part
+        let (min, max) = disk.fsync_ms;
+        random::draw(|rng| rng.range(min..=max)) / divisor
     });
     if ms > 0 {
-        super::pass(Duration::from_millis(ms)).await;
+        super::advance(Duration::from_millis(ms)).await;
     }
-    if part > 1 {
+    if divisor > 1 {
         return;
     }
     poll_fn(|context| {
@@ -180,7 +178,7 @@ async fn busy(host: IpAddr, part: u64) {
 /// Checks that the current process's disk works.
 ///
 /// # Errors
-/// The disk fails.
+/// A disk failure is injected.
 pub fn check() -> io::Result<()> {
     let failing = process::try_host().is_some_and(|host| with(host, |disk| disk.failing));
     if failing { Err(io::Error::other("input/output error (simulated)")) } else { Ok(()) }
@@ -189,7 +187,7 @@ pub fn check() -> io::Result<()> {
 /// Reads a small file from the current process's disk. Returns `None` if there is none.
 ///
 /// # Errors
-/// The disk fails.
+/// A disk failure is injected.
 pub fn read_file(path: &Path) -> io::Result<Option<Vec<u8>>> {
     check()?;
     Ok(with(process::host(), |disk| disk.files.get(path).cloned()))
@@ -198,7 +196,7 @@ pub fn read_file(path: &Path) -> io::Result<Option<Vec<u8>>> {
 /// Replaces a whole small file. The file is durable once this returns.
 ///
 /// # Errors
-/// The disk fails.
+/// A disk failure is injected.
 pub fn replace_file(path: &Path, bytes: Vec<u8>) -> io::Result<()> {
     check()?;
     with(process::host(), |disk| disk.files.insert(path.to_owned(), bytes));

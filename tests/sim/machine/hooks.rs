@@ -1,4 +1,4 @@
-//! Records events inside the nodes that the simulation's checks need but no message shows.
+//! Hooks that expose internal node events to the simulation's checkers.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -8,55 +8,54 @@ use crate::ident::{LogPosition, RaftId, RecordId, Term};
 
 /// A request for a vote, with the voter's state at that moment.
 #[derive(Debug, Clone)]
-pub struct VoteAsked {
+pub struct VoteEvent {
     pub voter: Option<RaftId>,
     pub leader: Option<RaftId>,
     pub term: Term,
     /// The term of the requested vote.
     pub for_term: Term,
-    /// True if the voter's own detector considered the leader dead, or the leader itself hands
-    /// over.
-    pub excused: bool,
-    pub asked: Instant,
+    /// The voter's failure detector suspected the leader, or this is a leadership transfer.
+    pub lease_waived: bool,
+    pub requested_at: Instant,
     /// When the voter last heard from the leader.
-    pub heard: Option<Instant>,
+    pub last_contact: Option<Instant>,
 }
 
 /// A log entry that a leader is about to acknowledge to the proposer.
 #[derive(Debug, Clone)]
-pub struct Acknowledged {
+pub struct AckEvent {
     pub at: LogPosition,
     /// The record in the entry, if there is one.
     pub record: Option<RecordId>,
 }
 
-type Look = Rc<dyn Fn(&Acknowledged)>;
+type AckHook = Rc<dyn Fn(&AckEvent)>;
 
 thread_local! {
-    static GRANTED: RefCell<Vec<VoteAsked>> = const { RefCell::new(Vec::new()) };
-    static LOOK: RefCell<Option<Look>> = const { RefCell::new(None) };
+    static GRANTED: RefCell<Vec<VoteEvent>> = const { RefCell::new(Vec::new()) };
+    static ACK_HOOK: RefCell<Option<AckHook>> = const { RefCell::new(None) };
 }
 
-pub(super) fn forget_all() {
+pub(super) fn reset_all() {
     GRANTED.take();
-    LOOK.take();
+    ACK_HOOK.take();
 }
 
-/// Calls `look` for each entry from now on, at the moment when it is acknowledged.
-pub fn on_acknowledged(look: impl Fn(&Acknowledged) + 'static) {
-    LOOK.set(Some(Rc::new(look)));
+/// Registers `hook` to run whenever a leader acknowledges an entry.
+pub fn on_acknowledged(hook: impl Fn(&AckEvent) + 'static) {
+    ACK_HOOK.set(Some(Rc::new(hook)));
 }
 
-/// Notes that the running process, a leader, acknowledges this entry.
+/// Reports that the current process acknowledges this entry as leader.
 pub fn acknowledged(term: u64, index: u64, record: Option<RecordId>) {
-    if let Some(look) = LOOK.with_borrow(Clone::clone) {
-        look(&Acknowledged { at: LogPosition { term, index }, record });
+    if let Some(hook) = ACK_HOOK.with_borrow(Clone::clone) {
+        hook(&AckEvent { at: LogPosition { term, index }, record });
     }
 }
 
-impl VoteAsked {
-    /// Notes whether the vote was granted.
-    pub fn answered(self, granted: bool) {
+impl VoteEvent {
+    /// Records the vote if it was granted.
+    pub fn record(self, granted: bool) {
         if granted {
             GRANTED.with_borrow_mut(|all| all.push(self));
         }
@@ -64,6 +63,6 @@ impl VoteAsked {
 }
 
 /// Returns the votes granted since the last call.
-pub fn granted() -> Vec<VoteAsked> {
+pub fn take_granted() -> Vec<VoteEvent> {
     GRANTED.take()
 }

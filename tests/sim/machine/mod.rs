@@ -6,7 +6,7 @@
 //! the operating system use this module instead: `rt`, `net`, `clock`, `datadir`, and the runtime
 //! that `raft` gives to openraft.
 //!
-//! Begin with [`begin`]. `process` defines what a crash does, and `net` how connections notice it.
+//! The entry point is [`begin`]. `process` models crashes, and `net` their effect on connections.
 
 pub mod disk;
 pub mod hooks;
@@ -18,28 +18,27 @@ pub mod thread;
 
 use std::time::Duration;
 
-/// A simulation run on this thread. Dropping it resets all simulated state. Drop it after the run's
-/// runtime.
-pub struct Run(());
+/// Resets this thread's simulation state on drop. Must outlive the run's runtime.
+pub struct RunGuard(());
 
 /// Begins a run with `seed` on this thread.
-pub fn begin(seed: u64) -> Run {
+pub fn begin(seed: u64) -> RunGuard {
     random::seed(seed);
-    Run(())
+    RunGuard(())
 }
 
-impl Drop for Run {
+impl Drop for RunGuard {
     fn drop(&mut self) {
-        process::forget_all();
-        net::forget_all();
-        disk::forget_all();
-        hooks::forget_all();
+        process::reset_all();
+        net::reset_all();
+        disk::reset_all();
+        hooks::reset_all();
         mutation::set(None);
-        crate::clock::begin();
+        crate::clock::reset();
     }
 }
 
-/// Lets simulated time pass.
-pub async fn pass(time: Duration) {
-    tokio::time::sleep(time).await;
+/// Sleeps for `duration` of simulated time.
+pub async fn advance(duration: Duration) {
+    tokio::time::sleep(duration).await;
 }

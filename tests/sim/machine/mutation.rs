@@ -1,29 +1,28 @@
-//! Plants bugs on purpose, to test that the simulation's checks catch them.
+//! Mutation testing: switches that enable deliberate bugs, which the simulation must catch.
 
 use std::cell::Cell;
 
-/// The bugs that can be planted.
+/// A bug that can be injected into the consensus code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
     /// A voter ignores the leader's lease without its own evidence that the leader is dead.
     VoteWithoutEvidence,
     /// The log is acknowledged before it is on stable storage.
     AcknowledgeBeforeFsync,
-    /// A leader answers a linearizable read without checking that it still leads.
+    /// A leader serves a linearizable read without confirming its leadership.
     ReadWithoutIndex,
-    /// Records that a node acknowledged alone get new ids when they move to the ledger.
+    /// Journal records get new ids when they are drained to the ledger.
     DrainUnderNewIds,
-    /// Saving a vote does not wait for the fsync, so openraft takes earlier entries for durable too
-    /// soon.
+    /// Saving a vote skips the fsync, so openraft treats unsynced entries as durable.
     CountUnsyncedEntries,
     /// Two snapshot imports write into the same generation of the ledger.
     ReuseGeneration,
     /// A learner becomes a voter before it has caught up.
     AdmitEarly,
-    /// A removed node stops without handing over the records that it acknowledged alone.
+    /// A removed node exits without draining its journal.
     LeaveWithJournal,
-    /// A linearizable read counts answers to messages that were sent before the read began.
-    TrustOldAnswers,
+    /// A linearizable read counts responses to messages sent before the read started.
+    TrustOldResponses,
     /// A majority of the configured nodes is enough to form the first cluster.
     FormByMajority,
     /// Every voter that acknowledges heartbeats counts towards "can lose".
@@ -31,14 +30,15 @@ pub enum Bug {
 }
 
 thread_local! {
-    static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
+    static ACTIVE: Cell<Option<Bug>> = const { Cell::new(None) };
 }
 
-/// Plants a bug on this thread, or removes it.
+/// Sets or clears the injected bug for this thread.
 pub fn set(bug: Option<Bug>) {
-    PLANTED.set(bug);
+    ACTIVE.set(bug);
 }
 
-pub fn is(bug: Bug) -> bool {
-    PLANTED.get() == Some(bug)
+/// Returns true if `bug` is injected on this thread.
+pub fn is_active(bug: Bug) -> bool {
+    ACTIVE.get() == Some(bug)
 }

@@ -1,15 +1,14 @@
-//! Simulates TCP as a node sees it: a kernel still answers for a dead process, but nothing answers
-//! when the whole machine is gone.
+//! Simulates TCP. The kernel still responds after a process dies, but a powered-off host is silent.
 //!
-//! | the host | a new connection | an open connection |
+//! | remote host | new connection | open connection |
 //! |---|---|---|
-//! | listens | accepted by the kernel, even while the process is frozen | |
-//! | process killed | refused | ends |
-//! | powered off, or the link is cut | no answer | silent; data is sent again later |
-//! | powered on again | | reset, once something is sent |
+//! | listening | accepted by the kernel, even while the process is frozen | |
+//! | process killed | refused | closed |
+//! | powered off or partitioned | no response | stalls; data is retransmitted later |
+//! | rebooted | | reset on the next send |
 //!
-//! A lost segment only arrives late, because the kernel resends it. Everything behind it is late
-//! too. A connection may also break in the middle of a segment: see [`break_connections`].
+//! Packet loss appears as a retransmission delay, with head-of-line blocking. A connection may also
+//! be reset in the middle of a segment: see [`set_reset_rate`].
 
 mod faults;
 
@@ -28,33 +27,32 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 pub use self::faults::{
-    break_connections, cut, drop_large, mend, passes, power_off, power_on, set_default_quality,
-    set_quality,
+    drop_large, heal, is_reachable, partition, power_off, power_on, set_default_quality,
+    set_quality, set_reset_rate,
 };
 use super::{process, random};
 use crate::clock::{self, Instant};
 
-/// Maximum bytes in flight or unread in one direction. With more, the writer waits.
+/// Maximum bytes in flight or unread per direction. The writer blocks beyond this.
 const WINDOW_BYTES: usize = 256 * 1024;
-/// Maximum connections that wait to be accepted. With more, the kernel ignores new ones for a
-/// while.
+/// Size of the accept backlog. Further connection attempts are dropped and retried.
 const BACKLOG_MAX: usize = 1024;
-/// How long a kernel waits before it sends a lost segment again.
-const RESEND_MS: u64 = 200;
-/// The largest segment that passes a link that drops large ones.
+/// The retransmission timeout.
+const RETRANSMIT_MS: u64 = 200;
+/// The largest segment that passes an MTU black hole.
 const SMALL_BYTES_MAX: usize = 1400;
 const FIRST_EPHEMERAL_PORT: u16 = 40_000;
 
-/// The quality of one direction between two hosts.
+/// Latency and loss of a link, in one direction.
 #[derive(Debug, Clone, Copy)]
-pub struct Quality {
-    /// The shortest and longest delay of a segment, in milliseconds.
+pub struct LinkQuality {
+    /// Minimum and maximum segment delay.
     pub delay_ms: (u64, u64),
-    /// Percentage of segments that are lost at first and then sent again.
+    /// Percentage of segments that are lost and retransmitted.
     pub loss_percent: u64,
 }
 
-impl Default for Quality {
+impl Default for LinkQuality {
     fn default() -> Self {
         Self { delay_ms: (0, 1), loss_percent: 0 }
     }
@@ -62,20 +60,19 @@ impl Default for Quality {
 
 #[derive(Default)]
 struct Link {
-    quality: Quality,
-    /// Since when the link is cut, if it is.
-    cut: Option<Instant>,
+    quality: LinkQuality,
+    /// The start of the current partition, if any.
+    down_since: Option<Instant>,
     drops_large: bool,
 }
 
 #[derive(Default)]
 struct Kernel {
     off: bool,
-    /// Counts the starts of the machine. A kernel does not know connections from before its last
-    /// start.
+    /// The boot count. Connections from an earlier boot are reset.
     boot: u64,
     listeners: BTreeMap<u16, Arc<Mutex<Backlog>>>,
-    ports_given: u16,
+    port_counter: u16,
 }
 
 #[derive(Default)]
@@ -89,18 +86,18 @@ struct Net {
     kernels: BTreeMap<IpAddr, Kernel>,
     links: BTreeMap<(IpAddr, IpAddr), Link>,
     pipes: Vec<Weak<Mutex<Pipe>>>,
-    /// Connection attempts that wait until their link works.
-    dialling: Vec<Waker>,
-    quality: Quality,
-    /// How many of 1,000 data segments break their connection.
-    breaks: u64,
+    /// Connection attempts that are waiting for a link to come up.
+    connecting: Vec<Waker>,
+    quality: LinkQuality,
+    /// Connection resets per 1,000 data segments.
+    resets: u64,
 }
 
 thread_local! {
     static NET: RefCell<Net> = RefCell::new(Net::default());
 }
 
-pub(super) fn forget_all() {
+pub(super) fn reset_all() {
     NET.take();
 }
 
@@ -127,14 +124,13 @@ enum Segment {
 struct Pipe {
     from: (IpAddr, u64),
     to: (IpAddr, u64),
-    /// Segments with their time of arrival. `None` means that the segment waits for its link to be
-    /// mended.
+    /// Segments with their arrival times. `None` means stalled until the link heals.
     queue: VecDeque<(Option<Instant>, Segment)>,
     bytes: usize,
     last: Option<Instant>,
     closed_by_reader: bool,
     finished: bool,
-    /// True if the connection is broken, so that nothing sent from now on arrives.
+    /// The connection was reset, so further segments are dropped.
     broken: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -151,26 +147,26 @@ impl Net {
         self.links.entry((from, to)).or_insert(Link { quality, ..Link::default() })
     }
 
-    /// Returns when a segment that is sent now arrives, or `None` if it cannot pass.
+    /// Returns the arrival time of a segment sent now, or `None` if `to` is unreachable.
     fn arrival(&mut self, from: IpAddr, to: IpAddr) -> Option<Instant> {
         if self.kernel(to).off {
             return None;
         }
         let link = self.link(from, to);
-        if link.cut.is_some() {
+        if link.down_since.is_some() {
             return None;
         }
-        let (shortest, longest) = link.quality.delay_ms;
+        let (min, max) = link.quality.delay_ms;
         let loss = link.quality.loss_percent;
-        let ms = random::draw(|random| {
-            let lost = if random.chance(loss) { RESEND_MS } else { 0 };
-            random.within(shortest..=longest) + lost
+        let ms = random::draw(|rng| {
+            let lost = if rng.chance(loss) { RETRANSMIT_MS } else { 0 };
+            rng.range(min..=max) + lost
         });
         Some(clock::now() + Duration::from_millis(ms))
     }
 
-    fn passes(&mut self, from: IpAddr, to: IpAddr) -> bool {
-        !self.kernel(from).off && !self.kernel(to).off && self.link(from, to).cut.is_none()
+    fn is_reachable(&mut self, from: IpAddr, to: IpAddr) -> bool {
+        !self.kernel(from).off && !self.kernel(to).off && self.link(from, to).down_since.is_none()
     }
 
     /// Returns the pipes that are still in use.
@@ -180,42 +176,41 @@ impl Net {
     }
 }
 
-/// Sends a segment.
 fn send(pipe: &Arc<Mutex<Pipe>>, mut segment: Segment) {
     let (from, to, broken) = {
         let pipe = lock(pipe);
         (pipe.from, pipe.to, pipe.broken.then(|| pipe.back.upgrade()).flatten())
     };
     if let Some(back) = broken {
-        return answer_with_reset(&back);
+        return send_reset(&back);
     }
-    let (gone, forgotten, arrival) = with(|net| {
-        let gone = net.kernel(from.0).off || net.kernel(from.0).boot != from.1;
-        let forgotten = !net.kernel(to.0).off && net.kernel(to.0).boot != to.1;
+    let (sender_down, peer_rebooted, arrival) = with(|net| {
+        let sender_down = net.kernel(from.0).off || net.kernel(from.0).boot != from.1;
+        let peer_rebooted = !net.kernel(to.0).off && net.kernel(to.0).boot != to.1;
         let is_large = matches!(&segment, Segment::Data(bytes) if bytes.len() > SMALL_BYTES_MAX);
         let dropped = is_large && net.link(from.0, to.0).drops_large;
-        (gone, forgotten, net.arrival(from.0, to.0).filter(|_| !dropped))
+        (sender_down, peer_rebooted, net.arrival(from.0, to.0).filter(|_| !dropped))
     });
-    if gone {
+    if sender_down {
         return;
     }
-    let breaks = arrival.is_some() && cut_short(&mut segment);
+    let resets = arrival.is_some() && maybe_truncate(&mut segment);
     let (back, refused) = {
         let mut pipe = lock(pipe);
-        let refused = arrival.is_some() && (forgotten || pipe.closed_by_reader);
+        let refused = arrival.is_some() && (peer_rebooted || pipe.closed_by_reader);
         if !refused {
             let arrival = arrival.map(|at| pipe.last.map_or(at, |last| at.max(last)));
-            // A segment behind one that waits for its link must wait too.
+            // Head-of-line blocking: a stalled segment stalls all later ones.
             let arrival =
                 if pipe.queue.iter().any(|(at, _)| at.is_none()) { None } else { arrival };
             if let Segment::Data(bytes) = &segment {
                 pipe.bytes += bytes.len();
             }
             pipe.last = arrival.or(pipe.last);
-            if !breaks || matches!(&segment, Segment::Data(bytes) if !bytes.is_empty()) {
+            if !resets || matches!(&segment, Segment::Data(bytes) if !bytes.is_empty()) {
                 pipe.queue.push_back((arrival, segment));
             }
-            if breaks {
+            if resets {
                 pipe.queue.push_back((arrival, Segment::Reset));
                 pipe.broken = true;
             }
@@ -225,28 +220,27 @@ fn send(pipe: &Arc<Mutex<Pipe>>, mut segment: Segment) {
         }
         (pipe.back.upgrade(), refused)
     };
-    if (refused || breaks)
+    if (refused || resets)
         && let Some(back) = back
     {
-        answer_with_reset(&back);
+        send_reset(&back);
     }
 }
 
-/// Decides whether the connection breaks in the middle of this segment. If so, cuts the segment,
-/// because only its beginning arrives.
-fn cut_short(segment: &mut Segment) -> bool {
+/// Randomly truncates a data segment to simulate a reset in its middle. Returns true if it did.
+fn maybe_truncate(segment: &mut Segment) -> bool {
     let Segment::Data(bytes) = segment else { return false };
-    let breaks = with(|net| net.breaks);
-    if breaks == 0 || random::draw(|random| random.within(1..=1000)) > breaks {
+    let resets = with(|net| net.resets);
+    if resets == 0 || random::draw(|rng| rng.range(1..=1000)) > resets {
         return false;
     }
-    let arrive = random::draw(|random| random.within(0..=bytes.len() as u64));
-    bytes.truncate(arrive as usize);
+    let delivered = random::draw(|rng| rng.range(0..=bytes.len() as u64));
+    bytes.truncate(delivered as usize);
     true
 }
 
-/// Tells the sender that the connection no longer exists.
-fn answer_with_reset(back: &Arc<Mutex<Pipe>>) {
+/// Sends an RST on the reverse pipe.
+fn send_reset(back: &Arc<Mutex<Pipe>>) {
     let (from, to) = {
         let back = lock(back);
         (back.from.0, back.to.0)
@@ -263,11 +257,11 @@ fn answer_with_reset(back: &Arc<Mutex<Pipe>>) {
     }
 }
 
-/// A connection.
+/// A simulated TCP connection.
 pub struct TcpStream {
     read: Arc<Mutex<Pipe>>,
     write: Arc<Mutex<Pipe>>,
-    arriving: Option<Pin<Box<Sleep>>>,
+    timer: Option<Pin<Box<Sleep>>>,
     broken: bool,
 }
 
@@ -275,82 +269,82 @@ impl TcpStream {
     /// Connects to `addr`, which must be an IP address and a port.
     ///
     /// # Errors
-    /// The other kernel refuses the connection.
+    /// `addr` is invalid, or the connection is refused.
     ///
     /// # Cancel safety
-    /// Safe: nothing is left behind.
+    /// Cancel-safe.
     pub async fn connect(addr: String) -> io::Result<Self> {
         let addr: SocketAddr = addr.parse().map_err(io::Error::other)?;
         let (from, to) = (process::host(), addr.ip());
         loop {
-            await_way(from, to).await;
-            let (there, back) = with(|net| (net.arrival(from, to), net.arrival(to, from)));
-            let (Some(there), Some(back)) = (there, back) else { continue };
-            tokio::time::sleep_until(there + (back - clock::now())).await;
+            wait_reachable(from, to).await;
+            let (forward, back) = with(|net| (net.arrival(from, to), net.arrival(to, from)));
+            let (Some(forward), Some(back)) = (forward, back) else { continue };
+            tokio::time::sleep_until(forward + (back - clock::now())).await;
             let listener = with(|net| {
-                let way = net.passes(from, to) && net.passes(to, from);
-                way.then(|| net.kernel(to).listeners.get(&addr.port()).cloned())
+                let reachable = net.is_reachable(from, to) && net.is_reachable(to, from);
+                reachable.then(|| net.kernel(to).listeners.get(&addr.port()).cloned())
             });
             let Some(listener) = listener else { continue };
             let Some(backlog) = listener else {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             };
             if lock(&backlog).waiting.len() >= BACKLOG_MAX {
-                super::pass(Duration::from_millis(RESEND_MS)).await;
+                super::advance(Duration::from_millis(RETRANSMIT_MS)).await;
                 continue;
             }
-            let (here, there, port) = pair(from, to);
+            let (client, server, port) = pair(from, to);
             let mut backlog = lock(&backlog);
-            backlog.waiting.push_back((there, SocketAddr::new(from, port)));
+            backlog.waiting.push_back((server, SocketAddr::new(from, port)));
             if let Some(waker) = backlog.waker.take() {
                 waker.wake();
             }
-            return Ok(here);
+            return Ok(client);
         }
     }
 
-    /// Returns the address of this end, without its port.
+    /// Returns the local IP address, with port 0.
     ///
     /// # Errors
-    /// None.
+    /// Never fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok((lock(&self.read).to.0, 0).into())
     }
 
-    /// Does nothing, because this network never delays data to fill a segment.
-    #[allow(clippy::unused_self, clippy::unnecessary_wraps, reason = "as tokio's")]
+    /// Does nothing: Nagle's algorithm is not simulated.
+    #[allow(clippy::unused_self, clippy::unnecessary_wraps, reason = "mirrors tokio")]
     pub fn set_nodelay(&self, _nodelay: bool) -> io::Result<()> {
         Ok(())
     }
 }
 
-/// Waits until both directions work.
-async fn await_way(from: IpAddr, to: IpAddr) {
+/// Waits until the link is up in both directions.
+async fn wait_reachable(from: IpAddr, to: IpAddr) {
     let mut waited = false;
     poll_fn(|context| {
         with(|net| {
-            if net.passes(from, to) && net.passes(to, from) {
+            if net.is_reachable(from, to) && net.is_reachable(to, from) {
                 return Poll::Ready(());
             }
             waited = true;
-            net.dialling.push(context.waker().clone());
+            net.connecting.push(context.waker().clone());
             Poll::Pending
         })
     })
     .await;
     if waited {
-        let wait = random::draw(|random| random.within(1..=RESEND_MS));
-        super::pass(Duration::from_millis(wait)).await;
+        let wait = random::draw(|rng| rng.range(1..=RETRANSMIT_MS));
+        super::advance(Duration::from_millis(wait)).await;
     }
 }
 
-/// Returns both ends of a new connection, and the port of the first end.
+/// Creates a connection. Returns the client end, the server end and the client's port.
 fn pair(from: IpAddr, to: IpAddr) -> (TcpStream, TcpStream, u16) {
     with(|net| {
         let ends = ((from, net.kernel(from).boot), (to, net.kernel(to).boot));
         let kernel = net.kernel(from);
-        kernel.ports_given = kernel.ports_given.wrapping_add(1) % 20_000;
-        let port = FIRST_EPHEMERAL_PORT + kernel.ports_given;
+        kernel.port_counter = kernel.port_counter.wrapping_add(1) % 20_000;
+        let port = FIRST_EPHEMERAL_PORT + kernel.port_counter;
         let pipe = |from, to, back| {
             Mutex::new(Pipe {
                 from,
@@ -366,20 +360,20 @@ fn pair(from: IpAddr, to: IpAddr) -> (TcpStream, TcpStream, u16) {
                 back,
             })
         };
-        let there = Arc::new(pipe(ends.0, ends.1, Weak::new()));
-        let back = Arc::new(pipe(ends.1, ends.0, Arc::downgrade(&there)));
-        lock(&there).back = Arc::downgrade(&back);
+        let forward = Arc::new(pipe(ends.0, ends.1, Weak::new()));
+        let back = Arc::new(pipe(ends.1, ends.0, Arc::downgrade(&forward)));
+        lock(&forward).back = Arc::downgrade(&back);
         if net.pipes.len() > 4096 {
             net.pipes.retain(|pipe| pipe.strong_count() > 0);
         }
-        net.pipes.extend([Arc::downgrade(&there), Arc::downgrade(&back)]);
+        net.pipes.extend([Arc::downgrade(&forward), Arc::downgrade(&back)]);
         let end = |read: &Arc<_>, write: &Arc<_>| TcpStream {
             read: Arc::clone(read),
             write: Arc::clone(write),
-            arriving: None,
+            timer: None,
             broken: false,
         };
-        (end(&back, &there), end(&there, &back), port)
+        (end(&back, &forward), end(&forward, &back), port)
     })
 }
 
@@ -405,8 +399,8 @@ impl AsyncRead for TcpStream {
             };
             if at > clock::now() {
                 drop(pipe);
-                let arriving = this.arriving.insert(Box::pin(tokio::time::sleep_until(at)));
-                match arriving.as_mut().poll(context) {
+                let timer = this.timer.insert(Box::pin(tokio::time::sleep_until(at)));
+                match timer.as_mut().poll(context) {
                     Poll::Pending => return Poll::Pending,
                     Poll::Ready(()) => continue,
                 }
@@ -487,6 +481,8 @@ pub struct TcpListener {
 }
 
 impl TcpListener {
+    /// Listens on `addr`.
+    ///
     /// # Errors
     /// The port is in use.
     pub fn bind(addr: SocketAddr) -> io::Result<Self> {
@@ -502,14 +498,18 @@ impl TcpListener {
         Ok(Self { addr, boot, backlog })
     }
 
+    /// Returns the bound address.
+    ///
     /// # Errors
-    /// None.
+    /// Never fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.addr)
     }
 
+    /// Waits for the next connection.
+    ///
     /// # Errors
-    /// None.
+    /// Never fails.
     ///
     /// # Cancel safety
     /// Safe: a connection stays in the backlog until it is taken.
@@ -536,7 +536,7 @@ impl Drop for TcpListener {
                 kernel.listeners.remove(&self.addr.port());
             }
         });
-        // Connections that nobody took end here. Drop them after the backlog's lock is released.
+        // Close unaccepted connections, after releasing the backlog's lock.
         let waiting = std::mem::take(&mut lock(&self.backlog).waiting);
         drop(waiting);
     }

@@ -1,6 +1,6 @@
-//! Simulates processes. Every task belongs to the process that spawned it. Killing a process ends
-//! all its tasks at once and drops what they held, as a kernel does. A frozen process runs none of
-//! its tasks, but the kernel keeps its sockets.
+//! Simulates processes. Every task belongs to the process that spawned it. Killing a process aborts
+//! all its tasks and drops their resources. A frozen process runs no tasks, but its sockets stay
+//! open.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -20,34 +20,34 @@ struct Process {
     /// Tasks that were woken while the process was frozen.
     waiting: Vec<Waker>,
     tasks: Vec<AbortHandle>,
-    /// How far its wall clock is ahead, in milliseconds.
+    /// Offset of the process's wall clock.
     clock_ahead_ms: i64,
 }
 
 thread_local! {
     static CURRENT: Cell<Option<IpAddr>> = const { Cell::new(None) };
-    /// How many of 1,000 polls are postponed, so that tasks run in many different orders.
-    static PUT_OFF: Cell<u64> = const { Cell::new(0) };
-    /// How many polls there were at the current simulated time.
+    /// Forced yields per 1,000 polls, to randomise the task order.
+    static YIELD_RATE: Cell<u64> = const { Cell::new(0) };
+    /// Number of polls at the current simulated instant.
     static POLLS: Cell<(Option<Instant>, u64)> = const { Cell::new((None, 0)) };
     static PROCESSES: RefCell<BTreeMap<IpAddr, Process>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// Maximum number of polls while no time passes. With more, a task must be in an endless loop.
+/// Maximum polls at one simulated instant. More indicate a busy loop.
 const POLLS_MAX: u64 = 500_000;
 /// Handles of finished tasks are removed when a process has this many handles.
-const TASKS_KEPT: usize = 256;
+const PRUNE_THRESHOLD: usize = 256;
 
-pub(super) fn forget_all() {
+pub(super) fn reset_all() {
     CURRENT.set(None);
-    PUT_OFF.set(0);
+    YIELD_RATE.set(0);
     POLLS.set((None, 0));
     PROCESSES.take();
 }
 
-/// Postpones this many of 1,000 polls, so that other tasks that are ready run first.
-pub fn shuffle(per_thousand: u64) {
-    PUT_OFF.set(per_thousand);
+/// Sets the number of forced yields per 1,000 polls.
+pub fn set_yield_rate(per_thousand: u64) {
+    YIELD_RATE.set(per_thousand);
 }
 
 fn count_poll() {
@@ -61,7 +61,7 @@ fn with<T>(host: IpAddr, change: impl FnOnce(&mut Process) -> T) -> T {
     PROCESSES.with_borrow_mut(|processes| change(processes.entry(host).or_default()))
 }
 
-/// Returns the host whose process is running.
+/// Returns the current process's host.
 ///
 /// # Panics
 /// Outside of a simulated process.
@@ -75,20 +75,20 @@ pub fn try_host() -> Option<IpAddr> {
 }
 
 /// A future that runs as part of one process.
-pub struct Hosted<F> {
+pub struct HostedFuture<F> {
     host: Option<IpAddr>,
     future: Pin<Box<F>>,
 }
 
-/// Makes `future` part of the running process.
-pub fn hosted<F: Future>(future: F) -> Hosted<F> {
-    Hosted { host: CURRENT.get(), future: Box::pin(future) }
+/// Binds `future` to the current process.
+pub fn hosted<F: Future>(future: F) -> HostedFuture<F> {
+    HostedFuture { host: CURRENT.get(), future: Box::pin(future) }
 }
 
 /// Restores the previous process when dropped.
-struct Entered(Option<IpAddr>);
+struct EnterGuard(Option<IpAddr>);
 
-impl Drop for Entered {
+impl Drop for EnterGuard {
     fn drop(&mut self) {
         CURRENT.set(self.0);
     }
@@ -96,11 +96,11 @@ impl Drop for Entered {
 
 /// Runs `work` as part of `host`'s process.
 pub fn enter<T>(host: IpAddr, work: impl FnOnce() -> T) -> T {
-    let _entered = Entered(CURRENT.replace(Some(host)));
+    let _guard = EnterGuard(CURRENT.replace(Some(host)));
     work()
 }
 
-impl<F: Future> Future for Hosted<F> {
+impl<F: Future> Future for HostedFuture<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
@@ -115,8 +115,8 @@ impl<F: Future> Future for Hosted<F> {
             return Poll::Pending;
         }
         count_poll();
-        let put_off = PUT_OFF.get();
-        if put_off > 0 && random::draw(|random| random.within(0..=999)) < put_off {
+        let rate = YIELD_RATE.get();
+        if rate > 0 && random::draw(|rng| rng.range(0..=999)) < rate {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -124,11 +124,11 @@ impl<F: Future> Future for Hosted<F> {
     }
 }
 
-/// Makes a spawned task end when the running process is killed.
-pub fn ends_with_process(task: AbortHandle) {
+/// Registers a task to be aborted when the current process is killed.
+pub fn register_task(task: AbortHandle) {
     if let Some(host) = CURRENT.get() {
         with(host, |process| {
-            if process.tasks.len() >= TASKS_KEPT {
+            if process.tasks.len() >= PRUNE_THRESHOLD {
                 process.tasks.retain(|task| !task.is_finished());
             }
             process.tasks.push(task);
@@ -136,7 +136,7 @@ pub fn ends_with_process(task: AbortHandle) {
     }
 }
 
-/// Spawns a task that belongs to the running process.
+/// Spawns a task that belongs to the current process.
 pub fn spawn<F>(future: F) -> JoinHandle<F::Output>
 where
     F: Future + Send + 'static,
@@ -144,7 +144,7 @@ where
 {
     #[allow(clippy::disallowed_methods, reason = "all other code spawns through this")]
     let task = tokio::spawn(hosted(future));
-    ends_with_process(task.abort_handle());
+    register_task(task.abort_handle());
     task
 }
 
@@ -157,7 +157,7 @@ where
     enter(host, || spawn(future))
 }
 
-/// Kills the process, like SIGKILL: none of its tasks runs again, and what they hold is dropped.
+/// Kills the process, like SIGKILL: aborts its tasks and drops their resources.
 pub fn kill(host: IpAddr) {
     let (tasks, waiting) = with(host, |process| {
         process.frozen = false;
@@ -172,7 +172,7 @@ pub fn freeze(host: IpAddr) {
     with(host, |process| process.frozen = true);
 }
 
-/// Resumes the process, like SIGCONT. Everything that became due meanwhile happens now.
+/// Resumes the process, like SIGCONT. Expired timers fire immediately.
 pub fn thaw(host: IpAddr) {
     let waiting = with(host, |process| {
         process.frozen = false;
@@ -181,13 +181,12 @@ pub fn thaw(host: IpAddr) {
     waiting.into_iter().for_each(Waker::wake);
 }
 
-/// Sets how far a host's wall clock is ahead of the simulation's clock; a negative value sets it
-/// back. The monotonic clock does not change.
+/// Offsets a host's wall clock from simulated time. The monotonic clock is unaffected.
 pub fn set_clock(host: IpAddr, ahead_ms: i64) {
     with(host, |process| process.clock_ahead_ms = ahead_ms);
 }
 
-/// Returns how far the running process's wall clock is ahead, in milliseconds.
+/// Returns the current process's wall clock offset, in milliseconds.
 pub fn clock_ahead_ms() -> i64 {
     CURRENT.get().map_or(0, |host| with(host, |process| process.clock_ahead_ms))
 }

@@ -4,11 +4,11 @@
 use std::cell::Cell;
 use std::ops::RangeInclusive;
 
-/// A stream of random numbers.
+/// A SplitMix64 generator.
 #[derive(Debug, Clone)]
-pub struct Random(u64);
+pub struct Rng(u64);
 
-impl Random {
+impl Rng {
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -20,8 +20,8 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// Returns a number in `range`, all with equal chances.
-    pub fn within(&mut self, range: RangeInclusive<u64>) -> u64 {
+    /// Returns a uniformly distributed number in `range`.
+    pub fn range(&mut self, range: RangeInclusive<u64>) -> u64 {
         let width = (range.end() - range.start()).saturating_add(1);
         range.start() + self.next_u64() % width
     }
@@ -31,7 +31,7 @@ impl Random {
         self.next_u64() % 100 < percent
     }
 
-    /// Returns a random one of `items`.
+    /// Returns a random element of `items`.
     ///
     /// # Panics
     /// If `items` is empty.
@@ -44,14 +44,14 @@ thread_local! {
     static STREAM: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Seeds this thread's stream.
+/// Seeds this thread's generator.
 pub fn seed(seed: u64) {
-    STREAM.set(Random::new(seed).next_u64());
+    STREAM.set(Rng::new(seed).next_u64());
 }
 
-/// Draws from this thread's stream.
-pub fn draw<T>(draw: impl FnOnce(&mut Random) -> T) -> T {
-    let mut stream = Random(STREAM.get());
+/// Calls `draw` with this thread's generator.
+pub fn draw<T>(draw: impl FnOnce(&mut Rng) -> T) -> T {
+    let mut stream = Rng(STREAM.get());
     let drawn = draw(&mut stream);
     STREAM.set(stream.0);
     drawn

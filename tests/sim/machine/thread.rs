@@ -1,8 +1,7 @@
-//! Simulates threads: code that blocks runs on a stack of its own.
+//! Simulates threads as stackful coroutines.
 //!
-//! While such code waits for the disk or a channel, the rest of the simulation goes on. So two
-//! simulated threads can both be in the middle of their work, as on a real machine. But everything
-//! runs on one real thread, in an order that only the seed decides.
+//! A simulated thread yields while it blocks on the disk or a channel, so threads interleave as on
+//! a real machine. They all run on one OS thread, in an order determined by the seed.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -12,7 +11,7 @@ use std::task::{Context, Poll, Waker};
 
 use generator::{Generator, Gn, co_yield_with};
 
-/// Stack size of a simulated thread. Only the part that is used takes memory.
+/// Stack size of a simulated thread. Only touched pages use memory.
 const STACK_BYTES: usize = 1024 * 1024;
 
 type Stack = Generator<'static, (), ()>;
@@ -49,7 +48,7 @@ where
         }
         None => {
             let mut stack = Gn::<()>::new_opt(STACK_BYTES / size_of::<usize>(), work);
-            // This tells the library that the code may yield anywhere.
+            // Mark the generator as a coroutine, so that it may yield anywhere.
             stack.set_local_data(std::ptr::dangling_mut());
             stack
         }
@@ -77,8 +76,8 @@ impl<T> Future for Thread<T> {
     }
 }
 
-/// Returns true on a simulated thread, where [`wait`] is allowed.
-pub fn may_wait() -> bool {
+/// Returns true on a simulated thread, where [`block_on`] is allowed.
+pub fn can_block() -> bool {
     WAKER.with_borrow(Option::is_some) && !std::thread::panicking()
 }
 
@@ -86,7 +85,7 @@ pub fn may_wait() -> bool {
 ///
 /// # Panics
 /// Outside of a simulated thread.
-pub fn wait<F: Future>(future: F) -> F::Output {
+pub fn block_on<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     loop {
         let waker = WAKER.with_borrow(Clone::clone).expect("a simulated thread");

@@ -1,6 +1,5 @@
-//! Checks that acknowledged entries are on stable storage: when an entry is acknowledged, a
-//! majority of the voters must have it on disk, even after a power cut. While the voters change, a
-//! majority of both the old and the new voters must have it.
+//! Checks that an entry is on stable storage at a majority of voters when it is acknowledged. Joint
+//! consensus requires a majority of both the old and the new voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -11,23 +10,23 @@ use serde_json::Value;
 use stegcluster::consensus::ledger::query::Ledger;
 use stegcluster::host::store::{Column, MemoryStore, Reader as _};
 use stegcluster::ident::{ClusterUuid, RaftId};
-use stegcluster::sim::hooks::Acknowledged;
+use stegcluster::sim::hooks::AckEvent;
 
 use crate::disk::SimStore;
 
-/// The disk of every member that ever existed. A member that lost its disk still has an entry here.
+/// Tracks the disk of every past and present member, including lost disks.
 #[derive(Default)]
-pub struct Stable {
+pub struct DurabilityChecker {
     disks: BTreeMap<(ClusterUuid, RaftId), Arc<SimStore>>,
     /// Number of acknowledged entries that were checked.
-    pub looked_for: u32,
+    pub checked: u32,
 }
 
-type Voters = BTreeSet<u64>;
+type VoterSet = BTreeSet<u64>;
 
-impl Stable {
-    /// Notes that `disk` belongs to member `me`.
-    pub fn belongs(&mut self, cluster: ClusterUuid, me: RaftId, disk: &Arc<SimStore>) {
+impl DurabilityChecker {
+    /// Registers the disk of member `me`.
+    pub fn register(&mut self, cluster: ClusterUuid, me: RaftId, disk: &Arc<SimStore>) {
         self.disks.entry((cluster, me)).or_insert_with(|| Arc::clone(disk));
     }
 
@@ -45,36 +44,35 @@ impl Stable {
         has_entry || applied(disk)["applied"]["index"].is_u64()
     }
 
-    /// Checks that a majority of each set of voters has stored `entry`, which `leader`
-    /// acknowledges. Returns the problem, if there is one.
+    /// Returns a violation unless `entry` is durable on a majority of each voter set.
     pub fn acknowledged(
         &mut self,
         cluster: ClusterUuid,
         leader: RaftId,
-        sets: &[Voters],
-        entry: &Acknowledged,
+        sets: &[VoterSet],
+        entry: &AckEvent,
     ) -> Option<String> {
-        self.looked_for += 1;
-        let holds = |voter: &u64| {
+        self.checked += 1;
+        let stores = |voter: &u64| {
             let disk = self.disks.get(&(cluster, RaftId(*voter)));
-            disk.is_some_and(|disk| has(disk, entry))
+            disk.is_some_and(|disk| is_durable(disk, entry))
         };
-        let agreed = |sets: &[Voters]| {
-            sets.iter().all(|set| set.iter().filter(|voter| holds(voter)).count() > set.len() / 2)
+        let has_quorum = |sets: &[VoterSet]| {
+            sets.iter().all(|set| set.iter().filter(|voter| stores(voter)).count() > set.len() / 2)
         };
-        if agreed(sets) {
+        if has_quorum(sets) {
             return None;
         }
         // The voters may have changed since the entry was committed, so try the earlier sets too.
         let disk = self.disks.get(&(cluster, leader))?;
-        if memberships(disk.contents()).iter().any(|sets| agreed(sets)) {
+        if memberships(disk.contents()).iter().any(|sets| has_quorum(sets)) {
             return None;
         }
-        let all: Voters = sets.iter().flatten().copied().collect();
-        let have: Vec<_> = all.iter().filter(|voter| holds(voter)).collect();
-        let what = entry.record.as_ref().map_or_else(|| "an entry".into(), ToString::to_string);
+        let all: VoterSet = sets.iter().flatten().copied().collect();
+        let holders: Vec<_> = all.iter().filter(|voter| stores(voter)).collect();
+        let subject = entry.record.as_ref().map_or_else(|| "an entry".into(), ToString::to_string);
         Some(format!(
-            "{what} was acknowledged (entry {}), and is on stable storage at only {have:?} of the \
+            "{subject} was acknowledged (entry {}), but is on stable storage at only {holders:?} of \
              voters {sets:?}",
             entry.at
         ))
@@ -93,15 +91,15 @@ struct LogId {
     leader_id: u64,
 }
 
-/// Returns true if the entry, or its record, would still be on this disk after a power cut.
-fn has(disk: &SimStore, entry: &Acknowledged) -> bool {
+/// Returns true if the entry or its record would survive a power failure of this disk.
+fn is_durable(disk: &SimStore, entry: &AckEvent) -> bool {
     let key = entry.at.index.to_be_bytes();
     let found = disk.contents().read_stable(|stable| stable.get(Column::Log, &key).unwrap());
     if let Some(json) = found {
         let found: Entry = serde_json::from_slice(&json).unwrap();
         return found.log_id.leader_id == entry.at.term;
     }
-    // The log may already be compacted, so look in the ledger.
+    // The log may already be compacted, so check the ledger.
     let stable = disk.contents().stable();
     match &entry.record {
         Some(id) => Ledger::new(Arc::new(stable)).get(id).unwrap().is_some(),
@@ -115,7 +113,7 @@ fn applied(store: &MemoryStore) -> Value {
 }
 
 /// Returns every set of voters that the node's log still contains.
-fn memberships(store: &MemoryStore) -> Vec<Vec<Voters>> {
+fn memberships(store: &MemoryStore) -> Vec<Vec<VoterSet>> {
     let mut found = Vec::new();
     let mut add = |membership: &Value| {
         if let Ok(sets) = serde_json::from_value(membership["configs"].clone()) {

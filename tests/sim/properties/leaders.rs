@@ -6,18 +6,18 @@ use std::collections::BTreeMap;
 use stegcluster::consensus::view::LeaderView;
 use stegcluster::ident::{NodeName, RaftId, Term};
 
-/// The leader of each term, as any node saw it.
+/// Tracks the observed leader of each term.
 #[derive(Default)]
-pub struct Leaders {
-    of_term: BTreeMap<Term, (RaftId, NodeName)>,
+pub struct ElectionChecker {
+    by_term: BTreeMap<Term, (RaftId, NodeName)>,
     /// Number of terms with a leader in earlier clusters.
-    before: usize,
+    past_terms: usize,
 }
 
-impl Leaders {
-    pub fn saw(&mut self, node: &NodeName, view: &LeaderView) -> Option<String> {
+impl ElectionChecker {
+    pub fn observe(&mut self, node: &NodeName, view: &LeaderView) -> Option<String> {
         let leader = view.leader?;
-        let (first, by) = self.of_term.entry(view.term).or_insert_with(|| (leader, node.clone()));
+        let (first, by) = self.by_term.entry(view.term).or_insert_with(|| (leader, node.clone()));
         (*first != leader).then(|| {
             format!(
                 "two leaders of term {}: {first} as {by} saw it, {leader} as {node} sees it",
@@ -26,14 +26,14 @@ impl Leaders {
         })
     }
 
-    /// Forgets all leaders, because a new cluster begins.
-    pub fn forget(&mut self) {
-        self.before += self.of_term.len();
-        self.of_term.clear();
+    /// Clears the history when `recover` starts a new cluster.
+    pub fn reset(&mut self) {
+        self.past_terms += self.by_term.len();
+        self.by_term.clear();
     }
 
     /// Returns the number of terms that had a leader.
     pub fn elections(&self) -> usize {
-        self.before + self.of_term.len()
+        self.past_terms + self.by_term.len()
     }
 }

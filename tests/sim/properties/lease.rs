@@ -1,5 +1,5 @@
-//! Checks that a voter breaks a leader's lease only on its own evidence. A voter that hears the
-//! leader, and does not consider it dead, must not vote for anyone else.
+//! Checks the leader lease: a voter with recent contact to the leader must not vote for another
+//! node, unless its own failure detector suspects the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,54 +9,54 @@ use stegcluster::config::Timings;
 use stegcluster::ident::{RaftId, Term};
 use stegcluster::sim::hooks;
 
-/// The last write of a slow disk ends within this time.
-const CATCH_UP: Duration = Duration::from_secs(1);
+/// Maximum duration of a write on a slow disk.
+const SLOW_WRITE_MAX: Duration = Duration::from_secs(1);
 
 /// Checks the votes that were granted.
 #[derive(Default)]
-pub struct Evidence {
+pub struct LeaseChecker {
     pub granted: u32,
     /// True if a disk is slow. Its node may not have read the leader's latest messages yet.
     slow: bool,
     /// When all disks became fast again.
-    mended: Option<Instant>,
+    repaired_at: Option<Instant>,
     /// The newest term in which each voter voted.
     voted: BTreeMap<RaftId, Term>,
 }
 
-impl Evidence {
-    pub fn disks_are_slow(&mut self, slow: bool) {
+impl LeaseChecker {
+    pub fn set_slow_disks(&mut self, slow: bool) {
         self.slow = slow;
-        self.mended = Some(clock::now());
+        self.repaired_at = Some(clock::now());
     }
 
     /// Checks the votes that were granted since the last call.
-    pub fn weigh_votes(&mut self) -> Option<String> {
-        let mut found = None;
-        for vote in hooks::granted() {
+    pub fn check_votes(&mut self) -> Option<String> {
+        let mut violation = None;
+        for vote in hooks::take_granted() {
             self.granted += 1;
-            let since = self.mended.map(|mended| vote.asked - mended);
-            let busy = self.slow || since.is_some_and(|since| since < CATCH_UP);
+            let since = self.repaired_at.map(|repaired_at| vote.requested_at - repaired_at);
+            let busy = self.slow || since.is_some_and(|since| since < SLOW_WRITE_MAX);
             let lease = Duration::from_millis(Timings::default().election_timeout_min_ms);
-            let heard = vote.heard.map(|heard| vote.asked - heard);
+            let silence = vote.last_contact.map(|silence| vote.requested_at - silence);
             let leader = vote.leader.filter(|leader| Some(*leader) != vote.voter);
-            // A node that has voted in a newer term no longer has a leader. It may still be writing
-            // that vote, so its own state can be older.
+            // A vote in a newer term ends the lease. `vote.term` can lag behind while that vote is
+            // being persisted.
             let voted = self.voted.entry(vote.voter.unwrap_or_default()).or_default();
             let leader = leader.filter(|_| *voted <= vote.term);
             *voted = vote.for_term.max(*voted);
-            if let (false, Some(leader), Some(heard)) = (vote.excused, leader, heard)
-                && heard < lease
+            if let (false, Some(leader), Some(silence)) = (vote.lease_waived, leader, silence)
+                && silence < lease
                 && !busy
             {
-                let (voter, ms) = (vote.voter.unwrap_or_default(), heard.as_millis());
-                found = Some(format!(
+                let (voter, ms) = (vote.voter.unwrap_or_default(), silence.as_millis());
+                violation = Some(format!(
                     "voter {voter} granted a vote against leader {leader} of term {}, which it \
-                     had heard {ms} ms before and did not hold dead",
+                     had heard from {ms} ms earlier and did not suspect",
                     vote.term
                 ));
             }
         }
-        found
+        violation
     }
 }

@@ -1,5 +1,5 @@
-//! Checks that the cluster recovers within a limit of simulated time after the last fault: it has
-//! one leader, every member is a voter, and every member can write.
+//! Checks liveness: within a bounded time after the last fault, the cluster has one leader, and
+//! every member is a voter and can write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,78 +9,76 @@ use stegcluster::ident::{RaftId, Term};
 use stegcluster::sim;
 
 use crate::cluster::Cluster;
-use crate::host::Running;
+use crate::host::NodeHandle;
 
-/// The longest time from the end of the last fault to a healthy cluster. Most of it is for a node
-/// with an empty disk, and for late resends by the kernel.
-pub const BOUND: Duration = Duration::from_secs(15);
-const LOOK: Duration = Duration::from_millis(20);
+/// Maximum time from the last fault to a healthy cluster. It allows for a wiped node's rejoin and
+/// for TCP retransmission backoff.
+pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Returns the leader and term that all nodes agree on, if the cluster is healthy and all records
-/// that were acknowledged alone have reached the ledger.
-pub fn whole(cluster: &Cluster) -> Option<(RaftId, Term)> {
-    let alone =
-        |running: Running| running.core.solo.is_on() || running.core.journal.size().records > 0;
+/// Returns the agreed leader and term, if the cluster is healthy and all journals are drained.
+pub fn healthy_leader(cluster: &Cluster) -> Option<(RaftId, Term)> {
+    let is_solo = |running: NodeHandle| {
+        running.replica.solo.is_on() || running.replica.journal.size().records > 0
+    };
     let mut running = cluster.members().filter_map(|host| host.running());
     let leaving = Arc::strong_count(&cluster.removals) > 1
-        || cluster.hosts.iter().any(|host| !host.is_wanted() && !host.is_out());
+        || cluster.hosts.iter().any(|host| !host.is_wanted() && !host.is_outside());
     let spare = (cluster.members().count() as u32 - 1) / 2;
     let healthy = cluster.members().filter_map(|host| host.running()).all(|running| {
-        let view = running.core.views.borrow();
-        view.commits() && view.can_lose() == spare
+        let view = running.replica.views.borrow();
+        view.is_committing() && view.can_lose() == spare
     });
-    led(cluster).filter(|_| healthy && !leaving && !running.any(alone))
+    agreed_leader(cluster).filter(|_| healthy && !leaving && !running.any(is_solo))
 }
 
-/// Returns the leader and term that all nodes agree on, if exactly the members are voters and all
-/// run.
-pub fn led(cluster: &Cluster) -> Option<(RaftId, Term)> {
+/// Returns the agreed leader and term, if all expected members are running and are the only voters.
+pub fn agreed_leader(cluster: &Cluster) -> Option<(RaftId, Term)> {
     let mut agreed = None;
     for host in cluster.members() {
         let running = host.running()?;
         if running.stop.is_cancelled() || host.is_rolled_back() {
             return None;
         }
-        let view = running.core.views.borrow().clone();
+        let view = running.replica.views.borrow().clone();
         let (leader, me) = (view.leader?, view.me?);
         let voters: Vec<_> = view.voters().map(|voter| voter.name.clone()).collect();
         let all = cluster.members().all(|host| voters.contains(&host.name));
-        let whole = view.quorum
+        let complete = view.quorum
             && all
             && voters.len() == cluster.members().count()
             && view.member(me).is_some_and(|member| member.name == host.name && member.voter);
-        if !whole || *agreed.get_or_insert((leader, view.term)) != (leader, view.term) {
+        if !complete || *agreed.get_or_insert((leader, view.term)) != (leader, view.term) {
             return None;
         }
     }
     agreed
 }
 
-/// Waits until the cluster is healthy. Reports a violation and returns `None` if this takes too
-/// long.
-pub async fn await_whole(cluster: &Cluster) -> Option<(RaftId, Term)> {
-    let began = clock::now();
+/// Waits until the cluster is healthy. Reports a violation and returns `None` on timeout.
+pub async fn await_healthy(cluster: &Cluster) -> Option<(RaftId, Term)> {
+    let started = clock::now();
     loop {
-        if let Some(agreed) = whole(cluster) {
+        if let Some(agreed) = healthy_leader(cluster) {
             return Some(agreed);
         }
-        if began.elapsed() > BOUND {
+        if started.elapsed() > RECOVERY_TIMEOUT {
             let views: Vec<_> = cluster.members().map(describe).collect();
-            let s = BOUND.as_secs();
-            let what = format!("not whole {s} s after the last fault: {}", views.join("; "));
-            cluster.checks.violation(what);
+            let s = RECOVERY_TIMEOUT.as_secs();
+            let message = format!("not healthy {s} s after the last fault: {}", views.join("; "));
+            cluster.checks.violation(message);
             return None;
         }
-        cluster.restart_ended();
-        sim::pass(LOOK).await;
+        cluster.restart_exited();
+        sim::advance(POLL_INTERVAL).await;
     }
 }
 
 fn describe(host: &Arc<crate::host::Host>) -> String {
     let Some(running) = host.running() else {
-        return format!("{} does not run, with {} in its journal", host.name, host.journal());
+        return format!("{} is down, with {} journal records", host.name, host.journal_len());
     };
-    let view = running.core.views.borrow().clone();
+    let view = running.replica.views.borrow().clone();
     let members: Vec<_> = view
         .members
         .iter()
@@ -95,7 +93,7 @@ fn describe(host: &Arc<crate::host::Host>) -> String {
         view.term,
         view.quorum,
         members.join(" "),
-        running.core.solo.is_on(),
-        running.core.journal.size().records
+        running.replica.solo.is_on(),
+        running.replica.journal.size().records
     )
 }

@@ -1,5 +1,5 @@
-//! The properties that must hold in every run, with one file for each. Each property is told about
-//! events and returns violations. A run fails if there is any violation.
+//! The properties that must hold in every run, one per file. Each checker observes events and
+//! returns violations. Any violation fails the run.
 
 mod bootstrap;
 mod durability;
@@ -19,46 +19,46 @@ use stegcluster::consensus::view::LeaderView;
 use stegcluster::ident::{ClusterUuid, NodeName};
 use stegcluster::record::Record;
 
-pub use self::bootstrap::Formations;
-pub use self::durability::Stable;
-pub use self::leaders::Leaders;
-pub use self::lease::Evidence;
-pub use self::reads::{Reads, Wanted};
-pub use self::records::{Records, Told};
-pub use self::solo::Alone;
-pub use self::terms::Terms;
-pub use self::voters::Voters;
+pub use self::bootstrap::BootstrapChecker;
+pub use self::durability::DurabilityChecker;
+pub use self::leaders::ElectionChecker;
+pub use self::lease::LeaseChecker;
+pub use self::reads::{ReadChecker, ReadSet};
+pub use self::records::{PutOutcome, RecordChecker};
+pub use self::solo::SoloChecker;
+pub use self::terms::StabilityChecker;
+pub use self::voters::VoterChecker;
 use crate::trace;
 
-/// All properties, and the violations that they found.
+/// All property checkers and their violations, behind a mutex.
 #[derive(Default)]
 pub struct Checks {
-    inner: Mutex<Inner>,
+    inner: Mutex<Checkers>,
 }
 
 #[derive(Default)]
-pub struct Inner {
-    pub alone: Alone,
-    pub leaders: Leaders,
-    pub formations: Formations,
-    pub terms: Terms,
-    pub evidence: Evidence,
-    pub records: Records,
-    pub reads: Reads,
-    pub stable: Stable,
-    pub voters: Voters,
+pub struct Checkers {
+    pub solo: SoloChecker,
+    pub leaders: ElectionChecker,
+    pub bootstrap: BootstrapChecker,
+    pub terms: StabilityChecker,
+    pub lease: LeaseChecker,
+    pub records: RecordChecker,
+    pub reads: ReadChecker,
+    pub durability: DurabilityChecker,
+    pub voters: VoterChecker,
     /// How often `tolerance` killed nodes.
     pub losses: u32,
     violations: Vec<String>,
 }
 
 impl Checks {
-    pub fn lock(&self) -> MutexGuard<'_, Inner> {
+    pub fn lock(&self) -> MutexGuard<'_, Checkers> {
         self.inner.lock().unwrap()
     }
 
-    /// Tells the properties that a node's view has changed.
-    pub fn saw(&self, node: &NodeName, cluster: Option<ClusterUuid>, view: &Arc<LeaderView>) {
+    /// Passes a node's new view to the checkers.
+    pub fn observe(&self, node: &NodeName, cluster: Option<ClusterUuid>, view: &Arc<LeaderView>) {
         let leader = view.leader.map_or(0, |leader| leader.0);
         trace::line(format_args!(
             "{node} sees leader {leader} of term {}, quorum {}, log {}, committed {}, applied {}",
@@ -66,29 +66,28 @@ impl Checks {
         ));
         let mut inner = self.lock();
         let inner = &mut *inner;
-        let led = cluster.filter(|_| view.i_lead());
-        let found = [
-            led.and_then(|cluster| inner.voters.saw(cluster, view, &inner.stable)),
-            inner.alone.saw(node, view),
-            inner.leaders.saw(node, view),
-            inner.terms.saw(node, view),
-            cluster.and_then(|cluster| inner.formations.saw(node, cluster)),
-            inner.evidence.weigh_votes(),
+        let led = cluster.filter(|_| view.is_leader());
+        let violations = [
+            led.and_then(|cluster| inner.voters.observe(cluster, view, &inner.durability)),
+            inner.solo.observe(node, view),
+            inner.leaders.observe(node, view),
+            inner.terms.observe(node, view),
+            cluster.and_then(|cluster| inner.bootstrap.observe(node, cluster)),
+            inner.lease.check_votes(),
         ];
-        inner.report(found.into_iter().flatten());
+        inner.report(violations.into_iter().flatten());
     }
 
-    /// Tells the properties that a cut ended or a machine was turned on, so that messages may
-    /// arrive again.
-    pub fn everyone_may_be_heard(&self) {
+    /// Called when a partition heals or a host is powered on.
+    pub fn on_reconnect(&self) {
         let mut inner = self.lock();
-        let found = inner.alone.all_left();
-        inner.report(found);
+        let violations = inner.solo.finish();
+        inner.report(violations);
     }
 
     /// Reports a violation that the harness itself found.
-    pub fn violation(&self, what: String) {
-        self.lock().report([what]);
+    pub fn violation(&self, message: String) {
+        self.lock().report([message]);
     }
 
     pub fn violations(&self) -> Vec<String> {
@@ -96,20 +95,19 @@ impl Checks {
     }
 }
 
-impl Inner {
-    /// Tells the properties that all disks but one were lost. The remaining node is now the only
-    /// member of the new `cluster`, and has the records in `holds`.
-    pub fn only_one_is_left(&mut self, cluster: ClusterUuid, holds: &[Record]) {
-        self.formations = Formations::recovered(cluster);
-        self.leaders.forget();
-        self.records.only_left(holds);
-        self.reads.only_left(holds);
+impl Checkers {
+    /// Resets the checkers after `recover`. The new `cluster` has one member, with only `records`.
+    pub fn on_recover(&mut self, cluster: ClusterUuid, records: &[Record]) {
+        self.bootstrap = BootstrapChecker::recovered(cluster);
+        self.leaders.reset();
+        self.records.retain(records);
+        self.reads.retain(records);
     }
 
-    pub fn report(&mut self, found: impl IntoIterator<Item = String>) {
-        for what in found {
-            trace::line(format_args!("VIOLATION {what}"));
-            self.violations.push(what);
+    pub fn report(&mut self, violations: impl IntoIterator<Item = String>) {
+        for message in violations {
+            trace::line(format_args!("VIOLATION {message}"));
+            self.violations.push(message);
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Checks reads. A linearizable read must show every record that a quorum acknowledged, or that
-//! another read showed, before it began. It must also show the records that its own node
-//! acknowledged alone. Records never change, so nothing else needs checking. A stale read must
-//! always show the records that its own node acknowledged alone.
+//! Checks read consistency. Records are immutable, so only their presence matters.
+//!
+//! - A linearizable read sees every record that was committed or read before it started.
+//! - Every read, even a stale one, sees the records that its node acknowledged in solo mode.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,46 +9,46 @@ use stegcluster::ident::RecordId;
 use stegcluster::record::Record;
 use stegcluster::sim::random;
 
-/// Each read looks for this many old records, and for the [`NEWEST`] newest ones.
-const OLD: usize = 8;
-const NEWEST: usize = 24;
+/// Each read checks this many random old records, plus the [`NEW_SAMPLES`] newest.
+const OLD_SAMPLES: usize = 8;
+const NEW_SAMPLES: usize = 24;
 
-/// The records that reads must show from now on.
+/// Tracks the records that later reads must see.
 #[derive(Default)]
-pub struct Reads {
+pub struct ReadChecker {
     /// Visible records, in the order in which they became visible.
     visible: Vec<RecordId>,
     known: BTreeSet<RecordId>,
     /// Submitted records with an unknown outcome.
     unknown: Vec<RecordId>,
-    /// The records that each node acknowledged alone, in order.
+    /// The records that each node acknowledged in solo mode, in order.
     own: BTreeMap<String, Vec<RecordId>>,
-    pub answered: u32,
+    pub completed: u32,
 }
 
-/// The records that one read looks for.
-pub struct Wanted {
+/// The records that one read checks.
+pub struct ReadSet {
     pub visible: Vec<RecordId>,
-    /// Records with an unknown outcome. The read may show them or not.
-    pub perhaps: Vec<RecordId>,
-    /// Records that the node itself acknowledged alone.
+    /// Records with an unknown outcome. The read may or may not see them.
+    pub unknown: Vec<RecordId>,
+    /// Records that this node acknowledged in solo mode.
     pub own: Vec<RecordId>,
 }
 
-/// Returns the newest of `all`, and some old ones.
-fn some_of(all: &[RecordId]) -> Vec<RecordId> {
-    let newest = all.len().saturating_sub(NEWEST);
-    let mut some = all[newest..].to_vec();
+/// Returns the newest ids and a random sample of older ones.
+fn sample(all: &[RecordId]) -> Vec<RecordId> {
+    let newest = all.len().saturating_sub(NEW_SAMPLES);
+    let mut ids = all[newest..].to_vec();
     if newest > 0 {
-        for _ in 0..OLD {
-            some.push(random::draw(|r| r.pick(&all[..newest]).clone()));
+        for _ in 0..OLD_SAMPLES {
+            ids.push(random::draw(|r| r.pick(&all[..newest]).clone()));
         }
     }
-    some
+    ids
 }
 
-impl Reads {
-    /// Notes that `node` acknowledged a record alone.
+impl ReadChecker {
+    /// Registers a record that `node` acknowledged in solo mode.
     pub fn visible_on(&mut self, node: &str, id: &RecordId) {
         let own = self.own.entry(node.to_owned()).or_default();
         if !own.contains(id) {
@@ -56,20 +56,20 @@ impl Reads {
         }
     }
 
-    /// Forgets the records that only `node` had, because its disk is lost.
+    /// Drops the solo records of `node` after its disk is lost.
     pub fn forget(&mut self, node: &str) {
         self.own.remove(node);
     }
 
-    /// Keeps only these records, because all other disks are lost.
-    pub fn only_left(&mut self, records: &[Record]) {
+    /// Keeps only the records that survived `recover`.
+    pub fn retain(&mut self, records: &[Record]) {
         let left: BTreeSet<&RecordId> = records.iter().map(|record| &record.id).collect();
         self.visible.retain(|id| left.contains(id));
         self.known.retain(|id| left.contains(id));
         self.unknown.clear();
     }
 
-    /// Notes that a quorum acknowledged a record, or that a linearizable read showed it.
+    /// Registers a record that a quorum acknowledged or a linearizable read returned.
     pub fn visible(&mut self, id: &RecordId) {
         if self.known.insert(id.clone()) {
             self.visible.push(id.clone());
@@ -83,22 +83,21 @@ impl Reads {
         }
     }
 
-    /// Returns the records that a read on `node` must look for. Call this when the read begins.
-    pub fn begin(&self, node: &str) -> Wanted {
-        let perhaps = self.unknown.iter().rev().take(OLD).cloned().collect();
-        let own = self.own.get(node).map_or_else(Vec::new, |own| some_of(own));
-        Wanted { visible: some_of(&self.visible), perhaps, own }
+    /// Returns the records that a read starting now on `node` must check.
+    pub fn begin(&self, node: &str) -> ReadSet {
+        let unknown = self.unknown.iter().rev().take(OLD_SAMPLES).cloned().collect();
+        let own = self.own.get(node).map_or_else(Vec::new, |own| sample(own));
+        ReadSet { visible: sample(&self.visible), unknown, own }
     }
 
-    /// Checks a finished read on `node`: the records that it missed, and the unknown ones that it
-    /// found.
-    pub fn ended(
+    /// Completes a read: marks `found` as visible, and returns a violation if any are `missing`.
+    pub fn finish(
         &mut self,
         node: &str,
         missing: &[RecordId],
         found: &[RecordId],
     ) -> Option<String> {
-        self.answered += 1;
+        self.completed += 1;
         found.iter().for_each(|id| self.visible(id));
         let first = missing.first()?;
         Some(format!(

@@ -1,5 +1,5 @@
-//! Checks that a node that serves alone does not change its Raft state. If it hears nobody, its
-//! term, log, commit index and members must stay the same, however many records it acknowledges.
+//! Checks that solo mode does not change Raft state. An isolated node's term, log, commit index and
+//! membership must stay the same while it acknowledges records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,67 +10,71 @@ use stegcluster::consensus::view::LeaderView;
 use stegcluster::ident::NodeName;
 use tokio::sync::watch;
 
-/// Messages that arrived before the node began to serve alone may change its log for this long.
-const SETTLING: Duration = Duration::from_secs(1);
+/// Messages received before solo mode started may still change the log for this long.
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// A node that serves alone and hears nobody.
-struct Hermit {
+/// A node in solo mode that no peer can reach.
+struct IsolatedNode {
     since: Instant,
-    /// The node's view after [`SETTLING`].
+    /// The node's view after [`GRACE_PERIOD`].
     before: Arc<LeaderView>,
     views: watch::Receiver<Arc<LeaderView>>,
 }
 
-/// Compares the views of nodes that serve alone.
+/// Tracks the Raft state of nodes in solo mode.
 #[derive(Default)]
-pub struct Alone {
-    hermits: BTreeMap<NodeName, Hermit>,
-    /// How often a node began to serve alone.
-    pub begun: u32,
-    /// How often the Raft state of a node that heard nobody was compared with its earlier state.
+pub struct SoloChecker {
+    isolated: BTreeMap<NodeName, IsolatedNode>,
+    /// Number of times a node entered solo mode.
+    pub activations: u32,
+    /// Number of Raft state comparisons.
     pub compared: u32,
     /// Entries that were moved from a journal to the ledger.
     pub drained: u64,
-    /// Linearizable reads that were refused because the node serves alone.
-    pub refused_reads: u32,
+    /// Linearizable reads rejected in solo mode.
+    pub rejected_reads: u32,
 }
 
-impl Alone {
-    /// Notes that a node begins to serve alone. `deaf` is true if no message can reach it.
-    pub fn began(&mut self, node: &NodeName, views: &watch::Receiver<Arc<LeaderView>>, deaf: bool) {
-        self.begun += 1;
-        if deaf {
+impl SoloChecker {
+    /// Called when a node enters solo mode. `is_isolated` is true if no peer can reach it.
+    pub fn on_enter(
+        &mut self,
+        node: &NodeName,
+        views: &watch::Receiver<Arc<LeaderView>>,
+        is_isolated: bool,
+    ) {
+        self.activations += 1;
+        if is_isolated {
             let before = views.borrow().clone();
-            let hermit = Hermit { since: clock::now(), before, views: views.clone() };
-            self.hermits.insert(node.clone(), hermit);
+            let entry = IsolatedNode { since: clock::now(), before, views: views.clone() };
+            self.isolated.insert(node.clone(), entry);
         }
     }
 
-    /// Notes that the node has a quorum again, or that its process ended.
-    pub fn left(&mut self, node: &NodeName) {
-        self.hermits.remove(node);
+    /// Called when a node regains its quorum or exits.
+    pub fn on_leave(&mut self, node: &NodeName) {
+        self.isolated.remove(node);
     }
 
-    /// Compares all nodes a last time and stops watching them, because messages may reach them
-    /// again.
-    pub fn all_left(&mut self) -> Vec<String> {
-        let mut hermits = std::mem::take(&mut self.hermits);
-        hermits.retain(|_, hermit| hermit.since.elapsed() > SETTLING);
-        self.compared += hermits.len() as u32;
-        let compare = |(node, hermit): (&NodeName, &Hermit)| {
-            compare(node, &hermit.before, &hermit.views.borrow())
+    /// Runs a final check on all isolated nodes and stops tracking them.
+    pub fn finish(&mut self) -> Vec<String> {
+        let mut isolated = std::mem::take(&mut self.isolated);
+        isolated.retain(|_, entry| entry.since.elapsed() > GRACE_PERIOD);
+        self.compared += isolated.len() as u32;
+        let compare = |(node, entry): (&NodeName, &IsolatedNode)| {
+            compare(node, &entry.before, &entry.views.borrow())
         };
-        hermits.iter().filter_map(compare).collect()
+        isolated.iter().filter_map(compare).collect()
     }
 
-    pub fn saw(&mut self, node: &NodeName, view: &Arc<LeaderView>) -> Option<String> {
-        let hermit = self.hermits.get_mut(node)?;
-        if hermit.since.elapsed() <= SETTLING {
-            hermit.before = Arc::clone(view);
+    pub fn observe(&mut self, node: &NodeName, view: &Arc<LeaderView>) -> Option<String> {
+        let entry = self.isolated.get_mut(node)?;
+        if entry.since.elapsed() <= GRACE_PERIOD {
+            entry.before = Arc::clone(view);
             return None;
         }
         self.compared += 1;
-        compare(node, &hermit.before, view)
+        compare(node, &entry.before, view)
     }
 }
 
@@ -79,7 +83,6 @@ fn compare(node: &NodeName, before: &LeaderView, now: &LeaderView) -> Option<Str
         let LeaderView { me, term, last_log, committed, members, .. } = view.clone();
         (me, term, last_log, committed, members)
     };
-    (raft(before) != raft(now)).then(|| {
-        format!("{node} changed its Raft state while it served alone: {before:?} became {now:?}")
-    })
+    (raft(before) != raft(now))
+        .then(|| format!("{node} changed its Raft state in solo mode: {before:?} became {now:?}"))
 }

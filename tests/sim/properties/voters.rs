@@ -1,39 +1,39 @@
-//! Checks that a node becomes a voter only after it has caught up. Otherwise, a majority that needs
-//! this node could write nothing until its snapshot has arrived.
+//! Checks that a learner is promoted only after it has caught up. Otherwise, commits that need the
+//! new voter would block until its snapshot arrives.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use stegcluster::consensus::view::LeaderView;
 use stegcluster::ident::{ClusterUuid, RaftId};
 
-use super::Stable;
+use super::DurabilityChecker;
 
-/// All voters that each cluster ever had.
+/// Tracks the past and present voters of each cluster.
 #[derive(Default)]
-pub struct Voters {
+pub struct VoterChecker {
     known: BTreeMap<ClusterUuid, BTreeSet<RaftId>>,
-    /// Number of nodes that became voters after their cluster was founded.
+    /// Number of nodes that became voters after bootstrap.
     pub joined: u32,
 }
 
-impl Voters {
+impl VoterChecker {
     /// Checks the voters in a leader's new view.
-    pub fn saw(
+    pub fn observe(
         &mut self,
         cluster: ClusterUuid,
         view: &LeaderView,
-        disks: &Stable,
+        disks: &DurabilityChecker,
     ) -> Option<String> {
         let voters: BTreeSet<RaftId> = view.voters().map(|voter| voter.raft_id).collect();
         let known = self.known.entry(cluster).or_default();
-        let founded = known.is_empty();
-        let fresh: Vec<RaftId> = voters.difference(known).copied().collect();
-        known.extend(&fresh);
-        if founded {
+        let is_initial = known.is_empty();
+        let added: Vec<RaftId> = voters.difference(known).copied().collect();
+        known.extend(&added);
+        if is_initial {
             return None;
         }
-        self.joined += fresh.len() as u32;
-        fresh.into_iter().find(|voter| !disks.has_any(cluster, *voter)).map(|voter| {
+        self.joined += added.len() as u32;
+        added.into_iter().find(|voter| !disks.has_any(cluster, *voter)).map(|voter| {
             let entries = view.committed;
             format!("member {voter} became a voter before it had any of {entries} entries")
         })

@@ -1,4 +1,4 @@
-// Asks for access tokens when a node demands one. Tokens are kept for this browser tab only, and
+// Prompts for access tokens when a node requires one. Tokens are kept for this browser tab only, and
 // each is sent only to the nodes that it is for.
 
 import { announce, byId, h } from "./dom.js";
@@ -8,10 +8,10 @@ const KEY = "stegcluster.tokens";
 /** The key for a token that is valid for all nodes, because they share a token file. */
 const ALL = "*";
 
-const tokens = new Map(Object.entries(stored()));
+const tokens = new Map(Object.entries(loadTokens()));
 const listeners = [];
 
-function stored() {
+function loadTokens() {
   try {
     return JSON.parse(sessionStorage.getItem(KEY)) ?? {};
   } catch {
@@ -19,11 +19,11 @@ function stored() {
   }
 }
 
-function keep() {
+function saveTokens() {
   try {
     sessionStorage.setItem(KEY, JSON.stringify(Object.fromEntries(tokens)));
   } catch {
-    // Storage is forbidden, so the tokens only last until the page is closed.
+    // Storage is unavailable, so the tokens last only until the page is closed.
   }
   for (const listener of listeners) listener();
   showButton();
@@ -31,58 +31,58 @@ function keep() {
 
 export const onTokenChange = (listener) => listeners.push(listener);
 
-const shared = () => state.status?.access === "tokens";
+const isShared = () => state.status?.access === "tokens";
 
 /** Returns the token for reads and embeds. */
 export const tokenFor = () => tokens.get(ALL) ?? null;
 
-/** Returns the token for operator commands to `node`. */
+/** Returns the token for admin requests to `node`. */
 export const adminTokenFor = (node) => tokens.get(ALL) ?? tokens.get(node) ?? null;
 
-export function setToken(node, token, forAll = shared()) {
+export function setToken(node, token, forAll = isShared()) {
   tokens.set(forAll ? ALL : node, token);
-  keep();
+  saveTokens();
 }
 
 export function forgetToken(node) {
   tokens.delete(ALL);
   tokens.delete(node);
-  keep();
+  saveTokens();
 }
 
-let asking = null;
+let pendingPrompt = null;
 
 /**
- * Asks the user for a token for `node`. Resolves to true if one was given.
+ * Prompts the user for a token for `node`. Resolves to true if one was given.
  * Parallel calls share one dialog.
  */
-export function askToken(node, why, forAll = shared()) {
-  asking ??= ask(node, why, forAll).finally(() => {
-    asking = null;
+export function promptToken(node, reason, forAll = isShared()) {
+  pendingPrompt ??= showPrompt(node, reason, forAll).finally(() => {
+    pendingPrompt = null;
   });
-  return asking;
+  return pendingPrompt;
 }
 
-function ask(node, why, forAll) {
+function showPrompt(node, reason, forAll) {
   const dialog = byId("token-dialog");
   const input = byId("token-input");
-  byId("token-why").textContent = why;
+  byId("token-why").textContent = reason;
   byId("token-where").replaceChildren(
     ...(forAll
       ? ["Your operator has one for you, from the file that the nodes were started with ", h("code", {}, "--tokens"), "."]
-      : ["It is in the file ", h("code", {}, "admin.token"), ` in the data folder of ${node ?? "the node"}; the node shows the path when it starts.`]),
+      : ["It is in the file ", h("code", {}, "admin.token"), ` in the data directory of ${node ?? "the node"}; the node shows the path when it starts.`]),
   );
   input.value = "";
   dialog.returnValue = "";
   dialog.showModal();
-  return new Promise((done) => {
+  return new Promise((resolve) => {
     dialog.addEventListener(
       "close",
       () => {
         const given = dialog.returnValue === "use" && input.value.trim() !== "";
         if (given) setToken(node, input.value.trim(), forAll);
         input.value = "";
-        done(given);
+        resolve(given);
       },
       { once: true },
     );
@@ -95,17 +95,17 @@ function showButton() {
 }
 
 /**
- * Waits until the user has given a token. The dialog opens once by itself, and then whenever the
+ * Waits until the user has given a token. The dialog opens once automatically, and then whenever the
  * user presses the button.
  */
-export async function askForAccess() {
-  const button = byId("give-token");
-  const why = tokens.has(ALL) ? "The token of this page is no longer valid." : "This cluster requires an access token.";
+export async function waitForToken() {
+  const button = byId("enter-token");
+  const reason = tokens.has(ALL) ? "The token of this page is no longer valid." : "This cluster requires an access token.";
   tokens.delete(ALL);
-  for (let given = await askToken(null, why, true); !given; given = await askToken(null, why, true)) {
+  for (let given = await promptToken(null, reason, true); !given; given = await promptToken(null, reason, true)) {
     button.hidden = false;
-    announce("This cluster asks for an access token");
-    await new Promise((pressed) => button.addEventListener("click", pressed, { once: true }));
+    announce("This cluster requires an access token");
+    await new Promise((resolve) => button.addEventListener("click", resolve, { once: true }));
   }
   button.hidden = true;
 }
@@ -114,7 +114,7 @@ export function startAccess() {
   showButton();
   byId("forget-token").addEventListener("click", () => {
     tokens.clear();
-    keep();
+    saveTokens();
   });
   byId("token-cancel").addEventListener("click", () => byId("token-dialog").close("cancel"));
 }

@@ -1,14 +1,14 @@
-// Sends HTTP API calls to the primary node (see `streams.js`). If that node cannot be reached or
-// cannot serve now, the call goes to the next node. Errors are shown with the reason, the node, and
-// advice. Begin with `call`.
+// Sends API requests to the primary node (see `streams.js`). If that node is unreachable or
+// unavailable, the request fails over to the next node. Errors are shown with the reason, the node,
+// and advice. Start reading at `request`.
 
-import { adminTokenFor, askToken, forgetToken, tokenFor } from "./access.js";
+import { adminTokenFor, promptToken, forgetToken, tokenFor } from "./access.js";
 import { h } from "./dom.js";
 import { state } from "./state.js";
-import { baseOf, isGone, reachable } from "./streams.js";
-import { bytes, sentence } from "./words.js";
+import { baseUrl, isGone, reachable } from "./streams.js";
+import { bytes, sentence } from "./format.js";
 
-export class Trouble extends Error {
+export class ApiError extends Error {
   constructor(node, problem, status) {
     super(problem.error ?? `status ${status}`);
     this.node = node;
@@ -18,66 +18,66 @@ export class Trouble extends Error {
   }
 }
 
-const LOST = {
-  error: "the connection failed before there was an answer",
+const UNREACHABLE = {
+  error: "the connection failed before the response arrived",
   code: "unreachable",
 };
 
 /** Errors of a reverse proxy, which have no JSON body. */
-const PROXY_ERRORS = { 413: { error: "the proxy refuses an upload of this size", code: "too_large" }, 502: LOST, 504: LOST };
+const PROXY_ERRORS = { 413: { error: "the proxy rejects an upload of this size", code: "too_large" }, 502: UNREACHABLE, 504: UNREACHABLE };
 
 /** Error codes after which another node should be tried. */
-const ELSEWHERE = ["faulted", "not_ready", "busy"];
+const RETRYABLE = ["faulted", "not_ready", "busy"];
 
 const ADVICE = {
   unreachable: "Try again. The request has an id, so it cannot take effect twice.",
   unreadable: "It was changed, moved or deleted. Choose it again.",
   busy: "The node is busy. Try again in a second.",
-  not_ready: "The node has no leader yet. Try again in a second, or look at Cluster.",
-  no_quorum: "A majority of the nodes must see each other. Look at Cluster to see which are missing.",
+  not_ready: "The node has no leader yet. Try again in a second, or check the Cluster view.",
+  no_quorum: "A majority of the nodes must reach each other. The Cluster view shows which are missing.",
   faulted: "Restore the node under Load and drill, or use another node.",
-  not_a_picture: "Choose a PNG, JPEG, WebP or BMP file.",
-  no_payload: "Check the passphrase, and use the original file. A copy that was scaled, cropped or saved again has lost the hidden file.",
+  not_an_image: "Choose a PNG, JPEG, WebP or BMP file.",
+  no_payload: "Check the passphrase, and use the original file. A copy that was scaled, cropped or saved again has lost the embedded file.",
   too_large: "Choose a smaller file.",
   bad_request: "",
   idempotency_conflict: "Press the button once more: it uses a new id.",
-  unauthorized: "Give a token with enough rights.",
-  forbidden: "Give a token with enough rights.",
-  journal_full: "The node cannot store more records alone. Bring the other nodes back.",
+  unauthorized: "Enter a token with enough rights.",
+  forbidden: "Enter a token with enough rights.",
+  journal_full: "The node's solo journal is full. Bring the other nodes back.",
 };
 
-function advice(trouble) {
-  const { problem, code } = trouble;
+function advice(error) {
+  const { problem, code } = error;
   if (code === "cover_too_small") {
-    const ways = [];
+    const remedies = [];
     if (problem.fits?.length) {
       const [best] = problem.fits;
-      ways.push(`choose the method ${best.method}${best.method === "lsb" ? ` with ${best.bits} bits` : ""}, which has room for ${bytes(best.capacity_bytes)}`);
+      remedies.push(`choose the method ${best.method}${best.method === "lsb" ? ` with ${best.bits} bits` : ""}, which holds ${bytes(best.capacity_bytes)}`);
     }
     if (problem.cover_size_needed) {
       const { width, height } = problem.cover_size_needed;
-      ways.push(`use a cover of ${width} × ${height} pixels or more`);
+      remedies.push(`use a cover of ${width} × ${height} pixels or more`);
     }
-    ways.push("hide a smaller file");
-    return sentence(ways.length > 1 ? `${ways.slice(0, -1).join(", ")}, or ${ways.at(-1)}` : ways[0]);
+    remedies.push("embed a smaller file");
+    return sentence(remedies.length > 1 ? `${remedies.slice(0, -1).join(", ")}, or ${remedies.at(-1)}` : remedies[0]);
   }
   return ADVICE[code] ?? "";
 }
 
 /**
- * Shows in `box` what failed (`doing`, such as "hide the file"), on which node, and what to do.
+ * Shows in `box` what failed (`action`, such as "embed the file"), on which node, and what to do.
  * Hides the box if the user cancelled.
  */
-export function showTrouble(box, doing, trouble) {
-  box.hidden = trouble.name === "AbortError";
+export function showError(box, action, error) {
+  box.hidden = error.name === "AbortError";
   if (box.hidden) return;
-  const where = trouble.node ? `${trouble.node} says: ` : "";
-  const what = trouble instanceof Trouble ? trouble.message : `${trouble.message} (in this page)`;
-  const todo = trouble instanceof Trouble ? advice(trouble) : "Reload the page.";
+  const where = error.node ? `${error.node} reports: ` : "";
+  const what = error instanceof ApiError ? error.message : `${error.message} (in this page)`;
+  const hint = error instanceof ApiError ? advice(error) : "Reload the page.";
   box.replaceChildren(
-    h("strong", {}, `Could not ${doing}. `),
+    h("strong", {}, `Could not ${action}. `),
     h("span", {}, where + sentence(what)),
-    ...(todo ? [h("span", { class: "todo" }, ` ${todo}`)] : []),
+    ...(hint ? [h("span", { class: "todo" }, ` ${hint}`)] : []),
   );
   box.className = "message bad";
 }
@@ -97,34 +97,34 @@ export function showMissing(box, text, input) {
 }
 
 /**
- * Sends a call and returns its successful response, whose `node` names the node that answered.
+ * Sends a request and returns its successful response, whose `node` names the node that responded.
  *
- * @param {object} options `node`: ask only this node; `admin`: needs the node's admin token; `why`:
- *   the reason to show when asking for it; all others are passed to `fetch`.
+ * @param {object} options `node`: use only this node; `admin`: needs the node's admin token; `why`:
+ *   the reason to show in the token prompt; all others are passed to `fetch`.
  */
-export async function call(path, options = {}) {
-  const { node, ...request } = options;
+export async function request(path, options = {}) {
+  const { node, ...init } = options;
   const up = reachable();
   const candidates = node ? [node] : up.length ? up : [state.primary ?? state.home];
-  let last;
+  let lastError;
   for (const candidate of candidates) {
     try {
-      return await callOne(candidate, path, request);
-    } catch (trouble) {
-      if (!(trouble instanceof Trouble)) throw trouble;
-      last = trouble;
-      if (trouble.code !== "unreachable" && !ELSEWHERE.includes(trouble.code)) throw trouble;
+      return await requestNode(candidate, path, init);
+    } catch (error) {
+      if (!(error instanceof ApiError)) throw error;
+      lastError = error;
+      if (error.code !== "unreachable" && !RETRYABLE.includes(error.code)) throw error;
     }
   }
-  throw last;
+  throw lastError;
 }
 
-async function callOne(node, path, { admin = false, why = "", headers = {}, signal, ...request }) {
+async function requestNode(node, path, { admin = false, why = "", headers = {}, signal, ...init }) {
   for (;;) {
     const token = admin ? adminTokenFor(node) : tokenFor();
-    // Operator commands from a page always need a token, so ask for it before the first attempt.
+    // Admin requests from a page always need a token, so prompt for it before the first attempt.
     if (admin && !token) {
-      if (!(await askToken(node, why))) throw aborted();
+      if (!(await promptToken(node, why))) throw aborted();
       continue;
     }
     const auth = token ? { Authorization: `Bearer ${token}` } : {};
@@ -132,20 +132,20 @@ async function callOne(node, path, { admin = false, why = "", headers = {}, sign
     const watch = setInterval(() => isGone(node) && gone.abort(), 1000);
     let response;
     try {
-      const answer = await fetch(baseOf(node) + path, {
-        ...request,
+      const streamed = await fetch(baseUrl(node) + path, {
+        ...init,
         // Identifies this page even if a proxy replaces `Host`. See `http/origin.rs`.
         headers: { ...headers, ...auth, "X-Requested-With": "stegcluster" },
         cache: "no-store",
         signal: AbortSignal.any([gone.signal, signal].filter(Boolean)),
       });
-      // Read the whole answer here, because the connection may still break in the middle of it.
-      response = new Response(await answer.arrayBuffer(), answer);
+      // Read the whole response here, because the connection may still break in the middle of it.
+      response = new Response(await streamed.arrayBuffer(), streamed);
     } catch (error) {
       if (signal?.aborted) throw error;
-      const file = await unreadable(request.body);
-      if (file) throw new Trouble(null, { error: `this browser cannot read ${file.name}`, code: "unreadable" }, 0);
-      throw new Trouble(node, LOST, 0);
+      const file = await findUnreadable(init.body);
+      if (file) throw new ApiError(null, { error: `this browser cannot read ${file.name}`, code: "unreadable" }, 0);
+      throw new ApiError(node, UNREACHABLE, 0);
     } finally {
       clearInterval(watch);
     }
@@ -154,38 +154,38 @@ async function callOne(node, path, { admin = false, why = "", headers = {}, sign
       return Object.assign(response, { node });
     }
     const problem = await response.json().catch(() => PROXY_ERRORS[response.status] ?? { error: `status ${response.status}` });
-    const refused = response.status === 401 || (response.status === 403 && admin);
-    if (refused) {
-      // Keep a token with too few rights, because other calls can still use it.
+    const isRejected = response.status === 401 || (response.status === 403 && admin);
+    if (isRejected) {
+      // Keep a token with too few rights, because other requests can still use it.
       if (token && response.status === 401) forgetToken(node);
       const reason = !token ? "" : response.status === 401 ? `${node} did not accept the token. ` : "This token does not have enough rights. ";
-      // Ask until the node accepts a token, or the user cancels.
-      if (await askToken(node, reason + (why || "This cluster requires an access token."), !admin || undefined)) continue;
+      // Prompt until the node accepts a token, or the user cancels.
+      if (await promptToken(node, reason + (why || "This cluster requires an access token."), !admin || undefined)) continue;
       throw aborted();
     }
-    throw new Trouble(node, problem, response.status);
+    throw new ApiError(node, problem, response.status);
   }
 }
 
 /** Returns a file of the form that the browser cannot read, for example because it has changed. */
-async function unreadable(form) {
+async function findUnreadable(form) {
   for (const value of form instanceof FormData ? form.values() : []) {
     if (value instanceof File && !(await value.slice(0, 1).arrayBuffer().catch(() => null))) return value;
   }
   return null;
 }
 
-const aborted = () => Object.assign(new Error("not asked"), { name: "AbortError" });
+const aborted = () => Object.assign(new Error("cancelled"), { name: "AbortError" });
 
-export async function callJson(path, options) {
-  return (await call(path, options)).json();
+export async function requestJson(path, options) {
+  return (await request(path, options)).json();
 }
 
 /**
  * Returns a new UUIDv7 (RFC 9562, section 5.7). The service uses the same kind, so the ledger stays
  * sorted by time.
  */
-export function freshId(time_ms = Date.now()) {
+export function newId(time_ms = Date.now()) {
   // `crypto.randomUUID` creates another version, and is missing if a remote page was loaded over
   // plain HTTP.
   const id = crypto.getRandomValues(new Uint8Array(16));

@@ -14,8 +14,8 @@ async function load() {
 /** A chart with several lines over time in seconds. Dashed vertical lines mark leader changes. */
 export class TimeChart {
   /** @param {{label, color, fill?}[]} lines `color` is a custom property such as `--good`. */
-  constructor(place, { lines, unit, height = 160, floor = 1 }) {
-    Object.assign(this, { place, lines, unit, height, floor, marks: [] });
+  constructor(container, { lines, unit, height = 160, floor = 1 }) {
+    Object.assign(this, { container, lines, unit, height, floor, marks: [] });
     this.clear();
     charts.add(this);
   }
@@ -57,11 +57,11 @@ export class TimeChart {
 
   async make() {
     const UPlot = await load();
-    if (this.plot || !this.place.clientWidth) return;
+    if (this.plot || !this.container.clientWidth) return;
     const axis = { stroke: cssColor("--quiet"), grid: { stroke: cssColor("--line"), width: 1 }, ticks: { show: false }, font: "12px system-ui, sans-serif" };
     this.plot = new UPlot(
       {
-        width: this.place.clientWidth,
+        width: this.container.clientWidth,
         height: this.height,
         padding: [14, 18, 0, 0],
         cursor: { y: false, points: { size: 6 } },
@@ -85,7 +85,7 @@ export class TimeChart {
         hooks: { draw: [(plot) => this.drawMarks(plot)] },
       },
       this.data,
-      this.place,
+      this.container,
     );
   }
 
@@ -113,7 +113,7 @@ export class TimeChart {
 
 function fit() {
   for (const chart of charts) {
-    const width = chart.place.clientWidth;
+    const width = chart.container.clientWidth;
     if (chart.plot && width && chart.plot.width !== width) chart.plot.setSize({ width, height: chart.height });
   }
 }

@@ -2,7 +2,7 @@
 
 import { announce, byId, h, setAttr, setClass, setText, svg } from "./dom.js";
 import { isProxied, nodeAddress, nodes, on, state } from "./state.js";
-import { NONE, clockTime, duration, list, millis, number, plural, rate, sentence } from "./words.js";
+import { NONE, clockTime, duration, list, millis, number, plural, rate, sentence } from "./format.js";
 
 const COLUMNS = [
   ["Role", (node) => node.role],
@@ -11,7 +11,7 @@ const COLUMNS = [
   ["Commit", (node) => number(node.commit), "n"],
   ["Applied", (node) => number(node.applied), "n"],
   ["Lag", (node) => number(node.lag), "n"],
-  ["Heard", (node) => (node.id === state.status.node ? "itself" : millis(node.last_contact_ms)), "n", true],
+  ["Contact", (node) => (node.id === state.status.node ? "self" : millis(node.last_contact_ms)), "n", true],
   ["Round trip", (node) => (node.id === state.status.node ? NONE : millis(node.rtt_ms)), "n"],
   ["fsync p99", (node) => millis(node.fsync_p99_ms), "n"],
   ["CPU", null, "n"],
@@ -23,10 +23,10 @@ const COLUMNS = [
 
 const SPARK_POINTS = 60;
 // Suspicions that follow each other within this time belong to the same failure.
-const ONE_SUSPICION_MS = 1500;
-// How long a healthy node must be unreachable before the page says so. A restarting node is back
+const SUSPICION_GAP_MS = 1500;
+// How long a healthy node must be unreachable before the page reports it. A restarting node is back
 // sooner.
-const UNREACHED_MS = 5000;
+const UNREACHABLE_MS = 5000;
 const sparks = { commit: [], qps: [] };
 const rows = new Map();
 let lastCommit = null;
@@ -41,12 +41,12 @@ function tile(name, big, more, tone = "") {
 
 function showLeader() {
   const { id, term, since_ms } = state.leader;
-  const since = since_ms ? `, since ${sinceWords(since_ms)}` : "";
+  const since = since_ms ? `, since ${formatSince(since_ms)}` : "";
   tile("leader", id ?? "none", `term ${term}${id ? since : ""}`, id ? "" : "bad");
   for (const [name, row] of rows) setClass(row.element, rowClass(row.node, name === id));
 }
 
-function sinceWords(since_ms) {
+function formatSince(since_ms) {
   const day = new Date(since_ms).toDateString() === new Date().toDateString();
   return day ? clockTime(since_ms).slice(0, 8) : new Date(since_ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "short" });
 }
@@ -57,7 +57,7 @@ function showTiles(all) {
   const up = voters.filter((node) => node.healthy);
   const me = status.nodes.find((node) => node.id === status.node);
   const solo = me?.mode === "solo";
-  tile("quorum", status.quorum ? "reached" : solo ? "alone" : "lost", `${up.length} of ${plural(voters.length, "voter")} up`, status.quorum ? "good" : solo ? "warn" : "bad");
+  tile("quorum", status.quorum ? "reached" : solo ? "solo" : "lost", `${up.length} of ${plural(voters.length, "voter")} up`, status.quorum ? "good" : solo ? "warn" : "bad");
   byId("tile-voters").replaceChildren(...voters.map((node) => h("span", { class: node.healthy ? "dot" : "dot down", title: `${node.id} is ${node.healthy ? "up" : "down"}` })));
   const spare = status.can_lose;
   const single = voters.length <= 1;
@@ -93,7 +93,7 @@ function spark() {
 
 // ---- The table ----
 
-const rowClass = (node, leads) => `node-row${leads ? " leads" : ""}${node.healthy ? "" : " down"}`;
+const rowClass = (node, isLeader) => `node-row${isLeader ? " leads" : ""}${node.healthy ? "" : " down"}`;
 
 function makeRow(node) {
   const link = h("a", { target: "_blank", rel: "noopener" }, node.id);
@@ -122,18 +122,18 @@ function fillRow(row, node) {
   const address = nodeAddress(node);
   if (!isProxied()) setAttr(row.link, "href", `${location.protocol}//${address}/`);
   setText(row.where, address);
-  const leads = state.leader.id === node.id;
-  setClass(row.element, rowClass(node, leads));
-  setText(row.role, leads ? "Leader" : node.role);
-  setClass(row.role, `pill ${leads ? "leader" : node.role === "Candidate" ? "warn" : ""}`);
+  const isLeader = state.leader.id === node.id;
+  setClass(row.element, rowClass(node, isLeader));
+  setText(row.role, isLeader ? "Leader" : node.role);
+  setClass(row.role, `pill ${isLeader ? "leader" : node.role === "Candidate" ? "warn" : ""}`);
   row.mode.hidden = node.mode === "normal" || node.role === "Unknown";
   setText(row.mode, node.mode);
   setClass(row.mode, `pill ${node.mode === "faulted" ? "bad" : "warn"}`);
-  setText(row.health, node.responds && node.condition && node.condition !== "well" ? node.condition : node.healthy ? "healthy" : "down");
-  setClass(row.health, `pill ${!node.healthy ? "bad" : node.condition && node.condition !== "well" ? "warn" : "good"}`);
+  setText(row.health, node.responds && node.condition && node.condition !== "healthy" ? node.condition : node.healthy ? "healthy" : "down");
+  setClass(row.health, `pill ${!node.healthy ? "bad" : node.condition && node.condition !== "healthy" ? "warn" : "good"}`);
   setText(row.detail, detailOf(node));
   setAttr(row.detail, "title", row.detail.textContent);
-  const known = node.responds || node.byItself;
+  const known = node.responds || node.isSelfReported;
   for (const [name, show, , always] of COLUMNS) {
     if (show && name !== "Role") setText(row.cells.get(name), known || (always && node.last_contact_ms !== null) ? show(node) : NONE);
   }
@@ -142,10 +142,10 @@ function fillRow(row, node) {
 }
 
 function detailOf(node) {
-  if (node.byItself) return "by its own account";
-  if (!node.healthy) return node.trouble ?? "";
-  if (node.handing_over) return "handing over";
-  return node.journal ? `${plural(node.journal, "record")} wait` : node.detector;
+  if (node.isSelfReported) return "self-reported";
+  if (!node.healthy) return node.last_error ?? "";
+  if (node.transferring) return "transferring leadership";
+  return node.journal ? `${plural(node.journal, "record")} pending` : node.detector;
 }
 
 function showTable(all) {
@@ -170,25 +170,25 @@ function showTable(all) {
 function summary(all) {
   const { status } = state;
   const me = status.nodes.find((node) => node.id === status.node);
-  if (silent) return ["bad", `No node answers. This page shows the state at ${silentSince}; trying again.`];
+  if (silent) return ["bad", `No node responds. This page shows the state at ${silentSince}; retrying.`];
   if (!status.cluster_uuid && status.warnings?.length) return ["warn", status.warnings.map(sentence).join(" ")];
-  if (me?.mode === "solo") return ["warn", `${me.id} reaches no quorum and serves alone. Its records join the ledger when the others are back.`];
-  if (!status.quorum) return ["bad", "No quorum: writes wait until a majority of the voters see each other."];
+  if (me?.mode === "solo") return ["warn", `${me.id} reaches no quorum and is in solo mode. It drains its journal when the others are back.`];
+  if (!status.quorum) return ["bad", "No quorum: writes wait until a majority of the voters reach each other."];
   const faulted = all.filter((node) => node.mode === "faulted").map((node) => node.id);
-  const isAway = state.home !== null && state.primary !== state.home;
-  const told = (node) => node.mode === "faulted" || (isAway && node.id === state.home);
-  const down = all.filter((node) => !node.healthy && !told(node)).map((node) => node.id);
+  const isHomeDown = state.home !== null && state.primary !== state.home;
+  const isReported = (node) => node.mode === "faulted" || (isHomeDown && node.id === state.home);
+  const down = all.filter((node) => !node.healthy && !isReported(node)).map((node) => node.id);
   const also = down.length ? ` Not healthy: ${list(down)}.` : "";
-  if (isAway) {
-    return ["warn", `${state.home}, which this page came from, does not answer. ${state.primary} tells the rest.${also}`];
+  if (isHomeDown) {
+    return ["warn", `${state.home}, which this page came from, does not respond. ${state.primary} now provides the data.${also}`];
   }
   const spare = status.can_lose > 0 ? `${status.can_lose} more may fail` : "the next loss costs the quorum";
-  if (faulted.length) return ["warn", `Failing on purpose: ${list(faulted)}. Restore it under Load and drill.${also}`];
+  if (faulted.length) return ["warn", `Fault injected: ${list(faulted)}. Restore it under Load and drill.${also}`];
   if (down.length) return ["warn", `${also.trim()} ${sentence(spare)}`];
   if (!status.healthy) return ["warn", `Degraded: not all nodes vote and reach each other. ${sentence(spare)}`];
   if (status.warnings?.length) return ["quiet", status.warnings.map(sentence).join(" ")];
   const voters = all.filter((node) => node.voter).length;
-  return ["well", voters > 1 ? `All ${plural(all.length, "node")} healthy, ${spare}.` : "One node, healthy. Start more with --peers to survive its loss."];
+  return ["good", voters > 1 ? `All ${plural(all.length, "node")} healthy, ${spare}.` : "One node, healthy. Start more with --peers to survive its loss."];
 }
 
 let silent = false;
@@ -196,7 +196,7 @@ let silentSince = "";
 
 function showSummary() {
   if (!state.status) {
-    if (silent) banner(["bad", "No node answers yet; trying again."]);
+    if (silent) banner(["bad", "No node responds yet; retrying."]);
     return;
   }
   banner(summary(nodes()));
@@ -210,20 +210,20 @@ function banner(what) {
 
 function showLive() {
   const live = byId("live");
-  const word = silent ? "no node answers" : state.primary ? `live from ${state.primary}` : "connecting";
-  setText(live, word);
+  const label = silent ? "no node responds" : state.primary ? `live from ${state.primary}` : "connecting";
+  setText(live, label);
   setClass(live, `pill live ${silent ? "bad" : state.primary ? (state.primary === state.home ? "good" : "warn") : ""}`);
 }
 
 /** Lists nodes that are healthy but that this browser cannot reach. */
-function showUnreached() {
+function showUnreachable() {
   if (state.status?.nodes.length > 1 && isProxied()) {
     setText(byId("unreached"), `At this address, only the messages of ${state.primary} are shown.`);
     return;
   }
-  const broken = ([, stream]) => stream.state === "broken" && performance.now() - stream.brokenAt > UNREACHED_MS;
-  const isWell = (name) => state.status?.nodes.find((node) => node.id === name)?.healthy;
-  const names = silent ? [] : [...state.streams].filter(broken).map(([name]) => name).filter(isWell);
+  const broken = ([, stream]) => stream.state === "broken" && performance.now() - stream.brokenAt > UNREACHABLE_MS;
+  const isHealthy = (name) => state.status?.nodes.find((node) => node.id === name)?.healthy;
+  const names = silent ? [] : [...state.streams].filter(broken).map(([name]) => name).filter(isHealthy);
   setText(byId("unreached"), names.length ? `This browser cannot reach ${list(names)}, so ${names.length === 1 ? "its" : "their"} messages are not shown.` : "");
 }
 
@@ -239,9 +239,9 @@ function showAll() {
   showSummary();
 }
 
-// ---- Duration of the last change of leader ----
+// ---- Duration of the last leader change ----
 
-function noteFailover({ id, term, before }) {
+function showFailover({ id, term, before }) {
   showLeader();
   if (!id) {
     announce(`No leader, term ${term}`);
@@ -251,19 +251,19 @@ function noteFailover({ id, term, before }) {
   const change = state.events.findLast((event) => event.kind === "leader_changed" && event.leader === id && event.term === term);
   if (!change) return;
   const recent = (event) => event.time_ms <= change.time_ms && change.time_ms - event.time_ms < 10_000;
-  const suspected = firstSign(change, state.events.filter((event) => event.kind === "suspected" && event.leader !== id && recent(event)));
-  const handed = state.events.findLast((event) => event.kind === "handed_over" && event.to === id && recent(event));
-  const old = suspected?.leader ?? handed?.node ?? before;
-  const took = suspected ? `, ${change.time_ms - suspected.time_ms} ms after ${change.reporter} first suspected ${suspected.leader}` : handed ? ", handed over as planned" : "";
-  setText(byId("failover"), `Last change of leader: ${old && old !== id ? `${old} → ` : ""}${id} at ${clockTime(change.time_ms)}${took}.`);
+  const suspected = firstSuspicion(change, state.events.filter((event) => event.kind === "suspected" && event.leader !== id && recent(event)));
+  const transfer = state.events.findLast((event) => event.kind === "transferred" && event.to === id && recent(event));
+  const old = suspected?.leader ?? transfer?.node ?? before;
+  const detail = suspected ? `, ${change.time_ms - suspected.time_ms} ms after ${change.reporter} first suspected ${suspected.leader}` : transfer ? ", by leadership transfer" : "";
+  setText(byId("failover"), `Last leader change: ${old && old !== id ? `${old} → ` : ""}${id} at ${clockTime(change.time_ms)}${detail}.`);
 }
 
 /** Returns the first suspicion that led to `change`. Ignores older ones, which had no consequences. */
-function firstSign(change, suspicions) {
+function firstSuspicion(change, suspicions) {
   let first = null;
-  for (const sign of suspicions.filter((event) => event.reporter === change.reporter).reverse()) {
-    if ((first ?? change).time_ms - sign.time_ms > ONE_SUSPICION_MS) break;
-    first = sign;
+  for (const suspicion of suspicions.filter((event) => event.reporter === change.reporter).reverse()) {
+    if ((first ?? change).time_ms - suspicion.time_ms > SUSPICION_GAP_MS) break;
+    first = suspicion;
   }
   return first;
 }
@@ -272,27 +272,27 @@ export function startCluster() {
   const head = byId("nodes").tHead.rows[0];
   for (const [name, , style] of COLUMNS) head.append(h("th", { scope: "col", role: "columnheader", class: style ?? "" }, name));
   on("status", showAll);
-  on("leader", noteFailover);
+  on("leader", showFailover);
   on("streams", () => {
     showLive();
     showSummary();
   });
   on("primary", ({ from, to }) => {
-    if (from) announce(`${from} no longer answers; ${to} tells the rest`);
+    if (from) announce(`${from} no longer responds; ${to} now provides the data`);
     showLive();
   });
-  on("silent", (is) => {
-    if (is && !silent) {
+  on("silent", (isSilent) => {
+    if (isSilent && !silent) {
       silentSince = new Date().toLocaleTimeString("en-GB");
-      announce("No node answers");
+      announce("No node responds");
     }
-    silent = is;
-    setAttr(document.documentElement, "data-silent", is ? "true" : null);
+    silent = isSilent;
+    setAttr(document.documentElement, "data-silent", isSilent ? "true" : null);
     showLive();
     showSummary();
   });
   setInterval(() => {
     spark();
-    showUnreached();
+    showUnreachable();
   }, 1000);
 }

@@ -1,9 +1,9 @@
-// Asks the user to confirm an action, such as a fault or a hand-over.
+// Asks the user to confirm an action, such as a fault or a leadership transfer.
 
 import { byId } from "./dom.js";
 
 /**
- * @param {{title, text, action, choice?: {label, options: [value, text][]}}} question
+ * @param {{title, text, action, choice?: {label, options: [value, text][]}}} prompt
  * @returns {Promise<string|null>} null if the user cancels; else the choice, or "" if there was none.
  */
 export function confirm({ title, text, action, choice }) {
@@ -19,8 +19,8 @@ export function confirm({ title, text, action, choice }) {
   }
   dialog.returnValue = "";
   dialog.showModal();
-  return new Promise((done) => {
-    dialog.addEventListener("close", () => done(dialog.returnValue === "yes" ? (choice ? select.value : "") : null), { once: true });
+  return new Promise((resolve) => {
+    dialog.addEventListener("close", () => resolve(dialog.returnValue === "yes" ? (choice ? select.value : "") : null), { once: true });
   });
 }
 

@@ -10,15 +10,15 @@ const SVG = "http://www.w3.org/2000/svg";
  * attributes.
  */
 export function h(tag, props = {}, ...children) {
-  return filled(document.createElement(tag), props, children);
+  return populate(document.createElement(tag), props, children);
 }
 
 /** Like `h`, but creates an SVG element. */
 export function svg(tag, props = {}, ...children) {
-  return filled(document.createElementNS(SVG, tag), props, children);
+  return populate(document.createElementNS(SVG, tag), props, children);
 }
 
-function filled(element, props, children) {
+function populate(element, props, children) {
   for (const [name, value] of Object.entries(props)) {
     if (value === null || value === undefined || value === false) continue;
     if (typeof value === "function") element.addEventListener(name, value);
@@ -42,7 +42,7 @@ export function setAttr(element, name, value) {
   else if (element.getAttribute(name) !== String(value)) element.setAttribute(name, value);
 }
 
-/** Makes screen readers say `text`. If it is the same text as before, they stay silent. */
+/** Announces `text` to screen readers, unless it equals the previous announcement. */
 export function announce(text) {
   setText(byId("announcer"), text);
 }
@@ -75,7 +75,7 @@ export async function withLocked(form, work) {
 }
 
 /** Fills a description list with `name: value` pairs. A value may be an element. */
-export function facts(list, pairs) {
+export function setDetails(list, pairs) {
   list.replaceChildren(
     ...pairs
       .filter(([, value]) => value !== null && value !== undefined)

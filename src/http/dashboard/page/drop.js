@@ -1,8 +1,8 @@
 // A drop zone: a file input that also accepts files dropped or pasted on it.
 
 import { setText } from "./dom.js";
-import { SHOWN, showBlob } from "./picture.js";
-import { bytes } from "./words.js";
+import { IMAGE_TYPES, showBlob } from "./image.js";
+import { bytes } from "./format.js";
 
 /**
  * @param {HTMLElement} zone a `label.drop` with an `input[type=file]`, `.drop-name` and perhaps `img`.
@@ -19,7 +19,7 @@ export function dropZone(zone, changed) {
     setText(name, file ? `${file.name}, ${bytes(file.size)}` : empty);
     zone.classList.toggle("filled", file !== null);
     if (preview) {
-      const shown = file !== null && SHOWN.includes(file.type);
+      const shown = file !== null && IMAGE_TYPES.includes(file.type);
       showBlob(preview, shown ? file : null);
       preview.hidden = !shown;
     }
@@ -27,14 +27,14 @@ export function dropZone(zone, changed) {
   };
   // Sends the same events as a browser does when the user chooses a file, so that the form notices
   // dropped and pasted files too.
-  const take = ({ files, items }) => {
+  const accept = ({ files, items }) => {
     if (!files.length) return;
-    const isFolder = [...items].some((item) => item.webkitGetAsEntry()?.isDirectory);
-    const taken = new DataTransfer();
-    if (files.length === 1 && !isFolder) taken.items.add(files[0]);
-    input.files = taken.files;
+    const isDirectory = [...items].some((item) => item.webkitGetAsEntry()?.isDirectory);
+    const transfer = new DataTransfer();
+    if (files.length === 1 && !isDirectory) transfer.items.add(files[0]);
+    input.files = transfer.files;
     for (const kind of ["input", "change"]) input.dispatchEvent(new Event(kind, { bubbles: true }));
-    if (!input.files.length) setText(name, "Drop one file here, not several or a folder");
+    if (!input.files.length) setText(name, "Drop one file here, not several or a directory");
   };
 
   input.addEventListener("change", show);
@@ -45,9 +45,9 @@ export function dropZone(zone, changed) {
   for (const end of ["dragleave", "drop"]) zone.addEventListener(end, () => zone.classList.remove("over"));
   zone.addEventListener("drop", (event) => {
     event.preventDefault();
-    take(event.dataTransfer);
+    accept(event.dataTransfer);
   });
-  zone.addEventListener("paste", (event) => take(event.clipboardData));
+  zone.addEventListener("paste", (event) => accept(event.clipboardData));
 
   return {
     get file() {

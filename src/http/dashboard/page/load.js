@@ -1,13 +1,13 @@
 // Sends test load from this page to all nodes in turn, and draws the results live. The load ends
 // when the page is closed.
 
-import { call, freshId, showTrouble } from "./api.js";
+import { request, newId, showError } from "./api.js";
 import { TimeChart } from "./charts.js";
-import { announce, byId, facts, setText } from "./dom.js";
+import { announce, byId, setDetails, setText } from "./dom.js";
 import { onShown } from "./router.js";
 import { nodes, on, state } from "./state.js";
 import { reachable } from "./streams.js";
-import { millis, number, rate } from "./words.js";
+import { millis, number, rate } from "./format.js";
 
 const NODE_COLORS = ["--c1", "--c2", "--c3", "--c4", "--c5", "--c6", "--c7"];
 const TICK_MS = 250;
@@ -23,25 +23,25 @@ let load = null;
 function embed(node, signal) {
   const body = new FormData();
   body.set("file", SECRET);
-  return call("/api/embed", { node, signal, method: "POST", body, headers: { Accept: "image/png", "Idempotency-Key": freshId() } });
+  return request("/api/embed", { node, signal, method: "POST", body, headers: { Accept: "image/png", "Idempotency-Key": newId() } });
 }
 
-function extract(node, signal, picture) {
+function extract(node, signal, image) {
   const body = new FormData();
-  body.set("file", picture);
-  return call("/api/extract", { node, signal, method: "POST", body, headers: { Accept: "application/octet-stream" } });
+  body.set("file", image);
+  return request("/api/extract", { node, signal, method: "POST", body, headers: { Accept: "application/octet-stream" } });
 }
 
-const ASKS = {
-  commit: (node, signal) => call("/api/commit", { node, signal, method: "POST", headers: { "Idempotency-Key": freshId() } }),
+const WORKLOADS = {
+  commit: (node, signal) => request("/api/commit", { node, signal, method: "POST", headers: { "Idempotency-Key": newId() } }),
   embed,
-  extract: (node, signal) => extract(node, signal, load.picture),
+  extract: (node, signal) => extract(node, signal, load.image),
   roundtrip: async (node, signal) => extract(node, signal, await (await embed(node, signal)).blob()),
 };
 
 /**
  * Sends requests to all nodes in turn, until the time or the number of requests is used up.
- * Failed requests are not repeated.
+ * Failed requests are not retried.
  */
 async function client(run, first) {
   const { plan, signal } = run;
@@ -49,17 +49,16 @@ async function client(run, first) {
     if (plan.requests ? turn >= plan.requests : performance.now() - run.started >= plan.seconds * 1000) return;
     const up = reachable();
     const node = up.length ? up[(first + turn) % up.length] : state.home;
-    const asked = performance.now();
+    const sent = performance.now();
     try {
-      await ASKS[plan.mode](node, signal);
-      run.succeeded(node, performance.now() - asked);
-    } catch (trouble) {
-      if (signal.aborted || trouble.name === "AbortError") return;
+      await WORKLOADS[plan.mode](node, signal);
+      run.succeeded(node, performance.now() - sent);
+    } catch (error) {
+      if (signal.aborted || error.name === "AbortError") return;
       run.failed += 1;
-      run.trouble = trouble;
-      // Wait a moment: a node that refuses at once would otherwise get thousands of requests per
-      // second.
-      await new Promise((done) => setTimeout(done, 100));
+      run.lastError = error;
+      // Back off, or a node that rejects immediately would get thousands of requests per second.
+      await new Promise((resolve) => setTimeout(resolve, 100));
     }
   }
 }
@@ -68,16 +67,16 @@ class Run {
   constructor(plan) {
     const controller = new AbortController();
     Object.assign(this, { plan, signal: controller.signal, cancel: () => controller.abort(), started: performance.now() });
-    Object.assign(this, { ok: 0, failed: 0, trouble: null, times: [], fresh: [], perNode: {}, last: performance.now(), gap: 0, elections: 0 });
+    Object.assign(this, { ok: 0, failed: 0, lastError: null, times: [], recent: [], perNode: {}, last: performance.now(), gap: 0, elections: 0 });
   }
 
-  succeeded(node, took_ms) {
+  succeeded(node, elapsed_ms) {
     const now = performance.now();
     this.gap = Math.max(this.gap, now - this.last);
     this.last = now;
     this.ok += 1;
-    this.times.push(took_ms);
-    this.fresh.push(took_ms);
+    this.times.push(elapsed_ms);
+    this.recent.push(elapsed_ms);
     this.perNode[node] = (this.perNode[node] ?? 0) + 1;
   }
 }
@@ -96,28 +95,28 @@ function tick(run, before) {
   const t_s = (performance.now() - run.started) / 1000;
   const s = Math.max(t_s - before.t_s, 0.001);
   const names = nodes().map((node) => node.id);
-  const more = (now, then) => (now - (then ?? 0)) / s;
+  const perSecond = (now, then) => (now - (then ?? 0)) / s;
   charts.nodes.setLines(linesOf(names));
-  charts.rate.add(t_s, [more(run.ok, before.ok), more(run.failed, before.failed)]);
-  charts.latency.add(t_s, [0.5, 0.95, 0.99].map((part) => quantile(run.fresh, part)));
-  charts.nodes.add(t_s, names.map((name) => more(run.perNode[name] ?? 0, before.perNode[name])));
+  charts.rate.add(t_s, [perSecond(run.ok, before.ok), perSecond(run.failed, before.failed)]);
+  charts.latency.add(t_s, [0.5, 0.95, 0.99].map((part) => quantile(run.recent, part)));
+  charts.nodes.add(t_s, names.map((name) => perSecond(run.perNode[name] ?? 0, before.perNode[name])));
   for (const chart of Object.values(charts)) chart.show();
-  setText(byId("bench-now"), `${number(run.ok)} ok, ${number(run.failed)} failed, ${rate(more(run.ok, before.ok))}/s, p95 ${millis(quantile(run.fresh, 0.95))}`);
-  run.fresh = [];
+  setText(byId("bench-now"), `${number(run.ok)} ok, ${number(run.failed)} failed, ${rate(perSecond(run.ok, before.ok))}/s, p95 ${millis(quantile(run.recent, 0.95))}`);
+  run.recent = [];
   return { t_s, ok: run.ok, failed: run.failed, perNode: { ...run.perNode } };
 }
 
 function showReport(run) {
   const now = performance.now();
-  const took_s = (now - run.started) / 1000;
-  const of = (part) => millis(quantile(run.times, part));
+  const elapsed_s = (now - run.started) / 1000;
+  const latency = (part) => millis(quantile(run.times, part));
   byId("bench-report").hidden = false;
-  facts(byId("bench-facts"), [
+  setDetails(byId("bench-details"), [
     ["Requests", `${number(run.ok)} ok, ${number(run.failed)} failed`],
-    ["Throughput", `${rate(run.ok / took_s)}/s for ${took_s.toFixed(1)} s`],
-    ["Latency", `p50 ${of(0.5)}, p95 ${of(0.95)}, p99 ${of(0.99)}, at most ${of(1)}`],
+    ["Throughput", `${rate(run.ok / elapsed_s)}/s for ${elapsed_s.toFixed(1)} s`],
+    ["Latency", `p50 ${latency(0.5)}, p95 ${latency(0.95)}, p99 ${latency(0.99)}, at most ${latency(1)}`],
     ["Longest gap", `${millis(Math.max(run.gap, now - run.last))} in which no request succeeded`],
-    ["Changes of leader", number(run.elections)],
+    ["Leader changes", number(run.elections)],
   ]);
 }
 
@@ -127,7 +126,7 @@ function showState(text) {
   setText(byId("bench-state"), text);
 }
 
-async function begin(submit) {
+async function start(submit) {
   submit.preventDefault();
   const { mode, clients, amount, unit } = form.elements;
   const plan = { mode: mode.value, [unit.value]: Number(amount.value) };
@@ -138,7 +137,7 @@ async function begin(submit) {
   load = run;
   showState("running");
   try {
-    if (plan.mode === "extract") run.picture = await (await embed(undefined, run.signal)).blob();
+    if (plan.mode === "extract") run.image = await (await embed(undefined, run.signal)).blob();
     run.started = performance.now();
     run.last = run.started;
     let before = { t_s: 0, ok: 0, failed: 0, perNode: {} };
@@ -147,9 +146,9 @@ async function begin(submit) {
     clearInterval(timer);
     tick(run, before);
     showReport(run);
-    if (run.trouble) showTrouble(message, `do ${number(run.failed)} of the requests`, run.trouble);
-  } catch (trouble) {
-    showTrouble(message, "begin the load", trouble);
+    if (run.lastError) showError(message, `complete ${number(run.failed)} of the requests`, run.lastError);
+  } catch (error) {
+    showError(message, "start the load", error);
   }
   load = null;
   showState(run.signal.aborted ? "cancelled" : "done");
@@ -160,7 +159,7 @@ export function startLoad() {
   charts.rate = new TimeChart(byId("chart-rate"), { unit: "", lines: [{ label: "ok/s", color: "--c1", fill: true }, { label: "failed/s", color: "--bad" }] });
   charts.latency = new TimeChart(byId("chart-latency"), { unit: " ms", lines: [{ label: "p50", color: "--c2" }, { label: "p95", color: "--c3" }, { label: "p99", color: "--c4" }] });
   charts.nodes = new TimeChart(byId("chart-nodes"), { unit: "", lines: [{ label: "node", color: "--c1" }] });
-  form.addEventListener("submit", begin);
+  form.addEventListener("submit", start);
   byId("bench-cancel").addEventListener("click", () => load?.cancel());
   form.elements.unit.addEventListener("change", () => {
     form.elements.amount.value = form.elements.unit.value === "seconds" ? 15 : 200;

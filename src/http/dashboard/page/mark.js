@@ -1,12 +1,11 @@
-// The view "Mark": makes a copy of a picture for each recipient, with an invisible mark that names
-// the recipient.
+// The Mark view: creates a watermarked copy of an image for each recipient.
 
-import { callJson, freshId, showBusy, showMissing, showTrouble } from "./api.js";
+import { requestJson, newId, showBusy, showMissing, showError } from "./api.js";
 import { byId, h, setText, withLocked } from "./dom.js";
 import { dropZone } from "./drop.js";
-import { fromBase64, showBlob } from "./picture.js";
+import { fromBase64, showBlob } from "./image.js";
 import { recordLine } from "./records.js";
-import { bytes, sentence } from "./words.js";
+import { bytes, sentence } from "./format.js";
 
 const NAME_CHARS_MAX = 48;
 
@@ -19,7 +18,7 @@ const [before, after] = [byId("mark-before"), byId("mark-after")];
 /** The record id for each recipient. A second press of the button reuses it and makes no new records. */
 const ids = new Map();
 
-const picture = dropZone(byId("mark-picture"), () => {
+const image = dropZone(byId("mark-image"), () => {
   ids.clear();
   message.hidden = true;
   result.hidden = true;
@@ -30,7 +29,7 @@ async function mark(submit) {
   submit.preventDefault();
   const names = form.elements.names;
   const recipients = [...new Set(names.value.split(/[\n,]/).map((name) => name.trim()))].filter(Boolean);
-  if (!picture.file) return showMissing(message, "Choose a picture first.", form.elements.file);
+  if (!image.file) return showMissing(message, "Choose an image first.", form.elements.file);
   if (!recipients.length) return showMissing(message, "Name at least one recipient.", names);
   copies.replaceChildren();
   result.hidden = true;
@@ -39,9 +38,9 @@ async function mark(submit) {
       showBusy(message, `Marking copy ${i + 1} of ${recipients.length}, for ${recipient}…`);
       try {
         await makeCopy(recipient);
-      } catch (trouble) {
-        if (trouble.code === "idempotency_conflict") ids.delete(recipient);
-        showTrouble(message, `mark the copy for ${recipient}`, trouble);
+      } catch (error) {
+        if (error.code === "idempotency_conflict") ids.delete(recipient);
+        showError(message, `mark the copy for ${recipient}`, error);
         return;
       }
     }
@@ -51,27 +50,27 @@ async function mark(submit) {
 }
 
 async function makeCopy(recipient) {
-  if (!ids.has(recipient)) ids.set(recipient, freshId());
+  if (!ids.has(recipient)) ids.set(recipient, newId());
   const data = new FormData();
-  data.set("file", picture.file);
+  data.set("file", image.file);
   data.set("for", recipient);
   const headers = { Accept: "application/json", "Idempotency-Key": ids.get(recipient) };
-  const answer = await callJson("/api/mark", { method: "POST", body: data, headers });
-  const copy = fromBase64(answer.picture_b64, answer.media_type);
+  const response = await requestJson("/api/mark", { method: "POST", body: data, headers });
+  const copy = fromBase64(response.image_b64, response.media_type);
   if (!copies.children.length) {
-    showBlob(before, picture.file);
+    showBlob(before, image.file);
     showBlob(after, copy);
     flip(true, recipient);
     byId("mark-empty").hidden = true;
     result.hidden = false;
   }
-  const name = copyName(picture.file.name, recipient, answer.media_type);
+  const name = copyName(image.file.name, recipient, response.media_type);
   const link = h("a", { class: "button", download: name, "aria-label": `Download ${name}` }, "Download");
   showBlob(link, copy);
-  const { warnings, durability } = answer;
+  const { warnings, durability } = response;
   if (durability !== "quorum") warnings.push("only one node has the record, until it reaches a quorum");
   const notes = warnings.map((warning) => h("p", { class: "message warn" }, sentence(warning)));
-  copies.append(h("li", {}, recordLine(recipient, `${name}, ${bytes(copy.size)}`, answer.record), link, ...notes));
+  copies.append(h("li", {}, recordLine(recipient, `${name}, ${bytes(copy.size)}`, response.record), link, ...notes));
 }
 
 /** Returns a name such as `photo.press.jpg`. */

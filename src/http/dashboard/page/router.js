@@ -3,7 +3,7 @@
 
 import { byId, setAttr } from "./dom.js";
 
-const VIEWS = ["cluster", "hide", "find", "mark", "trace", "load", "records"];
+const VIEWS = ["cluster", "embed", "extract", "mark", "trace", "load", "records"];
 const shownListeners = new Map();
 
 export const onShown = (view, listener) => shownListeners.set(view, listener);

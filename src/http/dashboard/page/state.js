@@ -1,4 +1,4 @@
-// The page's knowledge of the cluster, collected from all event streams. Views subscribe to changes
+// The page's view of the cluster, collected from all event streams. Views subscribe to changes
 // with `on`. This module uses neither the network nor the document.
 
 const EVENTS_MAX = 600;
@@ -25,7 +25,7 @@ export const state = {
   status: null,
   /** The last status that each node sent itself, by node name, and when it arrived. */
   own: new Map(),
-  leader: { id: null, term: 0, since_ms: null, heard_at: -Infinity },
+  leader: { id: null, term: 0, since_ms: null, received_at: -Infinity },
   /** Oldest first: `{...change, received_ms, old}`. `old`: it arrived more than 10 s late. */
   events: [],
   /** This page's event streams (see `streams.js`), by node name. */
@@ -41,22 +41,22 @@ export const mustReadStale = () => state.status !== null && !state.status.quorum
 
 const seen = new Set();
 
-export function takeStatus(status, isPrimary) {
+export function applyStatus(status, isPrimary) {
   state.own.set(status.node, { status, at: performance.now() });
   if (!isPrimary) return;
   state.status = status;
   const { leader } = state;
-  const isStale = status.term < leader.term && performance.now() - leader.heard_at < STALE_STATUS_MS;
+  const isStale = status.term < leader.term && performance.now() - leader.received_at < STALE_STATUS_MS;
   const isSame = status.leader_id === leader.id && status.term === leader.term;
   const since_ms = status.leader_since_ms ?? null;
   // Each node reports when it learnt of the leader. The earliest time is closest to the truth.
   if (isSame && since_ms) leader.since_ms = Math.min(leader.since_ms ?? Infinity, since_ms);
-  else if (!isSame && !isStale) leads(status.leader_id, status.term, since_ms);
+  else if (!isSame && !isStale) setLeader(status.leader_id, status.term, since_ms);
   emit("status", status);
 }
 
 /** Stores a change, unless it is known: nodes send the last changes again after a reconnect. */
-export function takeChange(change) {
+export function applyChange(change) {
   const key = JSON.stringify(change);
   if (seen.has(key)) return;
   seen.add(key);
@@ -65,20 +65,20 @@ export function takeChange(change) {
   const event = { ...change, received_ms: Date.now(), old: isOld };
   state.events.push(event);
   if (state.events.length > EVENTS_MAX) state.events.splice(0, state.events.length - EVENTS_MAX);
-  if (change.kind === "leader_changed" && !isOld) takeLeader(change);
+  if (change.kind === "leader_changed" && !isOld) applyLeader(change);
   emit("change", event);
 }
 
-// Accept a new leader from any node. But only believe the primary that there is no leader, because
-// a node that is cut off does not know one either.
-function takeLeader({ leader, term, reporter, time_ms }) {
-  const isNews = term > state.leader.term || (term === state.leader.term && leader !== state.leader.id);
-  if (!isNews || (leader === null && reporter !== state.primary)) return;
-  state.leader.heard_at = performance.now();
-  leads(leader, term, time_ms);
+// Accept a new leader from any node, but "no leader" only from the primary: a partitioned node also
+// reports no leader.
+function applyLeader({ leader, term, reporter, time_ms }) {
+  const isNew = term > state.leader.term || (term === state.leader.term && leader !== state.leader.id);
+  if (!isNew || (leader === null && reporter !== state.primary)) return;
+  state.leader.received_at = performance.now();
+  setLeader(leader, term, time_ms);
 }
 
-function leads(id, term, since_ms) {
+function setLeader(id, term, since_ms) {
   const before = state.leader.id;
   Object.assign(state.leader, { id, term, since_ms });
   emit("leader", { id, term, before });
@@ -94,8 +94,8 @@ export function nodes() {
     const fresh = own && performance.now() - own.at < 2500 && state.streams.get(node.id)?.state === "open";
     const self = fresh && own.status.nodes.find((other) => other.id === node.id);
     const isSelf = node.id === state.status.node;
-    const strange = self && !isSelf && (!node.healthy || self.mode !== node.mode);
-    return strange ? { ...self, healthy: node.healthy, responds: node.responds, last_contact_ms: node.last_contact_ms, trouble: node.trouble, byItself: true } : node;
+    const differs = self && !isSelf && (!node.healthy || self.mode !== node.mode);
+    return differs ? { ...self, healthy: node.healthy, responds: node.responds, last_contact_ms: node.last_contact_ms, last_error: node.last_error, isSelfReported: true } : node;
   });
 }
 

@@ -4,17 +4,17 @@
 // This module uses `fetch` instead of `EventSource`, because `fetch` can send an access token in a
 // header, and lets us notice a silent stream.
 
-import { askForAccess, onTokenChange, tokenFor } from "./access.js";
-import { emit, isProxied, nodeAddress, state, takeChange, takeStatus } from "./state.js";
+import { waitForToken, onTokenChange, tokenFor } from "./access.js";
+import { emit, isProxied, nodeAddress, state, applyChange, applyStatus } from "./state.js";
 
 // A stream without data for this long is broken: nodes send their status five times a second, but a
 // frozen node keeps its connections open.
-const SILENT_MS = 2500;
-const CONNECT_MS = 4000;
-const RETRY_MS = [200, 400, 800, 1500, 2000];
-// A node that never answered this browser may be behind a firewall, so try it less often.
+const IDLE_TIMEOUT_MS = 2500;
+const CONNECT_TIMEOUT_MS = 4000;
+const BACKOFF_MS = [200, 400, 800, 1500, 2000];
+// A node that never responded to this browser may be behind a firewall, so try it less often.
 const RETRY_UNREACHED_MS = 10_000;
-// If a node's stream has been broken for this long while another node answers, calls to it fail.
+// If a node's stream has been broken for this long while another node responds, requests to it fail.
 const GONE_MS = 10_000;
 const HISTORY = 300;
 // The base URL of the node that served this page. It is relative, because a proxy may add a path.
@@ -26,7 +26,7 @@ class Stream {
     this.base = base;
     this.node = null;
     this.state = "connecting";
-    this.heardAt = performance.now();
+    this.receivedAt = performance.now();
     this.opened = false;
     this.brokenAt = 0;
     this.attempt = 0;
@@ -49,12 +49,12 @@ class Stream {
     while (!this.stopped) {
       const status = await this.follow().catch(() => 0);
       this.abort = null;
-      this.broke();
+      this.setBroken();
       if (this.stopped) return;
-      // Only the home stream asks for a token, because one token is valid for all nodes.
-      if (status === 401 && this.home) await askForAccess();
-      const isLast = this.attempt >= RETRY_MS.length;
-      const wait = isLast && !this.opened && !this.home ? RETRY_UNREACHED_MS : RETRY_MS[Math.min(this.attempt, RETRY_MS.length - 1)];
+      // Only the home stream prompts for a token, because one token is valid for all nodes.
+      if (status === 401 && this.home) await waitForToken();
+      const isLast = this.attempt >= BACKOFF_MS.length;
+      const wait = isLast && !this.opened && !this.home ? RETRY_UNREACHED_MS : BACKOFF_MS[Math.min(this.attempt, BACKOFF_MS.length - 1)];
       this.attempt += 1;
       await new Promise((done) => {
         this.wake = done;
@@ -66,7 +66,7 @@ class Stream {
   /** Reads events until the stream ends. Returns the HTTP status. */
   async follow() {
     this.abort = new AbortController();
-    this.heardAt = performance.now() + CONNECT_MS - SILENT_MS;
+    this.receivedAt = performance.now() + CONNECT_TIMEOUT_MS - IDLE_TIMEOUT_MS;
     const token = tokenFor();
     const response = await fetch(`${this.base}/cluster/events?history=${HISTORY}&traffic=1`, {
       headers: token ? { Authorization: `Bearer ${token}` } : {},
@@ -75,19 +75,19 @@ class Stream {
     });
     if (!response.ok) return response.status;
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-    const parser = new Parser((event, data) => this.take(event, data));
+    const parser = new Parser((event, data) => this.onEvent(event, data));
     for (;;) {
       const { value, done } = await reader.read();
       if (done) return response.status;
-      this.heardAt = performance.now();
+      this.receivedAt = performance.now();
       parser.feed(value);
     }
   }
 
-  take(event, data) {
+  onEvent(event, data) {
     if (event === "status") {
       const status = JSON.parse(data);
-      this.knows(status.node);
+      this.setNode(status.node);
       if (this.state !== "open") {
         this.state = "open";
         this.opened = true;
@@ -95,16 +95,16 @@ class Stream {
         choosePrimary();
         emit("streams");
       }
-      takeStatus(status, state.primary === this.node);
+      applyStatus(status, state.primary === this.node);
       if (state.primary === this.node) reconcile(status);
     } else if (event === "change") {
-      takeChange(JSON.parse(data));
+      applyChange(JSON.parse(data));
     } else if (event === "traffic") {
       emit("traffic", JSON.parse(data));
     }
   }
 
-  knows(node) {
+  setNode(node) {
     if (this.node === node) return;
     // Behind a load balancer, the same URL may now lead to another node.
     if (state.streams.get(this.node) === this) state.streams.delete(this.node);
@@ -117,7 +117,7 @@ class Stream {
     state.streams.set(node, this);
   }
 
-  broke() {
+  setBroken() {
     if (this.stopped) return;
     const wasOpen = this.state === "open";
     if (this.state !== "broken") this.brokenAt = performance.now();
@@ -167,7 +167,7 @@ function drop(stream) {
 
 /** Opens a stream to each node that the primary lists, and closes all others. */
 function reconcile(status) {
-  // The other nodes would refuse this page, even if the browser could reach them.
+  // The other nodes would reject this page, even if the browser could reach them.
   if (all.size === 1 && isProxied()) return;
   const wanted = new Map(status.nodes.map((node) => [node.id, `${location.protocol}//${nodeAddress(node)}`]));
   for (const stream of [...all]) {
@@ -197,21 +197,21 @@ function choosePrimary() {
   state.primary = best.node;
   emit("primary", { from, to: best.node });
   const own = state.own.get(best.node);
-  if (own && from) takeStatus(own.status, true);
+  if (own && from) applyStatus(own.status, true);
 }
 
 /** Returns the base URL of `node` (by default the primary). */
-export function baseOf(node = state.primary) {
+export function baseUrl(node = state.primary) {
   return state.streams.get(node)?.base ?? HOME;
 }
 
-/** Returns the names of all nodes that answer now, with the primary first. */
+/** Returns the names of all nodes that are reachable, with the primary first. */
 export function reachable() {
   const open = [...all].filter((stream) => stream.state === "open").map((stream) => stream.node);
   return open.sort((a, b) => (b === state.primary) - (a === state.primary));
 }
 
-/** Returns true if calls to `node` should stop waiting: it is lost, and another node answers. */
+/** Returns true if requests to `node` should stop waiting: it is lost, and another node responds. */
 export function isGone(node) {
   const stream = state.streams.get(node);
   return stream?.state === "broken" && performance.now() - stream.brokenAt > GONE_MS && reachable().length > 0;
@@ -221,9 +221,9 @@ export function startStreams() {
   all.add(new Stream(HOME));
   setInterval(() => {
     for (const stream of all) {
-      if (!stream.abort || performance.now() - stream.heardAt < SILENT_MS) continue;
+      if (!stream.abort || performance.now() - stream.receivedAt < IDLE_TIMEOUT_MS) continue;
       // Mark the stream as broken first. After the abort, `follow` fails a moment later.
-      stream.broke();
+      stream.setBroken();
       stream.abort.abort();
     }
   }, 250);

@@ -11,7 +11,7 @@
       const choice = localStorage.getItem(KEY);
       return CHOICES.includes(choice) ? choice : "system";
     } catch {
-      return "system"; // Storage is forbidden, so use the system's theme.
+      return "system"; // Storage is unavailable, so use the system's theme.
     }
   };
 
@@ -29,7 +29,7 @@
       try {
         localStorage.setItem(KEY, choice);
       } catch {
-        // Storage is forbidden, so the choice only lasts until the page is closed.
+        // Storage is unavailable, so the choice only lasts until the page is closed.
       }
       apply(choice);
     },

@@ -3,26 +3,26 @@
 
 import { byId, h, setText } from "./dom.js";
 import { on } from "./state.js";
-import { clockTime, describe, FAMILIES } from "./words.js";
+import { clockTime, describe, FAMILIES } from "./format.js";
 
 const LINES_MAX = 400;
 // Reports of the same change may differ by this much, because nodes notice it at different times
 // and their clocks differ.
-const SAME_WITHIN_MS = 4000;
+const MERGE_WINDOW_MS = 4000;
 // A node may report several suspicions within milliseconds. They are shown as one.
-const SUSPECTED_AGAIN_MS = 1000;
+const SUSPICION_WINDOW_MS = 1000;
 
 const list = byId("events");
 const hiddenFamilies = new Set();
 /** Newest first: `{about, term, time_ms, reports, element}`. */
 let lines = [];
 
-function take(change) {
+function addEvent(change) {
   const { family, tone, text, about } = describe(change);
-  const again = change.kind === "suspected";
-  const within = again ? SUSPECTED_AGAIN_MS : SAME_WITHIN_MS;
-  const isSame = (line) => line.about === about && line.term === change.term && Math.abs(line.time_ms - change.time_ms) < within;
-  const same = lines.find((line) => isSame(line) && (again || !line.reports.has(change.reporter)));
+  const isSuspicion = change.kind === "suspected";
+  const window_ms = isSuspicion ? SUSPICION_WINDOW_MS : MERGE_WINDOW_MS;
+  const isSame = (line) => line.about === about && line.term === change.term && Math.abs(line.time_ms - change.time_ms) < window_ms;
+  const same = lines.find((line) => isSame(line) && (isSuspicion || !line.reports.has(change.reporter)));
   if (same) {
     if (!same.reports.has(change.reporter)) same.reports.set(change.reporter, change.time_ms);
     if (change.time_ms < same.time_ms) move(same, change.time_ms);
@@ -30,7 +30,7 @@ function take(change) {
     return;
   }
   const line = { about, term: change.term, time_ms: change.time_ms, reports: new Map([[change.reporter, change.time_ms]]) };
-  line.told = h("span", { class: "told" });
+  line.reporters = h("span", { class: "reporters" });
   line.time = h("time");
   line.element = h(
     "li",
@@ -38,7 +38,7 @@ function take(change) {
     line.time,
     h("i", { class: "mark", "aria-hidden": "true" }),
     h("span", { class: "text" }, text),
-    line.told,
+    line.reporters,
   );
   showTime(line);
   showReports(line);
@@ -76,8 +76,8 @@ function insert(line) {
 
 function showReports(line) {
   const first = Math.min(...line.reports.values());
-  const told = [...line.reports].map(([node, time_ms]) => (time_ms > first ? `${node} +${time_ms - first} ms` : node));
-  setText(line.told, `term ${line.term}, told by ${told.join(", ")}`);
+  const reporters = [...line.reports].map(([node, time_ms]) => (time_ms > first ? `${node} +${time_ms - first} ms` : node));
+  setText(line.reporters, `term ${line.term}, reported by ${reporters.join(", ")}`);
 }
 
 function startFilter() {
@@ -96,5 +96,5 @@ function startFilter() {
 
 export function startTimeline() {
   startFilter();
-  on("change", take);
+  on("change", addEvent);
 }

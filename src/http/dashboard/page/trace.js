@@ -1,60 +1,60 @@
-// The view "Trace": says whose copy a found picture is, what was done to it, and which part of the
-// marked picture it shows.
+// The Trace view: shows the recipient of a leaked image, how the image was transformed, and which
+// part of the watermarked copy it covers.
 
-import { callJson, showBusy, showTrouble } from "./api.js";
-import { byId, code, facts, h, setAttr, setText, svg } from "./dom.js";
+import { requestJson, showBusy, showError } from "./api.js";
+import { byId, code, setDetails, h, setAttr, setText, svg } from "./dom.js";
 import { dropZone } from "./drop.js";
-import { SHOWN, decoded, showBlob } from "./picture.js";
-import { recordFacts, recordLine } from "./records.js";
+import { IMAGE_TYPES, decodeBase64, showBlob } from "./image.js";
+import { recordDetails, recordLine } from "./records.js";
 import { mustReadStale } from "./state.js";
-import { number } from "./words.js";
+import { number } from "./format.js";
 
 /**
- * A screenshot can show more than the marked picture. At most this much is drawn on each side of
- * the picture, relative to its size.
+ * A screenshot can show more than the marked image. At most this much is drawn on each side of
+ * the image, relative to its size.
  */
-const AROUND_MAX = 0.25;
+const MARGIN_MAX = 0.25;
 
 const message = byId("trace-message");
 const result = byId("trace-result");
-const again = byId("trace-again");
-let turn = 0;
+const retry = byId("trace-retry");
+let generation = 0;
 
-const picture = dropZone(byId("trace-picture"), trace);
+const upload = dropZone(byId("trace-image"), trace);
 
 async function trace() {
-  const mine = (turn += 1);
-  const { file } = picture;
+  const current = (generation += 1);
+  const { file } = upload;
   result.hidden = true;
-  again.hidden = true;
+  retry.hidden = true;
   message.hidden = true;
   byId("trace-empty").hidden = false;
   if (!file) return;
-  showBusy(message, "Looking for the picture in the ledger…");
+  showBusy(message, "Tracing the image…");
   const data = new FormData();
   data.set("file", file);
   const isStale = mustReadStale();
   try {
-    const answer = await callJson(`/api/trace${isStale ? "?consistency=stale" : ""}`, { method: "POST", body: data });
-    if (mine !== turn) return;
-    show(answer, isStale);
+    const response = await requestJson(`/api/trace${isStale ? "?consistency=stale" : ""}`, { method: "POST", body: data });
+    if (current !== generation) return;
+    show(response, isStale);
     message.hidden = true;
-  } catch (trouble) {
-    if (mine !== turn) return;
-    showTrouble(message, "trace the picture", trouble);
-    again.hidden = false;
+  } catch (error) {
+    if (current !== generation) return;
+    showError(message, "trace the image", error);
+    retry.hidden = false;
   }
 }
 
-const TRY = "Try the largest and least changed version that you can get: a mark needs about a quarter of the picture, not too small and not redrawn.";
+const ADVICE = "Try the largest and least changed version that you can get: a watermark needs about a quarter of the image, not too small and not redrawn.";
 
-/** Returns the answer as a heading and an explanation. */
+/** Returns the result as a heading and an explanation. */
 function verdictOn(match, record) {
   if (record?.mark) return [["This is the copy for ", h("strong", {}, record.mark.for)], ""];
-  if (match === "exact") return [["Made by this cluster, without a recipient"], "This exact file is in the ledger. Use Find to extract what it hides."];
-  if (match === "mark") return [["A marked copy without a record"], "The mark was made with a key of this cluster, but the ledger does not say for whom."];
-  if (match === "looks_like") return [["Only similar to a known picture"], `No mark was found. The pictures below look similar, but this proves nothing. ${TRY}`];
-  return [["Not found"], `The ledger knows neither this file, nor a mark in it, nor a picture that looks like it. ${TRY}`];
+  if (match === "exact") return [["Created by this cluster, without a recipient"], "This exact file is in the ledger. Use Extract to recover its secret."];
+  if (match === "mark") return [["A marked copy without a record"], "The watermark was made with a key of this cluster, but the ledger does not say for whom."];
+  if (match === "similar") return [["Only similar to a known image"], `No watermark was found. The images below look similar, but this proves nothing. ${ADVICE}`];
+  return [["Not found"], `No record matches by hash, watermark or similarity. ${ADVICE}`];
 }
 
 function show({ match, records, mark, chance, view, sha256 }, isStale) {
@@ -66,39 +66,39 @@ function show({ match, records, mark, chance, view, sha256 }, isStale) {
   verdict.replaceChildren(...title);
   verdict.className = `verdict ${isFound ? "good" : "warn"}`;
   setText(byId("trace-more"), more);
-  facts(byId("trace-facts"), [
+  setDetails(byId("trace-details"), [
     ["Changes", match === "exact" ? "none, this is the exact file" : view ? changes(view) : null],
     ["By chance", chance === undefined ? null : odds(chance)],
-    ...(record ? recordFacts(record) : []),
-    ["Mark", mark && !record ? code(mark) : null],
+    ...(record ? recordDetails(record) : []),
+    ["Watermark", mark && !record ? code(mark) : null],
     ["SHA-256", code(sha256, 16)],
   ]);
-  byId("trace-alike").replaceChildren(...(isFound ? [] : records.map(alike)));
+  byId("trace-similar").replaceChildren(...(isFound ? [] : records.map(similarItem)));
   byId("trace-part").hidden = !view?.corners;
-  if (view?.corners) drawPart(record.mark, view.corners, picture.file);
+  if (view?.corners) drawPart(record.mark, view.corners, upload.file);
   byId("trace-empty").hidden = true;
   result.hidden = false;
   verdict.focus();
 }
 
-function alike(record) {
-  const made = new Date(record.time_ms).toLocaleDateString("en-GB", { dateStyle: "medium" });
-  const what = record.mark ? `The copy for ${record.mark.for}` : `Made with the method ${record.method}`;
-  return h("li", {}, recordLine(what, made, record));
+function similarItem(record) {
+  const created = new Date(record.time_ms).toLocaleDateString("en-GB", { dateStyle: "medium" });
+  const what = record.mark ? `The copy for ${record.mark.for}` : `Created with the method ${record.method}`;
+  return h("li", {}, recordLine(what, created, record));
 }
 
-/** Describes how the marked picture was changed. */
+/** Describes how the marked image was changed. */
 function changes({ part, scale, degrees, mirrored, aspect }) {
   const percent = (share) => `${Math.round(share * 100)} %`;
-  const turned = Math.round(Math.abs(degrees));
-  const done = [
+  const rotated = Math.round(Math.abs(degrees));
+  const edits = [
     part < 0.97 && `cropped to ${percent(part)}`,
     Math.abs(scale - 1) > 0.02 && `scaled to ${percent(scale)}`,
     Math.abs(aspect - 1) > 0.015 && `stretched to ${percent(aspect)} of its width`,
     mirrored && "mirrored",
-    turned > 0 && `turned by ${turned}° ${degrees < 0 ? "to the left" : "to the right"}${turned % 90 ? "" : ", as programs often do with photographs from phones"}`,
+    rotated > 0 && `rotated by ${rotated}° ${degrees < 0 ? "to the left" : "to the right"}${rotated % 90 ? "" : ", as programs often do with photos from phones"}`,
   ];
-  return done.filter(Boolean).join(", ") || "neither cropped, scaled nor turned";
+  return edits.filter(Boolean).join(", ") || "neither cropped, scaled nor rotated";
 }
 
 function odds(chance) {
@@ -106,21 +106,20 @@ function odds(chance) {
   return `less than 1 in ${number(10 ** digits)}`;
 }
 
-/** Draws the found picture at its place on the marked picture, of which the record has a sketch. */
-function drawPart({ width, height, sketch }, corners, file) {
+/** Draws the traced image at its position on the thumbnail of the watermarked copy. */
+function drawPart({ width, height, thumbnail }, corners, file) {
   const [[left, top], [right, rightTop], , [bottomLeft, bottom]] = corners;
-  const place = [right - left, rightTop - top, bottomLeft - left, bottom - top, left, top];
-  const found = svg("image", { width: 1, height: 1, preserveAspectRatio: "none", transform: `matrix(${place})` });
-  showBlob(found, SHOWN.includes(file.type) ? file : null);
+  const matrix = [right - left, rightTop - top, bottomLeft - left, bottom - top, left, top];
+  const traced = svg("image", { width: 1, height: 1, preserveAspectRatio: "none", transform: `matrix(${matrix})` });
+  showBlob(traced, IMAGE_TYPES.includes(file.type) ? file : null);
   const range = (axis, length) => {
     const ends = corners.map((corner) => corner[axis]);
-    const around = length * AROUND_MAX;
-    const first = Math.max(-around, Math.min(0, ...ends)) - length * 0.01;
-    return [first, Math.min(length + around, Math.max(length, ...ends)) + length * 0.01 - first];
+    const margin = length * MARGIN_MAX;
+    const first = Math.max(-margin, Math.min(0, ...ends)) - length * 0.01;
+    return [first, Math.min(length + margin, Math.max(length, ...ends)) + length * 0.01 - first];
   };
   const [[x, wide], [y, high]] = [range(0, width), range(1, height)];
-  // Phones store many photographs on their side. So turn the drawing until the found picture stands
-  // upright.
+  // Phones store many photos sideways, so rotate the drawing until the traced image is upright.
   const quarters = (Math.round(Math.atan2(bottomLeft - left, bottom - top) / (Math.PI / 2)) + 4) % 4;
   const box = [[x, y, wide, high], [-y - high, x, high, wide], [-x - wide, -y - high, wide, high], [y, -x - wide, high, wide]][quarters];
   const outline = byId("trace-outline");
@@ -129,8 +128,8 @@ function drawPart({ width, height, sketch }, corners, file) {
     svg(
       "g",
       { transform: `rotate(${quarters * 90})` },
-      svg("image", { width, height, preserveAspectRatio: "none", href: sketched(width, height, sketch) }),
-      found,
+      svg("image", { width, height, preserveAspectRatio: "none", href: thumbnailUrl(width, height, thumbnail) }),
+      traced,
       svg("rect", { width, height }),
       svg("polygon", { points: corners }),
     ),
@@ -138,11 +137,11 @@ function drawPart({ width, height, sketch }, corners, file) {
 }
 
 /**
- * Returns a record's sketch as the URL of a picture. The sketch has the width and the height in
+ * Returns a record's thumbnail as the URL of an image. The thumbnail has the width and the height in
  * four bytes each, and then the brightness of about 455 square cells, row by row.
  */
-function sketched(width, height, sketch) {
-  const cells = decoded(sketch).subarray(8);
+function thumbnailUrl(width, height, thumbnail) {
+  const cells = decodeBase64(thumbnail).subarray(8);
   const side = Math.max(1, (48 / 1024) * Math.sqrt(width * height));
   const columns = Math.max(1, Math.floor(width / side + 1e-6));
   const canvas = h("canvas", { width: columns, height: cells.length / columns });

@@ -1,76 +1,75 @@
-//! Decides the order in which carriers are used. Each 32 adjacent carriers form a cell, with one
-//! carrier for each lane of the trellis. The key shuffles the cells over the whole picture.
+//! The keyed permutation of carriers. A cell is 32 adjacent carriers, one for each trellis lane.
+//! The key shuffles the cells over the whole image.
 //!
 //! Without the shuffle, a trellis could lie completely in a smooth area and would have to change
 //! it. Whole cells are shuffled instead of single carriers, because reading 32 adjacent bytes is
 //! much faster.
 
 use super::lanes::LANES;
-use crate::stego::payload::keys::{Draws, Key};
+use crate::stego::payload::keys::{Key, Keystream};
 
-/// A cell, and by how many places its carriers are rotated: lane `l` gets carrier `(l + turn) % 32`
-/// of the cell. Without the rotation, a lane could only get carriers from some columns of the
-/// picture.
+/// 32 adjacent carriers, of which lane `l` gets number `(l + rotation) % 32`. Without the rotation,
+/// each lane would be limited to certain image columns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Cell {
+pub(crate) struct CarrierCell {
     index: u32,
-    turn: u8,
+    rotation: u8,
 }
 
-impl Cell {
+impl CarrierCell {
     /// Returns the carrier of a lane.
     pub fn carrier(self, lane: usize) -> u32 {
-        self.index * LANES as u32 + ((lane + usize::from(self.turn)) % LANES) as u32
+        self.index * LANES as u32 + ((lane + usize::from(self.rotation)) % LANES) as u32
     }
 
     /// Returns the values of the cell's carriers, in the order of the lanes. `values` has one value
-    /// for each carrier of the picture.
+    /// for each carrier of the image.
     #[inline(always)]
     pub fn gather<T: Copy + Default>(self, values: &[T]) -> [T; LANES] {
         let cell = &values[self.index as usize * LANES..][..LANES];
-        // Copies of a fixed length are much faster than two parts.
+        // Rotate by slicing two copies of the cell, because fixed-length copies are much faster.
         let mut twice = [T::default(); 2 * LANES];
         twice[..LANES].copy_from_slice(cell);
         twice[LANES..].copy_from_slice(cell);
         let mut lanes = [T::default(); LANES];
-        lanes.copy_from_slice(&twice[usize::from(self.turn) % LANES..][..LANES]);
+        lanes.copy_from_slice(&twice[usize::from(self.rotation) % LANES..][..LANES]);
         lanes
     }
 }
 
-/// The cells of a picture. [`Self::deal`] hands them out in random order, each one once.
-pub(crate) struct Deck {
+/// An incremental Fisher-Yates shuffle (Durstenfeld 1964) of an image's cells.
+pub(crate) struct CellShuffle {
     cells: Vec<u32>,
-    dealt: usize,
+    drawn: usize,
 }
 
-impl Deck {
+impl CellShuffle {
+    /// Groups `carriers` into cells, ignoring an incomplete last cell.
     pub fn new(carriers: u32) -> Self {
-        Self { cells: (0..carriers / LANES as u32).collect(), dealt: 0 }
+        Self { cells: (0..carriers / LANES as u32).collect(), drawn: 0 }
     }
 
-    /// Returns how many cells were not dealt yet.
-    pub fn left(&self) -> usize {
-        self.cells.len() - self.dealt
+    /// Returns the number of cells not yet drawn.
+    pub fn remaining(&self) -> usize {
+        self.cells.len() - self.drawn
     }
 
-    /// Deals `count` more cells, in an order that depends on the key. This is a shuffle
-    /// (Durstenfeld 1964) that stops early.
+    /// Draws `count` more cells without replacement, in an order derived from `key`.
     ///
     /// # Panics
     /// If fewer cells are left.
-    pub fn deal(&mut self, key: &Key, count: usize) -> Vec<Cell> {
-        let mut draws = Draws::new(key);
-        let mut dealt = Vec::with_capacity(count);
+    pub fn draw(&mut self, key: &Key, count: usize) -> Vec<CarrierCell> {
+        let mut keystream = Keystream::new(key);
+        let mut drawn = Vec::with_capacity(count);
         for _ in 0..count {
-            let left = u32::try_from(self.left()).expect("cells are numbered in 32 bits");
-            let chosen = self.dealt + draws.below(left) as usize;
-            self.cells.swap(self.dealt, chosen);
-            let turn = (draws.next() % LANES as u32) as u8;
-            dealt.push(Cell { index: self.cells[self.dealt], turn });
-            self.dealt += 1;
+            let remaining = u32::try_from(self.remaining()).expect("cells are numbered in 32 bits");
+            let chosen = self.drawn + keystream.next_below(remaining) as usize;
+            self.cells.swap(self.drawn, chosen);
+            let rotation = (keystream.next() % LANES as u32) as u8;
+            drawn.push(CarrierCell { index: self.cells[self.drawn], rotation });
+            self.drawn += 1;
         }
-        dealt
+        drawn
     }
 }
 
@@ -83,11 +82,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_carrier_of_a_whole_cell_is_dealt_once() {
-        let mut deck = Deck::new(32 * 50 + 31);
-        let first = deck.deal(&Zeroizing::new([1; 32]), 20);
-        let second = deck.deal(&Zeroizing::new([2; 32]), 30);
-        assert_eq!(deck.left(), 0);
+    fn each_carrier_of_a_full_cell_is_drawn_once() {
+        let mut shuffle = CellShuffle::new(32 * 50 + 31);
+        let first = shuffle.draw(&Zeroizing::new([1; 32]), 20);
+        let second = shuffle.draw(&Zeroizing::new([2; 32]), 30);
+        assert_eq!(shuffle.remaining(), 0);
         let cells = || first.iter().chain(&second);
         let carriers: BTreeSet<u32> =
             cells().flat_map(|cell| (0..LANES).map(|lane| cell.carrier(lane))).collect();
@@ -97,7 +96,7 @@ mod tests {
             let gathered = cell.gather(&values);
             assert!((0..LANES).all(|lane| u32::from(gathered[lane]) == cell.carrier(lane)));
         }
-        let turns: BTreeSet<u8> = cells().map(|cell| cell.turn).collect();
-        assert!(turns.len() > 15);
+        let rotations: BTreeSet<u8> = cells().map(|cell| cell.rotation).collect();
+        assert!(rotations.len() > 15);
     }
 }

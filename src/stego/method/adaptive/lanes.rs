@@ -1,8 +1,7 @@
-//! The few operations on 32 bytes at once that the search of the trellis needs.
+//! SIMD operations on 32 bytes for the Viterbi search.
 //!
-//! There are two implementations, because compiled loops over bytes are five times as slow as AVX2
-//! instructions. One uses AVX2, which most x86-64 processors since 2013 have; `pulp` checks for it
-//! at run time. The other works on every machine.
+//! The AVX2 implementation is five times as fast as the portable one. `pulp` detects AVX2 at run
+//! time; most x86-64 CPUs since 2013 have it.
 
 /// Number of trellises that run side by side.
 pub(crate) const LANES: usize = 32;
@@ -10,26 +9,26 @@ pub(crate) const LANES: usize = 32;
 /// One byte for each lane.
 pub(crate) type Lanes = [u8; LANES];
 
-/// Operations on [`Lanes`]. All work on each byte separately.
-pub(super) trait Engine: Copy {
+/// Element-wise operations on [`Lanes`].
+pub(super) trait LaneOps: Copy {
     type Vector: Copy;
 
     fn load(self, lanes: &Lanes) -> Self::Vector;
     fn store(self, vector: Self::Vector, lanes: &mut Lanes);
     fn splat(self, byte: u8) -> Self::Vector;
-    /// Returns the sum, or 255 if it would be larger.
+    /// Adds with saturation at 255.
     fn add(self, a: Self::Vector, b: Self::Vector) -> Self::Vector;
     fn min(self, a: Self::Vector, b: Self::Vector) -> Self::Vector;
-    /// Returns `mark` where `a` and `b` differ, and 0 where they are equal.
-    fn differ(self, a: Self::Vector, b: Self::Vector, mark: Self::Vector) -> Self::Vector;
+    /// Returns `mask` where `a` and `b` differ, and 0 where they are equal.
+    fn mask_if_ne(self, a: Self::Vector, b: Self::Vector, mask: Self::Vector) -> Self::Vector;
     fn or(self, a: Self::Vector, b: Self::Vector) -> Self::Vector;
 }
 
-/// Works on every machine.
+/// The fallback for CPUs without AVX2.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Portable;
+pub(super) struct PortableOps;
 
-impl Engine for Portable {
+impl LaneOps for PortableOps {
     type Vector = Lanes;
 
     #[inline(always)]
@@ -58,8 +57,8 @@ impl Engine for Portable {
     }
 
     #[inline(always)]
-    fn differ(self, a: Lanes, b: Lanes, mark: Lanes) -> Lanes {
-        std::array::from_fn(|lane| if a[lane] == b[lane] { 0 } else { mark[lane] })
+    fn mask_if_ne(self, a: Lanes, b: Lanes, mask: Lanes) -> Lanes {
+        std::array::from_fn(|lane| if a[lane] == b[lane] { 0 } else { mask[lane] })
     }
 
     #[inline(always)]
@@ -68,13 +67,13 @@ impl Engine for Portable {
     }
 }
 
-/// Uses AVX2. The token proves that the processor has it.
+/// The AVX2 implementation. Its `pulp` token proves that the CPU supports AVX2.
 #[cfg(target_arch = "x86_64")]
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Avx2(pub pulp::x86::V3);
+pub(super) struct Avx2Ops(pub pulp::x86::V3);
 
 #[cfg(target_arch = "x86_64")]
-impl Engine for Avx2 {
+impl LaneOps for Avx2Ops {
     type Vector = std::arch::x86_64::__m256i;
 
     #[inline(always)]
@@ -103,8 +102,8 @@ impl Engine for Avx2 {
     }
 
     #[inline(always)]
-    fn differ(self, a: Self::Vector, b: Self::Vector, mark: Self::Vector) -> Self::Vector {
-        self.0.avx2._mm256_andnot_si256(self.0.avx2._mm256_cmpeq_epi8(a, b), mark)
+    fn mask_if_ne(self, a: Self::Vector, b: Self::Vector, mask: Self::Vector) -> Self::Vector {
+        self.0.avx2._mm256_andnot_si256(self.0.avx2._mm256_cmpeq_epi8(a, b), mask)
     }
 
     #[inline(always)]

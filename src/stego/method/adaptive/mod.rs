@@ -1,14 +1,13 @@
-//! Writes payload bits where the picture's texture hides them best. HILL computes what each change
-//! of a pixel costs, J-UNIWARD does so for the coefficients of a JPEG, and syndrome-trellis codes
-//! choose the cheapest changes.
+//! Content-adaptive embedding, which prefers textured areas. HILL (pixels) or J-UNIWARD (JPEG)
+//! assigns a cost to each change, and syndrome-trellis codes (STC) minimise the total cost.
 //!
-//! A carrier is a sample or a coefficient whose low bit may change. There are 32 independent codes,
-//! called lanes. Each lane takes one bit of every four payload bytes (a row), and one carrier of
-//! every 32 adjacent carriers (a cell).
+//! - A *carrier* is a sample or DCT coefficient whose least significant bit (LSB) may change.
+//! - A *lane* is one of 32 independent codes that run in parallel.
+//! - A *cell* is 32 adjacent carriers, one per lane.
+//! - A *row* is 32 payload bits, one per lane.
 //!
-//! The head has its own cells, whose number depends only on the size of the picture. The body is
-//! spread evenly over all other cells. A reader needs only the key and the low bits. Only the
-//! writer needs costs and the search for the cheapest changes.
+//! The number of cells for the head depends only on the image size. The body is spread evenly over
+//! all other cells. Extraction needs only the key and the LSBs, not the costs.
 
 mod cells;
 mod hill;
@@ -21,59 +20,59 @@ use std::borrow::Cow;
 use pulp::Arch;
 
 pub(crate) use self::hill::{CostMap, costs};
-pub(crate) use self::juniward::{PLACES, costs as coefficient_costs};
+pub(crate) use self::juniward::{MODES, costs as coefficient_costs};
 
-use self::cells::{Cell, Deck};
+use self::cells::{CarrierCell, CellShuffle};
 use self::lanes::{LANES, Lanes};
-use self::trellis::{COST_MAX, NEVER, Rows, Trellis, WIDTH_MAX, codes_of};
-use super::lsb::Field;
-use crate::stego::payload::envelope::{HEAD_BYTES, Nonce, Sealed};
-use crate::stego::payload::keys::{Draws, Master};
+use self::trellis::{COST_MAX, Trellis, TrellisRows, WET, WIDTH_MAX, column_codes};
+use super::lsb::CarrierRegion;
+use crate::stego::payload::envelope::{Ciphertext, HEAD_BYTES, Nonce};
+use crate::stego::payload::keys::{Keystream, MasterKey};
 
 /// Bytes of a row: one bit for each lane.
 const ROW_BYTES: usize = LANES / 8;
 const HEAD_ROWS: usize = HEAD_BYTES / ROW_BYTES;
-/// The fewest cells for a row. With only one, there would be no choice of what to change.
+/// The minimum number of cells per row. With one, the encoder could not choose what to change.
 const WIDTH_MIN: usize = 2;
-/// The most cells for a row of the head. Small pictures have fewer, so that the head takes only
-/// about an eighth of all cells.
+/// The maximum number of cells per head row. Small images use fewer, so that the head takes about
+/// an eighth of all cells.
 const HEAD_WIDTH_MAX: usize = 32;
-/// The most rows of one trellis. With more, the memory of the search would exceed the processor's
-/// cache. With fewer, changes would cost more, because the last rows of each trellis are coded less
-/// well.
+/// The maximum number of rows per trellis. More would overflow the CPU cache. Fewer would add
+/// distortion, because the last rows of a trellis are coded less efficiently.
 const GROUP_ROWS_MAX: usize = 128;
 
-/// How hard the writer searches for cheap changes.
+/// The encoder's trade-off between speed and distortion.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Effort {
-    /// For an open payload. Everybody can read it, so its changes need not be hidden.
-    Open,
-    Covert,
+pub(crate) enum SearchEffort {
+    /// For payloads without a passphrase, which anyone can detect by extracting them.
+    Fast,
+    /// For payloads that should stay undetected.
+    Thorough,
 }
 
-impl Effort {
-    /// Returns the most columns of a message bit that are searched. A small payload has more. The
-    /// search leaves out the most expensive ones, which would hardly ever flip.
+impl SearchEffort {
+    /// Returns how many columns to search per message bit. The search skips the most expensive
+    /// columns beyond that number, which would rarely flip.
     const fn width_max(self) -> usize {
         match self {
-            Self::Open => 4,
-            Self::Covert => 16,
+            Self::Fast => 4,
+            Self::Thorough => 16,
         }
     }
 }
 
-/// The cost of a carrier that must not change.
-pub(crate) const FORBIDDEN: u16 = u16::MAX;
+/// The cost of a wet carrier, that is, one that must not change.
+pub(crate) const WET_COST: u16 = u16::MAX;
 
-/// How the cells of a picture are divided between head and body.
+/// How the cells of an image are divided between head and body.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Layout {
+pub(crate) struct CellLayout {
     head_width: usize,
     body_cells: usize,
 }
 
-impl Layout {
-    /// Returns `None` if not even the head fits.
+impl CellLayout {
+    /// Computes the layout, or returns `None` if the head does not fit.
     pub fn new(carriers: u32) -> Option<Self> {
         let cells = carriers as usize / LANES;
         let head_width = (cells / (8 * HEAD_ROWS)).clamp(WIDTH_MIN, HEAD_WIDTH_MAX);
@@ -87,26 +86,25 @@ impl Layout {
     }
 
     /// Returns the number of cells of each row of the head.
-    fn head_shares(&self) -> Vec<usize> {
+    fn head_rows(&self) -> Vec<usize> {
         vec![self.head_width; HEAD_ROWS]
     }
 
     /// Returns the number of cells of each row of a body. All cells are used, as evenly as
     /// possible.
-    fn body_shares(&self, bytes: usize) -> Vec<usize> {
+    fn body_rows(&self, bytes: usize) -> Vec<usize> {
         let rows = bytes.div_ceil(ROW_BYTES);
-        let begin = |row: usize| (row as u64 * self.body_cells as u64 / rows as u64) as usize;
-        (0..rows).map(|row| begin(row + 1) - begin(row)).collect()
+        let start = |row: usize| (row as u64 * self.body_cells as u64 / rows as u64) as usize;
+        (0..rows).map(|row| start(row + 1) - start(row)).collect()
     }
 }
 
-/// Returns the number of columns of each row. If a row has more than [`WIDTH_MAX`] cells, cells at
-/// a distance of [`WIDTH_MAX`] share a column.
-fn widths_of(shares: &[usize]) -> Vec<u8> {
-    shares.iter().map(|&share| share.min(WIDTH_MAX) as u8).collect()
+/// Returns the number of columns in each row. Cell `i` of a row uses column `i % WIDTH_MAX`.
+fn row_widths(row_cells: &[usize]) -> Vec<u8> {
+    row_cells.iter().map(|&count| count.min(WIDTH_MAX) as u8).collect()
 }
 
-fn columns_of(widths: &[u8]) -> usize {
+fn column_count(widths: &[u8]) -> usize {
     widths.iter().map(|&width| usize::from(width)).sum()
 }
 
@@ -116,259 +114,262 @@ fn groups(rows: usize) -> impl Iterator<Item = std::ops::Range<usize>> {
     (0..count).map(move |group| group * rows / count..(group + 1) * rows / count)
 }
 
-/// The cells of the head, and the deck from which the cells of the body are dealt.
-struct Dealt {
-    deck: Deck,
-    head: Vec<Cell>,
+/// The head's cells, and the shuffle that yields the body's cells.
+struct CellOrder {
+    shuffle: CellShuffle,
+    head: Vec<CarrierCell>,
 }
 
-impl Dealt {
-    fn new(layout: &Layout, carriers: u32, master: &Master) -> Self {
-        let mut deck = Deck::new(carriers);
+impl CellOrder {
+    fn new(layout: &CellLayout, carriers: u32, master: &MasterKey) -> Self {
+        let mut shuffle = CellShuffle::new(carriers);
         let key = master.expand(b"adaptive head", b"");
-        let head = deck.deal(&key, layout.head_width * HEAD_ROWS);
-        Self { deck, head }
+        let head = shuffle.draw(&key, layout.head_width * HEAD_ROWS);
+        Self { shuffle, head }
     }
 
-    fn body(&mut self, master: &Master, nonce: &Nonce) -> Vec<Cell> {
-        let left = self.deck.left();
-        self.deck.deal(&master.expand(b"adaptive body", nonce), left)
+    fn body(&mut self, master: &MasterKey, nonce: &Nonce) -> Vec<CarrierCell> {
+        let remaining = self.shuffle.remaining();
+        self.shuffle.draw(&master.expand(b"adaptive body", nonce), remaining)
     }
 }
 
-/// Returns one byte for each carrier of the field. Only its lowest bit matters.
-pub(crate) fn lows<'a>(raster: &'a [u8], field: &Field) -> Cow<'a, [u8]> {
-    match field.dense() {
+/// Returns the low byte of each carrier in `region`. Only its LSB matters.
+pub(crate) fn lsbs<'a>(raster: &'a [u8], region: &CarrierRegion) -> Cow<'a, [u8]> {
+    match region.dense_range() {
         Some(range) => Cow::Borrowed(&raster[range]),
-        None => (0..field.carriers).map(|carrier| raster[field.offset(carrier)]).collect(),
+        None => (0..region.carriers).map(|carrier| raster[region.offset(carrier)]).collect(),
     }
 }
 
-/// Writes head and body into the picture. `costs` has one value for each carrier of the field.
+/// Embeds `ciphertext` in `raster`. `costs` has one value per carrier of `region`.
 ///
 /// # Panics
-/// If the field has too few carriers. Callers check the capacity first.
+/// If `region` has too few carriers. Callers check the capacity first.
 pub(crate) fn write(
     raster: &mut [u8],
-    field: &Field,
+    region: &CarrierRegion,
     costs: &[u16],
-    master: &Master,
-    sealed: &Sealed,
+    master: &MasterKey,
+    ciphertext: &Ciphertext,
 ) {
-    let flips = flips(&lows(raster, field), costs, master, sealed, Effort::Covert)
-        .expect("no cost of a pixel forbids a change");
+    let flips = flips(&lsbs(raster, region), costs, master, ciphertext, SearchEffort::Thorough)
+        .expect("HILL costs are never wet");
     for (carrier, up) in flips {
-        field.step(raster, carrier, up);
+        region.flip(raster, carrier, up);
     }
 }
 
-/// Chooses the carriers whose low bits must flip, so that the picture holds head and body, and
-/// whether each should go up. `lows` and `costs` have one value for each carrier. Returns `None` if
-/// too many carriers are [`FORBIDDEN`].
+/// Returns the changes that embed `ciphertext`, as `(carrier, is_increment)`, or `None` if too many
+/// carriers are wet. `lsbs` and `costs` have one value per carrier.
 ///
 /// # Panics
 /// If there are too few carriers. Callers check the capacity first.
 pub(crate) fn flips(
-    lows: &[u8],
+    lsbs: &[u8],
     costs: &[u16],
-    master: &Master,
-    sealed: &Sealed,
-    effort: Effort,
+    master: &MasterKey,
+    ciphertext: &Ciphertext,
+    effort: SearchEffort,
 ) -> Option<impl Iterator<Item = (u32, bool)> + use<>> {
-    let layout = Layout::new(lows.len() as u32).expect("callers check capacity first");
-    let nonce = sealed.nonce();
-    let mut dealt = Dealt::new(&layout, lows.len() as u32, master);
-    let cells = dealt.body(master, &nonce);
-    let shares = layout.body_shares(sealed.body.len());
+    let layout = CellLayout::new(lsbs.len() as u32).expect("callers check capacity first");
+    let nonce = ciphertext.nonce();
+    let mut order = CellOrder::new(&layout, lsbs.len() as u32, master);
+    let cells = order.body(master, &nonce);
+    let row_cells = layout.body_rows(ciphertext.body.len());
     // Carriers per payload bit. The head is small, so only the body counts.
-    let thinness = (cells.len() / shares.len()).max(WIDTH_MIN);
-    let scale = Scale::new(costs, thinness);
-    let mut writer = Writer::new(Arch::new().dispatch(|| scale.values(lows, costs)), effort);
-    writer.write(&layout.head_shares(), &dealt.head, &sealed.head)?;
-    writer.write(&shares, &cells, &sealed.body)?;
-    let mut signs = Draws::new(&master.expand(b"adaptive signs", &nonce));
-    Some(writer.flips.into_iter().map(move |carrier| (carrier, signs.next() & 1 == 1)))
+    let inverse_rate = (cells.len() / row_cells.len()).max(WIDTH_MIN);
+    let scale = CostScale::new(costs, inverse_rate);
+    let mut encoder = StcEncoder::new(Arch::new().dispatch(|| scale.values(lsbs, costs)), effort);
+    encoder.write(&layout.head_rows(), &order.head, &ciphertext.head)?;
+    encoder.write(&row_cells, &cells, &ciphertext.body)?;
+    let mut signs = Keystream::new(&master.expand(b"adaptive signs", &nonce));
+    Some(encoder.flips.into_iter().map(move |carrier| (carrier, signs.next() & 1 == 1)))
 }
 
-/// Converts costs to the small numbers that the trellis works with, called steps.
+/// Quantises 16-bit costs to the small integers (steps) that the trellis uses.
 #[derive(Debug, Clone, Copy)]
-struct Scale {
+struct CostScale {
     /// Steps per unit of cost, times 2^16.
     factor: u32,
 }
 
-impl Scale {
-    /// A payload changes about one carrier in `2 * thinness`. If these were the cheapest carriers,
-    /// the most expensive of them would cost this many steps.
-    const CHEAP: u32 = 8;
-    /// About how many costs are examined to find that carrier.
+impl CostScale {
+    /// The number of steps for the cost at quantile `1 / (2 * inverse_rate)`. That quantile is
+    /// about the fraction of carriers that change.
+    const QUANTILE_STEPS: u32 = 8;
+    /// The approximate sample size for estimating the quantile.
     const SAMPLES: usize = 4096;
 
-    /// `thinness` is the number of carriers per payload bit. All costs above [`COST_MAX`] steps
-    /// count as equal, because such carriers are changed only if there is no alternative.
-    fn new(costs: &[u16], thinness: usize) -> Self {
-        // Blocks of a JPEG have 20 carriers each. The sample holds each of them equally often if the
-        // step is no multiple of 2 or 5.
+    /// Fits the scale to `inverse_rate` carriers per payload bit. Costs saturate at [`COST_MAX`]
+    /// steps, because such carriers change only as a last resort.
+    fn new(costs: &[u16], inverse_rate: usize) -> Self {
+        // Use a stride coprime to 20, so that all 20 DCT modes of a JPEG are sampled equally.
         let step = (costs.len() / Self::SAMPLES) | 1;
         let step = if step.is_multiple_of(5) { step + 2 } else { step };
         let mut sample: Vec<u16> = costs.iter().step_by(step).copied().collect();
-        let rank = sample.len() / (2 * thinness);
-        let cheap = match rank < sample.len() {
+        let rank = sample.len() / (2 * inverse_rate);
+        let quantile = match rank < sample.len() {
             true => *sample.select_nth_unstable(rank).1,
             false => 1,
         };
-        Self { factor: (Self::CHEAP << 16) / u32::from(cheap.max(1)) }
+        Self { factor: (Self::QUANTILE_STEPS << 16) / u32::from(quantile.max(1)) }
     }
 
-    /// Returns one byte for each carrier: its low bit, and above it the cost in steps. The search
-    /// needs both and visits the carriers in random order, so one array is faster than two. Must be
-    /// inlined, so that it is compiled for the instruction set of the caller.
+    /// Returns `steps << 1 | lsb` for each carrier. The search reads both in random order, so one
+    /// array is faster than two. Must be inlined to use the caller's instruction set.
     #[inline(always)]
-    fn values(self, lows: &[u8], costs: &[u16]) -> Vec<u8> {
+    fn values(self, lsbs: &[u8], costs: &[u16]) -> Vec<u8> {
         // Higher costs also give `COST_MAX` steps. The limit keeps the product within 32 bits.
-        let most = (u32::from(COST_MAX + 1) << 16).div_ceil(self.factor);
-        let value = |(&low, &cost): (&u8, &u16)| {
-            let steps = (u32::from(cost).min(most) * self.factor) >> 16;
+        let max = (u32::from(COST_MAX + 1) << 16).div_ceil(self.factor);
+        let value = |(&lsb, &cost): (&u8, &u16)| {
+            let steps = (u32::from(cost).min(max) * self.factor) >> 16;
             let steps = steps.clamp(1, u32::from(COST_MAX)) as u8;
-            let steps = if cost == FORBIDDEN { STEPS_NEVER } else { steps };
-            steps << 1 | low & 1
+            let steps = if cost == WET_COST { WET_STEPS } else { steps };
+            steps << 1 | lsb & 1
         };
-        lows.iter().zip(costs).map(value).collect()
+        lsbs.iter().zip(costs).map(value).collect()
     }
 }
 
-/// Stands for [`NEVER`] in [`Scale::values`], where costs have 7 bits.
-const STEPS_NEVER: u8 = NEVER >> 1;
+/// Represents [`WET`] in the 7-bit costs of [`CostScale::values`].
+const WET_STEPS: u8 = WET >> 1;
 
-struct Writer {
-    /// See [`Scale::values`].
+struct StcEncoder {
+    /// The quantised cost and LSB of each carrier; see [`CostScale::values`].
     values: Vec<u8>,
-    effort: Effort,
+    effort: SearchEffort,
     trellis: Trellis,
     /// Carriers whose low bit must change.
     flips: Vec<u32>,
 }
 
-/// One column of the code. If several cells share it, each lane uses the cheapest of its carriers:
-/// the code does not care which of them flips.
+/// One column of the parity-check matrix. If several cells share it, flipping any of them has the
+/// same effect, so each lane uses the cheapest.
 #[derive(Clone, Copy)]
 struct Column {
-    lows: Lanes,
+    lsbs: Lanes,
     costs: Lanes,
     /// For each lane: the cell with the cheapest carrier, as an index into the cells that share
     /// this column.
     cheapest: [u16; LANES],
 }
 
-impl Writer {
-    fn new(values: Vec<u8>, effort: Effort) -> Self {
+impl StcEncoder {
+    fn new(values: Vec<u8>, effort: SearchEffort) -> Self {
         Self { values, effort, trellis: Trellis::default(), flips: Vec::new() }
     }
 
-    /// Finds the flips after which the rows of `cells` encode `payload`. `shares` has the number of
-    /// cells of each row. Returns `None` if too many carriers are forbidden.
-    fn write(&mut self, shares: &[usize], cells: &[Cell], payload: &[u8]) -> Option<()> {
+    /// Computes the flips that encode `payload` in `cells`. `row_cells` holds the number of cells
+    /// per row. Returns `None` if too many carriers are wet.
+    fn write(&mut self, row_cells: &[usize], cells: &[CarrierCell], payload: &[u8]) -> Option<()> {
         let mut cells = cells;
-        for rows in groups(shares.len()) {
-            let shares = &shares[rows.clone()];
-            let (group, rest) = cells.split_at(shares.iter().sum());
+        for rows in groups(row_cells.len()) {
+            let row_cells = &row_cells[rows.clone()];
+            let (group, rest) = cells.split_at(row_cells.iter().sum());
             cells = rest;
             let bytes = &payload[rows.start * ROW_BYTES..];
             let bytes = &bytes[..bytes.len().min(rows.len() * ROW_BYTES)];
             let message: Vec<u32> = bytes.chunks(ROW_BYTES).map(word).collect();
-            self.write_group(shares, group, &message)?;
+            self.write_group(row_cells, group, &message)?;
         }
         Some(())
     }
 
-    fn write_group(&mut self, shares: &[usize], cells: &[Cell], message: &[u32]) -> Option<()> {
-        let widths = widths_of(shares);
-        let codes = codes_of(&widths);
-        let columns = Arch::new().dispatch(|| self.columns(shares, cells));
-        let lows: Vec<Lanes> = columns.iter().map(|column| column.lows).collect();
+    fn write_group(
+        &mut self,
+        row_cells: &[usize],
+        cells: &[CarrierCell],
+        message: &[u32],
+    ) -> Option<()> {
+        let widths = row_widths(row_cells);
+        let codes = column_codes(&widths);
+        let columns = Arch::new().dispatch(|| self.columns(row_cells, cells));
+        let lsbs: Vec<Lanes> = columns.iter().map(|column| column.lsbs).collect();
         let mut costs: Vec<Lanes> = columns.iter().map(|column| column.costs).collect();
-        let rows = Rows { widths: &widths, columns: &lows, codes: &codes };
-        let present = trellis::syndrome(&rows);
-        let wanted: Vec<u32> = present.iter().zip(message).map(|(a, b)| a ^ b).collect();
+        let rows = TrellisRows { widths: &widths, columns: &lsbs, codes: &codes };
+        let current = trellis::syndrome(&rows);
+        let target: Vec<u32> = current.iter().zip(message).map(|(a, b)| a ^ b).collect();
         let mut flips = Vec::new();
-        // If costs differ by more than a byte can count, the search may fail. Then it is repeated
-        // with equal costs, and with all columns.
+        // The search can fail if its 8-bit path weights saturate. In that case, retry with uniform
+        // costs and all columns.
         for width_max in [self.effort.width_max(), WIDTH_MAX] {
             flips.clear();
-            let kept = cheapest(&widths, &costs, width_max);
-            let of_kept = |column: &usize| (costs[*column], codes[*column]);
-            let (kept_costs, kept_codes): (Vec<_>, Vec<_>) = kept.iter().map(of_kept).unzip();
+            let kept = cheapest_columns(&widths, &costs, width_max);
+            let lookup = |column: &usize| (costs[*column], codes[*column]);
+            let (kept_costs, kept_codes): (Vec<_>, Vec<_>) = kept.iter().map(lookup).unzip();
             let kept_widths: Vec<u8> =
                 widths.iter().map(|&width| width.min(width_max as u8)).collect();
-            let rows = Rows { widths: &kept_widths, columns: &kept_costs, codes: &kept_codes };
+            let rows =
+                TrellisRows { widths: &kept_widths, columns: &kept_costs, codes: &kept_codes };
             let mut flipped = vec![[0; LANES]; kept.len()];
-            self.trellis.solve(&rows, &wanted, |column, lane| {
+            self.trellis.solve(&rows, &target, |column, lane| {
                 flipped[column][lane] = 1;
                 flips.push((kept[column], lane));
             });
-            // The code is linear, so the syndrome of the flips is the difference that they make.
-            if trellis::syndrome(&Rows { columns: &flipped, ..rows }) == wanted {
-                self.record(shares, cells, &columns, &flips);
+            // The code is linear, so it is enough to check the syndrome of the flips.
+            if trellis::syndrome(&TrellisRows { columns: &flipped, ..rows }) == target {
+                self.record_flips(row_cells, cells, &columns, &flips);
                 return Some(());
             }
-            let allowed = costs.as_flattened_mut().iter_mut().filter(|cost| **cost != NEVER);
+            let allowed = costs.as_flattened_mut().iter_mut().filter(|cost| **cost != WET);
             allowed.for_each(|cost| *cost = 1);
         }
-        // This happens only if too many carriers are forbidden. Otherwise the second try finds
-        // every message, because each message bit has at least two columns.
+        // Too many carriers are wet. Otherwise the retry always succeeds, because each message bit
+        // has at least two columns.
         None
     }
 
     /// Returns the columns of all rows, in order. Must be inlined, so that it is compiled for the
     /// instruction set of the caller.
     #[inline(always)]
-    fn columns(&self, shares: &[usize], cells: &[Cell]) -> Vec<Column> {
-        let mut columns: Vec<Column> = Vec::with_capacity(columns_of(&widths_of(shares)));
+    fn columns(&self, row_cells: &[usize], cells: &[CarrierCell]) -> Vec<Column> {
+        let mut columns: Vec<Column> = Vec::with_capacity(column_count(&row_widths(row_cells)));
         let mut cells = cells.iter();
-        for &share in shares {
+        for &count in row_cells {
             let first = columns.len();
-            for (at, cell) in cells.by_ref().take(share).enumerate() {
+            for (i, cell) in cells.by_ref().take(count).enumerate() {
                 let values = cell.gather(&self.values);
-                let (mut lows, mut costs): (Lanes, Lanes) = ([0; LANES], [0; LANES]);
+                let (mut lsbs, mut costs): (Lanes, Lanes) = ([0; LANES], [0; LANES]);
                 // `values.map` would compile to a function call for each value.
                 for (lane, value) in values.into_iter().enumerate() {
-                    lows[lane] = value & 1;
-                    costs[lane] = if value >> 1 == STEPS_NEVER { NEVER } else { value >> 1 };
+                    lsbs[lane] = value & 1;
+                    costs[lane] = if value >> 1 == WET_STEPS { WET } else { value >> 1 };
                 }
-                if at < WIDTH_MAX {
-                    columns.push(Column { lows, costs, cheapest: [0; LANES] });
+                if i < WIDTH_MAX {
+                    columns.push(Column { lsbs, costs, cheapest: [0; LANES] });
                     continue;
                 }
-                let column = &mut columns[first + at % WIDTH_MAX];
-                let round = (at / WIDTH_MAX) as u16;
+                let column = &mut columns[first + i % WIDTH_MAX];
+                let round = (i / WIDTH_MAX) as u16;
                 for lane in 0..LANES {
-                    column.lows[lane] ^= lows[lane];
+                    column.lsbs[lane] ^= lsbs[lane];
                     let cheaper = costs[lane] < column.costs[lane];
                     column.cheapest[lane] = if cheaper { round } else { column.cheapest[lane] };
                 }
-                // A loop of its own, because it then compiles to vector instructions.
-                for (least, cost) in column.costs.iter_mut().zip(costs) {
-                    *least = cost.min(*least);
+                // A separate loop, so that the compiler vectorises it.
+                for (min, cost) in column.costs.iter_mut().zip(costs) {
+                    *min = cost.min(*min);
                 }
             }
         }
         columns
     }
 
-    /// Records which carriers the flipped columns stand for.
-    fn record(
+    /// Maps flipped `(column, lane)` pairs to carriers, and appends those to `self.flips`.
+    fn record_flips(
         &mut self,
-        shares: &[usize],
-        cells: &[Cell],
+        row_cells: &[usize],
+        cells: &[CarrierCell],
         columns: &[Column],
         flips: &[(usize, usize)],
     ) {
         // The index of each column's first cell.
         let mut firsts = Vec::with_capacity(columns.len());
         let mut first = 0;
-        for &share in shares {
-            firsts.extend(first..first + share.min(WIDTH_MAX));
-            first += share;
+        for &count in row_cells {
+            firsts.extend(first..first + count.min(WIDTH_MAX));
+            first += count;
         }
         self.flips.extend(flips.iter().map(|&(column, lane)| {
             let round = usize::from(columns[column].cheapest[lane]);
@@ -377,8 +378,8 @@ impl Writer {
     }
 }
 
-/// Returns the indices of the columns to search: for each message bit the `width_max` cheapest.
-fn cheapest(widths: &[u8], costs: &[Lanes], width_max: usize) -> Vec<usize> {
+/// Returns the indices of the `width_max` cheapest columns of each message bit.
+fn cheapest_columns(widths: &[u8], costs: &[Lanes], width_max: usize) -> Vec<usize> {
     let sum = |costs: &Lanes| costs.iter().map(|&cost| u16::from(cost)).sum::<u16>();
     let (mut kept, mut row, mut first) = (Vec::new(), Vec::new(), 0);
     for &width in widths {
@@ -396,66 +397,65 @@ fn cheapest(widths: &[u8], costs: &[Lanes], width_max: usize) -> Vec<usize> {
     kept
 }
 
-/// Returns up to four bytes as a number. Missing bytes are zeros.
+/// Reads up to four bytes as a big-endian word, zero-padded at the end.
 fn word(bytes: &[u8]) -> u32 {
     let mut word = [0; ROW_BYTES];
     word[..bytes.len()].copy_from_slice(bytes);
     u32::from_be_bytes(word)
 }
 
-/// Reads a payload. Holds the picture's low bits and the order of its cells.
-pub(crate) struct Reader<'a> {
-    lows: Cow<'a, [u8]>,
-    layout: Layout,
-    dealt: Dealt,
+/// Extracts a payload by computing the syndromes of the carriers' LSBs.
+pub(crate) struct StcDecoder<'a> {
+    lsbs: Cow<'a, [u8]>,
+    layout: CellLayout,
+    order: CellOrder,
 }
 
-impl<'a> Reader<'a> {
-    /// `lows` has one byte for each carrier, of which the lowest bit counts. Returns `None` if
-    /// there are too few.
-    pub fn new(lows: Cow<'a, [u8]>, master: &Master) -> Option<Self> {
-        let carriers = u32::try_from(lows.len()).ok()?;
-        let layout = Layout::new(carriers)?;
-        let dealt = Dealt::new(&layout, carriers, master);
-        Some(Self { lows, layout, dealt })
+impl<'a> StcDecoder<'a> {
+    /// Creates a decoder from the low byte of each carrier. Returns `None` if a head cannot fit.
+    pub fn new(lsbs: Cow<'a, [u8]>, master: &MasterKey) -> Option<Self> {
+        let carriers = u32::try_from(lsbs.len()).ok()?;
+        let layout = CellLayout::new(carriers)?;
+        let order = CellOrder::new(&layout, carriers, master);
+        Some(Self { lsbs, layout, order })
     }
 
-    /// Reads the bytes where a head would be.
+    /// Reads the candidate head, without authenticating it.
     pub fn head(&self) -> [u8; HEAD_BYTES] {
         let mut head = [0; HEAD_BYTES];
-        head.copy_from_slice(&self.read(&self.layout.head_shares(), &self.dealt.head));
+        head.copy_from_slice(&self.read(&self.layout.head_rows(), &self.order.head));
         head
     }
 
-    /// Reads the body that belongs to a head. `bytes` must be at most [`Layout::body_bytes_max`].
-    pub fn body(mut self, master: &Master, nonce: &Nonce, bytes: usize) -> Vec<u8> {
-        let cells = self.dealt.body(master, nonce);
-        let mut body = self.read(&self.layout.body_shares(bytes), &cells);
+    /// Reads the encrypted body. `bytes` must be at most [`CellLayout::body_bytes_max`].
+    pub fn body(mut self, master: &MasterKey, nonce: &Nonce, bytes: usize) -> Vec<u8> {
+        let cells = self.order.body(master, nonce);
+        let mut body = self.read(&self.layout.body_rows(bytes), &cells);
         body.truncate(bytes);
         body
     }
 
-    fn read(&self, shares: &[usize], cells: &[Cell]) -> Vec<u8> {
+    fn read(&self, row_cells: &[usize], cells: &[CarrierCell]) -> Vec<u8> {
         let mut cells = cells.iter();
-        let mut bytes = Vec::with_capacity(shares.len() * ROW_BYTES);
-        for rows in groups(shares.len()) {
-            let shares = &shares[rows];
-            let widths = widths_of(shares);
-            let mut columns: Vec<Lanes> = Vec::with_capacity(columns_of(&widths));
-            for &share in shares {
+        let mut bytes = Vec::with_capacity(row_cells.len() * ROW_BYTES);
+        for rows in groups(row_cells.len()) {
+            let row_cells = &row_cells[rows];
+            let widths = row_widths(row_cells);
+            let mut columns: Vec<Lanes> = Vec::with_capacity(column_count(&widths));
+            for &count in row_cells {
                 let first = columns.len();
-                for (at, cell) in cells.by_ref().take(share).enumerate() {
-                    let lows = cell.gather(&self.lows);
-                    match columns.get_mut(first + at % WIDTH_MAX).filter(|_| at >= WIDTH_MAX) {
+                for (i, cell) in cells.by_ref().take(count).enumerate() {
+                    let lsbs = cell.gather(&self.lsbs);
+                    match columns.get_mut(first + i % WIDTH_MAX).filter(|_| i >= WIDTH_MAX) {
                         Some(column) => {
-                            column.iter_mut().zip(lows).for_each(|(column, low)| *column ^= low);
+                            column.iter_mut().zip(lsbs).for_each(|(column, lsb)| *column ^= lsb);
                         }
-                        None => columns.push(lows),
+                        None => columns.push(lsbs),
                     }
                 }
             }
-            let codes = codes_of(&widths);
-            let rows = Rows { widths: &widths, columns: &columns, codes: &codes };
+            let codes = column_codes(&widths);
+            let rows = TrellisRows { widths: &widths, columns: &columns, codes: &codes };
             let words = trellis::syndrome(&rows);
             bytes.extend(words.iter().flat_map(|word| word.to_be_bytes()));
         }
@@ -468,42 +468,51 @@ mod tests {
     use super::*;
     use crate::record::Method;
     use crate::stego::method::lsb::Bits;
-    use crate::stego::payload::compress::How;
-    use crate::stego::payload::envelope::{self, Facts, TAG_BYTES};
+    use crate::stego::payload::compress::PackFlags;
+    use crate::stego::payload::envelope::{self, Descriptor, TAG_BYTES};
 
-    fn sealed(bytes: usize) -> Sealed {
-        let facts = Facts {
-            how: How::default(),
+    fn ciphertext(bytes: usize) -> Ciphertext {
+        let descriptor = Descriptor {
+            flags: PackFlags::default(),
             method: Method::Jpeg,
             bits: Bits::ONE,
             body_bytes: (bytes + TAG_BYTES) as u32,
         };
-        envelope::seal(&Master::open(), b"", &facts, &vec![0; bytes])
+        envelope::seal(&MasterKey::well_known(), b"", &descriptor, &vec![0; bytes])
     }
 
     #[test]
     fn the_scale_depends_on_all_coefficients_of_a_block() {
         for step in [1, 10, 15, 20, 915] {
-            let carriers = Scale::SAMPLES * step;
-            let costs: Vec<u16> = (0..carriers).map(|at| 1 + (at % PLACES.len()) as u16).collect();
-            // An eighth of all carriers: those that cost 1 or 2, and half of those that cost 3.
-            assert_eq!(Scale::new(&costs, 4).factor, (Scale::CHEAP << 16) / 3, "step {step}");
+            let carriers = CostScale::SAMPLES * step;
+            let costs: Vec<u16> = (0..carriers).map(|i| 1 + (i % MODES.len()) as u16).collect();
+            // Costs are uniform in 1..=20, so their 1/8 quantile is 3.
+            assert_eq!(
+                CostScale::new(&costs, 4).factor,
+                (CostScale::QUANTILE_STEPS << 16) / 3,
+                "step {step}"
+            );
         }
     }
 
     #[test]
-    fn forbidden_carriers_stay_unless_they_are_too_many() {
-        let lows = vec![0; 50_000];
-        let master = Master::open();
-        let mut costs: Vec<u16> = (0..50_000).map(|at| 1 + at % 300).collect();
-        let forbidden = |at: usize| at.is_multiple_of(5);
-        costs.iter_mut().enumerate().filter(|(at, _)| forbidden(*at)).for_each(|(_, cost)| {
-            *cost = FORBIDDEN;
+    fn wet_carriers_never_flip() {
+        let lsbs = vec![0; 50_000];
+        let master = MasterKey::well_known();
+        let mut costs: Vec<u16> = (0..50_000).map(|i| 1 + i % 300).collect();
+        let is_wet = |i: usize| i.is_multiple_of(5);
+        costs.iter_mut().enumerate().filter(|(i, _)| is_wet(*i)).for_each(|(_, cost)| {
+            *cost = WET_COST;
         });
         let flips: Vec<_> =
-            flips(&lows, &costs, &master, &sealed(1000), Effort::Covert).unwrap().collect();
-        assert!(flips.len() > 1000 && !flips.iter().any(|(at, _)| forbidden(*at as usize)));
-        costs.fill(FORBIDDEN);
-        assert!(super::flips(&lows, &costs, &master, &sealed(1000), Effort::Covert).is_none());
+            flips(&lsbs, &costs, &master, &ciphertext(1000), SearchEffort::Thorough)
+                .unwrap()
+                .collect();
+        assert!(flips.len() > 1000 && !flips.iter().any(|(i, _)| is_wet(*i as usize)));
+        costs.fill(WET_COST);
+        assert!(
+            super::flips(&lsbs, &costs, &master, &ciphertext(1000), SearchEffort::Thorough)
+                .is_none()
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! The faults of the simulated network: cuts, losses, delays, and machines without power.
+//! Simulated network faults: partitions, packet loss, delays and power failures.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
@@ -6,27 +6,27 @@ use std::task::Waker;
 use std::time::Duration;
 
 use super::super::random;
-use super::{Pipe, Quality, answer_with_reset, lock, with};
+use super::{LinkQuality, Pipe, lock, send_reset, with};
 use crate::clock;
 
-/// The longest time until a kernel resends after a cut.
-const RESEND_MS_MAX: u64 = 3000;
+/// Maximum retransmission delay after a partition heals.
+const RETRANSMIT_MS_MAX: u64 = 3000;
 
-/// Resends what a cut held up.
-fn resend(pipe: &Arc<Mutex<Pipe>>, cut_for: Duration) {
-    // A kernel doubles its wait with each attempt, so after a long cut the data may arrive late.
-    let longest = (cut_for.as_millis() as u64).clamp(1, RESEND_MS_MAX);
-    let wait = random::draw(|random| random.within(1..=longest));
+/// Schedules the delivery of stalled segments.
+fn retransmit(pipe: &Arc<Mutex<Pipe>>, outage: Duration) {
+    // TCP backs off exponentially, so a longer outage means a later retransmission.
+    let max = (outage.as_millis() as u64).clamp(1, RETRANSMIT_MS_MAX);
+    let wait = random::draw(|rng| rng.range(1..=max));
     let mut pipe = lock(pipe);
     let at = clock::now() + Duration::from_millis(wait);
-    let mut held_up = false;
+    let mut stalled = false;
     for (arrival, _) in &mut pipe.queue {
         if arrival.is_none() {
             *arrival = Some(at);
-            held_up = true;
+            stalled = true;
         }
     }
-    if held_up {
+    if stalled {
         pipe.last = Some(at);
         if let Some(reader) = pipe.reader.take() {
             reader.wake();
@@ -34,8 +34,8 @@ fn resend(pipe: &Arc<Mutex<Pipe>>, cut_for: Duration) {
     }
 }
 
-/// Holds up all segments that have not arrived yet.
-fn hold_up(pipe: &Arc<Mutex<Pipe>>) {
+/// Stalls all segments in flight.
+fn stall(pipe: &Arc<Mutex<Pipe>>) {
     let now = clock::now();
     for (arrival, _) in &mut lock(pipe).queue {
         if arrival.is_some_and(|at| at > now) {
@@ -44,66 +44,66 @@ fn hold_up(pipe: &Arc<Mutex<Pipe>>) {
     }
 }
 
-/// Sets the quality of every link that has none of its own.
-pub fn set_default_quality(quality: Quality) {
+/// Sets the quality of links created after this call.
+pub fn set_default_quality(quality: LinkQuality) {
     with(|net| net.quality = quality);
 }
 
-/// Breaks connections at random from now on: at this many of 1,000 data segments, anywhere within
-/// the segment. Both ends are told.
-pub fn break_connections(per_thousand: u64) {
-    with(|net| net.breaks = per_thousand);
+/// Sets the number of connection resets per 1,000 data segments. A reset truncates the segment at a
+/// random offset, and both ends see it.
+pub fn set_reset_rate(per_thousand: u64) {
+    with(|net| net.resets = per_thousand);
 }
 
-/// Sets the quality of one direction.
-pub fn set_quality(from: IpAddr, to: IpAddr, quality: Quality) {
+/// Sets the latency and loss of a link, in one direction.
+pub fn set_quality(from: IpAddr, to: IpAddr, quality: LinkQuality) {
     with(|net| net.link(from, to).quality = quality);
 }
 
-/// Cuts one direction.
-pub fn cut(from: IpAddr, to: IpAddr) {
+/// Blocks a link in one direction.
+pub fn partition(from: IpAddr, to: IpAddr) {
     let pipes = with(|net| {
-        net.link(from, to).cut.get_or_insert_with(clock::now);
+        net.link(from, to).down_since.get_or_insert_with(clock::now);
         net.live_pipes()
     });
-    pipes.iter().filter(|pipe| runs(pipe, from, to)).for_each(hold_up);
+    pipes.iter().filter(|pipe| connects(pipe, from, to)).for_each(stall);
 }
 
-/// Mends one direction.
-pub fn mend(from: IpAddr, to: IpAddr) {
-    let (since, pipes, dialling) = with(|net| {
-        let since = net.link(from, to).cut.take();
-        (since, net.live_pipes(), std::mem::take(&mut net.dialling))
+/// Unblocks a link in one direction, and retransmits its stalled segments.
+pub fn heal(from: IpAddr, to: IpAddr) {
+    let (since, pipes, connecting) = with(|net| {
+        let since = net.link(from, to).down_since.take();
+        (since, net.live_pipes(), std::mem::take(&mut net.connecting))
     });
     if let Some(since) = since {
-        for pipe in pipes.iter().filter(|pipe| runs(pipe, from, to)) {
-            resend(pipe, since.elapsed());
+        for pipe in pipes.iter().filter(|pipe| connects(pipe, from, to)) {
+            retransmit(pipe, since.elapsed());
         }
     }
-    dialling.into_iter().for_each(Waker::wake);
+    connecting.into_iter().for_each(Waker::wake);
 }
 
-/// Sets whether one direction drops large segments. Each one blocks the rest of its connection.
+/// Toggles an MTU black hole in one direction. A dropped segment stalls its connection.
 pub fn drop_large(from: IpAddr, to: IpAddr, drops: bool) {
     with(|net| net.link(from, to).drops_large = drops);
-    if !drops && passes(from, to) {
-        for pipe in with(|net| net.live_pipes()).iter().filter(|pipe| runs(pipe, from, to)) {
-            resend(pipe, Duration::from_millis(RESEND_MS_MAX));
+    if !drops && is_reachable(from, to) {
+        for pipe in with(|net| net.live_pipes()).iter().filter(|pipe| connects(pipe, from, to)) {
+            retransmit(pipe, Duration::from_millis(RETRANSMIT_MS_MAX));
         }
     }
 }
 
 /// Returns true if a segment that is sent now would arrive.
-pub fn passes(from: IpAddr, to: IpAddr) -> bool {
-    with(|net| net.passes(from, to))
+pub fn is_reachable(from: IpAddr, to: IpAddr) -> bool {
+    with(|net| net.is_reachable(from, to))
 }
 
-fn runs(pipe: &Arc<Mutex<Pipe>>, from: IpAddr, to: IpAddr) -> bool {
+fn connects(pipe: &Arc<Mutex<Pipe>>, from: IpAddr, to: IpAddr) -> bool {
     let pipe = lock(pipe);
     pipe.from.0 == from && pipe.to.0 == to
 }
 
-/// Turns the host off: its kernel and sockets fall silent. Kill its process after this.
+/// Disconnects the host without notifying its peers. The caller must then kill its process.
 pub fn power_off(host: IpAddr) {
     let pipes = with(|net| {
         let kernel = net.kernel(host);
@@ -113,31 +113,31 @@ pub fn power_off(host: IpAddr) {
     });
     for pipe in &pipes {
         if lock(pipe).to.0 == host || lock(pipe).from.0 == host {
-            hold_up(pipe);
+            stall(pipe);
         }
     }
 }
 
-/// Turns the host on again. Its kernel answers, but has forgotten all earlier connections.
+/// Reboots the host. Its kernel has no state for earlier connections.
 pub fn power_on(host: IpAddr) {
-    let (pipes, dialling) = with(|net| {
+    let (pipes, connecting) = with(|net| {
         let kernel = net.kernel(host);
         if !kernel.off {
             return (Vec::new(), Vec::new());
         }
         kernel.off = false;
         kernel.boot += 1;
-        (net.live_pipes(), std::mem::take(&mut net.dialling))
+        (net.live_pipes(), std::mem::take(&mut net.connecting))
     });
     for pipe in pipes {
         let (to, back) = {
             let pipe = lock(&pipe);
             (pipe.to.0, pipe.back.upgrade().filter(|_| !pipe.queue.is_empty()))
         };
-        // A peer still sends on a connection from before the restart.
+        // Reset old connections on which a peer is still retransmitting.
         if let Some(back) = back.filter(|_| to == host) {
-            answer_with_reset(&back);
+            send_reset(&back);
         }
     }
-    dialling.into_iter().for_each(Waker::wake);
+    connecting.into_iter().for_each(Waker::wake);
 }

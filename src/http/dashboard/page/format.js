@@ -1,4 +1,4 @@
-// Turns numbers and events into text.
+// Formats numbers and events.
 
 const NONE = "–";
 
@@ -61,7 +61,7 @@ export const FAMILIES = {
   vote: "Elections",
   health: "Health",
   member: "Members",
-  solo: "Alone",
+  solo: "Solo",
   fault: "Faults",
 };
 
@@ -82,11 +82,11 @@ export function describe(change) {
         ? as("health", "good", `${node} is healthy`, `${node} up`)
         : as("health", "bad", `${node} is down`, `${node} down`);
     case "condition_changed":
-      return change.condition === "well"
-        ? as("health", "good", `${node} is well again`, `${node} well`)
-        : as("health", "bad", `${node} is not well: ${change.condition}`, `${node} ${change.condition}`);
+      return change.condition === "healthy"
+        ? as("health", "good", `${node} is healthy again`, `${node} healthy`)
+        : as("health", "bad", `${node} is not healthy: ${change.condition}`, `${node} ${change.condition}`);
     case "membership_changed": {
-      const learners = change.learners.length ? `; learning: ${list(change.learners)}` : "";
+      const learners = change.learners.length ? `; learners: ${list(change.learners)}` : "";
       return as("member", "", `Voters: ${list(change.voters)}${learners}`, `${change.voters} ${change.learners}`);
     }
     case "formed":
@@ -98,7 +98,7 @@ export function describe(change) {
     case "suspected":
       return as("leader", "bad", `${change.leader} is suspected: ${change.cause}`, change.leader);
     case "campaigning":
-      return as("vote", "warn", `${node} asks for votes`, node);
+      return as("vote", "warn", `${node} requests votes`, node);
     case "voted": {
       const { candidate } = change;
       return change.granted
@@ -107,18 +107,18 @@ export function describe(change) {
     }
     case "stepped_down":
       return as("leader", "warn", `${node} steps down`, node);
-    case "handed_over":
-      return as("leader", "good", `${node} handed over to ${change.to}: ${change.cause}`, `${node} ${change.to}`);
-    case "solo_began":
-      return as("solo", "warn", `${node} reaches no quorum and serves alone`, node);
+    case "transferred":
+      return as("leader", "good", `${node} transferred leadership to ${change.to}: ${change.cause}`, `${node} ${change.to}`);
+    case "solo_started":
+      return as("solo", "warn", `${node} reaches no quorum and is in solo mode`, node);
     case "solo_ended":
-      return as("solo", "good", `${node} reaches a quorum again, with ${plural(change.records, "record")} of its own`, node);
+      return as("solo", "good", `${node} reaches a quorum again, with ${plural(change.records, "record")} in its journal`, node);
     case "journal_drained":
-      return as("solo", "good", `${plural(change.records, "record")} of ${node} entered the ledger`, node);
+      return as("solo", "good", `${plural(change.records, "record")} of ${node} drained into the ledger`, node);
     case "record_conflict":
-      return as("solo", "bad", `Two embeds under one id ${change.id}: the other is kept as ${change.kept_as}`, change.id);
+      return as("solo", "bad", `Two embeds under one id ${change.id}: the other is stored as ${change.kept_as}`, change.id);
     case "fault":
-      return as("fault", "bad", `Fault on purpose at ${node}: ${change.action}`, `${node} ${change.action}`);
+      return as("fault", "bad", `Fault injected at ${node}: ${change.action}`, `${node} ${change.action}`);
     case "restored":
       return as("fault", "good", `${node} is restored`, node);
     case "missed":

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Makes docs/failover.gif: films the dashboard while the leader of three real nodes dies.
+"""Creates docs/failover.gif: records the dashboard while the leader of three real nodes dies.
 
-    packaging/pictures.py target/release/stegcluster
+    packaging/screencast.py target/release/stegcluster
 
-Needs Node, npm, Chromium and Pillow. `make pictures` provides Pillow.
+Needs Node, npm, Chromium and Pillow. `make screencast` provides Pillow.
 """
 
 import os
@@ -22,16 +22,16 @@ COLOURS = 128
 binary = pathlib.Path(sys.argv[1]).resolve()
 if not (BROWSER / "node_modules").exists():
     subprocess.run(["npm", "ci", "--ignore-scripts"], cwd=BROWSER, check=True)
-with tempfile.TemporaryDirectory() as folder:
-    subprocess.run(["node", BROWSER / "film.mjs", folder], check=True,
+with tempfile.TemporaryDirectory() as directory:
+    subprocess.run(["node", BROWSER / "screencast.mjs", directory], check=True,
                    env=os.environ | {"STEGCLUSTER": str(binary)})
-    frames = [Image.open(path).convert("RGB") for path in sorted(pathlib.Path(folder).iterdir())]
+    frames = [Image.open(path).convert("RGB") for path in sorted(pathlib.Path(directory).iterdir())]
 
 # Use one palette for all frames, made from the first, the middle and the last. This keeps still
 # areas free of flicker.
 samples = Image.new("RGB", (frames[0].width, frames[0].height * 3))
-for place, frame in enumerate([frames[0], frames[len(frames) // 2], frames[-1]]):
-    samples.paste(frame, (0, place * frame.height))
+for index, frame in enumerate([frames[0], frames[len(frames) // 2], frames[-1]]):
+    samples.paste(frame, (0, index * frame.height))
 palette = samples.quantize(COLOURS)
 frames = [frame.quantize(palette=palette, dither=Image.Dither.NONE) for frame in frames]
 target = ROOT / "docs/failover.gif"

@@ -1,20 +1,20 @@
-// Shows pictures, and draws the differences between two of them.
+// Shows images, and draws the differences between two of them.
 
-// Larger pictures need too much memory on a phone.
+// Larger images need too much memory on a phone.
 const PIXELS_MAX = 40_000_000;
 // Largest width of the difference view, in pixels. A single changed pixel must stay visible when
 // scaled down.
 const VIEW_WIDTH = 720;
 // If fewer than 3 % of the points have changed, they are enlarged to be visible.
-const FEW = 0.03;
+const SPARSE_FRACTION = 0.03;
 
-/** Picture types that browsers show without running code. */
-export const SHOWN = ["image/png", "image/jpeg", "image/webp", "image/gif", "image/bmp"];
+/** Image types that browsers show without running code. */
+export const IMAGE_TYPES = ["image/png", "image/jpeg", "image/webp", "image/gif", "image/bmp"];
 
-/** Returns the picture's pixels, scaled to `width` if it is given. */
+/** Returns the image's pixels, scaled to `width` if it is given. */
 async function pixels(blob, width) {
   const bitmap = await createImageBitmap(blob, { colorSpaceConversion: "none" });
-  if (bitmap.width * bitmap.height > PIXELS_MAX) throw new Error("the picture is too large to be drawn here");
+  if (bitmap.width * bitmap.height > PIXELS_MAX) throw new Error("the image is too large to be drawn here");
   const scale = width ? width / bitmap.width : 1;
   const canvas = new OffscreenCanvas(Math.round(bitmap.width * scale), Math.max(1, Math.round(bitmap.height * scale)));
   const context = canvas.getContext("2d", { willReadFrequently: true });
@@ -26,7 +26,7 @@ async function pixels(blob, width) {
 /**
  * Draws the changed pixels on `canvas`, over a faint cover. Larger changes are brighter.
  *
- * @param {Blob} map a grey picture: each pixel's value is the size of its change.
+ * @param {Blob} map a grey image: each pixel's value is the size of its change.
  * @returns {Promise<number>} the number of changed pixels.
  */
 export async function drawChanges(canvas, map, cover) {
@@ -45,13 +45,13 @@ export async function drawChanges(canvas, map, cover) {
       if (value > peak[cell]) peak[cell] = value;
     }
   }
-  const below = cover ? await pixels(cover, columns) : null;
-  paint(canvas, { columns, rows, peak: changed < peak.length * FEW ? widened(peak, columns, rows) : peak, below });
+  const background = cover ? await pixels(cover, columns) : null;
+  paint(canvas, { columns, rows, peak: changed < peak.length * SPARSE_FRACTION ? dilate(peak, columns, rows) : peak, background });
   return changed;
 }
 
-/** Enlarges each changed point, so that it also covers its neighbours. */
-function widened(peak, columns, rows) {
+/** Dilates each changed point, so that it also covers its neighbours. */
+function dilate(peak, columns, rows) {
   const wide = new Uint8Array(peak.length);
   for (let y = 0; y < rows; y += 1) {
     for (let x = 0; x < columns; x += 1) {
@@ -67,14 +67,14 @@ function widened(peak, columns, rows) {
   return wide;
 }
 
-function paint(canvas, { columns, rows, peak, below }) {
+function paint(canvas, { columns, rows, peak, background }) {
   canvas.width = columns;
   canvas.height = rows;
   const context = canvas.getContext("2d");
   const image = context.createImageData(columns, rows);
   for (let cell = 0; cell < peak.length; cell += 1) {
     const at = cell * 4;
-    const grey = below ? (below.data[at] * 77 + below.data[at + 1] * 151 + below.data[at + 2] * 28) >> 8 : 0;
+    const grey = background ? (background.data[at] * 77 + background.data[at + 1] * 151 + background.data[at + 2] * 28) >> 8 : 0;
     const faint = 12 + (grey || 0) * 0.2;
     // Most changes are a single step, so even these must be bright.
     const glow = peak[cell] ? Math.min(255, 150 + peak[cell] * 35) : 0;
@@ -86,15 +86,15 @@ function paint(canvas, { columns, rows, peak, below }) {
   context.putImageData(image, 0, 0);
 }
 
-/** Returns the bytes of a text in base64. */
-export function decoded(text) {
+/** Decodes base64 into a `Uint8Array`. */
+export function decodeBase64(text) {
   const binary = atob(text);
   const bytes = new Uint8Array(binary.length);
   for (let i = 0; i < binary.length; i += 1) bytes[i] = binary.charCodeAt(i);
   return bytes;
 }
 
-export const fromBase64 = (text, type) => new Blob([decoded(text)], { type });
+export const fromBase64 = (text, type) => new Blob([decodeBase64(text)], { type });
 
 const urls = new WeakMap();
 

@@ -1,5 +1,5 @@
-// Films the dashboard while the leader of three nodes is killed under load. `film.mjs FOLDER`
-// writes a PNG for each frame, and packaging/pictures.py turns them into docs/failover.gif.
+// Records the dashboard while the leader of three nodes is killed under load. `screencast.mjs DIR`
+// writes a PNG for each frame, and packaging/screencast.py turns them into docs/failover.gif.
 
 import { spawn } from "node:child_process";
 import { writeFile } from "node:fs/promises";
@@ -16,19 +16,19 @@ const CLIP = { x: 210, y: 58, width: 1060, height: 580 };
 
 const cluster = await Cluster.start(3);
 const leader = (await cluster.healthy("n1")).leader_id;
-const witness = leader === "n1" ? "n2" : "n1";
-await cluster.healthy(witness);
+const follower = leader === "n1" ? "n2" : "n1";
+await cluster.healthy(follower);
 const servers = [...cluster.nodes.values()].map(({ port }) => `127.0.0.1:${port}`).join(",");
 const load = spawn(process.env.STEGCLUSTER, ["bench", "--servers", servers, "--rate", "20", "--duration", "5m"], { stdio: "ignore" });
 try {
-  await withPage(cluster.url(witness), { width: 1280, height: 760 }, async (page) => {
+  await withPage(cluster.url(follower), { width: 1280, height: 760 }, async (page) => {
     await page.waitForTimeout(4000);
-    const began = performance.now();
+    const started = performance.now();
     let killed = false;
     let restarted = false;
     for (let frame = 0; frame < SECONDS * FRAMES_PER_S; frame++) {
       const due_s = frame / FRAMES_PER_S;
-      await page.waitForTimeout(Math.max(0, due_s * 1000 - (performance.now() - began)));
+      await page.waitForTimeout(Math.max(0, due_s * 1000 - (performance.now() - started)));
       if (!killed && due_s >= KILL_AFTER_S) {
         killed = true;
         await cluster.kill(leader);

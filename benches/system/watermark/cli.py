@@ -9,7 +9,7 @@ import subprocess
 import tempfile
 import time
 
-PROGRAM = os.environ.get("STEGCLUSTER", "stegcluster")
+BINARY = os.environ.get("STEGCLUSTER", "stegcluster")
 
 
 def start():
@@ -18,7 +18,7 @@ def start():
         free.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{free.getsockname()[1]}"
     data = tempfile.TemporaryDirectory()
-    command = [PROGRAM, "serve", "--listen", address, "--data-dir", data.name]
+    command = [BINARY, "serve", "--listen", address, "--data-dir", data.name]
     node = subprocess.Popen(command, stderr=subprocess.DEVNULL)
 
     def stop():
@@ -28,9 +28,9 @@ def start():
 
     atexit.register(stop)
     deadline = time.monotonic() + 30
-    while subprocess.run([PROGRAM, "status", "--servers", address], capture_output=True).returncode:
+    while subprocess.run([BINARY, "status", "--servers", address], capture_output=True).returncode:
         if time.monotonic() > deadline:
-            raise TimeoutError(f"{PROGRAM} does not serve at {address}")
+            raise TimeoutError(f"{BINARY} does not serve at {address}")
     return address
 
 
@@ -38,16 +38,16 @@ ADDRESS = start()
 
 
 def run(command, *arguments):
-    arguments = [PROGRAM, command, "--servers", ADDRESS, "--json", *map(str, arguments)]
-    done = subprocess.run(arguments, capture_output=True, text=True)
-    lines = [json.loads(line) for line in done.stdout.splitlines()]
+    arguments = [BINARY, command, "--servers", ADDRESS, "--json", *map(str, arguments)]
+    result = subprocess.run(arguments, capture_output=True, text=True)
+    lines = [json.loads(line) for line in result.stdout.splitlines()]
     if not lines:
-        raise RuntimeError(done.stderr)
+        raise RuntimeError(result.stderr)
     return lines
 
 
 def mark(photo, recipient):
-    """Marks a photograph. Returns the marked file, and the id of its record."""
+    """Marks a photo. Returns the marked file, and the id of its record."""
     [copy] = run("mark", photo, "--for", recipient)
     return pathlib.Path(copy["file"]), copy["record"]["id"]
 

@@ -1,0 +1,262 @@
+// The Embed view: embeds a file in a cover image. Shows the capacity before the upload, and the
+// stego image, the cover and their differences afterwards.
+
+import { requestJson, request, newId, showBusy, showMissing, showError } from "./api.js";
+import { byId, code, setDetails, h, setAttr, setText, withLocked } from "./dom.js";
+import { dropZone } from "./drop.js";
+import { drawChanges, fromBase64, showBlob } from "./image.js";
+import { onShown } from "./router.js";
+import { bytes, number, plural, sentence } from "./format.js";
+
+const BUILT_IN = 50;
+const OFFERED = 6;
+
+const form = byId("embed-form");
+const message = byId("embed-message");
+const result = byId("embed-result");
+
+/** Capacity of the current cover, with encryption (`true`) and without (`false`). */
+let capacities = { true: null, false: null };
+/** The keys of `capacities` that were already requested. */
+const requested = new Set();
+let coverVersion = 0;
+/** The chosen built-in cover, or null. */
+let builtIn = null;
+// The idempotency key, so that a retry after a lost response cannot create a second record. It is
+// renewed when the form changes, after a success, and after a conflict.
+let embedId = newId();
+
+const secret = dropZone(byId("embed-secret"), showCapacity);
+const cover = dropZone(byId("embed-cover"), () => {
+  builtIn = null;
+  newCover();
+});
+
+const isEncrypted = () => form.elements.passphrase.value !== "";
+
+// ---- Capacity ----
+
+function newCover() {
+  capacities = { true: null, false: null };
+  requested.clear();
+  coverVersion += 1;
+  for (const button of byId("built-in").children) setAttr(button.firstChild, "aria-pressed", String(button.firstChild.dataset.index === builtIn?.index));
+  fetchCapacity();
+}
+
+async function fetchCapacity() {
+  const version = coverVersion;
+  const key = String(isEncrypted());
+  if (requested.has(key)) {
+    showCapacity();
+    return;
+  }
+  requested.add(key);
+  const blob = cover.file ?? builtIn?.blob ?? null;
+  try {
+    let body;
+    if (blob) {
+      const data = new FormData();
+      data.set("cover", blob);
+      data.set("encrypted", key);
+      body = await requestJson("/api/capacity", { method: "POST", body: data });
+    } else {
+      body = await requestJson(`/api/capacity?encrypted=${key}`);
+    }
+    if (version !== coverVersion) return;
+    capacities[key] = body;
+    setAttr(byId("embed-cover"), "data-bad", null);
+    if (message.dataset.about === "cover") message.hidden = true;
+  } catch (error) {
+    if (version !== coverVersion) return;
+    requested.delete(key);
+    if (error.code === "unreachable" || error.name === "AbortError") return;
+    setAttr(byId("embed-cover"), "data-bad", "true");
+    showError(message, "use this cover", error);
+    message.dataset.about = "cover";
+  }
+  showCapacity();
+}
+
+/** Returns the method that the node uses if the user chooses none. It depends on the cover. */
+const defaultMethod = () => capacities[String(isEncrypted())]?.method ?? (isEncrypted() ? "adaptive" : "lsb");
+
+function selectedMethod(capacity) {
+  const method = form.elements.method.value || capacity.method;
+  const bits = method === "lsb" ? Number(form.elements.bits.value) || 1 : 1;
+  return capacity.methods.find((one) => one.method === method && one.bits === bits) ?? capacity.methods[0];
+}
+
+function showCapacity() {
+  const capacity = capacities[String(isEncrypted())];
+  byId("bits-field").hidden = (form.elements.method.value || defaultMethod()) !== "lsb";
+  setText(byId("method-auto"), `Automatic: ${defaultMethod()}`);
+  const [meter, text] = [byId("capacity-meter"), byId("capacity-text")];
+  if (!capacity) {
+    meter.style.setProperty("--full", 0);
+    setText(text, "Checking the capacity.");
+    return;
+  }
+  const { capacity_bytes, safe_bytes } = selectedMethod(capacity);
+  const size = secret.file?.size ?? 0;
+  const own = !cover.file && !builtIn;
+  const grows = own && size > capacity_bytes;
+  const part = grows ? 0.5 : capacity_bytes ? size / capacity_bytes : 1;
+  meter.style.setProperty("--full", Math.min(1, part));
+  setAttr(meter, "data-state", part > 1 ? "over" : part > 0.5 ? "much" : "fits");
+  setAttr(meter, "aria-valuenow", Math.min(100, Math.round(part * 100)));
+  const shape = `${capacity.width} × ${capacity.height}`;
+  const risk = safe_bytes !== undefined ? ` Up to ${bytes(safe_bytes)} are hard to detect.` : capacity.was_jpeg ? " This image was a JPEG once, so changes are easy to detect." : "";
+  if (!size) setText(text, `Capacity: ${bytes(capacity_bytes)} in ${shape} pixels.${risk}`);
+  else if (grows) setText(text, `${bytes(size)}: the node enlarges its default cover to fit.`);
+  else if (part <= 1) setText(text, `${bytes(size)} of ${bytes(capacity_bytes)}, ${(part * 100).toFixed(part < 0.1 ? 1 : 0)} % of the capacity.${risk}`);
+  else {
+    const other = capacity.methods.find((one) => one.capacity_bytes >= size);
+    const hint = other ? ` The method ${other.method}${other.method === "lsb" ? ` with ${plural(other.bits, "bit")}` : ""} holds ${bytes(other.capacity_bytes)}.` : " Use a larger cover.";
+    setText(text, `${bytes(size)} exceed the capacity of ${bytes(capacity_bytes)}, unless they compress well.${hint}`);
+  }
+  setAttr(meter, "aria-valuetext", text.textContent);
+}
+
+// ---- Built-in covers ----
+
+function showBuiltInCovers() {
+  const list = byId("built-in");
+  if (list.children.length) return;
+  const first = Math.floor(Math.random() * BUILT_IN);
+  for (let i = 0; i < OFFERED; i += 1) {
+    const index = String((first + i * 7) % BUILT_IN);
+    const image = h("img", { alt: "", width: 72, height: 54 });
+    const button = h("button", { type: "button", class: "thumb", "aria-pressed": "false", "aria-label": `Built-in image ${index}`, "data-index": index, disabled: true }, image);
+    list.append(h("li", {}, button));
+    request(`/api/dataset/${index}`)
+      .then((response) => response.blob())
+      .then((blob) => {
+        showBlob(image, blob);
+        button.disabled = false;
+        button.addEventListener("click", () => {
+          const wasSelected = builtIn?.index === index;
+          if (cover.file) cover.clear();
+          builtIn = wasSelected ? null : { index, blob };
+          newCover();
+          embedId = newId();
+        });
+      })
+      .catch(() => button.parentElement.remove());
+  }
+}
+
+// ---- Sending, and the result ----
+
+async function send(submit) {
+  submit.preventDefault();
+  const data = new FormData();
+  if (!secret.file) {
+    showMissing(message, "Choose a file to embed first.", form.elements.file);
+    return;
+  }
+  data.set("file", secret.file);
+  const original = cover.file ?? builtIn?.blob ?? null;
+  if (original) data.set("cover", original);
+  if (isEncrypted()) data.set("passphrase", form.elements.passphrase.value);
+  const method = form.elements.method.value;
+  if (method) data.set("method", method);
+  // Without `bits`, the node uses one bit, or more if its default cover needs them.
+  const bits = form.elements.bits.value;
+  if (bits > 1 && (method || defaultMethod()) === "lsb") data.set("bits", bits);
+  if (form.elements.report.checked) data.set("report", "true");
+  delete message.dataset.about;
+  showBusy(message, "Embedding the file, and waiting for a quorum to commit the record…");
+  const started = performance.now();
+  await withLocked(form, async () => {
+    try {
+      const body = await requestJson("/api/embed", { method: "POST", body: data, headers: { "Idempotency-Key": embedId } });
+      embedId = newId();
+      await show(body, original, performance.now() - started);
+      message.hidden = true;
+    } catch (error) {
+      if (error.code === "idempotency_conflict") embedId = newId();
+      showError(message, "embed the file", error);
+    }
+  });
+}
+
+async function show(body, original, elapsed_ms) {
+  const stego = fromBase64(body.stego_image_b64, `image/${body.format}`);
+  const { quality, cover_info } = body;
+  const grown = !original && capacities[String(isEncrypted())]?.width !== cover_info.width;
+  const own = original ?? (grown ? null : await request("/api/cover").then((response) => response.blob()).catch(() => null));
+  showBlob(byId("shown-after"), stego);
+  showBlob(byId("shown-before"), own);
+  byId("shown-before").hidden = own === null;
+  byId("no-before").hidden = own !== null;
+  const link = byId("embed-download");
+  showBlob(link, stego);
+  link.setAttribute("download", `${body.request_id}.${body.format === "jpeg" ? "jpg" : "png"}`);
+  const note = byId("embed-note");
+  setText(note, body.note ? sentence(body.note) : "");
+  note.hidden = !body.note;
+  result.hidden = false;
+  byId("embed-empty").hidden = true;
+  const { changed, psnr } = (await difference(original, own, stego)) ?? {};
+  const total = cover_info.width * cover_info.height * cover_info.channels;
+  setDetails(byId("embed-details"), [
+    ["Record", code(body.request_id)],
+    ["Stored by", body.durability === "quorum" ? "a quorum" : "only this node, until it reaches a quorum"],
+    ["Created by", `${body.node}, in ${Math.round(elapsed_ms)} ms including the network`],
+    ["Method", body.method + (body.method === "lsb" ? `, ${plural(cover_info.lsb_per_channel, "bit")} per sample` : "")],
+    ["Secret", `${bytes(body.secret_size_bytes)} of ${bytes(cover_info.capacity_bytes)}`],
+    ["Image", `${cover_info.width} × ${cover_info.height}, ${bytes(body.payload_size_bytes)}`],
+    ["Changed", changed === undefined ? null : `${number(changed)} of ${number(total)} samples (${((100 * changed) / total).toPrecision(2)} %)`],
+    ["PSNR", psnr ? `${psnr.toFixed(1)} dB` : null],
+    ["Steganalysis", quality ? verdict(quality) : null],
+    ["SHA-256", code(body.sha256, 16)],
+  ]);
+  result.querySelector("h2").focus();
+}
+
+const VERDICTS = {
+  nothing: "nothing detected",
+  doubtful: "inconclusive",
+  found: "payload detected",
+  unreadable: "too little texture to analyse",
+};
+
+function verdict({ before, after }) {
+  const text = VERDICTS[after.verdict] ?? after.verdict;
+  return before.verdict === after.verdict ? text : `${text}; in the cover: ${VERDICTS[before.verdict] ?? before.verdict}`;
+}
+
+/** Compares the images on the node, because browsers decode JPEG files slightly differently. */
+async function difference(original, shown, stego) {
+  const canvas = byId("shown-difference");
+  const note = byId("difference-note");
+  canvas.hidden = true;
+  setText(note, "Comparing…");
+  try {
+    const data = new FormData();
+    data.set("file", stego);
+    if (original) data.set("cover", original);
+    const response = await request("/api/compare", { method: "POST", body: data });
+    const pixels = await drawChanges(canvas, await response.blob(), shown);
+    canvas.hidden = false;
+    setText(note, `${plural(pixels, "pixel differs", "pixels differ")} by at least one level, shown bright.`);
+    return { changed: Number(response.headers.get("x-changed-samples")), psnr: Number(response.headers.get("x-psnr-db")) };
+  } catch (error) {
+    setText(note, `No comparison: ${error.message}.`);
+    return null;
+  }
+}
+
+export function startEmbed() {
+  form.addEventListener("submit", send);
+  form.addEventListener("input", () => {
+    embedId = newId();
+    fetchCapacity();
+  });
+  // Retry: the first request may have failed before any node responded.
+  onShown("embed", () => {
+    showBuiltInCovers();
+    fetchCapacity();
+  });
+}

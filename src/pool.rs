@@ -238,10 +238,6 @@ impl JobQueue {
         Some((lane, next))
     }
 
-    fn has_memory_pressure(&self) -> bool {
-        [0, 1].into_iter().any(|lane| !self.fits(lane))
-    }
-
     fn push(&mut self, job: QueuedJob) {
         let lane = self.lane_of(job.cost);
         // An idle lane earns no credit: advance its virtual time to that of the other lane.
@@ -298,9 +294,7 @@ impl Pool {
             let thread = std::thread::Builder::new().name(format!("codec-{number}"));
             match thread.spawn(move || worker.work()) {
                 Ok(_) => started += 1,
-                Err(error) => {
-                    tracing::error!(cause = %error, "a codec thread could not be started");
-                }
+                Err(error) => tracing::error!(cause = %error, "failed to start a codec thread"),
             }
         }
         if started == 0 {
@@ -402,7 +396,7 @@ impl PoolState {
         let mut queue = self.lock();
         loop {
             let next = queue.next();
-            self.memory_pressure.store(queue.has_memory_pressure(), Ordering::Relaxed);
+            self.memory_pressure.store(!queue.fits(0) || !queue.fits(1), Ordering::Relaxed);
             if next.is_some() {
                 self.metrics.codec_queue.dec();
                 return next;

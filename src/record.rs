@@ -4,7 +4,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use ring::digest::{Context, SHA256, digest};
+use ring::digest::{Context, SHA256};
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use utoipa::ToSchema;
@@ -25,14 +25,14 @@ impl Digest {
     /// Hashes `bytes`. Uses `ring`, which is nearly twice as fast as `sha2` on CPUs without SHA
     /// extensions.
     pub fn sha256(bytes: &[u8]) -> Self {
-        Self::from(digest(&SHA256, bytes))
+        Self::sha256_parts([bytes])
     }
 
     /// Returns the digest of all parts, concatenated.
     pub fn sha256_parts(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
         let mut sum = Context::new(&SHA256);
         parts.into_iter().for_each(|part| sum.update(part.as_ref()));
-        Self::from(sum.finish())
+        Self(sum.finish().as_ref().try_into().expect("SHA-256 has 32 bytes"))
     }
 
     /// Calls `read` with the hex digits. Avoids allocation, because every serialized record has two
@@ -45,12 +45,6 @@ impl Digest {
             pair[1] = DIGITS[usize::from(byte & 0xf)];
         }
         read(std::str::from_utf8(&hex).expect("hex digits are ASCII"))
-    }
-}
-
-impl From<ring::digest::Digest> for Digest {
-    fn from(sum: ring::digest::Digest) -> Self {
-        Self(sum.as_ref().try_into().expect("SHA-256 has 32 bytes"))
     }
 }
 
@@ -70,18 +64,13 @@ impl FromStr for Digest {
     type Err = DigestError;
 
     fn from_str(text: &str) -> Result<Self, DigestError> {
-        let nibble = |digit: u8| match digit {
-            b'0'..=b'9' => Ok(digit - b'0'),
-            b'a'..=b'f' => Ok(digit - b'a' + 10),
-            b'A'..=b'F' => Ok(digit - b'A' + 10),
-            _ => Err(DigestError),
-        };
+        let nibble = |digit: u8| char::from(digit).to_digit(16).ok_or(DigestError);
         if text.len() != 64 {
             return Err(DigestError);
         }
         let mut digest = [0; 32];
         for (byte, pair) in digest.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-            *byte = nibble(pair[0])? << 4 | nibble(pair[1])?;
+            *byte = (nibble(pair[0])? << 4 | nibble(pair[1])?) as u8;
         }
         Ok(Self(digest))
     }

@@ -17,6 +17,12 @@ pub mod error {
         BodyTooSlow,
     }
 
+    impl HttpError {
+        pub fn invalid<E: std::fmt::Display>(part: &str) -> impl Fn(E) -> Self {
+            move |error| Self::BadRequest(format!("{part}: {error}"))
+        }
+    }
+
     impl From<ServiceError> for HttpError {
         fn from(error: ServiceError) -> Self {
             Self::Service(error)

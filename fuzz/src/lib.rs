@@ -10,10 +10,10 @@ pub mod clock;
 pub mod config;
 #[path = "../../src/ident.rs"]
 pub mod ident;
-#[path = "../../src/limits.rs"]
-pub mod limits;
 #[path = "../../src/imaging/mod.rs"]
 pub mod imaging;
+#[path = "../../src/limits.rs"]
+pub mod limits;
 #[path = "../../src/record.rs"]
 pub mod record;
 #[path = "../../src/stego/mod.rs"]
@@ -22,8 +22,9 @@ pub mod stego;
 pub mod view;
 
 pub mod api;
-pub mod form;
+pub mod auth;
 pub mod bootstrap;
+pub mod form;
 pub mod http;
 pub mod ledger;
 pub mod net;
@@ -33,7 +34,6 @@ pub mod peer;
 pub mod raft;
 pub mod service;
 pub mod targets;
-pub mod auth;
 
 pub mod yaml;
 

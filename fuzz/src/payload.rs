@@ -4,7 +4,7 @@ use crate::imaging::cache::CoverCache;
 use crate::imaging::decode::{Image, Shape};
 use crate::imaging::png;
 use crate::record::Method;
-use crate::stego::capacity::{EmbedPlan, Capacity};
+use crate::stego::capacity::{Capacity, EmbedPlan};
 use crate::stego::method::lsb::{Bits, PixelLayout};
 use crate::stego::payload::compress::PackFlags;
 use crate::stego::payload::envelope::{self, Descriptor, HEAD_BYTES, TAG_BYTES};
@@ -32,7 +32,8 @@ pub fn payload(input: &[u8]) {
     let raster: Vec<u8> = samples.iter().copied().cycle().take(raster_bytes).collect();
     let cover = Image { shape, raster };
     let bits = Bits::new(mode >> 2 & 3 | 1).expect("1 and 3 are valid");
-    let method = [Method::Lsb, Method::Lsb, Method::Spread, Method::Adaptive][usize::from(mode & 3)];
+    let method =
+        [Method::Lsb, Method::Lsb, Method::Spread, Method::Adaptive][usize::from(mode & 3)];
     let bits = if method == Method::Lsb { bits } else { Bits::ONE };
     let flags = PackFlags { compressed: mode & 16 != 0, named: mode & 64 != 0 };
     let claimed_bytes = u32::from_be_bytes([s0, s1, s2, s3]);
@@ -55,10 +56,12 @@ pub fn payload(input: &[u8]) {
         let descriptor = Descriptor { flags, method, bits, body_bytes };
         let ciphertext = envelope::seal(&MasterKey::well_known(), b"seed", &descriptor, plain);
         let costs = || std::sync::Arc::new(crate::stego::method::adaptive::costs(&cover));
-        let rows = embed::write_ciphertext(&cover, costs, &plan, &MasterKey::well_known(), &ciphertext);
+        let rows =
+            embed::write_ciphertext(&cover, costs, &plan, &MasterKey::well_known(), &ciphertext);
         let mut stego = cover.clone();
         stego.raster[..rows.len()].copy_from_slice(&rows);
-        if honest && flags == PackFlags::default() && embed::without_plain_payload(&stego).is_none() {
+        if honest && flags == PackFlags::default() && embed::without_plain_payload(&stego).is_none()
+        {
             let secret = extract(&stego);
             assert_eq!(secret.as_deref(), Ok(plain));
         }

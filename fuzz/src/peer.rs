@@ -6,12 +6,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::api::cluster::{MembersRequest, TransferRequest};
-use crate::consensus::bootstrap::message::{AcceptRequest, Ballot, BootstrapConfig, Hello, JoinRequest, JoinResponse, PaxosVote};
+use crate::auth::CertNames;
+use crate::consensus::bootstrap::message::{
+    AcceptRequest, Ballot, BootstrapConfig, Hello, JoinRequest, JoinResponse, PaxosVote,
+};
 use crate::consensus::ledger::{Command, Outcome};
 use crate::consensus::raft::types::{SnapshotHeader, TypeConfig};
 use crate::ident::{ClusterUuid, RaftId};
 use crate::record::Record;
-use crate::auth::CertNames;
 use envelope::LocalPeer;
 
 #[path = "../../src/consensus/peer/envelope.rs"]

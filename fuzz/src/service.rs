@@ -11,3 +11,5 @@ pub enum ServiceError {
     QueueTimeout { timeout: std::time::Duration },
     MemoryLimit { bytes: u64, max_bytes: u64 },
 }
+
+pub type Result<T, E = ServiceError> = std::result::Result<T, E>;

@@ -2,7 +2,7 @@
 
 use crate::api::codec::OutputFormat;
 use crate::imaging::cache::CoverCache;
-use crate::imaging::decode::{CoverFile, Image, RowReader, Shape, ImageFile};
+use crate::imaging::decode::{CoverFile, Image, ImageFile, RowReader, Shape};
 use crate::imaging::metadata::Metadata;
 use crate::imaging::png::DeflatedTail;
 use crate::record::Method;

@@ -146,7 +146,7 @@ pub struct EmbedResponse {
 }
 
 /// Response to `POST /api/extract`.
-// `Debug` does not show the secret.
+// No `Debug`: it would leak the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ExtractResponse {
     /// A new id for this response. The ledger has no record with this id.
@@ -162,15 +162,6 @@ pub struct ExtractResponse {
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schema(required, content_encoding = "base64")]
     pub recovered_b64: String,
-}
-
-impl std::fmt::Debug for ExtractResponse {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ExtractResponse")
-            .field("request_id", &self.request_id)
-            .field("recovered_size_bytes", &self.recovered_size_bytes)
-            .finish_non_exhaustive()
-    }
 }
 
 /// A ledger record as clients see it.

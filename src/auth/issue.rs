@@ -32,6 +32,8 @@ pub const NODE_KEY: &str = "node.key";
 const BACKDATED: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(86_400);
 
+type Result<T> = std::result::Result<T, IssueError>;
+
 /// Why a certificate could not be issued.
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
@@ -64,7 +66,7 @@ impl CertAuthority {
     ///
     /// # Errors
     /// See [`IssueError`].
-    pub fn new(name: &str, days: u32) -> Result<(Self, IssuedCert), IssueError> {
+    pub fn new(name: &str, days: u32) -> Result<(Self, IssuedCert)> {
         let key = KeyPair::generate()?;
         // The random suffix distinguishes CAs with the same name.
         let mut params = params(format!("{name} CA {:.8}", clock::uuid_v4().to_string()), days);
@@ -80,7 +82,7 @@ impl CertAuthority {
     ///
     /// # Errors
     /// See [`IssueError`].
-    pub fn open(dir: &Path) -> Result<Self, IssueError> {
+    pub fn open(dir: &Path) -> Result<Self> {
         let (cert_file, key_file) = (dir.join(CA_CERT), dir.join(CA_KEY));
         let text = |file: &Path| {
             let bytes = read(file)?;
@@ -105,12 +107,7 @@ impl CertAuthority {
     ///
     /// # Errors
     /// See [`IssueError`].
-    pub fn node(
-        &self,
-        node: &NodeName,
-        hosts: &[String],
-        days: u32,
-    ) -> Result<IssuedCert, IssueError> {
+    pub fn node(&self, node: &NodeName, hosts: &[String], days: u32) -> Result<IssuedCert> {
         let mut params = params(node.to_string(), days);
         let uri = format!("{NODE_URI}{node}").try_into()?;
         params.subject_alt_names.push(SanType::URI(uri));
@@ -122,15 +119,11 @@ impl CertAuthority {
     ///
     /// # Errors
     /// See [`IssueError`].
-    pub fn host(&self, name: &str, hosts: &[String], days: u32) -> Result<IssuedCert, IssueError> {
+    pub fn host(&self, name: &str, hosts: &[String], days: u32) -> Result<IssuedCert> {
         self.issue(params(name.to_owned(), days), hosts)
     }
 
-    fn issue(
-        &self,
-        mut params: CertificateParams,
-        hosts: &[String],
-    ) -> Result<IssuedCert, IssueError> {
+    fn issue(&self, mut params: CertificateParams, hosts: &[String]) -> Result<IssuedCert> {
         let loopback = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
         for host in hosts.iter().chain(&loopback) {
             let name = host_name(host)?;
@@ -159,7 +152,7 @@ fn params(common_name: String, days: u32) -> CertificateParams {
     params
 }
 
-fn host_name(host: &str) -> Result<SanType, IssueError> {
+fn host_name(host: &str) -> Result<SanType> {
     let invalid = || IssueError::Host(host.to_owned());
     if let Ok(ip) = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
         return Ok(SanType::IpAddress(ip));
@@ -173,7 +166,7 @@ fn host_name(host: &str) -> Result<SanType, IssueError> {
 ///
 /// # Errors
 /// The file exists already, or cannot be written.
-pub fn write_new(file: &Path, content: &[u8], mode: u32) -> Result<(), IssueError> {
+pub fn write_new(file: &Path, content: &[u8], mode: u32) -> Result<()> {
     let failed = |cause: std::io::Error| match cause.kind() {
         std::io::ErrorKind::AlreadyExists => IssueError::Exists(file.to_owned()),
         _ => IssueError::Write { file: file.to_owned(), cause },
@@ -188,7 +181,7 @@ pub fn write_new(file: &Path, content: &[u8], mode: u32) -> Result<(), IssueErro
 ///
 /// # Errors
 /// One of the files exists already, or cannot be written.
-pub fn write_node(dir: &Path, ca: &str, issued: &IssuedCert) -> Result<(), IssueError> {
+pub fn write_node(dir: &Path, ca: &str, issued: &IssuedCert) -> Result<()> {
     let files = [
         (dir.join(CA_CERT), ca.as_bytes(), 0o644),
         (dir.join(NODE_CERT), issued.cert.as_bytes(), 0o644),
@@ -206,6 +199,6 @@ pub fn write_node(dir: &Path, ca: &str, issued: &IssuedCert) -> Result<(), Issue
 ///
 /// # Errors
 /// The directory cannot be created.
-pub fn create_dir(dir: &Path) -> Result<(), IssueError> {
+pub fn create_dir(dir: &Path) -> Result<()> {
     std::fs::create_dir_all(dir).map_err(|cause| IssueError::Write { file: dir.to_owned(), cause })
 }

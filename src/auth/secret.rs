@@ -123,10 +123,8 @@ impl SecretText {
             (crc == checksum(secret)).then(|| Self(secret.to_owned()))
         };
         bytes.chunks(LINE_BYTES).find_map(parse).ok_or_else(|| {
-            CredentialError::unusable(
-                file,
-                "it is corrupt; copy it from the data directory of another member",
-            )
+            let cause = "it is corrupt; copy it from the data directory of another member";
+            CredentialError::unusable(file, cause)
         })
     }
 
@@ -268,29 +266,21 @@ impl NoiseCipher {
     /// Length of the authentication tag that encryption appends.
     pub const TAG_BYTES: usize = 16;
 
-    /// Encrypts `plaintext` into `ciphertext`, and returns how many bytes it wrote.
+    /// Encrypts `plaintext` into `out`, and returns how many bytes it wrote.
     ///
     /// # Errors
-    /// `ciphertext` is too small, or 2^64 - 1 messages were sent on this connection.
-    pub fn encrypt(
-        &mut self,
-        plaintext: &[u8],
-        ciphertext: &mut [u8],
-    ) -> Result<usize, WrongSecret> {
-        self.0.write_message(plaintext, ciphertext).map_err(|_| WrongSecret)
+    /// `out` is too small, or 2^64 - 1 messages were sent on this connection.
+    pub fn encrypt(&mut self, plaintext: &[u8], out: &mut [u8]) -> Result<usize, WrongSecret> {
+        self.0.write_message(plaintext, out).map_err(|_| WrongSecret)
     }
 
-    /// Decrypts `ciphertext` into `plaintext`, and returns the plaintext length. Messages must be
+    /// Decrypts `ciphertext` into `out`, and returns the plaintext length. Messages must be
     /// decrypted in order.
     ///
     /// # Errors
     /// The message is modified, replayed, forged or out of order.
-    pub fn decrypt(
-        &mut self,
-        ciphertext: &[u8],
-        plaintext: &mut [u8],
-    ) -> Result<usize, WrongSecret> {
-        self.0.read_message(ciphertext, plaintext).map_err(|_| WrongSecret)
+    pub fn decrypt(&mut self, ciphertext: &[u8], out: &mut [u8]) -> Result<usize, WrongSecret> {
+        self.0.read_message(ciphertext, out).map_err(|_| WrongSecret)
     }
 }
 

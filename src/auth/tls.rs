@@ -84,12 +84,8 @@ impl Tls {
     /// while the node runs.
     pub fn read(node: NodeName, files: TlsFiles) -> Result<Self, CredentialError> {
         let loaded = load(&node, &files)?;
-        Ok(Self {
-            node,
-            files: Arc::new(files),
-            current: Arc::new(RwLock::new(Arc::new(loaded))),
-            rejected: Arc::default(),
-        })
+        let current = Arc::new(RwLock::new(Arc::new(loaded)));
+        Ok(Self { node, files: Arc::new(files), current, rejected: Arc::default() })
     }
 
     fn current(&self) -> Arc<TlsConfigs> {

@@ -1,7 +1,6 @@
 //! `stegcluster analyze`: runs LSB steganalysis on local images.
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use serde::Serialize;
 
@@ -39,7 +38,7 @@ struct FileAnalysis {
 ///
 /// # Errors
 /// The result cannot be serialized to JSON.
-pub fn run(args: &AnalyzeArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: &AnalyzeArgs) -> anyhow::Result<exit::Code> {
     let mut results = Vec::new();
     let mut code = exit::OK;
     for file in &args.files {
@@ -61,7 +60,7 @@ pub fn run(args: &AnalyzeArgs) -> anyhow::Result<ExitCode> {
     } else if !results.is_empty() {
         output::print(&table(&results));
     }
-    Ok(ExitCode::from(code))
+    Ok(code)
 }
 
 fn analyze(file: &Path) -> anyhow::Result<Analysis> {

@@ -1,12 +1,11 @@
 //! Embeds and extracts, either in the cluster or, with `--offline`, in this process.
 
-use std::time::Duration;
-
-use anyhow::Context as _;
+use anyhow::{Context as _, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
+use super::discovery::STATUS_TIMEOUT;
 use super::files::ReadError;
 use super::servers::ServersArgs;
 use super::{exit, output};
@@ -36,7 +35,7 @@ impl BackendArgs {
     ///
     /// # Errors
     /// See [`ServersArgs::client`].
-    pub fn open(&self) -> anyhow::Result<Backend> {
+    pub fn open(&self) -> Result<Backend> {
         if self.offline {
             // Cache the cover, because several secrets may use the same one.
             return Ok(Backend::Offline(Codec::new(CoverCache::new(COVER_CACHE_BYTES))));
@@ -46,9 +45,6 @@ impl BackendArgs {
 }
 
 const COVER_CACHE_BYTES: u64 = 256 * 1024 * 1024;
-
-/// Timeout of the status request that detects a single-node cluster.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Embeds and extracts, in the cluster or in this process.
 pub enum Backend {
@@ -84,7 +80,7 @@ impl Backend {
     ///
     /// # Errors
     /// The cover is invalid or too small, or the request failed.
-    pub fn embed(&self, id: &RecordId, request: &EmbedRequest<'_>) -> anyhow::Result<EmbedOutput> {
+    pub fn embed(&self, id: &RecordId, request: &EmbedRequest<'_>) -> Result<EmbedOutput> {
         let client = match self {
             Self::Cluster(client) => client,
             Self::Offline(codec) => return embed_offline(codec, id, request),
@@ -119,17 +115,13 @@ impl Backend {
     ///
     /// # Errors
     /// The image has no payload for this passphrase, or the request failed.
-    pub fn extract(&self, image: &[u8], passphrase: Option<&str>) -> anyhow::Result<ExtractOutput> {
+    pub fn extract(&self, image: &[u8], passphrase: Option<&str>) -> Result<ExtractOutput> {
         let (secret, mime, name, id) = match self {
             Self::Cluster(client) => {
                 let response = client.extract(client.pick_server(0), image, passphrase)?.value;
                 let secret = decode_base64(&response.recovered_b64)?;
-                (
-                    secret,
-                    response.recovered_mime,
-                    response.recovered_name,
-                    Some(response.request_id),
-                )
+                let id = Some(response.request_id);
+                (secret, response.recovered_mime, response.recovered_name, id)
             }
             Self::Offline(codec) => {
                 let secret = codec.extract(image, parse_passphrase(passphrase)?.as_ref())?;
@@ -150,11 +142,7 @@ impl Backend {
     ///
     /// # Errors
     /// The cover is invalid, or the request failed.
-    pub fn capacity(
-        &self,
-        cover: Option<&[u8]>,
-        encrypted: bool,
-    ) -> anyhow::Result<CapacityResponse> {
+    pub fn capacity(&self, cover: Option<&[u8]>, encrypted: bool) -> Result<CapacityResponse> {
         match self {
             Self::Cluster(client) => Ok(client.capacity(0, cover, encrypted)?.value),
             Self::Offline(_) => {
@@ -166,17 +154,15 @@ impl Backend {
 }
 
 /// Prints the error for `file`, and returns its exit code.
-pub fn report_error(file: &str, error: &anyhow::Error) -> u8 {
-    if error.is::<ReadError>() {
-        output::error(&format!("{error:#}"));
-    } else {
-        output::error(&format!("{file}: {error:#}"));
-    }
+pub fn report_error(file: &str, error: &anyhow::Error) -> exit::Code {
+    // A `ReadError` already names the file.
+    let prefix = if error.is::<ReadError>() { String::new() } else { format!("{file}: ") };
+    output::error(&format!("{prefix}{error:#}"));
     exit::from_error(error)
 }
 
 /// Decodes a base64 field of a response.
-pub fn decode_base64(base64: &str) -> anyhow::Result<Vec<u8>> {
+pub fn decode_base64(base64: &str) -> Result<Vec<u8>> {
     STANDARD.decode(base64).context("the response is not valid base64")
 }
 
@@ -184,11 +170,7 @@ fn parse_passphrase(passphrase: Option<&str>) -> Result<Option<Passphrase>, Steg
     passphrase.map(|text| Passphrase::new(text.to_owned())).transpose()
 }
 
-fn embed_offline(
-    codec: &Codec,
-    id: &RecordId,
-    request: &EmbedRequest<'_>,
-) -> anyhow::Result<EmbedOutput> {
+fn embed_offline(codec: &Codec, id: &RecordId, request: &EmbedRequest<'_>) -> Result<EmbedOutput> {
     let passphrase = parse_passphrase(request.passphrase)?;
     let (mut method, mut bits) = (request.method, request.bits);
     let builtin;

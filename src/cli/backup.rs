@@ -3,10 +3,9 @@
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Seek as _};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use indicatif::ProgressBar;
 
 use super::servers::{ServersArgs, require_quorum};
@@ -72,7 +71,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// No server sent its whole ledger, or the file could not be written.
-pub fn run_backup(args: &BackupArgs) -> anyhow::Result<ExitCode> {
+pub fn run_backup(args: &BackupArgs) -> Result<exit::Code> {
     files::check_overwrite(&args.out, args.force)?;
     let (client, stop) = args.servers.client(ATTEMPT_TIMEOUT)?;
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
@@ -99,10 +98,8 @@ pub fn run_backup(args: &BackupArgs) -> anyhow::Result<ExitCode> {
         .map_err(|error| anyhow!("the backup is corrupt: {error}"))?;
     files::persist(temporary, &args.out, args.force).with_context(context)?;
     let (records, out) = (head.records, args.out.display());
-    output::print(&format!(
-        "{records} records, {bytes} bytes, written to {out}; head {}\n",
-        head.hash
-    ));
+    let hash = head.hash;
+    output::print(&format!("{records} records, {bytes} bytes, written to {out}; head {hash}\n"));
     if watermark_keys.contains(&None) {
         output::error(
             &"the watermark key was omitted, because these nodes have no secret to seal it with; \
@@ -114,14 +111,14 @@ pub fn run_backup(args: &BackupArgs) -> anyhow::Result<ExitCode> {
              a copy of that secret (cluster.secret in a data directory, or your --secret-file)",
         );
     }
-    Ok(ExitCode::from(exit::OK))
+    Ok(exit::OK)
 }
 
 /// Verifies the backup, then adds its records to the ledger.
 ///
 /// # Errors
 /// The file is unreadable or corrupt, or no server accepted the records.
-pub fn run_restore(args: &RestoreArgs) -> anyhow::Result<ExitCode> {
+pub fn run_restore(args: &RestoreArgs) -> Result<exit::Code> {
     let file = args.file.display();
     let context = || format!("cannot read {file}");
     let open = || File::open(&args.file).map(BufReader::new).with_context(context);
@@ -173,17 +170,14 @@ pub fn run_restore(args: &RestoreArgs) -> anyhow::Result<ExitCode> {
             ));
         }
     }
-    Ok(ExitCode::from(code))
+    Ok(code)
 }
 
-/// Decrypts a backup's watermark keys with the secret in `secret_file`. Without that file, returns
+/// Decrypts a backup's watermark keys with the file `secret`. Without that file, returns
 /// the keys sealed, for the cluster to decrypt.
-fn open_keys(
-    keys: Vec<Option<String>>,
-    secret_file: Option<&Path>,
-) -> anyhow::Result<WatermarkKeysRequest> {
+fn open_keys(keys: Vec<Option<String>>, secret: Option<&Path>) -> Result<WatermarkKeysRequest> {
     let sealed: Vec<String> = keys.into_iter().flatten().collect();
-    let Some(file) = secret_file else {
+    let Some(file) = secret else {
         return Ok(WatermarkKeysRequest { sealed, plain: Vec::new() });
     };
     let secret = ClusterSecret::read_any(file)?;

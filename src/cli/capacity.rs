@@ -1,7 +1,6 @@
 //! `stegcluster capacity`: shows the steganographic capacity of cover images.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use super::backend::{BackendArgs, report_error};
 use super::files::{expand, read};
@@ -33,7 +32,7 @@ pub struct CapacityArgs {
 ///
 /// # Errors
 /// A cover cannot be read, or the backend cannot be opened.
-pub fn run(args: CapacityArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
     let backend = args.backend.open()?;
     let covers = expand(&args.cover)?;
     // `None` selects the node's default cover.
@@ -53,7 +52,7 @@ pub fn run(args: CapacityArgs) -> anyhow::Result<ExitCode> {
             Err(error) => code = report_error(&name, &error),
         }
     }
-    Ok(ExitCode::from(code))
+    Ok(code)
 }
 
 fn table(response: &CapacityResponse) -> String {

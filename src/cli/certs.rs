@@ -1,11 +1,10 @@
 //! `stegcluster certs`: creates a private CA and issues certificates.
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use anyhow::Context as _;
 
-use super::output;
+use super::{exit, output};
 use crate::auth::certificates::{CertInfo, read_chain};
 use crate::auth::issue::{self, CA_CERT, CA_KEY, CertAuthority, IssueError, IssuedCert};
 use crate::ident::NodeName;
@@ -103,14 +102,14 @@ fn days() -> clap::builder::RangedI64ValueParser<u32> {
 ///
 /// # Errors
 /// A file exists, or cannot be read or written.
-pub fn run(args: &CertsArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: &CertsArgs) -> anyhow::Result<exit::Code> {
     output::print(&match &args.action {
         CertsCommand::Init { dir, name, days } => init(dir, name, *days)?,
         CertsCommand::Node { name, issue } => node(name, issue)?,
         CertsCommand::Host { name, issue } => host(name.as_str(), issue)?,
         CertsCommand::Show { files } => show(files)?,
     });
-    Ok(ExitCode::SUCCESS)
+    Ok(exit::OK)
 }
 
 fn init(dir: &Path, name: &str, days: u32) -> anyhow::Result<String> {
@@ -123,11 +122,8 @@ fn init(dir: &Path, name: &str, days: u32) -> anyhow::Result<String> {
     issue::write_new(&key, issued.key.as_bytes(), 0o600)?;
     issue::write_new(&cert, issued.cert.as_bytes(), 0o644)?;
     let (cert, key) = (cert.display(), key.display());
-    let dir_flag = if dir == Path::new(DEFAULT_DIR) {
-        String::new()
-    } else {
-        format!(" --dir {}", dir.display())
-    };
+    let is_default = dir == Path::new(DEFAULT_DIR);
+    let dir_flag = if is_default { String::new() } else { format!(" --dir {}", dir.display()) };
     Ok(format!(
         "{cert}  the CA's certificate: for every node and every client\n\
          {key}  its key: anybody who has it can add nodes; keep it off the nodes; back it up\n\n\

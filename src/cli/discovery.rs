@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::bail;
 use itertools::Itertools as _;
 
-use super::health;
+use super::health::{self, StatusResult};
 use super::local_node::{self, LocalNode};
 use crate::api::cluster::{ClusterStatus, NodeStatus};
 use crate::auth::RootCerts;
@@ -126,16 +126,12 @@ impl Seeds {
         let mut cluster = Cluster::query(self.unverified(), timeout, |status| {
             *first.get_or_insert(status.cluster_uuid) == status.cluster_uuid
         });
-        let members: Vec<Server> =
-            cluster.unreachable().filter_map(|n| cluster.address(n)).collect();
+        let members = cluster.unreachable().filter_map(|node| cluster.address(node)).collect_vec();
         let is_empty = cluster.nodes.is_empty();
         // Drop errors from unrelated services on these ports, which lack our error codes.
         cluster.failures.retain(|(server, error)| match error {
-            ClientError::Rejected { code: Some(_), .. } | ClientError::Untrusted { .. }
-                if is_empty =>
-            {
-                true
-            }
+            ClientError::Rejected { code: Some(_), .. } if is_empty => true,
+            ClientError::Untrusted { .. } if is_empty => true,
             _ => members.contains(server),
         });
         Cluster { is_fallback: true, ..cluster }
@@ -148,10 +144,7 @@ fn has_member(status: &ClusterStatus, local: &LocalNode) -> bool {
 }
 
 /// Fetches the status of all `servers` concurrently.
-fn fetch_statuses(
-    servers: Option<Servers>,
-    timeout: Duration,
-) -> Vec<(Server, health::StatusResult)> {
+fn fetch_statuses(servers: Option<Servers>, timeout: Duration) -> Vec<(Server, StatusResult)> {
     let Some(servers) = servers else { return Vec::new() };
     let policy = RetryPolicy { connect_timeout: timeout / 2, ..RetryPolicy::default() };
     let client = Client::new(servers, policy, StopSignal::new());
@@ -174,8 +167,7 @@ impl Cluster {
             }
         }
         let others = cluster.unreachable().filter_map(|node| cluster.address(node));
-        let others =
-            cluster.seeds.with_list(others.filter(|server| !cluster.has_contacted(server)));
+        let others = cluster.seeds.with_list(others.filter(|it| !cluster.contacted().contains(it)));
         for (server, mut response) in fetch_statuses(others, timeout) {
             // Behind a port mapping, a member's address may lead to an unrelated node.
             if response.as_ref().is_ok_and(|status| !cluster.includes(status)) {
@@ -187,7 +179,7 @@ impl Cluster {
         cluster
     }
 
-    fn add(&mut self, server: Server, response: health::StatusResult) {
+    fn add(&mut self, server: Server, response: StatusResult) {
         match response {
             Ok(status) if self.statuses().any(|known| is_same_node(known, &status)) => {}
             Ok(status) => self.nodes.push((server, status)),
@@ -261,10 +253,6 @@ impl Cluster {
         self.nodes.iter().map(|(server, _)| server).chain(failed)
     }
 
-    fn has_contacted(&self, server: &Server) -> bool {
-        self.contacted().any(|contacted| contacted == server)
-    }
-
     /// Returns true if a server sent a status or an HTTP error.
     pub fn is_reachable(&self) -> bool {
         !self.nodes.is_empty() || self.failures.iter().any(|(_, error)| !error.is_unreachable())
@@ -322,7 +310,7 @@ impl Cluster {
         let candidate = |node: LocalNode| {
             let token: Token = node.admin_token.as_ref()?.parse().ok()?;
             let local = self.server_at(&node.address)?;
-            if node.is_trusted || self.has_contacted(&local) {
+            if node.is_trusted || self.contacted().contains(&local) {
                 return Some((local, token));
             }
             // Any user can announce a node, so trust its address only if it is in the member list.
@@ -334,7 +322,7 @@ impl Cluster {
         let mut responses =
             fetch_statuses(servers.map(|it| it.with_token(None)), STATUS_TIMEOUT * 3);
         responses.sort_by_key(|(_, status)| !status.as_ref().is_ok_and(|status| status.quorum));
-        let relay = |(server, status): (Server, health::StatusResult)| {
+        let relay = |(server, status): (Server, StatusResult)| {
             let node = status.ok().filter(|status| self.includes(status))?.node?;
             let (_, token) = candidates.iter().find(|(known, _)| *known == server)?;
             Some(Relay { node, server, token: token.clone() })
@@ -370,15 +358,15 @@ impl Cluster {
         for node in healthy {
             let is_node =
                 |it: &ClusterStatus| it.node.as_ref() == Some(&node.id) && self.includes(it);
-            let server = all.clone().find(|(_, status)| is_node(status));
-            ensure!(
-                server.is_some(),
-                "this command must watch every node, and cannot reach {} at {}{cause}; run it on \
-                 a host that can",
-                node.id,
-                health::address(node, node.http_port)
-            );
-            servers.extend(server.map(|(server, _)| server.clone()));
+            let Some((server, _)) = all.clone().find(|(_, status)| is_node(status)) else {
+                bail!(
+                    "this command must watch every node, and cannot reach {} at {}{cause}; run it \
+                     on a host that can",
+                    node.id,
+                    health::address(node, node.http_port)
+                );
+            };
+            servers.push(server.clone());
         }
         let servers = self.seeds.with_list(servers).unwrap_or_else(|| self.servers());
         Ok(servers.with_relays(self.relays()))

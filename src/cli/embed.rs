@@ -1,8 +1,8 @@
 //! `stegcluster embed`: embeds files in cover images.
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
+use anyhow::Result;
 use zeroize::Zeroizing;
 
 use super::backend::{BackendArgs, EmbedOutput, report_error};
@@ -76,7 +76,7 @@ pub struct EmbedArgs {
 ///
 /// # Errors
 /// The cover or passphrase cannot be read, an output file exists, or the backend cannot be opened.
-pub fn run(args: EmbedArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     process::disable_core_dumps();
     let secrets = expand(&args.secrets)?;
     let cover = args.cover.as_deref().map(read).transpose()?;
@@ -86,11 +86,9 @@ pub fn run(args: EmbedArgs) -> anyhow::Result<ExitCode> {
     let method = stego::method_for(is_jpeg, args.method, args.bits, format, encrypted);
     let extension = if method == Ok(Method::Jpeg) { "jpg" } else { "png" };
     let targets = targets(&secrets, &args.out, |name| format!("{name}.{extension}"))?;
-    anyhow::ensure!(
-        args.id.is_none() || secrets.len() == 1,
-        "--id works with one file only, and {} are given",
-        secrets.len()
-    );
+    if args.id.is_some() && secrets.len() != 1 {
+        anyhow::bail!("--id works with one file only, and {} are given", secrets.len());
+    }
     targets.iter().try_for_each(|target| check_overwrite(target, args.force))?;
     // The output falls back to PNG if the secret exceeds the JPEG capacity.
     let may_become_png = extension == "jpg" && args.out.is_dir();
@@ -130,7 +128,7 @@ pub fn run(args: EmbedArgs) -> anyhow::Result<ExitCode> {
             }
         }
     }
-    Ok(ExitCode::from(code))
+    Ok(code)
 }
 
 /// Infers the output format from the file extension.
@@ -146,14 +144,14 @@ fn format_from_path(out: &Path) -> OutputFormat {
 fn print_result(
     args: &EmbedArgs,
     embedded: &EmbedOutput,
-    secret_bytes: usize,
+    size: usize,
     target: &Path,
-) -> anyhow::Result<()> {
+) -> Result<()> {
     let mut text = if args.json {
         output::json(&embedded.json)?
     } else {
         format!(
-            "{secret_bytes} bytes embedded by {} in {} ({} bytes); {}\n",
+            "{size} bytes embedded by {} in {} ({} bytes); {}\n",
             embedded.method,
             target.display(),
             embedded.image.len(),
@@ -190,7 +188,7 @@ fn report(quality: &Quality) -> String {
 ///
 /// # Errors
 /// The file cannot be read, or its first line is empty.
-pub(super) fn passphrase(path: Option<&PathBuf>) -> anyhow::Result<Option<Zeroizing<String>>> {
+pub(super) fn passphrase(path: Option<&PathBuf>) -> Result<Option<Zeroizing<String>>> {
     let Some(path) = path else { return Ok(None) };
     let line = files::first_line(path)?;
     anyhow::ensure!(!line.is_empty(), "{} has no passphrase on its first line", path.display());

@@ -4,56 +4,59 @@ use crate::config::raw::ConfigError;
 use crate::node::NodeError;
 use crate::tools::client::{ClientError, RetryError};
 
+/// A process exit code.
+pub type Code = u8;
+
 /// An exit code and its description for the man page.
-pub type CodeDoc = (u8, &'static str);
+pub type CodeDoc = (Code, &'static str);
 
 /// Invalid flags or configuration. Clap uses the same code.
-pub const USAGE: u8 = 2;
+pub const USAGE: Code = 2;
 /// Success.
-pub const OK: u8 = 0;
+pub const OK: Code = 0;
 /// The command failed, or succeeded only in part.
-pub const FAILED: u8 = 1;
+pub const FAILED: Code = 1;
 /// `bench` and `failover-drill`: the measurement itself could not run.
-pub const COULD_NOT_RUN: u8 = 3;
+pub const COULD_NOT_RUN: Code = 3;
 /// No server responded.
-pub const UNREACHABLE: u8 = 4;
+pub const UNREACHABLE: Code = 4;
 
 /// `status`: a node is down, but the cluster is available.
-pub const DEGRADED: u8 = 1;
+pub const DEGRADED: Code = 1;
 /// `status`: nodes respond, but there is no quorum. Shares its value with [`USAGE`].
-pub const NO_QUORUM: u8 = 2;
+pub const NO_QUORUM: Code = 2;
 /// `status`: two leaders of one term, or nodes of different clusters.
-pub const CONFLICT: u8 = 3;
+pub const CONFLICT: Code = 3;
 
 /// `serve`: a disk write exceeded `fsync_exit_ms`.
-pub const DISK_STUCK: u8 = 5;
+pub const DISK_STUCK: Code = 5;
 
 /// `serve`: a drill stopped the node with `/admin/fail`. The supervisor should restart it.
-pub const RESTART: u8 = 6;
+pub const RESTART: Code = 6;
 
 /// `serve`: the node was removed from its cluster. The supervisor must not restart it.
-pub const REMOVED: u8 = 7;
+pub const REMOVED: Code = 7;
 
 /// `serve`: the node's data is corrupt or lost and cannot be repaired from peers, or corruption
 /// keeps recurring. A restart would not help.
-pub const CORRUPT: u8 = 8;
+pub const CORRUPT: Code = 8;
 
 /// `failover-drill`: an acknowledged record was lost, duplicated or modified, a linearizable read
 /// was stale, or a term had two leaders.
-pub const SAFETY_VIOLATED: u8 = 1;
+pub const SAFETY_VIOLATED: Code = 1;
 /// `failover-drill`: nothing was lost, but an SLO was missed or the cluster did not recover.
-pub const TARGET_MISSED: u8 = 2;
+pub const TARGET_MISSED: Code = 2;
 
 /// `doctor`: some checks produced warnings.
-pub const WARNINGS: u8 = 1;
+pub const WARNINGS: Code = 1;
 /// `doctor`: some checks failed.
-pub const PROBLEMS: u8 = 3;
+pub const PROBLEMS: Code = 3;
 
 /// `analyze`: every image was read, and at least one contains a payload.
-pub const PAYLOAD_FOUND: u8 = 3;
+pub const PAYLOAD_FOUND: Code = 3;
 
 /// Maps a command's error to its exit code.
-pub fn from_error(error: &anyhow::Error) -> u8 {
+pub fn from_error(error: &anyhow::Error) -> Code {
     let last = error.downcast_ref::<RetryError>().map(|error| &error.last);
     if let Some(error) = last.or_else(|| error.downcast_ref::<ClientError>()) {
         return if error.is_unreachable() { UNREACHABLE } else { FAILED };

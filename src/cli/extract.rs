@@ -1,7 +1,6 @@
 //! `stegcluster extract`: extracts embedded files from stego images.
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use super::backend::{BackendArgs, ExtractOutput, report_error};
 use super::embed::passphrase;
@@ -43,7 +42,7 @@ pub struct ExtractArgs {
 ///
 /// # Errors
 /// The passphrase cannot be read, the output file exists, or the backend cannot be opened.
-pub fn run(args: ExtractArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
     process::disable_core_dumps();
     let images = expand(&args.images)?;
     // The output directory, or `None` if --out is a file.
@@ -93,7 +92,7 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<ExitCode> {
             code = report_error(&image.display().to_string(), &error);
         }
     }
-    Ok(ExitCode::from(code))
+    Ok(code)
 }
 
 /// Returns the embedded file name, or one derived from the image's name. Strips leading dots and

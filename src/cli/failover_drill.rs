@@ -2,7 +2,6 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use anyhow::ensure;
 
@@ -116,7 +115,7 @@ pub struct FailoverDrillArgs {
 ///
 /// # Errors
 /// None: failures are printed and mapped to the exit code.
-pub fn run(args: FailoverDrillArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
     let DrillSetup { mut target, interrupt, name_width } = match args.setup() {
         Ok(setup) => setup,
         Err(error) => return Ok(output::fail(exit::COULD_NOT_RUN, &format!("{error:#}"))),
@@ -166,7 +165,7 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<ExitCode> {
         // A safety violation takes precedence over the write error.
         code = if report.is_safe() { exit::COULD_NOT_RUN } else { exit::SAFETY_VIOLATED };
     }
-    Ok(ExitCode::from(code))
+    Ok(code)
 }
 
 /// Preserves the temporary directory of local nodes, and prints its path.
@@ -297,10 +296,8 @@ impl FaultTable {
         }
     }
 
-    fn line(
-        &self,
-        [number, fault, leaders, elect, commit, gap, rejoin, failed]: [&str; 8],
-    ) -> String {
+    fn line(&self, cells: [&str; 8]) -> String {
+        let [number, fault, leaders, elect, commit, gap, rejoin, failed] = cells;
         let Self { number_width, fault_width, leaders_width } = *self;
         format!(
             "{number:>number_width$}  {fault:fault_width$}  {leaders:leaders_width$}  {elect:>5}  \
@@ -323,7 +320,7 @@ impl FaultTable {
             &(report.failed + report.unknown).to_string(),
         ]);
         if verbose {
-            let event = |it: &Milestone| format!("{} {}", output::ms(Some(it.t_ms)), it.label);
+            let event = |it: &Milestone| format!("{} {}", output::ms(it.t_ms), it.label);
             let events: Vec<String> = report.timeline.iter().map(event).collect();
             for line in term::wrapped(&events.join(" > "), WIDTH - 4, 0) {
                 text += &format!("    {line}\n");
@@ -398,7 +395,7 @@ fn details(report: &DrillReport) -> String {
         summary.counts.failed,
         summary.counts.unknown,
         summary.counts.retried,
-        output::ms(Some(summary.max_gap_ms)),
+        output::ms(summary.max_gap_ms),
         report.seed
     );
     text += &format!(
@@ -430,18 +427,12 @@ fn stages(fault: &str, times: &TimingStats) -> String {
     format!("{fault}, medians from the fault on: {}\n", parts.join(", "))
 }
 
-fn row(
-    fault: &str,
-    iterations: usize,
-    times: &TimingStats,
-    failed: u64,
-    unknown: u64,
-) -> Vec<String> {
+fn row(fault: &str, count: usize, times: &TimingStats, failed: u64, unknown: u64) -> Vec<String> {
     let pair = |time: &str| match times[time] {
         Quantiles { p50: None, .. } => "-".to_owned(),
         Quantiles { p50, max, .. } => format!("{}/{}", output::ms(p50), output::ms(max)),
     };
-    let mut cells = vec![fault.to_owned(), iterations.to_string()];
+    let mut cells = vec![fault.to_owned(), count.to_string()];
     let columns = ["detect_ms", "elect_ms", "first_commit_ms", "client_gap_ms", "rejoin_ms"];
     cells.extend(columns.map(pair));
     cells.extend([failed.to_string(), unknown.to_string()]);

@@ -7,7 +7,7 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, Result};
 use tempfile::NamedTempFile;
 use zeroize::Zeroizing;
 
@@ -39,7 +39,7 @@ pub fn is_image(path: &Path) -> bool {
 ///
 /// # Errors
 /// A pattern is invalid or matches nothing.
-pub fn expand(args: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
+pub fn expand(args: &[PathBuf]) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for name in args {
         let text = name.to_string_lossy();
@@ -65,11 +65,7 @@ pub fn expand(args: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
 ///
 /// # Errors
 /// A directory cannot be read.
-pub fn list(
-    dir: &Path,
-    recursive: bool,
-    filter: fn(&Path) -> bool,
-) -> anyhow::Result<Vec<PathBuf>> {
+pub fn list(dir: &Path, recursive: bool, filter: fn(&Path) -> bool) -> Result<Vec<PathBuf>> {
     let unreadable = |cause| ReadError { path: dir.to_owned(), cause };
     let mut files = Vec::new();
     for entry in dir.read_dir().map_err(unreadable)? {
@@ -96,7 +92,7 @@ pub struct ReadError {
 ///
 /// # Errors
 /// The file cannot be read.
-pub fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
+pub fn read(path: &Path) -> Result<Vec<u8>> {
     if is_stdio(path) {
         let mut bytes = Vec::new();
         io::stdin().lock().read_to_end(&mut bytes).context("cannot read standard input")?;
@@ -110,7 +106,7 @@ pub fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
 ///
 /// # Errors
 /// The file cannot be read.
-pub fn first_line(path: &Path) -> anyhow::Result<Zeroizing<String>> {
+pub fn first_line(path: &Path) -> Result<Zeroizing<String>> {
     let text = fs::read_to_string(path).map(Zeroizing::new);
     let text = text.with_context(|| format!("cannot read {}", path.display()))?;
     Ok(Zeroizing::new(text.lines().next().unwrap_or_default().to_owned()))
@@ -125,7 +121,7 @@ pub fn targets(
     files: &[PathBuf],
     out: &Path,
     rename: impl Fn(&str) -> String,
-) -> anyhow::Result<Vec<PathBuf>> {
+) -> Result<Vec<PathBuf>> {
     if !out.is_dir() {
         anyhow::ensure!(
             files.len() == 1,
@@ -148,7 +144,7 @@ pub fn targets(
 ///
 /// # Errors
 /// The file exists, and `force` is not set.
-pub fn check_overwrite(path: &Path, force: bool) -> anyhow::Result<()> {
+pub fn check_overwrite(path: &Path, force: bool) -> Result<()> {
     let exists = !force && !is_stdio(path) && path.symlink_metadata().is_ok();
     anyhow::ensure!(!exists, "{} exists already; --force overwrites it", path.display());
     Ok(())
@@ -158,7 +154,7 @@ pub fn check_overwrite(path: &Path, force: bool) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// The file cannot be written, or it exists and `force` is not set.
-pub fn write(path: &Path, bytes: &[u8], force: bool) -> anyhow::Result<()> {
+pub fn write(path: &Path, bytes: &[u8], force: bool) -> Result<()> {
     let context = || format!("cannot write {}", path.display());
     if is_stdio(path) {
         let mut stdout = io::stdout().lock();
@@ -194,7 +190,7 @@ pub fn persist(temporary: NamedTempFile, path: &Path, force: bool) -> io::Result
 ///
 /// # Errors
 /// The file cannot be written, or it exists and `force` is not set.
-pub fn create(path: &Path, force: bool) -> anyhow::Result<fs::File> {
+pub fn create(path: &Path, force: bool) -> Result<fs::File> {
     check_overwrite(path, force)?;
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).create_new(!force);

@@ -41,11 +41,8 @@ pub fn address(node: &NodeStatus, port: u16) -> String {
 /// Combines the status responses of all servers into one report.
 pub fn assess(results: &[StatusResult]) -> HealthReport {
     let statuses: Vec<&ClusterStatus> = results.iter().flatten().collect();
-    let errors: Vec<String> = results
-        .iter()
-        .filter_map(|result| result.as_ref().err())
-        .map(ToString::to_string)
-        .collect();
+    let errors = results.iter().filter_map(|result| result.as_ref().err());
+    let errors = errors.map(ToString::to_string).collect();
     let Some((health, best)) = classify(&statuses) else {
         let (health, disagreements) = (Health::Unreachable, Vec::new());
         return HealthReport { health, status: None, disagreements, errors };
@@ -78,13 +75,10 @@ pub fn classify<'a>(statuses: &[&'a ClusterStatus]) -> Option<(Health, &'a Clust
 fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
     let mut merged = best.clone();
     for node in &mut merged.nodes {
-        let Some(own) =
-            statuses.iter().find_map(|status| status.own().filter(|own| own.id == node.id))
-        else {
-            continue;
-        };
+        let mut self_reports = statuses.iter().filter_map(|status| status.own());
+        let Some(own) = self_reports.find(|own| own.id == node.id) else { continue };
         // Keep these fields from `best`, because they describe how peers see the node.
-        let entry = NodeStatus {
+        *node = NodeStatus {
             last_contact_ms: node.last_contact_ms,
             rtt_ms: node.rtt_ms,
             last_error: node.last_error.clone(),
@@ -95,21 +89,17 @@ fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
             raft_id: node.raft_id,
             ..own.clone()
         };
-        *node = entry;
     }
     // Group identical warnings, and list the nodes that report each.
-    let mut reporters = std::collections::BTreeMap::<&str, Vec<&str>>::new();
+    let mut reporters = std::collections::BTreeMap::<&str, Vec<_>>::new();
     for status in statuses {
         for warning in &status.warnings {
-            reporters
-                .entry(warning)
-                .or_default()
-                .extend(status.node.as_ref().map(|it| it.as_str()));
+            reporters.entry(warning).or_default().extend(status.node.as_ref());
         }
     }
     merged.warnings = reporters
         .iter()
-        .map(|(warning, nodes)| format!("{}: {warning}", nodes.join(", ")))
+        .map(|(warning, nodes)| format!("{}: {warning}", nodes.iter().join(", ")))
         .collect();
     // Recompute the lag from the self-reported indexes, which are newer than those in `best`.
     let commit = merged.nodes.iter().map(|node| node.commit).max().unwrap_or(0);
@@ -139,11 +129,10 @@ fn disagreements(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> Vec<Strin
             continue;
         }
         if (&status.leader_id, status.term) != (&best.leader_id, best.term) {
-            messages.push(format!(
-                "{reference} reports that {}; {other} reports that {}",
-                leader(best),
-                leader(status)
-            ));
+            let ours = leader(best);
+            let theirs = leader(status);
+            messages
+                .push(format!("{reference} reports that {ours}; {other} reports that {theirs}"));
         }
         if voters(status) != voters(best) {
             let (ours, theirs) = (voters(best), voters(status));
@@ -154,8 +143,8 @@ fn disagreements(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> Vec<Strin
         messages.push(format!("the ledgers of {} and {} differ", a.id, b.id));
     }
     for status in statuses {
-        let (reporter, up) =
-            (name(status), |id| statuses.iter().any(|s| s.node.as_ref() == Some(id)));
+        let reporter = name(status);
+        let up = |id| statuses.iter().any(|status| status.node.as_ref() == Some(id));
         // Both nodes responded to us, so the link between them must be broken.
         for node in status.nodes.iter().filter(|node| !node.healthy && up(&node.id)) {
             let Some(last_error) = &node.last_error else { continue };

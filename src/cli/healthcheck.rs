@@ -1,6 +1,5 @@
 //! `stegcluster healthcheck`: probes `/readyz`, for containers that have no shell or curl.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -28,9 +27,9 @@ pub struct HealthcheckArgs {
 }
 
 /// Runs the check. Every failure has exit code 1, as Docker requires.
-pub fn run(args: &HealthcheckArgs) -> ExitCode {
+pub fn run(args: &HealthcheckArgs) -> exit::Code {
     match check(args) {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(()) => exit::OK,
         Err(error) => output::fail(exit::FAILED, &format!("{error:#}")),
     }
 }

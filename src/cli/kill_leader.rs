@@ -1,6 +1,5 @@
 //! `stegcluster kill-leader`: runs a single drill iteration, and prints the failover timeline.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -88,7 +87,7 @@ struct TimelineStep {
 ///
 /// # Errors
 /// There is no leader, the fault cannot be injected, or the failover times out.
-pub fn run(args: KillLeaderArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
     let cluster = ready_for_faults(&args.servers.seeds()?.discover(STATUS_TIMEOUT))?;
     let (status, servers) = (cluster.status()?, cluster.fault_targets(args.force)?);
     let stop = interrupt()?.graceful;
@@ -150,7 +149,7 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<ExitCode> {
         "{old} did not come back within {timeout_ms} ms; a supervisor must start it again \
          (serve --supervise, or systemd)"
     );
-    Ok(ExitCode::from(exit::OK))
+    Ok(exit::OK)
 }
 
 /// Returns the observed failover stages in chronological order.
@@ -174,7 +173,7 @@ fn timeline(failover: &IterationReport) -> Vec<TimelineStep> {
 
 fn summary(report: &FailoverReport) -> String {
     let FailoverReport { old_leader, old_term, new_leader, term, .. } = report;
-    let (elect, pause) = (output::ms(Some(report.elect_ms)), output::ms(report.write_pause_ms));
+    let (elect, pause) = (output::ms(report.elect_ms), output::ms(report.write_pause_ms));
     format!(
         "{old_leader} (term {old_term}) was lost; {new_leader} leads in term {term} after {elect} ms; \
          no write for {pause} ms\n"

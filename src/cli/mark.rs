@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use anyhow::Context as _;
 use serde::Serialize;
@@ -61,7 +60,7 @@ struct MarkOutput<'a> {
 ///
 /// # Errors
 /// The recipients cannot be read, or a pattern matches nothing.
-pub fn run(args: &MarkArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: &MarkArgs) -> anyhow::Result<exit::Code> {
     let recipients = recipients(args)?;
     let images = expand(&args.images)?;
     if let Some(out) = &args.out {
@@ -77,7 +76,7 @@ pub fn run(args: &MarkArgs) -> anyhow::Result<ExitCode> {
             Err(error) => code = report_error(&image.display().to_string(), &error),
         }
     }
-    Ok(ExitCode::from(code))
+    Ok(code)
 }
 
 /// Watermarks one image for each recipient. Returns the exit code.
@@ -87,7 +86,7 @@ fn mark(
     image: &Path,
     recipients: &[Recipient],
     names: &mut NameAllocator,
-) -> anyhow::Result<u8> {
+) -> anyhow::Result<exit::Code> {
     let bytes = read(image)?;
     let expected = if is_jpeg(&bytes) { "image/jpeg" } else { "image/png" };
     let mut target = |recipient: &Recipient, media_type: &str| {
@@ -118,7 +117,8 @@ fn mark(
         files::write(&path, &copy, args.force)?;
         if response.durability == Durability::Local {
             let node = &response.record.record.node;
-            response.warnings.push(format!("only {node} has the record until a quorum returns"));
+            let warning = format!("only {node} has the record until a quorum returns");
+            response.warnings.push(warning);
         }
         for warning in &response.warnings {
             if warnings.insert(warning.clone()) {
@@ -175,14 +175,11 @@ impl NameAllocator {
         let name = name.map_or("image".into(), |name| name.to_string_lossy());
         let dir = out.as_deref().or(image.parent()).unwrap_or(Path::new(""));
         let path = dir.join(copy_name(&name, recipient, media_type));
+        let stem = path.file_stem().unwrap_or_default().display();
+        let extension = path.extension().unwrap_or_default().display();
         let numbered = |number: u32| match number {
             1 => path.clone(),
-            _ => {
-                let (stem, extension) = (path.file_stem(), path.extension());
-                let [stem, extension] =
-                    [stem, extension].map(|part| part.unwrap_or_default().to_string_lossy());
-                path.with_file_name(format!("{stem}-{number}.{extension}"))
-            }
+            _ => path.with_file_name(format!("{stem}-{number}.{extension}")),
         };
         let is_new = |path: &PathBuf| self.used.insert(path.to_string_lossy().to_lowercase());
         (1..).map(numbered).find(is_new).unwrap_or_default()

@@ -1,9 +1,8 @@
 //! `stegcluster members`: lists the members, and runs membership changes step by step.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{Result, bail, ensure};
 use itertools::Itertools as _;
 
 use super::servers::{ServersArgs, require_quorum};
@@ -134,7 +133,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 ///
 /// # Errors
 /// No server is reachable, or the change is rejected or times out.
-pub fn run(args: MembersArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: MembersArgs) -> Result<exit::Code> {
     let (client, stop) = args.servers.admin_client(REQUEST_TIMEOUT)?;
     if !matches!(args.action, MembersCommand::List { .. } | MembersCommand::Form { .. }) {
         require_quorum(client.servers(), &stop)?;
@@ -153,7 +152,7 @@ pub fn run(args: MembersArgs) -> anyhow::Result<ExitCode> {
         MembersCommand::Replace { old, new } => change.replace(old, new)?,
         MembersCommand::Form { without } => change.form(without)?,
     }
-    Ok(ExitCode::from(exit::OK))
+    Ok(exit::OK)
 }
 
 fn table(status: &ClusterStatus) -> String {
@@ -200,25 +199,19 @@ impl MemberChange {
 
     fn status(&self) -> Result<ClusterStatus, ClientError> {
         let responses = self.client.statuses(STATUS_TIMEOUT);
-        match health::classify(&responses.iter().flatten().collect_vec()) {
-            Some((_, best)) => Ok(best.clone()),
-            None => {
-                Err(responses.into_iter().find_map(Result::err).unwrap_or(ClientError::Stopped))
-            }
+        if let Some((_, best)) = health::classify(&responses.iter().flatten().collect_vec()) {
+            return Ok(best.clone());
         }
+        Err(responses.into_iter().find_map(Result::err).unwrap_or(ClientError::Stopped))
     }
 
-    /// Polls the status until `is_done` returns true, fails or times out. `goal` prefixes errors.
-    fn wait(
-        &self,
-        goal: &str,
-        mut is_done: impl FnMut(&ClusterStatus) -> anyhow::Result<bool>,
-    ) -> anyhow::Result<()> {
+    /// Polls the status until `done` returns true, fails or times out. `goal` prefixes errors.
+    fn wait(&self, goal: &str, mut done: impl FnMut(&ClusterStatus) -> Result<bool>) -> Result<()> {
         let deadline = clock::now() + self.timeout;
         loop {
             // Tolerate a temporarily unreachable cluster.
             if let Ok(status) = self.status()
-                && is_done(&status)?
+                && done(&status)?
             {
                 return Ok(());
             }
@@ -227,7 +220,7 @@ impl MemberChange {
         }
     }
 
-    fn replace(&self, old: &NodeName, new: &NewNode) -> anyhow::Result<()> {
+    fn replace(&self, old: &NodeName, new: &NewNode) -> Result<()> {
         // A dead voter may block promotion, so remove it while the new node is still a learner.
         if find_node(&self.status()?, old).is_some_and(|node| !node.healthy) {
             self.add(new, TargetRole::Learner)?;
@@ -238,7 +231,7 @@ impl MemberChange {
         self.remove(old)
     }
 
-    fn add(&self, new: &NewNode, role: TargetRole) -> anyhow::Result<()> {
+    fn add(&self, new: &NewNode, role: TargetRole) -> Result<()> {
         let name = &new.name;
         let server = &self.client.servers().default_to_https(new.server.clone());
         if find_node(&self.status()?, name).is_some_and(|node| node.voter && node.healthy) {
@@ -298,7 +291,7 @@ impl MemberChange {
         })
     }
 
-    fn remove(&self, name: &NodeName) -> anyhow::Result<()> {
+    fn remove(&self, name: &NodeName) -> Result<()> {
         let status = self.status()?;
         let Some(node) = find_node(&status, name).filter(|node| node.raft_id.is_some()) else {
             bail!("{name} is not a member; see members list");
@@ -333,7 +326,7 @@ impl MemberChange {
         Ok(())
     }
 
-    fn form(&self, without: &[NodeName]) -> anyhow::Result<()> {
+    fn form(&self, without: &[NodeName]) -> Result<()> {
         let request = FormRequest { without: without.iter().cloned().collect() };
         self.log(&self.client.form(&request)?.done);
         self.wait("waiting for the new cluster to have a leader", |status| {
@@ -345,7 +338,7 @@ impl MemberChange {
         })
     }
 
-    fn submit(&self, action: MembersAction, name: &NodeName) -> anyhow::Result<()> {
+    fn submit(&self, action: MembersAction, name: &NodeName) -> Result<()> {
         let request = MembersRequest { action, node: name.clone() };
         self.log(&self.client.members(&request)?.done);
         Ok(())
@@ -360,11 +353,10 @@ fn find_node<'a>(status: &'a ClusterStatus, name: &NodeName) -> Option<&'a NodeS
 fn serve_command(new: &NewNode, status: &ClusterStatus) -> String {
     let is_other_member = |node: &&NodeStatus| node.raft_id.is_some() && node.id != new.name;
     let members = status.nodes.iter().filter(is_other_member);
-    let mut peers: Vec<String> = members
-        .map(|node| {
-            format!("{}={}/{}", node.id, health::address(node, node.http_port), node.raft_port)
-        })
-        .collect();
+    let entry = |node: &NodeStatus| {
+        format!("{}={}/{}", node.id, health::address(node, node.http_port), node.raft_port)
+    };
+    let mut peers = members.map(entry).collect_vec();
     peers.push(format!("{}={}", new.name, new.server.address()));
     format!("stegcluster serve --id {} --peers {}", new.name, peers.join(","))
 }

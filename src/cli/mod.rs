@@ -120,11 +120,12 @@ pub fn run() -> ExitCode {
             cli.unwrap_or_else(|error| error.exit()).command.run()
         }
     };
-    result.unwrap_or_else(|error| output::fail(exit::from_error(&error), &format!("{error:#}")))
+    let report = |error| output::fail(exit::from_error(&error), &format!("{error:#}"));
+    ExitCode::from(result.unwrap_or_else(report))
 }
 
 impl Command {
-    fn run(self) -> anyhow::Result<ExitCode> {
+    fn run(self) -> anyhow::Result<exit::Code> {
         match self {
             Self::Serve(args) => serve::run(&args),
             Self::Status(args) => status::run(args),

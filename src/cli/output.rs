@@ -3,13 +3,12 @@
 use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use anyhow::Context as _;
 use itertools::Itertools as _;
 use serde::Serialize;
 
-use super::files;
+use super::{exit, files};
 use crate::observe::log::escape_controls;
 
 /// Escapes control characters except newlines, tabs and colour codes, so that text from a server
@@ -36,9 +35,9 @@ pub fn error(message: &dyn Display) {
 }
 
 /// Prints `message` to standard error, and returns `code` as exit code.
-pub fn fail(code: u8, message: &dyn Display) -> ExitCode {
+pub fn fail(code: exit::Code, message: &dyn Display) -> exit::Code {
     error(message);
-    ExitCode::from(code)
+    code
 }
 
 /// Returns `value` as pretty-printed JSON with a trailing newline.
@@ -117,8 +116,8 @@ pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
 }
 
 /// Formats milliseconds, with one decimal if the value is below 10.
-pub fn ms(value: Option<f64>) -> String {
-    match value {
+pub fn ms(value: impl Into<Option<f64>>) -> String {
+    match value.into() {
         None => "-".to_owned(),
         Some(value) if value < 10.0 => format!("{value:.1}"),
         Some(value) => format!("{value:.0}"),
@@ -126,8 +125,8 @@ pub fn ms(value: Option<f64>) -> String {
 }
 
 /// Formats milliseconds in a suitable unit, such as `0.4ms`, `12ms`, `3.4s` or `7min`.
-pub fn duration(ms: Option<f64>) -> String {
-    match ms {
+pub fn duration(ms: impl Into<Option<f64>>) -> String {
+    match ms.into() {
         None => "-".to_owned(),
         Some(ms) if ms < 9.95 => format!("{ms:.1}ms"),
         Some(ms) if ms < 999.5 => format!("{ms:.0}ms"),
@@ -161,8 +160,7 @@ mod tests {
 
     #[test]
     fn durations_have_a_unit() {
-        let texts =
-            [0.0, 9.94, 12.3, 999.0, 1000.0, 99_900.0, 600_000.0].map(|ms| duration(Some(ms)));
+        let texts = [0.0, 9.94, 12.3, 999.0, 1000.0, 99_900.0, 600_000.0].map(duration);
         assert_eq!(texts, ["0.0ms", "9.9ms", "12ms", "999ms", "1.0s", "99.9s", "10min"]);
         assert_eq!(duration(None), "-");
     }

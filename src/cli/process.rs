@@ -3,7 +3,7 @@
 
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
-use std::process::{Child, Command, ExitCode};
+use std::process::{Child, Command};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// The node cannot be spawned, or the signal handler cannot be installed.
-pub fn supervise(listen: SocketAddr) -> anyhow::Result<ExitCode> {
+pub fn supervise(listen: SocketAddr) -> anyhow::Result<exit::Code> {
     let (stop, running) = (StopSignal::new(), Arc::new(Mutex::new(None)));
     let (stopping, child) = (stop.clone(), running.clone());
     let on_stop = move || {
@@ -68,7 +68,7 @@ pub fn supervise(listen: SocketAddr) -> anyhow::Result<ExitCode> {
         let is_usage_error = code == exit::USAGE && attempt == 1;
         let is_final = [exit::OK, exit::REMOVED, exit::CORRUPT].contains(&code);
         if stop.is_triggered() || is_usage_error || is_final {
-            return Ok(ExitCode::from(code));
+            return Ok(code);
         }
         if started.elapsed() > BACKOFF_RESET_AFTER {
             backoff = BACKOFF_MIN;
@@ -84,11 +84,11 @@ pub fn supervise(listen: SocketAddr) -> anyhow::Result<ExitCode> {
             port = None;
         }
         if stop.wait(backoff) {
-            return Ok(ExitCode::from(code));
+            return Ok(code);
         }
         backoff = (backoff * 2).min(BACKOFF_MAX);
     }
-    Ok(ExitCode::from(exit::FAILED))
+    Ok(exit::FAILED)
 }
 
 fn terminate(node: Pid) {
@@ -158,11 +158,11 @@ pub struct ThawArgs {
 ///
 /// # Errors
 /// There is no such process.
-pub fn thaw(args: &ThawArgs) -> anyhow::Result<ExitCode> {
+pub fn thaw(args: &ThawArgs) -> anyhow::Result<exit::Code> {
     let pid = Pid::from_raw(args.pid).context("no process has this id")?;
     sleep_blocking(Duration::from_millis(args.ms));
     kill_process(pid, Signal::CONT).context("cannot resume the process")?;
-    Ok(ExitCode::SUCCESS)
+    Ok(exit::OK)
 }
 
 /// Re-execute this binary with the given arguments after a delay
@@ -176,7 +176,7 @@ pub struct RestartArgs {
 ///
 /// # Errors
 /// `exec` failed.
-pub fn restart(args: RestartArgs) -> anyhow::Result<ExitCode> {
+pub fn restart(args: RestartArgs) -> anyhow::Result<exit::Code> {
     sleep_blocking(Duration::from_millis(args.ms));
     Err(crate::node::restart::exec(args.arguments)).context("the node cannot start again")
 }

@@ -2,7 +2,6 @@
 
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -90,7 +89,7 @@ struct ScanArgs {
 ///
 /// # Errors
 /// No server responded, or the file could not be written.
-pub fn run(args: RecordsArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: RecordsArgs) -> anyhow::Result<exit::Code> {
     let (client, _) = args.servers.client(Duration::from_secs(30))?;
     match args.action {
         RecordsCommand::List { limit, all, scan, json } => {
@@ -123,7 +122,7 @@ pub fn run(args: RecordsArgs) -> anyhow::Result<ExitCode> {
             }
         }
     }
-    Ok(ExitCode::from(exit::OK))
+    Ok(exit::OK)
 }
 
 /// Reads up to `limit` records, and passes them to `sink` page by page.

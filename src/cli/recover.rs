@@ -3,7 +3,6 @@
 
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
@@ -59,7 +58,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// Recovery is unsafe, was not confirmed, or failed.
-pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
     let dir = &args.data_dir;
     let backup = args.backup.clone().unwrap_or_else(|| default_backup_dir(dir));
     if args.accept_corruption {
@@ -71,7 +70,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
             repaired.summary.records,
             repaired.cluster
         ));
-        return Ok(ExitCode::from(exit::OK));
+        return Ok(exit::OK);
     }
     let survivor = Survivor::open(dir)?;
     output::print(&describe(dir, &survivor));
@@ -83,7 +82,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
     output::print(&plan(&backup, &survivor));
     if args.dry_run {
         output::print("dry run: nothing was changed\n");
-        return Ok(ExitCode::from(exit::OK));
+        return Ok(exit::OK);
     }
     ensure!(
         args.majority_is_lost,
@@ -97,7 +96,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
         recovered.cluster,
         recovered.summary.records
     ));
-    Ok(ExitCode::from(exit::OK))
+    Ok(exit::OK)
 }
 
 fn default_backup_dir(dir: &Path) -> PathBuf {

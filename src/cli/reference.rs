@@ -6,7 +6,6 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::{Command, CommandFactory as _};
@@ -49,21 +48,24 @@ pub struct GenerateArgs {
 ///
 /// # Errors
 /// A file cannot be written.
-pub fn generate(args: &GenerateArgs) -> anyhow::Result<ExitCode> {
+pub fn generate(args: &GenerateArgs) -> anyhow::Result<exit::Code> {
     for (name, bytes) in files()? {
         let file = args.dir.join(name);
         let dir = file.parent().unwrap_or(&args.dir);
         std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         output::write(&file, bytes)?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(exit::OK)
 }
 
-/// Returns the repository-relative path and the contents of each generated file.
+/// The repository-relative path and the contents of each generated file.
+type Files = Vec<(String, Vec<u8>)>;
+
+/// Generates all man pages and completions.
 ///
 /// # Errors
 /// Never in practice: everything is written to memory.
-pub fn files() -> io::Result<Vec<(String, Vec<u8>)>> {
+pub fn files() -> io::Result<Files> {
     let root = public_command();
     let mut files = Vec::new();
     add_pages(&root, None, &mut files)?;
@@ -88,11 +90,7 @@ pub fn public_command() -> Command {
 
 /// Adds the man pages of `command` and its subcommands. `top` is the top-level subcommand that
 /// `command` belongs to.
-fn add_pages(
-    command: &Command,
-    top: Option<&str>,
-    files: &mut Vec<(String, Vec<u8>)>,
-) -> io::Result<()> {
+fn add_pages(command: &Command, top: Option<&str>, files: &mut Files) -> io::Result<()> {
     let man = Man::new(command.clone())
         .title(display_name(command).to_uppercase())
         .source(format!("{NAME} {}", env!("CARGO_PKG_VERSION")))
@@ -193,11 +191,8 @@ fn node_files(roff: &mut Roff) {
     roff.control("SH", ["FILES"]);
     item(roff, italic("./data/ID"), "The data directory (see --data-dir). It contains:");
     item(roff, italic(datadir::LOCK_FILE), "Locked while the node runs; holds its process id.");
-    item(
-        roff,
-        italic(datadir::IDENTITY_FILE),
-        "Format, node, cluster and Raft id. Shows that the directory belongs to a node.",
-    );
+    let identity = "Format, node, cluster and Raft id. Shows that the directory belongs to a node.";
+    item(roff, italic(datadir::IDENTITY_FILE), identity);
     let store = format!("{}/", datadir::STORE_DIR);
     item(roff, italic(store), "The database: Raft's log, votes, and the ledger.");
 }

@@ -3,7 +3,6 @@
 use std::ffi::OsString;
 use std::io::Write as _;
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use clap::Args;
 
@@ -60,11 +59,11 @@ impl NodeArgs {
     }
 }
 
-/// Adds each `(flag, key, value)` that has a value to `layer`.
-fn set_flags(
-    layer: &mut Layer,
-    flags: &[(&str, &str, &Option<String>)],
-) -> Result<(), ConfigError> {
+/// A flag's name, config key and value.
+type Flag<'a> = (&'a str, &'a str, &'a Option<String>);
+
+/// Adds each flag that has a value to `layer`.
+fn set_flags(layer: &mut Layer, flags: &[Flag<'_>]) -> Result<(), ConfigError> {
     for (flag, key, value) in flags {
         if let Some(value) = value {
             layer.flag(flag, key, value)?;
@@ -192,11 +191,11 @@ impl ServeArgs {
 ///
 /// # Errors
 /// The configuration is not valid, or the node failed.
-pub fn run(args: &ServeArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     let resolved = resolve::load(args.layer()?, args.config.as_deref(), environment())?;
     if args.print_config {
         std::io::stdout().lock().write_all(resolved.to_yaml().as_bytes())?;
-        return Ok(ExitCode::SUCCESS);
+        return Ok(exit::OK);
     }
     let config = resolved.config;
     let colour = term::use_colour(&std::io::stderr());
@@ -219,8 +218,8 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<ExitCode> {
         local_node::announce(&config);
     }
     Ok(match node::serve(config)? {
-        ExitReason::Stopped => ExitCode::SUCCESS,
-        ExitReason::Restart => ExitCode::from(exit::RESTART),
+        ExitReason::Stopped => exit::OK,
+        ExitReason::Restart => exit::RESTART,
     })
 }
 

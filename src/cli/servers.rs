@@ -19,7 +19,7 @@ use crate::config::resolve::CONFIG_VARIABLE;
 use crate::host::rt::sleep_blocking;
 use crate::limits::READ_TIMEOUT;
 use crate::tools::client::{
-    Client, ClientError, Interrupt, InvalidToken, RetryPolicy, Servers, StopSignal, Token,
+    Client, ClientError, Interrupt, RetryPolicy, Servers, StopSignal, Token,
 };
 use crate::tools::drill::DrillTarget;
 use crate::tools::fleet::{Fleet, FleetConfig};
@@ -67,7 +67,7 @@ pub struct AuthArgs {
 /// Reads the token from the first line of the file at `path`.
 fn read_token(path: &str) -> Result<Token, String> {
     let line = first_line(Path::new(path)).map_err(|error| format!("{error:#}"))?;
-    line.parse().map_err(|error: InvalidToken| error.to_string())
+    line.parse::<Token>().map_err(|error| error.to_string())
 }
 
 /// The environment variable that supplies the token if there is no token file.
@@ -159,18 +159,18 @@ impl ServersArgs {
     ///
     /// # Errors
     /// [`Self::cluster`] or [`interrupt`] failed.
-    pub fn client(&self, deadline: Duration) -> anyhow::Result<(Client, StopSignal)> {
-        connect(self.cluster()?.servers(), deadline)
+    pub fn client(&self, timeout: Duration) -> anyhow::Result<(Client, StopSignal)> {
+        connect(self.cluster()?.servers(), timeout)
     }
 
     /// Like [`Self::client`], but admin requests go through the node on this host, if there is one.
     ///
     /// # Errors
     /// See [`Self::client`].
-    pub fn admin_client(&self, deadline: Duration) -> anyhow::Result<(Client, StopSignal)> {
+    pub fn admin_client(&self, timeout: Duration) -> anyhow::Result<(Client, StopSignal)> {
         let cluster = self.seeds()?.discover(STATUS_TIMEOUT);
         cluster.status()?;
-        connect(cluster.servers().with_relays(cluster.relays()), deadline)
+        connect(cluster.servers().with_relays(cluster.relays()), timeout)
     }
 
     /// Like [`Self::client`], but with the longer timeouts for image requests.
@@ -187,12 +187,10 @@ fn retry_policy(total_timeout: Duration) -> RetryPolicy {
     RetryPolicy { total_timeout, outage_timeout: Some(OUTAGE_TIMEOUT), ..RetryPolicy::default() }
 }
 
-fn connect(servers: Servers, deadline: Duration) -> anyhow::Result<(Client, StopSignal)> {
+fn connect(servers: Servers, timeout: Duration) -> anyhow::Result<(Client, StopSignal)> {
     let stop = interrupt()?.graceful;
-    Ok((
-        Client::new(servers, retry_policy(deadline), stop.clone()).on_slow_request(output::eprint),
-        stop,
-    ))
+    let client = Client::new(servers, retry_policy(timeout), stop.clone());
+    Ok((client.on_slow_request(output::eprint), stop))
 }
 
 /// Checks for a quorum with a linearizable read. Ignores all other errors.

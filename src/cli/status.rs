@@ -1,7 +1,6 @@
 //! `stegcluster status`: queries all nodes concurrently, and prints a table or a live view.
 
 use std::io::{self, Write as _};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use super::discovery::{Cluster, NOT_FOUND};
@@ -50,7 +49,7 @@ pub struct StatusArgs {
 ///
 /// # Errors
 /// The config file is invalid, or terminal I/O failed.
-pub fn run(args: StatusArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
     let seeds = args.servers.seeds()?;
     let timeout = Duration::from_millis(args.timeout_ms);
     if args.watch {
@@ -73,12 +72,11 @@ pub fn run(args: StatusArgs) -> anyhow::Result<ExitCode> {
         let lines = render(&report, args.width());
         lines.iter().for_each(|(line, style)| output::print(&(term::styled(line, *style) + "\n")));
         for error in &report.errors {
-            output::eprint(
-                &term::wrapped(&format!("stegcluster: {error}"), args.width(), 2).join("\n"),
-            );
+            let lines = term::wrapped(&format!("stegcluster: {error}"), args.width(), 2);
+            output::eprint(&lines.join("\n"));
         }
     }
-    Ok(ExitCode::from(code(report.health)))
+    Ok(code(report.health))
 }
 
 impl StatusArgs {
@@ -87,7 +85,7 @@ impl StatusArgs {
     }
 }
 
-fn code(health: Health) -> u8 {
+fn code(health: Health) -> exit::Code {
     match health {
         Health::Healthy => exit::OK,
         Health::Degraded => exit::DEGRADED,
@@ -114,7 +112,7 @@ fn watch(
     poll: &mut dyn FnMut() -> HealthReport,
     stop: &StopSignal,
     args: &StatusArgs,
-) -> anyhow::Result<ExitCode> {
+) -> anyhow::Result<exit::Code> {
     let interval = Duration::from_millis(args.interval_ms);
     let screen = term::columns().is_some().then(Screen::open).transpose()?;
     loop {
@@ -127,7 +125,7 @@ fn watch(
             None => print_all(&report, args.width()).is_err() || stop.wait(interval),
         };
         if quit {
-            return Ok(ExitCode::from(code(report.health)));
+            return Ok(code(report.health));
         }
     }
 }

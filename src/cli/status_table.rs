@@ -44,18 +44,17 @@ const COLUMNS: &[Column] = &[
     Column { live: false, ..number("SEEN", 10, |node| duration(node.last_contact_ms)) },
     number("ACK", 15, |node| duration(node.quorum_ack_ms)),
     number("FSYNC", 7, |node| duration(node.fsync_p99_ms)),
-    Column {
-        numeric: false,
-        ..number("DETECTOR", 12, |node| {
-            node.detector.map_or(String::new(), |state| state.to_string())
-        })
-    },
+    Column { live: true, ..text("DETECTOR", 12, detector) },
     number("REQ/S", 8, |node| format!("{:.1}", node.qps_1m)),
-    number("P95", 11, |node| duration(Some(node.p95_ms))),
+    number("P95", 11, |node| duration(node.p95_ms)),
     number("CPU%", 16, |node| format!("{:.0}", node.cpu_pct)),
     number("MEM%", 17, |node| format!("{:.0}", node.mem_pct)),
-    Column { numeric: false, ..number("VERSION", 13, |node| node.version.clone()) },
+    Column { live: true, ..text("VERSION", 13, |node| node.version.clone()) },
 ];
+
+fn detector(node: &NodeStatus) -> String {
+    node.detector.map_or(String::new(), |state| state.to_string())
+}
 
 /// Returns the node's state in a word or two.
 pub(super) fn state(node: &NodeStatus) -> String {

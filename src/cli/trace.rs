@@ -1,8 +1,8 @@
 //! `stegcluster trace`: matches images to ledger records.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
+use itertools::Itertools as _;
 use serde::Serialize;
 
 use super::backend::report_error;
@@ -48,7 +48,7 @@ struct TraceOutput<'a> {
 ///
 /// # Errors
 /// A pattern matches nothing, or a directory cannot be read.
-pub fn run(args: &TraceArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
     let mut images = Vec::new();
     for path in expand(&args.files)? {
         if path.is_dir() {
@@ -81,7 +81,7 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<ExitCode> {
             code = code.max(exit::FAILED);
         }
     }
-    Ok(ExitCode::from(code))
+    Ok(code)
 }
 
 fn summary(response: &TraceResponse) -> String {
@@ -95,18 +95,15 @@ fn summary(response: &TraceResponse) -> String {
         (Match::Mark, None) => {
             "has a watermark of this cluster, but the ledger has no record of it".to_owned()
         }
-        (Match::Similar, Some(first)) => {
+        (Match::Similar, Some(_)) => {
             let is_cover = |view: &RecordView| view.record.cover_sha256 == response.sha256;
             let verdict = match response.records.iter().any(is_cover) {
                 true => "not a copy, but the original of",
                 false => "no watermark found; similar to",
             };
-            match &response.records[..] {
-                [_] => format!("{verdict} {first}"),
-                all => all
-                    .iter()
-                    .fold(verdict.to_owned(), |text, view| text + "\n  " + &describe(view)),
-            }
+            let separator = if response.records.len() == 1 { " " } else { "\n  " };
+            let records = response.records.iter().map(describe).join(separator);
+            format!("{verdict}{separator}{records}")
         }
         (Match::Exact | Match::Similar | Match::None, _) => "not in the ledger".to_owned(),
     }

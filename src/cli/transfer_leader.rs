@@ -1,7 +1,6 @@
 //! `stegcluster transfer-leader`: transfers leadership, and reports the elapsed time.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -46,7 +45,7 @@ struct TransferOutput<'a> {
 ///
 /// # Errors
 /// No server is reachable, the transfer failed, or the report cannot be written.
-pub fn run(args: TransferLeaderArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: TransferLeaderArgs) -> anyhow::Result<exit::Code> {
     let (client, stop) = args.servers.admin_client(Duration::from_secs(10))?;
     require_quorum(client.servers(), &stop)?;
     let request = TransferRequest { to: args.to };
@@ -60,7 +59,7 @@ pub fn run(args: TransferLeaderArgs) -> anyhow::Result<ExitCode> {
     if let Some(path) = &args.json {
         output::write_json(path, &TransferOutput { schema: 1, transfer })?;
     }
-    Ok(ExitCode::from(exit::OK))
+    Ok(exit::OK)
 }
 
 fn summary(transfer: &TransferReport) -> String {
@@ -68,7 +67,7 @@ fn summary(transfer: &TransferReport) -> String {
     if old_leader == new_leader {
         return format!("{new_leader} leads already, in term {term}\n");
     }
-    let ms = output::ms(Some(*elapsed_ms));
+    let ms = output::ms(*elapsed_ms);
     format!("{old_leader} stepped down; {new_leader} leads in term {term} after {ms} ms\n")
 }
 

@@ -1,7 +1,6 @@
 //! `stegcluster verify`: verifies the integrity of backups.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use anyhow::Context as _;
 
@@ -31,7 +30,7 @@ pub struct VerifyArgs {
 ///
 /// # Errors
 /// A pattern matches nothing.
-pub fn run(args: &VerifyArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: &VerifyArgs) -> anyhow::Result<exit::Code> {
     let mut code = exit::OK;
     for path in expand(&args.files)? {
         let file = path.display().to_string();
@@ -45,7 +44,7 @@ pub fn run(args: &VerifyArgs) -> anyhow::Result<ExitCode> {
             code = exit::FAILED;
         }
     }
-    Ok(ExitCode::from(code))
+    Ok(code)
 }
 
 /// The first bytes of every backup, used to reject other files such as images.

@@ -11,7 +11,7 @@ use serde::de::{DeserializeOwned, IntoDeserializer as _};
 
 use super::nodes::NodeEntry;
 use super::raw::{ConfigError, Layer, SETTINGS};
-use super::source::{Source, Sourced};
+use super::source::{Result, Source, Sourced};
 use crate::limits;
 
 /// An effective setting, for `serve --print-config`. `value` is empty if it is unset.
@@ -61,7 +61,7 @@ impl<'a> Merger<'a> {
         key: &'static str,
         default: &str,
         parse: impl Fn(&str) -> Result<T, String>,
-    ) -> Result<T, ConfigError> {
+    ) -> Result<T> {
         let (text, source) = match self.lookup(key) {
             Some(raw) => (raw.value.trim(), raw.source.clone()),
             None => (default, Source::Default),
@@ -77,11 +77,7 @@ impl<'a> Merger<'a> {
     }
 
     /// Parses a setting as the serde name of a variant of `T`.
-    pub fn variant<T: DeserializeOwned>(
-        &mut self,
-        key: &'static str,
-        default: &str,
-    ) -> Result<T, ConfigError> {
+    pub fn variant<T: DeserializeOwned>(&mut self, key: &'static str, default: &str) -> Result<T> {
         self.get(key, default, |text| {
             T::deserialize(text.into_deserializer()).map_err(|error: ValueError| error.to_string())
         })
@@ -93,7 +89,7 @@ impl<'a> Merger<'a> {
         key: &'static str,
         default: T,
         range: RangeInclusive<T>,
-    ) -> Result<T, ConfigError> {
+    ) -> Result<T> {
         self.get(key, &default.to_string(), |text| {
             text.parse().ok().filter(|value| range.contains(value)).ok_or_else(|| {
                 format!("{text:?} is not an integer from {} to {}", range.start(), range.end())
@@ -102,12 +98,12 @@ impl<'a> Merger<'a> {
     }
 
     /// Parses a setting as a positive number of milliseconds.
-    pub fn milliseconds(&mut self, key: &'static str, default: u64) -> Result<u64, ConfigError> {
+    pub fn milliseconds(&mut self, key: &'static str, default: u64) -> Result<u64> {
         self.integer(key, default, 1..=limits::TIMING_MS_MAX)
     }
 
     /// Parses an optional path, without opening it.
-    pub fn path(&mut self, key: &'static str) -> Result<Option<PathBuf>, ConfigError> {
+    pub fn path(&mut self, key: &'static str) -> Result<Option<PathBuf>> {
         if self.lookup(key).is_none() {
             self.record(key, "", Source::Default);
             return Ok(None);
@@ -120,12 +116,7 @@ impl<'a> Merger<'a> {
 
     /// Fails with `cause` unless `condition` holds. The error points at the first key in `involved`
     /// that the user set, because the defaults are always consistent.
-    pub fn require(
-        &self,
-        condition: bool,
-        cause: String,
-        involved: &[&'static str],
-    ) -> Result<(), ConfigError> {
+    pub fn require(&self, condition: bool, cause: String, involved: &[&str]) -> Result<()> {
         if condition {
             return Ok(());
         }

@@ -7,11 +7,13 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket}
 use std::str::FromStr;
 
 use super::PeerConfig;
-use super::source::{ConfigError, Source, Sourced};
+use super::source::{ConfigError, Result, Source, Sourced};
 use crate::ident::NodeName;
 
 /// The default Raft port is the client port minus this number: 8081 gives 5001.
 pub const RAFT_PORT_OFFSET: u16 = 3080;
+
+const LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8081);
 
 /// Debian and Ubuntu map the machine's own name to this address in `/etc/hosts`.
 const HOSTNAME_LOOPBACK: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
@@ -88,12 +90,10 @@ impl Endpoint {
         if let Some(ip) = self.ip() {
             return Ok(SocketAddr::new(ip, self.port));
         }
-        let addrs = (self.host.as_str(), self.port).to_socket_addrs();
-        let mut addrs: Vec<SocketAddr> = addrs
-            .map_err(|cause| format!("the DNS lookup of {:?} failed: {cause}", self.host))?
-            .collect();
-        addrs.sort_by_key(|address| (!can_bind(address.ip()), address.is_ipv6()));
-        addrs.first().copied().ok_or_else(|| format!("host {:?} has no address", self.host))
+        let failed = |cause| format!("the DNS lookup of {:?} failed: {cause}", self.host);
+        let addrs = (self.host.as_str(), self.port).to_socket_addrs().map_err(failed)?;
+        let best = addrs.min_by_key(|address| (!can_bind(address.ip()), address.is_ipv6()));
+        best.ok_or_else(|| format!("host {:?} has no address", self.host))
     }
 
     /// Returns the listen address for this advertised endpoint. Binds all interfaces unless the
@@ -122,25 +122,23 @@ impl From<SocketAddr> for Endpoint {
 }
 
 /// Splits `NAME=HOST:PORT[/RAFT_PORT],...`.
-pub(super) fn parse_peers(text: &str, at: &Source) -> Result<Vec<NodeEntry>, ConfigError> {
-    let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
-    let nodes = parts
-        .map(|part| {
-            let Some((name, address)) = part.split_once('=') else {
-                let cause = format!(
-                    "{part:?} is not NAME=HOST:PORT[/RAFT_PORT]; write, for instance, n1=10.0.0.1:8081,n2=10.0.0.2:8081"
-                );
-                return Err(ConfigError::Nodes { at: at.clone(), cause });
-            };
-            let (address, raft) = match address.split_once('/') {
-                // Do not split a URL, so that the error message can show it.
-                Some((address, raft)) if !raft.starts_with('/') => (address, Some(raft.to_owned())),
-                _ => (address, None),
-            };
-            let (name, address) = (name.trim().to_owned(), address.trim().to_owned());
-            Ok(NodeEntry { name, address, raft, source: at.clone() })
-        })
-        .collect::<Result<Vec<_>, _>>()?;
+pub(super) fn parse_peers(text: &str, at: &Source) -> Result<Vec<NodeEntry>> {
+    let mut nodes = Vec::new();
+    for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
+        let Some((name, address)) = part.split_once('=') else {
+            let cause = format!(
+                "{part:?} is not NAME=HOST:PORT[/RAFT_PORT]; write, for instance, n1=10.0.0.1:8081,n2=10.0.0.2:8081"
+            );
+            return Err(ConfigError::Nodes { at: at.clone(), cause });
+        };
+        let (address, raft) = match address.split_once('/') {
+            // Do not split a URL, so that the error message can show it.
+            Some((address, raft)) if !raft.starts_with('/') => (address, Some(raft.to_owned())),
+            _ => (address, None),
+        };
+        let (name, address) = (name.trim().to_owned(), address.trim().to_owned());
+        nodes.push(NodeEntry { name, address, raft, source: at.clone() });
+    }
     if nodes.is_empty() {
         let cause = "names no node; leave it out for a cluster of one".to_owned();
         return Err(ConfigError::Nodes { at: at.clone(), cause });
@@ -155,6 +153,8 @@ struct NodeAddrs {
     raft: Endpoint,
     source: Source,
 }
+
+type NodeMap = BTreeMap<NodeName, NodeAddrs>;
 
 /// This node's listen and advertised addresses, and its peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -176,16 +176,13 @@ pub(super) fn resolve_topology(
     nodes: Option<&Sourced<Vec<NodeEntry>>>,
     listen: Option<&Sourced<String>>,
     raft_listen: Option<&Sourced<String>>,
-) -> Result<Topology, ConfigError> {
+) -> Result<Topology> {
     let mut known = read_nodes(nodes)?;
     let own = known.remove(id);
     let listen = match (listen, &own) {
         (Some(raw), _) => parse_listen(raw, "listen", own.as_ref().map(|own| &own.http))?,
         (None, Some(own)) => Sourced { value: own.http.listen_addr(), source: own_entry(id, own) },
-        (None, None) => {
-            let address = Endpoint { host: Ipv4Addr::LOCALHOST.to_string(), port: 8081 };
-            Sourced { value: address.listen_addr(), source: Source::Default }
-        }
+        (None, None) => Sourced { value: LISTEN_DEFAULT, source: Source::Default },
     };
     let advertise = match &own {
         Some(own) => Sourced { value: own.http.clone(), source: own_entry(id, own) },
@@ -251,9 +248,7 @@ fn own_entry(id: &NodeName, own: &NodeAddrs) -> Source {
     Source::Derived(format!("{id}'s entry, {}", own.source))
 }
 
-fn read_nodes(
-    nodes: Option<&Sourced<Vec<NodeEntry>>>,
-) -> Result<BTreeMap<NodeName, NodeAddrs>, ConfigError> {
+fn read_nodes(nodes: Option<&Sourced<Vec<NodeEntry>>>) -> Result<NodeMap> {
     let mut known = BTreeMap::new();
     let Some(nodes) = nodes else { return Ok(known) };
     if nodes.value.is_empty() {
@@ -262,14 +257,10 @@ fn read_nodes(
     }
     for entry in &nodes.value {
         let at = entry.source.clone();
-        let name: NodeName = entry
-            .name
-            .parse()
-            .map_err(|error| ConfigError::Nodes { at: at.clone(), cause: format!("{error}") })?;
-        let invalid = |cause: String| {
-            let field = format!("node {name}");
-            ConfigError::Value { at: at.clone(), field, cause }
-        };
+        let name = entry.name.parse::<NodeName>().map_err(|error| error.to_string());
+        let name = name.map_err(|cause| ConfigError::Nodes { at: at.clone(), cause })?;
+        let field = format!("node {name}");
+        let invalid = |cause| ConfigError::Value { at: at.clone(), field: field.clone(), cause };
         let http: Endpoint = entry.address.parse().map_err(invalid)?;
         if http.port == 0 {
             return Err(invalid("its port must be a fixed one, not 0".to_owned()));
@@ -318,7 +309,7 @@ fn parse_listen(
     raw: &Sourced<String>,
     field: &str,
     listed: Option<&Endpoint>,
-) -> Result<Sourced<SocketAddr>, ConfigError> {
+) -> Result<Sourced<SocketAddr>> {
     let bound = raw.value.parse::<Endpoint>().and_then(|endpoint| {
         let address = endpoint.resolve()?;
         // Do not bind 127.0.1.1, because peers resolve the same host name to an external address.
@@ -337,8 +328,8 @@ fn parse_listen(
 fn advertise_listen(
     id: &NodeName,
     listen: &Sourced<SocketAddr>,
-    peers: &BTreeMap<NodeName, NodeAddrs>,
-) -> Result<Sourced<Endpoint>, ConfigError> {
+    peers: &NodeMap,
+) -> Result<Sourced<Endpoint>> {
     let address = listen.value;
     let reject = |reason: &str| {
         let cause = format!(
@@ -370,18 +361,11 @@ fn advertise_listen(
     Ok(Sourced { value: address.into(), source })
 }
 
-fn check_unique_addresses(
-    id: &NodeName,
-    this: &NodeAddrs,
-    peers: &BTreeMap<NodeName, NodeAddrs>,
-) -> Result<(), ConfigError> {
+fn check_unique_addresses(id: &NodeName, this: &NodeAddrs, peers: &NodeMap) -> Result<()> {
     let mut owners: BTreeMap<&Endpoint, &NodeName> = BTreeMap::new();
     // Check this node last, so that a clash with its flags is not blamed on the node list.
     for (name, node) in peers.iter().chain([(id, this)]) {
-        for endpoint in [&node.http, &node.raft] {
-            if endpoint.port == 0 {
-                continue;
-            }
+        for endpoint in [&node.http, &node.raft].into_iter().filter(|it| it.port != 0) {
             if let Some(owner) = owners.insert(endpoint, name) {
                 let cause = format!("nodes {owner} and {name} have the same address {endpoint}");
                 let cause = match (owner == name, name == id) {
@@ -397,19 +381,17 @@ fn check_unique_addresses(
 }
 
 fn warnings(
-    peers: &BTreeMap<NodeName, NodeAddrs>,
+    peers: &NodeMap,
     raft_advertise: &Endpoint,
-    raft_listen: &Sourced<SocketAddr>,
+    bound: &Sourced<SocketAddr>,
 ) -> Vec<String> {
     let mut warnings = Vec::new();
     let count = peers.len() + 1;
     if count.is_multiple_of(2) {
-        warnings.push(format!(
-            "{count} nodes survive no more failures than {}; use 1, 3 or 5",
-            count - 1
-        ));
+        let odd = count - 1;
+        warnings.push(format!("{count} nodes survive no more failures than {odd}; use 1, 3 or 5"));
     }
-    let Sourced { value: address, source } = raft_listen;
+    let Sourced { value: address, source } = bound;
     let is_local = address.ip().is_loopback() && !raft_advertise.is_loopback();
     if !peers.is_empty() && (raft_advertise.port != address.port() || is_local) {
         warnings.push(format!(
@@ -428,12 +410,7 @@ mod tests {
         Sourced { value: value.to_owned(), source: Source::Flag(name.to_owned()) }
     }
 
-    fn resolve(
-        id: &str,
-        peers: &str,
-        listen: &str,
-        raft_listen: &str,
-    ) -> Result<Topology, ConfigError> {
+    fn resolve(id: &str, peers: &str, listen: &str, raft_listen: &str) -> Result<Topology> {
         let at = Source::Flag("--peers".to_owned());
         let nodes = match peers {
             "" => None,

@@ -10,7 +10,7 @@ use serde_yaml::{Mapping, Value};
 
 use super::nodes::{NodeEntry, parse_peers};
 pub use super::source::ConfigError;
-use super::source::{Source, Sourced};
+use super::source::{Result, Source, Sourced};
 
 /// A setting's dotted key in `cluster.yaml`, and its description.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,7 +144,7 @@ impl Layer {
     ///
     /// # Errors
     /// The key is unknown or was given before, or the node list is invalid.
-    pub fn flag(&mut self, flag: &str, key: &str, value: &str) -> Result<(), ConfigError> {
+    pub fn flag(&mut self, flag: &str, key: &str, value: &str) -> Result<()> {
         self.insert(Source::Flag(flag.to_owned()), key, value)
     }
 
@@ -152,7 +152,7 @@ impl Layer {
     ///
     /// # Errors
     /// `text` has no `=`, or [`Self::flag`] would fail.
-    pub fn assignment(&mut self, text: &str) -> Result<(), ConfigError> {
+    pub fn assignment(&mut self, text: &str) -> Result<()> {
         let at = Source::Flag("--set".to_owned());
         let Some((key, value)) = text.split_once('=') else {
             let cause = format!("{text:?} is not KEY=VALUE, such as snapshots.every_entries=500");
@@ -167,9 +167,7 @@ impl Layer {
     /// # Errors
     /// The node list is invalid. An unknown variable is only a warning, because some platforms
     /// inject service variables such as `STEGCLUSTER_PORT`.
-    pub fn from_environment(
-        variables: impl IntoIterator<Item = (String, String)>,
-    ) -> Result<Self, ConfigError> {
+    pub fn from_environment(variables: impl IntoIterator<Item = (String, String)>) -> Result<Self> {
         let mut layer = Self::default();
         for (name, value) in variables {
             let ours = name.starts_with("STEGCLUSTER_");
@@ -190,7 +188,7 @@ impl Layer {
     ///
     /// # Errors
     /// The file cannot be read, is not YAML, or contains unknown keys or the wrong kind of value.
-    pub fn from_file(path: &Path) -> Result<Self, ConfigError> {
+    pub fn from_file(path: &Path) -> Result<Self> {
         let name = path.display().to_string();
         let unreadable = |cause| ConfigError::Unreadable { path: name.clone(), cause };
         let mut layer =
@@ -211,7 +209,7 @@ impl Layer {
     ///
     /// # Errors
     /// See [`Self::from_file`].
-    pub fn from_yaml(path: &str, text: &str) -> Result<Self, ConfigError> {
+    pub fn from_yaml(path: &str, text: &str) -> Result<Self> {
         let file = YamlFile { path, text };
         let root: Value = serde_yaml::from_str(text).map_err(|error| {
             let line = error.location().map(|location| location.line());
@@ -236,12 +234,7 @@ impl Layer {
     }
 
     /// Adds the entries of the mapping at `prefix` (empty, or ending in a dot).
-    fn add_mapping(
-        &mut self,
-        file: &YamlFile<'_>,
-        prefix: &str,
-        mapping: &Mapping,
-    ) -> Result<(), ConfigError> {
+    fn add_mapping(&mut self, file: &YamlFile<'_>, prefix: &str, mapping: &Mapping) -> Result<()> {
         for (name, value) in mapping {
             let name = scalar(name).unwrap_or_else(|| "?".to_owned());
             let key = format!("{prefix}{name}");
@@ -279,7 +272,7 @@ impl Layer {
         Ok(())
     }
 
-    fn insert(&mut self, at: Source, key: &str, value: &str) -> Result<(), ConfigError> {
+    fn insert(&mut self, at: Source, key: &str, value: &str) -> Result<()> {
         let Some(setting) = setting(key) else {
             let known = SETTINGS.iter().map(|setting| setting.key).join(", ");
             return Err(ConfigError::UnknownKey { at, key: key.to_owned(), known });
@@ -359,7 +352,7 @@ impl YamlFile<'_> {
         found.map(|at| at + 1)
     }
 
-    fn nodes(&self, value: &Value) -> Result<Vec<NodeEntry>, ConfigError> {
+    fn nodes(&self, value: &Value) -> Result<Vec<NodeEntry>> {
         let Value::Mapping(mapping) = value else {
             let cause = format!(
                 "must name each node and its address, such as `n1: 10.0.0.1:8081`, not {}",
@@ -371,7 +364,7 @@ impl YamlFile<'_> {
         mapping.iter().map(|(name, value)| self.node(name, value)).collect()
     }
 
-    fn node(&self, name: &Value, value: &Value) -> Result<NodeEntry, ConfigError> {
+    fn node(&self, name: &Value, value: &Value) -> Result<NodeEntry> {
         let name = scalar(name).unwrap_or_default();
         let line = self.line_of(&[key::NODES, &name]);
         let source = Source::File { path: self.path.to_owned(), line };

@@ -10,7 +10,7 @@ use sysinfo::{Pid, Process, ProcessRefreshKind, ProcessesToUpdate, System};
 use super::merge::{Merger, ResolvedValue, format_solo_after, parse_bool};
 use super::nodes::{NodeEntry, Topology, resolve_topology};
 use super::raw::{ConfigError, Layer, key, scalar};
-use super::source::{Source, Sourced};
+use super::source::{Result, Source, Sourced};
 use super::{Preset, ServeConfig, SnapshotConfig};
 use crate::ident::NodeName;
 use crate::limits;
@@ -60,12 +60,10 @@ impl ResolvedConfig {
         let mut current = "";
         for entry in &self.values {
             let (section, name) = entry.key.split_once('.').unwrap_or(("", entry.key));
-            if section != current {
-                if !section.is_empty() {
-                    yaml += &format!("{section}:\n");
-                }
-                current = section;
+            if section != current && !section.is_empty() {
+                yaml += &format!("{section}:\n");
             }
+            current = section;
             let indent = if section.is_empty() { "" } else { "  " };
             let pair = format!("{indent}{name}: {}", quoted(&entry.value));
             yaml += &format!("{:<44} # {}\n", pair, entry.source);
@@ -108,7 +106,7 @@ pub fn load(
     flags: Layer,
     file: Option<&Path>,
     environment: impl IntoIterator<Item = (String, String)>,
-) -> Result<ResolvedConfig, ConfigError> {
+) -> Result<ResolvedConfig> {
     let environment: Vec<_> = environment.into_iter().collect();
     let from_env = |(name, value): &&(String, String)| name == CONFIG_VARIABLE && !value.is_empty();
     let from_env = environment.iter().find(from_env).map(|(_, path)| Path::new(path));
@@ -123,7 +121,7 @@ pub fn load(
 ///
 /// # Errors
 /// A value is invalid, or inconsistent with another value.
-pub fn resolve(layers: &Layers) -> Result<ResolvedConfig, ConfigError> {
+pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     let layers = [&layers.flags, &layers.environment, &layers.file];
     let mut merge = Merger::new(layers);
     let id: NodeName =
@@ -147,7 +145,7 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig, ConfigError> {
     let connections_max =
         merge.integer(key::CONNECTIONS_MAX, limits::CLIENT_CONNECTIONS_MAX, range.clone())?;
     let per_ip = limits::CLIENT_CONNECTIONS_PER_ADDRESS_MAX.min(connections_max);
-    let snapshots = SnapshotConfig::default();
+    let SnapshotConfig { every_entries, keep_entries } = SnapshotConfig::default();
 
     let config = ServeConfig {
         cluster_name: merge.get(key::CLUSTER, CLUSTER_DEFAULT, cluster_name)?,
@@ -183,16 +181,8 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig, ConfigError> {
         })?,
         timings: merge.timings(preset, solo_after)?,
         snapshots: SnapshotConfig {
-            every_entries: merge.integer(
-                key::SNAPSHOT_EVERY,
-                snapshots.every_entries,
-                1..=u64::MAX,
-            )?,
-            keep_entries: merge.integer(
-                key::SNAPSHOT_KEEP,
-                snapshots.keep_entries,
-                0..=u64::MAX,
-            )?,
+            every_entries: merge.integer(key::SNAPSHOT_EVERY, every_entries, 1..=u64::MAX)?,
+            keep_entries: merge.integer(key::SNAPSHOT_KEEP, keep_entries, 0..=u64::MAX)?,
         },
         id,
     };
@@ -203,7 +193,7 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig, ConfigError> {
 }
 
 /// Returns `(memory_mib, cover_cache_mib)`.
-fn memory(merge: &mut Merger<'_>) -> Result<(u64, u64), ConfigError> {
+fn memory(merge: &mut Merger<'_>) -> Result<(u64, u64)> {
     let (min, max) = (limits::MEMORY_MIB_MIN, limits::MEMORY_MIB_MAX);
     let memory = merge.integer(key::MEMORY_MIB, default_memory_mib(), min..=max)?;
     let default = COVER_CACHE_MIB_DEFAULT.min(memory / 4);
@@ -240,7 +230,7 @@ fn check_id(
     id: &NodeName,
     input: Option<&Sourced<String>>,
     nodes: Option<&Sourced<Vec<NodeEntry>>>,
-) -> Result<(), ConfigError> {
+) -> Result<()> {
     let Some(Sourced { value: nodes, source: list @ Source::File { .. } }) = nodes else {
         return Ok(());
     };

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use super::merge::{Merger, parse_bool};
 use super::raw::{ConfigError, key};
+use super::source::Result;
 use crate::auth::TlsFiles;
 use crate::auth::issue::{CA_CERT, NODE_CERT, NODE_KEY};
 
@@ -32,7 +33,7 @@ impl Security {
 }
 
 impl Merger<'_> {
-    pub(super) fn security(&mut self) -> Result<Security, ConfigError> {
+    pub(super) fn security(&mut self) -> Result<Security> {
         Ok(Security {
             tls: self.tls()?,
             secret_file: self.path(key::SECRET_FILE)?,
@@ -40,7 +41,7 @@ impl Merger<'_> {
         })
     }
 
-    fn tls(&mut self) -> Result<Option<TlsFiles>, ConfigError> {
+    fn tls(&mut self) -> Result<Option<TlsFiles>> {
         const KEYS: [&str; 6] = [
             key::TLS_DIR,
             key::TLS_CA,

@@ -25,6 +25,9 @@ pub struct Sourced<T> {
     pub source: Source,
 }
 
+/// A result whose error defaults to [`ConfigError`].
+pub type Result<T, E = ConfigError> = std::result::Result<T, E>;
+
 /// An invalid configuration. Each message is one line, and the process exits with code 2.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {

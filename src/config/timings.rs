@@ -6,7 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::merge::{Merger, format_solo_after};
-use super::raw::{ConfigError, key};
+use super::raw::key;
+use super::source::Result;
 use crate::limits;
 
 /// Default values for all timings.
@@ -143,27 +144,21 @@ impl Default for Timings {
 }
 
 impl Merger<'_> {
-    pub(super) fn timings(
-        &mut self,
-        preset: Preset,
-        solo_after: Option<Duration>,
-    ) -> Result<Timings, ConfigError> {
+    /// Applies the configured overrides to `preset`, and validates the result.
+    pub fn timings(&mut self, preset: Preset, solo_after: Option<Duration>) -> Result<Timings> {
         let base = preset.timings();
         let min = self.milliseconds(key::ELECTION_TIMEOUT_MIN_MS, base.election_timeout_min_ms)?;
         // Scale the default heartbeat interval down for a short election timeout.
         let heartbeat = base.heartbeat_interval_ms.min(min / 4).max(1);
         let max = self.milliseconds(key::ELECTION_TIMEOUT_MAX_MS, base.election_timeout_max_ms)?;
+        let misses = 1..=limits::PROBE_MISSES_MAX;
         let timings = Timings {
             heartbeat_interval_ms: self.milliseconds(key::HEARTBEAT_INTERVAL_MS, heartbeat)?,
             election_timeout_min_ms: min,
             election_timeout_max_ms: max,
             probe_interval_ms: self.milliseconds(key::PROBE_INTERVAL_MS, base.probe_interval_ms)?,
             probe_timeout_ms: self.milliseconds(key::PROBE_TIMEOUT_MS, base.probe_timeout_ms)?,
-            probe_misses: self.integer(
-                key::PROBE_MISSES,
-                base.probe_misses,
-                1..=limits::PROBE_MISSES_MAX,
-            )?,
+            probe_misses: self.integer(key::PROBE_MISSES, base.probe_misses, misses)?,
             // Below the LAN value, votes from one election could arrive during the next.
             campaign_spacing_ms: self.integer(
                 key::CAMPAIGN_SPACING_MS,
@@ -179,7 +174,7 @@ impl Merger<'_> {
     }
 
     /// Checks that the timings are mutually consistent.
-    fn check(&self, timings: &Timings, solo_after: Option<Duration>) -> Result<(), ConfigError> {
+    fn check(&self, timings: &Timings, solo_after: Option<Duration>) -> Result<()> {
         let (min, max) = (timings.election_timeout_min_ms, timings.election_timeout_max_ms);
         let suspect = timings.suspect_after_ms();
         self.require(

@@ -27,6 +27,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::clock;
 use crate::ident::{ClusterUuid, FORMAT, FORMAT_OLDEST, InstanceUuid, NodeName, RaftId};
@@ -50,6 +51,8 @@ pub use quarantine::Quarantine;
 
 /// The JSON field that contains the checksum.
 const CRC: &str = "crc32";
+
+type Result<T> = std::result::Result<T, DataDirError>;
 
 /// Why a data directory cannot be used. Each message is one line and says what to do.
 #[derive(Debug, thiserror::Error)]
@@ -130,7 +133,7 @@ impl DataDir {
     /// # Errors
     /// The directory is locked, corrupt, unwritable or full, has a newer format, or belongs to
     /// another node or application.
-    pub fn open(path: &Path, node: &NodeName) -> Result<Self, DataDirError> {
+    pub fn open(path: &Path, node: &NodeName) -> Result<Self> {
         let this = Self::open_allow_corrupt(path, node)?;
         match this.marker() {
             Some(marker) if !marker.has_rejoined(&this.identity()) => {
@@ -144,7 +147,7 @@ impl DataDir {
     ///
     /// # Errors
     /// Same as [`Self::open`], except that a corruption marker is ignored.
-    pub fn open_allow_corrupt(path: &Path, node: &NodeName) -> Result<Self, DataDirError> {
+    pub fn open_allow_corrupt(path: &Path, node: &NodeName) -> Result<Self> {
         let lock = files::open_dir(path)?;
         let identity = match load_value(&path.join(IDENTITY_FILE))? {
             Some(json) => parse_identity(path, json)?,
@@ -179,7 +182,7 @@ impl DataDir {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn mark_corrupt(path: &Path, cause: &str) -> Result<(), DataDirError> {
+    pub fn mark_corrupt(path: &Path, cause: &str) -> Result<()> {
         quarantine::mark_corrupt(path, cause)
     }
 
@@ -194,7 +197,7 @@ impl DataDir {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn clear_marker(&self) -> Result<(), DataDirError> {
+    pub fn clear_marker(&self) -> Result<()> {
         let mut marker = self.marker.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(marker) = &*marker {
             marker.remove(&self.path)?;
@@ -214,7 +217,7 @@ impl DataDir {
     ///
     /// # Errors
     /// The file has a newer format, is corrupt, or cannot be read.
-    pub fn peek(path: &Path) -> Result<Option<Identity>, DataDirError> {
+    pub fn peek(path: &Path) -> Result<Option<Identity>> {
         let json = load_value(&path.join(IDENTITY_FILE))?;
         json.map(|json| parse_identity(path, json)).transpose()
     }
@@ -243,7 +246,7 @@ impl DataDir {
     ///
     /// # Errors
     /// The disk failed. The old identity then stays valid.
-    pub fn save_identity(&self, identity: &Identity) -> Result<(), DataDirError> {
+    pub fn save_identity(&self, identity: &Identity) -> Result<()> {
         let mut current = self.lock_identity();
         save_json(&self.path, IDENTITY_FILE, identity)?;
         *current = identity.clone();
@@ -254,7 +257,7 @@ impl DataDir {
     ///
     /// # Errors
     /// The file cannot be read, is corrupt, or does not contain a `T`.
-    pub fn load<T: DeserializeOwned>(&self, file: &str) -> Result<Option<T>, DataDirError> {
+    pub fn load<T: DeserializeOwned>(&self, file: &str) -> Result<Option<T>> {
         load_json(&self.path.join(file))
     }
 
@@ -262,7 +265,7 @@ impl DataDir {
     ///
     /// # Errors
     /// The disk failed. The old file is then unchanged.
-    pub fn save<T: Serialize>(&self, file: &str, value: &T) -> Result<(), DataDirError> {
+    pub fn save<T: Serialize>(&self, file: &str, value: &T) -> Result<()> {
         let _one_writer = self.lock_identity();
         save_json(&self.path, file, value)
     }
@@ -271,7 +274,7 @@ impl DataDir {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn save_secret(&self, secret: &[u8]) -> Result<(), DataDirError> {
+    pub fn save_secret(&self, secret: &[u8]) -> Result<()> {
         let path = self.path.join(SECRET_FILE);
         let failed = io_error("write", &path);
         files::replace(&self.path, SECRET_FILE, secret.to_vec()).map_err(failed)?;
@@ -307,9 +310,9 @@ fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Data
     move |cause| DataDirError::Io { action, path, cause }
 }
 
-fn parse_identity(path: &Path, json: serde_json::Value) -> Result<Identity, DataDirError> {
+fn parse_identity(path: &Path, json: Value) -> Result<Identity> {
     // Check the format first: a newer identity may have a different structure.
-    let format = json.get("format").and_then(serde_json::Value::as_u64);
+    let format = json.get("format").and_then(Value::as_u64);
     if let Some(format) = format.and_then(|format| u32::try_from(format).ok())
         && format > FORMAT
     {
@@ -318,14 +321,14 @@ fn parse_identity(path: &Path, json: serde_json::Value) -> Result<Identity, Data
     decode_json(&path.join(IDENTITY_FILE), json)
 }
 
-fn load_value(path: &Path) -> Result<Option<serde_json::Value>, DataDirError> {
+fn load_value(path: &Path) -> Result<Option<Value>> {
     let Some(bytes) = files::read(path).map_err(io_error("read", path))? else {
         return Ok(None);
     };
     serde_json::from_slice(&bytes).map(Some).map_err(|cause| corrupt(path, cause))
 }
 
-fn load_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, DataDirError> {
+fn load_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     let value = load_value(path)?;
     value.map(|value| decode_json(path, value)).transpose()
 }
@@ -334,10 +337,7 @@ fn corrupt(path: &Path, cause: impl std::fmt::Display) -> DataDirError {
     DataDirError::Corrupt { path: path.to_owned(), cause: cause.to_string() }
 }
 
-fn decode_json<T: DeserializeOwned>(
-    path: &Path,
-    mut value: serde_json::Value,
-) -> Result<T, DataDirError> {
+fn decode_json<T: DeserializeOwned>(path: &Path, mut value: Value) -> Result<T> {
     let crc = value.as_object_mut().and_then(|members| members.remove(CRC));
     match crc.as_ref().map(|crc| crc.as_str().unwrap_or_default()) {
         None => return Err(corrupt(path, "its checksum is missing")),
@@ -350,11 +350,11 @@ fn decode_json<T: DeserializeOwned>(
 }
 
 /// Returns the CRC-32 of `value` as compact JSON with sorted keys.
-fn checksum(value: &serde_json::Value) -> String {
+fn checksum(value: &Value) -> String {
     format!("{:08x}", crc32fast::hash(value.to_string().as_bytes()))
 }
 
-fn with_checksum(mut value: serde_json::Value) -> serde_json::Value {
+fn with_checksum(mut value: Value) -> Value {
     let crc = checksum(&value);
     if let Some(members) = value.as_object_mut() {
         members.insert(CRC.to_owned(), crc.into());
@@ -362,7 +362,7 @@ fn with_checksum(mut value: serde_json::Value) -> serde_json::Value {
     value
 }
 
-fn save_json<T: Serialize>(dir: &Path, file: &str, value: &T) -> Result<(), DataDirError> {
+fn save_json<T: Serialize>(dir: &Path, file: &str, value: &T) -> Result<()> {
     let path = dir.join(file);
     let encoded = serde_json::to_value(value)
         .and_then(|value| serde_json::to_vec_pretty(&with_checksum(value)));
@@ -517,7 +517,7 @@ mod tests {
 
     /// Opens the directory, retrying while it is locked. A child process of another test inherits
     /// the lock between `fork` and `exec`.
-    fn open_with_retry(dir: &Path) -> Result<DataDir, DataDirError> {
+    fn open_with_retry(dir: &Path) -> Result<DataDir> {
         loop {
             match DataDir::open(dir, &name("n1")) {
                 Err(DataDirError::Locked { .. }) => std::thread::yield_now(),

@@ -146,20 +146,14 @@ impl<Kind> Rt<Kind> {
 /// # Errors
 /// The thread cannot be started.
 #[cfg(not(sim))]
-pub fn start_thread<W>(name: &str, work: W) -> std::io::Result<()>
-where
-    W: FnOnce() + Send + 'static,
-{
+pub fn start_thread(name: &str, work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
     std::thread::Builder::new().name(name.into()).spawn(work).map(drop)
 }
 
 /// Starts a simulated thread, which exits with its simulated process.
 #[cfg(sim)]
 #[allow(clippy::unnecessary_wraps, reason = "as with real threads")]
-pub fn start_thread<W>(_name: &str, work: W) -> std::io::Result<()>
-where
-    W: FnOnce() + Send + 'static,
-{
+pub fn start_thread(_name: &str, work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
     crate::sim::process::spawn(crate::sim::thread::run(work));
     Ok(())
 }

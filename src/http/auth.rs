@@ -6,10 +6,10 @@ use http::header::{AUTHORIZATION, COOKIE, HeaderMap};
 use http::request::Parts;
 use http::{Method, Version};
 
-use super::ServerState;
 use super::error::HttpError;
 use super::origin::{self, Origin};
 use super::socket_owner;
+use super::{ClientService, ServerState};
 use crate::auth::access::{Principal, Role};
 use crate::ident::TokenName;
 
@@ -72,20 +72,18 @@ fn is_local_user(head: &Parts, client: SocketAddr, server: SocketAddr) -> bool {
             .map_or(cfg!(not(target_os = "linux")), |owner| owner == 0 || owner == user)
 }
 
-/// Checks that the request is allowed, and returns the name of its token, if it has one. `client`
-/// and `server` are the two ends of the connection.
+/// Checks that the request is allowed, and returns the name of its token, if it has one.
 ///
 /// # Errors
 /// - The token is missing, unknown, or lacks the required role.
 /// - The address is rate-limited after too many invalid tokens.
 /// - An admin request came from another host or user, without the admin token.
 pub(super) fn authorize(
-    context: &ServerState,
+    conn: &ClientService,
     head: &Parts,
-    client: SocketAddr,
-    server: SocketAddr,
     from_page: bool,
 ) -> Result<Option<TokenName>, HttpError> {
+    let context = &conn.context;
     let Some(needed) = required_role(&head.method, head.uri.path()) else { return Ok(None) };
     let needs_token = context.access.requires_tokens();
     if !needs_token && needed < Role::Admin {
@@ -93,14 +91,14 @@ pub(super) fn authorize(
     }
     // Local non-browser clients need no token, so ignore any that they send.
     let has_proxy = context.service.deps().info.public_url.is_some();
-    let is_local = || !has_proxy && is_local_user(head, client, server);
+    let is_local = || !has_proxy && is_local_user(head, conn.client, conn.server);
     if !needs_token && !from_page && (context.remote_admin || is_local()) {
         return Ok(None);
     }
     match bearer(&head.headers)? {
         Some(token) => {
             let principal = context.access.authenticate(token);
-            let checked = context.auth_limiter.check(client.ip(), principal.as_ref());
+            let checked = context.auth_limiter.check(conn.client.ip(), principal.as_ref());
             checked.map_err(|wait| HttpError::AuthRateLimited { wait })?;
             match principal {
                 None => Err(HttpError::UnknownToken),

@@ -144,9 +144,7 @@ fn classify(error: &HttpError) -> (StatusCode, Code) {
 fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
     use StatusCode as S;
     match error {
-        ServiceError::QueueTimeout { .. } | ServiceError::Stego(StegoError::OutOfMemory) => {
-            (S::SERVICE_UNAVAILABLE, Code::Busy)
-        }
+        ServiceError::QueueTimeout { .. } => (S::SERVICE_UNAVAILABLE, Code::Busy),
         ServiceError::MemoryLimit { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
         ServiceError::IdempotencyConflict { .. } => (S::CONFLICT, Code::IdempotencyConflict),
         ServiceError::RecordNotFound { .. } | ServiceError::NoSuchImage { .. } => {

@@ -183,8 +183,7 @@ fn is_urgent(before: &ClusterStatus, now: &ClusterStatus) -> bool {
         || before.leader_id != now.leader_id
         || before.leader_since_ms != now.leader_since_ms
         || before.warnings != now.warnings
-        || before.nodes.len() != now.nodes.len()
-        || before.nodes.iter().zip(&now.nodes).any(|(before, now)| node(before) != node(now))
+        || before.nodes.iter().map(node).ne(now.nodes.iter().map(node))
 }
 
 /// Reports the messages that this node sent, at most once per [`THROTTLE_INTERVAL`]. Election

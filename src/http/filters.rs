@@ -13,11 +13,11 @@ use warp::filters::BoxedFilter;
 use warp::path::FullPath;
 use warp::{Filter, Rejection};
 
-use super::ClientService;
 use super::body::Upload;
 use super::error::HttpError;
 use super::forms::{FieldNames, field_names};
 use super::multipart::{self, Fields, UNDECLARED_BYTES};
+use super::{ClientService, HttpResult};
 use crate::api::codec::{DURABILITY, IDEMPOTENCY_KEY};
 use crate::host::net::conn_limit::ConnPermit;
 use crate::ident::{RecordId, TokenName};
@@ -58,7 +58,7 @@ pub struct AdminRequest {
 }
 
 /// Adapts `result` for [`Filter::and_then`].
-fn or_reject<T>(result: Result<T, HttpError>) -> std::future::Ready<Result<T, Rejection>> {
+fn or_reject<T>(result: HttpResult<T>) -> std::future::Ready<Result<T, Rejection>> {
     ready(result.map_err(warp::reject::custom))
 }
 
@@ -145,7 +145,7 @@ pub fn optional_json<T: DeserializeOwned + Default + Send + 'static>() -> BoxedF
     upload().then(|upload| read_json(upload, Some(T::default()))).and_then(or_reject).boxed()
 }
 
-async fn read_json<T: DeserializeOwned>(upload: Upload, empty: Option<T>) -> Result<T, HttpError> {
+async fn read_json<T: DeserializeOwned>(upload: Upload, empty: Option<T>) -> HttpResult<T> {
     let body = multipart::read_body(&upload, None, JSON_BYTES_MAX).await?;
     match empty {
         Some(default) if body.is_empty() => Ok(default),
@@ -161,11 +161,7 @@ pub fn form<T: ToSchema>() -> BoxedFilter<(Form,)> {
 }
 
 /// Waits for admission, and only then reads the form. `known` lists the allowed fields.
-pub async fn read_form(
-    service: Service,
-    upload: Upload,
-    known: FieldNames,
-) -> Result<Form, HttpError> {
+pub async fn read_form(service: Service, upload: Upload, known: FieldNames) -> HttpResult<Form> {
     let boundary = upload.boundary().ok_or(HttpError::NotMultipart)?;
     let mut permit = admit(&service, &upload, WorkKind::Codec).await?;
     let known: Vec<&str> = known.iter().map(String::as_str).collect();
@@ -173,10 +169,6 @@ pub async fn read_form(
 }
 
 /// Waits until the node has memory for the body.
-pub async fn admit(
-    service: &Service,
-    upload: &Upload,
-    kind: WorkKind,
-) -> Result<Permit, HttpError> {
+pub async fn admit(service: &Service, upload: &Upload, kind: WorkKind) -> HttpResult<Permit> {
     Ok(service.admit(kind, upload.declared_bytes()?.unwrap_or(UNDECLARED_BYTES)).await?)
 }

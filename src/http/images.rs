@@ -1,8 +1,6 @@
 //! Handlers for embed, extract, mark, trace, capacity, compare and commit, and for the built-in
 //! images.
 
-use std::sync::Arc;
-
 use http::{HeaderMap, StatusCode};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -27,11 +25,12 @@ use crate::consensus::submit::Receipt;
 use crate::ident::{NodeName, RecordId};
 use crate::imaging::metadata::Metadata;
 use crate::limits::BODY_BYTES_MAX;
-use crate::record::{Digest, Durability, Method, Record};
+use crate::record::{Digest, Durability, Method};
 use crate::service::{
-    EmbedRequest, EmbedResult, MarkRequest, MarkResult, Service, ServiceError, WorkKind,
+    EmbedRequest, EmbedResult, ExtractResult, MarkRequest, MarkResult, Service, ServiceError,
+    WorkKind,
 };
-use crate::stego::{Passphrase, sniff_mime};
+use crate::stego::{Passphrase, StegoImage, sniff_mime};
 use crate::watermark::copy_name;
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -59,9 +58,7 @@ struct CommitResponse {
 
 fn passphrase(fields: &mut Fields) -> Result<Option<Passphrase>, HttpError> {
     let text = fields.text("passphrase")?.filter(|text| !text.is_empty());
-    text.map(Passphrase::new)
-        .transpose()
-        .map_err(|error| HttpError::Service(ServiceError::Stego(error)))
+    Ok(text.map(Passphrase::new).transpose().map_err(ServiceError::Stego)?)
 }
 
 /// Returns a `Content-Disposition` value with `filename*` (RFC 6266, section 4.1). Plain ASCII
@@ -73,18 +70,12 @@ fn attachment(name: &str) -> String {
 }
 
 /// Adds the record's metadata to an image response.
-fn record_headers(
-    response: &mut Response,
-    service: &Service,
-    record: &Record,
-    replayed: bool,
-    durability: Durability,
-) {
-    reply::header(response, "x-request-id", &record.id);
+fn record_headers(response: &mut Response, service: &Service, receipt: &Receipt) {
+    reply::header(response, "x-request-id", &receipt.record.id);
     reply::header(response, "x-node", &service.deps().node);
-    reply::header(response, "x-durability", durability);
-    reply::header(response, "x-stego-sha256", record.stego_sha256);
-    reply::header(response, "x-replayed", replayed);
+    reply::header(response, "x-durability", receipt.durability);
+    reply::header(response, "x-stego-sha256", receipt.record.stego_sha256);
+    reply::header(response, "x-replayed", receipt.replayed);
 }
 
 /// Embeds a file in an image and commits its record to the ledger.
@@ -155,8 +146,8 @@ pub async fn embed(
     if as_image {
         return Ok(image_response(&service, embedded));
     }
-    let EmbedResult { record, file, note, cover_info, quality, replayed, durability, memory } =
-        embedded;
+    let Receipt { record, replayed, durability } = embedded.receipt;
+    let StegoImage { file, note, cover_info, .. } = embedded.stego;
     let body = EmbedResponse {
         request_id: record.id,
         node: service.deps().node.clone(),
@@ -170,27 +161,27 @@ pub async fn embed(
         durability,
         sha256: record.stego_sha256,
         replayed,
-        quality,
+        quality: embedded.quality,
     };
     let body = service.blocking(move || reply::json_with_base64(&body, "stego_image_b64", &file));
-    Ok(reply::json_with_guard(body.await, &memory))
+    Ok(reply::json_with_guard(body.await, embedded.memory))
 }
 
 fn image_response(service: &Service, embedded: EmbedResult) -> Response {
-    let EmbedResult { record, file, note, cover_info, quality: _, replayed, durability, memory } =
-        embedded;
-    let media_type = Format::for_method(record.method).media_type();
-    let mut response = reply::bytes(StatusCode::OK, media_type, reply::with_guard(file, &memory));
+    let EmbedResult { receipt, stego, memory, .. } = embedded;
+    let StegoImage { file, note, cover_info, .. } = stego;
+    let media_type = Format::for_method(receipt.record.method).media_type();
+    let mut response = reply::bytes(StatusCode::OK, media_type, reply::with_guard(file, memory));
     if let Some(note) = note {
         reply::header(&mut response, "x-note", note);
     }
-    record_headers(&mut response, service, &record, replayed, durability);
-    reply::header(&mut response, "x-secret-size-bytes", record.secret_bytes);
+    record_headers(&mut response, service, &receipt);
+    reply::header(&mut response, "x-secret-size-bytes", receipt.record.secret_bytes);
     reply::header(&mut response, "x-cover-width", cover_info.width);
     reply::header(&mut response, "x-cover-height", cover_info.height);
     reply::header(&mut response, "x-cover-channels", cover_info.channels);
     reply::header(&mut response, "x-lsb-per-channel", cover_info.lsb_per_channel);
-    reply::header(&mut response, "x-method", record.method);
+    reply::header(&mut response, "x-method", receipt.record.method);
     reply::header(&mut response, "x-capacity-bytes", cover_info.capacity_bytes);
     response
 }
@@ -214,26 +205,20 @@ fn image_response(service: &Service, embedded: EmbedResult) -> Response {
         (status = 422),
     ),
 )]
-pub async fn extract(
-    service: Service,
-    headers: HeaderMap,
-    (mut fields, permit): Form,
-) -> HttpResult {
+pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpResult {
+    let (mut fields, permit) = form;
     let image = fields.required("file")?;
     let passphrase = passphrase(&mut fields)?;
     let extracted = service.extract(image, passphrase, permit).await?;
-    let (secret, mime, memory) = (extracted.secret, extracted.mime, Arc::new(extracted.memory));
+    let ExtractResult { secret, name, mime, memory } = extracted;
     let request_id: RecordId = clock::uuid_v7().into();
     if reply::prefers(&headers, "application/octet-stream") {
-        let secret = reply::with_guard(secret, &memory);
+        let secret = reply::with_guard(secret, memory);
         let mut response = reply::bytes(StatusCode::OK, "application/octet-stream", secret);
         reply::header(&mut response, "x-request-id", request_id);
         reply::header(&mut response, "x-recovered-mime", mime);
         // Force a download, so that browsers never render extracted HTML under our origin.
-        let disposition = match &extracted.name {
-            Some(name) => attachment(name),
-            None => "attachment".to_owned(),
-        };
+        let disposition = name.as_deref().map_or_else(|| "attachment".to_owned(), attachment);
         reply::header(&mut response, "content-disposition", disposition);
         return Ok(response);
     }
@@ -241,11 +226,11 @@ pub async fn extract(
         request_id,
         recovered_size_bytes: secret.len() as u64,
         recovered_mime: mime.to_owned(),
-        recovered_name: extracted.name,
+        recovered_name: name,
         recovered_b64: String::new(),
     };
     let body = service.blocking(move || reply::json_with_base64(&body, "recovered_b64", &secret));
-    Ok(reply::json_with_guard(body.await, &memory))
+    Ok(reply::json_with_guard(body.await, memory))
 }
 
 /// Creates a watermarked copy of an image for one recipient.
@@ -285,39 +270,31 @@ pub async fn mark(
     let as_json = reply::prefers_json(&headers);
     let file_name = fields.file_name("file");
     let missing = || HttpError::BadRequest("the field `for` is missing: name the recipient".into());
-    let request = MarkRequest {
-        id,
-        image: fields.required("file")?,
-        recipient: fields.parsed("for")?.ok_or_else(missing)?,
-        min_durability,
-        as_json,
-        by,
-    };
-    let MarkResult { record, file, warnings, replayed, durability, memory } =
-        service.mark(request, permit).await?;
-    let (media_type, memory) = (sniff_mime(&file), Arc::new(memory));
+    let image = fields.required("file")?;
+    let recipient = fields.parsed("for")?.ok_or_else(missing)?;
+    let request = MarkRequest { id, image, recipient, min_durability, as_json, by };
+    let MarkResult { receipt, file, warnings, memory } = service.mark(request, permit).await?;
+    let media_type = sniff_mime(&file);
     if as_json {
-        let media_type = media_type.to_owned();
-        let record = record.into();
         let body = MarkResponse {
-            record,
-            durability,
-            replayed,
-            media_type,
+            record: receipt.record.into(),
+            durability: receipt.durability,
+            replayed: receipt.replayed,
+            media_type: media_type.to_owned(),
             warnings,
             image_b64: String::new(),
         };
         let json = move || reply::json_with_base64(&body, "image_b64", &file);
-        return Ok(reply::json_with_guard(service.blocking(json).await, &memory));
+        return Ok(reply::json_with_guard(service.blocking(json).await, memory));
     }
-    let mut response = reply::bytes(StatusCode::OK, media_type, reply::with_guard(file, &memory));
-    record_headers(&mut response, &service, &record, replayed, durability);
+    let mut response = reply::bytes(StatusCode::OK, media_type, reply::with_guard(file, memory));
+    record_headers(&mut response, &service, &receipt);
     if !warnings.is_empty() {
         // Headers are ASCII.
         let text = warnings.join("; ").replace(|c: char| !(' '..='~').contains(&c), "?");
         reply::header(&mut response, "x-warning", text);
     }
-    if let (Some(name), Some(mark)) = (file_name, &record.mark) {
+    if let (Some(name), Some(mark)) = (file_name, &receipt.record.mark) {
         let name = copy_name(&name, &mark.recipient, media_type);
         reply::header(&mut response, "content-disposition", attachment(&name));
     }
@@ -394,11 +371,9 @@ pub async fn compare(service: Service, (mut fields, permit): Form) -> HttpResult
     let image = fields.required("file")?;
     let cover = fields.file("cover")?;
     let (changes, memory) = service.compare(cover, image, permit).await?;
-    let Some(changes) = changes else {
-        let cause = "the image and the cover differ in size or channels";
-        return Err(HttpError::BadRequest(cause.into()));
-    };
-    let map = reply::with_guard(changes.map, &Arc::new(memory));
+    let mismatch = "the image and the cover differ in size or channels";
+    let changes = changes.ok_or_else(|| HttpError::BadRequest(mismatch.into()))?;
+    let map = reply::with_guard(changes.map, memory);
     let mut response = reply::bytes(StatusCode::OK, "image/png", map);
     reply::header(&mut response, "x-changed-samples", changes.samples);
     if let Some(psnr_db) = changes.psnr_db {
@@ -419,9 +394,8 @@ pub async fn compare(service: Service, (mut fields, permit): Form) -> HttpResult
     ),
 )]
 pub async fn commit(service: Service, options: WriteOptions) -> HttpResult {
-    let WriteOptions { id, min_durability, by } = options;
-    let Receipt { mut record, replayed, durability } =
-        service.commit(id, min_durability, by).await?;
+    let receipt = service.commit(options.id, options.min_durability, options.by).await?;
+    let Receipt { mut record, replayed, durability } = receipt;
     // Report the current durability: a record from solo mode stays `local` after it is replicated.
     record.durability = durability;
     Ok(reply::ok(&CommitResponse { record: record.into(), replayed }))

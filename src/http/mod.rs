@@ -88,7 +88,7 @@ struct ServerState {
     auth_limiter: AuthLimiter,
 }
 
-type HttpResult = Result<Response, HttpError>;
+type HttpResult<T = Response> = Result<T, HttpError>;
 
 /// The label of requests that reach no route.
 const NO_ROUTE: &str = "other";
@@ -153,13 +153,11 @@ pub struct ClientService {
 /// Extra bytes allowed for a form's part headers, boundaries and preamble.
 const FORM_OVERHEAD_BYTES: u64 = 64 * 1024;
 
-fn body_limits() -> BodyLimits {
-    BodyLimits {
-        bytes_max: limits::BODY_BYTES_MAX + FORM_OVERHEAD_BYTES,
-        discard_timeout: limits::BODY_DISCARD_TIMEOUT,
-        min_rate: limits::BODY_MIN_RATE,
-    }
-}
+const BODY_LIMITS: BodyLimits = BodyLimits {
+    bytes_max: limits::BODY_BYTES_MAX + FORM_OVERHEAD_BYTES,
+    discard_timeout: limits::BODY_DISCARD_TIMEOUT,
+    min_rate: limits::BODY_MIN_RATE,
+};
 
 impl ClientService {
     /// # Cancel safety
@@ -188,7 +186,7 @@ impl ClientService {
     }
 
     /// Checks the request's origin and token, runs its route, and adds the CORS headers.
-    async fn dispatch(&self, mut head: Parts, upload: Upload) -> Response {
+    async fn dispatch(&self, head: Parts, upload: Upload) -> Response {
         let _in_progress = InFlightGuard::new(&self.context.service);
         let reject = |error| self.context.finish(NO_ROUTE, Err(error), clock::now());
         let origin = match auth::check_origin(&self.context, &head) {
@@ -198,26 +196,23 @@ impl ClientService {
         let from_page = matches!(origin, Origin::Page(_));
         let mut response = match origin::preflight(&head).filter(|_| from_page) {
             Some(preflight) => preflight,
-            None => {
-                match auth::authorize(&self.context, &head, self.client, self.server, from_page) {
-                    Ok(by) => {
-                        if let Some(name) = by {
-                            head.extensions.insert(name);
-                        }
-                        head.extensions.insert(self.clone());
-                        // Pass the body as an extension: see `filters::upload`.
-                        head.extensions.insert(upload);
-                        let request = Request::from_parts(head, String::new());
-                        let Ok(response) =
-                            warp::service(routes::ROUTES.clone()).call(request).await;
-                        response
-                    }
-                    Err(error) => reject(error),
-                }
-            }
+            None => self.route(head, upload, from_page).await.unwrap_or_else(reject),
         };
         origin::add_cors_headers(&mut response, &origin);
         response
+    }
+
+    /// Authorizes the request and runs its route.
+    async fn route(&self, mut head: Parts, upload: Upload, from_page: bool) -> HttpResult {
+        if let Some(name) = auth::authorize(self, &head, from_page)? {
+            head.extensions.insert(name);
+        }
+        head.extensions.insert(self.clone());
+        // Pass the body as an extension: see `filters::upload`.
+        head.extensions.insert(upload);
+        let request = Request::from_parts(head, String::new());
+        let Ok(response) = warp::service(routes::ROUTES.clone()).call(request).await;
+        Ok(response)
     }
 }
 
@@ -254,17 +249,12 @@ pub fn make_service(
     remote_admin: bool,
 ) -> impl Fn(ConnInfo) -> ClientService {
     let streams = ConnLimiter::new(limits::STREAMS_MAX, limits::STREAMS_PER_ADDRESS_MAX);
-    let context = Arc::new(ServerState {
-        service,
-        pause,
-        access,
-        remote_admin,
-        streams,
-        auth_limiter: AuthLimiter::default(),
-    });
+    let auth_limiter = AuthLimiter::default();
+    let state = ServerState { service, pause, access, remote_admin, streams, auth_limiter };
+    let context = Arc::new(state);
     move |ConnInfo { addr, local, .. }| ClientService {
         context: context.clone(),
-        limits: body_limits(),
+        limits: BODY_LIMITS,
         client: addr,
         server: local,
     }

@@ -2,6 +2,8 @@
 //! while the data arrive, because the declared lengths may be wrong. Begin with [`Fields::read`].
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::str::FromStr;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -31,12 +33,8 @@ struct MeteredReader<'a> {
 
 impl<'a> MeteredReader<'a> {
     fn new(upload: &'a Upload, permit: &'a mut Permit) -> Self {
-        Self {
-            upload,
-            permit,
-            reserved_until: Some(Instant::now() + RESERVATION_TIMEOUT),
-            read_bytes: 0,
-        }
+        let reserved_until = Some(Instant::now() + RESERVATION_TIMEOUT);
+        Self { upload, permit, reserved_until, read_bytes: 0 }
     }
 
     /// Waits for the next chunk, and shrinks the reservation if it expires meanwhile.
@@ -80,9 +78,7 @@ struct Field {
 
 /// The fields of a form. Does not implement `Debug`, which would leak secrets.
 #[derive(Default)]
-pub struct Fields {
-    fields: BTreeMap<String, Field>,
-}
+pub struct Fields(BTreeMap<String, Field>);
 
 impl Fields {
     /// Reads a form whose parts are separated by `boundary`. `permit` reserves the memory, and
@@ -98,17 +94,16 @@ impl Fields {
         known: &[&str],
     ) -> Result<Self, HttpError> {
         let form = Multipart::new(upload.chunks(), boundary);
-        let reading = tokio::time::timeout(
-            BODY_READ_TIMEOUT,
-            MeteredReader::new(upload, permit).form(form, known),
-        );
-        reading.await.map_err(|_| HttpError::BodyTooSlow)?
+        let reading = MeteredReader::new(upload, permit).form(form, known);
+        tokio::time::timeout(BODY_READ_TIMEOUT, reading)
+            .await
+            .map_err(|_| HttpError::BodyTooSlow)?
     }
 
     /// Returns the file name that the client sent with a field. Call this before the methods below,
     /// which remove the field.
     pub fn file_name(&self, name: &str) -> Option<String> {
-        self.fields.get(name)?.file_name.clone()
+        self.0.get(name)?.file_name.clone()
     }
 
     /// Returns the content of an optional file.
@@ -116,7 +111,7 @@ impl Fields {
     /// # Errors
     /// The file has a name but is empty.
     pub fn file(&mut self, name: &str) -> Result<Option<Bytes>, HttpError> {
-        let Some(field) = self.fields.remove(name) else { return Ok(None) };
+        let Some(field) = self.0.remove(name) else { return Ok(None) };
         if field.bytes.is_empty() && field.file_name.is_some_and(|name| !name.is_empty()) {
             return Err(HttpError::BadRequest(format!("the file in the field `{name}` is empty")));
         }
@@ -128,7 +123,7 @@ impl Fields {
     /// # Errors
     /// The field is missing.
     pub fn required(&mut self, name: &str) -> Result<Bytes, HttpError> {
-        let bytes = self.fields.remove(name).map(|field| field.bytes);
+        let bytes = self.0.remove(name).map(|field| field.bytes);
         bytes.ok_or_else(|| HttpError::BadRequest(format!("the field `{name}` is missing")))
     }
 
@@ -137,7 +132,7 @@ impl Fields {
     /// # Errors
     /// The field is not valid UTF-8.
     pub fn text(&mut self, name: &str) -> Result<Option<String>, HttpError> {
-        let Some(Field { bytes, .. }) = self.fields.remove(name) else { return Ok(None) };
+        let Some(Field { bytes, .. }) = self.0.remove(name) else { return Ok(None) };
         String::from_utf8(bytes.into())
             .map(Some)
             .map_err(|_| HttpError::BadRequest(format!("the field `{name}` is not valid UTF-8")))
@@ -147,14 +142,9 @@ impl Fields {
     ///
     /// # Errors
     /// The field does not parse.
-    pub fn parsed<T: std::str::FromStr>(&mut self, name: &str) -> Result<Option<T>, HttpError>
-    where
-        T::Err: std::fmt::Display,
-    {
+    pub fn parsed<T: FromStr<Err: Display>>(&mut self, name: &str) -> Result<Option<T>, HttpError> {
         let Some(text) = self.text(name)?.filter(|text| !text.is_empty()) else { return Ok(None) };
-        text.parse()
-            .map(Some)
-            .map_err(|error| HttpError::BadRequest(format!("the field `{name}`: {error}")))
+        text.parse().map(Some).map_err(HttpError::invalid(&format!("the field `{name}`")))
     }
 }
 
@@ -176,7 +166,7 @@ impl MeteredReader<'_> {
             };
             let file_name = part.file_name().map(str::to_owned);
             let field = Field { bytes: self.part(part, name).await?, file_name };
-            if fields.fields.insert((*name).to_owned(), field).is_some() {
+            if fields.0.insert((*name).to_owned(), field).is_some() {
                 return Err(HttpError::BadRequest(format!("the field `{name}` was given twice")));
             }
         }
@@ -238,13 +228,11 @@ pub async fn read_body(
                 None => next.await,
             };
             let Some(chunk) = next? else { return Ok(bytes.freeze()) };
-            let length = chunk.len();
-            let read_bytes = (bytes.len() + length) as u64;
-            if read_bytes > bytes_max {
+            if (bytes.len() + chunk.len()) as u64 > bytes_max {
                 return Err(HttpError::BodyTooLarge);
             }
             if let Some(reader) = &mut reader {
-                reader.reserve(length as u64).await?;
+                reader.reserve(chunk.len() as u64).await?;
             }
             bytes.extend_from_slice(&chunk);
         }
@@ -290,7 +278,7 @@ mod tests {
 
     impl std::fmt::Debug for Fields {
         fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-            f.debug_set().entries(self.fields.keys()).finish()
+            f.debug_set().entries(self.0.keys()).finish()
         }
     }
 
@@ -309,7 +297,7 @@ mod tests {
         let mut permit = fixture.service.admit(kind, UNDECLARED_BYTES).await.unwrap();
         let frames = chunks.map(|chunk| Ok::<_, Infallible>(Frame::data(chunk)));
         let body = StreamBody::new(Box::pin(frames));
-        let upload = Upload::new(&HeaderMap::new(), body, super::super::body_limits());
+        let upload = Upload::new(&HeaderMap::new(), body, super::super::BODY_LIMITS);
         Fields::read(&upload, "B".into(), &mut permit, KNOWN).await
     }
 

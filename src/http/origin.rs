@@ -44,9 +44,8 @@ pub fn classify(headers: &HeaderMap, status: &ClusterStatus, node_scheme: &str) 
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
     let own =
         host.and_then(|host| HostPort::parse(host, default_port(scheme))) == Some(addr.clone());
-    let member = || {
-        scheme == node_scheme && status.nodes.iter().any(|node| HostPort::from_node(node) == addr)
-    };
+    let is_node = |node: &NodeStatus| HostPort::new(&node.ip, node.http_port) == addr;
+    let member = || scheme == node_scheme && status.nodes.iter().any(is_node);
     // A proxy may rewrite `Host`, so the dashboard also sends a custom header. A foreign page
     // cannot forge it, because its preflight request would fail.
     let dashboard = headers.get("x-requested-with").is_some_and(|value| value == "stegcluster");
@@ -84,10 +83,6 @@ impl HostPort {
             other => other.parse::<Ipv6Addr>().map_or(host, |ip| ip.to_string()),
         };
         Self { host, port }
-    }
-
-    fn from_node(node: &NodeStatus) -> Self {
-        Self::new(&node.ip, node.http_port)
     }
 
     /// Parses `HOST` or `HOST:PORT`, as in the `Host` header.

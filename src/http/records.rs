@@ -1,7 +1,5 @@
 //! Handlers that read the ledger: a single record, a page of records, or all of them.
 
-use std::sync::Arc;
-
 use futures_util::stream;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
@@ -62,9 +60,8 @@ pub async fn page(service: Service, query: PageQuery) -> HttpResult {
     let page = match text {
         None => service.records(after, limit, consistency).await?,
         Some(text) if text.len() > SEARCH_BYTES_MAX => {
-            return Err(HttpError::BadRequest(format!(
-                "q may have at most {SEARCH_BYTES_MAX} bytes"
-            )));
+            let cause = format!("q may have at most {SEARCH_BYTES_MAX} bytes");
+            return Err(HttpError::BadRequest(cause));
         }
         Some(text) => service.search(text.to_owned(), after, limit, consistency).await?,
     };
@@ -74,7 +71,7 @@ pub async fn page(service: Service, query: PageQuery) -> HttpResult {
         total: page.total,
         consistency,
     });
-    Ok(reply::json_with_guard(body, &Arc::new(permit)))
+    Ok(reply::json_with_guard(body, permit))
 }
 
 /// Exports a snapshot of the whole ledger.

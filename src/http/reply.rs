@@ -2,7 +2,6 @@
 
 use std::error::Error;
 use std::io::Write;
-use std::sync::Arc;
 
 use base64::prelude::BASE64_STANDARD;
 use base64::write::EncoderWriter;
@@ -76,22 +75,22 @@ pub fn json_with_base64<T: Serialize>(body: &T, field: &str, data: &[u8]) -> Vec
 }
 
 /// Wraps `bytes` so that `memory` stays reserved until they are sent.
-pub fn with_guard<T: Send + Sync + 'static>(bytes: Bytes, memory: &Arc<T>) -> Bytes {
+pub fn with_guard<T: Send + 'static>(bytes: Bytes, memory: T) -> Bytes {
     struct GuardedBytes<T> {
         bytes: Bytes,
-        _memory: Arc<T>,
+        _memory: T,
     }
     impl<T> AsRef<[u8]> for GuardedBytes<T> {
         fn as_ref(&self) -> &[u8] {
             &self.bytes
         }
     }
-    Bytes::from_owner(GuardedBytes { bytes, _memory: Arc::clone(memory) })
+    Bytes::from_owner(GuardedBytes { bytes, _memory: memory })
 }
 
 /// Returns a response with a body that is already JSON. `memory` stays reserved until the body is
 /// sent.
-pub fn json_with_guard<T: Send + Sync + 'static>(body: Vec<u8>, memory: &Arc<T>) -> Response {
+pub fn json_with_guard<T: Send + 'static>(body: Vec<u8>, memory: T) -> Response {
     bytes(StatusCode::OK, "application/json", with_guard(body.into(), memory))
 }
 

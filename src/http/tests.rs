@@ -513,11 +513,8 @@ impl Fixture {
 
     fn with_body_limit(bytes_max: u64) -> Self {
         let mut fixture = Self::new();
-        fixture.server.limits = BodyLimits {
-            bytes_max,
-            discard_timeout: Duration::from_secs(5),
-            ..super::body_limits()
-        };
+        fixture.server.limits =
+            BodyLimits { bytes_max, discard_timeout: Duration::from_secs(5), ..super::BODY_LIMITS };
         fixture
     }
 

@@ -13,7 +13,6 @@ use super::Replica;
 use super::restart::{RestartRequest, reexec_after};
 use crate::api::cluster::{
     Direction, FailRequest, FaultAction, FormRequest, MembersAction, MembersRequest,
-    TransferRequest,
 };
 use crate::clock;
 use crate::consensus::bootstrap::BootstrapError;
@@ -78,30 +77,26 @@ pub struct AdminExecutor {
 /// Adds the routes for admin requests that peers forward.
 pub fn mount(routes: &mut Routes, replica: &Replica, operator: &AdminHandle) {
     let (me, operator) = (replica.config.id.clone(), operator.clone());
-    routes.json(
-        ADMIN_ROUTE,
-        Access::Members,
-        move |envelope, (operation, by): ForwardedRequest| {
-            let (me, operator) = (me.clone(), operator.clone());
-            async move {
-                // Never forward twice: misconfigured nodes could form a loop.
-                if operation.node() != Some(&me) {
-                    return Ok(Err(AdminError::Rejected(format!("this node is {me}"))));
-                }
-                tracing::info!(peer = %envelope.from, "received an admin request for this node");
-                Ok::<AdminResult, _>(operator.execute(operation, by).await)
+    routes.json(ADMIN_ROUTE, Access::Members, move |envelope, (op, by): ForwardedRequest| {
+        let (me, operator) = (me.clone(), operator.clone());
+        async move {
+            // Never forward twice: misconfigured nodes could form a loop.
+            if op.node() != Some(&me) {
+                return Ok(Err(AdminError::Rejected(format!("this node is {me}"))));
             }
-        },
-    );
+            tracing::info!(peer = %envelope.from, "received an admin request for this node");
+            Ok::<AdminResult, _>(operator.execute(op, by).await)
+        }
+    });
     routes.bypass_faults(ADMIN_ROUTE);
     let replica = replica.clone();
-    routes.json(LEADER_ROUTE, Access::Members, move |envelope, operation: AdminOp| {
+    routes.json(LEADER_ROUTE, Access::Members, move |envelope, op: AdminOp| {
         let replica = replica.clone();
         async move {
             let consensus =
                 replica.consensus.get().ok_or_else(|| Rejection::unavailable("still starting"))?;
             tracing::info!(peer = %envelope.from, "received an admin request for the leader");
-            Ok::<AdminResult, _>(run_as_leader(&replica, consensus, &operation).await)
+            Ok::<AdminResult, _>(run_as_leader(&replica, consensus, &op).await)
         }
     });
 }
@@ -129,19 +124,19 @@ async fn forward<O: serde::Serialize>(
 
 /// Executes a leader-only operation locally, or forwards it. Waits up to [`LEADER_TIMEOUT`] for a
 /// leader.
-async fn run_on_leader(replica: &Replica, operation: &AdminOp, timeout: Duration) -> AdminResult {
+async fn run_on_leader(replica: &Replica, op: &AdminOp, timeout: Duration) -> AdminResult {
     let Some(consensus) = replica.consensus.get() else {
         let reason = "this node does not belong to a cluster yet";
         return Err(AdminError::Unavailable(reason.to_owned()));
     };
     let deadline = clock::now() + LEADER_TIMEOUT;
     loop {
-        let mut response = run_as_leader(replica, consensus, operation).await;
+        let mut response = run_as_leader(replica, consensus, op).await;
         let view = consensus.view();
         let leader = view.leader_member().filter(|leader| leader.raft_id != consensus.me());
         if let (Err(AdminError::NotLeader), Some(leader)) = (&response, leader) {
             let link = replica.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Service);
-            response = forward(&link, &leader.name, LEADER_ROUTE, operation, timeout).await;
+            response = forward(&link, &leader.name, LEADER_ROUTE, op, timeout).await;
         }
         match response {
             // An election is in progress, or this node's view is stale.
@@ -154,13 +149,9 @@ async fn run_on_leader(replica: &Replica, operation: &AdminOp, timeout: Duration
 }
 
 /// Executes a leader-only operation. Fails if this node is not the leader.
-async fn run_as_leader(
-    replica: &Replica,
-    consensus: &Consensus,
-    operation: &AdminOp,
-) -> AdminResult {
-    match operation {
-        AdminOp::TransferLeader(request) => transfer(replica, consensus, request).await,
+async fn run_as_leader(replica: &Replica, consensus: &Consensus, op: &AdminOp) -> AdminResult {
+    match op {
+        AdminOp::TransferLeader(request) => transfer(replica, consensus, request.to.as_ref()).await,
         AdminOp::Members(MembersRequest { action: MembersAction::Remove, node }) => {
             consensus.remove(node).await?;
             Ok(format!("{node} was removed").into())
@@ -175,17 +166,12 @@ async fn run_as_leader(
     }
 }
 
-async fn transfer(
-    replica: &Replica,
-    consensus: &Consensus,
-    request: &TransferRequest,
-) -> AdminResult {
-    let transferred =
-        consensus.transfer_leadership(request.to.as_ref()).await.inspect_err(|error| {
-            if *error != TransferError::NotLeader {
-                tracing::warn!(cause = %error, "the requested leadership transfer failed");
-            }
-        })?;
+async fn transfer(replica: &Replica, consensus: &Consensus, to: Option<&NodeName>) -> AdminResult {
+    let transferred = consensus.transfer_leadership(to).await.inspect_err(|error| {
+        if *error != TransferError::NotLeader {
+            tracing::warn!(cause = %error, "the requested leadership transfer failed");
+        }
+    })?;
     let (from, to, term) = (&transferred.old_leader, &transferred.new_leader, transferred.term);
     let message = if from == to {
         format!("{to} is already the leader in term {term}")
@@ -239,14 +225,14 @@ impl AdminExecutor {
         Self { replica, pause, restart, superseded: Default::default() }
     }
 
-    async fn execute(&self, AdminJob { operation, by, reply }: AdminJob) {
+    async fn execute(&self, AdminJob { operation: op, by, reply }: AdminJob) {
         let replica = &self.replica;
-        let request = serde_json::to_string(&operation).unwrap_or_default();
+        let request = serde_json::to_string(&op).unwrap_or_default();
         let by_name = by.as_ref().map(TokenName::as_str);
         tracing::info!(request, by = by_name, "executing an admin request");
-        let other = operation.node().filter(|node| **node != replica.config.id);
-        let result = match (&operation, other) {
-            (_, Some(node)) => self.run_on_node(node, &(&operation, &by)).await,
+        let other = op.node().filter(|node| **node != replica.config.id);
+        let result = match (&op, other) {
+            (_, Some(node)) => self.run_on_node(node, &(&op, &by)).await,
             (AdminOp::Fail(request), None) => self.inject_fault(request).map(Into::into),
             (AdminOp::Restore(_), None) => {
                 self.restore();
@@ -254,17 +240,15 @@ impl AdminExecutor {
                 Ok("serving clients and peers again".to_owned().into())
             }
             (AdminOp::TransferLeader(_), None) => {
-                run_on_leader(replica, &operation, TRANSFER_TIMEOUT).await
+                run_on_leader(replica, &op, TRANSFER_TIMEOUT).await
             }
-            (AdminOp::Members(_), None) => {
-                run_on_leader(replica, &operation, MEMBERS_TIMEOUT).await
-            }
+            (AdminOp::Members(_), None) => run_on_leader(replica, &op, MEMBERS_TIMEOUT).await,
             (AdminOp::Form(request), None) => form(replica, request).await,
         };
         let started = result.is_ok() && other.is_none();
         // Sending fails if the operator has disconnected. The operation still takes effect.
         let _ = reply.send(result);
-        if let (true, AdminOp::Fail(request)) = (started, operation) {
+        if let (true, AdminOp::Fail(request)) = (started, op) {
             // A supervised node leaves the restart to its supervisor.
             let downtime = request.restart_after_ms.filter(|_| !replica.config.supervise);
             let downtime = downtime.map(Duration::from_millis);
@@ -425,10 +409,8 @@ fn thaw_later(ms: u64) -> Result<(), AdminError> {
     thaw.args(["_thaw", &pid, &ms.to_string()]);
     let mut child = thaw.spawn().map_err(rejected)?;
     // Reap the child process, to avoid a zombie.
-    std::thread::Builder::new()
-        .name("thaw".into())
-        .spawn(move || child.wait())
-        .map_err(rejected)?;
+    let reaper = std::thread::Builder::new().name("thaw".into());
+    reaper.spawn(move || child.wait()).map_err(rejected)?;
     Ok(())
 }
 

@@ -17,11 +17,12 @@ mod usage;
 mod version;
 mod watchdog;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 pub use self::error::NodeError;
@@ -42,7 +43,6 @@ use crate::host::store::{Disk, Store, WatchedStore};
 use crate::http::PauseGate;
 use crate::imaging::cache::CoverCache;
 use crate::limits;
-use crate::observe::activity::Activity;
 use crate::observe::warnings::Warnings;
 use crate::pool::Pool;
 use crate::service::admin::AdminHandle;
@@ -256,12 +256,9 @@ impl Node {
         let replica = self.replica.clone();
         let stats = RequestStats::default();
         let pause = PauseGate::default();
-        let publisher = StatusPublisher::new(
-            replica.clone(),
-            stats.clone(),
-            pause.clone(),
-            self.credentials.clone(),
-        );
+        let credentials = self.credentials.clone();
+        let publisher =
+            StatusPublisher::new(replica.clone(), stats.clone(), pause.clone(), credentials);
         let reload =
             self.credentials.clone().reload_loop(replica.rt.clone(), Arc::clone(&replica.metrics));
         replica.rt.spawn_until_stop("certificates", reload);
@@ -278,7 +275,7 @@ impl Node {
             .map_err(NodeError::Runtime)?;
         let clients = self.runtimes.client.clone();
         let (port, listen_error) =
-            self.serve_ports(routes, operator, publisher.subscribe(), stats, pause, config);
+            self.serve_ports(routes, operator, &publisher, stats, pause, config);
         let result = tokio::select! {
             result = replica.run(stop) => result,
             Ok(error) = listen_error => Err(NodeError::Listen(error)),
@@ -304,14 +301,12 @@ impl Node {
         self,
         routes: Routes,
         admin: AdminHandle,
-        (status, status_reads): (
-            watch::Receiver<Arc<crate::api::cluster::ClusterStatus>>,
-            Activity,
-        ),
+        publisher: &StatusPublisher,
         stats: RequestStats,
         pause: PauseGate,
         config: &ServeConfig,
     ) -> (CancellationToken, oneshot::Receiver<ListenError>) {
+        let (status, status_reads) = publisher.subscribe();
         let mut views = self.replica.views.subscribe();
         self.replica.start(self.raft_listener, routes);
         let client_rt = self.runtimes.client.clone();
@@ -377,11 +372,9 @@ impl Node {
             let _ = tokio::time::timeout(LEADER_TIMEOUT, has_leader).await;
             match port.listen() {
                 Ok(listener) => {
-                    let service_for =
-                        crate::http::make_service(service, pause, access, remote_admin);
+                    let factory = crate::http::make_service(service, pause, access, remote_admin);
                     let gate = FaultGate::default();
-                    net::serve::serve(listener, &gate, security, clients, stopped, service_for)
-                        .await;
+                    net::serve::serve(listener, &gate, security, clients, stopped, factory).await;
                 }
                 // Sending fails if the node is already stopping.
                 Err(error) => drop(failed.send(error)),
@@ -413,11 +406,7 @@ fn warn_about_config(config: &ServeConfig, warnings: &Warnings) {
 }
 
 /// Polls the free disk space on a separate thread, because `statvfs` may hang on a stuck disk.
-fn watch_free_space(
-    disk: Disk,
-    dir: &std::path::Path,
-    stop: CancellationToken,
-) -> std::io::Result<()> {
+fn watch_free_space(disk: Disk, dir: &Path, stop: CancellationToken) -> std::io::Result<()> {
     let dir = dir.to_owned();
     let poll = move || {
         while !stop.is_cancelled() {
@@ -436,11 +425,9 @@ fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError
         use crate::host::store::{RequiredFiles, RocksStore};
         // After corruption, the node begins with an empty database.
         let exists = datadir.identity().cluster_uuid.is_some() && salvage_dir.is_none();
-        RocksStore::open_requiring(
-            &datadir.store(),
-            RequiredFiles { store: exists, seq_file: exists },
-        )
-        .map_err(|cause| NodeError::Store { dir: datadir.store(), cause })?
+        let required = RequiredFiles { store: exists, seq_file: exists };
+        RocksStore::open_requiring(&datadir.store(), required)
+            .map_err(|cause| NodeError::Store { dir: datadir.store(), cause })?
     };
     // Unused: simulations pass their own store to `Replica`.
     #[cfg(sim)]

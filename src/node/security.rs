@@ -98,11 +98,8 @@ impl NodeCredentials {
         // each time.
         let prefix = |warning: &String| warning.split(" expires ").next().map(str::to_owned);
         let prefixes: Vec<_> = known.iter().map(prefix).collect();
-        let new = current
-            .iter()
-            .filter(|warning| !prefixes.contains(&prefix(warning)))
-            .cloned()
-            .collect();
+        let mut new = current.clone();
+        new.retain(|warning| !prefixes.contains(&prefix(warning)));
         *known = current;
         new
     }

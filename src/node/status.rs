@@ -62,6 +62,8 @@ struct PeerStatus {
     dead: bool,
 }
 
+type PeerMap = BTreeMap<NodeName, PeerStatus>;
+
 /// The current leader, and when this node first saw it.
 #[derive(Debug, Clone, Copy)]
 struct LeaderTenure {
@@ -82,7 +84,7 @@ pub struct StatusPublisher {
     readers: Activity,
     started: clock::Instant,
     tenure: Arc<Mutex<Option<LeaderTenure>>>,
-    peers: Arc<Mutex<BTreeMap<NodeName, PeerStatus>>>,
+    peers: Arc<Mutex<PeerMap>>,
     published: watch::Sender<Arc<ClusterStatus>>,
 }
 
@@ -129,7 +131,7 @@ impl StatusPublisher {
         });
     }
 
-    fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeName, PeerStatus>> {
+    fn peers(&self) -> MutexGuard<'_, PeerMap> {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -422,11 +424,7 @@ impl StatusPublisher {
     }
 
     /// Builds the cluster status. The leader and the voters come from this node's Raft view.
-    fn cluster_status(
-        &self,
-        own: NodeStatus,
-        peers: &BTreeMap<NodeName, PeerStatus>,
-    ) -> ClusterStatus {
+    fn cluster_status(&self, own: NodeStatus, peers: &PeerMap) -> ClusterStatus {
         let view = Arc::clone(&self.replica.views.borrow());
         // A solo node reports no leader, even if it still receives heartbeats.
         let leader = view.leader_member().filter(|_| own.mode != Mode::Solo);
@@ -451,11 +449,12 @@ impl StatusPublisher {
         let is_healthy = |node: &NodeStatus| node.healthy && node.voter && node.mode != Mode::Solo;
         let healthy =
             quorum && can_lose == spare(view.voters().count()) && nodes.iter().all(is_healthy);
-        let advertised = view.is_leader().then_some(&self.replica.config.advertise);
+        let config = &self.replica.config;
+        let advertised = view.is_leader().then_some(&config.advertise);
         ClusterStatus {
-            cluster_name: self.replica.config.cluster_name.clone(),
+            cluster_name: config.cluster_name.clone(),
             cluster_uuid: self.replica.links.sender().cluster(),
-            node: Some(self.replica.config.id.clone()),
+            node: Some(config.id.clone()),
             term: view.term.0,
             leader_id: leader.map(|leader| leader.name.clone()),
             leader_address: leader.map(|leader| advertised.unwrap_or(&leader.http_addr).clone()),
@@ -464,11 +463,7 @@ impl StatusPublisher {
             can_lose,
             healthy,
             warnings: [self.credentials.warnings(), self.replica.warnings.list()].concat(),
-            access: if self.replica.config.tokens.is_some() {
-                AuthMode::Tokens
-            } else {
-                AuthMode::Open
-            },
+            access: if config.tokens.is_some() { AuthMode::Tokens } else { AuthMode::Open },
             nodes,
         }
     }
@@ -484,31 +479,20 @@ impl StatusPublisher {
     }
 
     fn has_quorum(&self, view: &LeaderView) -> bool {
-        if self.replica.links.faults().is_isolated()
-            || self.replica.solo.is_on()
-            || !view.is_committing()
-        {
+        let replica = &self.replica;
+        if replica.links.faults().is_isolated() || replica.solo.is_on() || !view.is_committing() {
             return false;
         }
-        let lease_ms = self.replica.config.timings.election_timeout_max_ms as f64;
-        match self.replica.consensus.get() {
-            Some(_)
-                if view.is_leader() && self.replica.health.condition() == Condition::StuckDisk =>
-            {
-                false
-            }
-            Some(consensus) if view.is_leader() => {
-                let acked = consensus.role().1.is_some_and(|ms| ms < lease_ms);
-                view.voters().count() <= 1 || acked
-            }
-            Some(_) => {
-                let dead = matches!(self.replica.verdict.liveness(), Liveness::Dead(_));
-                let recent =
-                    self.replica.contact.age().is_some_and(|age| clock::millis(age) < lease_ms);
-                view.leader.is_some() && !dead && recent
-            }
-            None => false,
+        let Some(consensus) = replica.consensus.get() else { return false };
+        let lease_ms = replica.config.timings.election_timeout_max_ms as f64;
+        if view.is_leader() {
+            let stuck = replica.health.condition() == Condition::StuckDisk;
+            let acked = consensus.role().1.is_some_and(|ms| ms < lease_ms);
+            return !stuck && (view.voters().count() <= 1 || acked);
         }
+        let dead = matches!(replica.verdict.liveness(), Liveness::Dead(_));
+        let recent = replica.contact.age().is_some_and(|age| clock::millis(age) < lease_ms);
+        view.leader.is_some() && !dead && recent
     }
 }
 

@@ -2,6 +2,7 @@
 //! `detector::health` decides; this module does the I/O. It has its own thread, because the
 //! runtimes may hang too. Begin with [`start`].
 
+use std::io;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -29,10 +30,7 @@ struct Watchdog {
 ///
 /// # Errors
 /// The thread cannot be started.
-pub fn start(
-    replica: Replica,
-    consensus: Consensus,
-) -> std::io::Result<oneshot::Receiver<Duration>> {
+pub fn start(replica: Replica, consensus: Consensus) -> io::Result<oneshot::Receiver<Duration>> {
     let (rt, limits) = (replica.rt.clone(), HealthLimits::from_timings(&replica.config.timings));
     let (exit, receiver) = oneshot::channel();
     let rules = HealthRules::new(limits);

@@ -19,11 +19,8 @@ pub struct Activity {
 impl Activity {
     /// Creates a tracker that starts out active.
     pub fn new(window: Duration) -> Self {
-        Self {
-            window,
-            last: Arc::new(Mutex::new(clock::now())),
-            activations: watch::Sender::new(0),
-        }
+        let last = Arc::new(Mutex::new(clock::now()));
+        Self { window, last, activations: watch::Sender::new(0) }
     }
 
     /// Records activity at the current time.

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
-use tokio::sync::broadcast;
+use tokio::sync::broadcast::{self, Receiver};
 use utoipa::ToSchema;
 
 use crate::clock;
@@ -164,10 +164,7 @@ impl Events {
 
     /// Returns up to `limit` past events, and a receiver for all later ones. No event is missing
     /// or sent twice.
-    pub fn subscribe(
-        &self,
-        limit: usize,
-    ) -> (Vec<SequencedEvent>, broadcast::Receiver<SequencedEvent>) {
+    pub fn subscribe(&self, limit: usize) -> (Vec<SequencedEvent>, Receiver<SequencedEvent>) {
         let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
         let skipped = history.events.len().saturating_sub(limit);
         (history.events.iter().skip(skipped).cloned().collect(), self.sender.subscribe())

@@ -94,14 +94,12 @@ impl PeerCounts {
 
     /// Counts the outcome of a request.
     pub fn completed(&self, kind: RpcKind, outcome: RpcOutcome) {
-        self.count(
-            kind,
-            match outcome {
-                RpcOutcome::Responded => Counter::Responded,
-                RpcOutcome::Rejected => Counter::Rejected,
-                RpcOutcome::Lost => Counter::Lost,
-            },
-        );
+        let counter = match outcome {
+            RpcOutcome::Responded => Counter::Responded,
+            RpcOutcome::Rejected => Counter::Rejected,
+            RpcOutcome::Lost => Counter::Lost,
+        };
+        self.count(kind, counter);
     }
 
     /// Counts a positive response: a granted vote, or agreement that the leader is dead.
@@ -117,9 +115,8 @@ impl PeerCounts {
     }
 
     fn read(&self) -> CounterTable<u64> {
-        self.counters
-            .each_ref()
-            .map(|kind| kind.each_ref().map(|counter| counter.load(Ordering::Relaxed)))
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        self.counters.each_ref().map(|kind| kind.each_ref().map(load))
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::ServiceError;
+use super::{Result, ServiceError};
 use crate::clock::{self, Instant};
 use crate::limits::{BODY_BYTES_MAX, BODY_GROW_TIMEOUT, SMALL_BODY_BYTES_MAX};
 
@@ -47,18 +47,13 @@ fn lane_index(kind: WorkKind, bytes: u64) -> usize {
 /// The admission controller, which issues [`Permit`]s.
 #[derive(Debug)]
 pub(crate) struct Admission {
-    limiter: Arc<Limiter>,
-}
-
-#[derive(Debug)]
-struct Limiter {
     max_bytes: u64,
     timeout: Duration,
-    state: Mutex<LimiterState>,
+    state: Mutex<AdmissionState>,
 }
 
 #[derive(Debug, Default)]
-struct LimiterState {
+struct AdmissionState {
     reserved_bytes: u64,
     lanes: [WaitQueue; 3],
 }
@@ -79,7 +74,7 @@ struct Waiter {
 /// An admitted request's concurrency slot and body memory. Released on drop.
 #[derive(Debug)]
 pub struct Permit {
-    limiter: Arc<Limiter>,
+    limiter: Arc<Admission>,
     lane: usize,
     bytes: u64,
     /// How long the request may still wait for a codec thread.
@@ -88,8 +83,8 @@ pub struct Permit {
 
 impl Admission {
     /// Allows `max_bytes` for all bodies together. No request waits longer than `timeout`.
-    pub(crate) fn new(max_bytes: u64, timeout: Duration) -> Self {
-        Self { limiter: Arc::new(Limiter { max_bytes, timeout, state: Mutex::default() }) }
+    pub(crate) fn new(max_bytes: u64, timeout: Duration) -> Arc<Self> {
+        Arc::new(Self { max_bytes, timeout, state: Mutex::default() })
     }
 
     /// Waits until a request with a body of `bytes` may start.
@@ -97,20 +92,18 @@ impl Admission {
     /// # Errors
     /// [`ServiceError::MemoryLimit`] if such a body never fits, [`ServiceError::QueueTimeout`] if
     /// the wait took too long.
-    pub(crate) async fn admit(&self, kind: WorkKind, bytes: u64) -> Result<Permit, ServiceError> {
-        let limiter = &self.limiter;
-        let timeout = limiter.timeout;
+    pub(crate) async fn admit(self: &Arc<Self>, kind: WorkKind, bytes: u64) -> Result<Permit> {
+        let timeout = self.timeout;
         let lane = lane_index(kind, bytes);
-        if bytes > limiter.memory_limit(lane) {
-            return Err(ServiceError::MemoryLimit { bytes, max_bytes: limiter.memory_limit(lane) });
+        if bytes > self.memory_limit(lane) {
+            return Err(ServiceError::MemoryLimit { bytes, max_bytes: self.memory_limit(lane) });
         }
         let since = clock::now();
         let (sender, receiver) = oneshot::channel();
-        limiter.lock().lanes[lane].waiting.push_back(Waiter { since, bytes, sender });
-        limiter.dispatch();
-        let mut permit = match tokio::time::timeout(timeout, receiver).await {
-            Ok(Ok(permit)) => permit,
-            Ok(Err(_)) | Err(_) => return Err(ServiceError::QueueTimeout { timeout }),
+        self.lock().lanes[lane].waiting.push_back(Waiter { since, bytes, sender });
+        self.dispatch();
+        let Ok(Ok(mut permit)) = tokio::time::timeout(timeout, receiver).await else {
+            return Err(ServiceError::QueueTimeout { timeout });
         };
         permit.timeout = timeout.saturating_sub(since.elapsed());
         Ok(permit)
@@ -118,13 +111,11 @@ impl Admission {
 
     /// Returns the memory that all bodies hold now.
     pub(crate) fn reserved_bytes(&self) -> u64 {
-        self.limiter.lock().reserved_bytes
+        self.lock().reserved_bytes
     }
-}
 
-impl Limiter {
     /// Every critical section leaves the counts correct, so a poisoned lock is safe to use.
-    fn lock(&self) -> MutexGuard<'_, LimiterState> {
+    fn lock(&self) -> MutexGuard<'_, AdmissionState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -187,7 +178,7 @@ impl Permit {
     ///
     /// # Errors
     /// The same errors as for [`Admission::admit`].
-    pub async fn grow_to(&mut self, bytes: u64) -> Result<(), ServiceError> {
+    pub async fn grow_to(&mut self, bytes: u64) -> Result<()> {
         let max_bytes = self.limiter.memory_limit(self.lane);
         if bytes > max_bytes {
             return Err(ServiceError::MemoryLimit { bytes, max_bytes });

@@ -110,10 +110,8 @@ pub(super) fn trace(image: &ImageInfo, keys: u64) -> JobCost {
 pub(super) fn compare(cover: &ImageInfo, image: &ImageInfo) -> JobCost {
     let pixels = cover.pixels + image.pixels;
     let map_bytes = image.pixels + encoding_bytes(image.pixels);
-    JobCost {
-        bytes: decoding_bytes(cover) + decoding_bytes(image) + map_bytes,
-        work: BASE_WORK + pixels,
-    }
+    let bytes = decoding_bytes(cover) + decoding_bytes(image) + map_bytes;
+    JobCost { bytes, work: BASE_WORK + pixels }
 }
 
 /// Returns the memory for key derivation (Argon2id uses 19 MiB).

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Service, ServiceError, cost};
+use super::{Result, Service, ServiceError, cost};
 use crate::imaging::synthetic;
 use crate::pool::JobCost;
 use crate::record::Digest;
@@ -29,7 +29,7 @@ impl Service {
         &self,
         doublings: u32,
         timeout: Duration,
-    ) -> Result<(Bytes, Digest), ServiceError> {
+    ) -> Result<(Bytes, Digest)> {
         let cover = self.deps().default_cover.clone();
         if doublings == 0 {
             return Ok((cover, self.inner.default_cover_sha256));
@@ -60,7 +60,7 @@ impl Service {
     ///
     /// # Errors
     /// [`ServiceError::NoSuchImage`], or the pool rejected the job.
-    pub async fn dataset(&self, index: &str) -> Result<Bytes, ServiceError> {
+    pub async fn dataset(&self, index: &str) -> Result<Bytes> {
         let missing = || ServiceError::NoSuchImage {
             index: index.chars().take(20).collect(),
             count: DATASET_LEN as u8,

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Permit, Service, ServiceError, cost};
+use super::{Permit, Result, Service, cost};
 use crate::api::analysis::Quality;
-use crate::api::codec::{CoverInfo, OutputFormat};
+use crate::api::codec::OutputFormat;
 use crate::clock;
 use crate::consensus::submit::Receipt;
 use crate::ident::{RecordId, TokenName};
@@ -16,7 +16,7 @@ use crate::imaging::metadata::Metadata;
 use crate::pool::Reservation;
 use crate::record::{Digest, Durability, Method, Record};
 use crate::steganalysis;
-use crate::stego::{self, Codec, CoverFit, EmbedNote, EmbedParams, Passphrase, StegoImage};
+use crate::stego::{self, Codec, CoverFit, EmbedParams, Passphrase, StegoImage};
 
 /// Maximum file size for the digest cache. Comparing larger files would block the async runtime.
 const CACHED_FILE_BYTES_MAX: usize = 1 << 20;
@@ -50,21 +50,14 @@ pub struct EmbedRequest {
 }
 
 /// An acknowledged embed.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct EmbedResult {
-    pub record: Record,
-    /// The stego image.
-    pub file: Bytes,
-    pub note: Option<EmbedNote>,
-    pub cover_info: CoverInfo,
+    pub receipt: Receipt,
+    pub stego: StegoImage,
     /// Present if a report was requested.
     pub quality: Option<Quality>,
-    /// True if the ledger already had the record.
-    pub replayed: bool,
-    /// Whether a quorum or only this node acknowledged the record.
-    pub durability: Durability,
     /// The memory reserved for the response.
-    pub memory: Arc<Reservation>,
+    pub memory: Reservation,
 }
 
 /// The result of the work on the codec thread.
@@ -92,11 +85,7 @@ impl Service {
     /// # Errors
     /// A codec or pool error means that nothing was committed. After a ledger error the outcome is
     /// unknown, and a retry with the same id is safe.
-    pub async fn embed(
-        &self,
-        request: EmbedRequest,
-        permit: Permit,
-    ) -> Result<EmbedResult, ServiceError> {
+    pub async fn embed(&self, request: EmbedRequest, permit: Permit) -> Result<EmbedResult> {
         let id = request.id.clone().unwrap_or_else(|| clock::uuid_v7().into());
         let (secret_bytes, min_durability) = (request.secret.len() as u64, request.min_durability);
         let by = request.by.clone();
@@ -105,32 +94,24 @@ impl Service {
         let output = self.run_embed(request, choice, id.clone(), permit.timeout()).await?;
         // Release the body's memory before waiting for the commit.
         drop(permit);
+        let EmbedOutput { stego, stego_sha256, quality, memory } = output;
         let record = Record {
             id,
             time_ms: clock::unix_ms(),
             node: self.deps().node.clone(),
-            method: output.stego.method,
+            method: stego.method,
             secret_bytes,
             cover_bytes,
-            stego_bytes: output.stego.file.len() as u64,
+            stego_bytes: stego.file.len() as u64,
             cover_sha256,
-            stego_sha256: output.stego_sha256,
+            stego_sha256,
             durability: Durability::Quorum,
             by,
-            pdq: output.stego.pdq,
+            pdq: stego.pdq,
             mark: None,
         };
-        let Receipt { record, replayed, durability } = self.submit(record, min_durability).await?;
-        Ok(EmbedResult {
-            record,
-            file: output.stego.file,
-            note: output.stego.note,
-            cover_info: output.stego.cover_info,
-            quality: output.quality,
-            replayed,
-            durability,
-            memory: Arc::new(output.memory),
-        })
+        let receipt = self.submit(record, min_durability).await?;
+        Ok(EmbedResult { receipt, stego, quality, memory })
     }
 
     /// Updates the metrics of the cover cache.
@@ -147,11 +128,7 @@ impl Service {
 
     /// Returns the client's cover, or the default cover enlarged to fit the secret. JPEG output is
     /// never enlarged, because enlarging produces a PNG.
-    async fn choose_cover(
-        &self,
-        request: &EmbedRequest,
-        timeout: Duration,
-    ) -> Result<CoverChoice, ServiceError> {
+    async fn choose_cover(&self, request: &EmbedRequest, timeout: Duration) -> Result<CoverChoice> {
         let encrypted = request.passphrase.is_some();
         let (method, bits) = (request.method, request.bits);
         let wants_jpeg = request.format == OutputFormat::Jpeg || method == Some(Method::Jpeg);
@@ -160,11 +137,10 @@ impl Service {
                 let (cover, sha256) = self.default_cover(0, timeout).await?;
                 return Ok(CoverChoice { cover, sha256, is_common: true, method, bits });
             }
-            let (default, secret_bytes) = (self.deps().default_cover.clone(), request.secret.len());
+            let cover = self.deps().default_cover.clone();
+            let size = request.secret.len() as u64;
             let name = request.name.clone();
-            let fit = move || {
-                stego::fit(&default, secret_bytes as u64, name.as_deref(), method, bits, encrypted)
-            };
+            let fit = move || stego::fit(&cover, size, name.as_deref(), method, bits, encrypted);
             let CoverFit { doublings, method, bits } =
                 self.offload_if_large(self.deps().default_cover.len(), fit).await?;
             let (cover, sha256) = self.default_cover(doublings, timeout).await?;
@@ -172,13 +148,8 @@ impl Service {
             return Ok(CoverChoice { cover, sha256, is_common: true, method, bits });
         };
         let sha256 = self.digest(&cover).await;
-        Ok(CoverChoice {
-            is_common: sha256 == self.inner.default_cover_sha256,
-            method,
-            bits,
-            cover,
-            sha256,
-        })
+        let is_common = sha256 == self.inner.default_cover_sha256;
+        Ok(CoverChoice { cover, sha256, is_common, method, bits })
     }
 
     /// Returns the SHA-256 of an upload, using a cache. Covers often repeat, and comparing bytes is
@@ -204,7 +175,7 @@ impl Service {
         choice: CoverChoice,
         id: RecordId,
         timeout: Duration,
-    ) -> Result<EmbedOutput, ServiceError> {
+    ) -> Result<EmbedOutput> {
         let cover = CoverFile { bytes: &choice.cover, sha256: choice.sha256 };
         let info = match self.inner.codec.probe_cached(&cover) {
             Some(info) => info,
@@ -235,7 +206,7 @@ fn embed_blocking(
     request: &EmbedRequest,
     choice: &CoverChoice,
     id: &RecordId,
-) -> Result<(StegoImage, Digest, Option<Quality>), ServiceError> {
+) -> Result<(StegoImage, Digest, Option<Quality>)> {
     let params = EmbedParams {
         cover: CoverFile { bytes: &choice.cover, sha256: choice.sha256 },
         secret: &request.secret,
@@ -250,12 +221,9 @@ fn embed_blocking(
     };
     let stego = codec.embed(&params)?;
     let stego_sha256 = Digest::sha256(&stego.file);
+    let payload_bits = request.secret.len() as u64 * 8;
     // Measure the encoded file, so that the report describes exactly what the client receives.
-    let quality = if request.report {
-        let payload_bits = request.secret.len() as u64 * 8;
-        Some(steganalysis::compare(&choice.cover, &stego.file, payload_bits)?)
-    } else {
-        None
-    };
+    let compare = || steganalysis::compare(&choice.cover, &stego.file, payload_bits);
+    let quality = request.report.then(compare).transpose()?;
     Ok((stego, stego_sha256, quality))
 }

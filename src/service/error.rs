@@ -11,6 +11,9 @@ use crate::imaging::ImageError;
 use crate::stego::StegoError;
 use crate::watermark::WatermarkError;
 
+/// The result of a service operation.
+pub type Result<T, E = ServiceError> = std::result::Result<T, E>;
+
 fn mib(bytes: u64) -> u64 {
     bytes.div_ceil(1 << 20)
 }

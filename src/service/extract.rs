@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Permit, Service, ServiceError, cost};
+use super::{Permit, Result, Service, cost};
 use crate::pool::Reservation;
 use crate::steganalysis::{self, ChangeMap};
 use crate::stego::{self, Passphrase, Secret};
 
-/// An extracted secret. `Debug` omits its content.
+/// An extracted secret. Does not implement `Debug`, which would leak it.
 pub struct ExtractResult {
     pub secret: Bytes,
     /// The secret's file name, if one was embedded.
@@ -19,12 +19,6 @@ pub struct ExtractResult {
     pub mime: &'static str,
     /// The memory reserved for the response.
     pub memory: Reservation,
-}
-
-impl std::fmt::Debug for ExtractResult {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ExtractResult").field("mime", &self.mime).finish_non_exhaustive()
-    }
 }
 
 impl Service {
@@ -40,7 +34,7 @@ impl Service {
         image: Bytes,
         passphrase: Option<Passphrase>,
         permit: Permit,
-    ) -> Result<ExtractResult, ServiceError> {
+    ) -> Result<ExtractResult> {
         let info = self.probe(&image).await?;
         let cost = cost::extract(&info, passphrase.is_some());
         let codec = Arc::clone(&self.inner.codec);
@@ -67,7 +61,7 @@ impl Service {
         cover: Option<Bytes>,
         image: Bytes,
         permit: Permit,
-    ) -> Result<(Option<ChangeMap>, Reservation), ServiceError> {
+    ) -> Result<(Option<ChangeMap>, Reservation)> {
         let cover = match cover {
             Some(cover) => cover,
             None => {

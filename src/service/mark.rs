@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
-use super::{Permit, Service, ServiceError, cost};
+use super::{Permit, Result, Service, ServiceError, cost};
 use crate::api::cluster::{Condition, WatermarkKeysRequest};
 use crate::api::codec::Consistency;
 use crate::auth::WatermarkKey;
@@ -36,15 +36,11 @@ pub struct MarkRequest {
 /// A watermarked copy with its acknowledged record.
 #[derive(Debug)]
 pub struct MarkResult {
-    pub record: Record,
+    pub receipt: Receipt,
     /// A JPEG if the client sent one, else a PNG.
     pub file: Bytes,
     /// Conditions that may weaken the watermark.
     pub warnings: Vec<String>,
-    /// True if the ledger already had the record.
-    pub replayed: bool,
-    /// Whether a quorum or only this node acknowledged the record.
-    pub durability: Durability,
     /// The memory reserved for the response.
     pub memory: Reservation,
 }
@@ -112,11 +108,7 @@ impl Service {
     /// # Errors
     /// A codec or pool error means that no record was committed. After a ledger error the outcome
     /// is unknown, and a retry with the same id is safe.
-    pub async fn mark(
-        &self,
-        request: MarkRequest,
-        permit: Permit,
-    ) -> Result<MarkResult, ServiceError> {
+    pub async fn mark(&self, request: MarkRequest, permit: Permit) -> Result<MarkResult> {
         let MarkRequest { id, image, recipient, min_durability, as_json, by } = request;
         let id = id.unwrap_or_else(|| clock::uuid_v7().into());
         let (cover_bytes, cover_sha256) = (image.len() as u64, self.digest(&image).await);
@@ -156,15 +148,8 @@ impl Service {
             pdq: output.pdq,
             mark: Some(output.mark),
         };
-        let Receipt { record, replayed, durability } = self.submit(record, min_durability).await?;
-        Ok(MarkResult {
-            record,
-            file: output.file,
-            warnings,
-            replayed,
-            durability,
-            memory: output.memory,
-        })
+        let receipt = self.submit(record, min_durability).await?;
+        Ok(MarkResult { receipt, file: output.file, warnings, memory: output.memory })
     }
 
     /// Creates the copy with the first key. A retry must reproduce the same file, so it uses the
@@ -175,7 +160,7 @@ impl Service {
         input: CopyInput,
         min_durability: Durability,
         permit: &Permit,
-    ) -> Result<CopyOutput, ServiceError> {
+    ) -> Result<CopyOutput> {
         let mut keys = self.watermark_keys().await?.into_iter();
         let first = match keys.next() {
             Some(key) => key,
@@ -198,13 +183,10 @@ impl Service {
     }
 
     /// Creates the cluster's first key. In solo mode, creates a key in this node's journal instead.
-    async fn create_watermark_key(
-        &self,
-        min_durability: Durability,
-    ) -> Result<WatermarkKey, ServiceError> {
+    async fn create_watermark_key(&self, min_durability: Durability) -> Result<WatermarkKey> {
         let added = self.add_watermark_key(WatermarkKey::generate(), true).await;
-        if let (Err(ServiceError::Submit(SubmitError::Solo)), Durability::Local) =
-            (&added, min_durability)
+        if matches!(added, Err(ServiceError::Submit(SubmitError::Solo)))
+            && min_durability == Durability::Local
             && let Some(journal) = self.deps().ledger.journal()
         {
             let created =
@@ -221,10 +203,7 @@ impl Service {
     ///
     /// # Errors
     /// A key is invalid or cannot be decrypted, or the ledger rejected it.
-    pub async fn restore_watermark_keys(
-        &self,
-        request: &WatermarkKeysRequest,
-    ) -> Result<usize, ServiceError> {
+    pub async fn restore_watermark_keys(&self, request: &WatermarkKeysRequest) -> Result<usize> {
         let secret = self.deps().secret.secret();
         let open = |sealed: &String| {
             let key = secret.and_then(|secret| WatermarkKey::open(sealed, secret));
@@ -245,13 +224,13 @@ impl Service {
     }
 
     /// Returns the keys in this node's ledger and journal. New watermarks use the first one.
-    pub(super) async fn watermark_keys(&self) -> Result<Vec<WatermarkKey>, ServiceError> {
+    pub(super) async fn watermark_keys(&self) -> Result<Vec<WatermarkKey>> {
         self.read(Consistency::Stale, |ledger| ledger.watermark_keys()).await
     }
 
     /// Commits a key and waits until it is applied locally. With `first`, adds the key only if the
     /// ledger has none.
-    async fn add_watermark_key(&self, key: WatermarkKey, first: bool) -> Result<(), ServiceError> {
+    async fn add_watermark_key(&self, key: WatermarkKey, first: bool) -> Result<()> {
         let service = self.clone();
         self.detached("watermark key", async move {
             service.deps().ledger.add_watermark_key(key, first).await?;
@@ -266,7 +245,7 @@ impl Service {
         input: CopyInput,
         key: WatermarkKey,
         permit: &Permit,
-    ) -> Result<CopyOutput, ServiceError> {
+    ) -> Result<CopyOutput> {
         let CopyInput { image, sha256, mark_id, recipient, as_json } = input;
         let codec = self.inner.watermarks.get(&key);
         let covers = self.deps().covers.clone();
@@ -312,7 +291,7 @@ mod tests {
         id: &str,
         image: &Bytes,
         recipient: &str,
-    ) -> Result<MarkResult, ServiceError> {
+    ) -> Result<MarkResult> {
         let request = MarkRequest {
             id: Some(id.parse().unwrap()),
             image: image.clone(),
@@ -335,7 +314,11 @@ mod tests {
         let lookups = &fixture.service.deps().metrics.cover_lookups_total;
         assert_eq!(lookups.with_label_values(&["hit"]).get(), 1, "the cover was cached");
         let again = mark(&fixture, "a", &image, "press").await.unwrap();
-        assert!(again.replayed && again.file == press.file && again.record == press.record);
+        assert!(
+            again.receipt.replayed
+                && again.file == press.file
+                && again.receipt.record == press.receipt.record
+        );
         let other = mark(&fixture, "a", &image, "legal").await;
         assert!(matches!(other, Err(ServiceError::IdempotencyConflict { .. })));
         assert_eq!(fixture.ledger.records().len(), 2);
@@ -353,7 +336,10 @@ mod tests {
         let mut changed = legal.file.to_vec();
         changed.extend_from_slice(b"something behind the end");
         let traced = trace(&changed.into()).await;
-        assert_eq!((traced.matched, traced.records), (Match::Mark, vec![legal.record.into()]));
+        assert_eq!(
+            (traced.matched, traced.records),
+            (Match::Mark, vec![legal.receipt.record.into()])
+        );
         assert_eq!(trace(&image).await.matched, Match::Similar);
     }
 

@@ -30,7 +30,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 pub use self::admission::{Permit, WorkKind, body_share};
 pub use self::embed::{EmbedRequest, EmbedResult};
-pub use self::error::ServiceError;
+pub use self::error::{Result, ServiceError};
 pub use self::extract::ExtractResult;
 pub use self::mark::{MarkRequest, MarkResult};
 pub use self::records::RecordsPage;
@@ -103,7 +103,7 @@ pub struct Service {
 struct ServiceState {
     deps: ServiceDeps,
     default_cover_sha256: Digest,
-    admission: Admission,
+    admission: Arc<Admission>,
     page_permits: Arc<Semaphore>,
     /// Enlarged copies of the default cover and their digests. The key is the number of doublings.
     enlarged_covers: Mutex<HashMap<u32, (Bytes, Digest)>>,
@@ -134,7 +134,7 @@ impl Service {
     ///
     /// # Errors
     /// [`ServiceError::QueueTimeout`], [`ServiceError::MemoryLimit`].
-    pub async fn admit(&self, kind: WorkKind, bytes: u64) -> Result<Permit, ServiceError> {
+    pub async fn admit(&self, kind: WorkKind, bytes: u64) -> Result<Permit> {
         let permit = self.inner.admission.admit(kind, bytes).await;
         self.deps().metrics.requests_held_bytes.set(self.inner.admission.reserved_bytes() as i64);
         permit
@@ -145,7 +145,7 @@ impl Service {
     ///
     /// # Errors
     /// [`ServiceError::QueueTimeout`]
-    pub async fn page_permit(&self) -> Result<OwnedSemaphorePermit, ServiceError> {
+    pub async fn page_permit(&self) -> Result<OwnedSemaphorePermit> {
         let timeout = self.deps().queue_timeout;
         let waiting = Arc::clone(&self.inner.page_permits).acquire_owned();
         let permit = tokio::time::timeout(timeout, waiting).await;
@@ -176,7 +176,7 @@ impl Service {
         cost: JobCost,
         timeout: Duration,
         job: impl FnOnce(Reservation) -> T + Send + 'static,
-    ) -> Result<T, ServiceError> {
+    ) -> Result<T> {
         self.deps().pool.run(cost, timeout, job).await.map_err(|error| match error {
             PoolError::TimedOut => {
                 ServiceError::QueueTimeout { timeout: self.deps().queue_timeout }
@@ -200,7 +200,7 @@ impl Service {
     }
 
     /// Parses an image's header, for cost estimation.
-    async fn probe(&self, image: &Bytes) -> Result<ImageInfo, ServiceError> {
+    async fn probe(&self, image: &Bytes) -> Result<ImageInfo> {
         let image = image.clone();
         Ok(self.offload_if_large(image.len(), move || decode::probe(&image)).await?)
     }
@@ -214,7 +214,7 @@ impl Service {
         method: Option<Method>,
         bits: Option<u8>,
         encrypted: bool,
-    ) -> Result<CapacityResponse, ServiceError> {
+    ) -> Result<CapacityResponse> {
         let cover = self.deps().default_cover.clone();
         // The default cover uses the `jpeg` method only on explicit request.
         let method = method.unwrap_or(stego::default_method(encrypted));
@@ -233,7 +233,7 @@ impl Service {
         bits: Option<u8>,
         encrypted: bool,
         permit: Permit,
-    ) -> Result<CapacityResponse, ServiceError> {
+    ) -> Result<CapacityResponse> {
         let info = self.probe(&cover).await?;
         let job = move |_| stego::safe_capacity(&cover, method, bits, encrypted);
         Ok(self.run_job(cost::capacity(&info), permit.timeout(), job).await??)
@@ -271,11 +271,7 @@ impl Service {
     ///
     /// # Errors
     /// [`ServiceError::Admin`]
-    pub async fn execute(
-        &self,
-        operation: AdminOp,
-        by: Option<TokenName>,
-    ) -> Result<AdminOutcome, ServiceError> {
+    pub async fn execute(&self, operation: AdminOp, by: Option<TokenName>) -> Result<AdminOutcome> {
         // Refresh the status faster, so that the effect is visible promptly.
         self.record_status_read();
         Ok(self.deps().admin.execute(operation, by).await?)
@@ -295,8 +291,8 @@ impl Service {
     async fn detached<T: Send + 'static>(
         &self,
         name: &'static str,
-        work: impl Future<Output = Result<T, ServiceError>> + Send + 'static,
-    ) -> Result<T, ServiceError> {
+        work: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> Result<T> {
         // Joining fails if the task panicked (already logged) or the runtime shut down.
         let joined = self.deps().rt.spawn(name, work).await;
         joined.unwrap_or_else(|error| {

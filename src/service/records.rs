@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use tokio::sync::mpsc;
 
-use super::{Service, ServiceError};
+use super::{Result, Service, ServiceError};
 use crate::api::cluster::RestoreResponse;
 use crate::api::codec::Consistency;
 use crate::clock;
@@ -44,11 +44,7 @@ impl Service {
     ///
     /// # Errors
     /// [`ServiceError::RecordNotFound`], or the read barrier or the store failed.
-    pub async fn record(
-        &self,
-        id: RecordId,
-        consistency: Consistency,
-    ) -> Result<Record, ServiceError> {
+    pub async fn record(&self, id: RecordId, consistency: Consistency) -> Result<Record> {
         let key = id.clone();
         let found = self.read(consistency, move |ledger| ledger.get(&key)).await?;
         found.ok_or(ServiceError::RecordNotFound { id })
@@ -64,7 +60,7 @@ impl Service {
         after: Option<RecordId>,
         limit: usize,
         consistency: Consistency,
-    ) -> Result<RecordsPage, ServiceError> {
+    ) -> Result<RecordsPage> {
         let limit = limit.clamp(1, limits::RECORDS_PAGE_MAX);
         // Read one extra record to detect whether there is a next page.
         let read = move |ledger: &KnownRecords| ledger.page(after.as_ref(), limit + 1);
@@ -90,7 +86,7 @@ impl Service {
         after: Option<RecordId>,
         limit: usize,
         consistency: Consistency,
-    ) -> Result<RecordsPage, ServiceError> {
+    ) -> Result<RecordsPage> {
         let limit = limit.clamp(1, limits::RECORDS_PAGE_MAX);
         self.read(consistency, move |ledger| find(ledger, &query, after, limit)).await
     }
@@ -101,16 +97,13 @@ impl Service {
         &self,
         consistency: Consistency,
         read: impl FnOnce(&KnownRecords) -> Result<T, StoreError> + Send + 'static,
-    ) -> Result<T, ServiceError> {
+    ) -> Result<T> {
         let ledger = self.ledger_view(consistency).await?;
         Ok(self.deps().rt.blocking(move || read(&ledger)).await?)
     }
 
     /// Returns this node's copy of the ledger, once the copy is as fresh as `consistency` requires.
-    pub(super) async fn ledger_view(
-        &self,
-        consistency: Consistency,
-    ) -> Result<KnownRecords, ServiceError> {
+    pub(super) async fn ledger_view(&self, consistency: Consistency) -> Result<KnownRecords> {
         if consistency == Consistency::Linearizable {
             self.deps().ledger.barrier().await?;
         }
@@ -130,7 +123,7 @@ impl Service {
         &self,
         record: Record,
         min_durability: Durability,
-    ) -> Result<Receipt, ServiceError> {
+    ) -> Result<Receipt> {
         let (service, expected) = (self.clone(), record.clone());
         let put = async move { Ok(service.deps().ledger.put(record, min_durability).await?) };
         let submitted = self.detached("record", put).await?;
@@ -149,7 +142,7 @@ impl Service {
         id: Option<RecordId>,
         min_durability: Durability,
         by: Option<TokenName>,
-    ) -> Result<Receipt, ServiceError> {
+    ) -> Result<Receipt> {
         let record = Record {
             id: id.unwrap_or_else(|| clock::uuid_v7().into()),
             time_ms: clock::unix_ms(),
@@ -173,10 +166,7 @@ impl Service {
     ///
     /// # Errors
     /// The read barrier failed. After a later failure, the stream ends with an error.
-    pub async fn export(
-        &self,
-        consistency: Consistency,
-    ) -> Result<mpsc::Receiver<Chunk>, ServiceError> {
+    pub async fn export(&self, consistency: Consistency) -> Result<mpsc::Receiver<Chunk>> {
         if consistency == Consistency::Linearizable {
             self.deps().ledger.barrier().await?;
         }
@@ -186,9 +176,8 @@ impl Service {
         let rt = self.deps().rt.clone();
         self.deps().rt.spawn("export", async move {
             rt.produce(sender, move |send| {
-                if let Err(error) =
-                    ledger.backup(secret.as_ref(), &mut |chunk| send(Ok(chunk.into())))
-                {
+                let mut write = |chunk: Vec<u8>| send(Ok(chunk.into()));
+                if let Err(error) = ledger.backup(secret.as_ref(), &mut write) {
                     tracing::error!(cause = %error, "failed to export the ledger");
                     send(Err(error.into()));
                 }
@@ -203,7 +192,7 @@ impl Service {
     ///
     /// # Errors
     /// A record was not acknowledged by a quorum. Some of the others may be in the ledger.
-    pub async fn restore(&self, records: Vec<Record>) -> Result<RestoreResponse, ServiceError> {
+    pub async fn restore(&self, records: Vec<Record>) -> Result<RestoreResponse> {
         let service = self.clone();
         self.detached("restore", async move {
             let put = async |record: Record| {
@@ -271,15 +260,13 @@ fn find(
 /// Returns true if `record` matches. `prefix` is `query` in lower case, for case-insensitive
 /// fields.
 fn matches(record: &Record, query: &str, prefix: &str) -> bool {
+    let recipient = record.mark.as_ref().map(|mark| mark.recipient.as_str());
     record.id.as_str().starts_with(query)
         || record.node.as_str() == query
         || record.method.to_string() == prefix
         || record.stego_sha256.to_string().starts_with(prefix)
         || record.cover_sha256.to_string().starts_with(prefix)
-        || record
-            .mark
-            .as_ref()
-            .is_some_and(|mark| mark.recipient.as_str().to_lowercase().starts_with(prefix))
+        || recipient.is_some_and(|name| name.to_lowercase().starts_with(prefix))
 }
 
 #[cfg(test)]

@@ -44,10 +44,10 @@ async fn embed_is_recorded_and_can_be_extracted() {
     let mut with_passphrase = request(None, b"attack at dawn");
     with_passphrase.passphrase = Some(Passphrase::new("open".into()).unwrap());
     let embedded = service.embed(with_passphrase, admit(service).await).await.unwrap();
-    assert_eq!(embedded.record.durability, Durability::Quorum);
-    let png = embedded.file.clone();
-    assert_eq!(embedded.record.stego_sha256, Digest::sha256(&png));
-    assert_eq!(fixture.ledger.records(), std::slice::from_ref(&embedded.record));
+    assert_eq!(embedded.receipt.record.durability, Durability::Quorum);
+    let png = embedded.stego.file.clone();
+    assert_eq!(embedded.receipt.record.stego_sha256, Digest::sha256(&png));
+    assert_eq!(fixture.ledger.records(), std::slice::from_ref(&embedded.receipt.record));
 
     let passphrase = Passphrase::new("open".into()).unwrap();
     let permit = admit(service).await;
@@ -58,7 +58,10 @@ async fn embed_is_recorded_and_can_be_extracted() {
 
     let permit = admit(service).await;
     let traced = service.trace(png, Consistency::Linearizable, permit).await.unwrap();
-    assert_eq!((traced.matched, traced.records), (Match::Exact, vec![embedded.record.into()]));
+    assert_eq!(
+        (traced.matched, traced.records),
+        (Match::Exact, vec![embedded.receipt.record.into()])
+    );
 }
 
 #[tokio::test]
@@ -76,7 +79,7 @@ async fn report_is_returned_only_on_request() {
     // right bit.
     assert!((60..180).contains(&quality.changed_samples), "{quality:?}");
     assert!(quality.psnr_db.unwrap() > 80.0, "{quality:?}");
-    let pixels = embedded.cover_info.width * embedded.cover_info.height;
+    let pixels = embedded.stego.cover_info.width * embedded.stego.cover_info.height;
     assert_eq!(quality.bits_per_pixel, 14.0 * 8.0 / f64::from(pixels));
 }
 
@@ -88,8 +91,11 @@ async fn the_same_id_gives_one_record_and_the_same_image() {
         async |secret| service.embed(request(Some("key-1"), secret), admit(service).await).await;
     let first = embed(b"secret").await.unwrap();
     let again = embed(b"secret").await.unwrap();
-    assert_eq!((first.replayed, again.replayed), (false, true));
-    assert_eq!((&first.file, &first.record), (&again.file, &again.record));
+    assert_eq!((first.receipt.replayed, again.receipt.replayed), (false, true));
+    assert_eq!(
+        (&first.stego.file, &first.receipt.record),
+        (&again.stego.file, &again.receipt.record)
+    );
     // The second embed found the cover and its compressed rows in the cache.
     let lookups = &service.deps().metrics.cover_lookups_total;
     let counted = ["miss", "hit"].map(|outcome| lookups.with_label_values(&[outcome]).get());
@@ -200,7 +206,7 @@ async fn large_secret_enlarges_only_the_default_cover() {
     let mut large = request(None, b"");
     (large.secret, large.bits, large.method) = (secret.clone().into(), None, None);
     let embedded = service.embed(large, admit(service).await).await.unwrap();
-    let (image, permit) = (embedded.file, admit(service).await);
+    let (image, permit) = (embedded.stego.file, admit(service).await);
     let changes = service.compare(None, image.clone(), permit).await.unwrap().0;
     assert!(changes.is_some(), "the enlarged cover is found again");
     let extracted = service.extract(image, None, admit(service).await).await.unwrap();

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::mark::WatermarkCodecs;
-use super::{Permit, Service, ServiceError, cost};
+use super::{Permit, Result, Service, cost};
 use crate::api::codec::{Consistency, Match, RecordView, TraceGeometry, TraceResponse};
 use crate::auth::WatermarkKey;
 use crate::consensus::solo::KnownRecords;
@@ -17,6 +17,9 @@ use crate::watermark::{Detection, SuspectImage, Thumbnail};
 
 /// Maximum number of records in a `similar` match.
 const SIMILAR_MAX: usize = 10;
+
+/// The corners of a quadrilateral, as `[x, y]`.
+type Quad = [[f64; 2]; 4];
 
 impl Service {
     /// Searches for the exact file, then for a watermark, and then for similar images.
@@ -28,7 +31,7 @@ impl Service {
         image: Bytes,
         consistency: Consistency,
         permit: Permit,
-    ) -> Result<TraceResponse, ServiceError> {
+    ) -> Result<TraceResponse> {
         // Records without an image have the digest of an empty file. An empty request must not
         // match them.
         let is_empty = image.is_empty();
@@ -62,7 +65,7 @@ fn search(
     codecs: &WatermarkCodecs,
     keys: &[WatermarkKey],
     ledger: &KnownRecords,
-) -> Result<TraceResponse, ServiceError> {
+) -> Result<TraceResponse> {
     let image = suspect.image()?;
     for key in keys {
         let mut failed = None;
@@ -74,8 +77,8 @@ fn search(
                 Vec::new()
             }
         });
-        let detection =
-            codecs.get(key).detector(key).detect(&image, known.flatten().map(|id| id.0));
+        let known = known.flatten().map(|id| id.0);
+        let detection = codecs.get(key).detector(key).detect(&image, known);
         if let Some(error) = failed {
             return Err(error.into());
         }
@@ -100,11 +103,7 @@ fn search(
     Ok(response(sha256, matched, similar.into_iter().map(RecordView::from).collect()))
 }
 
-fn geometry(
-    mark: &Watermark,
-    detection: &Detection,
-    corners: Option<[[f64; 2]; 4]>,
-) -> TraceGeometry {
+fn geometry(mark: &Watermark, detection: &Detection, corners: Option<Quad>) -> TraceGeometry {
     let (width, height) = (mark.width as usize, mark.height as usize);
     TraceGeometry {
         part: match corners {
@@ -120,7 +119,7 @@ fn geometry(
 }
 
 /// Returns the fraction of the original's area inside the quadrilateral `corners`.
-fn coverage(corners: &[[f64; 2]; 4], width: f64, height: f64) -> f64 {
+fn coverage(corners: &Quad, width: f64, height: f64) -> f64 {
     const POINTS: u32 = 64;
     // The point is inside if it lies on the same side of all edges.
     let is_inside = |x: f64, y: f64| {

@@ -1,6 +1,6 @@
 //! Computes a cover's capacity for each method, and suggests alternatives if it is too small.
 
-use super::error::StegoError;
+use super::error::{Result, StegoError};
 use super::method::lsb::Bits;
 use super::method::{adaptive, spread};
 use super::payload::envelope::{self, TAG_BYTES};
@@ -27,11 +27,7 @@ impl EmbedPlan {
     ///
     /// # Errors
     /// If `method` is not an embedding method, or does not support `bits`.
-    pub fn new(
-        method: Option<Method>,
-        bits: Option<u8>,
-        encrypted: bool,
-    ) -> Result<Self, StegoError> {
+    pub fn new(method: Option<Method>, bits: Option<u8>, encrypted: bool) -> Result<Self> {
         let method = method.unwrap_or(super::default_method(encrypted));
         let bits = Bits::new(bits.unwrap_or(1))?;
         match method {
@@ -124,12 +120,7 @@ impl Capacity {
     ///
     /// # Errors
     /// [`StegoError::CoverTooSmall`], with alternatives that would hold the secret.
-    pub fn check(
-        self,
-        packed_bytes: usize,
-        shape: &Shape,
-        plan: &EmbedPlan,
-    ) -> Result<(), StegoError> {
+    pub fn check(self, packed_bytes: usize, shape: &Shape, plan: &EmbedPlan) -> Result<()> {
         let missing_overhead = self.overhead_bytes.saturating_sub(self.total_bytes);
         let needed_bytes = packed_bytes as u64 + missing_overhead;
         let available_bytes = self.secret_bytes_max();

@@ -9,7 +9,7 @@ use super::error::StegoError;
 use super::method::lsb::{Bits, CarrierRegion, PixelLayout};
 use super::method::{adaptive, spread};
 use super::payload::compress::PackedSecret;
-use super::payload::envelope::{self, Ciphertext, Descriptor, HEAD_BYTES, TAG_BYTES};
+use super::payload::envelope::{self, Ciphertext, HEAD_BYTES};
 use super::payload::header::{HEADER_BYTES, HEADER_CARRIERS, PlainHeader};
 use super::payload::keys::{Keystream, MasterKey, SALT_BYTES};
 use crate::imaging::decode::{Image, Shape};
@@ -33,10 +33,7 @@ pub(crate) fn salt(shape: &Shape, rows: &[u8]) -> [u8; SALT_BYTES] {
     let pixels = rows.chunks_exact(shape.pixel_bytes()).take(salt_pixels(shape.pixels()));
     // Alpha is left out, so that a payload can still be read after someone adds an alpha channel.
     pixels.for_each(|pixel| hash.update(&pixel[..colour_bytes]));
-    let digest: [u8; 32] = hash.finalize().into();
-    let mut salt = [0; SALT_BYTES];
-    salt.copy_from_slice(&digest[..SALT_BYTES]);
-    salt
+    *hash.finalize().first_chunk().expect("a digest is longer than a salt")
 }
 
 /// Overwrites the LSBs of the salt pixels with bits derived from `seed`. Otherwise all users of a
@@ -81,12 +78,7 @@ pub(crate) fn without_plain_payload(cover: &Image) -> Option<Image> {
 
 /// Corrupts the heads of old payloads under the same key, so that extraction cannot return one of
 /// them instead of the new payload.
-fn invalidate_old_heads(
-    rows: &mut [u8],
-    region: &CarrierRegion,
-    master: &MasterKey,
-    method: Method,
-) {
+fn invalidate_heads(rows: &mut [u8], region: &CarrierRegion, master: &MasterKey, method: Method) {
     let decrypts = |head: &[u8; HEAD_BYTES], method| {
         envelope::open_head(master, head, method) != Err(StegoError::NoPayload)
     };
@@ -114,11 +106,8 @@ fn first_rows(cover: &Image, carriers: usize) -> Vec<u8> {
 /// Writes a payload without a key. The payload must fit.
 pub(crate) fn write_plain(cover: &Image, bits: Bits, packed: &PackedSecret<'_>) -> Vec<u8> {
     let body = &packed.bytes;
-    let header = PlainHeader {
-        flags: packed.flags,
-        bits,
-        body_bytes: u32::try_from(body.len()).expect("SECRET_BYTES_MAX is far below 4 GiB"),
-    };
+    let body_bytes = u32::try_from(body.len()).expect("SECRET_BYTES_MAX is far below 4 GiB");
+    let header = PlainHeader { flags: packed.flags, bits, body_bytes };
     let mut rows = first_rows(cover, HEADER_CARRIERS + bits.carriers(body.len()));
     let layout = PixelLayout::new(&cover.shape);
     layout.write(&mut rows, 0, Bits::ONE, &header.encode(body));
@@ -126,28 +115,8 @@ pub(crate) fn write_plain(cover: &Image, bits: Bits, packed: &PackedSecret<'_>) 
     rows
 }
 
-/// Encrypts and writes a payload, which must fit. The encryption keys depend on `seed`. `costs`
-/// returns one cost per carrier, and is called only for `adaptive`.
-pub(crate) fn write_keyed<C: AsRef<adaptive::CostMap>>(
-    cover: &Image,
-    costs: impl FnOnce() -> C,
-    plan: &EmbedPlan,
-    master: &MasterKey,
-    seed: &[u8],
-    packed: &PackedSecret<'_>,
-) -> Vec<u8> {
-    let body_bytes = packed.bytes.len() + TAG_BYTES;
-    let descriptor = Descriptor {
-        flags: packed.flags,
-        method: plan.method,
-        bits: plan.bits,
-        body_bytes: u32::try_from(body_bytes).expect("SECRET_BYTES_MAX is far below 4 GiB"),
-    };
-    let ciphertext = envelope::seal(master, seed, &descriptor, &packed.bytes);
-    write_ciphertext(cover, costs, plan, master, &ciphertext)
-}
-
-/// Writes an encrypted head and body with `plan.method`.
+/// Writes an encrypted head and body, which must fit. `costs` returns one cost per carrier, and is
+/// called only for `adaptive`.
 pub(crate) fn write_ciphertext<C: AsRef<adaptive::CostMap>>(
     cover: &Image,
     costs: impl FnOnce() -> C,
@@ -160,7 +129,7 @@ pub(crate) fn write_ciphertext<C: AsRef<adaptive::CostMap>>(
     match plan.method {
         Method::Spread => {
             let mut rows = cover.raster.to_vec();
-            invalidate_old_heads(&mut rows, &region, master, plan.method);
+            invalidate_heads(&mut rows, &region, master, plan.method);
             spread::write(&mut rows, &region, master, &nonce, head, body);
             rows
         }
@@ -168,7 +137,7 @@ pub(crate) fn write_ciphertext<C: AsRef<adaptive::CostMap>>(
             let costs = costs();
             let costs = &costs.as_ref()[region.first..];
             let mut rows = cover.raster.to_vec();
-            invalidate_old_heads(&mut rows, &region, master, plan.method);
+            invalidate_heads(&mut rows, &region, master, plan.method);
             adaptive::write(&mut rows, &region, costs, master, ciphertext);
             rows
         }
@@ -196,10 +165,13 @@ mod tests {
         for method in [Method::Lsb, Method::Spread] {
             let plan = EmbedPlan { method, bits: Bits::ONE, encrypted: true };
             let packed = compress::pack(b"old", None, 1000);
-            let old = write_keyed(&cover, || adaptive::costs(&cover), &plan, &master, b"", &packed);
+            let descriptor = envelope::Descriptor::new(&packed, method, Bits::ONE);
+            let ciphertext = envelope::seal(&master, b"", &descriptor, &packed.bytes);
+            let old =
+                write_ciphertext(&cover, || adaptive::costs(&cover), &plan, &master, &ciphertext);
             let mut rows = [&old, &cover.raster[old.len()..]].concat();
             let before = rows.clone();
-            invalidate_old_heads(&mut rows, &region, &master, Method::Adaptive);
+            invalidate_heads(&mut rows, &region, &master, Method::Adaptive);
             let flipped = rows.iter().zip(&before).filter(|(new, old)| new != old).count();
             assert!(flipped > 32, "{method}: {flipped}");
         }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::capacity::{Capacity, EmbedPlan};
-use super::error::StegoError;
+use super::error::Result;
 use crate::imaging::decode::{Image, ImageFile};
 use crate::imaging::png;
 use crate::limits::COVER_PIXELS_MAX;
@@ -41,7 +41,7 @@ pub fn fit(
     method: Option<Method>,
     bits: Option<u8>,
     encrypted: bool,
-) -> Result<CoverFit, StegoError> {
+) -> Result<CoverFit> {
     let default = EmbedPlan::new(method, bits, encrypted)?;
     let explicit = [(default.method, default.bits.get(), COVER_PIXELS_MAX)];
     let choices = match (method, bits, encrypted) {
@@ -75,7 +75,7 @@ pub fn fit(
 ///
 /// # Errors
 /// If the header of either image is not valid.
-pub fn doublings_between(cover: &[u8], image: &[u8]) -> Result<Option<u32>, StegoError> {
+pub fn doublings_between(cover: &[u8], image: &[u8]) -> Result<Option<u32>> {
     let (cover, image) =
         (ImageFile::open(cover)?.upright_shape(), ImageFile::open(image)?.upright_shape());
     let ratio = image.pixels() / cover.pixels().max(1);
@@ -95,7 +95,7 @@ fn enlarged_size(width: u32, height: u32, doublings: u32) -> (u32, u32) {
 ///
 /// # Errors
 /// If the cover cannot be decoded.
-pub fn enlarge(cover: &[u8], doublings: u32) -> Result<Bytes, StegoError> {
+pub fn enlarge(cover: &[u8], doublings: u32) -> Result<Bytes> {
     let mut image = ImageFile::open(cover)?.decode_upright()?;
     for _ in 0..doublings {
         image = if image.shape.width <= image.shape.height {

@@ -4,6 +4,9 @@ use crate::api::codec::{Format, MethodCapacity};
 use crate::imaging::ImageError;
 use crate::record::Method;
 
+/// The result of a steganography operation.
+pub(crate) type Result<T, E = StegoError> = std::result::Result<T, E>;
+
 /// An error from embedding or extracting a secret. Each message suggests a fix.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StegoError {

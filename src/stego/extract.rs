@@ -3,25 +3,25 @@
 
 use super::capacity::{Capacity, EmbedPlan};
 use super::embed::{keyed_region, salt, salt_rows};
-use super::error::StegoError;
+use super::error::{Result, StegoError};
 use super::method::lsb::{Bits, PixelLayout};
 use super::method::{adaptive, spread};
-use super::payload::compress::{self, Secret};
+use super::payload::compress::{self, PackFlags, ReserveFn, Secret};
 use super::payload::envelope::{self, Descriptor, HEAD_BYTES};
 use super::payload::header::{HEADER_BYTES, HEADER_CARRIERS, PlainHeader};
 use super::payload::keys::{MasterKey, Passphrase};
 use crate::imaging::decode::{RowReader, Shape};
 use crate::record::Method;
 
-/// A callback that reserves additional bytes of memory. It returns false to reject the allocation.
-type ReserveFn<'a> = &'a mut dyn FnMut(u64) -> bool;
+/// A decrypted body, with the flags for unpacking it.
+type Plaintext = (Vec<u8>, PackFlags);
 
 /// Extracts and decrypts the payload. Tries `lsb` first, because it needs only the first rows.
 pub(crate) fn extract(
     reader: &mut RowReader<'_>,
     passphrase: Option<&Passphrase>,
     reserve: ReserveFn<'_>,
-) -> Result<Secret, StegoError> {
+) -> Result<Secret> {
     // With a passphrase, accept only authenticated payloads.
     if passphrase.is_none() {
         match extract_plain(reader, reserve) {
@@ -32,19 +32,18 @@ pub(crate) fn extract(
     let shape = reader.shape();
     let salt = salt(&shape, reader.rows(salt_rows(&shape))?);
     let master = MasterKey::new(passphrase, &salt);
-    match extract_lsb(reader, &master, reserve) {
-        Err(StegoError::NoPayload) => {}
-        result => return result,
+    for extract in [extract_lsb, extract_spread, extract_adaptive] {
+        let result = extract(reader, &master);
+        match result.and_then(|(packed, flags)| compress::unpack(packed, flags, reserve)) {
+            Err(StegoError::NoPayload) => {}
+            result => return result,
+        }
     }
-    match extract_spread(reader, &master, reserve) {
-        Err(StegoError::NoPayload) => {}
-        result => return result,
-    }
-    extract_adaptive(reader, &master, reserve)
+    Err(StegoError::NoPayload)
 }
 
 /// Extracts a plain payload, which starts with a magic number in the first carriers.
-fn extract_plain(reader: &mut RowReader<'_>, reserve: ReserveFn<'_>) -> Result<Secret, StegoError> {
+fn extract_plain(reader: &mut RowReader<'_>, reserve: ReserveFn<'_>) -> Result<Secret> {
     let shape = reader.shape();
     if shape.carriers() < HEADER_CARRIERS as u64 {
         return Err(StegoError::NoPayload);
@@ -66,11 +65,7 @@ fn extract_plain(reader: &mut RowReader<'_>, reserve: ReserveFn<'_>) -> Result<S
 }
 
 /// Extracts a payload that `lsb` wrote with a passphrase.
-fn extract_lsb(
-    reader: &mut RowReader<'_>,
-    master: &MasterKey,
-    reserve: ReserveFn<'_>,
-) -> Result<Secret, StegoError> {
+fn extract_lsb(reader: &mut RowReader<'_>, master: &MasterKey) -> Result<Plaintext> {
     let shape = reader.shape();
     let region = keyed_region(&shape);
     let start = region.first + HEAD_BYTES * 8;
@@ -80,34 +75,26 @@ fn extract_lsb(
     let rows = reader.rows(shape.rows_for_carriers(start))?;
     let mut head = [0; HEAD_BYTES];
     head.copy_from_slice(&region.layout.read(rows, region.first, Bits::ONE, HEAD_BYTES));
-    let (descriptor, bytes) = open_head(reader, master, &head, Method::Lsb)?;
+    let descriptor = envelope::open_head(master, &head, Method::Lsb)?;
+    let bytes = body_bytes(&shape, &descriptor)?;
     let rows = reader.rows(shape.rows_for_carriers(start + descriptor.bits.carriers(bytes)))?;
     let body = region.layout.read(rows, start, descriptor.bits, bytes);
-    open_secret(master, &head, &descriptor, body, reserve)
+    Ok((envelope::open_body(master, &head, body)?, descriptor.flags))
 }
 
-fn extract_spread(
-    reader: &mut RowReader<'_>,
-    master: &MasterKey,
-    reserve: ReserveFn<'_>,
-) -> Result<Secret, StegoError> {
+fn extract_spread(reader: &mut RowReader<'_>, master: &MasterKey) -> Result<Plaintext> {
     let shape = reader.shape();
     let region = keyed_region(&shape);
     let raster = reader.rows(shape.height)?;
-    let (head, positions) =
-        spread::read_head(raster, &region, master).ok_or(StegoError::NoPayload)?;
-    let (descriptor, bytes) = open_head(reader, master, &head, Method::Spread)?;
-    let raster = reader.rows(shape.height)?;
+    let (head, sites) = spread::read_head(raster, &region, master).ok_or(StegoError::NoPayload)?;
+    let descriptor = envelope::open_head(master, &head, Method::Spread)?;
+    let bytes = body_bytes(&shape, &descriptor)?;
     let nonce = envelope::head_nonce(&head);
-    let body = spread::read_body(raster, &region, master, &nonce, &positions, bytes);
-    open_secret(master, &head, &descriptor, body, reserve)
+    let body = spread::read_body(raster, &region, master, &nonce, &sites, bytes);
+    Ok((envelope::open_body(master, &head, body)?, descriptor.flags))
 }
 
-fn extract_adaptive(
-    reader: &mut RowReader<'_>,
-    master: &MasterKey,
-    reserve: ReserveFn<'_>,
-) -> Result<Secret, StegoError> {
+fn extract_adaptive(reader: &mut RowReader<'_>, master: &MasterKey) -> Result<Plaintext> {
     let shape = reader.shape();
     let region = keyed_region(&shape);
     let raster = reader.rows(shape.height)?;
@@ -117,24 +104,12 @@ fn extract_adaptive(
     let descriptor = envelope::open_head(master, &head, Method::Adaptive)?;
     let bytes = body_bytes(&shape, &descriptor)?;
     let body = decoder.body(master, &envelope::head_nonce(&head), bytes);
-    open_secret(master, &head, &descriptor, body, reserve)
-}
-
-/// Decrypts a head. Returns its descriptor and the validated body size.
-fn open_head(
-    reader: &RowReader<'_>,
-    master: &MasterKey,
-    head: &[u8; HEAD_BYTES],
-    method: Method,
-) -> Result<(Descriptor, usize), StegoError> {
-    let descriptor = envelope::open_head(master, head, method)?;
-    let bytes = body_bytes(&reader.shape(), &descriptor)?;
-    Ok((descriptor, bytes))
+    Ok((envelope::open_body(master, &head, body)?, descriptor.flags))
 }
 
 /// Validates the body size against the image's capacity. The size is untrusted, because anyone with
 /// the key can forge a head.
-fn body_bytes(shape: &Shape, descriptor: &Descriptor) -> Result<usize, StegoError> {
+fn body_bytes(shape: &Shape, descriptor: &Descriptor) -> Result<usize> {
     let plan = EmbedPlan { method: descriptor.method, bits: descriptor.bits, encrypted: true };
     let is_allowed = descriptor.method == Method::Lsb || descriptor.bits == Bits::ONE;
     let max = Capacity::new(shape, &plan).body_bytes_max(HEAD_BYTES);
@@ -142,14 +117,4 @@ fn body_bytes(shape: &Shape, descriptor: &Descriptor) -> Result<usize, StegoErro
         return Err(StegoError::NoPayload);
     }
     Ok(descriptor.body_bytes as usize)
-}
-
-fn open_secret(
-    master: &MasterKey,
-    head: &[u8; HEAD_BYTES],
-    descriptor: &Descriptor,
-    body: Vec<u8>,
-    reserve: ReserveFn<'_>,
-) -> Result<Secret, StegoError> {
-    compress::unpack(envelope::open_body(master, head, body)?, descriptor.flags, reserve)
 }

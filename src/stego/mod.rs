@@ -53,9 +53,11 @@ pub use self::payload::mime::sniff_mime;
 
 use self::cache::PixelCover;
 use self::capacity::{Capacity, EmbedPlan};
+use self::error::Result;
 use self::method::jpeg::{self, JpegCover, JpegParams};
 use self::method::lsb;
 use self::payload::compress;
+use self::payload::envelope::{self, Descriptor};
 use self::payload::keys::MasterKey;
 use crate::api::codec::{CapacityResponse, CoverInfo, MethodCapacity, OutputFormat};
 use crate::imaging::cache::CoverCache;
@@ -162,7 +164,7 @@ impl Codec {
     /// # Errors
     /// If the cover is unreadable or too small, the secret is too large, or method, bits and format
     /// conflict. Except for `jpeg`, the capacity is checked before the cover is decoded.
-    pub fn embed(&self, params: &EmbedParams<'_>) -> Result<StegoImage, StegoError> {
+    pub fn embed(&self, params: &EmbedParams<'_>) -> Result<StegoImage> {
         let bytes = params.secret.len() as u64;
         if bytes > limits::SECRET_BYTES_MAX {
             return Err(StegoError::SecretTooLarge { bytes, max_bytes: limits::SECRET_BYTES_MAX });
@@ -173,13 +175,11 @@ impl Codec {
         if method != Method::Jpeg {
             return self.embed_in_pixels(params, &plan);
         }
+        // Never fall back to PNG with a passphrase: a PNG made from a JPEG is easy to detect.
+        if encrypted || params.method.is_some() || params.format != OutputFormat::Auto {
+            return self.embed_in_jpeg(params, &plan);
+        }
         let note = match self.embed_in_jpeg(params, &plan) {
-            // Never fall back to PNG with a passphrase: a PNG made from a JPEG is easy to detect.
-            result
-                if encrypted || params.method.is_some() || params.format != OutputFormat::Auto =>
-            {
-                return result;
-            }
             Err(StegoError::CoverTooSmall { available_bytes, .. }) => {
                 EmbedNote::JpegTooSmall { available_bytes }
             }
@@ -190,11 +190,7 @@ impl Codec {
         Ok(StegoImage { note: Some(note), ..self.embed_in_pixels(params, &plan)? })
     }
 
-    fn embed_in_jpeg(
-        &self,
-        params: &EmbedParams<'_>,
-        plan: &EmbedPlan,
-    ) -> Result<StegoImage, StegoError> {
+    fn embed_in_jpeg(&self, params: &EmbedParams<'_>, plan: &EmbedPlan) -> Result<StegoImage> {
         let EmbedParams { secret, name, passphrase, seed, is_common, .. } = *params;
         let CoverFile { bytes, sha256 } = params.cover;
         let cover = self.cache.get_or_load(sha256, || JpegCover::open(bytes))?;
@@ -203,9 +199,9 @@ impl Codec {
             Metadata::Drop => segments::strip_metadata(&stego.file),
             Metadata::Auto | Metadata::Keep => stego.file,
         };
-        let (packed_bytes, safe_bytes) = (stego.packed_bytes, cover.safe_bytes());
+        let (packed_bytes, safe_bytes) = (stego.packed_bytes, cover.safe_bytes);
         let is_unsafe = plan.encrypted && packed_bytes > safe_bytes;
-        let shape = cover.shape();
+        let shape = cover.shape;
         Ok(StegoImage {
             file: file.into(),
             method: plan.method,
@@ -215,11 +211,7 @@ impl Codec {
         })
     }
 
-    fn embed_in_pixels(
-        &self,
-        params: &EmbedParams<'_>,
-        plan: &EmbedPlan,
-    ) -> Result<StegoImage, StegoError> {
+    fn embed_in_pixels(&self, params: &EmbedParams<'_>, plan: &EmbedPlan) -> Result<StegoImage> {
         let shape = match self.cache.peek::<PixelCover>(params.cover.sha256) {
             Some(cover) => cover.image.shape,
             None => ImageFile::open(params.cover.bytes)?.upright_shape(),
@@ -244,10 +236,13 @@ impl Codec {
             }
             let salted = if needs_new_salt { &first_rows } else { &image.raster };
             let master = MasterKey::new(params.passphrase, &embed::salt(&shape, salted));
+            let descriptor = Descriptor::new(&packed, plan.method, plan.bits);
+            let ciphertext = envelope::seal(&master, params.seed, &descriptor, &packed.bytes);
             // Compute the costs from the original cover. `without_plain_payload` changes at most
             // one low bit, which makes no difference to them.
             let costs = || cover.costs(&self.cache);
-            let mut rows = embed::write_keyed(image, costs, plan, &master, params.seed, &packed);
+            let mut rows = embed::write_ciphertext(image, costs, plan, &master, &ciphertext);
+            drop(ciphertext);
             if needs_new_salt {
                 embed::randomise_salt(&shape, &mut rows, params.seed);
             }
@@ -274,11 +269,7 @@ impl Codec {
     /// - [`StegoError::UnsupportedVersion`] if a newer release wrote the payload.
     /// - [`StegoError::Image`] if the image is unreadable or too large. Decoding stops after the
     ///   payload, so later corruption may go undetected.
-    pub fn extract(
-        &self,
-        image: &[u8],
-        passphrase: Option<&Passphrase>,
-    ) -> Result<Secret, StegoError> {
+    pub fn extract(&self, image: &[u8], passphrase: Option<&Passphrase>) -> Result<Secret> {
         self.extract_bounded(image, passphrase, &mut |_| true)
     }
 
@@ -292,7 +283,7 @@ impl Codec {
         image: &[u8],
         passphrase: Option<&Passphrase>,
         reserve: &mut dyn FnMut(u64) -> bool,
-    ) -> Result<Secret, StegoError> {
+    ) -> Result<Secret> {
         if is_jpeg(image) {
             return jpeg::extract(image, passphrase, reserve);
         }
@@ -303,7 +294,7 @@ impl Codec {
     /// its DCT coefficients are cached.
     pub fn probe_cached(&self, cover: &CoverFile<'_>) -> Option<ImageInfo> {
         let pixels = self.cache.peek::<PixelCover>(cover.sha256).map(|cover| cover.image.shape);
-        let coefficients = self.cache.peek::<JpegCover>(cover.sha256).map(|cover| cover.shape());
+        let coefficients = self.cache.peek::<JpegCover>(cover.sha256).map(|cover| cover.shape);
         Some(ImageInfo {
             pixels_cached: pixels.is_some(),
             dct_cached: coefficients.is_some(),
@@ -330,7 +321,7 @@ pub fn method_for(
     bits: Option<u8>,
     format: OutputFormat,
     encrypted: bool,
-) -> Result<Method, StegoError> {
+) -> Result<Method> {
     // The `jpeg` method supports only one bit per carrier.
     let needs_pixels = bits.is_some_and(|bits| bits != 1);
     let method = method.unwrap_or(match format {
@@ -363,7 +354,7 @@ pub fn capacity(
     method: Option<Method>,
     bits: Option<u8>,
     encrypted: bool,
-) -> Result<CapacityResponse, StegoError> {
+) -> Result<CapacityResponse> {
     let is_jpeg = is_jpeg(cover);
     let method = method_for(is_jpeg, method, bits, OutputFormat::Auto, encrypted)?;
     let plan = EmbedPlan::new(Some(method), bits, encrypted)?;
@@ -393,14 +384,14 @@ pub fn safe_capacity(
     method: Option<Method>,
     bits: Option<u8>,
     encrypted: bool,
-) -> Result<CapacityResponse, StegoError> {
+) -> Result<CapacityResponse> {
     let mut response = capacity(cover, method, bits, encrypted)?;
     if !is_jpeg(cover) {
         response.was_jpeg = jpeg_artifacts::was_jpeg(&ImageFile::open(cover)?.decode()?);
         return Ok(response);
     }
     match JpegCover::open(cover) {
-        Ok(jpeg) => response.methods[0].safe_bytes = Some(jpeg.safe_bytes()),
+        Ok(jpeg) => response.methods[0].safe_bytes = Some(jpeg.safe_bytes),
         Err(StegoError::UnsuitableJpeg { .. }) if method != Some(Method::Jpeg) => {
             let fallback = method.unwrap_or(default_method(encrypted));
             response = capacity(cover, Some(fallback), bits, encrypted)?;

@@ -53,17 +53,7 @@ pub struct Detection {
     pub id: u64,
     /// The false positive probability: how likely an unmarked image is to score this high.
     pub p_value: f64,
-    pub method: DetectionMethod,
     pub geometry: Geometry,
-}
-
-/// How the id was recovered.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DetectionMethod {
-    /// The polar decoder recovered the id.
-    Decoded,
-    /// The watermark is too weak to decode, but correlates with a known id.
-    KnownId,
 }
 
 /// The geometric transform from a suspect image to the original, whose area is 1,024² units.
@@ -161,22 +151,17 @@ impl Detector {
         let mut state =
             SearchState { candidates: Vec::new(), warps: ORIENTATIONS.len(), factor, size };
         let detection = self
-            .detect_uncropped(&residual, SIDE / side * factor, &mut state)
+            .fast_path(&residual, SIDE / side * factor, &mut state)
             .or_else(|| self.search(&residual, (SIDE / side * factor) as f32, &mut state));
         detection.or_else(|| {
             let llrs: Vec<&Llr> = state.candidates.iter().map(|c| &c.llr).collect();
             let (id, p_value, index) = known_ids::best_match(&self.code, &llrs, known)?;
-            Some(Detection {
-                id,
-                p_value,
-                method: DetectionMethod::KnownId,
-                geometry: state.candidates[index].geometry,
-            })
+            Some(Detection { id, p_value, geometry: state.candidates[index].geometry })
         })
     }
 
-    /// The fast path, for images that were only scaled, mirrored or rotated by a multiple of 90°.
-    fn detect_uncropped(
+    /// Handles images that were only scaled, mirrored or rotated by a multiple of 90°.
+    fn fast_path(
         &self,
         residual: &Plane,
         scale: f64,
@@ -254,7 +239,7 @@ impl Detector {
             let hypotheses = state.warps as f64 * HYPOTHESES_PER_WARP * 2f64.powi(64);
             let p_value = p_value(f64::from(score), correlation, hypotheses);
             if p_value < P_VALUE_MAX {
-                return Some(Detection { id, p_value, method: DetectionMethod::Decoded, geometry });
+                return Some(Detection { id, p_value, geometry });
             }
         }
         state.candidates.push(Candidate { llr, score, geometry });

@@ -54,7 +54,6 @@ pub struct WatermarkPlan {
     mask: UpsampledPlane,
     units_per_pixel: f64,
     gain: f32,
-    strength_db: f64,
 }
 
 /// The additive watermark signal of one copy, in grey levels per pixel.
@@ -89,8 +88,7 @@ impl Embedder {
         let units_per_pixel = SIDE / ((width * height) as f64).sqrt();
         let luma = Plane::from_image(image, 1.0);
         let mask = perceptual_mask(&luma, units_per_pixel);
-        let mut plan =
-            WatermarkPlan { width, height, mask, units_per_pixel, gain: 0.0, strength_db: 0.0 };
+        let mut plan = WatermarkPlan { width, height, mask, units_per_pixel, gain: 0.0 };
         let tile = plan.repeat_tile(&self.tile(0));
         plan.set_strength(&luma, &tile, TRIAL_DB);
         let score = self.trial_score(&plan, luma.clone(), &tile);
@@ -180,11 +178,6 @@ impl Embedder {
 }
 
 impl WatermarkPlan {
-    /// Returns the embedding strength as PSNR in dB. Higher is weaker.
-    pub fn strength_db(&self) -> f64 {
-        self.strength_db
-    }
-
     /// Returns true if the image is too small for full robustness.
     pub fn is_small(&self) -> bool {
         self.width.max(self.height) < LONG_SIDE_ROBUST
@@ -239,7 +232,6 @@ impl WatermarkPlan {
             let mse = (sum as f64 / count.max(1) as f64).max(1e-3);
             self.gain *= (target_mse / mse).sqrt() as f32;
         }
-        self.strength_db = strength_db;
     }
 }
 

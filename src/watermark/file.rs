@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use ::png::Filter;
 use bytes::Bytes;
 
-use super::{Embedder, Thumbnail, WatermarkError, WatermarkPlan, WatermarkSignal};
+use super::{Embedder, ImageView, Thumbnail, WatermarkError, WatermarkPlan, WatermarkSignal};
 use crate::imaging::cache::Cached;
 use crate::imaging::dct::forward_dct;
 use crate::imaging::decode::{Image, ImageFile, not_an_image, to_8_bit};
@@ -40,15 +40,9 @@ pub struct HostImage {
 
 enum HostData {
     /// `gain` compensates for the signal lost to quantisation.
-    Jpeg {
-        jpeg: Box<Jpeg>,
-        bytes: usize,
-        gain: f32,
-    },
-    Raster {
-        image: Image,
-        ancillary: AncillaryChunks,
-    },
+    Jpeg { jpeg: Box<Jpeg>, bytes: usize, gain: f32 },
+    /// Any other format, decoded to pixels.
+    Raster { image: Image, ancillary: AncillaryChunks },
 }
 
 impl HostImage {
@@ -64,7 +58,7 @@ impl HostImage {
         {
             drop(source);
             let (width, height) = (usize::from(jpeg.width()), usize::from(jpeg.height()));
-            let pixels = super::ImageView::new(width, height, &luma)?;
+            let pixels = ImageView::new(width, height, &luma)?;
             let plan = embedder.prepare(&pixels)?;
             let gain = quantisation_gain(&jpeg, &embedder.signal(&plan, 0));
             let thumbnail = Thumbnail::new(&pixels).to_bytes();
@@ -77,20 +71,14 @@ impl HostImage {
         let image = source.decode_upright()?;
         let (width, height) = (image.shape.width as usize, image.shape.height as usize);
         let samples = to_8_bit(&image);
-        let pixels = super::ImageView::new(width, height, &samples)?;
+        let pixels = ImageView::new(width, height, &samples)?;
         let plan = embedder.prepare(&pixels)?;
         let thumbnail = Thumbnail::new(&pixels).to_bytes();
         let pdq = hash_samples(width, height, &samples).hash();
         let (width, height) = (image.shape.width, image.shape.height);
         drop(samples);
-        Ok(Self {
-            data: HostData::Raster { image, ancillary },
-            plan,
-            width,
-            height,
-            pdq,
-            thumbnail,
-        })
+        let data = HostData::Raster { image, ancillary };
+        Ok(Self { data, plan, width, height, pdq, thumbnail })
     }
 
     /// Returns true if the image is too small for full robustness.
@@ -118,7 +106,7 @@ impl HostImage {
                 let raster = match shape.sample_bytes {
                     1 => {
                         let (width, height) = (shape.width as usize, shape.height as usize);
-                        signal.apply(&super::ImageView::new(width, height, &image.raster)?)
+                        signal.apply(&ImageView::new(width, height, &image.raster)?)
                     }
                     _ => apply_16_bit(image, &signal),
                 };
@@ -238,8 +226,8 @@ impl SuspectImage {
     ///
     /// # Errors
     /// Never, because the image was already decoded.
-    pub fn image(&self) -> Result<super::ImageView<'_>, ImageError> {
-        super::ImageView::new(self.width, self.height, &self.samples)
+    pub fn image(&self) -> Result<ImageView<'_>, ImageError> {
+        ImageView::new(self.width, self.height, &self.samples)
     }
 }
 

@@ -26,8 +26,6 @@ pub struct SourceRegion {
     /// The suspect's corners as `[x, y]` in original pixels, clockwise from its top left. They may
     /// lie outside the original, as in a screenshot.
     pub corners: [[f64; 2]; 4],
-    /// Pearson correlation between the thumbnail and the suspect image.
-    pub similarity: f64,
 }
 
 fn units_per_pixel(width: usize, height: usize) -> f64 {
@@ -107,26 +105,20 @@ impl Thumbnail {
             (first.max(-64)..=last.min(64))
                 .map(move |i| geometry.centre[axis] + f64::from(i) * period)
         };
-        let (_, similarity, centre) = positions(0)
+        let (_, centre) = positions(0)
             .flat_map(|x| positions(1).map(move |y| [x, y]))
             .filter_map(|centre| {
                 let (similarity, cells) = similarity(centre)?;
                 // The Fisher z-transform makes correlations comparable across overlap sizes.
-                Some((
-                    similarity.min(0.9999).atanh() * (cells as f64 - 3.0).sqrt(),
-                    similarity,
-                    centre,
-                ))
+                Some((similarity.min(0.9999).atanh() * (cells as f64 - 3.0).sqrt(), centre))
             })
             .max_by(|a, b| a.0.total_cmp(&b.0))?;
         let corners = [[-1.0, -1.0], [1.0, -1.0], [1.0, 1.0], [-1.0, 1.0]].map(|[x, y]| {
             let at = [x * half[0], y * half[1]];
-            [0, 1].map(|i| {
-                (geometry.warp[i][0] * at[0] + geometry.warp[i][1] * at[1] + centre[i])
-                    / units_per_pixel
-            })
+            let offset = geometry.warp.map(|row| row[0] * at[0] + row[1] * at[1]);
+            [0, 1].map(|i| (offset[i] + centre[i]) / units_per_pixel)
         });
-        Some(SourceRegion { corners, similarity })
+        Some(SourceRegion { corners })
     }
 }
 

@@ -160,10 +160,8 @@ fn scale_of(shift: i32) -> f32 {
 fn pick_peaks(scores: &mut [f32], count: usize) -> Vec<(f32, usize, usize)> {
     const RADIUS: usize = 3;
     let rows = scores.len() / ANGLES;
-    let mut maxima: Vec<f32> = scores
-        .chunks_exact(ANGLES)
-        .map(|row| row.iter().fold(f32::MIN, |m, &v| m.max(v)))
-        .collect();
+    let row_max = |row: &[f32]| row.iter().fold(f32::MIN, |m, &v| m.max(v));
+    let mut maxima: Vec<f32> = scores.chunks_exact(ANGLES).map(row_max).collect();
     let mut peaks = Vec::new();
     for _ in 0..count {
         let Some((row, &top)) = maxima.iter().enumerate().max_by(|a, b| a.1.total_cmp(b.1)) else {
@@ -175,7 +173,7 @@ fn pick_peaks(scores: &mut [f32], count: usize) -> Vec<(f32, usize, usize)> {
         for y in row.saturating_sub(RADIUS)..(row + RADIUS + 1).min(rows) {
             let cells = &mut scores[y * ANGLES..(y + 1) * ANGLES];
             (0..=2 * RADIUS).for_each(|a| cells[(angle + ANGLES + a - RADIUS) % ANGLES] = f32::MIN);
-            maxima[y] = cells.iter().fold(f32::MIN, |m, &v| m.max(v));
+            maxima[y] = row_max(cells);
         }
     }
     peaks

@@ -46,7 +46,7 @@ mod spectrum;
 #[cfg(test)]
 mod tests;
 
-pub use detect::{Detection, DetectionMethod, Detector, Geometry};
+pub use detect::{Detection, Detector, Geometry};
 pub use embed::{Embedder, WatermarkPlan, WatermarkSignal};
 pub use file::{HostImage, SuspectImage, copy_name};
 pub use locate::{SourceRegion, Thumbnail};
@@ -107,14 +107,6 @@ impl<'a> ImageView<'a> {
             return Err(not_an_image("its samples do not match its size"));
         }
         Ok(Self { width, height, channels, samples })
-    }
-
-    pub fn width(&self) -> usize {
-        self.width
-    }
-
-    pub fn height(&self) -> usize {
-        self.height
     }
 
     fn luma_row(&self, y: usize, out: &mut [f32]) {

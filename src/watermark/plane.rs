@@ -154,20 +154,13 @@ impl BoxFilter {
         let results = Plane::scaled_len(length, factor);
         let first: Vec<u32> = (0..results).map(|i| (i as f64 * factor) as u32).collect();
         let taps = factor.ceil() as usize + 1;
-        let weights = (0..taps)
-            .map(|tap| {
-                first
-                    .iter()
-                    .enumerate()
-                    .map(|(i, &first)| {
-                        let at = f64::from(first) + tap as f64;
-                        let (start, end) = (i as f64 * factor, (i + 1) as f64 * factor);
-                        let end = end.min(length as f64);
-                        (((at + 1.0).min(end) - at.max(start)).max(0.0) / (end - start)) as f32
-                    })
-                    .collect()
-            })
-            .collect();
+        let weight = |tap: usize, i: usize| {
+            let at = f64::from(first[i]) + tap as f64;
+            let start = i as f64 * factor;
+            let end = ((i + 1) as f64 * factor).min(length as f64);
+            (((at + 1.0).min(end) - at.max(start)).max(0.0) / (end - start)) as f32
+        };
+        let weights = (0..taps).map(|tap| (0..results).map(|i| weight(tap, i)).collect()).collect();
         Self { first, weights }
     }
 
@@ -222,28 +215,22 @@ impl LerpTaps {
     /// Returns taps that upsample `coarse` values by `factor` to `length` pixels.
     pub fn stretched(coarse: usize, length: usize, factor: f64) -> Self {
         let last = coarse as f64 - 1.0;
-        Self(
-            (0..length)
-                .map(|i| {
-                    let at = ((i as f64 + 0.5) / factor - 0.5).clamp(0.0, last);
-                    let a = at as u32;
-                    (a, (a + 1).min(coarse as u32 - 1), (at - f64::from(a)) as f32)
-                })
-                .collect(),
-        )
+        let taps = (0..length).map(|i| {
+            let at = ((i as f64 + 0.5) / factor - 0.5).clamp(0.0, last);
+            let a = at as u32;
+            (a, (a + 1).min(coarse as u32 - 1), (at - f64::from(a)) as f32)
+        });
+        Self(taps.collect())
     }
 
     /// Returns taps that wrap around after `period` values, advancing by `step` per pixel.
     pub fn repeated(period: usize, length: usize, step: f64) -> Self {
-        Self(
-            (0..length)
-                .map(|i| {
-                    let at = i as f64 * step % period as f64;
-                    let a = (at as u32).min(period as u32 - 1);
-                    (a, (a + 1) % period as u32, (at - f64::from(a)) as f32)
-                })
-                .collect(),
-        )
+        let taps = (0..length).map(|i| {
+            let at = i as f64 * step % period as f64;
+            let a = (at as u32).min(period as u32 - 1);
+            (a, (a + 1) % period as u32, (at - f64::from(a)) as f32)
+        });
+        Self(taps.collect())
     }
 }
 

@@ -115,13 +115,9 @@ fn whiten(values: &mut [Complex32], ny: usize, noise: &Plane) {
     for (x, columns) in values.chunks_exact_mut(BLOCK * ny).enumerate() {
         for (y, scale) in scale.iter_mut().enumerate() {
             let near = [x.saturating_sub(1), x, (x + 1).min(noise.height - 1)];
-            let power: f32 = near
-                .iter()
-                .map(|&x| {
-                    let row = noise.row(x);
-                    row[(y + blocks - 1) % blocks] + row[y] + row[(y + 1) % blocks]
-                })
-                .sum();
+            let window =
+                |row: &[f32]| row[(y + blocks - 1) % blocks] + row[y] + row[(y + 1) % blocks];
+            let power: f32 = near.iter().map(|&x| window(noise.row(x))).sum();
             *scale = 1.0 / (power / (9 * BLOCK * BLOCK) as f32 + 1e-9).sqrt();
         }
         for column in columns.chunks_exact_mut(ny) {

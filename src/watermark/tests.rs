@@ -46,7 +46,7 @@ fn crop(samples: &[u8], width: usize, [x, y, w, h]: [usize; 4]) -> Vec<u8> {
 #[test]
 fn id_round_trips() {
     let detection = detect(800, 600, &marked(800, 600)).unwrap();
-    assert_eq!((detection.id, detection.method), (ID, DetectionMethod::Decoded));
+    assert_eq!(detection.id, ID);
     assert!(detection.p_value < 1e-8);
     assert!(detection.geometry.area_ratio() > 0.99);
 }

@@ -98,7 +98,7 @@ fn subtitle(report: &BenchReport) -> String {
             ms(latency.p999),
             ms(latency.max)
         ),
-        format!("longest gap {} ms", ms(Some(report.max_gap_ms))),
+        format!("longest gap {} ms", ms(report.max_gap_ms)),
     ];
     if report.servers.len() > 1 {
         parts.push(format!("{} nodes", report.servers.len()));

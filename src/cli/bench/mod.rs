@@ -7,7 +7,6 @@ mod progress;
 mod text;
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -124,11 +123,11 @@ fn nonzero_duration(text: &str) -> Result<Duration, String> {
 ///
 /// # Errors
 /// None: failures are printed and mapped to the exit code.
-pub fn run(args: BenchArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: BenchArgs) -> anyhow::Result<exit::Code> {
     Ok(load(&args).unwrap_or_else(|error| output::fail(exit::COULD_NOT_RUN, &format!("{error:#}"))))
 }
 
-fn load(args: &BenchArgs) -> anyhow::Result<ExitCode> {
+fn load(args: &BenchArgs) -> anyhow::Result<exit::Code> {
     let interrupt = interrupt()?;
     // Fail early if an output file is not writable, instead of after the run.
     args.check_outputs()?;
@@ -139,7 +138,7 @@ fn load(args: &BenchArgs) -> anyhow::Result<ExitCode> {
     args.write_outputs(&report, &totals)?;
     let code =
         if report.counts.failed > 0 || report.counts.ok == 0 { exit::FAILED } else { exit::OK };
-    Ok(ExitCode::from(code))
+    Ok(code)
 }
 
 impl BenchArgs {
@@ -172,10 +171,8 @@ fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<(BenchRepo
             let cluster = args.target.servers.cluster()?;
             cluster.status()?;
             for node in cluster.unreachable() {
-                output::eprint(&format!(
-                    "{} does not respond to this host, and gets no load",
-                    node.id
-                ));
+                let id = &node.id;
+                output::eprint(&format!("{id} does not respond to this host, and gets no load"));
             }
             DrillTarget::Remote(cluster.servers(), None)
         }

@@ -1,5 +1,7 @@
 //! Renders a report as text.
 
+use std::collections::BTreeMap;
+
 use crate::cli::output::{ms, table};
 use crate::tools::load::BenchReport;
 use crate::tools::load::histogram::Percentiles;
@@ -23,7 +25,7 @@ pub(super) fn render(report: &BenchReport) -> String {
     }
     text += &format!("latency ms: {}\n", percentiles(&report.latency_ms));
     text += &open_loop(report);
-    let gap = ms(Some(report.max_gap_ms));
+    let gap = ms(report.max_gap_ms);
     let elections = report.elections;
     text += &format!("longest gap without a success {gap} ms, elections {elections}\n");
     for change in report.leader_changes.iter().take(LEADER_CHANGES_MAX) {
@@ -92,16 +94,13 @@ fn open_loop(report: &BenchReport) -> String {
     text
 }
 
-fn breakdown<'a>(
-    header: &str,
-    all: impl IntoIterator<Item = (&'a String, &'a GroupReport)>,
-) -> String {
+fn breakdown(header: &str, all: &BTreeMap<String, GroupReport>) -> String {
     let row = |(name, part): (&String, &GroupReport)| {
         let latency = &part.latency_ms;
         let (ok, failed) = (part.ok.to_string(), part.failed.to_string());
         vec![name.clone(), ok, failed, ms(latency.p50), ms(latency.p99), ms(latency.max)]
     };
-    let rows: Vec<Vec<String>> = all.into_iter().map(row).collect();
+    let rows: Vec<Vec<String>> = all.iter().map(row).collect();
     table(&[header, "OK", "FAILED", "P50 MS", "P99 MS", "MAX MS"], &rows)
 }
 

@@ -96,8 +96,7 @@ fn reachability(probe: &NodeProbe, names: &BTreeMap<String, String>, findings: &
     match &probe.status {
         Ok(status) => {
             let name = status.node.as_ref().map_or("a node", |node| node.as_str());
-            let rtt =
-                probe.rtt_ms.map_or(String::new(), |ms| format!(" in {}", duration(Some(ms))));
+            let rtt = probe.rtt_ms.map_or(String::new(), |ms| format!(" in {}", duration(ms)));
             findings.ok(format!("{name} at {}", probe.server.address()), format!("responds{rtt}"));
         }
         Err(error) => {
@@ -150,11 +149,10 @@ fn raft_ports(probes: &[NodeProbe], findings: &mut Findings) {
                       alone is not enough";
         findings.problem(format!("Raft port of {port}"), text, advice);
     }
-    let reachable =
-        reached.iter().filter(|(port, _)| !unreachable.contains_key(port)).map(|(_, id)| *id);
-    let reachable: Vec<&str> = reachable.collect();
-    if !reachable.is_empty() {
-        findings.ok("Raft ports", format!("the other nodes reach {}", reachable.join(", ")));
+    reached.retain(|(port, _)| !unreachable.contains_key(port));
+    if !reached.is_empty() {
+        let names = reached.iter().map(|(_, id)| id).join(", ");
+        findings.ok("Raft ports", format!("the other nodes reach {names}"));
     }
 }
 
@@ -168,7 +166,7 @@ fn peer_rtts(probes: &[NodeProbe], findings: &mut Findings) {
         .iter()
         .filter_map(|probe| probe.report.as_ref()?.settings.get("timings.probe_timeout_ms"))
         .find_map(|text| text.parse::<f64>().ok());
-    let text = format!("at most {}, from {from} to {to}", duration(Some(rtt)));
+    let text = format!("at most {}, from {from} to {to}", duration(rtt));
     match timeout {
         Some(timeout) if rtt > timeout * RTT_SHARE_MAX => findings.warn(
             "round trips",
@@ -184,12 +182,12 @@ fn clocks(probes: &[NodeProbe], findings: &mut Findings) {
     let Some((min, max)) = skews.minmax().into_option() else { return };
     let skew = max.0 - min.0;
     if skew > SKEW_MAX_MS {
-        let text = format!("{} is {} ahead of {}", max.1, duration(Some(skew)), min.1);
+        let text = format!("{} is {} ahead of {}", max.1, duration(skew), min.1);
         let advice = "run an NTP client on every machine; elections work without it, but the times \
                       in the records are wrong";
         findings.warn("clocks", text, advice);
     } else {
-        findings.ok("clocks", format!("within {} of each other", duration(Some(skew.max(1.0)))));
+        findings.ok("clocks", format!("within {} of each other", duration(skew.max(1.0))));
     }
 }
 
@@ -210,8 +208,7 @@ fn settings(probes: &[NodeProbe], findings: &mut Findings) {
     if reports.len() < 2 {
         return;
     }
-    let keys: BTreeSet<&String> =
-        reports.iter().flat_map(|(_, report)| report.settings.keys()).collect();
+    let keys = reports.iter().flat_map(|(_, report)| report.settings.keys()).sorted().dedup();
     let mut equal = true;
     for key in keys {
         let values = reports.iter().map(|(name, report)| {
@@ -239,7 +236,7 @@ fn mismatch<'a>(values: impl Iterator<Item = (&'a str, &'a str)>) -> Option<Stri
 fn warnings(probes: &[NodeProbe], findings: &mut Findings) {
     for (name, status) in statuses(probes) {
         for warning in &status.warnings {
-            findings.add(Severity::Warning, format!("{name} warns"), warning, None);
+            findings.add(Severity::Warning, format!("{name} warns"), warning);
         }
     }
 }
@@ -249,16 +246,15 @@ fn node_health(probe: &NodeProbe, findings: &mut Findings) {
     let (Some(name), Some(own)) = (probe.name(), probe.own()) else { return };
     if let Some(report) = &probe.report {
         if let (Some(free), Some(total)) = (report.disk_free_bytes, report.disk_bytes) {
-            free_space(format!("free space of {name}"), DiskSpace { free, total }, findings);
+            free_space(&format!("free space of {name}"), DiskSpace { free, total }, findings);
         }
-        open_files(format!("open files of {name}"), report.open_files_max, findings);
+        open_files(&format!("open files of {name}"), report.open_files_max, findings);
     }
     if let Some(p99) = own.fsync_p99_ms {
-        let failover = duration(Some(p99 * FSYNCS_PER_FAILOVER));
+        let failover = duration(p99 * FSYNCS_PER_FAILOVER);
         let subject = format!("fsync of {name}");
         // `p99` is the upper end of a histogram bucket; the true value is lower.
-        let text =
-            format!("p99 up to {}; a failover waits for five: {failover}", duration(Some(p99)));
+        let text = format!("p99 up to {}; a failover waits for five: {failover}", duration(p99));
         if p99 > FSYNC_SLOW_MS {
             findings.warn(subject, text, "see what else uses this disk, or use a faster one");
         } else {
@@ -270,7 +266,7 @@ fn node_health(probe: &NodeProbe, findings: &mut Findings) {
             Condition::NotReplicating => "check its link to the leader (MTU, firewall) and its log",
             _ => "see its log and the kernel log; until it is healthy, other nodes lead",
         };
-        findings.problem(format!("health of {name}"), condition.to_string(), advice);
+        findings.problem(format!("health of {name}"), condition, advice);
     }
     if own.mode == Mode::Faulted {
         let advice = format!("POST /admin/restore on {name} clears injected faults");

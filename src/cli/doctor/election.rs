@@ -5,17 +5,14 @@ use itertools::Itertools as _;
 use super::{Findings, NodeProbe};
 use crate::api::cluster::{ClusterStatus, DenialReason, NodeStatus};
 use crate::cli::health::{Health, classify};
+use crate::ident::LogPosition;
 
 /// Reports the leader and how many more nodes may fail, or what prevents an election.
 pub fn check(probes: &[NodeProbe], findings: &mut Findings) {
-    let statuses: Vec<&ClusterStatus> =
-        probes.iter().filter_map(|probe| probe.status.as_ref().ok()).collect();
+    let statuses = probes.iter().filter_map(|probe| probe.status.as_ref().ok()).collect_vec();
     let Some((health, best)) = classify(&statuses) else {
-        findings.problem(
-            "leader",
-            "unknown: no node responds",
-            "start the nodes; a majority of them is enough",
-        );
+        let advice = "start the nodes; a majority of them is enough";
+        findings.problem("leader", "unknown: no node responds", advice);
         return;
     };
     match health {
@@ -32,12 +29,12 @@ pub fn check(probes: &[NodeProbe], findings: &mut Findings) {
 fn report_leader(best: &ClusterStatus, findings: &mut Findings) {
     let leader = best.leader_id.as_ref().map_or("nobody", |leader| leader.as_str());
     let voters = best.nodes.iter().filter(|node| node.voter).count();
+    let ClusterStatus { term, can_lose, .. } = best;
     let text = match voters {
         1 => format!("{leader}, a single node: no redundancy"),
-        _ => format!(
-            "{leader} leads, in term {}; {voters} voters, {} more may be lost",
-            best.term, best.can_lose
-        ),
+        _ => {
+            format!("{leader} leads, in term {term}; {voters} voters, {can_lose} more may be lost")
+        }
     };
     if !best.healthy || (voters > 1 && best.can_lose == 0) {
         let advice = "repair the nodes and links that `stegcluster status` names";
@@ -69,21 +66,14 @@ fn report_no_leader(best: &ClusterStatus, statuses: &[&ClusterStatus], findings:
     let quorum = voters.len() / 2 + 1;
     if up.len() < quorum {
         let (up, all, down) = (up.len(), voters.len(), down.iter().join(", "));
-        findings.problem(
-            "leader",
-            format!("no quorum: {up} of {all} voters respond, {quorum} are needed"),
-            format!(
-                "start {down}; if a majority of the disks is lost permanently, use \
-                 stegcluster recover"
-            ),
-        );
+        let text = format!("no quorum: {up} of {all} voters respond, {quorum} are needed");
+        let advice = "if a majority of the disks is lost permanently, use stegcluster recover";
+        findings.problem("leader", text, format!("start {down}; {advice}"));
         return;
     }
-    findings.problem(
-        "leader",
-        format!("no leader, though {} of {} voters respond", up.len(), voters.len()),
-        "an election may be running, so run this again first; the reasons are below",
-    );
+    let text = format!("no leader, though {} of {} voters respond", up.len(), voters.len());
+    let advice = "an election may be running, so run this again first; the reasons are below";
+    findings.problem("leader", text, advice);
     denials(&nodes, findings);
     newest_log(&nodes, findings);
 }
@@ -102,9 +92,7 @@ fn denials(nodes: &[&NodeStatus], findings: &mut Findings) {
                 DenialReason::NewerTerm | DenialReason::VotedForAnother => {
                     "the votes were split; the next election should succeed".to_owned()
                 }
-                DenialReason::NoResponse => {
-                    format!("start {by}, or open its Raft port for {id}")
-                }
+                DenialReason::NoResponse => format!("start {by}, or open its Raft port for {id}"),
             };
             let text = format!("{by} {denial} {id}: {}", denial.cause);
             findings.problem(format!("votes of term {term}"), text, advice);
@@ -114,17 +102,12 @@ fn denials(nodes: &[&NodeStatus], findings: &mut Findings) {
 
 fn newest_log(nodes: &[&NodeStatus], findings: &mut Findings) {
     let Some(newest) = nodes.iter().max_by_key(|node| node.last_log) else { return };
-    let behind = nodes.iter().any(|node| node.last_log < newest.last_log);
-    if behind {
-        let (id, log) = (&newest.id, newest.last_log);
-        findings.warn(
-            "logs",
-            format!(
-                "{id} has the newest log, which ends with entry {} of term {}",
-                log.index, log.term
-            ),
-            format!("{id} votes for no node with an older log; do not delete the data of {id}"),
-        );
+    if nodes.iter().any(|node| node.last_log < newest.last_log) {
+        let NodeStatus { id, last_log: LogPosition { index, term }, .. } = newest;
+        let text = format!("{id} has the newest log, which ends with entry {index} of term {term}");
+        let advice =
+            format!("{id} votes for no node with an older log; do not delete the data of {id}");
+        findings.warn("logs", text, advice);
     }
 }
 
@@ -133,7 +116,7 @@ mod tests {
     use super::super::Severity;
     use super::*;
     use crate::api::cluster::{Denial, Mode, Role};
-    use crate::ident::{ClusterUuid, LogPosition};
+    use crate::ident::ClusterUuid;
 
     /// Returns the probe of node `name` in a leaderless three-node cluster.
     fn probe(name: &str, index: u64, denied: &[(&str, &str)]) -> NodeProbe {

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
 
-use super::{Findings, IntoString, Severity};
+use super::{Findings, Severity};
 use crate::auth::{ClusterSecret, Tls};
 use crate::config::ServeConfig;
 use crate::host::datadir::{self, DataDir, DiskSpace};
@@ -59,11 +59,11 @@ fn peer_auth(config: &ServeConfig, findings: &mut Findings) {
         }
     };
     match warnings {
-        Err(error) => findings.problem(SUBJECT, error.to_string(), advice),
+        Err(error) => findings.problem(SUBJECT, error, advice),
         Ok((by, warnings)) if warnings.is_empty() => findings.ok(SUBJECT, format!("by {by}")),
         Ok((_, warnings)) => {
             for warning in warnings {
-                findings.add(Severity::Warning, SUBJECT, warning, None);
+                findings.add(Severity::Warning, SUBJECT, warning);
             }
         }
     }
@@ -73,9 +73,8 @@ fn ports(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {
     let raft_port = ("Raft port", "--raft-listen", config.raft_listen);
     // A node without peers opens no Raft port.
     let raft_port = Some(raft_port).filter(|_| !config.peers.is_empty());
-    for (role, flag, address) in
-        [("client port", "--listen", config.listen)].into_iter().chain(raft_port)
-    {
+    let client_port = ("client port", "--listen", config.listen);
+    for (role, flag, address) in std::iter::once(client_port).chain(raft_port) {
         let subject = format!("{role} {address}");
         match TcpListener::bind(address) {
             Ok(_) if owner.is_some() => findings.warn(
@@ -139,19 +138,17 @@ fn data_dir(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) 
             };
             findings.ok(subject, format!("{ownership}; no process uses it"));
         }
-        Err(error) => findings.problem(subject, error.to_string(), "the node would not start"),
+        Err(error) => findings.problem(subject, error, "the node would not start"),
     }
 }
 
 fn is_empty_dir(path: &Path) -> bool {
-    let names = fs::read_dir(path).into_iter().flatten().flatten();
-    names
-        .map(|entry| entry.file_name())
-        .all(|name| name == datadir::LOCK_FILE || name == "lost+found")
+    let mut names = fs::read_dir(path).into_iter().flatten().flatten().map(|it| it.file_name());
+    names.all(|name| name == datadir::LOCK_FILE || name == "lost+found")
 }
 
 /// Checks the free space on a node's disk.
-pub fn free_space(subject: impl IntoString, space: DiskSpace, findings: &mut Findings) {
+pub fn free_space(subject: &str, space: DiskSpace, findings: &mut Findings) {
     let percent = space.free as f64 * 100.0 / space.total.max(1) as f64;
     let text = format!("{} MiB ({percent:.0} %)", space.free / MIB);
     let advice = "free some space: a node stops when its disk is full";
@@ -165,7 +162,7 @@ pub fn free_space(subject: impl IntoString, space: DiskSpace, findings: &mut Fin
 }
 
 /// Checks a node's open file limit. `None` means unlimited.
-pub fn open_files(subject: impl IntoString, limit: Option<u64>, findings: &mut Findings) {
+pub fn open_files(subject: &str, limit: Option<u64>, findings: &mut Findings) {
     match limit {
         Some(limit) if limit < OPEN_FILES => findings.warn(
             subject,

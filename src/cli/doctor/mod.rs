@@ -7,8 +7,8 @@ mod cluster;
 mod election;
 mod host;
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use itertools::Itertools as _;
@@ -117,41 +117,27 @@ struct Findings {
     list: Vec<Finding>,
 }
 
-/// Shorthand for `Into<String>`.
-trait IntoString: Into<String> {}
-impl<T: Into<String>> IntoString for T {}
-
 impl Findings {
     fn new(about: &'static str) -> Self {
         Self { about, list: Vec::new() }
     }
 
-    fn ok(&mut self, subject: impl IntoString, text: impl IntoString) {
-        self.add(Severity::Ok, subject, text, None);
+    fn ok(&mut self, subject: impl Display, text: impl Display) {
+        self.add(Severity::Ok, subject, text);
     }
 
-    fn warn(&mut self, subject: impl IntoString, text: impl IntoString, advice: impl IntoString) {
-        self.add(Severity::Warning, subject, text, Some(advice.into()));
+    fn warn(&mut self, subject: impl Display, text: impl Display, advice: impl Display) {
+        self.add(Severity::Warning, subject, text).advice = Some(advice.to_string());
     }
 
-    fn problem(
-        &mut self,
-        subject: impl IntoString,
-        text: impl IntoString,
-        advice: impl IntoString,
-    ) {
-        self.add(Severity::Problem, subject, text, Some(advice.into()));
+    fn problem(&mut self, subject: impl Display, text: impl Display, advice: impl Display) {
+        self.add(Severity::Problem, subject, text).advice = Some(advice.to_string());
     }
 
-    fn add(
-        &mut self,
-        level: Severity,
-        subject: impl IntoString,
-        text: impl IntoString,
-        advice: Option<String>,
-    ) {
-        let (subject, text) = (subject.into(), text.into());
-        self.list.push(Finding { level, about: self.about, subject, text, advice });
+    fn add(&mut self, level: Severity, subject: impl Display, text: impl Display) -> &mut Finding {
+        let (subject, text) = (subject.to_string(), text.to_string());
+        self.list.push(Finding { level, about: self.about, subject, text, advice: None });
+        self.list.last_mut().expect("just pushed")
     }
 }
 
@@ -166,7 +152,7 @@ struct DoctorReport {
 ///
 /// # Errors
 /// The configuration is not valid.
-pub fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
     let resolved = args.resolve()?;
     let timeout = Duration::from_millis(args.timeout_ms);
     let discovered = args.seeds(&resolved)?.discover(timeout).settled(timeout);
@@ -197,12 +183,12 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
     } else {
         print(&report, &title, &format!("cluster at {}", client.servers()));
     }
-    Ok(ExitCode::from(match level {
+    Ok(match level {
         _ if all_failed => exit::UNREACHABLE,
         Severity::Ok => exit::OK,
         Severity::Warning => exit::WARNINGS,
         Severity::Problem => exit::PROBLEMS,
-    }))
+    })
 }
 
 impl DoctorArgs {
@@ -265,10 +251,8 @@ fn print_finding(finding: &Finding, width: usize) {
     };
     let (label, style) = finding.level.label();
     let label = term::styled(&format!("{label:<MARGIN$}"), style);
-    output::print(&format!(
-        "{label}{}\n",
-        lines(&format!("{}: {}", finding.subject, finding.text))
-    ));
+    let text = lines(&format!("{}: {}", finding.subject, finding.text));
+    output::print(&format!("{label}{text}\n"));
     if let Some(advice) = &finding.advice {
         output::print(&format!("{:MARGIN$}{}\n", "", lines(&format!("-> {advice}"))));
     }

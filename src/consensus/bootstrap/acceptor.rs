@@ -163,21 +163,19 @@ pub fn mount(routes: &mut Routes, acceptor: &PaxosAcceptor, cell: &ConsensusCell
         async move { Ok(hello) }
     });
     let this = acceptor.clone();
-    routes.json(PREPARE, Access::Joiners, move |_, ballot: Ballot| {
-        let this = this.clone();
-        async move { this.vote(move |state| state.prepare(&ballot)).await.map_err(storage_error) }
+    routes.json(PREPARE, Access::Joiners, move |_, ballot: Ballot| async move {
+        this.vote(move |state| state.prepare(&ballot)).await.map_err(storage_error)
     });
     let this = acceptor.clone();
-    routes.json(ACCEPT, Access::Joiners, move |_, accept: AcceptRequest| {
-        let this = this.clone();
-        async move { this.vote(move |state| state.accept(&accept)).await.map_err(storage_error) }
+    routes.json(ACCEPT, Access::Joiners, move |_, accept: AcceptRequest| async move {
+        this.vote(move |state| state.accept(&accept)).await.map_err(storage_error)
     });
     super::join::mount(routes, acceptor, cell);
 }
 
 fn storage_error(error: DataDirError) -> Rejection {
     tracing::error!(cause = %error, "could not save this node's vote on a new cluster");
-    Rejection::unavailable(error.to_string())
+    Rejection::unavailable(error)
 }
 
 #[cfg(test)]
@@ -246,14 +244,14 @@ mod tests {
         ) {
             let mut nodes = vec![PaxosState::default(); size];
             let mut decided: Option<BootstrapConfig> = None;
-            for (number, (proposer, [included, first, second])) in attempts.into_iter().enumerate() {
+            for (round, (proposer, [included, first, second])) in attempts.into_iter().enumerate() {
                 let proposer = proposer % size;
                 let mut participants: Vec<usize> =
                     (0..size).filter(|node| included[*node] || *node == proposer).collect();
                 if participants.len() * 2 <= size {
                     participants = (0..size).collect();
                 }
-                let own = test_config(number as u128 + 1);
+                let own = test_config(round as u128 + 1);
                 let quorum = (proposer, participants.as_slice());
                 if let Some(result) = attempt(&mut nodes, quorum, own, [&first, &second]) {
                     if let Some(before) = &decided {

@@ -10,8 +10,10 @@ use super::acceptor::{BootstrapError, PaxosAcceptor};
 use super::message::{JoinGrant, JoinRequest, JoinResponse};
 use crate::auth::SecretText;
 use crate::clock;
+use crate::config::PeerConfig;
 use crate::consensus::detector::LastContact;
 use crate::consensus::ledger::{Command, Outcome};
+use crate::consensus::peer::PeerError;
 use crate::consensus::peer::link::{Lane, Links};
 use crate::consensus::peer::routes::{Access, Rejection, Routes};
 use crate::consensus::raft::{Consensus, ConsensusCell, MembersError, ProposeError};
@@ -30,47 +32,48 @@ const DNS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval between join requests while this node's membership is out of date.
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 
+type JoinResult = Result<JoinResponse, Rejection>;
+
 pub(super) fn mount(routes: &mut Routes, acceptor: &PaxosAcceptor, cell: &ConsensusCell) {
     let (acceptor, cell) = (acceptor.clone(), Arc::clone(cell));
-    routes.json(JOIN, Access::Anyone, move |envelope, join: JoinRequest| {
-        let (acceptor, cell) = (acceptor.clone(), Arc::clone(&cell));
-        async move {
-            if envelope.from != join.name {
-                let reason = format!("{} tried to join as {}", envelope.from, join.name);
-                return Err(Rejection::forbidden(reason));
-            }
-            let Some(consensus) = cell.get().cloned() else {
-                return Err(Rejection::unavailable("this node belongs to no cluster yet"));
-            };
-            let Some(from) = envelope.unauthenticated else {
-                return handle_join(&consensus, join).await;
-            };
-            if join.raft_id.is_some() || !is_configured(&acceptor, &join.name, from).await? {
-                return Err(unknown_node(&join.name));
-            }
-            claim_name(&consensus, &acceptor, join).await
+    routes.json(JOIN, Access::Anyone, move |envelope, join: JoinRequest| async move {
+        if envelope.from != join.name {
+            let reason = format!("{} tried to join as {}", envelope.from, join.name);
+            return Err(Rejection::forbidden(reason));
         }
+        let Some(consensus) = cell.get().cloned() else {
+            return Err(Rejection::unavailable("this node belongs to no cluster yet"));
+        };
+        let Some(from) = envelope.unauthenticated else {
+            return handle_join(&consensus, join).await;
+        };
+        if join.raft_id.is_some()
+            || !is_configured(&acceptor.config.peers, &join.name, from).await?
+        {
+            return Err(unknown_node(&join.name));
+        }
+        claim_name(&consensus, &acceptor, join).await
     });
 }
 
-/// Returns true if this node's configuration lists `name` at the address `from`.
+/// Returns true if `peers` lists `name` with an address that resolves to `ip`.
 async fn is_configured(
-    acceptor: &PaxosAcceptor,
+    peers: &[PeerConfig],
     name: &NodeName,
-    from: IpAddr,
+    ip: IpAddr,
 ) -> Result<bool, Rejection> {
-    let Some(peer) = acceptor.config.peers.iter().find(|peer| peer.name == *name) else {
+    let Some(peer) = peers.iter().find(|peer| peer.name == *name) else {
         return Ok(false);
     };
     let addresses = dns::resolve(&peer.raft_addr, DNS_TIMEOUT).await;
-    let addresses = addresses.map_err(|error| Rejection::unavailable(error.to_string()))?;
-    Ok(addresses.iter().any(|address| address.ip().to_canonical() == from))
+    let addresses = addresses.map_err(Rejection::unavailable)?;
+    Ok(addresses.iter().any(|address| address.ip().to_canonical() == ip))
 }
 
 fn unknown_node(name: &NodeName) -> Rejection {
     Rejection::forbidden(format!(
-        "this cluster does not know {name}. To admit it, copy the file cluster.secret from the data \
-         directory of a member to that of {name}, and start {name} again"
+        "this cluster does not know {name}. To admit it, copy the file cluster.secret from the \
+         data directory of a member to that of {name}, and start {name} again"
     ))
 }
 
@@ -80,7 +83,7 @@ async fn claim_name(
     consensus: &Consensus,
     acceptor: &PaxosAcceptor,
     join: JoinRequest,
-) -> Result<JoinResponse, Rejection> {
+) -> JoinResult {
     let (name, view) = (join.name.clone(), consensus.view());
     if view.members.iter().any(|member| member.name == name) {
         return Err(unknown_node(&name));
@@ -90,7 +93,7 @@ async fn claim_name(
     };
     let file = acceptor.datadir.path().join(SECRET_FILE);
     let secret = consensus.rt().blocking(move || SecretText::read(&file)).await;
-    grant.secret = Some(secret.map_err(|error| Rejection::unavailable(error.to_string()))?);
+    grant.secret = Some(secret.map_err(Rejection::unavailable)?);
     tracing::warn!(
         peer = %name,
         "a new node joined under a configured name, and received the cluster's secret"
@@ -99,11 +102,7 @@ async fn claim_name(
 }
 
 /// Commits a Raft id for the joining node. See [`Command::Assign`] for `exclusive`.
-async fn assign_id(
-    consensus: &Consensus,
-    join: JoinRequest,
-    exclusive: bool,
-) -> Result<JoinResponse, Rejection> {
+async fn assign_id(consensus: &Consensus, join: JoinRequest, exclusive: bool) -> JoinResult {
     let view = consensus.view();
     if !view.is_leader() {
         return Ok(redirect(&view));
@@ -119,7 +118,7 @@ async fn assign_id(
         Ok(Outcome::NameTaken) => Err(rejection),
         Ok(other) => Err(Rejection::unavailable(format!("no Raft id was assigned: {other:?}"))),
         Err(ProposeError::NotLeader) => Ok(redirect(&consensus.view())),
-        Err(error @ ProposeError::Stopped(_)) => Err(Rejection::unavailable(error.to_string())),
+        Err(error @ ProposeError::Stopped(_)) => Err(Rejection::unavailable(error)),
     }
 }
 
@@ -128,7 +127,7 @@ fn redirect(view: &LeaderView) -> JoinResponse {
     JoinResponse::Redirect { leader: leader.map(|leader| leader.raft_addr.clone()) }
 }
 
-async fn handle_join(consensus: &Consensus, join: JoinRequest) -> Result<JoinResponse, Rejection> {
+async fn handle_join(consensus: &Consensus, join: JoinRequest) -> JoinResult {
     let view = consensus.view();
     let Some(me) = view.leader_member().filter(|_| view.is_leader()) else {
         return Ok(redirect(&view));
@@ -136,7 +135,7 @@ async fn handle_join(consensus: &Consensus, join: JoinRequest) -> Result<JoinRes
     let Some(raft_id) = join.raft_id else { return assign_id(consensus, join, false).await };
     let ledger = consensus.ledger();
     let ids = consensus.rt().blocking(move || ledger.raft_ids()).await;
-    let (assigned, retired) = ids.map_err(|error| Rejection::unavailable(error.to_string()))?;
+    let (assigned, retired) = ids.map_err(Rejection::unavailable)?;
     if retired.contains(&raft_id) {
         // A retired node stays a voter until its removal completes. It must keep running, because
         // the quorum may depend on it.
@@ -187,25 +186,21 @@ pub async fn request_raft_id(
 ) -> Result<JoinGrant, BootstrapError> {
     let mut last_error = BootstrapError::Rejected("no node knows the leader".into());
     for addr in addrs {
-        match send_join(links, addr, join).await {
+        match send(links, addr, join).await {
             Ok(JoinResponse::Granted(grant)) => return Ok(grant),
             Ok(_) => {}
-            Err(error) => last_error = error,
+            Err(error) => last_error = error.into(),
         }
     }
     Err(last_error)
 }
 
 /// Sends a join request to `addr`, following at most one redirect to the leader.
-async fn send_join(
-    links: &Links,
-    addr: &str,
-    join: &JoinRequest,
-) -> Result<JoinResponse, BootstrapError> {
+async fn send(links: &Links, addr: &str, join: &JoinRequest) -> Result<JoinResponse, PeerError> {
     let link = links.to(addr, Lane::Service);
     match link.call(JOIN, join, RPC_TIMEOUT).await? {
         JoinResponse::Redirect { leader: Some(leader) } => {
-            Ok(links.to(leader, Lane::Service).call(JOIN, join, RPC_TIMEOUT).await?)
+            links.to(leader, Lane::Service).call(JOIN, join, RPC_TIMEOUT).await
         }
         response => Ok(response),
     }
@@ -261,7 +256,7 @@ pub async fn maintain_membership(
             all.filter(|addr| seen.insert(addr.clone())).collect::<Vec<_>>()
         };
         for addr in &addrs {
-            match send_join(&links, addr, &join).await {
+            match send(&links, addr, &join).await {
                 Ok(JoinResponse::Admitted) => break,
                 Ok(JoinResponse::Removed { leader }) => return Some(leader),
                 Ok(JoinResponse::Granted(_) | JoinResponse::Redirect { .. }) | Err(_) => {}

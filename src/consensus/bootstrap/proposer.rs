@@ -239,11 +239,8 @@ impl Bootstrap {
     ) -> Vec<PaxosVote> {
         let peers = self.acceptor.config.peers.iter().filter(|peer| !without.contains(&peer.name));
         let requests = peers.map(|peer| self.call(peer, path, message));
-        join_all(requests)
-            .await
-            .into_iter()
-            .map(|response| response.unwrap_or(PaxosVote::No))
-            .collect()
+        let votes = join_all(requests).await;
+        votes.into_iter().map(|vote| vote.unwrap_or(PaxosVote::No)).collect()
     }
 
     /// Persists the chosen `config` and this node's membership. This node must be a founder.
@@ -338,8 +335,8 @@ fn missing_nodes_warning(missing: &BTreeMap<NodeName, Option<String>>, total: us
     let nodes: Vec<String> = missing.iter().map(with_reason).collect();
     let nodes = nodes.join(", ");
     let mut text = format!(
-        "no cluster yet: it forms once all {total} configured nodes are up. Start the missing ones: \
-         {nodes}"
+        "no cluster yet: it forms once all {total} configured nodes are up. Start the missing \
+         ones: {nodes}"
     );
     if missing.len() * 2 < total {
         let without = join_names(missing.keys()).replace(' ', "");

@@ -122,8 +122,8 @@ async fn watch_leader(ctx: &DetectorContext, leader: &Member, term: Term) {
                 event = received.recv() => {
                     let Some(event) = event else { return };
                     if monitor.step(event) && poll.is_none() {
-                        let suspect = (leader.raft_id, &leader.name);
-                        poll = Some(Box::pin(suspicion_poll::run(ctx, suspect, term)));
+                        let run = suspicion_poll::run(ctx, leader.raft_id, &leader.name, term);
+                        poll = Some(Box::pin(run));
                     }
                 }
                 () = polling => poll = None,
@@ -195,10 +195,8 @@ impl LeaderMonitor<'_> {
             None if self.rules.is_suspected() => Liveness::Suspected,
             None => Liveness::Alive,
         };
-        publish(
-            &self.ctx.suspicion.state,
-            LeaderLiveness { leader: self.leader.raft_id, term: self.term, liveness },
-        );
+        let state = LeaderLiveness { leader: self.leader.raft_id, term: self.term, liveness };
+        publish(&self.ctx.suspicion.state, state);
     }
 
     /// Feeds `event` to the rules. Returns true if a suspicion poll should start.
@@ -234,10 +232,9 @@ impl LeaderMonitor<'_> {
             leader = %self.leader.name, term = self.term.0, attempt, cause = reason,
             "failed to reach the leader"
         );
-        self.ctx.events.emit(
-            self.term,
-            Change::Suspected { leader: self.leader.name.clone(), cause: reason.into(), attempt },
-        );
+        let leader = self.leader.name.clone();
+        let change = Change::Suspected { leader, cause: reason.into(), attempt };
+        self.ctx.events.emit(self.term, change);
     }
 }
 
@@ -370,7 +367,8 @@ async fn probe(
                 skipped += 1;
                 // A keepalive is not a probe response: the path to the leader may be partitioned.
                 if responded {
-                    next_probe = if skipped < KEEPALIVES_PER_PROBE { next_due() } else { clock::now() };
+                    let skip = skipped < KEEPALIVES_PER_PROBE;
+                    next_probe = if skip { next_due() } else { clock::now() };
                 }
                 Some(Event::Keepalive)
             }

@@ -156,15 +156,10 @@ impl HealthRules {
             return (condition, None);
         }
         self.last_transfer = Some(now);
-        let disk_full = stalled < limits.transfer;
-        (
-            condition,
-            Some(if disk_full {
-                HealthAction::TransferDiskFull
-            } else {
-                HealthAction::Transfer { stalled }
-            }),
-        )
+        if stalled < limits.transfer {
+            return (condition, Some(HealthAction::TransferDiskFull));
+        }
+        (condition, Some(HealthAction::Transfer { stalled }))
     }
 
     /// Returns how long the current write has been pending, excluding process pauses.

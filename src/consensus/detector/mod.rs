@@ -101,6 +101,12 @@ pub struct LeaderLiveness {
     liveness: Liveness,
 }
 
+impl LeaderLiveness {
+    fn is_dead(&self, leader: RaftId, term: Term) -> bool {
+        self.leader == leader && self.term == term && matches!(self.liveness, Liveness::Dead(_))
+    }
+}
+
 /// The output of the local failure detector, independent of other nodes. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Suspicion {
@@ -110,8 +116,7 @@ pub struct Suspicion {
 impl Suspicion {
     /// Returns true if the local detector has declared `leader` dead in `term`.
     pub fn is_dead(&self, leader: RaftId, term: Term) -> bool {
-        let state = *self.state.borrow();
-        state.leader == leader && state.term == term && matches!(state.liveness, Liveness::Dead(_))
+        self.state.borrow().is_dead(leader, term)
     }
 
     /// Returns the liveness of the current leader.
@@ -133,11 +138,7 @@ impl Suspicion {
     /// Waits until [`Suspicion::is_dead`] holds. Returns false after `timeout`. Cancel-safe.
     async fn wait_until_dead(&self, leader: RaftId, term: Term, timeout: Duration) -> bool {
         let mut state = self.state.subscribe();
-        let dead = state.wait_for(|state| {
-            state.leader == leader
-                && state.term == term
-                && matches!(state.liveness, Liveness::Dead(_))
-        });
+        let dead = state.wait_for(|state| state.is_dead(leader, term));
         matches!(tokio::time::timeout(timeout, dead).await, Ok(Ok(_)))
     }
 }

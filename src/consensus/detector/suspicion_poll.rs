@@ -49,25 +49,20 @@ pub fn mount(
     let (token, faults) = (links.rt().token().clone(), links.faults().clone());
     let (started, interval) = (clock::now(), Duration::from_millis(timings.probe_interval_ms));
     routes.raw(WATCH, Access::Members, move |envelope, _| {
-        let stopped = token.clone().cancelled_owned();
-        let faults = faults.clone();
         // Align all watchers' keepalives, so that one wake-up serves them all.
         let mut keepalives = tokio::time::interval_at(started, interval);
         keepalives.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let is_allowed = move || faults.allows(PeerRef::Name(&envelope.from), TrafficFlow::Out);
-        async move { Ok(keepalive_response(stopped, keepalives, is_allowed)) }
+        async move { Ok(keepalive_response(token.cancelled_owned(), keepalives, is_allowed)) }
     });
     // This handler runs on the Raft runtime, so a response shows that the runtime is not stuck.
     routes.json(PROBE, Access::Members, |_, (): ()| async { Ok(()) });
     let (suspicion, views) = (suspicion.clone(), views.clone());
     let timeout = evidence_timeout(timings);
-    routes.json(SUSPECT, Access::Members, move |_, request: SuspectRequest| {
-        let (suspicion, views) = (suspicion.clone(), views.clone());
-        async move {
-            let dead = suspicion.wait_until_dead(request.leader, request.term, timeout).await;
-            let view = views.borrow();
-            Ok(SuspectResponse { me: view.me.unwrap_or_default(), dead, last_log: view.last_log })
-        }
+    routes.json(SUSPECT, Access::Members, move |_, request: SuspectRequest| async move {
+        let dead = suspicion.wait_until_dead(request.leader, request.term, timeout).await;
+        let view = views.borrow();
+        Ok(SuspectResponse { me: view.me.unwrap_or_default(), dead, last_log: view.last_log })
     });
 }
 
@@ -78,8 +73,7 @@ fn evidence_timeout(timings: &Timings) -> Duration {
 
 /// Polls the other voters, and requests a campaign if a quorum agrees. Nodes with more up-to-date
 /// logs get time to win an election first.
-pub(super) async fn run(ctx: &DetectorContext, leader: (RaftId, &NodeName), term: Term) {
-    let (leader, leader_name) = leader;
+pub(super) async fn run(ctx: &DetectorContext, leader: RaftId, leader_name: &NodeName, term: Term) {
     let view = ctx.views.borrow().clone();
     let Some(me) = view.me else { return };
     if !view.voters().any(|voter| voter.raft_id == me) {

@@ -97,12 +97,8 @@ impl<'a> Applier<'a> {
         match command {
             Command::Put { record } => self.put(record),
             Command::Assign { name, instance, min_id, exclusive } => {
-                let taken = exclusive
-                    && self
-                        .state
-                        .assigned
-                        .iter()
-                        .any(|(other, entry)| *other != instance && entry.name == name);
+                let mut others = self.state.assigned.iter().filter(|(id, _)| **id != instance);
+                let taken = exclusive && others.any(|(_, other)| other.name == name);
                 Ok(if taken { Outcome::NameTaken } else { self.assign(name, instance, min_id) })
             }
             Command::Retire { raft_id } => {
@@ -176,11 +172,8 @@ pub(super) fn put_record(
         batch.put(Column::Ledger, keys::pdq(generation, pdq, &record.id), Vec::new());
     }
     if let Some(watermark) = &record.mark {
-        batch.put(
-            Column::Ledger,
-            keys::watermark(generation, watermark.id, &record.id),
-            Vec::new(),
-        );
+        let index = keys::watermark(generation, watermark.id, &record.id);
+        batch.put(Column::Ledger, index, Vec::new());
     }
     head
 }

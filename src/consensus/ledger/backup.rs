@@ -3,7 +3,7 @@
 use std::io::{self, BufRead};
 
 use super::chain::ChainHead;
-use super::export::{ExportHeader, ExportTrailer, is_supported};
+use super::export::{ExportHeader, ExportTrailer, FORMAT};
 use crate::record::{Digest, Record};
 
 /// Why a file is not a complete backup.
@@ -51,7 +51,7 @@ pub fn read(
     reader.read_until(b'\n', &mut line)?;
     let invalid = |error: serde_json::Error| BackupError::NotABackup(error.to_string());
     let header: ExportHeader = serde_json::from_slice(&line).map_err(invalid)?;
-    if !is_supported(&header) {
+    if header.format != FORMAT {
         return Err(BackupError::NotABackup("its format is not supported".to_owned()));
     }
     let mut head = ChainHead::default();

@@ -21,21 +21,22 @@ use crate::host::store::{
 #[cfg(sim)]
 use crate::sim::mutation::{self, Bug};
 
-/// How many bytes are collected before they are sent or written.
-#[cfg(not(sim))]
-const CHUNK_BYTES: usize = 256 * 1024;
-/// Smaller in simulation, so that its small ledgers still span several chunks.
-#[cfg(sim)]
-const CHUNK_BYTES: usize = 8 * 1024;
+/// How many bytes are collected before they are sent or written. Smaller in simulation, so that its
+/// small ledgers still span several chunks.
+const CHUNK_BYTES: usize = if cfg!(sim) { 8 * 1024 } else { 256 * 1024 };
 
-const FORMAT: u32 = 1;
+/// The only format version that this build reads and writes.
+pub(super) const FORMAT: u32 = 1;
 
 /// The generation of the newest import, even if that import failed.
 const NEWEST_KEY: &[u8] = b"ledger/newest-generation";
 
+/// Receives the chunks of an export, and returns false to stop it.
+pub type Sink<'a> = &'a mut dyn FnMut(Vec<u8>) -> bool;
+
 #[derive(Serialize, Deserialize)]
 pub(super) struct ExportHeader {
-    format: u32,
+    pub format: u32,
     pub state: LedgerState,
     /// The sealed watermark keys, in backups only. `None` stands for a key that was omitted,
     /// because the cluster has no secret.
@@ -49,16 +50,11 @@ pub(super) struct ExportTrailer {
     pub crc32: u32,
 }
 
-/// Returns true if this build can read the format.
-pub(super) fn is_supported(header: &ExportHeader) -> bool {
-    header.format == FORMAT
-}
-
 /// Streams the ledger in `view` to `sink` as a Raft snapshot. Stops when `sink` returns false.
 ///
 /// # Errors
 /// The store failed, or the ledger is corrupt.
-pub fn export(view: &dyn Reader, sink: &mut dyn FnMut(Vec<u8>) -> bool) -> Result<(), StoreError> {
+pub fn export(view: &dyn Reader, sink: Sink<'_>) -> Result<(), StoreError> {
     let state = LedgerState::load(view)?;
     write_stream(view, &ExportHeader { format: FORMAT, state, watermark_keys: Vec::new() }, sink)
 }
@@ -70,7 +66,7 @@ pub fn export(view: &dyn Reader, sink: &mut dyn FnMut(Vec<u8>) -> bool) -> Resul
 pub fn backup(
     view: &dyn Reader,
     secret: Option<&ClusterSecret>,
-    sink: &mut dyn FnMut(Vec<u8>) -> bool,
+    sink: Sink<'_>,
 ) -> Result<(), StoreError> {
     let mut state = LedgerState::load(view)?;
     let keys = std::mem::take(&mut state.watermark_keys);
@@ -81,7 +77,7 @@ pub fn backup(
 fn write_stream(
     view: &dyn Reader,
     header: &ExportHeader,
-    sink: &mut dyn FnMut(Vec<u8>) -> bool,
+    sink: Sink<'_>,
 ) -> Result<(), StoreError> {
     let (generation, expected) = (header.state.generation, header.state.head);
     let mut chunk = encode("a snapshot header", header)?;

@@ -13,6 +13,9 @@ use crate::host::store::{Column, Reader, Store, StoreError, decode, load, try_sc
 use crate::ident::{NodeName, RaftId, RecordId};
 use crate::record::{Digest, PdqHash, Record, WatermarkId};
 
+/// One page of records, and the total record count.
+pub type Page = (Vec<Record>, u64);
+
 /// A read-only handle to this node's replica of the ledger. Cheap to clone.
 #[derive(Clone)]
 pub struct Ledger {
@@ -59,11 +62,7 @@ impl Ledger {
     ///
     /// # Errors
     /// The store failed, or a record is corrupt.
-    pub fn page(
-        &self,
-        after: Option<&RecordId>,
-        limit: usize,
-    ) -> Result<(Vec<Record>, u64), StoreError> {
+    pub fn page(&self, after: Option<&RecordId>, limit: usize) -> Result<Page, StoreError> {
         self.read(|view, state| {
             let mut from = keys::records(state.generation);
             let to = range_end(&from);
@@ -173,17 +172,17 @@ impl Ledger {
         })
     }
 
-    /// Streams a point-in-time backup to `emit`, in the format of [`super::export`]. Stops when
-    /// `emit` returns false. `secret` seals the watermark keys.
+    /// Streams a point-in-time backup to `sink`, in the format of [`super::export`]. Stops when
+    /// `sink` returns false. `secret` seals the watermark keys.
     ///
     /// # Errors
     /// The store failed, or a record is corrupt.
     pub fn backup(
         &self,
         secret: Option<&ClusterSecret>,
-        emit: &mut dyn FnMut(Vec<u8>) -> bool,
+        sink: super::export::Sink<'_>,
     ) -> Result<(), StoreError> {
-        self.store.view(&mut |view| super::export::backup(view, secret, emit))
+        self.store.view(&mut |view| super::export::backup(view, secret, sink))
     }
 
     /// Runs `query` on a point-in-time view, so that the generation cannot change between reads.

@@ -203,7 +203,7 @@ pub struct Link {
     to: Option<RaftId>,
     /// Overrides the node that [`Links`] expects at `addr`.
     expected: Option<NodeName>,
-    counts: PeerCounts,
+    pub(super) counts: PeerCounts,
 }
 
 impl Link {
@@ -242,29 +242,24 @@ impl Link {
         self.counts.granted(kind);
     }
 
-    /// Sends `message` to `path` and reads the response, all within `timeout`.
+    /// Sends `body` as JSON to `path` and reads the response, all within `timeout`.
     ///
     /// # Errors
     /// See [`PeerError`]. After any error except `Refused` and `Rejected`, the message may have
     /// arrived.
-    pub async fn call<Q, A>(
-        &self,
-        path: &str,
-        message: &Q,
-        timeout: Duration,
-    ) -> Result<A, PeerError>
+    pub async fn call<Q, A>(&self, path: &str, body: &Q, timeout: Duration) -> Result<A, PeerError>
     where
         Q: Serialize + ?Sized,
         A: DeserializeOwned,
     {
-        let json = serde_json::to_vec(message)
+        let json = serde_json::to_vec(body)
             .map_err(|error| self.malformed(format!("cannot serialize: {error}")))?;
         let json = Bytes::from(json);
         let rpc = async {
             let response = self.send_bytes(Method::POST, path, json).await?;
             self.read(response).await
         };
-        self.counted(traffic_kind(self.lane, path), self.with_timeout(timeout, rpc)).await
+        self.counted(self.kind(path), self.with_timeout(timeout, rpc)).await
     }
 
     /// Like [`Link::call`], but with a streaming body and only an idle timeout. Calls `on_progress`
@@ -301,7 +296,7 @@ impl Link {
         };
         let idle =
             async { while tokio::time::timeout(idle_timeout, progress.changed()).await.is_ok() {} };
-        self.counted(traffic_kind(self.lane, path), async {
+        self.counted(self.kind(path), async {
             tokio::select! {
                 result = rpc => result,
                 () = idle => Err(self.timeout_error(idle_timeout)),
@@ -325,13 +320,20 @@ impl Link {
         .await
     }
 
-    pub(super) fn counts(&self) -> &PeerCounts {
-        &self.counts
-    }
-
-    /// Returns the kind that the traffic counters use for messages to `path`.
+    /// Classifies a request for the traffic counters. The paths are defined in other modules.
     pub(super) fn kind(&self, path: &str) -> RpcKind {
-        traffic_kind(self.lane, path)
+        match (self.lane, path) {
+            (Lane::Probe, _) => RpcKind::Probe,
+            (_, "/detector/probe") => RpcKind::Other,
+            (Lane::Heartbeat, _) => RpcKind::Heartbeat,
+            (Lane::Snapshot, _) => RpcKind::Snapshot,
+            (_, "/raft/append" | "/raft/append-all") => RpcKind::Append,
+            (_, "/raft/vote") => RpcKind::Vote,
+            (_, "/raft/pre-vote") => RpcKind::Prevote,
+            (_, "/raft/transfer") => RpcKind::Transfer,
+            (_, "/detector/suspect") => RpcKind::SuspicionPoll,
+            _ => RpcKind::Other,
+        }
     }
 
     /// Returns false while an injected fault drops the messages from this peer.
@@ -419,9 +421,8 @@ impl Link {
         let newest = envelope::newest_format(response.headers());
         self.links.record_version(&self.addr, newest);
         let wrong_format = self.links.sender.format_for(Some(newest)) != wire;
-        response
-            .extensions_mut()
-            .insert(PooledConnection(Arc::new(Mutex::new(Some(connection))), reusable));
+        let pooled = PooledConnection(Arc::new(Mutex::new(Some(connection))), reusable);
+        response.extensions_mut().insert(pooled);
         Ok(RawResponse { response, wrong_format })
     }
 
@@ -499,22 +500,6 @@ impl Link {
     /// Returns [`PeerError::Malformed`] for this peer.
     pub fn malformed(&self, cause: impl std::fmt::Display) -> PeerError {
         PeerError::Malformed { peer: self.addr.clone(), cause: cause.to_string() }
-    }
-}
-
-/// Classifies a request for the traffic counters. The paths are defined in other modules.
-fn traffic_kind(lane: Lane, path: &str) -> RpcKind {
-    match (lane, path) {
-        (Lane::Probe, _) => RpcKind::Probe,
-        (_, "/detector/probe") => RpcKind::Other,
-        (Lane::Heartbeat, _) => RpcKind::Heartbeat,
-        (Lane::Snapshot, _) => RpcKind::Snapshot,
-        (_, "/raft/append" | "/raft/append-all") => RpcKind::Append,
-        (_, "/raft/vote") => RpcKind::Vote,
-        (_, "/raft/pre-vote") => RpcKind::Prevote,
-        (_, "/raft/transfer") => RpcKind::Transfer,
-        (_, "/detector/suspect") => RpcKind::SuspicionPoll,
-        _ => RpcKind::Other,
     }
 }
 

@@ -40,18 +40,18 @@ pub struct Rejection {
 
 impl Rejection {
     /// Returns a 503 rejection. A retry or another node may succeed.
-    pub fn unavailable(reason: impl Into<String>) -> Self {
-        Self { status: StatusCode::SERVICE_UNAVAILABLE, reason: reason.into() }
+    pub fn unavailable(reason: impl ToString) -> Self {
+        Self { status: StatusCode::SERVICE_UNAVAILABLE, reason: reason.to_string() }
     }
 
     /// Returns a 403 rejection: the sender is not authorized.
-    pub fn forbidden(reason: impl Into<String>) -> Self {
-        Self { status: StatusCode::FORBIDDEN, reason: reason.into() }
+    pub fn forbidden(reason: impl ToString) -> Self {
+        Self { status: StatusCode::FORBIDDEN, reason: reason.to_string() }
     }
 
     /// Returns a 400 rejection: the request is malformed.
-    pub fn bad_request(reason: impl Into<String>) -> Self {
-        Self { status: StatusCode::BAD_REQUEST, reason: reason.into() }
+    pub fn bad_request(reason: impl ToString) -> Self {
+        Self { status: StatusCode::BAD_REQUEST, reason: reason.to_string() }
     }
 }
 
@@ -81,47 +81,44 @@ pub struct Routes {
 }
 
 impl Routes {
-    /// Adds a handler that takes and returns JSON.
+    /// Adds a handler that takes and returns JSON. Each request runs a clone of `handle`.
     pub fn json<Q, A, F, Fut>(&mut self, path: &'static str, access: Access, handle: F)
     where
         Q: DeserializeOwned + Send + 'static,
         A: Serialize + 'static,
-        F: Fn(Envelope, Q) -> Fut + Clone + Send + Sync + 'static,
+        F: FnOnce(Envelope, Q) -> Fut + Clone + Send + Sync + 'static,
         Fut: Future<Output = Result<A, Rejection>> + Send + 'static,
     {
-        self.raw(path, access, move |envelope, body| {
-            let handle = handle.clone();
+        self.raw(path, access, move |envelope, body| async move {
             // A sender without a cluster is not trusted, so limit it to small messages.
             let bytes_max = match (access, envelope.cluster) {
                 (Access::Members, Some(_)) => PEER_BODY_BYTES_MAX,
                 (Access::Joiners | Access::Anyone, _) | (_, None) => JOIN_BODY_BYTES_MAX,
             };
-            async move {
-                let reading = Limited::new(body, bytes_max).collect();
-                let bytes = tokio::time::timeout(PEER_BODY_TIMEOUT, reading)
-                    .await
-                    .map_err(|_| Rejection::bad_request("body: read timed out"))?
-                    .map_err(|error| Rejection::bad_request(format!("body: {error}")))?
-                    .to_bytes();
-                if !envelope.checksum_matches(&bytes) {
-                    return Err(Rejection::bad_request("message: wrong or missing checksum"));
-                }
-                let message = serde_json::from_slice(&bytes)
-                    .map_err(|error| Rejection::bad_request(format!("message: {error}")))?;
-                let response = handle(envelope, message).await?;
-                json_response(&response)
+            let reading = Limited::new(body, bytes_max).collect();
+            let bytes = tokio::time::timeout(PEER_BODY_TIMEOUT, reading)
+                .await
+                .map_err(|_| Rejection::bad_request("body: read timed out"))?
+                .map_err(|error| Rejection::bad_request(format!("body: {error}")))?
+                .to_bytes();
+            if !envelope.checksum_matches(&bytes) {
+                return Err(Rejection::bad_request("message: wrong or missing checksum"));
             }
+            let message = serde_json::from_slice(&bytes)
+                .map_err(|error| Rejection::bad_request(format!("message: {error}")))?;
+            let response = handle(envelope, message).await?;
+            json_response(&response)
         });
     }
 
     /// Adds a handler that reads the body and makes the response itself.
     pub fn raw<F, Fut>(&mut self, path: &'static str, access: Access, handle: F)
     where
-        F: Fn(Envelope, Incoming) -> Fut + Send + Sync + 'static,
+        F: FnOnce(Envelope, Incoming) -> Fut + Clone + Send + Sync + 'static,
         Fut: Future<Output = Result<PeerResponse, Rejection>> + Send + 'static,
     {
         let handler: Handler = Arc::new(move |envelope, body| {
-            let response = handle(envelope, body);
+            let response = handle.clone()(envelope, body);
             Box::pin(async move { response.await.unwrap_or_else(reject) })
         });
         self.routes.insert(path, Route { access, bypass_faults: false, handler });
@@ -148,56 +145,6 @@ impl Routes {
             caller,
         }
     }
-
-    async fn dispatch(
-        &self,
-        sender: &LocalPeer,
-        faults: &FaultGate,
-        caller: &ConnInfo,
-        request: Request<Incoming>,
-    ) -> PeerResponse {
-        let (parts, body) = request.into_parts();
-        let Some(route) = self.routes.get(parts.uri.path()) else {
-            let reason = "this is a Raft port, for peers only; clients use the client port";
-            return reject(Rejection { status: StatusCode::NOT_FOUND, reason: reason.into() });
-        };
-        let envelope = match sender.read_envelope(&parts.headers, &caller.cert_names) {
-            Ok(mut envelope) => {
-                envelope.unauthenticated =
-                    caller.anonymous.then(|| caller.addr.ip().to_canonical());
-                envelope
-            }
-            Err(error) => {
-                self.rejections.log(caller.addr, &error);
-                return reject(Rejection::forbidden(error.to_string()));
-            }
-        };
-        let is_untrusted = envelope.unauthenticated.is_some() && sender.cluster().is_some();
-        if is_untrusted && route.access != Access::Anyone {
-            let reason = format!(
-                "{} belongs to a cluster, and {} does not know its secret",
-                sender.name(),
-                envelope.from
-            );
-            return reject(Rejection::forbidden(reason));
-        }
-        let from = envelope.from.clone();
-        // An injected partition stalls the request without an error, so the sender times out.
-        if !route.bypass_faults {
-            faults.wait_allowed(PeerRef::Name(&from), TrafficFlow::In).await;
-        }
-        let members = envelope.cluster.is_some() && sender.cluster().is_some();
-        if route.access == Access::Members && !members {
-            let reason =
-                format!("{} and {} are not in one cluster yet", envelope.from, sender.name());
-            return reject(Rejection::unavailable(reason));
-        }
-        let response = (route.handler)(envelope, body).await;
-        if !route.bypass_faults {
-            faults.wait_allowed(PeerRef::Name(&from), TrafficFlow::Out).await;
-        }
-        response
-    }
 }
 
 /// The HTTP service for one peer connection.
@@ -209,16 +156,59 @@ pub struct PeerService {
     caller: ConnInfo,
 }
 
+impl PeerService {
+    async fn dispatch(&self, request: Request<Incoming>) -> PeerResponse {
+        let Self { routes, sender, faults, caller } = self;
+        let (parts, body) = request.into_parts();
+        let Some(route) = routes.routes.get(parts.uri.path()) else {
+            let reason = "this is a Raft port, for peers only; clients use the client port";
+            return reject(Rejection { status: StatusCode::NOT_FOUND, reason: reason.into() });
+        };
+        let envelope = match sender.read_envelope(&parts.headers, &caller.cert_names) {
+            Ok(mut envelope) => {
+                envelope.unauthenticated =
+                    caller.anonymous.then(|| caller.addr.ip().to_canonical());
+                envelope
+            }
+            Err(error) => {
+                routes.rejections.log(caller.addr, &error);
+                return reject(Rejection::forbidden(error));
+            }
+        };
+        let me = sender.name();
+        let from = envelope.from.clone();
+        let is_untrusted = envelope.unauthenticated.is_some() && sender.cluster().is_some();
+        if is_untrusted && route.access != Access::Anyone {
+            let reason = format!("{me} belongs to a cluster, and {from} does not know its secret");
+            return reject(Rejection::forbidden(reason));
+        }
+        // An injected partition stalls the request without an error, so the sender times out.
+        if !route.bypass_faults {
+            faults.wait_allowed(PeerRef::Name(&from), TrafficFlow::In).await;
+        }
+        let members = envelope.cluster.is_some() && sender.cluster().is_some();
+        if route.access == Access::Members && !members {
+            let reason = format!("{from} and {me} are not in one cluster yet");
+            return reject(Rejection::unavailable(reason));
+        }
+        let response = (route.handler)(envelope, body).await;
+        if !route.bypass_faults {
+            faults.wait_allowed(PeerRef::Name(&from), TrafficFlow::Out).await;
+        }
+        response
+    }
+}
+
 impl hyper::service::Service<Request<Incoming>> for PeerService {
     type Response = PeerResponse;
     type Error = Infallible;
     type Future = Pin<Box<dyn Future<Output = Result<PeerResponse, Infallible>> + Send>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        let Self { routes, sender, faults, caller } = self.clone();
+        let this = self.clone();
         Box::pin(async move {
-            let mut response = routes.dispatch(&sender, &faults, &caller, request).await;
-            sender.announce(response.headers_mut());
+            let mut response = this.dispatch(request).await;
+            this.sender.announce(response.headers_mut());
             Ok(response)
         })
     }

@@ -73,7 +73,7 @@ impl StreamSender {
     pub async fn send<M: Serialize>(&self, message: &M) -> Result<(), PeerError> {
         let frame = encode_frame(message)
             .map_err(|error| self.link.malformed(format!("cannot serialize: {error}")))?;
-        self.link.counts().sent(self.kind);
+        self.link.counts.sent(self.kind);
         self.link.apply_faults(TrafficFlow::Out).await;
         let sent = self.frames.send(Ok(frame)).await;
         sent.map_err(|_| self.link.unreachable("the connection is closed"))
@@ -97,14 +97,14 @@ impl StreamReceiver {
         }
         self.link.apply_faults(TrafficFlow::In).await;
         let Some(json) = self.delayed.take() else { return Ok(None) };
-        self.link.counts().completed(self.kind, RpcOutcome::Responded);
+        self.link.counts.completed(self.kind, RpcOutcome::Responded);
         serde_json::from_slice(&json).map(Some).map_err(|error| self.link.malformed(error))
     }
 
     /// Adds `messages` to the traffic counter of lost requests.
     pub fn record_lost(&self, messages: usize) {
         for _ in 0..messages {
-            self.link.counts().completed(self.kind, RpcOutcome::Lost);
+            self.link.counts.completed(self.kind, RpcOutcome::Lost);
         }
     }
 }

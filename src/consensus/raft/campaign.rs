@@ -64,10 +64,8 @@ pub async fn run_campaigns(
 
 /// Returns the number of voters with a lower Raft id than this node, excluding the dead leader.
 fn rank(view: &LeaderView, campaign: &Campaign) -> u32 {
-    let before = |voter: &&crate::consensus::view::Member| {
-        voter.raft_id != campaign.leader && Some(voter.raft_id) < view.me
-    };
-    view.voters().filter(before).count() as u32
+    let others = view.voters().filter(|voter| voter.raft_id != campaign.leader);
+    others.filter(|voter| Some(voter.raft_id) < view.me).count() as u32
 }
 
 /// Waits up to `timeout` until a later term has a leader. Returns false after a timeout.

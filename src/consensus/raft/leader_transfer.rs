@@ -167,24 +167,20 @@ impl Consensus {
         futures_util::future::join_all(requests).await
     }
 
-    /// Waits for a leader in a term after `before.term`, by watching the local view and polling the
+    /// Waits for a leader in a term after `old.term`, by watching the local view and polling the
     /// voters. Returns `None` after `timeout`.
-    async fn next_leader(
-        &self,
-        before: &LeaderView,
-        timeout: Duration,
-    ) -> Option<(NodeName, Term)> {
+    async fn next_leader(&self, old: &LeaderView, timeout: Duration) -> Option<(NodeName, Term)> {
         let mut views = self.views();
         let local = async {
-            let next = views.wait_for(|view| view.term > before.term && view.leader.is_some());
+            let next = views.wait_for(|view| view.term > old.term && view.leader.is_some());
             let view = next.await.ok()?;
             view.leader_member().map(|leader| (leader.name.clone(), view.term))
         };
         let remote = async {
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
-                let polled = self.poll_voters(before.voters(), RPC_TIMEOUT).await;
-                if let Some(next) = newer_leader(&polled, before.term) {
+                let polled = self.poll_voters(old.voters(), RPC_TIMEOUT).await;
+                if let Some(next) = newer_leader(&polled, old.term) {
                     return next;
                 }
             }

@@ -63,7 +63,7 @@ impl LogStore {
         let end = last.map_or(0, |last| last.index() + 1);
         let first = purged.map_or(0, |purged| purged.index() + 1);
         let first = first.max(end.saturating_sub(LOG_CACHE_ENTRIES_MAX as u64));
-        let recent = read_from_disk(&*store, first, u64::MAX)?;
+        let recent = read_range(&*store, first, u64::MAX)?;
         let cache = LogCache {
             vote: load(&*store, Column::Meta, VOTE_KEY, "the vote")?,
             committed: load(&*store, Column::Meta, COMMITTED_KEY, "the commit position")?,
@@ -116,11 +116,7 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     (from, to)
 }
 
-pub(super) fn read_from_disk(
-    store: &dyn Reader,
-    from: u64,
-    to: u64,
-) -> Result<Vec<Entry>, StoreError> {
+pub(super) fn read_range(store: &dyn Reader, from: u64, to: u64) -> Result<Vec<Entry>, StoreError> {
     let mut entries = Vec::new();
     try_scan(store, Column::Log, &key(from), &key(to), &mut |_, json| {
         entries.push(decode("a log entry", json)?);
@@ -173,7 +169,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         }
         // Read the older entries from disk, then add the unflushed ones from the cache.
         let store = Arc::clone(&self.store);
-        let mut entries = self.rt.blocking(move || read_from_disk(&*store, from, to)).await?;
+        let mut entries = self.rt.blocking(move || read_range(&*store, from, to)).await?;
         let cache = self.cache();
         let next = entries.last().map_or(from, |last| last.log_id().index() + 1);
         if let Some((first, _)) = cache.recent.first_key_value()

@@ -39,8 +39,8 @@ pub enum MembersError {
     Lagging { name: NodeName },
     /// The node cannot become a voter now, because one more failure would then stop all writes.
     #[error(
-        "with {name} there would be {voters} voters, and only {alive} of them respond; it becomes a \
-         voter once the others are back or were removed"
+        "with {name} there would be {voters} voters, and only {alive} of them respond; it becomes \
+         a voter once the others are back or were removed"
     )]
     NoSpareVoter { name: NodeName, voters: usize, alive: usize },
     #[error("{name} is not a member of this cluster; the members are {members}")]
@@ -252,15 +252,15 @@ impl Consensus {
         // heartbeat.
         let mut server = self.raft.server_metrics();
         loop {
-            while self.is_joint() {
+            while self.incoming_voters().is_some() {
                 {
                     // Wait for any membership change that this node is running.
                     let _guard = self.members_lock.lock().await;
                     if let Err(error) = self.leave_joint().await {
-                        tracing::debug!(cause = %error, "the membership change cannot be finished yet");
+                        tracing::debug!(cause = %error, "cannot leave the joint configuration yet");
                     }
                 }
-                if self.is_joint() {
+                if self.incoming_voters().is_some() {
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
             }
@@ -270,25 +270,18 @@ impl Consensus {
         }
     }
 
-    /// Returns true if this node is the leader of a joint configuration.
-    fn is_joint(&self) -> bool {
+    /// Returns the new voter set if this node is the leader of a joint configuration.
+    fn incoming_voters(&self) -> Option<BTreeSet<u64>> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        let membership = metrics.membership_config.membership();
-        metrics.state == ServerState::Leader && membership.get_joint_config().len() > 1
+        let configs = metrics.membership_config.membership().get_joint_config();
+        let is_joint_leader = metrics.state == ServerState::Leader && configs.len() > 1;
+        configs.last().filter(|_| is_joint_leader).cloned()
     }
 
     /// Moves from a joint configuration to its new voter set. The caller holds `members_lock`.
     async fn leave_joint(&self) -> Result<(), MembersError> {
-        if !self.is_joint() {
-            return Ok(());
-        }
-        let newer = {
-            let metrics = self.raft.server_metrics();
-            let metrics = metrics.borrow_watched();
-            metrics.membership_config.membership().get_joint_config().last().cloned()
-        };
-        let Some(newer) = newer else { return Ok(()) };
+        let Some(newer) = self.incoming_voters() else { return Ok(()) };
         tracing::info!(voters = ?newer, "completing an interrupted membership change");
         self.raft.change_membership(ChangeMembers::ReplaceAllVoters(newer), false).await?;
         Ok(())

@@ -177,10 +177,8 @@ impl Consensus {
             // Prevent two running nodes with the same name from replacing each other repeatedly.
             let is_running = self.checks.own.borrow().reaches.contains(&successor.raft_id);
             if is_running && successor.raft_addr != from.raft_addr {
-                return Err(Rejection::forbidden(format!(
-                    "{peer} runs at {}",
-                    successor.raft_addr
-                )));
+                let reason = format!("{peer} runs at {}", successor.raft_addr);
+                return Err(Rejection::forbidden(reason));
             }
         } else {
             self.accept_handshake(peer, &handshake).await;
@@ -200,6 +198,7 @@ impl Consensus {
             guard.record(peer, Checkpoint { index, ..seen });
         }
         let (term, flushed) = self.log.durable();
+        let index = flushed.min(view.applied);
         // Send a removed node no checkpoint: a detected rollback would make it rejoin.
         let is_member = view.members.iter().any(|member| member.name == *peer);
         Handshake {
@@ -208,9 +207,7 @@ impl Consensus {
                 http_addr: self.ctx.http_addr.clone(),
                 raft_addr: self.ctx.raft_addr.clone(),
             },
-            mine: guard
-                .is_verified(peer)
-                .then(|| guard.checkpoint(term, flushed.min(view.applied))),
+            mine: guard.is_verified(peer).then(|| guard.checkpoint(term, index)),
             yours: guard.peer_checkpoint(peer).filter(|_| is_member),
         }
     }

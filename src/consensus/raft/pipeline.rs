@@ -46,17 +46,13 @@ pub(super) fn rpc_error(error: PeerError) -> RPCError<TypeConfig> {
     }
 }
 
-/// Sends `requests` and yields their results in order. The stream ends after the first error or
-/// unsuccessful response. `timeout` applies to each response.
-pub(super) fn send<S>(
-    link: Link,
-    requests: S,
-    timeout: Duration,
-) -> BoxStream<'static, AppendResult>
+/// Sends the requests in `input` and yields their results in order. The stream ends after the first
+/// error or unsuccessful response. `timeout` applies to each response.
+pub(super) fn send<S>(link: Link, input: S, timeout: Duration) -> BoxStream<'static, AppendResult>
 where
     S: Stream<Item = Request> + Send + Unpin + 'static,
 {
-    let session = Some(Session::Unary { link, requests, timeout, sent_first: false });
+    let session = Some(Session::Unary { link, requests: input, timeout, sent_first: false });
     Box::pin(stream::unfold(session, |session| async move { session?.next().await }))
 }
 
@@ -200,7 +196,7 @@ impl Pipeline {
                 (Some(sent), received.unwrap_or_else(timed_out))
             }
             // The other task may have sent a message since `in_flight` was read above.
-            received = self.receiver.recv::<Response>() => (self.in_flight.try_recv().ok(), received),
+            result = self.receiver.recv::<Response>() => (self.in_flight.try_recv().ok(), result),
         };
         let error = match (sent, received) {
             (Some(sent), Ok(Some(response))) => {
@@ -230,11 +226,10 @@ async fn send_all(
 ) {
     let mut next = Some(first);
     while let Some(request) = next {
+        let range = EntryRange::new(&request);
         // Neither error needs reporting. A closed `sent` means that the session is over, and
         // `Pipeline::next` detects a failed send by the missing response.
-        if sent.send(EntryRange::new(&request)).await.is_err()
-            || sender.send(&request).await.is_err()
-        {
+        if sent.send(range).await.is_err() || sender.send(&request).await.is_err() {
             return;
         }
         next = rest.next().await;

@@ -25,6 +25,8 @@ pub const FOLLOWS: &str = "/raft/follows";
 /// The reply channel of a read that waits for its read index.
 pub type PendingRead = oneshot::Sender<Result<u64, ProposeError>>;
 
+type VoterLocks = BTreeMap<u64, Arc<Mutex<()>>>;
+
 /// Confirms this node's leadership for batches of reads.
 pub struct ReadIndexWorker {
     pub ctx: Arc<RaftContext>,
@@ -54,10 +56,7 @@ impl ReadIndexWorker {
         }
     }
 
-    async fn confirm_leadership(
-        &self,
-        locks: &mut BTreeMap<u64, Arc<Mutex<()>>>,
-    ) -> Result<u64, ProposeError> {
+    async fn confirm_leadership(&self, locks: &mut VoterLocks) -> Result<u64, ProposeError> {
         let RaftContext { me, links, timings, .. } = &*self.ctx;
         let timeout = Duration::from_millis(timings.heartbeat_interval_ms);
         let leadership = self.raft.with_raft_state(leadership).await;

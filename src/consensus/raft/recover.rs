@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::entry::RaftEntry;
 use openraft::{EntryPayload, Membership};
 
-use super::log_store::{COMMITTED_KEY, PURGED_KEY, VOTE_KEY, key, read_from_disk};
+use super::log_store::{COMMITTED_KEY, PURGED_KEY, VOTE_KEY, key, read_range};
 use super::members::to_node;
 use super::state_machine::AppliedState;
 use super::types::{Entry, LogId, StoredMembership, Vote, position};
@@ -49,7 +49,7 @@ fn load_state(reader: &dyn Reader) -> Result<StoredState, StoreError> {
     let position = AppliedState::load(reader)?;
     let purged: Option<LogId> = load(reader, Column::Meta, PURGED_KEY, "the purge position")?;
     let next = position.applied.as_ref().map_or(0, |applied| applied.index() + 1);
-    let unapplied = read_from_disk(reader, next, u64::MAX)?;
+    let unapplied = read_range(reader, next, u64::MAX)?;
     for (expected, entry) in (next..).zip(&unapplied) {
         if entry.log_id().index() != expected {
             let cause = format!("entry {expected} is missing");
@@ -117,11 +117,8 @@ pub fn rewrite(reader: &dyn Reader, me: &Member) -> Result<Batch, StoreError> {
     let nodes = BTreeMap::from([(me.raft_id.0, to_node(me))]);
     let membership = Membership::new(voters, nodes)
         .map_err(|error| StoreError::corrupt("the new membership", error))?;
-    let position = AppliedState {
-        applied: Some(last),
-        membership: StoredMembership::new(Some(last), membership),
-    };
-    position.save(&mut batch)?;
+    let membership = StoredMembership::new(Some(last), membership);
+    AppliedState { applied: Some(last), membership }.save(&mut batch)?;
     batch.delete_range(Column::Log, key(0), key(u64::MAX));
     batch.put_json(Column::Meta, PURGED_KEY, "the purge position", &last)?;
     batch.put_json(Column::Meta, COMMITTED_KEY, "the commit position", &Some(last))?;

@@ -25,7 +25,7 @@ use crate::consensus::peer::envelope::Envelope;
 use crate::consensus::peer::frames::{FrameReader, encode_frame};
 use crate::consensus::peer::routes::{Access, PeerResponse, Rejection, Routes, streamed};
 use crate::host::net::faults::{FaultGate, PeerRef, TrafficFlow};
-use crate::ident::{RaftId, Term};
+use crate::ident::{NodeName, RaftId, Term};
 use crate::observe::events::{Change, Events};
 #[cfg(sim)]
 use crate::sim::{
@@ -47,13 +47,12 @@ fn route<Q, A, F, Fut>(routes: &mut Routes, path: &'static str, cell: &Consensus
 where
     Q: DeserializeOwned + Send + 'static,
     A: Serialize + 'static,
-    F: Fn(Consensus, Envelope, Q) -> Fut + Clone + Send + Sync + 'static,
+    F: FnOnce(Consensus, Envelope, Q) -> Fut + Clone + Send + Sync + 'static,
     Fut: Future<Output = Result<A, Rejection>> + Send + 'static,
 {
     let cell = Arc::clone(cell);
-    routes.json(path, Access::Members, move |envelope, message| {
-        let response = get_consensus(&cell).map(|consensus| handle(consensus, envelope, message));
-        async move { response?.await }
+    routes.json(path, Access::Members, move |envelope, message| async move {
+        handle(get_consensus(&cell)?, envelope, message).await
     });
 }
 
@@ -67,21 +66,15 @@ pub fn mount(
     faults: &FaultGate,
 ) {
     let last_contact = contact.clone();
-    route(routes, APPEND, cell, move |consensus, envelope, rpc: AppendRpc| {
-        let contact = last_contact.clone();
-        async move {
-            check_append(&consensus, &envelope, &rpc)?;
-            contact.record(leader_of(&rpc.vote), term_of(&rpc.vote));
-            consensus.raft.append_entries(rpc).await.map_err(unavailable)
-        }
+    route(routes, APPEND, cell, move |consensus, envelope, rpc: AppendRpc| async move {
+        check_append(&consensus, &envelope.from, &rpc)?;
+        last_contact.record(leader_of(&rpc.vote), term_of(&rpc.vote));
+        consensus.raft.append_entries(rpc).await.map_err(Rejection::unavailable)
     });
     {
         let (cell, contact, faults) = (Arc::clone(cell), contact.clone(), faults.clone());
-        routes.raw(APPEND_ALL, Access::Members, move |envelope, body| {
-            let (cell, contact, faults) = (Arc::clone(&cell), contact.clone(), faults.clone());
-            async move {
-                Ok(handle_append_stream(get_consensus(&cell)?, envelope, contact, faults, body))
-            }
+        routes.raw(APPEND_ALL, Access::Members, move |envelope, body| async move {
+            Ok(handle_append_stream(get_consensus(&cell)?, envelope, contact, faults, body))
         });
     }
     mount_votes(routes, cell, contact, suspicion, events);
@@ -89,17 +82,17 @@ pub fn mount(
         consensus.handle_check(&envelope.from, request).await
     });
     route(routes, FOLLOWS, cell, |consensus, envelope, leader: Vote| async move {
-        check_sender(&consensus, &envelope, &leader)?;
+        check_sender(&consensus, &envelope.from, &leader)?;
         // Query the Raft task, because the metrics may have a stale vote.
         let vote = consensus.raft.with_raft_state(|state| *state.vote_ref()).await;
-        vote.map(|vote| vote.leader_id == leader.leader_id).map_err(unavailable)
+        vote.map(|vote| vote.leader_id == leader.leader_id).map_err(Rejection::unavailable)
     });
     route(routes, VOTER_STATUS, cell, |consensus, _, (): ()| async move {
         Ok(consensus.voter_status())
     });
     route(routes, TRANSFER, cell, |consensus, envelope, request: TransferRpc| async move {
-        check_sender(&consensus, &envelope, request.from_leader())?;
-        consensus.raft.handle_transfer_leader(request).await.map_err(unavailable)
+        check_sender(&consensus, &envelope.from, request.from_leader())?;
+        consensus.raft.handle_transfer_leader(request).await.map_err(Rejection::unavailable)
     });
 }
 
@@ -107,67 +100,57 @@ pub(super) fn get_consensus(cell: &ConsensusCell) -> Result<Consensus, Rejection
     cell.get().cloned().ok_or_else(|| Rejection::unavailable("this node is still starting"))
 }
 
-fn unavailable(error: impl std::fmt::Display) -> Rejection {
-    Rejection::unavailable(error.to_string())
-}
-
 fn mount_votes(
     routes: &mut Routes,
     cell: &ConsensusCell,
-    #[cfg_attr(not(sim), allow(unused_variables, reason = "for the witness"))]
-    contact: &LastContact,
+    #[cfg_attr(not(sim), allow(unused_variables, reason = "for simulation"))] contact: &LastContact,
     suspicion: &Suspicion,
     events: &Events,
 ) {
     let (suspicion, events) = (suspicion.clone(), events.clone());
     #[cfg(sim)]
-    let contact = contact.clone();
-    route(routes, VOTE, cell, move |consensus, envelope, mut rpc: VoteRpc| {
-        let (suspicion, events) = (suspicion.clone(), events.clone());
-        #[cfg(sim)]
-        let last_contact = contact.clone();
-        async move {
-            check_sender(&consensus, &envelope, &rpc.vote)?;
-            // Ignore the old leader's lease only if this node's own detector considers this leader
-            // dead in this term.
-            let view = consensus.view();
-            if let Some(leader) = view.leader {
-                rpc.leadership_transfer |= suspicion.is_dead(leader, view.term);
-            }
-            #[cfg(sim)]
-            let witness = hooks::VoteEvent {
-                voter: view.me,
-                leader: view.leader,
-                term: view.term,
-                for_term: term_of(&rpc.vote),
-                lease_waived: rpc.leadership_transfer,
-                requested_at: crate::clock::now(),
-                last_contact: view.leader.and_then(|leader| last_contact.get(leader, view.term)),
-            };
-            #[cfg(sim)]
-            {
-                rpc.leadership_transfer |= mutation::is_active(Bug::VoteWithoutEvidence);
-            }
-            let term = rpc.vote.leader_id.term;
-            let response = consensus.raft.vote(rpc).await.map_err(unavailable)?;
-            #[cfg(sim)]
-            witness.record(response.vote_granted);
-            tracing::info!(
-                peer = %envelope.from, term, granted = response.vote_granted,
-                "vote requested"
-            );
-            let change = Change::Voted {
-                node: events.reporter().clone(),
-                candidate: envelope.from,
-                granted: response.vote_granted,
-            };
-            events.emit(Term(term), change);
-            Ok(response)
+    let last_contact = contact.clone();
+    route(routes, VOTE, cell, move |consensus, envelope, mut rpc: VoteRpc| async move {
+        check_sender(&consensus, &envelope.from, &rpc.vote)?;
+        // Ignore the old leader's lease only if this node's own detector considers this leader
+        // dead in this term.
+        let view = consensus.view();
+        if let Some(leader) = view.leader {
+            rpc.leadership_transfer |= suspicion.is_dead(leader, view.term);
         }
+        #[cfg(sim)]
+        let event = hooks::VoteEvent {
+            voter: view.me,
+            leader: view.leader,
+            term: view.term,
+            for_term: term_of(&rpc.vote),
+            lease_waived: rpc.leadership_transfer,
+            requested_at: crate::clock::now(),
+            last_contact: view.leader.and_then(|leader| last_contact.get(leader, view.term)),
+        };
+        #[cfg(sim)]
+        {
+            rpc.leadership_transfer |= mutation::is_active(Bug::VoteWithoutEvidence);
+        }
+        let term = rpc.vote.leader_id.term;
+        let response = consensus.raft.vote(rpc).await.map_err(Rejection::unavailable)?;
+        #[cfg(sim)]
+        event.record(response.vote_granted);
+        tracing::info!(
+            peer = %envelope.from, term, granted = response.vote_granted,
+            "vote requested"
+        );
+        let change = Change::Voted {
+            node: events.reporter().clone(),
+            candidate: envelope.from,
+            granted: response.vote_granted,
+        };
+        events.emit(Term(term), change);
+        Ok(response)
     });
     route(routes, PRE_VOTE, cell, |consensus, envelope, rpc: VoteRpc| async move {
-        check_sender(&consensus, &envelope, &rpc.vote)?;
-        consensus.raft.pre_vote(rpc).await.map_err(unavailable)
+        check_sender(&consensus, &envelope.from, &rpc.vote)?;
+        consensus.raft.pre_vote(rpc).await.map_err(Rejection::unavailable)
     });
 }
 
@@ -176,19 +159,19 @@ fn mount_votes(
 /// diverged, or has not passed the rollback check with the sender.
 pub(super) fn check_sender(
     consensus: &Consensus,
-    envelope: &Envelope,
+    from: &NodeName,
     vote: &Vote,
 ) -> Result<(), Rejection> {
     let view = consensus.view();
     let member = view.member(leader_of(vote));
-    if let Some(other) = member.filter(|member| member.name != envelope.from) {
-        let reason = format!("{} sent this message in the name of {}", envelope.from, other.name);
+    if let Some(other) = member.filter(|member| member.name != *from) {
+        let reason = format!("{from} sent this message in the name of {}", other.name);
         return Err(Rejection::forbidden(reason));
     }
     if consensus.diverged_from().is_some() {
         return Err(Rejection::forbidden(DIVERGED));
     }
-    if !consensus.rollback.is_verified(&envelope.from) {
+    if !consensus.rollback.is_verified(from) {
         return Err(Rejection::unavailable("this node is checking its disk for a rollback"));
     }
     Ok(())
@@ -196,14 +179,10 @@ pub(super) fn check_sender(
 
 /// Like [`check_sender`], but also rejects an append that would overwrite committed entries. This
 /// node may have their only copy.
-fn check_append(
-    consensus: &Consensus,
-    envelope: &Envelope,
-    append: &AppendRpc,
-) -> Result<(), Rejection> {
-    check_sender(consensus, envelope, &append.vote)?;
-    if consensus.log.overwrites_committed(append) {
-        consensus.diverged_from.get_or_init(|| envelope.from.clone());
+fn check_append(consensus: &Consensus, from: &NodeName, rpc: &AppendRpc) -> Result<(), Rejection> {
+    check_sender(consensus, from, &rpc.vote)?;
+    if consensus.log.overwrites_committed(rpc) {
+        consensus.diverged_from.get_or_init(|| from.clone());
         return Err(Rejection::forbidden(DIVERGED));
     }
     Ok(())
@@ -282,14 +261,14 @@ impl AppendStream {
         if let Ok(permit) = self.permits.acquire().await {
             permit.forget();
         }
-        let read = self.frames.next().await;
-        let Some(json) = read.map_err(|error| Rejection::bad_request(error.to_string()))? else {
+        let frame = self.frames.next().await.map_err(Rejection::bad_request)?;
+        let Some(json) = frame else {
             return Ok(None);
         };
         self.faults.wait_allowed(PeerRef::Name(&self.envelope.from), TrafficFlow::In).await;
         let request: AppendRpc = serde_json::from_slice(&json)
             .map_err(|error| Rejection::bad_request(format!("message: {error}")))?;
-        check_append(&self.consensus, &self.envelope, &request)?;
+        check_append(&self.consensus, &self.envelope.from, &request)?;
         self.contact.record(leader_of(&request.vote), term_of(&request.vote));
         Ok(Some(request))
     }

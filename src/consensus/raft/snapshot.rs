@@ -92,29 +92,26 @@ fn with_header(line: Bytes, mut ledger: mpsc::Receiver<Chunk>) -> Body {
 /// Mounts the handler that receives snapshots.
 pub fn mount(routes: &mut Routes, cell: &ConsensusCell, contact: &LastContact) {
     let (cell, contact) = (Arc::clone(cell), contact.clone());
-    routes.raw(SNAPSHOT, Access::Members, move |envelope, mut body| {
-        let (cell, contact) = (Arc::clone(&cell), contact.clone());
-        async move {
-            let consensus = get_consensus(&cell)?;
-            let (header, rest) = read_header(&mut body).await?;
-            check_sender(&consensus, &envelope, &header.vote)?;
-            let installing = async move {
-                // Receive one snapshot at a time. Hold the lock until openraft has installed it.
-                let lock = Arc::clone(&consensus.snapshot_lock);
-                #[cfg(sim)]
-                let lock =
-                    if mutation::is_active(Bug::ReuseGeneration) { Arc::default() } else { lock };
-                let guard = lock.lock_owned().await;
-                let rt = consensus.rt().clone();
-                let task = rt.spawn("snapshot", async move {
-                    let result = install(&consensus, &contact, header, rest, body).await;
-                    drop(guard);
-                    result
-                });
-                task.await.unwrap_or_else(|error| Err(error.to_string()))
-            };
-            Ok(streamed(with_keepalives(installing)))
-        }
+    routes.raw(SNAPSHOT, Access::Members, move |envelope, mut body| async move {
+        let consensus = get_consensus(&cell)?;
+        let (header, rest) = read_header(&mut body).await?;
+        check_sender(&consensus, &envelope.from, &header.vote)?;
+        let installing = async move {
+            // Receive one snapshot at a time. Hold the lock until openraft has installed it.
+            let lock = Arc::clone(&consensus.snapshot_lock);
+            #[cfg(sim)]
+            let lock =
+                if mutation::is_active(Bug::ReuseGeneration) { Arc::default() } else { lock };
+            let guard = lock.lock_owned().await;
+            let rt = consensus.rt().clone();
+            let task = rt.spawn("snapshot", async move {
+                let result = install(&consensus, &contact, header, rest, body).await;
+                drop(guard);
+                result
+            });
+            task.await.unwrap_or_else(|error| Err(error.to_string()))
+        };
+        Ok(streamed(with_keepalives(installing)))
     });
 }
 
@@ -198,7 +195,7 @@ async fn read_header(body: &mut Incoming) -> Result<(SnapshotHeader, Bytes), Rej
         match next_chunk(body).await {
             Ok(Some(chunk)) => start.extend_from_slice(&chunk),
             Ok(None) => return Err(Rejection::bad_request("the snapshot header is truncated")),
-            Err(error) => return Err(Rejection::bad_request(error.to_string())),
+            Err(error) => return Err(Rejection::bad_request(error)),
         }
     };
     let header = serde_json::from_slice(&start[..end])

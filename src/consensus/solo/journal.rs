@@ -322,8 +322,8 @@ impl JournalIndex {
 
     fn remove(&mut self, id: &RecordId) {
         if let Some(JournalEntry { bytes, .. }) = self.by_id.remove(id) {
-            self.size =
-                JournalSize { records: self.size.records - 1, bytes: self.size.bytes - bytes };
+            self.size.records -= 1;
+            self.size.bytes -= bytes;
         }
     }
 }

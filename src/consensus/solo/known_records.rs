@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::journal::Journal;
 use crate::auth::WatermarkKey;
-use crate::consensus::ledger::query::Ledger;
+use crate::consensus::ledger::query::{Ledger, Page};
 use crate::host::store::StoreError;
 use crate::ident::RecordId;
 use crate::record::{Digest, PdqHash, Record, WatermarkId};
@@ -118,11 +118,7 @@ impl KnownRecords {
     ///
     /// # Errors
     /// The store failed, or a record is corrupt.
-    pub fn page(
-        &self,
-        after: Option<&RecordId>,
-        limit: usize,
-    ) -> Result<(Vec<Record>, u64), StoreError> {
+    pub fn page(&self, after: Option<&RecordId>, limit: usize) -> Result<Page, StoreError> {
         let Some(journal) = &self.journal else { return self.ledger.page(after, limit) };
         let pending = journal.page(after, limit);
         let mut only_pending = 0;

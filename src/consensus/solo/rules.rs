@@ -84,7 +84,7 @@ impl SoloRules {
 
     /// Returns a transition if solo mode should begin. Call this again by [`SoloRules::next_tick`].
     pub fn tick(&mut self, now: Instant, sample: &QuorumSample) -> Option<SoloTransition> {
-        let gap = now.saturating_duration_since(self.ticked_at);
+        let gap = now - self.ticked_at;
         self.ticked_at = now;
         if gap > PAUSE_THRESHOLD {
             self.paused += gap;
@@ -99,20 +99,17 @@ impl SoloRules {
             return None;
         }
         self.solo = true;
-        Some(SoloTransition::Begin {
-            isolated: now.saturating_duration_since(self.isolated_since()),
-        })
+        Some(SoloTransition::Begin { isolated: now - self.isolated_since() })
     }
 
     /// Returns true if a probe is due. Pass its result to [`SoloRules::on_probe`] before sending
     /// another.
     pub fn should_probe(&mut self, now: Instant, sample: &QuorumSample) -> bool {
-        let is_fresh = sample.last_contact.is_some_and(|contact| {
-            now.saturating_duration_since(contact) < self.timings.contact_age_max
-        });
+        let is_fresh =
+            sample.last_contact.is_some_and(|at| now - at < self.timings.contact_age_max);
         let degraded = self.is_degraded();
         let interval = if degraded { PROBE_RETRY_INTERVAL } else { PROBE_INTERVAL };
-        let due = self.probed_at.is_none_or(|sent| now.saturating_duration_since(sent) >= interval);
+        let due = self.probed_at.is_none_or(|sent| now - sent >= interval);
         let wants = is_fresh && due && (degraded || !sample.is_leader);
         if wants {
             self.probed_at = Some(now);

@@ -71,9 +71,8 @@ impl FallbackLedger {
         let submit = async {
             // The watermark may use this node's solo mode key, so commit that key first.
             if record.mark.is_some() {
-                self.journal
-                    .commit_watermark_key(|key| self.submitter.add_watermark_key(key, false))
-                    .await?;
+                let commit = |key| self.submitter.add_watermark_key(key, false);
+                self.journal.commit_watermark_key(commit).await?;
             }
             self.submitter.put(record.clone()).await
         };

@@ -29,7 +29,7 @@ use crate::consensus::raft::{Consensus, ConsensusCell};
 use crate::consensus::solo::JournalError;
 pub use crate::consensus::solo::Receipt;
 use crate::consensus::view::LeaderView;
-use crate::ident::NodeName;
+use crate::ident::{NodeName, Term};
 use crate::limits::{READ_TIMEOUT, SUBMIT_TIMEOUT};
 use crate::observe::metrics::Metrics;
 use crate::record::Record;
@@ -117,8 +117,7 @@ impl Submitter {
         key: WatermarkKey,
         if_empty: bool,
     ) -> Result<(), SubmitError> {
-        self.retry(SUBMIT_TIMEOUT, false, |leader| leader.add_watermark_key(key.clone(), if_empty))
-            .await?;
+        self.retry(SUBMIT_TIMEOUT, false, |leader| leader.add_key(key.clone(), if_empty)).await?;
         Ok(())
     }
 
@@ -137,13 +136,15 @@ impl Submitter {
             self.retry(READ_TIMEOUT, true, |leader| leader.read_index(READ_TIMEOUT)).await?;
         let consensus = self.cell.get().ok_or(SubmitError::NotReady)?;
         let remaining = READ_TIMEOUT.saturating_sub(started.elapsed());
+        let applied = tokio::time::timeout(remaining, consensus.wait_applied(index));
+        let unhealthy = wait_until_unhealthy(&self.health, false, true);
         tokio::select! {
-            applied = tokio::time::timeout(remaining, consensus.wait_applied(index)) => match applied {
+            applied = applied => match applied {
                 Ok(Ok(())) => Ok(()),
                 Ok(Err(_)) => Err(SubmitError::Stopped),
                 Err(_) => Err(self.no_quorum(READ_TIMEOUT)),
             },
-            condition = wait_until_unhealthy(&self.health, false, true) => Err(SubmitError::Unhealthy { condition }),
+            condition = unhealthy => Err(SubmitError::Unhealthy { condition }),
         }
     }
 
@@ -186,11 +187,10 @@ impl Submitter {
         loop {
             let view = Arc::clone(&views.borrow_and_update());
             if let Some(leader) = self.leader(&view) {
+                let unhealthy = wait_until_unhealthy(&self.health, view.is_leader(), needs_disk);
                 tokio::select! {
                     biased;
-                    condition = wait_until_unhealthy(&self.health, view.is_leader(), needs_disk) => {
-                        return Err(SubmitError::Unhealthy { condition });
-                    }
+                    condition = unhealthy => return Err(SubmitError::Unhealthy { condition }),
                     result = attempt(leader) => match result {
                         Ok(value) => return Ok(value),
                         Err(AttemptError::Stopped) => return Err(SubmitError::Stopped),
@@ -224,15 +224,34 @@ impl Submitter {
         let view = self.views.borrow();
         SubmitError::NoQuorum { waited, leader: view.leader_member().map(|m| m.name.clone()) }
     }
+
+    /// Adds the routes through which other nodes' submitters reach the leader.
+    pub fn mount(&self, routes: &mut Routes) {
+        let this = self.clone();
+        routes.json(PUT_ALL, Access::Members, move |_, records: Vec<Record>| async move {
+            let leader = local_leader(&this.cell)?;
+            let results =
+                while_healthy(&this.health, this.batcher.put_all(&leader, records)).await?;
+            let to_response =
+                |result: Result<_, _>| result.map_err(|error| to_rejection(error).reason);
+            Ok(results.into_iter().map(to_response).collect::<Vec<PutResponse>>())
+        });
+        let this = self.clone();
+        routes.json(ADD_WATERMARK_KEY, Access::Members, move |_, (key, if_empty)| async move {
+            let added = local_leader(&this.cell)?.add_key(key, if_empty);
+            while_healthy(&this.health, added).await?.map_err(to_rejection)
+        });
+        let this = self.clone();
+        routes.json(READ_INDEX, Access::Members, move |_, (): ()| async move {
+            let index = local_leader(&this.cell)?.read_index(READ_TIMEOUT);
+            while_healthy(&this.health, index).await?.map_err(to_rejection)
+        });
+    }
 }
 
 impl LeaderHandle {
     /// Commits a watermark key, without retries.
-    async fn add_watermark_key(
-        self,
-        key: WatermarkKey,
-        if_empty: bool,
-    ) -> Result<Outcome, AttemptError> {
+    async fn add_key(self, key: WatermarkKey, if_empty: bool) -> Result<Outcome, AttemptError> {
         Ok(match self {
             Self::Local(consensus) => {
                 consensus.propose(Command::AddWatermarkKey { key, if_empty }).await?
@@ -253,10 +272,7 @@ impl LeaderHandle {
 }
 
 /// Waits for a leader in a term other than `term`.
-async fn wait_for_new_leader(
-    views: &mut watch::Receiver<Arc<LeaderView>>,
-    term: crate::ident::Term,
-) {
+async fn wait_for_new_leader(views: &mut watch::Receiver<Arc<LeaderView>>, term: Term) {
     if views.wait_for(|view| view.term != term && view.leader.is_some()).await.is_err() {
         std::future::pending().await
     }
@@ -282,55 +298,14 @@ async fn wait_until_unhealthy(health: &Health, is_leader: bool, needs_disk: bool
     }
 }
 
-impl Submitter {
-    /// Adds the routes through which other nodes' submitters reach the leader.
-    pub fn mount(&self, routes: &mut Routes) {
-        let this = self.clone();
-        routes.json(PUT_ALL, Access::Members, move |_, records: Vec<Record>| {
-            let this = this.clone();
-            async move {
-                let leader = local_leader(&this.cell)?;
-                let results =
-                    while_healthy(&this.health, this.batcher.put_all(&leader, records)).await?;
-                let to_response =
-                    |result: Result<_, _>| result.map_err(|error| to_rejection(error).reason);
-                Ok(results.into_iter().map(to_response).collect::<Vec<PutResponse>>())
-            }
-        });
-        let this = self.clone();
-        routes.json(
-            ADD_WATERMARK_KEY,
-            Access::Members,
-            move |_, (key, if_empty): (WatermarkKey, bool)| {
-                let this = this.clone();
-                async move {
-                    let added = local_leader(&this.cell)?.add_watermark_key(key, if_empty);
-                    while_healthy(&this.health, added).await?.map_err(to_rejection)
-                }
-            },
-        );
-        let this = self.clone();
-        routes.json(READ_INDEX, Access::Members, move |_, (): ()| {
-            let this = this.clone();
-            async move {
-                let index = local_leader(&this.cell)?.read_index(READ_TIMEOUT);
-                while_healthy(&this.health, index).await?.map_err(to_rejection)
-            }
-        });
-    }
-}
-
 /// Runs a forwarded request, and rejects it as soon as this leader becomes unhealthy.
-async fn while_healthy<T>(
-    health: &Health,
-    future: impl Future<Output = T>,
-) -> Result<T, Rejection> {
+async fn while_healthy<T>(health: &Health, work: impl Future<Output = T>) -> Result<T, Rejection> {
     tokio::select! {
         biased;
         condition = wait_until_unhealthy(health, true, true) => {
             Err(Rejection { status: NO_QUORUM, reason: condition.to_string() })
         }
-        result = future => Ok(result),
+        result = work => Ok(result),
     }
 }
 

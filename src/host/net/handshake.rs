@@ -3,12 +3,14 @@
 
 use std::io;
 
+use itertools::Itertools as _;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::TcpStream;
-use super::noise::{self, HandshakeError};
+use super::noise::{self, HandshakeError, Result};
+use crate::api::problem::{Code, Problem};
 use crate::auth::{CertNames, PeerAuth, Tls};
 use crate::ident::NodeName;
 
@@ -63,7 +65,7 @@ pub(super) async fn connect(
     stream: TcpStream,
     auth: &PeerAuth,
     expected: Option<&NodeName>,
-) -> Result<Stream, HandshakeError> {
+) -> Result<Stream> {
     let tls = match auth {
         PeerAuth::Open => return Ok(Box::new(stream)),
         PeerAuth::Secret(keyring) => {
@@ -79,11 +81,9 @@ pub(super) async fn connect(
     if let Some(expected) = expected {
         let names = Tls::names(stream.get_ref().1.peer_certificates());
         if !names.contains(expected) {
-            let names: Vec<&str> = names.iter().map(NodeName::as_str).collect();
-            let names = names.join(", ");
-            return Err(HandshakeError::Rejected(format!(
-                "its certificate is for {names}, not for {expected}"
-            )));
+            let names = names.iter().join(", ");
+            let reason = format!("its certificate is for {names}, not for {expected}");
+            return Err(HandshakeError::Rejected(reason));
         }
     }
     Ok(Box::new(stream))
@@ -93,10 +93,7 @@ pub(super) async fn connect(
 ///
 /// # Errors
 /// See [`HandshakeError`]. A client that sends plain HTTP also receives an HTTP error.
-pub(super) async fn accept(
-    stream: TcpStream,
-    security: &PortSecurity,
-) -> Result<Session, HandshakeError> {
+pub(super) async fn accept(stream: TcpStream, security: &PortSecurity) -> Result<Session> {
     let config = match security {
         PortSecurity::Clients(None) | PortSecurity::Peers(PeerAuth::Open) => {
             return Ok(Session { stream: Box::new(stream), cert_names: None, anonymous: false });
@@ -148,17 +145,12 @@ async fn reject(stream: TcpStream, security: &PortSecurity) -> HandshakeError {
         return HandshakeError::rejected("it speaks neither HTTP nor the protocol of this port");
     }
     let hint = hint(security);
-    let body = match security {
+    let (head, body) = match security {
         PortSecurity::Clients(_) => {
-            let problem =
-                crate::api::problem::Problem::new(crate::api::problem::Code::BadRequest, hint);
-            serde_json::to_string(&problem).unwrap_or_default()
+            let json = serde_json::to_string(&Problem::new(Code::BadRequest, hint));
+            ("400 Bad Request\r\ncontent-type: application/json", json.unwrap_or_default())
         }
-        PortSecurity::Peers(_) => hint.to_owned(),
-    };
-    let head = match security {
-        PortSecurity::Clients(_) => "400 Bad Request\r\ncontent-type: application/json",
-        PortSecurity::Peers(_) => "403 Forbidden\r\ncontent-type: text/plain",
+        PortSecurity::Peers(_) => ("403 Forbidden\r\ncontent-type: text/plain", hint.to_owned()),
     };
     // Ignore errors: the client may have disconnected.
     let _ = respond(stream, head, &body).await;

@@ -15,6 +15,8 @@ use super::TcpStream;
 use crate::auth::secret::{NoiseCipher, NoiseHandshake};
 use crate::auth::{Keyring, tls_errors};
 
+pub(super) type Result<T> = std::result::Result<T, HandshakeError>;
+
 /// Why a Noise or TLS handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HandshakeError {
@@ -27,8 +29,8 @@ pub enum HandshakeError {
 }
 
 impl HandshakeError {
-    pub(super) fn rejected(reason: &str) -> Self {
-        Self::Rejected(reason.to_owned())
+    pub(super) fn rejected(reason: impl ToString) -> Self {
+        Self::Rejected(reason.to_string())
     }
 
     /// Converts a TLS error to `Rejected`, and any other error to `Io`.
@@ -56,53 +58,34 @@ const LENGTH_BYTES: usize = 2;
 const FRAME_MAX: usize = LENGTH_BYTES + CIPHERTEXT_MAX;
 
 /// Runs the client side of the handshake.
-pub(super) async fn connect(
-    stream: TcpStream,
-    keyring: &Keyring,
-) -> Result<NoiseStream, HandshakeError> {
-    let mut stream = stream;
+pub(super) async fn connect(mut stream: TcpStream, keyring: &Keyring) -> Result<NoiseStream> {
     let (secret, has_secret) = keyring.outgoing_key();
     let mut handshake = secret.handshake(true);
     stream.write_u8(if has_secret { HELLO } else { HELLO_ANONYMOUS }).await?;
     stream.write_all(&handshake.write_message()).await?;
     stream.flush().await?;
-    match stream.read_u8().await {
-        Ok(ACCEPTED) => {}
-        Ok(WRONG_SECRET) if has_secret => {
-            return Err(HandshakeError::rejected(
-                "it does not know the secret of this node's cluster",
-            ));
-        }
-        Ok(WRONG_SECRET) => {
-            return Err(HandshakeError::rejected(
-                "it requires a secret that this node lacks (secret_file)",
-            ));
-        }
-        // The first byte of a TLS alert.
-        Ok(0x15) => {
-            return Err(HandshakeError::rejected("it requires TLS, and this node has no tls.cert"));
-        }
-        Ok(_) => {
-            return Err(HandshakeError::rejected("it sent an invalid handshake response"));
-        }
-        // A node that expects another protocol may just close the connection.
-        Err(error) => return Err(error.into()),
+    let status = stream.read_u8().await?;
+    if status != ACCEPTED {
+        return Err(HandshakeError::rejected(match status {
+            WRONG_SECRET if has_secret => "it does not know the secret of this node's cluster",
+            WRONG_SECRET => "it requires a secret that this node lacks (secret_file)",
+            // The first byte of a TLS alert.
+            0x15 => "it requires TLS, and this node has no tls.cert",
+            _ => "it sent an invalid handshake response",
+        }));
     }
     let mut response = [0; NoiseHandshake::MESSAGE_BYTES];
     stream.read_exact(&mut response).await?;
-    let reject =
-        |error: crate::auth::secret::WrongSecret| HandshakeError::Rejected(error.to_string());
-    handshake.read_message(&response).map_err(reject)?;
-    Ok(NoiseStream::new(stream, handshake.finish().map_err(reject)?))
+    handshake.read_message(&response).map_err(HandshakeError::rejected)?;
+    Ok(NoiseStream::new(stream, handshake.finish().map_err(HandshakeError::rejected)?))
 }
 
 /// Runs the server side of the handshake. The first byte must be unread, and be [`HELLO`] or
 /// [`HELLO_ANONYMOUS`]. The returned flag is true for an anonymous peer.
 pub(super) async fn accept(
-    stream: TcpStream,
+    mut stream: TcpStream,
     keyring: &Keyring,
-) -> Result<(NoiseStream, bool), HandshakeError> {
-    let mut stream = stream;
+) -> Result<(NoiseStream, bool)> {
     let mut hello = [0; 1 + NoiseHandshake::MESSAGE_BYTES];
     stream.read_exact(&mut hello).await?;
     let message = hello[1..].try_into().expect("a hello is one byte and a message");
@@ -122,7 +105,7 @@ pub(super) async fn accept(
     response[1..].copy_from_slice(&handshake.write_message());
     stream.write_all(&response).await?;
     stream.flush().await?;
-    let cipher = handshake.finish().map_err(|error| HandshakeError::Rejected(error.to_string()))?;
+    let cipher = handshake.finish().map_err(HandshakeError::rejected)?;
     Ok((NoiseStream::new(stream, cipher), anonymous))
 }
 

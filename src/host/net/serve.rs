@@ -14,6 +14,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -141,7 +142,7 @@ pub async fn serve<F, S, B>(
                 () = closing.cancelled() => {
                     // Let the request in progress finish, then close.
                     connection.as_mut().graceful_shutdown();
-                    match tokio::time::timeout(drain_max, connection).await {
+                    match timeout(drain_max, connection).await {
                         Ok(result) => result,
                         Err(_) => return,
                     }
@@ -189,8 +190,7 @@ fn reject(connections: &TaskTracker, (stream, client, slot): AcceptedConn, limit
     let body = format!("{{\"error\":\"{error}; try again shortly\",\"code\":\"busy\"}}");
     let responding = async move {
         let _slot = slot;
-        let _ =
-            tokio::time::timeout(REJECTION_TIMEOUT, handshake::respond(stream, &head, &body)).await;
+        let _ = timeout(REJECTION_TIMEOUT, handshake::respond(stream, &head, &body)).await;
     };
     #[cfg(sim)]
     let responding = crate::sim::process::hosted(responding);
@@ -222,28 +222,22 @@ impl Acceptor {
         client: SocketAddr,
         closing: &CancellationToken,
     ) -> Option<Session> {
-        let pending =
-            tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake::accept(stream, &self.security));
+        let pending = timeout(HANDSHAKE_TIMEOUT, handshake::accept(stream, &self.security));
         let session = tokio::select! {
             biased;
             session = pending => session,
             () = closing.cancelled() => return None,
         };
         let timed_out = || HandshakeError::Io(std::io::ErrorKind::TimedOut.into());
-        match session.unwrap_or_else(|_| Err(timed_out())) {
-            Ok(session) => Some(session),
-            Err(error) => {
-                match (&self.security, &error) {
-                    (PortSecurity::Peers(_), HandshakeError::Rejected(cause)) => {
-                        self.rejections.log(client, cause)
-                    }
-                    // A connection that ends early is usually a port scan or a health check, and
-                    // not worth a warning.
-                    _ => tracing::debug!(%client, cause = %error, "handshake failed"),
-                }
-                None
+        match (session.unwrap_or_else(|_| Err(timed_out())), &self.security) {
+            (Ok(session), _) => return Some(session),
+            (Err(HandshakeError::Rejected(cause)), PortSecurity::Peers(_)) => {
+                self.rejections.log(client, &cause);
             }
+            // An early disconnect is usually a port scan or a health check, so do not warn.
+            (Err(error), _) => tracing::debug!(%client, cause = %error, "handshake failed"),
         }
+        None
     }
 }
 
@@ -358,7 +352,7 @@ mod tests {
         let addr = listener.local_addr().unwrap();
         let (mut gated, slots) =
             (GatedListener::new(listener, &FaultGate::default()), Arc::new(Semaphore::new(8)));
-        let idle = tokio::time::timeout(Duration::ZERO, gated.accept(&slots)).await;
+        let idle = timeout(Duration::ZERO, gated.accept(&slots)).await;
         assert!(idle.is_err());
         // This blocks the runtime, so it cannot notice the connection.
         let client = std::net::TcpStream::connect(addr).unwrap();

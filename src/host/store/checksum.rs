@@ -5,7 +5,7 @@
 //! checksum to wrong data. So each value is stored as a magic byte, a CRC-32 of column, key and
 //! value, and the value itself.
 
-use super::{Column, StoreError};
+use super::{Column, Result, StoreError};
 
 const MAGIC: u8 = 2;
 const HEADER_BYTES: usize = 5;
@@ -32,20 +32,17 @@ pub fn add_checksum(column: Column, key: &[u8], value: &[u8]) -> Vec<u8> {
 ///
 /// # Errors
 /// The stored value has changed, or has no checksum.
-pub fn verify<'a>(column: Column, key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], StoreError> {
-    match stored.split_first() {
-        Some((&MAGIC, rest)) => match rest.split_first_chunk() {
-            Some((crc, value)) if *crc == checksum(column, key, value) => Ok(value),
-            _ => Err(StoreError::corrupt(
-                "a value",
-                format!(
-                    "checksum mismatch in column {}, key {}",
-                    column.name(),
-                    key.escape_ascii()
-                ),
-            )),
-        },
-        _ => Err(StoreError::corrupt("a value", "its checksum is missing")),
+pub fn verify<'a>(column: Column, key: &[u8], stored: &'a [u8]) -> Result<&'a [u8]> {
+    let Some((&MAGIC, rest)) = stored.split_first() else {
+        return Err(StoreError::corrupt("a value", "its checksum is missing"));
+    };
+    match rest.split_first_chunk() {
+        Some((crc, value)) if *crc == checksum(column, key, value) => Ok(value),
+        _ => {
+            let key = key.escape_ascii();
+            let cause = format!("checksum mismatch in column {}, key {key}", column.name());
+            Err(StoreError::corrupt("a value", cause))
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::checksum::{add_checksum, verify};
-use super::{Batch, Column, Durability, Reader, Store, StoreError, Visitor, try_scan};
+use super::{Batch, Column, Durability, Reader, Result, Store, StoreError, Visitor, try_scan};
 use crate::clock::{self, Instant};
 use crate::limits::{DISK_LOW_BYTES, DISK_RESUME_BYTES};
 
@@ -128,7 +128,7 @@ impl Disk {
     }
 
     /// Records the error of a read or write, if there was one, and returns the result unchanged.
-    fn track<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
+    fn track<T>(&self, result: Result<T>) -> Result<T> {
         result.inspect_err(|error| self.record_error(error))
     }
 
@@ -172,7 +172,7 @@ impl Disk {
     }
 
     /// Applies the injected faults before a write: blocks, delays or fails it.
-    fn apply_faults(&self) -> Result<(), StoreError> {
+    fn apply_faults(&self) -> Result<()> {
         let (_, changed) = &*self.shared;
         let started = clock::now();
         let mut faults = self.faults();
@@ -206,6 +206,10 @@ impl<S: Store> WatchedStore<S> {
     pub fn new(inner: S, disk: Disk) -> Self {
         Self { inner, disk }
     }
+
+    fn reader(&self) -> VerifyingReader<'_> {
+        VerifyingReader { inner: &self.inner, disk: &self.disk }
+    }
 }
 
 /// Reads from `inner`, verifies each value's checksum, and reports errors to `disk`.
@@ -215,7 +219,7 @@ struct VerifyingReader<'a> {
 }
 
 impl Reader for VerifyingReader<'_> {
-    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>> {
         let read = || match self.inner.get(column, key)? {
             Some(stored) => Ok(Some(verify(column, key, &stored)?.to_vec())),
             None => Ok(None),
@@ -223,42 +227,24 @@ impl Reader for VerifyingReader<'_> {
         self.disk.track(read())
     }
 
-    fn scan(
-        &self,
-        column: Column,
-        from: &[u8],
-        to: &[u8],
-        visit: &mut Visitor<'_>,
-    ) -> Result<(), StoreError> {
+    fn scan(&self, column: Column, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<()> {
         let read = &mut |key: &[u8], stored: &[u8]| Ok(visit(key, verify(column, key, stored)?));
         self.disk.track(try_scan(self.inner, column, from, to, read))
     }
 }
 
-impl<S: Store> WatchedStore<S> {
-    fn reader(&self) -> VerifyingReader<'_> {
-        VerifyingReader { inner: &self.inner, disk: &self.disk }
-    }
-}
-
 impl<S: Store> Reader for WatchedStore<S> {
-    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>> {
         self.reader().get(column, key)
     }
 
-    fn scan(
-        &self,
-        column: Column,
-        from: &[u8],
-        to: &[u8],
-        visit: &mut Visitor<'_>,
-    ) -> Result<(), StoreError> {
+    fn scan(&self, column: Column, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<()> {
         self.reader().scan(column, from, to, visit)
     }
 }
 
 impl<S: Store> Store for WatchedStore<S> {
-    fn write(&self, batch: Batch, durability: Durability) -> Result<(), StoreError> {
+    fn write(&self, batch: Batch, durability: Durability) -> Result<()> {
         if let Some(cause) = self.disk.failure() {
             return Err(cause);
         }
@@ -267,10 +253,7 @@ impl<S: Store> Store for WatchedStore<S> {
         self.disk.track(written)
     }
 
-    fn view(
-        &self,
-        read: &mut dyn FnMut(&dyn Reader) -> Result<(), StoreError>,
-    ) -> Result<(), StoreError> {
+    fn view(&self, read: &mut dyn FnMut(&dyn Reader) -> Result<()>) -> Result<()> {
         self.inner.view(&mut |view| read(&VerifyingReader { inner: view, disk: &self.disk }))
     }
 }
@@ -355,7 +338,7 @@ mod tests {
     struct FailOnceStore(MemoryStore, AtomicBool);
 
     impl Reader for FailOnceStore {
-        fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>> {
             self.0.get(column, key)
         }
 
@@ -365,23 +348,20 @@ mod tests {
             from: &[u8],
             to: &[u8],
             visit: &mut Visitor<'_>,
-        ) -> Result<(), StoreError> {
+        ) -> Result<()> {
             self.0.scan(column, from, to, visit)
         }
     }
 
     impl Store for FailOnceStore {
-        fn write(&self, batch: Batch, durability: Durability) -> Result<(), StoreError> {
+        fn write(&self, batch: Batch, durability: Durability) -> Result<()> {
             if self.1.swap(true, Ordering::AcqRel) {
                 return self.0.write(batch, durability);
             }
             Err(StoreError::Io("fsync: input/output error".into()))
         }
 
-        fn view(
-            &self,
-            read: &mut dyn FnMut(&dyn Reader) -> Result<(), StoreError>,
-        ) -> Result<(), StoreError> {
+        fn view(&self, read: &mut dyn FnMut(&dyn Reader) -> Result<()>) -> Result<()> {
             self.0.view(read)
         }
     }
@@ -400,7 +380,7 @@ mod tests {
 
     #[test]
     fn get_and_scan_report_a_corrupt_value() {
-        type ReadFn = fn(&dyn Reader) -> Result<(), StoreError>;
+        type ReadFn = fn(&dyn Reader) -> Result<()>;
         let read: [ReadFn; 2] = [
             |reader| reader.get(Column::Log, b"key").map(drop),
             |reader| reader.scan(Column::Log, b"a", b"z", &mut |_, _| ControlFlow::Continue(())),

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::StoreError;
+use super::{Result, StoreError};
 use crate::host::rt::sleep_blocking;
 
 /// One disk sector, which is written atomically.
@@ -67,7 +67,7 @@ pub fn path_for(dir: &Path) -> PathBuf {
 ///
 /// # Errors
 /// The file cannot be read, or it has no valid slot.
-pub fn read(path: &Path) -> Result<Option<DurableSeq>, StoreError> {
+pub fn read(path: &Path) -> Result<Option<DurableSeq>> {
     let bytes = match std::fs::read(path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -133,7 +133,7 @@ impl SeqFile {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn open(path: &Path, writes: u64) -> Result<Self, StoreError> {
+    pub fn open(path: &Path, writes: u64) -> Result<Self> {
         let failed = |error: io::Error| io_error(path, &error);
         let durable = DurableSeq { writes, boot: boot_id(), generation: 0 };
         let slot = encode(&durable).map_err(failed)?;
@@ -162,7 +162,7 @@ impl SeqFile {
     /// # Errors
     /// The disk failed, now or when this file was last synced. The caller must not acknowledge the
     /// write.
-    pub fn record(&self, writes: u64) -> Result<(), StoreError> {
+    pub fn record(&self, writes: u64) -> Result<()> {
         let SeqFileState { path, file, durable, dirty, failed } = &*self.state;
         if failed.load(Ordering::Acquire) {
             return Err(StoreError::Io(format!("{}: it could not be synced", path.display())));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Batch, Column, Durability, Store, StoreError};
+use super::{Batch, Column, Durability, Result, Store, StoreError};
 use crate::clock;
 use crate::host::rt::{recv_blocking, start_thread};
 use crate::limits::LOG_WRITER_QUEUE_MAX;
@@ -16,7 +16,7 @@ use crate::observe::metrics::Metrics;
 use crate::sim::mutation::{self, Bug};
 
 /// Called from the writer's thread when a write is durable, or failed.
-pub type WriteCallback = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
+pub type WriteCallback = Box<dyn FnOnce(Result<()>) + Send>;
 
 /// A write, or several that share one fsync.
 #[derive(Default)]
@@ -70,12 +70,8 @@ pub struct WritePermit(mpsc::OwnedPermit<WriteJob>);
 impl WritePermit {
     /// Queues a durable write, and calls `callback` with its result. Never waits.
     pub fn write(self, batch: Batch, callback: WriteCallback) {
-        self.0.send(WriteJob {
-            batch,
-            synced: true,
-            callbacks: vec![callback],
-            ..WriteJob::default()
-        });
+        let callbacks = vec![callback];
+        self.0.send(WriteJob { batch, synced: true, callbacks, ..WriteJob::default() });
     }
 }
 
@@ -140,7 +136,7 @@ impl LogWriter {
     ///
     /// # Errors
     /// The writer has stopped.
-    pub async fn reserve(&self) -> Result<WritePermit, StoreError> {
+    pub async fn reserve(&self) -> Result<WritePermit> {
         self.jobs.clone().reserve_owned().await.map(WritePermit).map_err(|_| stopped())
     }
 
@@ -159,7 +155,7 @@ impl LogWriter {
     ///
     /// # Cancel safety
     /// A queued write completes even if this future is dropped.
-    pub async fn write_and_wait(&self, batch: Batch) -> Result<(), StoreError> {
+    pub async fn write_and_wait(&self, batch: Batch) -> Result<()> {
         let (sender, receiver) = oneshot::channel();
         let callback = move |result| {
             // Sending fails if the caller was cancelled.
@@ -173,7 +169,7 @@ impl LogWriter {
     ///
     /// # Errors
     /// The writer has stopped.
-    pub async fn write_buffered(&self, batch: Batch) -> Result<(), StoreError> {
+    pub async fn write_buffered(&self, batch: Batch) -> Result<()> {
         self.jobs.send(WriteJob { batch, ..WriteJob::default() }).await.map_err(|_| stopped())
     }
 }
@@ -201,7 +197,7 @@ impl WriterThread {
         if batch.is_empty() && callbacks.is_empty() {
             return;
         }
-        let acknowledge = |result: &Result<(), StoreError>, callbacks: Vec<WriteCallback>| {
+        let acknowledge = |result: &Result<()>, callbacks: Vec<WriteCallback>| {
             callbacks.into_iter().for_each(|callback| callback(result.clone()));
         };
         let started = clock::now();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::{Batch, Column, Durability, Reader, Store, StoreError, Visitor, WriteOp};
+use super::{Batch, Column, Durability, Reader, Result, Store, Visitor, WriteOp};
 
 type KeyMap = BTreeMap<(Column, Vec<u8>), Vec<u8>>;
 
@@ -71,17 +71,11 @@ fn apply(keys: &mut KeyMap, write: WriteOp) {
 }
 
 impl Reader for KeyMap {
-    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>> {
         Ok(BTreeMap::get(self, &(column, key.to_vec())).cloned())
     }
 
-    fn scan(
-        &self,
-        column: Column,
-        from: &[u8],
-        to: &[u8],
-        visit: &mut Visitor<'_>,
-    ) -> Result<(), StoreError> {
+    fn scan(&self, column: Column, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<()> {
         if from < to {
             for ((_, key), value) in self.range((column, from.to_vec())..(column, to.to_vec())) {
                 if let ControlFlow::Break(()) = visit(key, value) {
@@ -94,17 +88,11 @@ impl Reader for KeyMap {
 }
 
 impl Reader for MemoryStore {
-    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>> {
         Reader::get(&*self.lock().current, column, key)
     }
 
-    fn scan(
-        &self,
-        column: Column,
-        from: &[u8],
-        to: &[u8],
-        visit: &mut Visitor<'_>,
-    ) -> Result<(), StoreError> {
+    fn scan(&self, column: Column, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<()> {
         // Release the lock first, so that `visit` may use the store.
         let current = Arc::clone(&self.lock().current);
         current.scan(column, from, to, visit)
@@ -112,7 +100,7 @@ impl Reader for MemoryStore {
 }
 
 impl Store for MemoryStore {
-    fn write(&self, batch: Batch, durability: Durability) -> Result<(), StoreError> {
+    fn write(&self, batch: Batch, durability: Durability) -> Result<()> {
         let state = &mut *self.lock();
         let current = Arc::make_mut(&mut state.current);
         for write in batch.writes {
@@ -128,10 +116,7 @@ impl Store for MemoryStore {
         Ok(())
     }
 
-    fn view(
-        &self,
-        read: &mut dyn FnMut(&dyn Reader) -> Result<(), StoreError>,
-    ) -> Result<(), StoreError> {
+    fn view(&self, read: &mut dyn FnMut(&dyn Reader) -> Result<()>) -> Result<()> {
         let current = Arc::clone(&self.lock().current);
         read(&*current)
     }

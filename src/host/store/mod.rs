@@ -25,6 +25,9 @@ pub use memory::MemoryStore;
 #[cfg(not(sim))]
 pub use rocks::{RequiredFiles, RocksStore};
 
+/// The result of a store operation.
+pub type Result<T> = std::result::Result<T, StoreError>;
+
 /// Why the store failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StoreError {
@@ -48,10 +51,7 @@ pub enum StoreError {
 impl StoreError {
     /// Returns true if data is corrupt or lost, so that a retry cannot help.
     pub fn is_corruption(&self) -> bool {
-        match self {
-            Self::Corrupt { .. } | Self::Lost { .. } => true,
-            Self::Io(_) | Self::Full(_) | Self::Locked(_) => false,
-        }
+        matches!(self, Self::Corrupt { .. } | Self::Lost { .. })
     }
 
     /// Creates the error for a value that cannot be decoded.
@@ -64,10 +64,7 @@ impl From<StoreError> for std::io::Error {
     fn from(error: StoreError) -> Self {
         match &error {
             StoreError::Full(_) => Self::new(std::io::ErrorKind::StorageFull, error),
-            StoreError::Io(_)
-            | StoreError::Locked(_)
-            | StoreError::Corrupt { .. }
-            | StoreError::Lost { .. } => Self::other(error),
+            _ => Self::other(error),
         }
     }
 }
@@ -142,7 +139,7 @@ impl Batch {
         key: impl Into<Vec<u8>>,
         what: &'static str,
         value: &T,
-    ) -> Result<(), StoreError> {
+    ) -> Result<()> {
         self.put(column, key, encode(what, value)?);
         Ok(())
     }
@@ -197,7 +194,7 @@ pub enum Durability {
 pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// A [`Visitor`] that may fail: see [`try_scan`].
-pub type TryVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, StoreError> + 'a;
+pub type TryVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>> + 'a;
 
 /// Read access. Each call sees a consistent state. All calls may block on the disk.
 pub trait Reader {
@@ -205,19 +202,13 @@ pub trait Reader {
     ///
     /// # Errors
     /// The disk failed or a block is corrupt.
-    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>>;
 
     /// Visits the keys in `from..to` in ascending order.
     ///
     /// # Errors
     /// The disk failed or a block is corrupt.
-    fn scan(
-        &self,
-        column: Column,
-        from: &[u8],
-        to: &[u8],
-        visit: &mut Visitor<'_>,
-    ) -> Result<(), StoreError>;
+    fn scan(&self, column: Column, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<()>;
 }
 
 /// A store with write access and snapshots.
@@ -227,23 +218,20 @@ pub trait Store: Reader + Send + Sync + 'static {
     /// # Errors
     /// The disk failed. It is unknown what reached it, so the caller must not acknowledge anything
     /// that depends on this write.
-    fn write(&self, batch: Batch, durability: Durability) -> Result<(), StoreError>;
+    fn write(&self, batch: Batch, durability: Durability) -> Result<()>;
 
     /// Calls `read` with a snapshot of the store, which later writes do not change.
     ///
     /// # Errors
     /// Returns the error from `read`.
-    fn view(
-        &self,
-        read: &mut dyn FnMut(&dyn Reader) -> Result<(), StoreError>,
-    ) -> Result<(), StoreError>;
+    fn view(&self, read: &mut dyn FnMut(&dyn Reader) -> Result<()>) -> Result<()>;
 }
 
 /// Returns `value` as JSON. `what` names it in the error.
 ///
 /// # Errors
 /// Serialization failed.
-pub fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<u8>, StoreError> {
+pub fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<u8>> {
     serde_json::to_vec(value).map_err(|error| StoreError::corrupt(what, error))
 }
 
@@ -251,7 +239,7 @@ pub fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<u8>, St
 ///
 /// # Errors
 /// `json` is not a valid `T`, so the data is corrupt.
-pub fn decode<T: DeserializeOwned>(what: &'static str, json: &[u8]) -> Result<T, StoreError> {
+pub fn decode<T: DeserializeOwned>(what: &'static str, json: &[u8]) -> Result<T> {
     serde_json::from_slice(json).map_err(|error| StoreError::corrupt(what, error))
 }
 
@@ -264,7 +252,7 @@ pub fn load<T: DeserializeOwned>(
     column: Column,
     key: &[u8],
     what: &'static str,
-) -> Result<Option<T>, StoreError> {
+) -> Result<Option<T>> {
     reader.get(column, key)?.map(|json| decode(what, &json)).transpose()
 }
 
@@ -278,7 +266,7 @@ pub fn try_scan(
     from: &[u8],
     to: &[u8],
     visit: &mut TryVisitor<'_>,
-) -> Result<(), StoreError> {
+) -> Result<()> {
     let mut failed = Ok(());
     reader.scan(column, from, to, &mut |key, value| {
         visit(key, value).unwrap_or_else(|error| {

@@ -28,7 +28,7 @@ use rocksdb::{
 };
 
 use super::durable_seq::{self, SeqFile};
-use super::{Batch, Column, Durability, Reader, Store, StoreError, Visitor, WriteOp, wal};
+use super::{Batch, Column, Durability, Reader, Result, Store, StoreError, Visitor, WriteOp, wal};
 
 /// Size of the block cache, which all columns share. It can be small, because records are small and
 /// are mostly read soon after they were written.
@@ -87,7 +87,7 @@ impl RocksStore {
     ///
     /// # Errors
     /// The store is locked by another process, unreadable, corrupt or incomplete.
-    pub fn open(dir: &Path) -> Result<Self, StoreError> {
+    pub fn open(dir: &Path) -> Result<Self> {
         Self::open_requiring(dir, RequiredFiles::default())
     }
 
@@ -95,7 +95,7 @@ impl RocksStore {
     ///
     /// # Errors
     /// Same as [`Self::open`]. A missing file is reported as [`StoreError::Corrupt`].
-    pub fn open_requiring(dir: &Path, required: RequiredFiles) -> Result<Self, StoreError> {
+    pub fn open_requiring(dir: &Path, required: RequiredFiles) -> Result<Self> {
         let seq_path = durable_seq::path_for(dir);
         let durable = durable_seq::read(&seq_path)?;
         if required.seq_file && durable.is_none() {
@@ -117,7 +117,7 @@ impl RocksStore {
 
     /// Returns the number of the first log in `dir` that the database still needs. Older logs
     /// may still exist.
-    fn first_live_log(dir: &Path) -> Result<u64, StoreError> {
+    fn first_live_log(dir: &Path) -> Result<u64> {
         let number = Self::open_for_salvage(dir)?.db.property_int_value(MIN_LOG_NUMBER_TO_KEEP)?;
         Ok(number.unwrap_or(0))
     }
@@ -126,7 +126,7 @@ impl RocksStore {
     ///
     /// # Errors
     /// The store does not exist, is unreadable, or is corrupt.
-    pub fn open_read_only(dir: &Path) -> Result<Self, StoreError> {
+    pub fn open_read_only(dir: &Path) -> Result<Self> {
         Self::read_only(dir, DBRecoveryMode::TolerateCorruptedTailRecords)
     }
 
@@ -134,11 +134,11 @@ impl RocksStore {
     ///
     /// # Errors
     /// The store does not exist, or is too corrupt to be opened.
-    pub fn open_for_salvage(dir: &Path) -> Result<Self, StoreError> {
+    pub fn open_for_salvage(dir: &Path) -> Result<Self> {
         Self::read_only(dir, DBRecoveryMode::SkipAnyCorruptedRecord)
     }
 
-    fn read_only(dir: &Path, mode: DBRecoveryMode) -> Result<Self, StoreError> {
+    fn read_only(dir: &Path, mode: DBRecoveryMode) -> Result<Self> {
         wal::check_types(dir)?;
         let mut attempt = 1;
         loop {
@@ -160,7 +160,7 @@ impl RocksStore {
     ///
     /// # Errors
     /// The disk failed, or the store cannot be repaired.
-    pub fn repair(dir: &Path) -> Result<Self, StoreError> {
+    pub fn repair(dir: &Path) -> Result<Self> {
         wal::repair_types(dir)?;
         let (options, columns) = Self::options(false, DBRecoveryMode::SkipAnyCorruptedRecord);
         if DB::open_cf_descriptors(&options, dir, columns).is_err() {
@@ -207,22 +207,13 @@ impl RocksStore {
         self.db.cf_handle(column.name()).expect("every column was opened with the store")
     }
 
-    fn get_with(
-        &self,
-        options: &ReadOptions,
-        column: Column,
-        key: &[u8],
-    ) -> Result<Option<Vec<u8>>, StoreError> {
-        Ok(self.db.get_cf_opt(self.column(column), key, options)?)
-    }
-
     fn scan_with(
         &self,
         mut options: ReadOptions,
         column: Column,
         (from, to): (&[u8], &[u8]),
         visit: &mut Visitor<'_>,
-    ) -> Result<(), StoreError> {
+    ) -> Result<()> {
         options.set_iterate_lower_bound(from);
         options.set_iterate_upper_bound(to);
         let mode = IteratorMode::From(from, Direction::Forward);
@@ -237,17 +228,11 @@ impl RocksStore {
 }
 
 impl Reader for RocksStore {
-    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.get_with(&ReadOptions::default(), column, key)
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        Ok(self.db.get_cf(self.column(column), key)?)
     }
 
-    fn scan(
-        &self,
-        column: Column,
-        from: &[u8],
-        to: &[u8],
-        visit: &mut Visitor<'_>,
-    ) -> Result<(), StoreError> {
+    fn scan(&self, column: Column, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<()> {
         self.scan_with(ReadOptions::default(), column, (from, to), visit)
     }
 }
@@ -257,32 +242,20 @@ struct RocksSnapshot<'a> {
     snapshot: SnapshotWithThreadMode<'a, DB>,
 }
 
-impl RocksSnapshot<'_> {
-    fn options(&self) -> ReadOptions {
+impl Reader for RocksSnapshot<'_> {
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        Ok(self.snapshot.get_cf(self.store.column(column), key)?)
+    }
+
+    fn scan(&self, column: Column, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<()> {
         let mut options = ReadOptions::default();
         options.set_snapshot(&self.snapshot);
-        options
-    }
-}
-
-impl Reader for RocksSnapshot<'_> {
-    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.store.get_with(&self.options(), column, key)
-    }
-
-    fn scan(
-        &self,
-        column: Column,
-        from: &[u8],
-        to: &[u8],
-        visit: &mut Visitor<'_>,
-    ) -> Result<(), StoreError> {
-        self.store.scan_with(self.options(), column, (from, to), visit)
+        self.store.scan_with(options, column, (from, to), visit)
     }
 }
 
 impl Store for RocksStore {
-    fn write(&self, batch: Batch, durability: Durability) -> Result<(), StoreError> {
+    fn write(&self, batch: Batch, durability: Durability) -> Result<()> {
         let mut raw = WriteBatch::default();
         for write in batch.writes {
             match write {
@@ -306,10 +279,7 @@ impl Store for RocksStore {
         }
     }
 
-    fn view(
-        &self,
-        read: &mut dyn FnMut(&dyn Reader) -> Result<(), StoreError>,
-    ) -> Result<(), StoreError> {
+    fn view(&self, read: &mut dyn FnMut(&dyn Reader) -> Result<()>) -> Result<()> {
         read(&RocksSnapshot { store: self, snapshot: self.db.snapshot() })
     }
 }

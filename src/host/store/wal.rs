@@ -28,8 +28,8 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use super::StoreError;
 use super::durable_seq::DurableSeq;
+use super::{Result, StoreError};
 
 /// Keeps the data that the last truncation removed, for inspection.
 const TORN_FILE: &str = "cut-off.torn";
@@ -58,8 +58,8 @@ const BATCH_HEADER_BYTES: usize = 12;
 pub fn recover(
     dir: &Path,
     durable: Option<&DurableSeq>,
-    first_live: impl FnOnce() -> Result<u64, StoreError>,
-) -> Result<(), StoreError> {
+    first_live: impl FnOnce() -> Result<u64>,
+) -> Result<()> {
     let failed = |error| StoreError::Io(format!("{}: {error}", dir.display()));
     let after_power_cut = durable.is_none_or(DurableSeq::may_be_stale);
     check_manifest(dir, after_power_cut)?;
@@ -117,7 +117,7 @@ pub fn recover(
 ///
 /// # Errors
 /// Such a fragment exists. [`repair_types`] fixes it.
-pub fn check_types(dir: &Path) -> Result<(), StoreError> {
+pub fn check_types(dir: &Path) -> Result<()> {
     match recycled_fragments(dir)?.first() {
         Some((file, at)) => Err(corrupt(file, format!("invalid record type at byte {at}"))),
         None => Ok(()),
@@ -129,7 +129,7 @@ pub fn check_types(dir: &Path) -> Result<(), StoreError> {
 ///
 /// # Errors
 /// The disk failed.
-pub fn repair_types(dir: &Path) -> Result<(), StoreError> {
+pub fn repair_types(dir: &Path) -> Result<()> {
     for (path, at) in recycled_fragments(dir)? {
         let repair = || {
             let mut bytes = fs::read(&path)?;
@@ -142,7 +142,7 @@ pub fn repair_types(dir: &Path) -> Result<(), StoreError> {
 }
 
 /// Returns the file and byte offset of each recycled-log fragment type.
-fn recycled_fragments(dir: &Path) -> Result<Vec<(PathBuf, usize)>, StoreError> {
+fn recycled_fragments(dir: &Path) -> Result<Vec<(PathBuf, usize)>> {
     let failed = |error| StoreError::Io(format!("{}: {error}", dir.display()));
     let logs = logs(dir).map_err(failed)?.into_iter().map(|(_, log)| log);
     let mut found = Vec::new();
@@ -182,7 +182,7 @@ fn truncate(dir: &Path, logs: &[(u64, PathBuf)], mut at: usize) -> io::Result<()
 
 /// Checks the manifest, which has the same format as a log. RocksDB syncs it after every record, so
 /// only a power cut can tear it.
-fn check_manifest(dir: &Path, after_power_cut: bool) -> Result<(), StoreError> {
+fn check_manifest(dir: &Path, after_power_cut: bool) -> Result<()> {
     let failed = |error| StoreError::Io(format!("{}: {error}", dir.display()));
     let Some(manifest) = manifest(dir).map_err(failed)? else { return Ok(()) };
     match scan(&fs::read(&manifest).map_err(failed)?, |_, _| true) {
@@ -315,10 +315,7 @@ mod tests {
     }
 
     /// Runs [`recover`] on two logs, and returns their new contents.
-    fn recovered(
-        logs: [&[u8]; 2],
-        durable: Option<&DurableSeq>,
-    ) -> Result<[Vec<u8>; 2], StoreError> {
+    fn recovered(logs: [&[u8]; 2], durable: Option<&DurableSeq>) -> Result<[Vec<u8>; 2]> {
         let dir = tempfile::tempdir().unwrap();
         let paths = ["000009.log", "000010.log"].map(|name| dir.path().join(name));
         paths.iter().zip(logs).for_each(|(path, bytes)| fs::write(path, bytes).unwrap());

@@ -84,12 +84,8 @@ pub async fn index(service: Service, headers: HeaderMap) -> HttpResult {
 )]
 pub async fn file(name: String, service: Service, headers: HeaderMap) -> HttpResult {
     let file = Asset::find(&name).ok_or(HttpError::NoSuchPath)?;
-    serve(
-        file,
-        &TAG,
-        &headers,
-        origin::content_security_policy(&service.status(), service.scheme()),
-    )
+    let policy = origin::content_security_policy(&service.status(), service.scheme());
+    serve(file, &TAG, &headers, policy)
 }
 
 /// Returns the file, compressed if the client accepts gzip, or 304 if the client has it already.

@@ -57,31 +57,14 @@ impl ParsedFile {
         if !bytes.starts_with(&[0xFF, 0xD8]) {
             return Err(JpegError::NotJpeg);
         }
-        let mut parser = Parser {
-            bytes,
-            position: 2,
-            pixels_max,
-            frame: None,
-            tables: Vec::new(),
-            decoding: Vec::new(),
-            current_tables: [None; 32],
-            table_uses: Vec::new(),
-            quant_tables: [None; 4],
-            luma_steps: None,
-            declares_luma: None,
-            restart_interval: 0,
-            scans: 0,
-            sections: Vec::new(),
-            coefficients: Vec::new(),
-            luma_codes: Vec::new(),
-            low_bits: [[None; 64]; 4],
-            unstuffed: Vec::new(),
-        };
+        let low_bits = vec![[None; 64]; 4];
+        let mut parser = Parser { bytes, position: 2, pixels_max, low_bits, ..Parser::default() };
         while parser.read_segment()? {}
         parser.finish()
     }
 }
 
+#[derive(Default)]
 struct Parser<'a> {
     bytes: &'a [u8],
     position: usize,
@@ -103,7 +86,7 @@ struct Parser<'a> {
     luma_codes: Vec<Range<usize>>,
     /// The number of low bits not yet decoded, indexed `[component][coefficient]`. `None` before
     /// the coefficient's first scan.
-    low_bits: [[Option<u32>; 64]; 4],
+    low_bits: Vec<[Option<u32>; 64]>,
     unstuffed: Vec<u8>,
 }
 

@@ -120,11 +120,7 @@ pub(super) struct ScanComponent {
 
 impl FrameHeader {
     /// Parses the body of an SOF segment. Rejects images with more than `pixels_max` pixels.
-    pub fn read(
-        header: &[u8],
-        progressive: bool,
-        pixels_max: u64,
-    ) -> Result<FrameHeader, JpegError> {
+    pub fn read(header: &[u8], progressive: bool, pixels_max: u64) -> Result<Self, JpegError> {
         const INVALID: JpegError = JpegError::Corrupt("the frame header is invalid");
         let &[precision, h1, h0, w1, w0, count, ref list @ ..] = header else {
             return Err(INVALID);

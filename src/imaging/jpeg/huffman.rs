@@ -145,7 +145,7 @@ pub(super) struct LookupTable {
 impl LookupTable {
     pub fn new(table: &HuffmanTable) -> LookupTable {
         let mut lookup =
-            LookupTable { short: [LookupEntry::default(); 1 << LOOKUP_BITS], long: Vec::new() };
+            Self { short: [LookupEntry::default(); 1 << LOOKUP_BITS], long: Vec::new() };
         table.for_each_code(|symbol, code, length| {
             let entry = LookupEntry { symbol, length: length as u8, value: 0 };
             if length > LOOKUP_BITS {

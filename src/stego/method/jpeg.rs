@@ -20,10 +20,10 @@ use crate::imaging::pdq::hash_samples;
 use crate::limits;
 use crate::record::{Method, PdqHash};
 use crate::stego::capacity::{Capacity, EmbedPlan};
-use crate::stego::error::StegoError;
-use crate::stego::payload::compress::{self, Secret};
+use crate::stego::error::{Result, StegoError};
+use crate::stego::payload::compress::{self, ReserveFn, Secret};
 use crate::stego::payload::envelope::{self, Ciphertext, Descriptor, HEAD_BYTES, TAG_BYTES};
-use crate::stego::payload::keys::{Keystream, MasterKey, Passphrase, SALT_BYTES};
+use crate::stego::payload::keys::{Keystream, MasterKey, Passphrase};
 
 const SALT_DOMAIN: &[u8] = b"stegcluster/2/jpeg salt";
 const FRESH_DOMAIN: &[u8] = b"stegcluster/2/fresh jpeg salt";
@@ -41,10 +41,11 @@ pub(crate) struct JpegCover {
     jpeg: Jpeg,
     file_bytes: usize,
     /// The shape of the image when it is decoded and upright.
-    shape: Shape,
+    pub shape: Shape,
     /// The low byte of each carrier.
     lsbs: Vec<u8>,
-    safe_bytes: u64,
+    /// The largest packed size that trained detectors are unlikely to detect.
+    pub safe_bytes: u64,
     costs: OnceLock<CostMap>,
     pdq: OnceLock<Option<PdqHash>>,
 }
@@ -86,18 +87,13 @@ impl JpegCover {
     /// # Errors
     /// [`StegoError::UnsuitableJpeg`] if this kind of JPEG is unsupported, or [`StegoError::Image`]
     /// if the file is corrupt or too large.
-    pub fn open(file: &[u8]) -> Result<Self, StegoError> {
+    pub fn open(file: &[u8]) -> Result<Self> {
         let shape = ImageFile::open(file)?.upright_shape();
         let jpeg = read(file)?;
         let lsbs = lsbs(&jpeg.luma().values);
         let safe_bytes = safe_bytes(&jpeg).min(Capacity::new(&shape, &PLAN).secret_bytes_max());
         let (costs, pdq) = Default::default();
         Ok(Self { jpeg, file_bytes: file.len(), shape, lsbs, safe_bytes, costs, pdq })
-    }
-
-    /// Returns the shape of the upright image.
-    pub fn shape(&self) -> Shape {
-        self.shape
     }
 
     /// Returns the cost of changing each carrier. The costs are computed at the first call.
@@ -115,17 +111,12 @@ impl JpegCover {
         *self.pdq.get_or_init(compute)
     }
 
-    /// Returns the largest packed size that trained detectors are unlikely to detect.
-    pub fn safe_bytes(&self) -> u64 {
-        self.safe_bytes
-    }
-
     /// Embeds a secret in a copy of the cover.
     ///
     /// # Errors
     /// [`StegoError::CoverTooSmall`] if the secret does not fit, [`StegoError::UnsuitableJpeg`] if
     /// the file's Huffman tables lack codes for the changes.
-    pub fn embed(&self, params: &JpegParams<'_>) -> Result<JpegStego, StegoError> {
+    pub fn embed(&self, params: &JpegParams<'_>) -> Result<JpegStego> {
         let plan = EmbedPlan { encrypted: params.passphrase.is_some(), ..PLAN };
         let capacity = Capacity::new(&self.shape, &plan);
         let packed = compress::pack(params.secret, params.name, capacity.secret_bytes_max());
@@ -137,13 +128,7 @@ impl JpegCover {
             changes = positions.into_iter().map(|pos| (pos, values[pos])).collect();
         }
         let master = master_key(&self.jpeg, &values, params.passphrase);
-        let body_bytes = packed.bytes.len() + TAG_BYTES;
-        let descriptor = Descriptor {
-            flags: packed.flags,
-            method: Method::Jpeg,
-            bits: Bits::ONE,
-            body_bytes: u32::try_from(body_bytes).expect("SECRET_BYTES_MAX is far below 4 GiB"),
-        };
+        let descriptor = Descriptor::new(&packed, Method::Jpeg, Bits::ONE);
         let ciphertext = envelope::seal(&master, params.seed, &descriptor, &packed.bytes);
         let effort = if plan.encrypted { SearchEffort::Thorough } else { SearchEffort::Fast };
         let file = self.write(changes, &master, &ciphertext, effort)?;
@@ -158,7 +143,7 @@ impl JpegCover {
         master: &MasterKey,
         ciphertext: &Ciphertext,
         effort: SearchEffort,
-    ) -> Result<Vec<u8>, StegoError> {
+    ) -> Result<Vec<u8>> {
         let (values, fixed) = (&self.jpeg.luma().values, changes.len());
         let mut costs = Cow::Borrowed(self.costs());
         for _ in 0..ATTEMPTS {
@@ -173,8 +158,7 @@ impl JpegCover {
             }));
             match self.jpeg.write(&changes) {
                 Err(JpegError::Uncodable { positions }) => {
-                    let carriers: Vec<usize> =
-                        positions.into_iter().filter_map(carrier_at).collect();
+                    let carriers: Vec<_> = positions.into_iter().filter_map(carrier_at).collect();
                     // Only salt changes were uncodable, so a retry would fail too.
                     if carriers.is_empty() {
                         break;
@@ -197,8 +181,8 @@ const PLAN: EmbedPlan = EmbedPlan { method: Method::Jpeg, bits: Bits::ONE, encry
 pub(crate) fn extract(
     file: &[u8],
     passphrase: Option<&Passphrase>,
-    reserve: &mut dyn FnMut(u64) -> bool,
-) -> Result<Secret, StegoError> {
+    reserve: ReserveFn<'_>,
+) -> Result<Secret> {
     let jpeg = match read(file) {
         // Embedding rejects such a file, so it cannot have a payload.
         Err(StegoError::UnsuitableJpeg { .. }) => return Err(StegoError::NoPayload),
@@ -220,7 +204,7 @@ pub(crate) fn extract(
     compress::unpack(envelope::open_body(&master, &head, body)?, descriptor.flags, reserve)
 }
 
-fn read(file: &[u8]) -> Result<Jpeg, StegoError> {
+fn read(file: &[u8]) -> Result<Jpeg> {
     let jpeg = Jpeg::read(file, limits::COVER_PIXELS_MAX).map_err(from_jpeg_error)?;
     let blocks = [jpeg.width(), jpeg.height()].map(|side| usize::from(side.div_ceil(8)));
     if [jpeg.luma().blocks_wide, jpeg.luma().blocks_high] != blocks {
@@ -287,10 +271,8 @@ fn master_key(jpeg: &Jpeg, values: &[i16], passphrase: Option<&Passphrase>) -> M
     bytes.extend(jpeg.luma().steps.iter().flat_map(|step| step.to_be_bytes()));
     let salted = values.as_chunks::<64>().0.iter().flat_map(|block| [block[0], block[SALT_MODE]]);
     bytes.extend(salted.flat_map(i16::to_be_bytes));
-    let digest: [u8; 32] = Sha256::digest(&bytes).into();
-    let mut salt = [0; SALT_BYTES];
-    salt.copy_from_slice(&digest[..SALT_BYTES]);
-    MasterKey::new(Some(passphrase), &salt)
+    let digest = Sha256::digest(&bytes);
+    MasterKey::new(Some(passphrase), digest.first_chunk().expect("a digest is longer than a salt"))
 }
 
 /// Changes a few salt coefficients, chosen by `seed`, and returns their indices. Otherwise all
@@ -336,7 +318,7 @@ mod tests {
         JpegParams { secret, name: None, passphrase: None, seed: b"seed", is_common: false }
     }
 
-    fn extract_bytes(file: &[u8], passphrase: Option<&Passphrase>) -> Result<Vec<u8>, StegoError> {
+    fn extract_bytes(file: &[u8], passphrase: Option<&Passphrase>) -> Result<Vec<u8>> {
         extract(file, passphrase, &mut |_| true).map(|secret| secret.bytes)
     }
 

@@ -4,7 +4,7 @@
 //! time, as one 64-bit word. [`CarrierRegion`] lets the other methods change single samples by 1.
 
 use crate::imaging::decode::Shape;
-use crate::stego::error::StegoError;
+use crate::stego::error::{Result, StegoError};
 
 /// The batch size for carriers that are not contiguous in memory. Must be a multiple of 8.
 const GROUP_CARRIERS: usize = 4096;
@@ -21,7 +21,7 @@ impl Bits {
     ///
     /// # Errors
     /// [`StegoError::UnsupportedBits`] unless `bits` is 1 to 4.
-    pub fn new(bits: u8) -> Result<Self, StegoError> {
+    pub fn new(bits: u8) -> Result<Self> {
         if (1..=4).contains(&bits) {
             Ok(Self(bits))
         } else {

@@ -23,106 +23,47 @@ struct EmbedSite {
 }
 
 /// Draws one carrier from each of `count` strata, in ascending order. Stratum `i` starts at
-/// `floor(i * carriers / count)`.
-struct StratifiedSampler {
-    keystream: Keystream,
-    count: u32,
-    remaining: u32,
-    /// Each stratum has `quotient` carriers, and `remainder` strata have one more.
-    quotient: u32,
-    remainder: u32,
-    start: u32,
-    /// The rounding error of `start`, in units of `1 / count`.
-    error: u32,
-}
-
-impl StratifiedSampler {
-    /// `count` must be at most `carriers`.
-    fn new(key: &Key, carriers: u32, count: u32) -> Self {
-        let (quotient, remainder) = (carriers / count.max(1), carriers % count.max(1));
-        Self {
-            keystream: Keystream::new(key),
-            count,
-            remaining: count,
-            quotient,
-            remainder,
-            start: 0,
-            error: 0,
-        }
-    }
-}
-
-impl Iterator for StratifiedSampler {
-    type Item = EmbedSite;
-
-    #[inline]
-    fn next(&mut self) -> Option<EmbedSite> {
-        self.remaining = self.remaining.checked_sub(1)?;
-        let start = self.start;
+/// `floor(i * carriers / count)`. `count` must be at most `carriers`.
+fn stratified(key: &Key, carriers: u32, count: u32) -> impl Iterator<Item = EmbedSite> + use<> {
+    let mut keystream = Keystream::new(key);
+    let (quotient, remainder) = (carriers / count.max(1), carriers % count.max(1));
+    let mut end = 0;
+    // The rounding error of `end`, in units of `1 / count`.
+    let mut error = 0;
+    (0..count).map(move |_| {
+        let start = end;
         // Advance as in Bresenham's algorithm: a division per bit would double the run time.
-        self.start += self.quotient;
-        self.error += self.remainder;
-        let carry = u32::from(self.error >= self.count);
-        self.error -= self.count * carry;
-        self.start += carry;
-        let draw = u64::from(self.keystream.next());
-        let offset = ((draw >> 1) * u64::from(self.start - start)) >> 31;
-        Some(EmbedSite { carrier: start + offset as u32, up: draw & 1 == 1 })
-    }
+        error += remainder;
+        let carry = u32::from(error >= count);
+        error -= count * carry;
+        end += quotient + carry;
+        let draw = u64::from(keystream.next());
+        let offset = ((draw >> 1) * u64::from(end - start)) >> 31;
+        EmbedSite { carrier: start + offset as u32, up: draw & 1 == 1 }
+    })
 }
 
 fn head_sites(master: &MasterKey, carriers: u32) -> Vec<EmbedSite> {
-    StratifiedSampler::new(&master.expand(b"spread head", b""), carriers, HEAD_BITS).collect()
+    stratified(&master.expand(b"spread head", b""), carriers, HEAD_BITS).collect()
 }
 
-/// Iterates over the body's sites, which depend on the nonce. It samples only among the carriers
-/// that the head does not use.
-struct BodySites<'a> {
-    sampler: StratifiedSampler,
-    /// The head sites not yet skipped.
-    head: &'a [EmbedSite],
-    /// The number of head sites before the current site.
-    skipped: u32,
-    /// The sampled index at which the next head site must be skipped.
-    next_skip: u32,
-}
-
-impl<'a> BodySites<'a> {
-    fn new(
-        master: &MasterKey,
-        nonce: &Nonce,
-        carriers: u32,
-        head: &'a [EmbedSite],
-        bits: u32,
-    ) -> Self {
-        let sampler = StratifiedSampler::new(
-            &master.expand(b"spread body", nonce),
-            carriers - HEAD_BITS,
-            bits,
-        );
-        let mut sites = Self { sampler, head, skipped: 0, next_skip: 0 };
-        sites.update_next_skip();
-        sites
-    }
-
-    fn update_next_skip(&mut self) {
-        self.next_skip = self.head.first().map_or(u32::MAX, |head| head.carrier - self.skipped);
-    }
-}
-
-impl Iterator for BodySites<'_> {
-    type Item = EmbedSite;
-
-    #[inline]
-    fn next(&mut self) -> Option<EmbedSite> {
-        let drawn = self.sampler.next()?;
-        while drawn.carrier >= self.next_skip {
-            self.head = &self.head[1..];
-            self.skipped += 1;
-            self.update_next_skip();
+/// Draws the body's sites from the carriers that `head` does not use.
+fn body_sites(
+    master: &MasterKey,
+    nonce: &Nonce,
+    carriers: u32,
+    head: &[EmbedSite],
+    bits: u32,
+) -> impl Iterator<Item = EmbedSite> {
+    let key = master.expand(b"spread body", nonce);
+    let mut skipped = 0_u32;
+    stratified(&key, carriers - HEAD_BITS, bits).map(move |site| {
+        // Each head site at or before this site shifts it by one carrier.
+        while head.get(skipped as usize).is_some_and(|h| h.carrier <= site.carrier + skipped) {
+            skipped += 1;
         }
-        Some(EmbedSite { carrier: drawn.carrier + self.skipped, up: drawn.up })
-    }
+        EmbedSite { carrier: site.carrier + skipped, ..site }
+    })
 }
 
 /// Writes head and body into the image.
@@ -140,7 +81,7 @@ pub(crate) fn write(
     let head_sites = head_sites(master, region.carriers);
     write_bits(raster, region, head_sites.iter().copied(), head);
     let bits = u32::try_from(body.len() * 8).expect("callers check capacity first");
-    let sites = BodySites::new(master, nonce, region.carriers, &head_sites, bits);
+    let sites = body_sites(master, nonce, region.carriers, &head_sites, bits);
     write_bits(raster, region, sites, body);
 }
 
@@ -215,7 +156,7 @@ pub(crate) fn read_body(
 ) -> Vec<u8> {
     let bits = u32::try_from(bytes * 8).expect("callers check capacity first");
     let mut body = vec![0; bytes];
-    let sites = BodySites::new(master, nonce, region.carriers, &head.0, bits);
+    let sites = body_sites(master, nonce, region.carriers, &head.0, bits);
     read_bits(raster, region, sites, &mut body);
     body
 }
@@ -257,7 +198,7 @@ mod tests {
             let master = MasterKey::well_known();
             let bits = (f64::from(carriers - HEAD_BITS) * fraction) as u32;
             let head = head_sites(&master, carriers);
-            let body: Vec<_> = BodySites::new(&master, &nonce, carriers, &head, bits).collect();
+            let body: Vec<_> = body_sites(&master, &nonce, carriers, &head, bits).collect();
             prop_assert!(head.is_sorted_by(|a, b| a.carrier < b.carrier));
             prop_assert!(body.is_sorted_by(|a, b| a.carrier < b.carrier));
             let all: BTreeSet<u32> = head.iter().chain(&body).map(|site| site.carrier).collect();
@@ -269,8 +210,7 @@ mod tests {
     #[test]
     fn each_stratum_has_one_site_and_signs_are_balanced() {
         let sites: Vec<_> =
-            StratifiedSampler::new(&MasterKey::well_known().expand(b"x", b""), 100_003, 1000)
-                .collect();
+            stratified(&MasterKey::well_known().expand(b"x", b""), 100_003, 1000).collect();
         for (index, site) in sites.iter().enumerate() {
             let start = index * 100_003 / 1000;
             assert!((start..start + 101).contains(&(site.carrier as usize)), "{index}");

@@ -9,9 +9,9 @@ use flate2::write::DeflateEncoder;
 
 use super::mime::sniff_mime;
 use crate::limits;
-use crate::stego::error::StegoError;
+use crate::stego::error::{Result, StegoError};
 
-/// The output of [`pack`]. `Debug` does not show the bytes.
+/// The output of [`pack`]. It has no `Debug`, so that the secret cannot be logged.
 pub(crate) struct PackedSecret<'a> {
     pub bytes: Cow<'a, [u8]>,
     pub flags: PackFlags,
@@ -71,12 +71,6 @@ pub fn sanitise_name(name: &str) -> Option<String> {
     (is_name && clean.len() <= NAME_BYTES_MAX).then(|| clean.to_owned())
 }
 
-impl std::fmt::Debug for PackedSecret<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("PackedSecret").field("flags", &self.flags).finish_non_exhaustive()
-    }
-}
-
 /// Packs `secret` for a cover of `capacity` bytes. Omits `name` if only the secret fits.
 ///
 /// High-entropy data is deflated only if it would not fit otherwise, because the attempt is slow:
@@ -112,17 +106,16 @@ fn maybe_deflate(plain: Cow<'_, [u8]>, is_random: bool, capacity: u64) -> Packed
 /// While a secret is inflated, its buffer grows by at least this much at a time.
 const GROWTH_BYTES: usize = 64 * 1024;
 
+/// A callback that reserves additional bytes of memory. It returns false to reject the allocation.
+pub(crate) type ReserveFn<'a> = &'a mut dyn FnMut(u64) -> bool;
+
 /// Reverses [`pack`]. Inflates at most [`limits::SECRET_BYTES_MAX`] bytes. Before the buffer grows,
 /// `reserve` is called with the number of additional bytes.
 ///
 /// # Errors
 /// [`StegoError::NoPayload`] if the deflate stream is corrupt or its content too large;
 /// [`StegoError::OutOfMemory`] if `reserve` returns false.
-pub(crate) fn unpack(
-    bytes: Vec<u8>,
-    flags: PackFlags,
-    reserve: &mut dyn FnMut(u64) -> bool,
-) -> Result<Secret, StegoError> {
+pub(crate) fn unpack(bytes: Vec<u8>, flags: PackFlags, reserve: ReserveFn<'_>) -> Result<Secret> {
     let mut bytes = if flags.compressed { inflate(&bytes, reserve)? } else { bytes };
     if !flags.named {
         return Ok(Secret { name: None, bytes });
@@ -134,7 +127,7 @@ pub(crate) fn unpack(
     Ok(Secret { name: sanitise_name(&name), bytes })
 }
 
-fn inflate(bytes: &[u8], reserve: &mut dyn FnMut(u64) -> bool) -> Result<Vec<u8>, StegoError> {
+fn inflate(bytes: &[u8], reserve: ReserveFn<'_>) -> Result<Vec<u8>> {
     let mut secret = Vec::new();
     let mut decoder = DeflateDecoder::new(bytes);
     loop {

@@ -11,10 +11,10 @@ use chacha20poly1305::{KeyInit, Tag, XChaCha20Poly1305, XNonce};
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 
-use super::compress::PackFlags;
+use super::compress::{PackFlags, PackedSecret};
 use super::keys::{Key, MasterKey};
 use crate::record::Method;
-use crate::stego::error::StegoError;
+use crate::stego::error::{Result, StegoError};
 use crate::stego::method::lsb::Bits;
 
 pub(crate) const NONCE_BYTES: usize = 24;
@@ -26,6 +26,8 @@ pub(crate) const HEAD_BYTES: usize = NONCE_BYTES + DESCRIPTOR_BYTES + TAG_BYTES;
 
 const VERSION: u8 = 2;
 
+/// An encrypted head.
+pub(crate) type Head = [u8; HEAD_BYTES];
 /// An XChaCha20 nonce.
 pub(crate) type Nonce = [u8; NONCE_BYTES];
 
@@ -54,6 +56,13 @@ fn method_id(method: Method) -> u8 {
 }
 
 impl Descriptor {
+    /// Describes the body that encrypting `packed` will produce.
+    pub fn new(packed: &PackedSecret<'_>, method: Method, bits: Bits) -> Self {
+        let body_bytes = packed.bytes.len() + TAG_BYTES;
+        let body_bytes = u32::try_from(body_bytes).expect("SECRET_BYTES_MAX is far below 4 GiB");
+        Self { flags: packed.flags, method, bits, body_bytes }
+    }
+
     fn encode(&self) -> [u8; DESCRIPTOR_BYTES] {
         let [b0, b1, b2, b3] = self.body_bytes.to_be_bytes();
         [VERSION, self.flags.to_byte(), method_id(self.method), self.bits.get(), b0, b1, b2, b3]
@@ -61,7 +70,7 @@ impl Descriptor {
 
     /// Decodes an authenticated descriptor. An unknown version therefore means a newer release, not
     /// corruption.
-    fn decode(bytes: [u8; DESCRIPTOR_BYTES], method: Method) -> Result<Self, StegoError> {
+    fn decode(bytes: [u8; DESCRIPTOR_BYTES], method: Method) -> Result<Self> {
         let [version, flags, id, bits, b0, b1, b2, b3] = bytes;
         if version != VERSION {
             return Err(StegoError::UnsupportedVersion { version });
@@ -78,7 +87,7 @@ impl Descriptor {
 /// An encrypted payload, ready to embed.
 #[derive(Debug)]
 pub(crate) struct Ciphertext {
-    pub head: [u8; HEAD_BYTES],
+    pub head: Head,
     pub body: Vec<u8>,
 }
 
@@ -89,10 +98,8 @@ impl Ciphertext {
 }
 
 /// Returns the nonce, which is the first part of a head.
-pub(crate) fn head_nonce(head: &[u8; HEAD_BYTES]) -> Nonce {
-    let mut nonce = [0; NONCE_BYTES];
-    nonce.copy_from_slice(&head[..NONCE_BYTES]);
-    nonce
+pub(crate) fn head_nonce(head: &Head) -> Nonce {
+    *head.first_chunk().expect("a head starts with its nonce")
 }
 
 /// Encrypts `plain`. `descriptor.body_bytes` must include the tag. A different `seed` gives a
@@ -122,11 +129,7 @@ pub(crate) fn seal(
 /// # Errors
 /// [`StegoError::NoPayload`] if authentication fails, or [`StegoError::UnsupportedVersion`] if a
 /// newer release wrote the head.
-pub(crate) fn open_head(
-    master: &MasterKey,
-    head: &[u8; HEAD_BYTES],
-    method: Method,
-) -> Result<Descriptor, StegoError> {
+pub(crate) fn open_head(master: &MasterKey, head: &Head, method: Method) -> Result<Descriptor> {
     let nonce = head_nonce(head);
     let (text, tag) = head[NONCE_BYTES..].split_at(DESCRIPTOR_BYTES);
     let mut descriptor = [0; DESCRIPTOR_BYTES];
@@ -139,11 +142,7 @@ pub(crate) fn open_head(
 ///
 /// # Errors
 /// [`StegoError::NoPayload`] if authentication fails.
-pub(crate) fn open_body(
-    master: &MasterKey,
-    head: &[u8; HEAD_BYTES],
-    mut body: Vec<u8>,
-) -> Result<Vec<u8>, StegoError> {
+pub(crate) fn open_body(master: &MasterKey, head: &Head, mut body: Vec<u8>) -> Result<Vec<u8>> {
     let nonce = head_nonce(head);
     let text_bytes = body.len().checked_sub(TAG_BYTES).ok_or(StegoError::NoPayload)?;
     let (text, tag) = body.split_at_mut(text_bytes);
@@ -158,13 +157,7 @@ fn encrypt(key: &Key, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Tag {
         .expect("a secret is far shorter than the cipher's 256 GiB")
 }
 
-fn decrypt(
-    key: &Key,
-    nonce: &Nonce,
-    aad: &[u8],
-    text: &mut [u8],
-    tag: &[u8],
-) -> Result<(), StegoError> {
+fn decrypt(key: &Key, nonce: &Nonce, aad: &[u8], text: &mut [u8], tag: &[u8]) -> Result<()> {
     XChaCha20Poly1305::new(key.as_slice().into())
         .decrypt_in_place_detached(XNonce::from_slice(nonce), aad, text, Tag::from_slice(tag))
         .map_err(|_| StegoError::NoPayload)
@@ -178,10 +171,7 @@ fn synthetic_nonce(key: &Key, parts: [&[u8]; 3]) -> Nonce {
         mac.update(&(part.len() as u64).to_be_bytes());
         mac.update(part);
     }
-    let digest: [u8; 32] = mac.finalize().into_bytes().into();
-    let mut nonce = [0; NONCE_BYTES];
-    nonce.copy_from_slice(&digest[..NONCE_BYTES]);
-    nonce
+    *mac.finalize().into_bytes().first_chunk().expect("a MAC is longer than a nonce")
 }
 
 #[cfg(test)]

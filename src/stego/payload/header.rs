@@ -2,7 +2,7 @@
 //! encrypted. `docs/FORMAT.md` describes each byte.
 
 use super::compress::PackFlags;
-use crate::stego::error::StegoError;
+use crate::stego::error::{Result, StegoError};
 use crate::stego::method::lsb::Bits;
 
 /// Size of the header, in bytes.
@@ -48,7 +48,7 @@ impl PlainHeader {
     ///
     /// # Errors
     /// [`StegoError::NoPayload`] if a field is invalid, or [`StegoError::UnsupportedVersion`].
-    pub fn decode(bytes: &[u8]) -> Result<(Self, u32), StegoError> {
+    pub fn decode(bytes: &[u8]) -> Result<(Self, u32)> {
         let Some((header, [])) = bytes.split_first_chunk::<HEADER_BYTES>() else {
             return Err(StegoError::NoPayload);
         };

@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use zeroize::{Zeroize, Zeroizing};
 
 use crate::limits;
-use crate::stego::error::StegoError;
+use crate::stego::error::{Result, StegoError};
 
 /// OWASP's second recommendation for Argon2id (Password Storage Cheat Sheet): 19 MiB, two passes,
 /// one lane. It takes about 20 ms, and every codec thread can afford the memory.
@@ -32,26 +32,9 @@ const WELL_KNOWN_SEED: &[u8] = b"stegcluster/2/open";
 /// A key that is wiped when dropped.
 pub(crate) type Key = Zeroizing<[u8; KEY_BYTES]>;
 
-/// Fills `key` with the Argon2id hash (version 0x13) of the passphrase.
-pub(crate) fn stretch(passphrase: &Passphrase, salt: &[u8; SALT_BYTES], key: &mut [u8]) {
-    let params = Params::new(MEMORY_KIB, PASSES, LANES, Some(key.len()))
-        .expect("the constants are within Argon2's bounds");
-    let mut blocks = vec![Block::default(); params.block_count()];
-    Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
-        .hash_password_into_with_memory(passphrase.as_bytes(), salt, key, &mut blocks)
-        .expect("Passphrase bounds its length, and salt and key sizes are constants");
-    blocks.iter_mut().for_each(Zeroize::zeroize);
-}
-
 /// The key from which all other keys of an image are derived.
 #[derive(Clone)]
 pub(crate) struct MasterKey(Key);
-
-impl fmt::Debug for MasterKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("MasterKey([hidden])")
-    }
-}
 
 impl MasterKey {
     /// Returns the key for payloads without a passphrase. It protects nothing, but lets them share
@@ -67,7 +50,13 @@ impl MasterKey {
     pub fn new(passphrase: Option<&Passphrase>, salt: &[u8; SALT_BYTES]) -> Self {
         let Some(passphrase) = passphrase else { return Self::well_known() };
         let mut key = Zeroizing::new([0; KEY_BYTES]);
-        stretch(passphrase, salt, key.as_mut_slice());
+        let params = Params::new(MEMORY_KIB, PASSES, LANES, Some(KEY_BYTES))
+            .expect("the constants are within Argon2's bounds");
+        let mut blocks = vec![Block::default(); params.block_count()];
+        Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
+            .hash_password_into_with_memory(passphrase.as_bytes(), salt, &mut *key, &mut blocks)
+            .expect("Passphrase bounds its length, and salt and key sizes are constants");
+        blocks.iter_mut().for_each(Zeroize::zeroize);
         Self(key)
     }
 
@@ -81,11 +70,9 @@ impl MasterKey {
     pub fn expand(&self, label: &[u8], context: &[u8]) -> Key {
         let mut key = Zeroizing::new([0; KEY_BYTES]);
         Hkdf::<Sha256>::from_prk(self.0.as_slice())
-            .and_then(|hkdf| {
-                hkdf.expand_multi_info(&[DOMAIN, label, context], key.as_mut_slice())
-                    .map_err(|_| hkdf::InvalidPrkLength)
-            })
-            .expect("the master key and the output both have the length of one hash");
+            .expect("the master key is as long as the hash")
+            .expand_multi_info(&[DOMAIN, label, context], key.as_mut_slice())
+            .expect("the output is a single block");
         key
     }
 }
@@ -145,7 +132,7 @@ impl Passphrase {
     ///
     /// # Errors
     /// [`StegoError::PassphraseLength`] if `text` is empty or too long.
-    pub fn new(text: String) -> Result<Self, StegoError> {
+    pub fn new(text: String) -> Result<Self> {
         let text = Zeroizing::new(text);
         let (bytes, max_bytes) = (text.len(), limits::PASSPHRASE_BYTES_MAX);
         if bytes == 0 || bytes > max_bytes {

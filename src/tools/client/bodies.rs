@@ -91,11 +91,8 @@ impl MultipartForm {
     /// Returns a request that posts the form to `path`.
     pub fn post(mut self, path: &str) -> RawRequest {
         self.body.extend_from_slice(format!("--{}--\r\n", self.boundary).as_bytes());
-        RawRequest::post(
-            path,
-            &format!("multipart/form-data; boundary={}", self.boundary),
-            self.body,
-        )
+        let content_type = format!("multipart/form-data; boundary={}", self.boundary);
+        RawRequest::post(path, &content_type, self.body)
     }
 }
 

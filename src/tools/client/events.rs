@@ -21,8 +21,6 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 /// An event with its local arrival time, which is unaffected by clock skew between nodes.
 #[derive(Debug, Clone)]
 pub struct ReceivedEvent {
-    /// The sender's index in [`Servers`].
-    pub server: usize,
     pub at: Instant,
     pub event: Event,
 }
@@ -40,15 +38,14 @@ impl EventWatch {
     pub fn open(servers: &Servers) -> Self {
         let events = Arc::new(Mutex::new(VecDeque::new()));
         let stop = StopSignal::new();
-        let follow = |(index, server): (usize, &Server)| {
+        let follow = |server: &Server| {
             let (server, events, stop) = (server.clone(), events.clone(), stop.clone());
             // The agent aborts a blocked read when `stop` is triggered.
             let agent = transport::agent(Duration::from_millis(300), servers, &stop);
-            let on_event =
-                move |at, event| push_bounded(&events, ReceivedEvent { server: index, at, event });
+            let on_event = move |at, event| push_bounded(&events, ReceivedEvent { at, event });
             std::thread::spawn(move || follow(&server, &agent, &stop, on_event))
         };
-        let threads = servers.iter().enumerate().map(follow).collect();
+        let threads = servers.iter().map(follow).collect();
         Self { events, stop, threads }
     }
 

@@ -27,17 +27,17 @@ pub use servers::{ParseServerError, Relay, Server, Servers};
 pub use stop::{Interrupt, StopGuard, StopSignal};
 pub use token::{InvalidToken, Token};
 
-use crate::api::cluster::{ClusterStatus, NodeReport};
+use crate::api::cluster::{ClusterStatus, NodeReport, NodeStatus, Role};
 use crate::api::codec::{
     CapacityResponse, Consistency, EmbedResponse, ExtractResponse, IDEMPOTENCY_KEY, MarkResponse,
     OutputFormat, RecordView, RecordsResponse, TraceResponse,
 };
-use crate::clock;
+use crate::clock::{self, Instant};
 use crate::ident::{RecordId, Term};
 use crate::record::{Durability, Method, Record};
 use bodies::{MultipartForm, commit, embed_form, image_form, page, record};
 use retry::{ServerState, backoff, jittered, next_attempt, pick_of_two, retry_delay};
-use transport::{RawRequest, RawResponse, send};
+use transport::{RawRequest, RawResponse};
 use watchdog::{SlowRequestHook, Watchdog};
 
 /// How long an unreachable server is deprioritised, so that a dead host does not cost a connect
@@ -184,7 +184,7 @@ impl Client {
         request: &EmbedRequest<'_>,
     ) -> RetryResult<EmbedResponse> {
         let raw = embed_form(id, request).header("accept", "application/json");
-        self.send_with_retry(first, &raw, RawResponse::json)
+        self.send(first, &raw, RawResponse::json)
     }
 
     /// Embeds a secret and returns the raw stego image.
@@ -195,7 +195,7 @@ impl Client {
         request: &EmbedRequest<'_>,
     ) -> RetryResult<Vec<u8>> {
         let raw = embed_form(id, request).header("accept", "image/*");
-        self.send_with_retry(first, &raw, |response| Ok(response.body))
+        self.send(first, &raw, |response| Ok(response.body))
     }
 
     /// Extracts a secret. Returns it in base64, with its media type and file name.
@@ -206,11 +206,7 @@ impl Client {
         passphrase: Option<&str>,
     ) -> RetryResult<ExtractResponse> {
         let request = image_form("/api/extract", image, passphrase);
-        self.send_with_retry(
-            first,
-            &request.header("accept", "application/json"),
-            RawResponse::json,
-        )
+        self.send(first, &request.header("accept", "application/json"), RawResponse::json)
     }
 
     /// Extracts a secret and returns only its bytes.
@@ -222,7 +218,7 @@ impl Client {
     ) -> RetryResult<Vec<u8>> {
         let request = image_form("/api/extract", image, passphrase)
             .header("accept", "application/octet-stream");
-        self.send_with_retry(first, &request, |response| Ok(response.body))
+        self.send(first, &request, |response| Ok(response.body))
     }
 
     /// Returns the capacity in bytes of `cover`, or of the default cover, for each method. Set
@@ -240,7 +236,7 @@ impl Client {
                 .file("cover", cover)
                 .post("/api/capacity"),
         };
-        self.send_with_retry(first, &request, RawResponse::json)
+        self.send(first, &request, RawResponse::json)
     }
 
     /// Watermarks an image for one recipient.
@@ -253,11 +249,7 @@ impl Client {
     ) -> RetryResult<MarkResponse> {
         let form = MultipartForm::new().text("for", Some(recipient)).file("file", image);
         let request = form.post("/api/mark").header(IDEMPOTENCY_KEY, id.as_str());
-        self.send_with_retry(
-            first,
-            &request.header("accept", "application/json"),
-            RawResponse::json,
-        )
+        self.send(first, &request.header("accept", "application/json"), RawResponse::json)
     }
 
     /// Searches for the record of an image.
@@ -268,13 +260,12 @@ impl Client {
         consistency: Consistency,
     ) -> RetryResult<TraceResponse> {
         let path = format!("/api/trace?consistency={consistency}");
-        self.send_with_retry(first, &image_form(&path, image, None), RawResponse::json)
+        self.send(first, &image_form(&path, image, None), RawResponse::json)
     }
 
     /// Stores a record without an image: the smallest possible write.
     pub fn commit(&self, first: usize, id: &RecordId) -> RetryResult<Record> {
-        let response: Response<Record> =
-            self.send_with_retry(first, &commit(id), RawResponse::json)?;
+        let response: Response<Record> = self.send(first, &commit(id), RawResponse::json)?;
         Ok(Response { durability: Some(response.value.durability), ..response })
     }
 
@@ -290,7 +281,7 @@ impl Client {
 
     /// Reads one record linearizably.
     pub fn record(&self, first: usize, id: &RecordId) -> RetryResult<RecordView> {
-        self.send_with_retry(first, &record(id), RawResponse::json)
+        self.send(first, &record(id), RawResponse::json)
     }
 
     /// Reads one page of the ledger from any server.
@@ -301,7 +292,7 @@ impl Client {
         limit: usize,
         consistency: Consistency,
     ) -> RetryResult<RecordsResponse> {
-        self.send_with_retry(first, &page(after, limit, consistency), RawResponse::json)
+        self.send(first, &page(after, limit, consistency), RawResponse::json)
     }
 
     /// Reads one page of the ledger from `server` only.
@@ -340,10 +331,8 @@ impl Client {
         std::thread::scope(|scope| {
             let spawn = |server| scope.spawn(move || self.status(server, timeout));
             let threads: Vec<_> = self.servers.iter().map(spawn).collect();
-            threads
-                .into_iter()
-                .map(|thread| thread.join().unwrap_or(Err(ClientError::Stopped)))
-                .collect()
+            let joined = threads.into_iter().map(|thread| thread.join());
+            joined.map(|status| status.unwrap_or(Err(ClientError::Stopped))).collect()
         })
     }
 
@@ -374,11 +363,11 @@ impl Client {
         request: &RawRequest,
         timeout: Duration,
     ) -> ClientResult<T> {
-        send(&self.agent, server.url(), request, timeout)?.json()
+        transport::send(&self.agent, server.url(), request, timeout)?.json()
     }
 
     /// Tries the servers in turn until success, a permanent error, or the retry policy's limits.
-    fn send_with_retry<T>(
+    fn send<T>(
         &self,
         first: usize,
         request: &RawRequest,
@@ -416,7 +405,7 @@ impl Client {
             }
             attempts += 1;
             let timeout = self.policy.attempt_timeout.min(remaining);
-            let response = send(&self.agent, server, request, timeout);
+            let response = transport::send(&self.agent, server, request, timeout);
             if let Ok(RawResponse { queue_delay: Some(busy), .. }) = &response {
                 self.lock_states()[server_index].queue_delay = Some((*busy, clock::now()));
             }
@@ -460,12 +449,7 @@ impl Client {
 
     /// Opens the circuit breaker once an outage exceeds [`RetryPolicy::outage_timeout`]. `started`
     /// is the start of the request; all connections have failed since `refused_since`.
-    fn detect_outage(
-        &self,
-        error: &ClientError,
-        started: clock::Instant,
-        refused_since: clock::Instant,
-    ) {
+    fn detect_outage(&self, error: &ClientError, started: Instant, refused_since: Instant) {
         let Some(timeout) = self.policy.outage_timeout else { return };
         if matches!(error, ClientError::NotSent { .. }) && refused_since.elapsed() >= timeout {
             self.outage.get_or_init(|| error.clone());
@@ -480,13 +464,12 @@ impl Client {
     }
 
     /// Returns the shared server states, merged with this request's backoffs.
-    fn server_states(&self, backoff_until: &[Option<clock::Instant>]) -> Vec<ServerState> {
-        let states = self.lock_states();
-        let with_backoff = |(state, until): (&ServerState, &Option<clock::Instant>)| ServerState {
-            backoff_until: *until,
-            ..*state
-        };
-        states.iter().zip(backoff_until).map(with_backoff).collect()
+    fn server_states(&self, backoff_until: &[Option<Instant>]) -> Vec<ServerState> {
+        let mut states = self.lock_states().clone();
+        for (state, until) in states.iter_mut().zip(backoff_until) {
+            state.backoff_until = *until;
+        }
+        states
     }
 
     /// Picks between server `first` and a random other one, favouring the shorter queue.
@@ -509,14 +492,11 @@ impl std::fmt::Debug for Client {
 /// `old_leader`.
 pub fn shows_new_leader(status: &ClusterStatus, old_leader: &str, old_term: Term) -> bool {
     let Some(leader) = &status.leader_id else { return false };
-    let is_reelected = || {
-        status.nodes.iter().any(|node| {
-            node.id == *leader
-                && node.role == crate::api::cluster::Role::Leader
-                && node.term > old_term.0
-        })
+    let is_reelected = |node: &NodeStatus| {
+        node.id == *leader && node.role == Role::Leader && node.term > old_term.0
     };
-    status.term > old_term.0 && (leader.as_str() != old_leader || is_reelected())
+    let is_new = leader.as_str() != old_leader || status.nodes.iter().any(is_reelected);
+    status.term > old_term.0 && is_new
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ const DELAY_MIN: Duration = Duration::from_millis(5);
 const DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// Returns the delay after `failures` consecutive failed attempts (at least 1).
-pub(crate) fn retry_delay(failures: u32) -> Duration {
+pub fn retry_delay(failures: u32) -> Duration {
     DELAY_MIN.saturating_mul(1 << failures.saturating_sub(1).min(16)).min(DELAY_MAX)
 }
 
@@ -18,19 +18,19 @@ pub(crate) fn retry_delay(failures: u32) -> Duration {
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 
 /// Returns the backoff for a server's `Retry-After`, with up to 25 % jitter.
-pub(crate) fn backoff(retry_after: Duration) -> Duration {
+pub fn backoff(retry_after: Duration) -> Duration {
     let retry_after = retry_after.min(RETRY_AFTER_MAX);
     retry_after + jittered(retry_after / 4, 0.0)
 }
 
 /// Scales `time` by a random factor between `min_factor` and 1.
-pub(crate) fn jittered(time: Duration, min_factor: f64) -> Duration {
+pub fn jittered(time: Duration, min_factor: f64) -> Duration {
     time.mul_f64(rand::random_range(min_factor..=1.0))
 }
 
 /// The client's view of one server's availability and load.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct ServerState {
+pub struct ServerState {
     /// End of the cooldown during which an unreachable server is tried last.
     pub unreachable_until: Option<Instant>,
     /// End of the server's `Retry-After` period.
@@ -66,12 +66,7 @@ fn is_expired(until: Option<Instant>, now: Instant) -> bool {
 ///
 /// The odds are inversely proportional to the queue delays. Always picking the shorter queue would
 /// herd all clients onto one server.
-pub(crate) fn pick_of_two(
-    first: usize,
-    states: &[ServerState],
-    now: Instant,
-    random: f64,
-) -> usize {
+pub fn pick_of_two(first: usize, states: &[ServerState], now: Instant, random: f64) -> usize {
     let first = first % states.len();
     if states.len() == 1 || !states[first].is_available(now) {
         return first;
@@ -90,14 +85,14 @@ pub(crate) fn pick_of_two(
 
 /// The server to try next, and how long to wait before that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct NextAttempt {
+pub struct NextAttempt {
     pub server: usize,
     pub wait: Duration,
 }
 
 /// Returns the first available server, starting at `first`. Falls back to an unreachable server,
 /// and then to the one whose backoff ends soonest. `states` must not be empty.
-pub(crate) fn next_attempt(first: usize, states: &[ServerState], now: Instant) -> NextAttempt {
+pub fn next_attempt(first: usize, states: &[ServerState], now: Instant) -> NextAttempt {
     let order = || (0..states.len()).map(|step| (first + step) % states.len());
     let allowed = |server: &usize| is_expired(states[*server].backoff_until, now);
     let available = |server: &usize| states[*server].is_available(now);

@@ -1,8 +1,9 @@
 //! Parses `--servers`: the addresses of the nodes.
 
-use std::fmt;
 use std::str::FromStr;
 
+use derive_more::Display;
+use itertools::Itertools as _;
 use ureq::http::Uri;
 
 use super::token::Token;
@@ -23,7 +24,8 @@ pub enum ParseServerError {
 }
 
 /// The client address of one node. Prints as its URL. Servers with the same URL are equal.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Display)]
+#[display("{url}")]
 pub struct Server {
     /// `http(s)://HOST:PORT`, with an optional reverse proxy path and no trailing slash.
     url: String,
@@ -95,12 +97,6 @@ impl FromStr for Server {
     }
 }
 
-impl fmt::Display for Server {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.url)
-    }
-}
-
 /// A node on this host that accepts this user's admin requests, and forwards them to its peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Relay {
@@ -111,7 +107,8 @@ pub struct Relay {
 }
 
 /// The servers in the given order, without duplicates. There is at least one.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Display)]
+#[display("{}", list.iter().join(", "))]
 pub struct Servers {
     list: Vec<Server>,
     pub(super) token: Option<Token>,
@@ -136,8 +133,7 @@ impl Servers {
 
     /// Returns the servers that match `predicate`, or all servers if none matches.
     pub fn filter(&self, mut predicate: impl FnMut(&Server) -> bool) -> Self {
-        let list: Vec<Server> =
-            self.list.iter().filter(|server| predicate(server)).cloned().collect();
+        let list = self.iter().filter(|server| predicate(server)).cloned().collect_vec();
         if list.is_empty() { self.clone() } else { Self { list, ..self.clone() } }
     }
 
@@ -191,13 +187,7 @@ impl Servers {
 }
 
 fn dedup(servers: impl IntoIterator<Item = Server>) -> Vec<Server> {
-    let mut list = Vec::new();
-    for server in servers {
-        if !list.contains(&server) {
-            list.push(server);
-        }
-    }
-    list
+    servers.into_iter().unique_by(|server| server.url.clone()).collect()
 }
 
 impl FromStr for Servers {
@@ -207,13 +197,6 @@ impl FromStr for Servers {
     fn from_str(text: &str) -> Result<Self, ParseServerError> {
         let parts = text.split(',').filter(|part| !part.trim().is_empty());
         Self::new(parts.map(str::parse).collect::<Result<Vec<Server>, _>>()?)
-    }
-}
-
-impl fmt::Display for Servers {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let urls: Vec<&str> = self.list.iter().map(Server::url).collect();
-        f.write_str(&urls.join(", "))
     }
 }
 

@@ -99,10 +99,8 @@ pub(crate) fn agent(connect_timeout: Duration, servers: &Servers, stop: &StopSig
         Some(token) => config.middleware(token.clone()),
         None => config,
     };
-    let connector = HandshakeConnector {
-        connector: DefaultConnector::default(),
-        has_roots: servers.roots.is_some(),
-    };
+    let has_roots = servers.roots.is_some();
+    let connector = HandshakeConnector { connector: DefaultConnector::default(), has_roots };
     let agent = Agent::with_parts(config.build(), connector, CachedResolver);
     let handle = agent.clone();
     stop.on_trigger(move || handle.shutdown());
@@ -125,12 +123,8 @@ pub(crate) fn send(
     let value = header::<String>(&response, DURABILITY);
     let durability = value.and_then(|value| serde_json::from_value(value.into()).ok());
     let queue_delay = header(&response, BUSY_MS).map(Duration::from_millis);
-    Ok(RawResponse {
-        server: server.to_owned(),
-        durability,
-        queue_delay,
-        body: read_body(server, response)?,
-    })
+    let body = read_body(server, response)?;
+    Ok(RawResponse { server: server.to_owned(), durability, queue_delay, body })
 }
 
 /// Sends a GET, and returns the body of the response as a stream. Only the response's head must

@@ -1,10 +1,8 @@
 //! Draws a chart of the gaps that a drill measured.
 
-use super::report::DrillReport;
-use super::timeline::IterationReport;
+use super::report::{DrillReport, DrillSummary};
+use super::timeline::{IterationReport, MetricFn};
 use crate::tools::plot::{Axis, Colour, Figure, Panel, Series, SeriesStyle, colours};
-
-type MetricFn = fn(&IterationReport) -> Option<f64>;
 
 /// Draws the client gap and the first commit of every iteration, grouped by fault. The scale is
 /// logarithmic, because some faults cost milliseconds and others seconds.
@@ -22,12 +20,8 @@ pub fn gaps(report: &DrillReport) -> Figure {
         };
         let points: Vec<(f64, f64)> = report.iterations.iter().filter_map(point).collect();
         if !points.is_empty() {
-            panel.series.push(Series {
-                name: name.into(),
-                colour,
-                style: SeriesStyle::Dots,
-                points,
-            });
+            let series = Series { name: name.into(), colour, style: SeriesStyle::Dots, points };
+            panel.series.push(series);
         }
     }
     // Shorten the longest names, so that all fit side by side.
@@ -47,14 +41,11 @@ pub fn gaps(report: &DrillReport) -> Figure {
 }
 
 fn subtitle(report: &DrillReport) -> String {
-    let (summary, nodes) = (&report.summary, report.config.servers.len());
+    let DrillSummary { acked, lost, duplicated, linearizable_missed, .. } = report.summary;
+    let faults = report.iterations.len();
+    let nodes = report.config.servers.len();
     format!(
-        "{} faults on {nodes} nodes, {} acknowledged records: {} lost, {} duplicated, \
-         {} not linearizable",
-        report.iterations.len(),
-        summary.acked,
-        summary.lost,
-        summary.duplicated,
-        summary.linearizable_missed
+        "{faults} faults on {nodes} nodes, {acked} acknowledged records: {lost} lost, \
+         {duplicated} duplicated, {linearizable_missed} not linearizable"
     )
 }

@@ -2,12 +2,12 @@
 
 use rand::RngExt as _;
 
-use super::DrillError;
+use super::Result;
 use super::faults::FaultKind;
 use super::iteration::{Drill, IterationOutcome, STATUS_TIMEOUT, is_caught_up, started_after};
 use super::observations::{Observations, OldLeader};
 use super::probe::FailoverProbe;
-use super::target::{DrillTarget, FaultTime};
+use super::target::FaultTime;
 use super::timeline::{FailoverStages, IterationReport, Timeline};
 use crate::api::cluster::{ClusterStatus, Direction};
 use crate::clock::{self, Instant, millis};
@@ -26,12 +26,11 @@ struct Rejoin {
 
 impl Drill<'_> {
     /// Injects a fault into the leader in `status`, and measures the failover.
-    pub(super) fn failover(
+    pub fn failover(
         &mut self,
         kind: FaultKind,
-        target: &mut DrillTarget,
         status: &ClusterStatus,
-    ) -> Result<IterationOutcome, DrillError> {
+    ) -> Result<IterationOutcome> {
         let history = self.history;
         let before = history.counts();
         let leader = self.leader(status)?;
@@ -41,27 +40,26 @@ impl Drill<'_> {
         let survivors: Vec<Server> =
             self.client.servers().filter(|server| *server != victim).iter().cloned().collect();
         let old = OldLeader { name: leader.name.to_string(), term: Term(status.term) };
-        let client = self.client.clone();
+        let client = &self.client;
         let direction = if self.rng.random() { Direction::Out } else { Direction::In };
         let probe = FailoverProbe {
-            client: &client,
+            client,
             history,
             leaders: self.leaders,
             survivors: &survivors,
             isolated: kind.is_partition().then_some(&victim),
             old: &old,
         };
+        let inject = || self.target.inject(client, &leader, kind, direction, self.plan);
         let (timing, observed) =
-            probe.run(self.plan.failover_timeout, &self.interrupt.forced, || {
-                target.inject(&client, &leader, kind, direction, self.plan)
-            })?;
+            probe.run(self.plan.failover_timeout, &self.interrupt.forced, inject)?;
         let recovered = observed.first_commit().is_some() && observed.elected.is_some();
         if recovered {
             self.await_load();
         }
         let gap = self.load_gap(timing.at);
-        let healed = target.heal(&client, &leader, kind)?;
-        let is_up = !target.recovers_asynchronously(kind);
+        let healed = self.target.heal(client, &leader, kind)?;
+        let is_up = !self.target.recovers_asynchronously(kind);
         let restarts = matches!(kind, FaultKind::Crash | FaultKind::Term | FaultKind::DiskFull);
         let exited = restarts.then_some(timing.at);
         let rejoin = if recovered {
@@ -75,20 +73,14 @@ impl Drill<'_> {
             (true, Some(_)) => None,
         };
         let events = self.events.since(timing.at);
+        let winner = observed.new_leader();
         let report = IterationReport {
-            stages: FailoverStages::from_events(
-                &events,
-                timing.at,
-                &old.name,
-                observed.new_leader(),
-            ),
+            stages: FailoverStages::from_events(&events, timing.at, &old.name, winner),
             client_gap_ms: gap.or(observed.longest_gap()).map(millis),
             rejoin_ms: rejoin.map(|rejoin| millis(rejoin.caught_up - rejoin.since)),
-            first_response_ms: history
-                .first_response(timing.effective)
-                .map(|at| ms_since_fault(timing, at)),
-            caught_up_ms: rejoin.map(|rejoin| ms_since_fault(timing, rejoin.caught_up)),
-            ..report(target.fault_name(kind), &old, timing, &observed)
+            first_response_ms: history.first_response(timing.effective).map(|at| timing.ms(at)),
+            caught_up_ms: rejoin.map(|rejoin| timing.ms(rejoin.caught_up)),
+            ..report(self.target.fault_name(kind), &old, timing, &observed)
         };
         let report = report.with_counts(before, history.counts());
         let label = match (kind, direction) {
@@ -135,17 +127,13 @@ impl Drill<'_> {
     }
 }
 
-fn ms_since_fault(timing: FaultTime, at: Instant) -> f64 {
-    millis(at.saturating_duration_since(timing.at))
-}
-
 fn report(
     fault: &'static str,
     old: &OldLeader,
     timing: FaultTime,
     observed: &Observations,
 ) -> IterationReport {
-    let since = |at: Option<Instant>| at.map(|at| ms_since_fault(timing, at));
+    let since = |at: Option<Instant>| at.map(|at| timing.ms(at));
     let view = observed.converged().zip(observed.first_commit());
     IterationReport {
         fault,

@@ -101,12 +101,8 @@ impl FromStr for FaultKind {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let known = Self::ALL.into_iter().find(|kind| kind.as_str() == text);
-        known.ok_or_else(|| {
-            format!(
-                "unknown fault {text:?}; known: {}, all",
-                Self::ALL.map(Self::as_str).join(", ")
-            )
-        })
+        let names = Self::ALL.map(Self::as_str).join(", ");
+        known.ok_or_else(|| format!("unknown fault {text:?}; known: {names}, all"))
     }
 }
 

@@ -15,7 +15,7 @@ use super::leaders::LeaderHistory;
 use super::plan::DrillPlan;
 use super::target::{DrillTarget, Victim};
 use super::timeline::IterationReport;
-use super::{DrillError, ProgressHooks};
+use super::{DrillError, ProgressHooks, Result};
 use crate::api::cluster::{ClusterStatus, NodeStatus, Role};
 use crate::clock::{self, Instant};
 use crate::tools::client::events::EventWatch;
@@ -36,6 +36,7 @@ const COOL_DOWN: Duration = Duration::from_millis(150);
 pub(super) type IterationOutcome = (IterationReport, Option<String>);
 
 pub(super) struct Drill<'a> {
+    pub target: &'a mut DrillTarget,
     pub client: Client,
     pub events: EventWatch,
     pub plan: &'a DrillPlan,
@@ -52,13 +53,15 @@ pub(super) struct Drill<'a> {
 
 impl<'a> Drill<'a> {
     pub fn new(
-        client: Client,
+        target: &'a mut DrillTarget,
         plan: &'a DrillPlan,
         interrupt: &'a Interrupt,
         history: &'a History,
         leaders: &'a LeaderHistory,
     ) -> Self {
+        let client = target.client(&interrupt.forced);
         Self {
+            target,
             events: EventWatch::open(client.servers()),
             client,
             plan,
@@ -80,9 +83,9 @@ impl<'a> Drill<'a> {
     }
 
     /// Waits until every node follows one leader, and returns the term.
-    pub fn await_stable(&mut self, target: &mut DrillTarget) -> Result<u64, DrillError> {
+    pub fn await_stable(&mut self) -> Result<u64> {
         let timeout = self.plan.settle_timeout;
-        if let DrillTarget::Local(fleet) = target {
+        if let DrillTarget::Local(fleet) = self.target {
             fleet.wait_formed(timeout, &self.interrupt.graceful)?;
         }
         let status = self.await_leader(timeout, &self.interrupt.graceful);
@@ -92,9 +95,10 @@ impl<'a> Drill<'a> {
     }
 
     /// Heals all faults and waits until every node has rejoined, so that all ledgers can be read.
-    pub fn heal_all(&mut self, target: &mut DrillTarget) -> Result<(), DrillError> {
-        target.heal_all(&self.client, &self.nodes(), &self.plan.faults)?;
-        if let DrillTarget::Local(fleet) = target {
+    pub fn heal_all(&mut self) -> Result<()> {
+        let nodes = self.nodes();
+        self.target.heal_all(&self.client, &nodes, &self.plan.faults)?;
+        if let DrillTarget::Local(fleet) = self.target {
             // This also reports why a node exited.
             fleet.wait_formed(self.plan.rejoin_timeout, &self.interrupt.forced)?;
         }
@@ -124,10 +128,9 @@ impl<'a> Drill<'a> {
     /// Injects the planned faults. Stops early and returns the reason if recovery times out.
     pub fn iterate(
         &mut self,
-        target: &mut DrillTarget,
         iterations: &mut Vec<IterationReport>,
         hooks: &ProgressHooks<'_>,
-    ) -> Result<Option<String>, DrillError> {
+    ) -> Result<Option<String>> {
         for index in 1..=self.plan.iterations {
             let total = self.plan.iterations;
             (hooks.progress)(&format!("{index} of {total}: injecting a fault"));
@@ -142,10 +145,10 @@ impl<'a> Drill<'a> {
             let kind = self.schedule.next();
             let started = clock::now();
             let (report, failure) = match kind {
-                FaultKind::KillBothFollowers => self.kill_followers(target, &status)?,
-                FaultKind::RollingRestart => self.rolling_restart(target, &status)?,
-                FaultKind::Wipe => self.wipe(target, &status)?,
-                _ => self.failover(kind, target, &status)?,
+                FaultKind::KillBothFollowers => self.kill_followers(&status)?,
+                FaultKind::RollingRestart => self.rolling_restart(&status)?,
+                FaultKind::Wipe => self.wipe(&status)?,
+                _ => self.failover(kind, &status)?,
             };
             self.leaders.record_events(&self.events.since(started));
             let elections = self.leaders.highest_term().saturating_sub(status.term);
@@ -166,7 +169,7 @@ impl<'a> Drill<'a> {
     }
 
     /// Returns the leader reported in `status`.
-    pub fn leader(&self, status: &ClusterStatus) -> Result<Victim, DrillError> {
+    pub fn leader(&self, status: &ClusterStatus) -> Result<Victim> {
         let leader = status.leader_id.as_ref();
         let leader = leader.ok_or_else(|| DrillError::NotReady("no leader".to_owned()))?;
         let victim = self.nodes().into_iter().find(|node| node.name == *leader);

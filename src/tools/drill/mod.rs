@@ -30,7 +30,7 @@ pub use target::{DrillTarget, RestartCommand};
 
 use crate::api::cluster::ClusterStatus;
 use crate::clock::{self, millis};
-use crate::tools::client::{Client, ClientError, Interrupt, RetryPolicy, StopSignal};
+use crate::tools::client::{ClientError, Interrupt, StopSignal};
 use crate::tools::fleet::FleetError;
 use check::{LedgerCheck, LedgerDump};
 use history::{History, Operation};
@@ -58,6 +58,8 @@ pub enum DrillError {
     #[error("{node} did not stop cleanly within {timeout:?} of SIGTERM")]
     UncleanStop { node: String, timeout: Duration },
 }
+
+type Result<T, E = DrillError> = std::result::Result<T, E>;
 
 /// Callbacks that report progress while a drill runs.
 pub struct ProgressHooks<'a> {
@@ -90,19 +92,17 @@ pub fn run(
     plan: &DrillPlan,
     interrupt: &Interrupt,
     hooks: &ProgressHooks<'_>,
-) -> Result<DrillRun, DrillError> {
+) -> Result<DrillRun> {
     target.check_supported(&plan.faults)?;
-    let stop = interrupt.forced.clone();
-    let client = Client::new(target.servers().clone(), RetryPolicy::default(), stop.clone());
     let is_silent = plan.faults.iter().any(|kind| kind.is_silent());
-    let mut load_client = Client::new(target.servers().clone(), RetryPolicy::default(), stop);
+    let mut load_client = target.client(&interrupt.forced);
     if is_silent {
         load_client = load_client.with_attempt_timeout(SILENT_FAULT_TIMEOUT);
     }
     let (history, leaders) = (History::default(), LeaderHistory::default());
-    let mut drill = Drill::new(client.clone(), plan, interrupt, &history, &leaders);
+    let mut drill = Drill::new(target, plan, interrupt, &history, &leaders);
     (hooks.progress)("waiting for the cluster to stabilise");
-    let first_term = drill.await_stable(target)?;
+    let first_term = drill.await_stable()?;
     let load_stop = StopSignal::new();
     let on_interrupt = load_stop.clone();
     interrupt.graceful.on_trigger(move || on_interrupt.trigger());
@@ -114,13 +114,13 @@ pub fn run(
         // Stop the load on every exit path, or the scope would never join.
         let _guard = load_stop.drop_guard();
         scope.spawn(|| workload.run());
-        drill.iterate(target, &mut iterations, hooks)
+        drill.iterate(&mut iterations, hooks)
     })?;
     let max_gap_ms = millis(history.longest_gap(load_started));
 
     (hooks.progress)("reading the ledger back from every node");
-    let healed = drill.heal_all(target);
-    let read = healed.and_then(|()| check::read_all(&client).map_err(DrillError::Ledger));
+    let healed = drill.heal_all();
+    let read = healed.and_then(|()| check::read_all(&drill.client).map_err(DrillError::Ledger));
     let operations = history.operations();
     (hooks.progress)("checking the history");
     let (verdict, ledgers) = match read {
@@ -170,12 +170,10 @@ pub fn fail_over(
     plan: &DrillPlan,
     interrupt: &Interrupt,
     status: &ClusterStatus,
-) -> Result<(IterationReport, Option<String>), DrillError> {
-    let stop = interrupt.forced.clone();
-    let client = Client::new(target.servers().clone(), RetryPolicy::default(), stop);
+) -> Result<(IterationReport, Option<String>)> {
     let (history, leaders) = (History::default(), LeaderHistory::default());
-    let mut drill = Drill::new(client, plan, interrupt, &history, &leaders);
+    let mut drill = Drill::new(target, plan, interrupt, &history, &leaders);
     // Wait a moment for the event streams to open.
     interrupt.forced.wait(WARM_UP);
-    drill.failover(plan.faults[0], target, status)
+    drill.failover(plan.faults[0], status)
 }

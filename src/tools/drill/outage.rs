@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use rand::seq::IteratorRandom as _;
 
-use super::DrillError;
 use super::faults::FaultKind;
 use super::iteration::{Drill, IterationOutcome, started_after};
-use super::target::{DrillTarget, STOP_TIMEOUT, Victim};
+use super::target::{STOP_TIMEOUT, Victim};
 use super::timeline::{IterationReport, Timeline};
 use super::workload::commit;
+use super::{DrillError, Result};
 use crate::api::cluster::{ClusterStatus, Direction, Mode};
 use crate::clock::{self, Instant, millis};
 use crate::record::Durability;
@@ -31,14 +31,9 @@ struct Baseline {
 }
 
 impl Drill<'_> {
-    fn baseline(
-        &self,
-        kind: FaultKind,
-        target: &DrillTarget,
-        status: &ClusterStatus,
-    ) -> Result<Baseline, DrillError> {
+    fn baseline(&self, kind: FaultKind, status: &ClusterStatus) -> Result<Baseline> {
         Ok(Baseline {
-            fault: target.fault_name(kind),
+            fault: self.target.fault_name(kind),
             leader: self.leader(status)?,
             counts: self.history.counts(),
             term: status.term,
@@ -72,15 +67,11 @@ impl Drill<'_> {
 
     /// Kills all followers, writes to the leader in solo mode, restarts the followers, and waits
     /// until every node has those writes.
-    pub(super) fn kill_followers(
-        &mut self,
-        target: &mut DrillTarget,
-        status: &ClusterStatus,
-    ) -> Result<IterationOutcome, DrillError> {
+    pub fn kill_followers(&mut self, status: &ClusterStatus) -> Result<IterationOutcome> {
         let kind = FaultKind::KillBothFollowers;
-        let baseline = self.baseline(kind, target, status)?;
+        let baseline = self.baseline(kind, status)?;
         let survivor = self.client.servers().nth(baseline.leader.index).clone();
-        let fleet = target.fleet(kind)?;
+        let fleet = self.target.fleet(kind)?;
         let followers: Vec<usize> =
             (0..fleet.len()).filter(|index| *index != baseline.leader.index).collect();
         let fault = clock::now();
@@ -90,12 +81,12 @@ impl Drill<'_> {
         let killed = clock::now();
         let mut timeline = Timeline::new(fault, format!("{} followers killed", followers.len()));
         let mut report = IterationReport::default();
-        let solo = self.write_solo(&baseline, &survivor, &mut timeline, &mut report);
+        let solo = self.write_solo(&survivor, &mut timeline, &mut report);
         if solo.is_ok() {
             self.await_load();
         }
         let restarted = clock::now();
-        target.fleet(kind)?.start_all()?;
+        self.target.fleet(kind)?.start_all()?;
         timeline.at(restarted, "followers started");
         let drained = solo.and_then(|()| self.await_drain(&survivor, restarted, &mut timeline));
         let rejoin = drained.as_ref().ok().map(|drained| millis(*drained - restarted));
@@ -114,7 +105,6 @@ impl Drill<'_> {
     /// Waits until `survivor` is in solo mode, then writes [`SOLO_WRITES_MIN`] records to it.
     fn write_solo(
         &self,
-        baseline: &Baseline,
         survivor: &Server,
         timeline: &mut Timeline,
         report: &mut IterationReport,
@@ -129,9 +119,7 @@ impl Drill<'_> {
         let deadline = clock::now() + timeout;
         let mut local = 0;
         let done = poll_until(deadline, &self.interrupt.forced, || {
-            let index = Some(baseline.leader.index);
-            let durability =
-                commit(&self.client, self.history, index, survivor, SOLO_WRITE_TIMEOUT);
+            let durability = commit(&self.client, self.history, survivor, SOLO_WRITE_TIMEOUT);
             if durability == Some(Durability::Local) {
                 local += 1;
                 if local == 1 {
@@ -159,16 +147,12 @@ impl Drill<'_> {
         timeline.at(quorum.ok_or("quorum was not restored in time")?, "quorum back");
         let drained = self.await_node(survivor, timeout, |_, own| own.journal == 0);
         timeline.at(drained.ok_or("the journal was not drained in time")?, "journal drained");
-        self.await_catch_up(restarted + timeout, timeline)
+        self.await_sync(restarted + timeout, timeline)
     }
 
     /// Waits until all nodes follow one leader, and have applied all entries that the leader had
     /// committed by then.
-    fn await_catch_up(
-        &self,
-        deadline: Instant,
-        timeline: &mut Timeline,
-    ) -> Result<Instant, String> {
+    fn await_sync(&self, deadline: Instant, timeline: &mut Timeline) -> Result<Instant, String> {
         let timed_out = || "not every node rejoined and caught up in time".to_owned();
         let remaining = deadline.saturating_duration_since(clock::now());
         let status =
@@ -177,11 +161,10 @@ impl Drill<'_> {
         let caught_up = poll_until(deadline, &self.interrupt.forced, || {
             commit_index = commit_index.or_else(|| self.leader_commit(status.term));
             let statuses = self.poll_statuses();
+            let committed = commit_index?;
             let is_current = |status: &Option<ClusterStatus>| {
                 let own = status.as_ref().and_then(ClusterStatus::own);
-                own.zip(commit_index).is_some_and(|(own, commit_index)| {
-                    own.applied >= commit_index && own.journal == 0
-                })
+                own.is_some_and(|own| own.applied >= committed && own.journal == 0)
             };
             (is_stable(&statuses) && statuses.iter().all(is_current)).then(clock::now)
         });
@@ -190,27 +173,29 @@ impl Drill<'_> {
 
     /// Restarts one node after the other, as an upgrade does. Each node must be back before the
     /// next one stops.
-    pub(super) fn rolling_restart(
-        &mut self,
-        target: &mut DrillTarget,
-        status: &ClusterStatus,
-    ) -> Result<IterationOutcome, DrillError> {
-        let baseline = self.baseline(FaultKind::RollingRestart, target, status)?;
-        let client = self.client.clone();
+    pub fn rolling_restart(&mut self, status: &ClusterStatus) -> Result<IterationOutcome> {
+        let baseline = self.baseline(FaultKind::RollingRestart, status)?;
+        let client = &self.client;
         let fault = clock::now();
         let mut timeline = Timeline::new(fault, "rolling restart");
         let mut failure = None;
         let mut longest = Duration::ZERO;
         for victim in self.nodes() {
             let started = clock::now();
-            target.inject(&client, &victim, FaultKind::Term, Direction::default(), self.plan)?;
+            self.target.inject(
+                client,
+                &victim,
+                FaultKind::Term,
+                Direction::default(),
+                self.plan,
+            )?;
             timeline.at(started, format!("{} stops", victim.name));
-            target.heal(&client, &victim, FaultKind::Term)?;
+            self.target.heal(client, &victim, FaultKind::Term)?;
             let server = client.servers().nth(victim.index);
             let timeout = STOP_TIMEOUT + self.plan.rejoin_timeout;
             let responded = self.await_node(server, timeout, |_, own| started_after(own, started));
             let deadline = clock::now() + self.plan.rejoin_timeout;
-            let rejoined = self.await_catch_up(deadline, &mut Timeline::new(fault, ""));
+            let rejoined = self.await_sync(deadline, &mut Timeline::new(fault, ""));
             match (responded, rejoined) {
                 (Some(responded), Ok(rejoined)) => {
                     longest = longest.max(rejoined - responded);
@@ -224,30 +209,23 @@ impl Drill<'_> {
             }
         }
         self.await_load();
-        let caught_up = failure.is_none().then(|| timeline.ms(clock::now()));
-        let report = IterationReport {
-            rejoin_ms: failure.is_none().then_some(millis(longest)),
-            caught_up_ms: caught_up,
-            ..self.build_report(&baseline, fault, timeline)
-        };
-        Ok((report, failure))
+        let caught_up_ms = failure.is_none().then(|| timeline.ms(clock::now()));
+        let rejoin_ms = failure.is_none().then_some(millis(longest));
+        let report = self.build_report(&baseline, fault, timeline);
+        Ok((IterationReport { rejoin_ms, caught_up_ms, ..report }, failure))
     }
 
     /// Kills a follower, empties its data directory and starts it. It must come back as a new node.
-    pub(super) fn wipe(
-        &mut self,
-        target: &mut DrillTarget,
-        status: &ClusterStatus,
-    ) -> Result<IterationOutcome, DrillError> {
+    pub fn wipe(&mut self, status: &ClusterStatus) -> Result<IterationOutcome> {
         let kind = FaultKind::Wipe;
-        let baseline = self.baseline(kind, target, status)?;
+        let baseline = self.baseline(kind, status)?;
         let followers = self.nodes().into_iter().filter(|node| node.index != baseline.leader.index);
         let Some(victim) = followers.choose(&mut self.rng) else {
             return Err(DrillError::NotReady("no follower responds".to_owned()));
         };
         let server = self.client.servers().nth(victim.index).clone();
         let old_id = self.raft_id(&server);
-        let fleet = target.fleet(kind)?;
+        let fleet = self.target.fleet(kind)?;
         let fault = fleet.kill(victim.index)?;
         let mut timeline = Timeline::new(fault, format!("{} wiped", victim.name));
         fleet.wipe(victim.index)?;
@@ -258,7 +236,7 @@ impl Drill<'_> {
         if let Some(responded) = responded {
             timeline.at(responded, "responds");
         }
-        let caught_up = self.await_catch_up(started + timeout, &mut timeline);
+        let caught_up = self.await_sync(started + timeout, &mut timeline);
         let new_id = self.raft_id(&server);
         if old_id.is_some() && new_id == old_id {
             // With its old Raft id, the node could vote twice in one term, because it has lost the
@@ -271,11 +249,8 @@ impl Drill<'_> {
         }
         self.await_load();
         let report = self.build_report(&baseline, fault, timeline.clone());
-        let rejoin = caught_up
-            .as_ref()
-            .ok()
-            .zip(responded)
-            .map(|(at, responded)| millis(at.saturating_duration_since(responded)));
+        let span = responded.zip(caught_up.as_ref().ok());
+        let rejoin = span.map(|(start, end)| millis(end.saturating_duration_since(start)));
         let caught_up_ms = caught_up.as_ref().ok().map(|at| timeline.ms(*at));
         Ok((IterationReport { rejoin_ms: rejoin, caught_up_ms, ..report }, caught_up.err()))
     }

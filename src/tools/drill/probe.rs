@@ -27,7 +27,7 @@ const LEAD_IN: Duration = Duration::from_millis(50);
 const ISOLATED_WRITE_INTERVAL: Duration = Duration::from_millis(40);
 const ISOLATED_WRITE_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often to check for Ctrl-C.
-const STOP_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const STOP_POLL: Duration = Duration::from_millis(50);
 
 /// The state that the probe threads of one failover share.
 pub(super) struct FailoverProbe<'a> {
@@ -72,9 +72,7 @@ impl FailoverProbe<'_> {
             let deadline = timing.at + timeout;
             while !stop.is_triggered() {
                 let remaining = deadline.saturating_duration_since(clock::now());
-                if remaining.is_zero()
-                    || observer.complete().wait(remaining.min(STOP_POLL_INTERVAL))
-                {
+                if remaining.is_zero() || observer.complete().wait(remaining.min(STOP_POLL)) {
                     break;
                 }
             }
@@ -118,7 +116,7 @@ impl FailoverProbe<'_> {
             }
             let sent = clock::now();
             // A node without a leader holds the write for up to `SUBMIT_TIMEOUT`.
-            if self.write(server, SUBMIT_TIMEOUT) {
+            if commit(self.client, self.history, server, SUBMIT_TIMEOUT).is_some() {
                 observer.record_ack(sent, clock::now());
             }
         }
@@ -127,14 +125,8 @@ impl FailoverProbe<'_> {
     fn write_to_isolated(&self, server: &Server, observer: &Observer<'_>, done: &StopSignal) {
         while !done.wait(ISOLATED_WRITE_INTERVAL) {
             if observer.has_fault() {
-                self.write(server, ISOLATED_WRITE_TIMEOUT);
+                commit(self.client, self.history, server, ISOLATED_WRITE_TIMEOUT);
             }
         }
-    }
-
-    /// Returns true if the write was acknowledged.
-    fn write(&self, server: &Server, timeout: Duration) -> bool {
-        let index = self.client.servers().iter().position(|known| known == server);
-        commit(self.client, self.history, index, server, timeout).is_some()
     }
 }

@@ -3,9 +3,9 @@
 use std::process::Command;
 use std::time::Duration;
 
-use super::DrillError;
 use super::faults::FaultKind;
 use super::plan::DrillPlan;
+use super::{DrillError, Result};
 use crate::api::cluster::{Direction, FailRequest, FaultAction, TransferRequest};
 use crate::clock::{self, Instant};
 use crate::ident::NodeName;
@@ -39,6 +39,11 @@ impl FaultTime {
     fn at(at: Instant) -> Self {
         Self { at, effective: at }
     }
+
+    /// Returns the milliseconds from the fault to `at`.
+    pub fn ms(self, at: Instant) -> f64 {
+        clock::millis(at.saturating_duration_since(self.at))
+    }
 }
 
 /// The cluster that the drill runs on.
@@ -57,7 +62,7 @@ pub enum DrillTarget {
 pub struct RestartCommand(pub String);
 
 impl RestartCommand {
-    fn run(&self, node: &str, server: &Server) -> Result<(), DrillError> {
+    fn run(&self, node: &str, server: &Server) -> Result<()> {
         let (host, port) = server.address().rsplit_once(':').unwrap_or((server.address(), ""));
         let mut shell = Command::new("sh");
         shell.args(["-c", &self.0]).env("STEGCLUSTER_NODE", node);
@@ -89,6 +94,11 @@ impl DrillTarget {
         }
     }
 
+    /// Returns a client with its own connections to the nodes.
+    pub(super) fn client(&self, stop: &StopSignal) -> Client {
+        Client::new(self.servers().clone(), RetryPolicy::default(), stop.clone())
+    }
+
     /// Returns the name of the fault in the report.
     pub fn fault_name(&self, kind: FaultKind) -> &'static str {
         match (self, kind) {
@@ -103,7 +113,7 @@ impl DrillTarget {
     ///
     /// # Errors
     /// [`DrillError::LocalOnly`] for the first fault that needs local nodes.
-    pub fn check_supported(&self, kinds: &[FaultKind]) -> Result<(), DrillError> {
+    pub fn check_supported(&self, kinds: &[FaultKind]) -> Result<()> {
         let local =
             |kind: &&FaultKind| matches!(kind, FaultKind::KillBothFollowers | FaultKind::Wipe);
         match (self, kinds.iter().find(local)) {
@@ -130,7 +140,7 @@ impl DrillTarget {
         kind: FaultKind,
         direction: Direction,
         plan: &DrillPlan,
-    ) -> Result<FaultTime, DrillError> {
+    ) -> Result<FaultTime> {
         let index = victim.index;
         if let Self::Local(fleet) = self {
             match kind {
@@ -195,7 +205,7 @@ impl DrillTarget {
         client: &Client,
         victim: &Victim,
         kind: FaultKind,
-    ) -> Result<Instant, DrillError> {
+    ) -> Result<Instant> {
         let (started, index) = (clock::now(), victim.index);
         match (&mut *self, kind) {
             (Self::Local(fleet), FaultKind::Crash) => drop(fleet.start(index)?),
@@ -210,11 +220,7 @@ impl DrillTarget {
             (target, FaultKind::Isolate | FaultKind::IsolateOneway | FaultKind::DiskSlow) => {
                 let server = target.servers().nth(index);
                 // Use a new client, so that healing works even after a second Ctrl-C.
-                let client = Client::new(
-                    target.servers().clone(),
-                    RetryPolicy::default(),
-                    StopSignal::new(),
-                );
+                let client = target.client(&StopSignal::new());
                 client.restore(&victim.name, server).map_err(DrillError::Fault)?;
             }
             (Self::Remote(servers, Some(command)), FaultKind::Crash | FaultKind::Term) => {
@@ -229,7 +235,7 @@ impl DrillTarget {
     }
 
     /// Returns the local nodes, for a fault that works only with local nodes.
-    pub(super) fn fleet(&mut self, kind: FaultKind) -> Result<&mut Fleet, DrillError> {
+    pub(super) fn fleet(&mut self, kind: FaultKind) -> Result<&mut Fleet> {
         match self {
             Self::Local(fleet) => Ok(fleet),
             Self::Remote(..) => Err(DrillError::LocalOnly(kind)),
@@ -242,7 +248,7 @@ impl DrillTarget {
         client: &Client,
         nodes: &[Victim],
         kinds: &[FaultKind],
-    ) -> Result<(), DrillError> {
+    ) -> Result<()> {
         if let Self::Local(fleet) = self {
             // Ignore errors: an exited process needs no thawing.
             (0..fleet.len()).for_each(|index| drop(fleet.thaw(index)));
@@ -259,11 +265,7 @@ impl DrillTarget {
 }
 
 /// Waits until `victim` stops responding. The fault time is that of its last response.
-fn await_down(
-    client: &Client,
-    victim: &Server,
-    timeout: Duration,
-) -> Result<FaultTime, DrillError> {
+fn await_down(client: &Client, victim: &Server, timeout: Duration) -> Result<FaultTime> {
     let started = clock::now();
     let mut last_response = started;
     while clock::now() < started + timeout {

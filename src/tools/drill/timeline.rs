@@ -80,8 +80,8 @@ impl Quantiles {
     }
 }
 
-/// Reads one time from a report, in milliseconds.
-type MetricFn = fn(&IterationReport) -> Option<f64>;
+/// Reads one duration metric from a report, in milliseconds.
+pub type MetricFn = fn(&IterationReport) -> Option<f64>;
 
 /// The duration metrics of an iteration, by name.
 pub const TIMES: [(&str, MetricFn); 12] = [
@@ -103,13 +103,8 @@ pub const TIMES: [(&str, MetricFn); 12] = [
 pub type TimingStats = BTreeMap<&'static str, Quantiles>;
 
 /// Computes the percentiles of each duration metric over `iterations`.
-pub(super) fn times<'a>(
-    iterations: impl Iterator<Item = &'a IterationReport> + Clone,
-) -> TimingStats {
-    TIMES
-        .into_iter()
-        .map(|(name, get)| (name, Quantiles::from_samples(iterations.clone().map(get))))
-        .collect()
+pub fn times<'a>(iterations: impl Iterator<Item = &'a IterationReport> + Clone) -> TimingStats {
+    TIMES.map(|(name, get)| (name, Quantiles::from_samples(iterations.clone().map(get)))).into()
 }
 
 /// An event, with its time after the fault.
@@ -234,7 +229,7 @@ mod tests {
     fn received(fault: Instant, ms: u64, reporter: &str, change: Change) -> ReceivedEvent {
         let reporter = reporter.parse().unwrap();
         let event = Event { time_ms: 0, reporter, term: Term(3), change };
-        ReceivedEvent { server: 0, at: fault + Duration::from_millis(ms), event }
+        ReceivedEvent { at: fault + Duration::from_millis(ms), event }
     }
 
     fn suspected(attempt: u32) -> Change {

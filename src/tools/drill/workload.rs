@@ -128,10 +128,10 @@ fn failed(error: &ClientError, outcome_unknown: bool) -> OpResult {
 pub(super) fn commit(
     client: &Client,
     history: &History,
-    index: Option<usize>,
     server: &Server,
     timeout: Duration,
 ) -> Option<Durability> {
+    let index = client.servers().iter().position(|known| known == server);
     let id = RecordId::from(clock::uuid_v7());
     let op = history.invoke(ClientRole::Probe, OpKind::Commit, id.clone());
     let (durability, result) = match client.commit_once(server, &id, timeout) {

@@ -13,8 +13,6 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use rand::rngs::SmallRng;
-
 use super::meter::Meter;
 use super::mix::LoadMode;
 use super::plan::{LoadError, LoadPlan};
@@ -96,20 +94,14 @@ impl LoadGenerator<'_> {
         let own = (self.plan.clients > SHARED_POOL_MAX).then(|| self.client.with_own_pool());
         let client = own.as_ref().unwrap_or(self.client);
         let context = RequestContext { client, plan: self.plan, images: &self.images };
-        let rng = seeded_rng(self.plan.seed, index as u64);
         match self.plan.rate_rps {
-            None => self.run_closed(&context, index, schedule, rng),
-            Some(rate_rps) => self.run_open(&context, index, schedule, rng, rate_rps),
+            None => self.run_closed(&context, index, schedule),
+            Some(rate_rps) => self.run_open(&context, index, schedule, rate_rps),
         }
     }
 
-    fn run_closed(
-        &self,
-        context: &RequestContext<'_>,
-        index: usize,
-        schedule: LoadSchedule,
-        mut rng: SmallRng,
-    ) {
+    fn run_closed(&self, context: &RequestContext<'_>, index: usize, schedule: LoadSchedule) {
+        let mut rng = seeded_rng(self.plan.seed, index as u64);
         let mut measured = 0;
         for sequence in 0.. {
             let done = self.plan.requests.is_some_and(|max| measured >= max);
@@ -131,16 +123,16 @@ impl LoadGenerator<'_> {
         context: &RequestContext<'_>,
         index: usize,
         schedule: LoadSchedule,
-        mut rng: SmallRng,
-        rate_rps: f64,
+        rps: f64,
     ) {
+        let mut rng = seeded_rng(self.plan.seed, index as u64);
         // `run` has checked that an open loop has a duration.
         let Some(deadline) = schedule.deadline else { return };
-        let total = (rate_rps * (deadline - schedule.start).as_secs_f64()).round() as u64;
+        let total = (rps * (deadline - schedule.start).as_secs_f64()).round() as u64;
         loop {
             let sequence = self.next.fetch_add(1, Ordering::Relaxed);
             // Compute due times from the start, so that rounding errors do not accumulate.
-            let due = schedule.start + Duration::from_secs_f64(sequence as f64 / rate_rps);
+            let due = schedule.start + Duration::from_secs_f64(sequence as f64 / rps);
             let now = clock::now();
             if sequence >= total
                 || self.client.outage().is_some()
@@ -184,11 +176,9 @@ impl LoadGenerator<'_> {
 /// Reduces this thread's timer slack to 1 µs. Linux's default of 50 µs would add to every open-loop
 /// latency.
 fn reduce_timer_slack() {
+    // Best effort: a failure only increases the measured latencies slightly.
     #[cfg(target_os = "linux")]
-    {
-        // Best effort: a failure only increases the measured latencies slightly.
-        let _ = rustix::thread::set_current_timer_slack(std::num::NonZeroU64::new(1000));
-    }
+    let _ = rustix::thread::set_current_timer_slack(std::num::NonZeroU64::new(1000));
 }
 
 #[cfg(test)]

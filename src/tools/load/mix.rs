@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use derive_more::Display;
+use itertools::Itertools as _;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 
@@ -22,7 +23,7 @@ pub enum LoadMode {
 }
 
 impl LoadMode {
-    /// Every mode, for help texts.
+    /// Every mode.
     pub const ALL: [Self; 4] = [Self::Embed, Self::Extract, Self::Roundtrip, Self::Commit];
 }
 
@@ -71,9 +72,7 @@ impl fmt::Display for RequestMix {
         if let [(mode, _)] = &self.0[..] {
             return mode.fmt(f);
         }
-        let parts: Vec<String> =
-            self.0.iter().map(|(mode, weight)| format!("{mode}={weight}")).collect();
-        f.pad(&parts.join(","))
+        f.pad(&self.0.iter().map(|(mode, weight)| format!("{mode}={weight}")).join(","))
     }
 }
 

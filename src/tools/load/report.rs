@@ -95,6 +95,7 @@ impl BenchReport {
     ) -> Self {
         let named =
             |(server, stats): (&usize, &GroupStats)| (monitor.name(client, *server), stats.into());
+        let by_mode = totals.by_mode.iter().map(|(mode, stats)| (mode.to_string(), stats.into()));
         let open = plan.rate_rps.is_some();
         let age_ms = clock::now().saturating_duration_since(totals.started).as_millis() as u64;
         let RequestCounts { ok, failed, .. } = totals.counts;
@@ -118,11 +119,7 @@ impl BenchReport {
             send_delay_ms: open.then(|| totals.send_delay.percentiles()),
             max_gap_ms: millis(totals.longest_gap()),
             per_node: totals.per_server.iter().map(named).collect(),
-            by_mode: totals
-                .by_mode
-                .iter()
-                .map(|(m, stats)| (m.to_string(), stats.into()))
-                .collect(),
+            by_mode: by_mode.collect(),
             elections: monitor.elections(),
             leader_changes: changes(monitor, totals.started),
             timeline: totals.seconds.rows(),

@@ -90,30 +90,28 @@ impl RequestContext<'_> {
         let output = match (mode, image) {
             (LoadMode::Commit, _) => sample
                 .record(client.commit(first, id))
-                .map(|record| RequestOutput::Record(record.stego_sha256)),
+                .map(|record| Output::Record(record.stego_sha256)),
             (_, Some(input)) => {
-                sample.record(self.extract(first, &input.image)).map(RequestOutput::Secret)
+                sample.record(self.extract(first, &input.image)).map(Output::Secret)
             }
-            (_, None) => {
-                sample.record(client.embed_image(first, id, &embed)).map(RequestOutput::Image)
-            }
+            (_, None) => sample.record(client.embed_image(first, id, &embed)).map(Output::Image),
         };
         let output = match output {
-            Ok(RequestOutput::Image(image)) if mode == LoadMode::Roundtrip => {
-                sample.record(self.extract(first + 1, &image)).map(RequestOutput::Secret)
+            Ok(Output::Image(image)) if mode == LoadMode::Roundtrip => {
+                sample.record(self.extract(first + 1, &image)).map(Output::Secret)
             }
             other => other,
         };
         sample.completed = clock::now();
         let error = match output {
             Err(failure) => return RequestSample { outcome: Err(failure), ..sample },
-            Ok(RequestOutput::Secret(actual)) => mismatch(&actual, &secret),
+            Ok(Output::Secret(actual)) => mismatch(&actual, &secret),
             Ok(_) if !plan.verify => return sample,
-            Ok(RequestOutput::Image(image)) => match self.extract(first + 1, &image) {
+            Ok(Output::Image(image)) => match self.extract(first + 1, &image) {
                 Ok(response) => mismatch(&response.value, &secret),
                 Err(error) => Some(format!("read-back failed: {}", error.last)),
             },
-            Ok(RequestOutput::Record(digest)) => match client.record(first + 1, id) {
+            Ok(Output::Record(digest)) => match client.record(first + 1, id) {
                 Ok(response) if response.value.record.stego_sha256 == digest => None,
                 Ok(response) => {
                     let actual = response.value.record.stego_sha256;
@@ -134,7 +132,7 @@ impl RequestContext<'_> {
 }
 
 /// The result of a successful request.
-enum RequestOutput {
+enum Output {
     Image(Vec<u8>),
     Secret(Vec<u8>),
     Record(Digest),

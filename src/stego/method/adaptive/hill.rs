@@ -214,17 +214,9 @@ fn add_shifted(from: &[u32], to: &mut [u32], shift: usize) {
 #[inline(always)]
 fn pad_symmetric<T: Copy>(line: &mut [T], row: usize, colours: usize, radius: usize) {
     let width = row / colours;
-    for step in 0..radius {
-        let inside = reflect(-1 - step as isize, width);
-        for channel in 0..colours {
-            line[(radius - 1 - step) * colours + channel] =
-                line[(radius + inside) * colours + channel];
-        }
-        let inside = reflect((width + step) as isize, width);
-        for channel in 0..colours {
-            line[(radius + width + step) * colours + channel] =
-                line[(radius + inside) * colours + channel];
-        }
+    for x in (0..radius).chain(radius + width..2 * radius + width) {
+        let source = radius + reflect(x as isize - radius as isize, width);
+        line.copy_within(source * colours..(source + 1) * colours, x * colours);
     }
 }
 

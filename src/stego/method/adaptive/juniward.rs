@@ -159,8 +159,8 @@ fn filter_row<S: Simd>(simd: S, line: &[f32], low: &mut [f32], high: &mut [f32])
         std::array::from_fn(|tap| S::as_simd_f32s(&line[tap..][..row]).0);
     let (low, high) = (S::as_mut_simd_f32s(low).0, S::as_mut_simd_f32s(high).0);
     for (i, (low, high)) in low.iter_mut().zip(high).enumerate() {
-        (*low, *high) = (simd.splat_f32s(0.0), simd.splat_f32s(0.0));
-        let (mut to_low, mut to_high) = (*low, *high);
+        let mut to_low = simd.splat_f32s(0.0);
+        let mut to_high = simd.splat_f32s(0.0);
         for tap in 0..TAPS {
             let sample = taps[tap][i];
             to_low = add_product(simd, to_low, sample, LOW_PASS[tap]);
@@ -211,6 +211,7 @@ struct CostSums {
     columns: [[Vec<f32>; 2]; FREQS],
 }
 
+#[allow(clippy::needless_range_loop, reason = "the compiler vectorises this form")]
 impl CostSums {
     fn new(plane: &DctPlane, row: usize) -> Self {
         let (low, high) = (wavelet_impact(&LOW_PASS), wavelet_impact(&HIGH_PASS));
@@ -241,7 +242,6 @@ impl CostSums {
             let mut sums = [[simd.splat_f32s(0.0); 2]; FREQS];
             for value in 0..SUPPORT {
                 let (a, b, c) = (low_high[value][i], high_low[value][i], high_high[value][i]);
-                #[allow(clippy::needless_range_loop, reason = "the compiler vectorises this form")]
                 for freq in 0..FREQS {
                     let (low, high) = (self.low[freq][value], self.high[freq][value]);
                     sums[freq][0] = add_product(simd, sums[freq][0], b, high);
@@ -249,7 +249,6 @@ impl CostSums {
                     sums[freq][1] = add_product(simd, sums[freq][1], c, high);
                 }
             }
-            #[allow(clippy::needless_range_loop, reason = "the compiler vectorises this form")]
             for freq in 0..FREQS {
                 columns[freq][0][i] = sums[freq][0];
                 columns[freq][1][i] = sums[freq][1];
@@ -265,10 +264,6 @@ impl CostSums {
             for (sums, columns) in sums.iter_mut().zip(&self.columns) {
                 let [low, high] = columns.each_ref().map(|c| &c[index * 8..][..SUPPORT]);
                 for value in 0..SUPPORT {
-                    #[allow(
-                        clippy::needless_range_loop,
-                        reason = "the compiler vectorises this form"
-                    )]
                     for freq in 0..8 {
                         sums[freq] += low[value] * self.low_transposed[value][freq];
                         sums[freq] += high[value] * self.high_transposed[value][freq];

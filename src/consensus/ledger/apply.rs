@@ -17,6 +17,7 @@ use crate::record::{Method, Record};
 
 /// The ledger's metadata, stored under one key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct LedgerState {
     /// The generation of this node's current ledger: see `keys`. An import does not use the
     /// sender's generation.

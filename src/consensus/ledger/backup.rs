@@ -131,6 +131,16 @@ mod tests {
         assert!(matches!(check(b"hello\n"), Err(BackupError::NotABackup(_))));
     }
 
+    #[test]
+    fn keys_in_an_unknown_field_are_not_dropped_silently() {
+        let text = String::from_utf8(exported(1)).unwrap();
+        for start in ["{", r#""state":{"#] {
+            let file = text.replacen(start, &format!(r#"{start}"mark_keys":["00"],"#), 1);
+            let result = read(&mut file.as_bytes(), &mut |_, _| Ok(()));
+            assert!(result.unwrap_err().to_string().contains("mark_keys"));
+        }
+    }
+
     /// An attacker who modifies a backup can recompute its checksum.
     #[test]
     fn tampering_is_detected_despite_a_valid_checksum() {

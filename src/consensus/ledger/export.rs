@@ -34,7 +34,9 @@ const NEWEST_KEY: &[u8] = b"ledger/newest-generation";
 /// Receives the chunks of an export, and returns false to stop it.
 pub type Sink<'a> = &'a mut dyn FnMut(Vec<u8>) -> bool;
 
+/// The first line of an export. An unknown field is an error, because it could hold keys.
 #[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(super) struct ExportHeader {
     pub format: u32,
     pub state: LedgerState,

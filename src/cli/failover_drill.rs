@@ -365,7 +365,7 @@ fn render(report: &DrillReport, verbose: bool) -> String {
             summary.duplicated
         ),
     };
-    text + &format!("{verdict}: {done} of {planned} faults; {records}\n")
+    text + &format!("{verdict}: {done}/{planned} faults; {records}\n")
 }
 
 /// Renders the median and maximum times per fault kind, and the results of the safety checks.

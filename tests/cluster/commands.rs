@@ -184,7 +184,7 @@ fn deployment_guide_passes_its_four_tests() {
         // Test 4: five failovers. The first one hits the node on the command's own host.
         let (leader, term) = (hosts.leader(), hosts.wait_healthy(old).term);
         let drill = "stegcluster failover-drill --iterations 5";
-        let report = hosts.check(leader, drill, 0, &["PASS: 5 of 5", "lost 0, duplicated 0"]);
+        let report = hosts.check(leader, drill, 0, &["PASS: 5/5", "lost 0, duplicated 0"]);
         assert_80_cols(&report);
         assert!(report.starts_with("target: cluster stegcluster, n1="), "{report}");
         assert_eq!(report.matches(" -> ").count(), 5, "{report}");

@@ -175,6 +175,7 @@ check: setup cargo-deny ## Check formatting, lints, alert rules, and the license
 	$(CARGO) fmt --all -- --check
 	$(CARGO) clippy --locked --all-targets -- -D warnings
 	$(CARGO) clippy --locked --features simulation --lib --test sim -- -D warnings
+	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --lib --no-deps --document-private-items
 	$(CARGO) check --locked --manifest-path fuzz/Cargo.toml --lib
 	$(CARGO) deny --log-level error check bans licenses sources
 	@./packaging/setup.sh alerts

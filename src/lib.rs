@@ -4,6 +4,9 @@
 //! import each other. `docs/ARCHITECTURE.md` has a diagram.
 //! This library exists for the binary, the tests and the benches; it is not a published API.
 
+#![allow(rustdoc::private_intra_doc_links, reason = "the docs are built with private items")]
+#![allow(rustdoc::bare_urls, reason = "some doc comments are also help texts")]
+
 // Plain types, no I/O.
 pub mod api;
 pub mod clock;

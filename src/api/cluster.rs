@@ -185,7 +185,8 @@ pub enum Condition {
     #[default]
     #[serde(rename = "healthy")]
     Healthy,
-    /// A write has exceeded `timings.fsync_transfer_ms`. A leader transfers leadership.
+    /// A disk write exceeded `timings.fsync_transfer_ms`. If this node is the leader, it transfers
+    /// leadership.
     #[serde(rename = "slow disk")]
     SlowDisk,
     /// A write takes longer than twice `timings.fsync_transfer_ms`: other nodes should do the work

@@ -324,6 +324,9 @@ impl<'a> ImageFile<'a> {
 
     /// Like [`Self::decode`], but applies the EXIF orientation. Covers need this, because a stego
     /// PNG has no orientation tag.
+    ///
+    /// # Errors
+    /// The image data is corrupt or exceeds the memory limit.
     pub fn decode_upright(self) -> Result<Image, ImageError> {
         let orientation = self.orientation;
         Ok(apply_orientation(self.decode()?, orientation))

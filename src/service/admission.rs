@@ -169,7 +169,7 @@ impl Admission {
     }
 }
 
-/// How often a growing body polls for free memory.
+/// How often [`Permit::grow_to`] checks for free memory.
 const GROW_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Permit {

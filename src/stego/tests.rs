@@ -1561,7 +1561,7 @@ mod suite {
         }
     }
 
-    /// The first frame of an animation has various sizes and positions, most of them wrong.
+    /// Tries animated PNGs whose first frame has a valid or invalid size and offset.
     #[test]
     fn animated_pngs_are_handled() {
         let still = chunks((6, 8, 4), false);

@@ -167,17 +167,17 @@ async fn keep_connected(ctx: &DetectorContext, leader: RaftId) {
 /// Signals from the watch connection to the probes.
 #[derive(Default)]
 struct WatchSignals {
-    /// The watch has closed.
+    /// The watch connection has closed.
     closed: Notify,
     /// A keepalive arrived, so the leader's runtime is running.
     keepalive: Notify,
-    /// A probe's connection broke or was refused after the watch had closed.
+    /// A probe's connection broke or was refused after the watch connection had closed.
     probe_failed: watch::Sender<bool>,
 }
 
 impl WatchSignals {
-    /// Sleeps between two dials. When `confirming` a crash, the delay gives a live leader time to
-    /// respond to the probe, so the sleep ends early if that probe fails.
+    /// Sleeps before reconnecting. If `confirming` a suspected crash, the delay lets a live leader
+    /// answer the pending probe; the sleep then ends as soon as that probe fails.
     async fn backoff(&self, delay: Duration, confirming: bool) {
         let mut failed = self.probe_failed.subscribe();
         tokio::select! {
@@ -210,7 +210,8 @@ impl LeaderMonitor<'_> {
             None => false,
             Some(Action::Report { attempt, cause }) => {
                 self.report(attempt, cause);
-                // More refusals usually follow, so start the poll while they are being counted.
+                // Start the suspicion poll at the first refused connection, because more refusals
+                // usually follow.
                 attempt == 1 && cause == FailureKind::Crashed
             }
             Some(Action::DeclareDead(cause)) => {
@@ -275,8 +276,8 @@ async fn run_watch(
             }
             // Probes detect a silent leader.
             Err(PeerError::Timeout { .. }) => None,
-            // The watch cannot open until somebody changes a certificate. Retry slowly, because
-            // each attempt costs both sides CPU time.
+            // The watch connection cannot open until somebody changes a certificate. Retry slowly,
+            // because each attempt costs both sides CPU time.
             Err(PeerError::Untrusted { .. }) => {
                 opened = false;
                 None
@@ -298,7 +299,7 @@ async fn run_watch(
             }
         }
         let delay = if !opened {
-            // The watch is unavailable. Rely on probes, and retry later.
+            // The watch connection is unavailable. Rely on probes, and retry later.
             probe_interval * REOPEN_INTERVALS
         } else if ctx.suspicion.dead_leader() == Some(leader.raft_id) {
             probe_interval
@@ -324,8 +325,8 @@ fn redial_interval(timings: &Timings, refusals: u32, resets: u32) -> Duration {
 }
 
 /// Probes the leader's Raft runtime periodically, and less often while keepalives arrive. Probes
-/// immediately when the watch closes, so that a live leader can respond on the open probe
-/// connection before refused dials count as a crash.
+/// immediately when the watch connection closes, so that a live leader can respond on the open
+/// probe connection before refused reconnects count as a crash.
 ///
 /// Probes overlap, each on its own connection. TCP may take 200 ms to resend a lost packet, and
 /// that must not delay the next probe.
@@ -354,7 +355,7 @@ async fn probe(
             () = signals.closed.notified() => None,
             Some((sent, response)) = probes.next() => {
                 deadlines.retain(|(other, _)| *other != sent);
-                // The watch handles refusals and broken connections.
+                // The watch connection handles refusals and broken connections.
                 if let Err(PeerError::Refused { .. } | PeerError::Unreachable { .. }) = response {
                     signals.probe_failed.send_replace(true);
                 }

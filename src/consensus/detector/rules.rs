@@ -91,8 +91,8 @@ impl LeaderRules {
                 None
             }
             Event::ProbeAcked { sent } => {
-                // If the probe was sent before the watch closed, its response may predate a crash.
-                // Such a response resets the missed probes, but not the refusals.
+                // If the probe was sent before the watch connection closed, its response may
+                // predate a crash. Such a response resets the missed probes, but not the refusals.
                 if self.closed_at.is_some_and(|closed| sent >= closed) {
                     self.on_contact(now);
                 }
@@ -120,11 +120,11 @@ impl LeaderRules {
     }
 
     fn on_refused(&mut self, contact: Option<Instant>) -> Option<Action> {
-        // If the watch was never open, a refusal may only mean that the leader's listener started
-        // late or closed.
+        // If the watch connection was never open, a refusal may only mean that the leader's
+        // listener started late or closed.
         let closed = self.closed_at?;
         if let Some(contact) = contact.filter(|contact| *contact > closed) {
-            // A message from the leader arrived after the watch closed.
+            // A message from the leader arrived after the watch connection closed.
             self.on_contact(contact);
             return None;
         }
@@ -132,8 +132,8 @@ impl LeaderRules {
         self.conclude(self.refusals >= self.misses_max, self.refusals, FailureKind::Crashed)
     }
 
-    /// Resets the refusal count for a message that arrived after the watch closed. The leader stays
-    /// suspected: it may have crashed while that message was buffered.
+    /// Resets the refusal count for a message that arrived after the watch connection closed. The
+    /// leader stays suspected: it may have crashed while that message was buffered.
     fn on_contact(&mut self, at: Instant) {
         self.closed_at = Some(at);
         self.refusals = 0;
@@ -220,7 +220,7 @@ mod tests {
     #[test]
     fn buffered_message_only_restarts_the_refusal_count() {
         use Event::*;
-        // The last message arrives 1 ms after the watch closes.
+        // The last message arrives 1 ms after the watch connection closes.
         let events = [WatchOpened, closed(2), Refused, Refused, Refused, Refused, Refused];
         let (rules, actions) = run(&events, Some(at(3)));
         assert_eq!(rules.failure(), Some(FailureKind::Crashed));
@@ -271,7 +271,7 @@ mod tests {
     #[test]
     fn only_probes_sent_after_the_close_refute_a_crash() {
         use Event::*;
-        // The watch closes at 2 ms.
+        // The watch connection closes at 2 ms.
         let [before, after] = [1, 3].map(|ms| ProbeAcked { sent: at(ms) });
         let events = |ack| [WatchOpened, closed(2), Refused, Refused, ack, Refused];
         assert_eq!(run(&events(before), None).0.failure(), Some(FailureKind::Crashed));

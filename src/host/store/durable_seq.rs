@@ -33,7 +33,7 @@ const SLOTS: u64 = 2;
 const HEADER_BYTES: usize = 8;
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The content of a slot.
+/// The sequence number of the last durable write, as stored in a [`SeqFile`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DurableSeq {
     /// Number of writes on stable storage (RocksDB's sequence number).

@@ -81,6 +81,9 @@ impl<'a> BitReader<'a> {
 
     /// Returns the number of bits consumed, and whether the last byte is padded with zeros instead
     /// of ones.
+    ///
+    /// # Errors
+    /// The decoder read past the end of the data.
     pub fn finish(self) -> Result<(usize, bool), JpegError> {
         self.check_end()?;
         let (bits, used) = (self.bits_used(), self.bits_used().div_ceil(8));

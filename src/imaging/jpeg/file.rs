@@ -53,6 +53,9 @@ pub(super) struct ParsedFile {
 
 impl ParsedFile {
     /// Parses all segments and decodes all scans.
+    ///
+    /// # Errors
+    /// The file is not a JPEG, is corrupt or unsupported, or exceeds `pixels_max`.
     pub fn read(bytes: &[u8], pixels_max: u64) -> Result<ParsedFile, JpegError> {
         if !bytes.starts_with(&[0xFF, 0xD8]) {
             return Err(JpegError::NotJpeg);

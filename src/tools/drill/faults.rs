@@ -87,7 +87,7 @@ impl FaultKind {
     pub fn elections_max(self, nodes: usize) -> u64 {
         match self {
             Self::Wipe => 0,
-            // Each node may be the leader when its turn comes.
+            // Each node may be the leader when it is restarted.
             Self::RollingRestart => nodes as u64,
             // The restarted followers may campaign before they receive a heartbeat.
             Self::KillBothFollowers => 2,

@@ -34,8 +34,8 @@ const ROW_BYTES: usize = LANES / 8;
 const HEAD_ROWS: usize = HEAD_BYTES / ROW_BYTES;
 /// The minimum number of cells per row. With one, the encoder could not choose what to change.
 const WIDTH_MIN: usize = 2;
-/// The maximum number of cells per head row. Small images use fewer, so that the head takes about
-/// an eighth of all cells.
+/// The maximum number of cells per row of the envelope's head (see [`HEAD_BYTES`]). Small images
+/// use fewer, so that the head takes about an eighth of all cells.
 const HEAD_WIDTH_MAX: usize = 32;
 /// The maximum number of rows per trellis. More would overflow the CPU cache. Fewer would add
 /// distortion, because the last rows of a trellis are coded less efficiently.

@@ -9,6 +9,8 @@ CARGO := PATH="$(BUILD_PATH)" cargo
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 SIM := $(CARGO) test --locked --features simulation --test sim -- --nocapture
+# The simulation replaces target/debug/stegcluster with a build that cannot serve.
+RESTORE_BINARY := $(CARGO) build --locked --quiet
 STATIC_TARGET := x86_64-unknown-linux-gnu
 BUILT := $(TARGET_DIR)/$(STATIC_TARGET)/release
 STATIC := $(BUILT)/stegcluster
@@ -63,6 +65,7 @@ test: setup ## Run the everyday tests: units, commands, real clusters, 50 simula
 	$(CARGO) test --locked --test cluster -- $(MAIN_CLUSTER_TESTS)
 	@echo "test 4/4: 50 simulated clusters"
 	STEGCLUSTER_SIM_RUNS=50 $(SIM) seeds::
+	@$(RESTORE_BINARY)
 
 test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 2000 simulated clusters
 	@echo "test-slow 1/5: the other tests with real nodes"
@@ -76,6 +79,7 @@ test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 20
 	./tests/e2e/outside/run.py $(TARGET_DIR)/debug/stegcluster
 	@echo "test-slow 5/5: simulation scenarios, mutation tests and 2000 seeds"
 	$(SIM)
+	@$(RESTORE_BINARY)
 
 browser-test: ## Test the dashboard with three real nodes; skipped if there is no Chromium
 	@./packaging/setup.sh browser

@@ -33,9 +33,9 @@ pub mod consensus;
 pub mod tools;
 
 // The client operations (`service`), their HTTP API (`http`), and the wiring (`node`).
-pub mod service;
+mod service;
 
-pub mod http;
+mod http;
 
 pub mod node;
 

@@ -108,6 +108,11 @@ fn version() -> String {
 
 /// Parses the command line and runs the subcommand.
 pub fn run() -> ExitCode {
+    // Returning here also keeps the commands and the HTTP API out of the simulation's compile time.
+    if cfg!(sim) {
+        output::error(&"this build has a simulated network and disk; rebuild with `cargo build`");
+        return ExitCode::FAILURE;
+    }
     // Clap handles --help, --version and usage errors (exit code 2).
     let command = HiddenCommand::augment_subcommands(Cli::command().version(version()));
     let matches = command.get_matches();

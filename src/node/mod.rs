@@ -79,7 +79,7 @@ pub enum ExitReason {
 ///
 /// # Errors
 /// See [`NodeError`].
-pub fn serve(config: ServeConfig) -> Result<ExitReason, NodeError> {
+pub(crate) fn serve(config: ServeConfig) -> Result<ExitReason, NodeError> {
     let stop = CancellationToken::new();
     let signalled = stop.clone();
     signals::on_stop(move || signalled.cancel(), signals::log_sighup)

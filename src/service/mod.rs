@@ -33,7 +33,6 @@ pub use self::embed::{EmbedRequest, EmbedResult};
 pub use self::error::{Result, ServiceError};
 pub use self::extract::ExtractResult;
 pub use self::mark::{MarkRequest, MarkResult};
-pub use self::records::RecordsPage;
 pub use self::stats::{NodeSettings, RequestStats};
 
 use self::admin::{AdminHandle, AdminOp, AdminOutcome};

@@ -3,5 +3,5 @@
 pub mod client;
 pub mod drill;
 pub mod fleet;
-pub mod load;
+pub(crate) mod load;
 pub mod plot;

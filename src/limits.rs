@@ -43,7 +43,7 @@ pub const SECRET_BYTES_MAX: u64 = BODY_BYTES_MAX;
 /// Maximum length of a passphrase (HTTP 400).
 pub const PASSPHRASE_BYTES_MAX: usize = 1024;
 
-/// Maximum work of a job in the pool's small lane (see `pool::JobCost`).
+/// Maximum `pool::JobCost::work` of a small job. Larger jobs wait in a separate queue.
 pub const SMALL_JOB_PIXELS_MAX: u64 = 1024 * 1024;
 /// Default time that a request may wait for memory and a codec thread (HTTP 503).
 pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -67,7 +67,8 @@ pub const MEMORY_MIB_MAX: u64 = 16 * 1024 * 1024;
 /// images, code, threads, and the allocator's reserve. Requests and covers share the rest.
 pub const MEMORY_RESERVED_MIB: u64 = 128;
 /// Default limit on open client connections. Excess connections get 503 with `Retry-After` and are
-/// closed. At any connection limit, an encrypted port closes without a response.
+/// closed. An encrypted port closes them without a response, for this and all other connection
+/// limits.
 pub const CLIENT_CONNECTIONS_MAX: usize = 4096;
 /// Default limit on client connections per IP address or IPv6 /64 (HTTP 429). Half of the total, so
 /// that a load balancer gets many connections but cannot take them all.
@@ -112,7 +113,7 @@ pub const JOIN_BODY_BYTES_MAX: usize = 64 * 1024;
 pub const PEER_BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of idle connections pooled per peer and lane (see `consensus::peer`).
 pub const PEER_IDLE_MAX: usize = 16;
-/// Timeout for connecting to a peer. Applies separately to the handshake.
+/// Timeout for connecting to a peer. The handshake then gets the same amount of time again.
 pub const PEER_DIAL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The CLI's DNS timeout. Allows for the resolver's fallback to a second name server after 5 s.
@@ -134,8 +135,8 @@ pub const LINGER: Duration = Duration::from_millis(250);
 /// How long a shutting-down node waits for requests in progress.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Free space below which a node reports a full disk and transfers leadership. Sufficient for a
-/// compaction and the write-ahead log of one memtable per column.
+/// Free space below which a node reports a full disk and transfers leadership. This much space is
+/// enough for one RocksDB compaction, plus the write-ahead log of one memtable per column family.
 pub const DISK_LOW_BYTES: u64 = 64 * 1024 * 1024;
 /// Free space, in bytes, at which the disk no longer counts as full. A node that stopped because of
 /// a full disk then restarts.
@@ -166,7 +167,7 @@ pub const TOKEN_BYTES_MIN: usize = 16;
 pub const TOKEN_BYTES_MAX: usize = 512;
 /// Maximum burst of invalid tokens from one IP address (HTTP 429).
 pub const AUTH_FAILURES_MAX: u32 = 20;
-/// A rate-limited address may try one token per interval.
+/// An IP address that sent too many invalid tokens may try one more token per interval.
 pub const AUTH_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// Maximum number of IP addresses that are rate-limited individually. The rest share one bucket.
 pub const AUTH_ADDRESSES_MAX: usize = 10_000;

@@ -71,8 +71,8 @@ struct PoolState {
     /// Notified when a job arrives, memory is released, or the pool stops.
     changed: Condvar,
     metrics: Arc<Metrics>,
-    /// True while the next job of a lane lacks memory. The server then disconnects slow clients
-    /// sooner, because their unsent responses hold memory.
+    /// True while a job is waiting for memory. The server then disconnects slow clients sooner,
+    /// because their unsent responses hold memory.
     memory_pressure: Arc<AtomicBool>,
 }
 
@@ -197,7 +197,7 @@ impl JobQueue {
         // If no thread is available, add the running jobs, which are half done on average.
         let is_busy = self.large_running >= self.large_threads();
         let large = large + if is_busy { self.running / 2 } else { 0 };
-        // The lanes share time equally, so small jobs can at most double the wait.
+        // Small and large jobs share CPU time equally, so small jobs can at most double the wait.
         let shared = (large + small.min(large)) as f64 / self.threads.max(1) as f64;
         let large_only = large as f64 / self.large_threads() as f64;
         Duration::from_nanos((large_only.max(shared) * self.unit_ns) as u64)
@@ -209,7 +209,7 @@ impl JobQueue {
         let small = self.memory_bytes / SMALL_LANE_DIVISOR;
         let share = if lane == 0 { small } else { self.memory_bytes - small };
         let reserved = self.reserved[lane];
-        // A single job may exceed its lane's share.
+        // A job may exceed its lane's memory share if no other job of that lane holds memory.
         (reserved == 0 || reserved + first.cost.bytes <= share)
             && self.reserved[0] + self.reserved[1] + first.cost.bytes <= self.memory_bytes
     }
@@ -240,7 +240,8 @@ impl JobQueue {
 
     fn push(&mut self, job: QueuedJob) {
         let lane = self.lane_of(job.cost);
-        // An idle lane earns no credit: advance its virtual time to that of the other lane.
+        // Advance an idle lane's virtual time to that of the other lane. Otherwise it would
+        // monopolise the threads until it had caught up.
         if self.lanes[lane].jobs.is_empty() {
             self.lanes[lane].served = self.lanes[lane].served.max(self.lanes[1 - lane].served);
         }

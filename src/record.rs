@@ -183,8 +183,8 @@ pub struct Watermark {
     pub thumbnail: String,
 }
 
-/// How durably a record is stored. A response reports the current level; a record keeps the level
-/// of its first acknowledgement.
+/// How durably a record is stored. In a response, this is the current level. In a stored record, it
+/// is the level at the time the record was first acknowledged.
 /// - `quorum`: On stable storage of a majority of the voters.
 /// - `local`: On stable storage of one node in solo mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -12,7 +12,7 @@ use hyper::body::Frame;
 use crate::http::body::{BodyLimits, Upload};
 use crate::http::multipart::{Fields, UNDECLARED_BYTES};
 use crate::limits;
-use crate::service::admission::{Admission, WorkKind};
+use crate::service::admission::{AdmissionController, WorkKind};
 
 const FIELDS: &[&str] = &["file", "cover", "passphrase", "bits"];
 
@@ -26,7 +26,7 @@ pub fn form(input: &[u8]) {
 }
 
 async fn read(chunk: usize, variant: u8, body: Bytes) {
-    let admission = Admission::new(1 << 20, limits::QUEUE_TIMEOUT);
+    let admission = AdmissionController::new(1 << 20, limits::QUEUE_TIMEOUT);
     let permit = admission.admit(WorkKind::Other, UNDECLARED_BYTES).await;
     let mut permit = permit.expect("no other request is active");
     let content_type = match variant % 4 {

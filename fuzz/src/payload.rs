@@ -7,7 +7,7 @@ use crate::record::Method;
 use crate::stego::capacity::{Capacity, EmbedPlan};
 use crate::stego::method::lsb::{Bits, PixelLayout};
 use crate::stego::payload::compress::PackFlags;
-use crate::stego::payload::envelope::{self, Descriptor, HEAD_BYTES, TAG_BYTES};
+use crate::stego::payload::envelope::{self, PayloadDescriptor, HEAD_BYTES, TAG_BYTES};
 use crate::stego::payload::header::PlainHeader;
 use crate::stego::payload::keys::MasterKey;
 use crate::stego::{Codec, StegoError, embed};
@@ -53,7 +53,7 @@ pub fn payload(input: &[u8]) {
         let plain = &plain[..plain.len().min(capacity)];
         let honest = mode & 32 == 0;
         let body_bytes = if honest { (plain.len() + TAG_BYTES) as u32 } else { claimed_bytes };
-        let descriptor = Descriptor { flags, method, bits, body_bytes };
+        let descriptor = PayloadDescriptor { flags, method, bits, body_bytes };
         let ciphertext = envelope::seal(&MasterKey::well_known(), b"seed", &descriptor, plain);
         let costs = || std::sync::Arc::new(crate::stego::method::adaptive::costs(&cover));
         let rows =

@@ -24,8 +24,8 @@ pub struct Estimates {
     pub rs: Estimate,
     /// Weighted stego image (Fridrich, Goljan 2004; Ker, Böhme 2008).
     pub ws: Estimate,
-    /// The standard error of `ws.rate`, estimated from the image itself. 1 if no sample is
-    /// usable.
+    /// The standard error of `ws.rate`, estimated from the image itself. It is 1 if the image has
+    /// no usable samples.
     #[schema(minimum = 0, maximum = 1)]
     pub ws_error: f64,
     /// The fraction of the image that a sequential payload fills, starting at the first row (Ker,

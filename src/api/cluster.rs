@@ -10,7 +10,7 @@ use crate::observe::traffic::TrafficDelta;
 use crate::record::Digest;
 
 /// A node's role in Raft.
-// The spelling must not change: the `jq` commands in the guide depend on it.
+// Do not rename the variants: `jq` commands in the documentation match their JSON names.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub enum Role {
     Leader,
@@ -60,12 +60,13 @@ pub struct ClusterStatus {
     /// When this node learned about the current leader, in milliseconds since the Unix epoch.
     #[schema(required)]
     pub leader_since_ms: Option<u64>,
-    /// True if writes commit, every node is a healthy voter, and `can_lose` is at its maximum.
+    /// True if writes commit, every node is a healthy voter, and the cluster tolerates as many
+    /// failures as its size allows.
     pub healthy: bool,
     /// True while this node reaches a leader that commits writes.
     pub quorum: bool,
-    /// Number of node failures that writes can survive; 0 without a quorum. Counts only voters that
-    /// replicate and can reach each other.
+    /// How many more nodes can fail before writes stop; 0 without a quorum. Only voters that
+    /// replicate the log and can reach each other count as working.
     pub can_lose: u32,
     /// Problems on this node that an operator should fix.
     pub warnings: Vec<String>,
@@ -156,7 +157,7 @@ pub struct NodeStatus {
     pub condition: Option<Condition>,
     /// True while the node is transferring leadership.
     pub transferring: bool,
-    /// The state of the leader that the node follows, as its failure detector sees it.
+    /// Whether this node's failure detector considers the leader alive.
     #[schema(required)]
     pub detector: Option<LeaderState>,
     /// Records in the node's ledger.
@@ -189,8 +190,8 @@ pub enum Condition {
     /// leadership.
     #[serde(rename = "slow disk")]
     SlowDisk,
-    /// A write takes longer than twice `timings.fsync_transfer_ms`: other nodes should do the work
-    /// that needs a disk.
+    /// A disk write has been pending for more than twice `timings.fsync_transfer_ms`. Requests that
+    /// need the disk should go to other nodes.
     #[serde(rename = "stuck disk")]
     StuckDisk,
     /// The disk is full or almost full: other nodes should take over as much work as they can.
@@ -268,7 +269,7 @@ pub enum DenialReason {
 }
 
 impl std::fmt::Display for Denial {
-    /// Writes the verb between the voter's and the candidate's name: `denied` or `gave no vote to`.
+    /// Writes only the verb of a message such as "n1 denied n2" or "n1 gave no vote to n2".
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.pad(if self.reason == DenialReason::NoResponse { "gave no vote to" } else { "denied" })
     }
@@ -409,7 +410,8 @@ pub struct FailRequest {
     pub node: Option<NodeName>,
     /// How long the fault lasts, in milliseconds. Default: 2000 for `freeze`, 5000 for `disk-full`,
     /// and until `/admin/restore` for `pause`, `isolate`, `deafen`, `disk-stall` and `disk-slow`.
-    /// A later network or disk fault sets the end time for all active faults of its class.
+    /// All active network faults end together, at the time set by the latest one. The same holds
+    /// for disk faults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration_ms: Option<u64>,
     /// Only for `crash` and `term`: a node without `--supervise` restarts itself after this many
@@ -483,7 +485,7 @@ pub struct MembersRequest {
 /// Body of `POST /admin/form`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct FormRequest {
+pub struct FormClusterRequest {
     /// Configured nodes that will never start and never belonged to a cluster.
     pub without: BTreeSet<NodeName>,
 }

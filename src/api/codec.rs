@@ -9,14 +9,14 @@ use super::analysis::Quality;
 use crate::ident::{NodeName, RecordId, display_as_json};
 use crate::record::{Digest, Durability, Method, Record, WatermarkId};
 
-/// The request header that carries a client's own record id.
+/// The request header with a client-chosen record id, which makes retries idempotent.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// The header that carries a [`Durability`]: the required minimum in a request, and the achieved
 /// level in an image response.
 pub const DURABILITY: &str = "x-durability";
 
-/// The response header with the estimated queueing delay of a large job, in milliseconds. Sent with
-/// successful embed, extract, mark and trace responses.
+/// The response header that estimates how long a large image request would be queued on this node,
+/// in milliseconds. Sent with successful embed, extract, mark and trace responses.
 pub const BUSY_MS: &str = "x-busy-ms";
 
 /// The file format of a stego image.
@@ -92,8 +92,8 @@ pub struct MethodCapacity {
     pub bits: u8,
     /// Size in bytes of the largest secret that fits even if it cannot be compressed.
     pub capacity_bytes: u64,
-    /// Size in bytes of the largest secret that trained detectors are unlikely to detect. Only
-    /// known for the `jpeg` method.
+    /// Size in bytes of the largest secret that is likely to evade machine-learning steganalysis.
+    /// Only known for the `jpeg` method.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub safe_bytes: Option<u64>,
 }
@@ -209,7 +209,7 @@ pub struct MarkResponse {
 ///   images. This is not proof of origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Match {
+pub enum MatchKind {
     Exact,
     Mark,
     Similar,
@@ -222,7 +222,7 @@ pub struct TraceResponse {
     /// SHA-256 of the image that was sent.
     pub sha256: Digest,
     #[serde(rename = "match")]
-    pub matched: Match,
+    pub matched: MatchKind,
     /// The matching records, best first. Only `similar` can return several. Empty if a detected
     /// watermark has no record in this ledger.
     pub records: Vec<RecordView>,
@@ -254,8 +254,9 @@ pub struct TraceGeometry {
     /// The horizontal scale divided by the vertical scale.
     #[schema(minimum = 0)]
     pub aspect: f64,
-    /// The traced image's displayed corners, clockwise from the top left, as `[x, y]` in the copy's
-    /// stored pixels. They may lie outside the copy, as in a screenshot. Absent if unknown.
+    /// The positions of the traced image's corners in the watermarked copy, clockwise from the top
+    /// left as displayed. Each is `[x, y]` in the copy's pixels, ignoring its Exif orientation. A
+    /// corner may lie outside the copy, as in a screenshot. Absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<(f64, f64)>>, min_items = 4, max_items = 4)]
     pub corners: Option<[[f64; 2]; 4]>,

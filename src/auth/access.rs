@@ -36,7 +36,7 @@ pub enum AccessError {
     LocalToken { path: PathBuf, cause: io::Error },
 }
 
-/// Group write access, and any access by others.
+/// Unix permission bits that let the group write a file, or give other users any access.
 const UNSAFE_MODE_BITS: u32 = 0o027;
 
 #[derive(Debug)]
@@ -56,7 +56,7 @@ pub struct AccessControl {
     warnings: Warnings,
 }
 
-/// Key of the tokens file in [`Warnings`].
+/// The key under which [`Warnings`] stores a problem with the tokens file.
 const WARNING_KEY: &str = "tokens";
 
 impl AccessControl {

@@ -61,7 +61,7 @@ impl CertInfo {
     }
 
     /// Returns a warning if the certificate expires soon, has expired or is not valid yet. `what`
-    /// names it in the message.
+    /// is the certificate's name in the warning.
     pub fn warning(&self, what: &str) -> Option<String> {
         let now = from_unix((clock::unix_ms() / 1000).cast_signed());
         let until = humantime::format_rfc3339_seconds(self.not_after);
@@ -126,6 +126,7 @@ pub fn read_chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, Credentia
     }
 }
 
+/// Reads a PEM private key. Fails if `file` is unreadable or contains no key.
 pub(super) fn read_key(file: &Path) -> Result<PrivateKeyDer<'static>, CredentialError> {
     PrivateKeyDer::from_pem_slice(&super::read(file)?)
         .map_err(|_| CredentialError::unusable(file, "holds no private key in PEM form"))

@@ -56,15 +56,16 @@ impl ClusterSecret {
         Ok((secret, super::permission_warning(file)))
     }
 
-    /// Reads either the file `cluster.secret` of a data directory, or a file for `--secret-file`.
+    /// Reads a secret in either format: a node's checksummed `cluster.secret`, or the plain text
+    /// that `--secret-file` takes.
     ///
     /// # Errors
     /// The file cannot be read or is corrupt, or the secret is shorter than [`SECRET_BYTES_MIN`].
     pub fn read_any(file: &Path) -> Result<Self, CredentialError> {
         match SecretText::read(file).map(|text| Self::from_bytes(text.0.as_bytes())) {
             Ok(Some(secret)) => Ok(secret),
-            // Recognize a corrupt `cluster.secret` by its length, and do not use it as a raw
-            // secret.
+            // A file of exactly this length is taken to be a corrupt `cluster.secret`. Reading it
+            // as plain text would give the wrong key.
             Err(corrupt) if super::read(file)?.len() == 2 * LINE_BYTES => Err(corrupt),
             _ => Ok(Self::read(file)?.0),
         }
@@ -100,7 +101,7 @@ fn derive_key(secret: &[u8], label: &[u8]) -> Zeroizing<[u8; 32]> {
     key
 }
 
-/// A generated secret in its wire and file form. `Debug` redacts it.
+/// A generated cluster secret, as the text that is sent to peers and saved. `Debug` redacts it.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretText(String);
 
@@ -117,7 +118,7 @@ impl SecretText {
     /// The file cannot be read, or is corrupt.
     pub fn read(file: &Path) -> Result<Self, CredentialError> {
         let bytes = super::read(file)?;
-        // Split by length, because the corrupt byte may be a newline.
+        // The file has two fixed-length lines. Split by length, because a newline may be corrupt.
         let parse = |line: &[u8]| {
             let (secret, crc) = std::str::from_utf8(line).ok()?.trim_end().split_once(' ')?;
             (crc == checksum(secret)).then(|| Self(secret.to_owned()))
@@ -154,7 +155,7 @@ impl SecretText {
     }
 }
 
-/// Two UUIDs in hex, a space, a CRC-32 in hex, and the newline.
+/// Length of a line in `cluster.secret`: two UUIDs in hex, a space, a CRC-32 in hex, a newline.
 const LINE_BYTES: usize = 32 + 32 + 1 + 8 + 1;
 
 fn checksum(secret: &str) -> String {
@@ -222,7 +223,8 @@ fn well_known_key() -> ClusterSecret {
     ClusterSecret::from_bytes(b"stegcluster before the first secret").expect("it is long enough")
 }
 
-/// A handshake in progress. Each of its two messages has [`NoiseHandshake::MESSAGE_BYTES`].
+/// A Noise handshake in progress. Each side sends one message of [`NoiseHandshake::MESSAGE_BYTES`]
+/// bytes.
 pub struct NoiseHandshake(snow::HandshakeState);
 
 /// The peer has the wrong secret, or its message was tampered with.
@@ -231,7 +233,7 @@ pub struct NoiseHandshake(snow::HandshakeState);
 pub struct WrongSecret;
 
 impl NoiseHandshake {
-    /// An X25519 public key, and the authentication tag of an empty message.
+    /// Length of a handshake message: an X25519 public key and an authentication tag.
     pub const MESSAGE_BYTES: usize = 32 + 16;
 
     /// Returns the next message to send.

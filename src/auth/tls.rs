@@ -48,7 +48,7 @@ pub struct Tls {
     node: NodeName,
     files: Arc<TlsFiles>,
     current: Arc<RwLock<Arc<TlsConfigs>>>,
-    /// Digest of the last invalid files, and the number of consecutive reloads that saw it.
+    /// The digest of the files that last failed to load, and how often in a row they failed.
     rejected: Arc<Mutex<([u8; 32], u32)>>,
 }
 
@@ -57,7 +57,7 @@ struct TlsConfigs {
     peer_server: Arc<ServerConfig>,
     peer_client: Arc<ClientConfig>,
     client_server: Arc<ServerConfig>,
-    /// Certificates with their names for warnings. The node's own certificate comes first.
+    /// Each certificate, with the label that warnings use for it. The node's own comes first.
     certs: Vec<(String, CertInfo)>,
     expiries: Vec<(&'static str, SystemTime)>,
     warnings: Vec<String>,
@@ -97,8 +97,8 @@ impl Tls {
         Arc::clone(&self.current().peer_server)
     }
 
-    /// Returns the configuration for outgoing peer connections. It accepts any node, so verify the
-    /// name with [`Tls::names`].
+    /// Returns the configuration for outgoing peer connections. It accepts the certificate of any
+    /// cluster node. The caller must check the peer's name with [`Tls::names`].
     pub fn peer_client(&self) -> Arc<ClientConfig> {
         Arc::clone(&self.current().peer_client)
     }
@@ -130,7 +130,7 @@ impl Tls {
     /// Reads the files again if they have changed. Blocks on the disk, so do not call it on an
     /// async thread.
     pub fn reload(&self) -> ReloadOutcome {
-        // Compare contents, because modification times are coarse and may survive a copy.
+        // Compare contents, not modification times, which are coarse and which `cp -p` preserves.
         match digest(&self.files) {
             Ok(digest) if digest == self.current().digest => ReloadOutcome::Unchanged,
             Ok(digest) => match load(&self.node, &self.files) {
@@ -177,7 +177,8 @@ fn digest(files: &TlsFiles) -> Result<[u8; 32], CredentialError> {
 }
 
 fn load(node: &NodeName, files: &TlsFiles) -> Result<TlsConfigs, CredentialError> {
-    // Hash first, so that the next reload detects a concurrent change.
+    // Hash the files before parsing them. If they change in between, the next reload sees a
+    // different digest and loads them again.
     let digest = digest(files)?;
     let ca = read_chain(&files.ca)?;
     let roots = root_store(&files.ca, &ca)?;
@@ -225,7 +226,7 @@ fn load(node: &NodeName, files: &TlsFiles) -> Result<TlsConfigs, CredentialError
     })
 }
 
-/// Checks that other nodes will accept `chain`. Returns the verifier for their certificates.
+/// Checks that peers will accept this node's `chain`. Returns the verifier for peer certificates.
 fn verify_own_chain(
     node: &NodeName,
     files: &TlsFiles,

@@ -73,8 +73,8 @@ fn describe_certificate(error: &CertificateError) -> String {
     }
 }
 
-/// Returns the host names in `presented` without their kind: rustls writes `DnsName("a")` or
-/// `IpAddress(1.2.3.4)`.
+/// Joins the hosts in `presented` with commas. Strips the `DnsName("...")` or `IpAddress(...)`
+/// wrapper that rustls puts around each.
 fn hosts(presented: &[String]) -> String {
     let bare = |name: &String| {
         let inner = name.split_once('(').map_or(name.as_str(), |(_, inner)| inner);

@@ -75,8 +75,8 @@ pub struct ExtractOutput {
 }
 
 impl Backend {
-    /// Embeds `request.secret` in the cover. `id` is also the random seed, so both backends produce
-    /// the same image.
+    /// Embeds `request.secret` in the cover. `id` is the record id and the random seed: the same id
+    /// gives the same image offline and in the cluster.
     ///
     /// # Errors
     /// The cover is invalid or too small, or the request failed.

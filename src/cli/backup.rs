@@ -173,8 +173,8 @@ pub fn run_restore(args: &RestoreArgs) -> Result<exit::Code> {
     Ok(code)
 }
 
-/// Decrypts a backup's watermark keys with the file `secret`. Without that file, returns
-/// the keys sealed, for the cluster to decrypt.
+/// Decrypts a backup's watermark keys with the cluster secret in the file `secret`. If `secret` is
+/// `None`, leaves the keys encrypted for the cluster to decrypt.
 fn open_keys(keys: Vec<Option<String>>, secret: Option<&Path>) -> Result<WatermarkKeysRequest> {
     let sealed: Vec<String> = keys.into_iter().flatten().collect();
     let Some(file) = secret else {

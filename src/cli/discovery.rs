@@ -14,10 +14,11 @@ use crate::api::cluster::{ClusterStatus, NodeStatus};
 use crate::auth::RootCerts;
 use crate::host::rt::sleep_blocking;
 use crate::tools::client::{
-    Client, ClientError, Relay, RetryPolicy, Server, Servers, StopSignal, Token,
+    AdminRelay, Client, ClientError, RetryPolicy, Server, Servers, StopSignal, Token,
 };
 
-/// Default local ports, for nodes that cannot announce themselves (in containers, or not on Linux).
+/// The addresses to try if no local node is discovered. Local discovery misses nodes in containers,
+/// and works only on Linux.
 const FALLBACK_SEEDS: &str = "127.0.0.1:8081,127.0.0.1:8082,127.0.0.1:8083";
 /// The default timeout of one status request.
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -101,8 +102,8 @@ impl Seeds {
         Some(self.with_credentials(servers))
     }
 
-    /// Uses the nodes on this host as seeds. Prefers trusted nodes, and among them those with
-    /// peers.
+    /// Uses the nodes on this host as seeds. Prefers nodes that run as root or as the current user,
+    /// then nodes that have peers.
     fn via_local_nodes(&self, timeout: Duration) -> Option<Cluster> {
         let all = local_node::running();
         let rank = |node: &LocalNode| (node.is_trusted, node.is_trusted && !node.peers.is_empty());
@@ -116,7 +117,8 @@ impl Seeds {
         let node = local_node::last_saved()?;
         let seeds = self.for_node(&node, node.peers.iter())?;
         let cluster = Cluster::query(seeds, timeout, |status| has_member(status, &node));
-        // If the data directory still exists, report unreachable peers as an outage.
+        // An existing data directory suggests that the cluster is still in use. Return it even if
+        // no peer responds, so that the command reports an outage.
         (cluster.is_reachable() || node.data_dir.exists()).then_some(cluster)
     }
 
@@ -128,7 +130,8 @@ impl Seeds {
         });
         let members = cluster.unreachable().filter_map(|node| cluster.address(node)).collect_vec();
         let is_empty = cluster.nodes.is_empty();
-        // Drop errors from unrelated services on these ports, which lack our error codes.
+        // Unrelated services may use these ports. Keep only the errors from known members, plus API
+        // and certificate errors if no node sent a status.
         cluster.failures.retain(|(server, error)| match error {
             ClientError::Rejected { code: Some(_), .. } if is_empty => true,
             ClientError::Untrusted { .. } if is_empty => true,
@@ -241,8 +244,8 @@ impl Cluster {
         self.server_at(&health::address(node, node.http_port))
     }
 
-    /// Builds a URL with the seed's scheme, so that a token is never downgraded from TLS to plain
-    /// HTTP.
+    /// Builds the URL for `address` with the scheme of the first node that responded. This avoids
+    /// sending a token over plain HTTP if the cluster uses TLS.
     fn server_at(&self, address: &str) -> Option<Server> {
         let (scheme, _) = self.nodes.first()?.0.url().split_once("://")?;
         format!("{scheme}://{address}").parse().ok()
@@ -263,8 +266,8 @@ impl Cluster {
         self.is_fallback && self.contacted().next().is_none()
     }
 
-    /// Returns the nodes that responded. Falls back to the seeds, because a proxy may block the
-    /// status route but forward other requests.
+    /// Returns the nodes that sent a status. If none did, returns the seeds, because a proxy may
+    /// block the status route but forward other requests.
     pub fn servers(&self) -> Servers {
         let nodes = self.nodes.iter().map(|(server, _)| server.clone());
         self.seeds.with_list(nodes).unwrap_or_else(|| self.all_servers())
@@ -306,26 +309,26 @@ impl Cluster {
     }
 
     /// Returns the members on this host that accept this user's admin requests.
-    pub fn relays(&self) -> Vec<Relay> {
+    pub fn relays(&self) -> Vec<AdminRelay> {
         let candidate = |node: LocalNode| {
             let token: Token = node.admin_token.as_ref()?.parse().ok()?;
             let local = self.server_at(&node.address)?;
             if node.is_trusted || self.contacted().contains(&local) {
                 return Some((local, token));
             }
-            // Any user can announce a node, so trust its address only if it is in the member list.
+            // Any local user can pose as a node. Use the address only if it is in the member list.
             has_member(self.best()?, &node).then_some((self.server_at(&node.advertise)?, token))
         };
         let candidates: Vec<_> = self.local_nodes().into_iter().filter_map(candidate).collect();
         let servers = self.seeds.with_list(candidates.iter().map(|(server, _)| server.clone()));
-        // Use a longer timeout, because the admin request is rejected if no relay is found.
+        // Allow extra time: without a local member to forward it, the admin request is rejected.
         let mut responses =
             fetch_statuses(servers.map(|it| it.with_token(None)), STATUS_TIMEOUT * 3);
         responses.sort_by_key(|(_, status)| !status.as_ref().is_ok_and(|status| status.quorum));
         let relay = |(server, status): (Server, StatusResult)| {
             let node = status.ok().filter(|status| self.includes(status))?.node?;
             let (_, token) = candidates.iter().find(|(known, _)| *known == server)?;
-            Some(Relay { node, server, token: token.clone() })
+            Some(AdminRelay { node, server, token: token.clone() })
         };
         responses.into_iter().filter_map(relay).collect()
     }

@@ -72,7 +72,7 @@ pub struct FailoverDrillArgs {
     /// Inject each fault this many times, instead of --iterations
     #[arg(long, value_name = "N", conflicts_with = "iterations", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rounds: Option<u32>,
-    // The qualified `std::vec::Vec` makes clap parse one value instead of a list of values.
+    // Spelling out `std::vec::Vec` makes clap pass the whole list to `parse_faults` as one value.
     /// The faults to cause, separated by commas, or all: crash, term, freeze, isolate,
     /// isolate-oneway, disk-slow, disk-full, transfer, kill-both-followers, rolling-restart, wipe
     #[arg(long, value_name = "LIST", default_value = "crash", value_parser = drill::parse_faults)]

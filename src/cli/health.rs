@@ -71,7 +71,8 @@ pub fn classify<'a>(statuses: &[&'a ClusterStatus]) -> Option<(Health, &'a Clust
     Some((health, best))
 }
 
-/// Returns a copy of `best` in which each node's entry is self-reported, where available.
+/// Returns a copy of `best`, replacing each node's entry with what that node reports about itself
+/// in `statuses`, if it responded.
 fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
     let mut merged = best.clone();
     for node in &mut merged.nodes {
@@ -145,7 +146,7 @@ fn disagreements(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> Vec<Strin
     for status in statuses {
         let reporter = name(status);
         let up = |id| statuses.iter().any(|status| status.node.as_ref() == Some(id));
-        // Both nodes responded to us, so the link between them must be broken.
+        // Both nodes responded to this host. If one cannot reach the other, their link is broken.
         for node in status.nodes.iter().filter(|node| !node.healthy && up(&node.id)) {
             let Some(last_error) = &node.last_error else { continue };
             messages.push(format!("{reporter} cannot reach {}: {last_error}", node.id));
@@ -165,7 +166,7 @@ fn has_conflict(statuses: &[&ClusterStatus]) -> bool {
     !same_cluster || !terms.all_unique() || !diverged_ledgers(statuses).is_empty()
 }
 
-/// Returns the pairs of nodes whose ledgers have the same length but different heads.
+/// Returns the pairs of nodes whose ledgers have the same length but different hashes.
 fn diverged_ledgers<'a>(statuses: &[&'a ClusterStatus]) -> Vec<[&'a NodeStatus; 2]> {
     let nodes = statuses.iter().filter_map(|status| status.own());
     let pairs = nodes.filter(|node| node.ledger_head.is_some()).array_combinations();

@@ -32,7 +32,8 @@ const MESSAGE_BYTES_MAX: u64 = 64 * 1024;
 /// Commands read at most this many sockets or files.
 const NODES_MAX: usize = 256;
 
-/// A node's announcement to local commands. Does not derive `Debug`, which would leak the token.
+/// The details that a node sends to CLI commands on its host. Does not derive `Debug`, which would
+/// leak the token.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct LocalNode {
     /// `HOST:PORT` at which this host reaches the node's client port.
@@ -45,7 +46,8 @@ pub struct LocalNode {
     pub data_dir: PathBuf,
     /// The CA certificate, if the node uses TLS.
     pub ca: Option<PathBuf>,
-    /// `None` for other users, and if the node runs with `--tokens`.
+    /// The token for admin requests. Sent only to root and the node's user, and only if the node
+    /// runs without `--tokens`.
     pub admin_token: Option<String>,
     /// True if the node runs as root or as the user of this command.
     #[serde(skip)]
@@ -57,7 +59,7 @@ pub struct LocalNode {
 pub fn announce(config: &ServeConfig) {
     let mut local = config.listen;
     if local.ip().is_unspecified() {
-        // `[::]` accepts IPv4 too, and a host without IPv6 has no `::1`.
+        // Use 127.0.0.1 even for a `[::]` listener, which accepts IPv4 too. `::1` may not exist.
         local.set_ip(Ipv4Addr::LOCALHOST.into());
     }
     let ca = config.security.tls.as_ref().and_then(|tls| std::path::absolute(&tls.ca).ok());
@@ -73,7 +75,8 @@ pub fn announce(config: &ServeConfig) {
     if !is_local_only(config)
         && let Err(cause) = save(&node)
     {
-        // Expected for a system service, which has no home directory. Commands use its config file.
+        // Saving normally fails for a system service, which has no home directory. Commands then
+        // read the addresses from the system config file.
         tracing::debug!(%cause, "cannot save the peers' addresses for commands");
     }
     let token_file = config.tokens.is_none().then(|| config.data_dir.join(LOCAL_TOKEN_FILE));
@@ -120,7 +123,8 @@ fn listen(local: SocketAddr, node: LocalNode, token_file: Option<PathBuf>) -> io
     thread.spawn(move || runtime.block_on(serve)).map(drop)
 }
 
-/// Returns the nodes that run on this host, sorted by address. A frozen node has only an address.
+/// Returns the nodes that run on this host, sorted by address. For a node that does not respond,
+/// only `address` is set.
 pub fn running() -> Vec<LocalNode> {
     let (Ok(table), Ok(runtime)) = (fs::read("/proc/net/unix"), runtime()) else {
         return Vec::new();
@@ -168,7 +172,8 @@ fn save(node: &LocalNode) -> io::Result<()> {
 pub fn last_saved() -> Option<LocalNode> {
     let read = |file: &Path| {
         let node: LocalNode = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
-        // Skip entries with another host's IP address. Accept host names, because DNS may be slow.
+        // A shared home directory may hold entries from other hosts, so check that the IP address
+        // is local. Host names are not checked, because DNS may be slow.
         let address = node.advertise.parse::<SocketAddr>();
         let is_local = address.ok().is_none_or(|address| can_bind(address.ip()));
         is_local.then_some((file.metadata().ok()?.modified().ok()?, node))

@@ -108,8 +108,8 @@ fn mark(
         };
         let copy = decode_base64(&std::mem::take(&mut response.image_b64))?;
         if response.media_type != expected {
-            // The copy is already recorded in the ledger, so find an unused name instead of
-            // failing.
+            // If the file name is taken, try another. Failing here would lose a copy that the
+            // ledger has already recorded.
             let mut names = std::iter::repeat_with(|| target(recipient, &response.media_type));
             let is_free = |path: &PathBuf| files::check_overwrite(path, args.force).is_ok();
             path = names.find(is_free).unwrap_or_default();

@@ -8,7 +8,7 @@ use itertools::Itertools as _;
 use super::servers::{ServersArgs, require_quorum};
 use super::{exit, health, output, status_table};
 use crate::api::cluster::{
-    ClusterStatus, FormRequest, MembersAction, MembersRequest, Mode, NodeStatus, Role,
+    ClusterStatus, FormClusterRequest, MembersAction, MembersRequest, Mode, NodeStatus, Role,
     TransferRequest,
 };
 use crate::clock::{self, Instant};
@@ -205,7 +205,8 @@ impl MemberChange {
         Err(responses.into_iter().find_map(Result::err).unwrap_or(ClientError::Stopped))
     }
 
-    /// Polls the status until `done` returns true, fails or times out. `goal` prefixes errors.
+    /// Polls the cluster status until `done` returns true. Fails if `done` fails or the timeout
+    /// expires. `goal` is used in the error message.
     fn wait(&self, goal: &str, mut done: impl FnMut(&ClusterStatus) -> Result<bool>) -> Result<()> {
         let deadline = clock::now() + self.timeout;
         loop {
@@ -221,7 +222,8 @@ impl MemberChange {
     }
 
     fn replace(&self, old: &NodeName, new: &NewNode) -> Result<()> {
-        // A dead voter may block promotion, so remove it while the new node is still a learner.
+        // If the old node is down, it may block the new node's promotion to voter. In that case,
+        // remove the old node while the new one is still a learner.
         if find_node(&self.status()?, old).is_some_and(|node| !node.healthy) {
             self.add(new, TargetRole::Learner)?;
             self.remove(old)?;
@@ -327,7 +329,7 @@ impl MemberChange {
     }
 
     fn form(&self, without: &[NodeName]) -> Result<()> {
-        let request = FormRequest { without: without.iter().cloned().collect() };
+        let request = FormClusterRequest { without: without.iter().cloned().collect() };
         self.log(&self.client.form(&request)?.done);
         self.wait("waiting for the new cluster to have a leader", |status| {
             let leader = status.leader_id.as_ref().filter(|_| status.quorum);

@@ -108,7 +108,8 @@ fn version() -> String {
 
 /// Parses the command line and runs the subcommand.
 pub fn run() -> ExitCode {
-    // Returning here also keeps the commands and the HTTP API out of the simulation's compile time.
+    // A simulation build cannot run commands. The early return also makes them dead code, which
+    // shortens that build.
     if cfg!(sim) {
         output::error(&"this build has a simulated network and disk; rebuild with `cargo build`");
         return ExitCode::FAILURE;

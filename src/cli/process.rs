@@ -21,7 +21,8 @@ use crate::tools::client::StopSignal;
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 /// Upper bound of the backoff, which doubles with each crash.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
-/// During a longer backoff, the supervisor closes the client port so that clients fail over.
+/// If the restart backoff exceeds this, the supervisor closes the client port, so that clients try
+/// another node instead of waiting.
 const PORT_OPEN_MAX: Duration = Duration::from_secs(1);
 /// Uptime after which the backoff is reset.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
@@ -116,8 +117,8 @@ pub fn exit_with_parent() {
     }
 }
 
-/// Disables core dumps, and blocks ptrace and memory reads by non-root processes (prctl(2),
-/// `PR_SET_DUMPABLE`). The latter does not survive `exec`. Failures are logged as warnings.
+/// Disables core dumps, and stops non-root processes from tracing this one or reading its memory
+/// (prctl(2), `PR_SET_DUMPABLE`). `exec` resets that flag. Failures are logged as warnings.
 pub fn disable_core_dumps() {
     #[cfg(target_os = "linux")]
     {
@@ -172,7 +173,8 @@ pub struct RestartArgs {
     arguments: Vec<std::ffi::OsString>,
 }
 
-/// Sleeps through an injected crash, then re-executes the node under the same pid.
+/// Waits for the downtime of an injected crash, then restarts the node with `exec`, keeping its
+/// pid.
 ///
 /// # Errors
 /// `exec` failed.

@@ -13,7 +13,7 @@ use crate::api::cluster::ClusterStatus;
 use crate::clock;
 use crate::consensus::view::Member;
 use crate::node;
-use crate::node::recover::Survivor;
+use crate::node::recover::SurvivingNode;
 use crate::tools::client::{Client, RetryPolicy, Server, StopSignal};
 
 /// Create a new cluster from one surviving node after permanent quorum loss
@@ -72,7 +72,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
         ));
         return Ok(exit::OK);
     }
-    let survivor = Survivor::open(dir)?;
+    let survivor = SurvivingNode::open(dir)?;
     output::print(&describe(dir, &survivor));
     let peers = query_peers(&survivor, &args.auth)?;
     peers
@@ -105,7 +105,7 @@ fn default_backup_dir(dir: &Path) -> PathBuf {
     dir.with_file_name(name)
 }
 
-fn describe(dir: &Path, survivor: &Survivor) -> String {
+fn describe(dir: &Path, survivor: &SurvivingNode) -> String {
     let (identity, survey) = (&survivor.identity, &survivor.summary);
     let cluster = identity.cluster_uuid.map_or_else(String::new, |uuid| uuid.to_string());
     let members: Vec<&str> = survey.members.iter().map(|m| m.name.as_str()).collect();
@@ -132,7 +132,7 @@ type PeerStatuses = Vec<(Member, Option<ClusterStatus>)>;
 ///
 /// # Errors
 /// A member accepts connections, but its status request fails.
-fn query_peers(survivor: &Survivor, auth: &AuthArgs) -> anyhow::Result<PeerStatuses> {
+fn query_peers(survivor: &SurvivingNode, auth: &AuthArgs) -> anyhow::Result<PeerStatuses> {
     let seeds = ServersArgs { servers: None, auth: auth.clone() }.seeds()?;
     let client = Client::new(seeds.unverified(), RetryPolicy::default(), StopSignal::new());
     let (identity, members) = (&survivor.identity, &survivor.summary.members);
@@ -172,7 +172,7 @@ fn describe_peer(member: &Member, status: Option<&ClusterStatus>) -> String {
 }
 
 /// Fails if a quorum is still possible, or if another voter has a newer log.
-fn check_safety(survivor: &Survivor, peers: &PeerStatuses) -> anyhow::Result<()> {
+fn check_safety(survivor: &SurvivingNode, peers: &PeerStatuses) -> anyhow::Result<()> {
     let voters = survivor.summary.members.iter().filter(|member| member.voter).count();
     let alive = peers.iter().filter(|(member, _)| member.voter);
     let alive: Vec<_> =
@@ -192,7 +192,7 @@ fn check_safety(survivor: &Survivor, peers: &PeerStatuses) -> anyhow::Result<()>
     Ok(())
 }
 
-fn plan(backup: &Path, survivor: &Survivor) -> String {
+fn plan(backup: &Path, survivor: &SurvivingNode) -> String {
     let (node, unapplied) = (&survivor.identity.node, survivor.summary.unapplied);
     let mut steps = vec![format!("- copy the directory to {}", backup.display())];
     if unapplied > 0 {

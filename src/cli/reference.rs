@@ -59,13 +59,13 @@ pub fn generate(args: &GenerateArgs) -> anyhow::Result<exit::Code> {
 }
 
 /// The repository-relative path and the contents of each generated file.
-type Files = Vec<(String, Vec<u8>)>;
+type GeneratedFiles = Vec<(String, Vec<u8>)>;
 
 /// Generates all man pages and completions.
 ///
 /// # Errors
 /// Never in practice: everything is written to memory.
-pub fn files() -> io::Result<Files> {
+pub fn files() -> io::Result<GeneratedFiles> {
     let root = public_command();
     let mut files = Vec::new();
     add_pages(&root, None, &mut files)?;
@@ -90,7 +90,7 @@ pub fn public_command() -> Command {
 
 /// Adds the man pages of `command` and its subcommands. `top` is the top-level subcommand that
 /// `command` belongs to.
-fn add_pages(command: &Command, top: Option<&str>, files: &mut Files) -> io::Result<()> {
+fn add_pages(command: &Command, top: Option<&str>, files: &mut GeneratedFiles) -> io::Result<()> {
     let man = Man::new(command.clone())
         .title(display_name(command).to_uppercase())
         .source(format!("{NAME} {}", env!("CARGO_PKG_VERSION")))

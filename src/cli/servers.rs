@@ -30,7 +30,7 @@ pub const OUTAGE_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long to wait for a node that is still starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
 const STARTUP_POLL: Duration = Duration::from_millis(100);
-/// Timeout of the quorum check. It allows two reads to time out waiting for a leader.
+/// Total timeout of [`require_quorum`]. Long enough for two attempts that each wait for a leader.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Which servers to use, and how to authenticate.
@@ -218,7 +218,8 @@ pub fn ready_for_faults(cluster: &Cluster) -> anyhow::Result<Cluster> {
         // Refresh, because a node may have failed or restarted since discovery.
         let current = cluster.refresh(STATUS_TIMEOUT).settled(STATUS_TIMEOUT);
         let status = current.status()?;
-        // After an election or a restart, a voter counts only once it has acknowledged an entry.
+        // After an election or a restart, `can_lose` ignores each voter until that voter has
+        // acknowledged a log entry.
         let is_catching_up =
             status.can_lose == 0 && current.nodes.len() > status.nodes.len() / 2 + 1;
         if !is_catching_up || started.elapsed() >= STARTUP_TIMEOUT {

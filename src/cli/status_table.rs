@@ -17,7 +17,7 @@ struct Column {
     rank: u8,
     /// Numeric columns are right-aligned.
     numeric: bool,
-    /// Show `-` for a node that is down.
+    /// True if the value needs a running node. The cell shows `-` for a node that is down.
     live: bool,
     cell: fn(&NodeStatus) -> String,
 }

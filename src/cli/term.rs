@@ -163,8 +163,8 @@ impl Drop for Screen {
     }
 }
 
-/// Returns true if the last byte is q, Q or Escape. An earlier Escape starts the sequence of
-/// another key. F2 (`ESC O Q`) is excluded.
+/// Returns true if the input ends with q, Q or Escape. Only the last byte counts, because keys such
+/// as the arrows send sequences that start with Escape. Ignores F2, which sends `ESC O Q`.
 fn is_quit_key(keys: &[u8]) -> bool {
     matches!(keys, [.., b'q' | b'Q' | b'\x1b']) && !keys.ends_with(b"\x1bOQ")
 }

@@ -9,7 +9,7 @@ use super::backend::report_error;
 use super::files::{expand, is_image, list, read};
 use super::servers::ServersArgs;
 use super::{exit, output};
-use crate::api::codec::{Consistency, Match, RecordView, TraceGeometry, TraceResponse};
+use crate::api::codec::{Consistency, MatchKind, RecordView, TraceGeometry, TraceResponse};
 
 /// Trace a watermarked image to its recipient, even from a crop or a screenshot
 ///
@@ -77,7 +77,7 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
         } else {
             format!("{file}: {}\n", summary(&response))
         });
-        if !matches!(response.matched, Match::Exact | Match::Mark) {
+        if !matches!(response.matched, MatchKind::Exact | MatchKind::Mark) {
             code = code.max(exit::FAILED);
         }
     }
@@ -87,15 +87,15 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
 fn summary(response: &TraceResponse) -> String {
     let first = response.records.first().map(describe);
     match (response.matched, first) {
-        (Match::Exact, Some(first)) => format!("{first}; unchanged"),
-        (Match::Mark, Some(first)) => {
+        (MatchKind::Exact, Some(first)) => format!("{first}; unchanged"),
+        (MatchKind::Mark, Some(first)) => {
             let changes = response.view.as_ref().map_or_else(String::new, changes);
             format!("{first}; {changes}by chance: {}", odds(response.chance.unwrap_or(1.0)))
         }
-        (Match::Mark, None) => {
+        (MatchKind::Mark, None) => {
             "has a watermark of this cluster, but the ledger has no record of it".to_owned()
         }
-        (Match::Similar, Some(_)) => {
+        (MatchKind::Similar, Some(_)) => {
             let is_cover = |view: &RecordView| view.record.cover_sha256 == response.sha256;
             let verdict = match response.records.iter().any(is_cover) {
                 true => "not a copy, but the original of",
@@ -105,7 +105,9 @@ fn summary(response: &TraceResponse) -> String {
             let records = response.records.iter().map(describe).join(separator);
             format!("{verdict}{separator}{records}")
         }
-        (Match::Exact | Match::Similar | Match::None, _) => "not in the ledger".to_owned(),
+        (MatchKind::Exact | MatchKind::Similar | MatchKind::None, _) => {
+            "not in the ledger".to_owned()
+        }
     }
 }
 

@@ -50,7 +50,7 @@ pub fn run(args: &VerifyArgs) -> anyhow::Result<exit::Code> {
 /// The first bytes of every backup, used to reject other files such as images.
 const BACKUP_PREFIX: &[u8] = b"{\"format\":";
 
-/// Verifies a backup's hash chain, and that the chain includes the head `expected`, if given.
+/// Verifies a backup's hash chain. If `expected` is given, it must be one of the chain's hashes.
 fn check_backup(file: &str, bytes: &[u8], expected: Option<Digest>) -> anyhow::Result<()> {
     let mut matched_at = None;
     let read = backup::read(&mut &*bytes, &mut |_, head| {

@@ -1,4 +1,5 @@
-//! Looks up and parses each setting by layer precedence. Start at [`Merger::get`].
+//! Parses each setting from the first source that sets it: flags, environment or config file. Start
+//! at [`LayerMerger::get`].
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -23,14 +24,14 @@ pub struct ResolvedValue {
 }
 
 /// Reads settings from the layers, and records their sources. Earlier layers take precedence.
-pub(super) struct Merger<'a> {
+pub(super) struct LayerMerger<'a> {
     layers: [&'a Layer; 3],
     values: Vec<ResolvedValue>,
     /// This node's name, which replaces `{id}` in settings. Empty until it is known.
     pub id: String,
 }
 
-impl<'a> Merger<'a> {
+impl<'a> LayerMerger<'a> {
     /// Creates a merger over `layers`, highest precedence first.
     pub fn new(layers: [&'a Layer; 3]) -> Self {
         Self { layers, values: Vec::new(), id: String::new() }
@@ -114,8 +115,8 @@ impl<'a> Merger<'a> {
         })
     }
 
-    /// Fails with `cause` unless `condition` holds. The error points at the first key in `involved`
-    /// that the user set, because the defaults are always consistent.
+    /// Fails with `cause` unless `condition` holds. `involved` lists the keys that the condition
+    /// depends on. The error points at the first of them that the user set.
     pub fn require(&self, condition: bool, cause: String, involved: &[&str]) -> Result<()> {
         if condition {
             return Ok(());

@@ -21,7 +21,7 @@ use std::time::Duration;
 use itertools::Itertools as _;
 use serde::Serialize;
 
-pub use security::Security;
+pub use security::SecurityConfig;
 pub use timings::{Preset, Timings};
 
 use crate::ident::NodeName;
@@ -57,7 +57,7 @@ pub struct ServeConfig {
     /// The file with client tokens and roles. If `None`, non-admin requests need no authentication.
     pub tokens: Option<PathBuf>,
     /// How nodes authenticate each other, and whether core dumps are allowed.
-    pub security: Security,
+    pub security: SecurityConfig,
     /// Threads for the codec; at least 1.
     pub codec_threads: usize,
     /// Memory that the node may use, in MiB.
@@ -98,7 +98,7 @@ impl ServeConfig {
             (raw::key::CLUSTER.to_owned(), self.cluster_name.clone()),
             (raw::key::SOLO_AFTER.to_owned(), merge::format_solo_after(self.solo_after)),
             ("nodes".to_owned(), nodes.sorted().join(",")),
-            ("peer_trust".to_owned(), self.security.peer_auth().to_owned()),
+            ("peer_auth".to_owned(), self.security.peer_auth().to_owned()),
         ]);
         let groups = [
             ("timings", serde_json::to_value(self.timings)),

@@ -96,8 +96,8 @@ impl Endpoint {
         best.ok_or_else(|| format!("host {:?} has no address", self.host))
     }
 
-    /// Returns the listen address for this advertised endpoint. Binds all interfaces unless the
-    /// endpoint is loopback, because it may be a DNS name or a NAT address.
+    /// Returns the listen address for this advertised endpoint. Except for loopback, it is a
+    /// wildcard address, because an advertised DNS name or NAT address may not be bindable.
     fn listen_addr(&self) -> SocketAddr {
         let ip = match self.ip() {
             Some(ip) if ip.is_loopback() => ip,
@@ -312,7 +312,8 @@ fn parse_listen(
 ) -> Result<Sourced<SocketAddr>> {
     let bound = raw.value.parse::<Endpoint>().and_then(|endpoint| {
         let address = endpoint.resolve()?;
-        // Do not bind 127.0.1.1, because peers resolve the same host name to an external address.
+        // Debian resolves the host's own name to 127.0.1.1, which peers cannot reach. Listen on all
+        // interfaces instead.
         let is_placeholder = address.ip() == HOSTNAME_LOOPBACK && listed == Some(&endpoint);
         Ok(if is_placeholder { endpoint.listen_addr() } else { address })
     });
@@ -363,7 +364,8 @@ fn advertise_listen(
 
 fn check_unique_addresses(id: &NodeName, this: &NodeAddrs, peers: &NodeMap) -> Result<()> {
     let mut owners: BTreeMap<&Endpoint, &NodeName> = BTreeMap::new();
-    // Check this node last, so that a clash with its flags is not blamed on the node list.
+    // A duplicate address is reported at its second use. Check this node last, so that the error
+    // points at its flags instead of the node list.
     for (name, node) in peers.iter().chain([(id, this)]) {
         for endpoint in [&node.http, &node.raft].into_iter().filter(|it| it.port != 0) {
             if let Some(owner) = owners.insert(endpoint, name) {

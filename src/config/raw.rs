@@ -334,8 +334,9 @@ impl YamlFile<'_> {
         Source::File { path: self.path.to_owned(), line: self.line_of(&levels) }
     }
 
-    /// Returns the 1-based line number of the key with the path `levels`. Falls back to the nearest
-    /// parent key if quoting or an anchor defeats the search.
+    /// Returns the 1-based line number of the nested key whose path is `levels`. This text search
+    /// may miss a key that is quoted or comes from a YAML anchor. It then returns the line of the
+    /// nearest parent key.
     fn line_of(&self, levels: &[&str]) -> Option<usize> {
         let lines: Vec<&str> = self.text.lines().collect();
         let mut found = None;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use sysinfo::{Pid, Process, ProcessRefreshKind, ProcessesToUpdate, System};
 
-use super::merge::{Merger, ResolvedValue, format_solo_after, parse_bool};
+use super::merge::{LayerMerger, ResolvedValue, format_solo_after, parse_bool};
 use super::nodes::{NodeEntry, Topology, resolve_topology};
 use super::raw::{ConfigError, Layer, key, scalar};
 use super::source::{Result, Source, Sourced};
@@ -92,7 +92,7 @@ fn quoted(text: &str) -> String {
         let same = serde_yaml::from_str(text).ok().and_then(|value| scalar(&value));
         text.chars().all(safe) && same.as_deref() == Some(text)
     };
-    // A JSON string is a YAML string.
+    // Use JSON quoting, which is also valid YAML.
     if plain { text.to_owned() } else { serde_json::Value::from(text).to_string() }
 }
 
@@ -123,7 +123,7 @@ pub fn load(
 /// A value is invalid, or inconsistent with another value.
 pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     let layers = [&layers.flags, &layers.environment, &layers.file];
-    let mut merge = Merger::new(layers);
+    let mut merge = LayerMerger::new(layers);
     let id: NodeName =
         merge.get(key::ID, ID_DEFAULT, |text| text.parse().map_err(|error| format!("{error}")))?;
     merge.id = id.to_string();
@@ -193,7 +193,7 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
 }
 
 /// Returns `(memory_mib, cover_cache_mib)`.
-fn memory(merge: &mut Merger<'_>) -> Result<(u64, u64)> {
+fn memory(merge: &mut LayerMerger<'_>) -> Result<(u64, u64)> {
     let (min, max) = (limits::MEMORY_MIB_MIN, limits::MEMORY_MIB_MAX);
     let memory = merge.integer(key::MEMORY_MIB, default_memory_mib(), min..=max)?;
     let default = COVER_CACHE_MIB_DEFAULT.min(memory / 4);

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 
-use super::merge::{Merger, parse_bool};
+use super::merge::{LayerMerger, parse_bool};
 use super::raw::{ConfigError, key};
 use super::source::Result;
 use crate::auth::TlsFiles;
@@ -12,16 +12,17 @@ use crate::auth::issue::{CA_CERT, NODE_CERT, NODE_KEY};
 
 /// The security settings. The files are not validated here.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Security {
+pub struct SecurityConfig {
     /// The TLS files for both ports. Peers use mutual TLS.
     pub tls: Option<TlsFiles>,
-    /// The file with the cluster secret. With TLS, it only encrypts the watermark key in backups.
+    /// The file with the cluster secret. If TLS authenticates the peers, the secret is used only to
+    /// encrypt the watermark key in backups.
     pub secret_file: Option<PathBuf>,
     /// Let debuggers and core dumps read this process's memory.
     pub core_dumps: bool,
 }
 
-impl Security {
+impl SecurityConfig {
     /// Returns the name of the peer authentication mode, which `doctor` compares across nodes.
     pub fn peer_auth(&self) -> &'static str {
         match (&self.tls, &self.secret_file) {
@@ -32,9 +33,9 @@ impl Security {
     }
 }
 
-impl Merger<'_> {
-    pub(super) fn security(&mut self) -> Result<Security> {
-        Ok(Security {
+impl LayerMerger<'_> {
+    pub(super) fn security(&mut self) -> Result<SecurityConfig> {
+        Ok(SecurityConfig {
             tls: self.tls()?,
             secret_file: self.path(key::SECRET_FILE)?,
             core_dumps: self.get(key::CORE_DUMPS, "false", parse_bool)?,
@@ -81,7 +82,7 @@ mod tests {
     use super::super::resolve::{Layers, resolve};
     use super::*;
 
-    fn resolved(settings: &[(&str, &str)]) -> Result<Security, String> {
+    fn resolved(settings: &[(&str, &str)]) -> Result<SecurityConfig, String> {
         let mut flags = Layer::default();
         for (key, value) in settings {
             flags.assignment(&format!("{key}={value}")).unwrap();
@@ -92,7 +93,7 @@ mod tests {
 
     #[test]
     fn tls_files_come_from_the_dir_or_from_single_settings() {
-        assert_eq!(resolved(&[]), Ok(Security::default()));
+        assert_eq!(resolved(&[]), Ok(SecurityConfig::default()));
         let tls =
             resolved(&[("tls.dir", "/etc/{id}"), ("tls.ca", "/ca.pem")]).unwrap().tls.unwrap();
         assert_eq!(tls.ca, PathBuf::from("/ca.pem"));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::merge::{Merger, format_solo_after};
+use super::merge::{LayerMerger, format_solo_after};
 use super::raw::key;
 use super::source::Result;
 use crate::limits;
@@ -30,8 +30,8 @@ impl Preset {
         }
     }
 
-    /// Returns the default of `solo_after`. It is longer than any election, but short enough that a
-    /// node without a quorum soon serves again.
+    /// Returns the default time without a quorum before a node enters solo mode. It is longer than
+    /// any election, but short enough that an isolated node soon serves clients again.
     pub const fn solo_after(self) -> Duration {
         match self {
             Self::Lan => Duration::from_secs(5),
@@ -43,7 +43,7 @@ impl Preset {
 /// Intervals and timeouts of Raft and of the failure detector, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Timings {
-    /// The source of the defaults. The `serde(skip)` fields cannot be overridden.
+    /// The preset that supplies the defaults. Fields marked `serde(skip)` always keep its values.
     pub preset: Preset,
     /// Time between two heartbeats from the leader to its followers.
     pub heartbeat_interval_ms: u64,
@@ -62,11 +62,11 @@ pub struct Timings {
     /// Timeout of the suspicion poll, which asks the other voters whether the leader is dead.
     #[serde(skip)]
     pub suspicion_poll_ms: u64,
-    /// Campaign delay per higher-ranked candidate, long enough for one election. Candidates rank by
-    /// newest log, then by lowest Raft id.
+    /// A candidate delays its election by this much for each candidate that ranks above it.
+    /// Candidates rank by most up-to-date log, then by lowest Raft id.
     #[serde(skip)]
     pub stagger_ms: u64,
-    /// Minimum time between two campaigns of one node.
+    /// Minimum time between two elections that one node's failure detector starts.
     pub campaign_spacing_ms: u64,
     /// A leader transfers leadership if a log write takes longer than this.
     pub fsync_transfer_ms: u64,
@@ -91,17 +91,17 @@ impl Timings {
         // A refused connection proves that the process is not listening. The retries only rule out
         // a transient failure.
         reconnect_interval_ms: 1,
-        // A voter may delay its response by a third of this (83 ms), because it can detect a silent
-        // leader up to 75 ms later than the polling node.
+        // A polled voter may wait a third of this (83 ms) for its own failure detector, which can
+        // fire up to 75 ms later than that of the polling node.
         suspicion_poll_ms: 250,
-        // A split vote costs far more than waiting for a live, higher-ranked candidate. On a busy
-        // host, that candidate took 95 ms just to fsync its own vote.
+        // Long enough for the preferred candidate to win before the next one starts and splits the
+        // vote. On a busy host, a candidate took 95 ms just to fsync its own vote.
         stagger_ms: 150,
         campaign_spacing_ms: 300,
         // About 100 times a normal fsync, so that a merely busy disk does not trigger a transfer.
         fsync_transfer_ms: 500,
-        // Leadership has moved long before this. An overloaded file system can stall an fsync for
-        // seconds and still recover.
+        // Generous, because an overloaded file system can stall an fsync for seconds and still
+        // recover. A leader transfers leadership much sooner.
         fsync_exit_ms: 10_000,
     };
 
@@ -143,7 +143,7 @@ impl Default for Timings {
     }
 }
 
-impl Merger<'_> {
+impl LayerMerger<'_> {
     /// Applies the configured overrides to `preset`, and validates the result.
     pub fn timings(&mut self, preset: Preset, solo_after: Option<Duration>) -> Result<Timings> {
         let base = preset.timings();
@@ -235,7 +235,7 @@ mod tests {
     #[test]
     fn presets_leave_time_for_their_elections() {
         for timings in [Preset::Lan, Preset::Wan].map(Preset::timings) {
-            // The wait must cover the spread between two followers' detection times.
+            // A polled voter must wait long enough for its own failure detector to fire.
             assert!(
                 timings.evidence_wait_ms() > timings.probe_interval_ms + timings.probe_timeout_ms
             );

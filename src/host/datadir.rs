@@ -106,7 +106,7 @@ fn hint(cause: &io::Error) -> &'static str {
 pub struct Identity {
     pub format: u32,
     pub node: NodeName,
-    /// Generated with each new directory, so a node with a wiped disk is a new instance.
+    /// Identifies this data directory. A node whose disk was wiped gets a new value.
     pub instance: InstanceUuid,
     /// `None` until the node belongs to a cluster.
     pub cluster_uuid: Option<ClusterUuid>,
@@ -186,14 +186,14 @@ impl DataDir {
         quarantine::mark_corrupt(path, cause)
     }
 
-    /// Returns the quarantine directory whose journal has yet to be salvaged. Returns `None` after
-    /// [`Self::clear_marker`].
+    /// Returns the quarantine directory from which journal records must still be recovered. Returns
+    /// `None` if there is no corruption marker.
     pub fn salvage_dir(&self) -> Option<PathBuf> {
         self.marker().map(|marker| marker.subdir(&self.path))
     }
 
-    /// Removes the corruption marker. Call this after salvaging the old journal. Blocks on the
-    /// disk.
+    /// Removes the corruption marker. Call this after recovering the journal records from
+    /// [`Self::salvage_dir`]. Blocks on the disk.
     ///
     /// # Errors
     /// The disk failed.
@@ -270,7 +270,8 @@ impl DataDir {
         save_json(&self.path, file, value)
     }
 
-    /// Saves the result of [`crate::auth::SecretText::to_file`]. Blocks on the disk.
+    /// Saves the cluster secret, as encoded by [`crate::auth::SecretText::to_file`]. Blocks on the
+    /// disk.
     ///
     /// # Errors
     /// The disk failed.
@@ -515,8 +516,8 @@ mod tests {
         assert!(matches!(error, DataDirError::Corrupt { .. }), "{error}");
     }
 
-    /// Opens the directory, retrying while it is locked. A child process of another test inherits
-    /// the lock between `fork` and `exec`.
+    /// Opens the directory, retrying while it is locked. When a parallel test spawns a process, the
+    /// child briefly holds a copy of the lock between `fork` and `exec`.
     fn open_with_retry(dir: &Path) -> Result<DataDir> {
         loop {
             match DataDir::open(dir, &name("n1")) {

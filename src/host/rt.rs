@@ -23,7 +23,7 @@ pub fn sleep_blocking(duration: Duration) {
     let _ = never.recv_timeout(duration);
 }
 
-/// The runtime for Raft, the detector and the peer port. Nothing on it may block.
+/// The runtime for Raft, the failure detector and the Raft port. Its tasks must not block.
 pub type RaftRt = Rt<RaftMarker>;
 /// The runtime for the client port.
 pub type ClientRt = Rt<ClientMarker>;

@@ -6,8 +6,8 @@ use super::error::HttpError;
 use super::filters::{self, AdminRequest};
 use super::{HttpResult, multipart, reply};
 use crate::api::cluster::{
-    AdminResponse, FailRequest, FormRequest, MembersRequest, RestoreRequest, RestoreResponse,
-    TransferRequest, WatermarkKeysRequest,
+    AdminResponse, FailRequest, FormClusterRequest, MembersRequest, RestoreRequest,
+    RestoreResponse, TransferRequest, WatermarkKeysRequest,
 };
 use crate::ident::TokenName;
 use crate::limits::RECORDS_PAGE_MAX;
@@ -95,10 +95,10 @@ pub async fn restore(admin: AdminRequest, request: RestoreRequest) -> HttpResult
 /// Responds with 400 and changes nothing if a reachable node belongs to a cluster, if a node in
 /// `without` is reachable, or if no majority of the configured nodes takes part.
 #[utoipa::path(
-    post, path = "/admin/form", tag = "Admin", request_body = FormRequest,
+    post, path = "/admin/form", tag = "Admin", request_body = FormClusterRequest,
     responses((status = 200, description = "Done.", body = AdminResponse)),
 )]
-pub async fn form(admin: AdminRequest, request: FormRequest) -> HttpResult {
+pub async fn form(admin: AdminRequest, request: FormClusterRequest) -> HttpResult {
     execute(admin, AdminOp::Form(request)).await
 }
 

@@ -32,7 +32,8 @@ pub(super) fn required_role(method: &Method, path: &str) -> Option<Role> {
 /// Validates the `Origin` and `Host` headers.
 ///
 /// # Errors
-/// The host is unknown, or a foreign origin sent anything but an anonymous read.
+/// The host is unknown, or a page from outside the cluster sent a write, an admin request or
+/// credentials.
 pub(super) fn check_origin(context: &ServerState, head: &Parts) -> Result<Origin, HttpError> {
     let headers = &head.headers;
     let public_url = context.service.deps().info.public_url.as_ref();
@@ -43,7 +44,7 @@ pub(super) fn check_origin(context: &ServerState, head: &Parts) -> Result<Origin
     let is_read = head.method == Method::GET || head.method == Method::HEAD;
     let is_anonymous = !headers.contains_key(AUTHORIZATION) && !headers.contains_key(COOKIE);
     // Prevent DNS rebinding: an attacker's page could point its host name at this node and read the
-    // responses. Token authentication already prevents this.
+    // responses. The check is unnecessary if all clients need a token.
     if !context.access.requires_tokens()
         && let Some(host) = origin::unknown_host(headers, &context.service.status())
         && !public_url.and_then(|url| url.host()).is_some_and(|own| own.eq_ignore_ascii_case(&host))
@@ -52,7 +53,8 @@ pub(super) fn check_origin(context: &ServerState, head: &Parts) -> Result<Origin
     }
     let admin = required_role(&head.method, head.uri.path()) == Some(Role::Admin);
     match origin {
-        // An anonymous read is harmless: without CORS headers, the page cannot see the response.
+        // Other sites may send reads without credentials. The response gets no CORS headers, so the
+        // browser hides it from the page.
         Origin::Foreign if !(is_read && is_anonymous) || admin => Err(HttpError::ForeignOrigin),
         origin => Ok(origin),
     }
@@ -65,7 +67,7 @@ fn is_local_user(head: &Parts, client: SocketAddr, server: SocketAddr) -> bool {
     let proxy_headers = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
     let user = rustix::process::geteuid().as_raw();
     client.ip().to_canonical().is_loopback()
-        // By default, nginx adds none of these headers, but uses HTTP/1.0.
+        // Treat HTTP/1.0 as proxied: by default, nginx uses that version and adds no proxy headers.
         && head.version != Version::HTTP_10
         && !proxy_headers.iter().any(|name| head.headers.contains_key(*name))
         && socket_owner::uid(client, server)

@@ -26,10 +26,10 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// Limits for reading a body.
 #[derive(Debug, Clone, Copy)]
 pub struct BodyLimits {
-    /// Maximum bytes that the handler may read, including form headers. Draining has a separate
-    /// allowance of the same size.
+    /// Maximum bytes that the handler may read, including form headers. The server may then read
+    /// and discard up to the same amount again.
     pub bytes_max: u64,
-    /// Timeout for draining the unread rest.
+    /// Timeout for discarding the part of the body that the handler did not read.
     pub discard_timeout: Duration,
     /// Minimum rate at which the client must send.
     pub min_rate: MinRate,
@@ -54,8 +54,10 @@ struct BodyReader {
     part_header: Option<PartHeaderLimit>,
 }
 
-/// Limits the size of a multipart header. The parser buffers all available data before parsing, so
-/// the stream yields once at the limit. If the parser then needs more, the header is too long.
+/// Limits the size of a multipart header.
+///
+/// The parser only starts parsing when the body stream returns `Pending`, so the stream does that
+/// once at the limit. If the parser then asks for more header bytes, the header is too long.
 #[derive(Clone, Copy)]
 struct PartHeaderLimit {
     remaining_bytes: u64,

@@ -121,7 +121,8 @@ fn changes(
     last: Option<&str>,
 ) -> impl Stream<Item = Frame> + use<> {
     let started_ms = service.deps().events.started_ms();
-    // An id from before a restart precedes all events of this process.
+    // An id is `START_TIME-NUMBER`. If the start time differs from ours, the client has seen no
+    // event of this process.
     let seen = last.and_then(|last| last.split_once('-')).map(|(epoch, number)| {
         let is_current = epoch.parse() == Ok(started_ms);
         if is_current { number.parse().unwrap_or(0) } else { 0_u64 }

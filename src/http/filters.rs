@@ -160,7 +160,7 @@ pub fn form<T: ToSchema>() -> BoxedFilter<(Form,)> {
     service().and(upload()).then(read).and_then(or_reject).boxed()
 }
 
-/// Waits for admission, and only then reads the form. `known` lists the allowed fields.
+/// Waits until the node has memory for the form, then reads it. `known` lists the allowed fields.
 pub async fn read_form(service: Service, upload: Upload, known: FieldNames) -> HttpResult<Form> {
     let boundary = upload.boundary().ok_or(HttpError::NotMultipart)?;
     let mut permit = admit(&service, &upload, WorkKind::Codec).await?;

@@ -396,7 +396,8 @@ pub async fn compare(service: Service, (mut fields, permit): Form) -> HttpResult
 pub async fn commit(service: Service, options: WriteOptions) -> HttpResult {
     let receipt = service.commit(options.id, options.min_durability, options.by).await?;
     let Receipt { mut record, replayed, durability } = receipt;
-    // Report the current durability: a record from solo mode stays `local` after it is replicated.
+    // Report the current durability. The stored field of a record from solo mode still says `local`
+    // after replication.
     record.durability = durability;
     Ok(reply::ok(&CommitResponse { record: record.into(), replayed }))
 }

@@ -90,7 +90,7 @@ struct ServerState {
 
 type HttpResult<T = Response> = Result<T, HttpError>;
 
-/// The label of requests that reach no route.
+/// The metrics label for requests that match no route.
 const NO_ROUTE: &str = "other";
 /// The routes whose successful responses have the header [`BUSY_MS`].
 const CODEC_ROUTES: [&str; 4] = ["api_embed", "api_extract", "api_mark", "api_trace"];

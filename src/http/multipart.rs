@@ -37,7 +37,8 @@ impl<'a> MeteredReader<'a> {
         Self { upload, permit, reserved_until, read_bytes: 0 }
     }
 
-    /// Waits for the next chunk, and shrinks the reservation if it expires meanwhile.
+    /// Waits for the next chunk. If `reserved_until` passes meanwhile, releases the memory reserved
+    /// for bytes that have not arrived.
     async fn next<F: Future>(&mut self, chunk: F) -> F::Output {
         let mut chunk = std::pin::pin!(chunk);
         if let Some(until) = self.reserved_until {
@@ -50,13 +51,13 @@ impl<'a> MeteredReader<'a> {
         chunk.await
     }
 
-    /// Counts `bytes` as received, and waits until the permit covers them.
+    /// Counts `bytes` as received, and waits until memory is reserved for them.
     async fn reserve(&mut self, bytes: u64) -> Result<(), HttpError> {
         self.read_bytes += bytes;
         if self.read_bytes > self.permit.bytes() {
             // Reserve 50 % extra for buffer growth.
             match self.permit.grow_to(self.read_bytes + self.read_bytes / 2).await {
-                // The extra exceeds the limit, so reserve the exact size.
+                // The 50 % margin exceeds the memory limit, so reserve only the bytes received.
                 Err(ServiceError::MemoryLimit { .. }) => {
                     self.permit.grow_to(self.read_bytes).await?
                 }

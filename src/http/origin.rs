@@ -46,8 +46,8 @@ pub fn classify(headers: &HeaderMap, status: &ClusterStatus, node_scheme: &str) 
         host.and_then(|host| HostPort::parse(host, default_port(scheme))) == Some(addr.clone());
     let is_node = |node: &NodeStatus| HostPort::new(&node.ip, node.http_port) == addr;
     let member = || scheme == node_scheme && status.nodes.iter().any(is_node);
-    // A proxy may rewrite `Host`, so the dashboard also sends a custom header. A foreign page
-    // cannot forge it, because its preflight request would fail.
+    // Behind a proxy that rewrites `Host`, the dashboard is recognised by a custom header. Other
+    // sites cannot send this header, because their CORS preflight fails.
     let dashboard = headers.get("x-requested-with").is_some_and(|value| value == "stegcluster");
     if own || dashboard || member() { Origin::Page(origin.clone()) } else { Origin::Foreign }
 }
@@ -143,7 +143,7 @@ pub fn add_cors_headers(response: &mut Response, origin: &Origin) {
 /// connections only to this server and the known nodes.
 pub fn content_security_policy(status: &ClusterStatus, scheme: &str) -> String {
     let mut nodes = String::new();
-    // Skip hosts with special characters, which could end the directive.
+    // Skip host names with special characters, which could inject text into the policy.
     let plain = |node: &&NodeStatus| {
         let mut bytes = node.ip.bytes();
         bytes.all(|byte| byte.is_ascii_alphanumeric() || b".-:_".contains(&byte))

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 /// A socket's user id and inode.
-type Socket = (u32, u64);
+type SocketEntry = (u32, u64);
 
 /// Returns the id of the user who opened the connection from `client` to `server`. Returns `None`
 /// if the client has closed it, if `/proc` does not list it, and always on systems other than
@@ -21,7 +21,7 @@ pub fn uid(client: SocketAddr, server: SocketAddr) -> Option<u32> {
 
 /// Finds the client's socket in a proc_pid_net(5) table. The zero-based columns are: 1 local
 /// address, 2 remote address, 7 uid, 9 inode.
-fn find(table: &str, ends: [SocketAddr; 2]) -> Option<Socket> {
+fn find(table: &str, ends: [SocketAddr; 2]) -> Option<SocketEntry> {
     table.lines().skip(1).find_map(|line| {
         let mut fields = line.split_whitespace();
         // Compare both addresses: connections of different users to different servers may have the

@@ -146,7 +146,8 @@ async fn status_of(routes: &ClientService, method: &str, target: &str) -> Status
     send(routes, method, target).await.status()
 }
 
-/// Returns a valid target for each described path, with its operations by method.
+/// Returns an example URL for each path in the OpenAPI description, with the path's operations by
+/// HTTP method.
 fn described() -> Vec<(String, serde_json::Map<String, Value>)> {
     let example = |(path, operations): (&String, &Value)| {
         let target = path.replace("{index}", "0").replace("{id}", "some-record");
@@ -269,7 +270,7 @@ async fn bad_requests_get_400_on_paths_with_several_methods() {
 async fn admin_routes_are_local_only() {
     let routes = router(&PauseGate::default());
     let port = routes.client.port();
-    // No socket has port 9, so its owner is unknown, as after a disconnect.
+    // No client socket uses port 9, so the server cannot determine the client's user id.
     let unknown = if cfg!(target_os = "linux") { 403 } else { 503 };
     for (client, expected) in [
         (format!("127.0.0.1:{port}"), 503),
@@ -834,7 +835,7 @@ async fn oversized_body_is_rejected_and_drained() {
     assert_eq!((problem.0, &*problem.1), (413, "too_large"), "{}", problem.2);
     assert_eq!(read_count, chunks, "the body was drained");
     assert_eq!(response.header(CONNECTION), "", "the connection stays open");
-    // Draining has a size limit too.
+    // The server discards only a limited amount of a rejected body.
     let (response, read_count, chunks) =
         send_in_chunks(&fixture, &form(&[("file", &[7; 5000])])).await;
     assert_eq!((response.status(), response.header(CONNECTION)), (413, "close"));

@@ -16,24 +16,25 @@ use crate::record::Digest;
 
 /// Added to the size of each entry, so that the budget also bounds the number of tiny entries.
 const ENTRY_OVERHEAD_BYTES: u64 = 1024;
-/// Decides how many keys of evicted entries the cache remembers.
+/// Estimated number of entries. `quick_cache` uses it to size its history of evicted keys.
 const ENTRIES_EXPECTED: usize = 1024;
 
 /// A value that [`CoverCache`] can hold.
-pub(crate) trait Cached: Any + Send + Sync {
+pub(crate) trait Cacheable: Any + Send + Sync {
     /// Returns the heap memory of the value, in bytes. The result must never change.
     fn bytes(&self) -> usize;
 }
 
-/// One digest can have an entry of each type, such as a JPEG's pixels and its coefficients.
+/// The value's type and the file's digest. A file can have several entries, such as its pixels and
+/// its DCT coefficients.
 type Key = (TypeId, Digest);
-type Value = Arc<dyn Cached>;
+type Value = Arc<dyn Cacheable>;
 
 /// The cover cache, shared by steganography and watermarking. Clones refer to the same cache.
 #[derive(Debug, Clone)]
 pub struct CoverCache {
-    entries: Arc<Cache<Key, Value, Accounting, RandomState, Accounting>>,
-    accounting: Accounting,
+    entries: Arc<Cache<Key, Value, CacheStatsRecorder, RandomState, CacheStatsRecorder>>,
+    recorder: CacheStatsRecorder,
 }
 
 /// The cache's current size, and its counters since the last [`CoverCache::take_stats`].
@@ -47,23 +48,24 @@ pub struct CacheStats {
     pub bytes: u64,
 }
 
-/// Weighs entries and counts events.
+/// Reports entry sizes to `quick_cache`, and counts hits, misses and evictions.
 #[derive(Debug, Clone, Default)]
-struct Accounting {
+struct CacheStatsRecorder {
     hits: Arc<AtomicU64>,
     misses: Arc<AtomicU64>,
     evictions: Arc<AtomicU64>,
-    /// The address of the value that was loaded last, or 0 if it exceeds the budget.
+    /// The memory address of the most recently loaded value, which is protected from eviction. 0 if
+    /// that value is larger than the cache.
     newest: Arc<AtomicUsize>,
 }
 
-impl Weighter<Key, Value> for Accounting {
+impl Weighter<Key, Value> for CacheStatsRecorder {
     fn weight(&self, _: &Key, value: &Value) -> u64 {
         value.bytes() as u64 + ENTRY_OVERHEAD_BYTES
     }
 }
 
-impl Lifecycle<Key, Value> for Accounting {
+impl Lifecycle<Key, Value> for CacheStatsRecorder {
     /// The evicted values. They are freed after the cache has released its lock.
     type RequestState = Vec<Value>;
 
@@ -90,24 +92,24 @@ impl CoverCache {
             .estimated_items_capacity(ENTRIES_EXPECTED)
             .build()
             .expect("all required options are set");
-        let (accounting, hasher) = (Accounting::default(), RandomState::new());
-        let entries = Cache::with_options(options, accounting.clone(), hasher, accounting.clone());
-        Self { entries: Arc::new(entries), accounting }
+        let (recorder, hasher) = (CacheStatsRecorder::default(), RandomState::new());
+        let entries = Cache::with_options(options, recorder.clone(), hasher, recorder.clone());
+        Self { entries: Arc::new(entries), recorder }
     }
 
     /// Returns the statistics and resets the counters.
     pub fn take_stats(&self) -> CacheStats {
         CacheStats {
-            hits: self.accounting.hits.swap(0, Relaxed),
-            misses: self.accounting.misses.swap(0, Relaxed),
-            evictions: self.accounting.evictions.swap(0, Relaxed),
+            hits: self.recorder.hits.swap(0, Relaxed),
+            misses: self.recorder.misses.swap(0, Relaxed),
+            evictions: self.recorder.evictions.swap(0, Relaxed),
             entries: self.entries.len(),
             bytes: self.entries.weight(),
         }
     }
 
     /// Returns the cached value, if any. Does not wait for a load, and does not count as a use.
-    pub(crate) fn peek<T: Cached>(&self, key: Digest) -> Option<Arc<T>> {
+    pub(crate) fn peek<T: Cacheable>(&self, key: Digest) -> Option<Arc<T>> {
         self.entries.peek(&(TypeId::of::<T>(), key)).map(downcast)
     }
 
@@ -116,18 +118,18 @@ impl CoverCache {
     ///
     /// # Errors
     /// The error of `load`, which is not cached.
-    pub(crate) fn get_or_load<T: Cached, E>(
+    pub(crate) fn get_or_load<T: Cacheable, E>(
         &self,
         key: Digest,
         load: impl FnOnce() -> Result<T, E>,
     ) -> Result<Arc<T>, E> {
-        let mut counter = &self.accounting.hits;
+        let mut counter = &self.recorder.hits;
         let value = self.entries.get_or_insert_with(&(TypeId::of::<T>(), key), || {
-            counter = &self.accounting.misses;
+            counter = &self.recorder.misses;
             let value = Arc::new(load()?);
             let fits = value.bytes() as u64 + ENTRY_OVERHEAD_BYTES <= self.entries.capacity();
             let address = if fits { Arc::as_ptr(&value).addr() } else { 0 };
-            self.accounting.newest.store(address, Relaxed);
+            self.recorder.newest.store(address, Relaxed);
             Ok(value)
         });
         counter.fetch_add(1, Relaxed);
@@ -135,13 +137,17 @@ impl CoverCache {
     }
 
     /// Like [`Self::get_or_load`], for a computation that cannot fail.
-    pub(crate) fn get_or_compute<T: Cached>(&self, key: Digest, f: impl FnOnce() -> T) -> Arc<T> {
+    pub(crate) fn get_or_compute<T: Cacheable>(
+        &self,
+        key: Digest,
+        f: impl FnOnce() -> T,
+    ) -> Arc<T> {
         let Ok(value) = self.get_or_load(key, || Ok::<_, Infallible>(f()));
         value
     }
 }
 
-fn downcast<T: Cached>(value: Value) -> Arc<T> {
+fn downcast<T: Cacheable>(value: Value) -> Arc<T> {
     Arc::<dyn Any + Send + Sync>::downcast(value).expect("the key contains the value's type")
 }
 
@@ -154,7 +160,7 @@ mod tests {
     /// A fake value that reports this size in MiB.
     struct Mib(usize);
 
-    impl Cached for Mib {
+    impl Cacheable for Mib {
         fn bytes(&self) -> usize {
             self.0 << 20
         }

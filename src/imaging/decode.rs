@@ -109,7 +109,7 @@ impl Shape {
         self.pixels() * u64::from(self.colours)
     }
 
-    /// Returns how many rows, from the top, contain the first `count` carriers.
+    /// Returns how many rows, from the top, contain the first `count` colour samples.
     pub fn rows_for_carriers(&self, count: usize) -> u32 {
         let per_row = u64::from(self.width) * u64::from(self.colours);
         u32::try_from((count as u64).div_ceil(per_row)).unwrap_or(u32::MAX)
@@ -261,8 +261,8 @@ impl<'a> ImageFile<'a> {
         }
     }
 
-    /// Returns which corner of the stored image is shown at the top left, top right, bottom right
-    /// and bottom left. The stored corners are numbered in the same order, from 0.
+    /// Maps each displayed corner to its corner in the stored image, according to the EXIF
+    /// orientation. Corners are numbered 0 to 3, clockwise from the top left.
     pub fn upright_corners(&self) -> [usize; 4] {
         let shape = Shape { width: 2, height: 2, colours: 1, alpha: false, sample_bytes: 1 };
         let numbers = Image { shape, raster: vec![0, 1, 3, 2] };

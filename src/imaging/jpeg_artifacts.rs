@@ -12,8 +12,8 @@ use super::decode::Image;
 
 /// The maximum number of blocks to sample.
 const BLOCKS_MAX: usize = 4096;
-/// Only AC frequencies with `u + v` up to this are tested. DC is skipped, because its few distinct
-/// values in a flat image resemble quantisation.
+/// The largest sum of horizontal and vertical frequency that is tested. DC is skipped: in a flat
+/// image it has few distinct values, which would look like quantisation.
 const FREQUENCY_MAX: usize = 5;
 /// The bin width of the coefficient histograms, which end at [`VALUE_MAX`].
 const BIN_WIDTH: f32 = 0.25;
@@ -42,8 +42,8 @@ pub(crate) fn was_jpeg(image: &Image) -> bool {
     });
     let is_quantised = |counts: &&Vec<f32>| {
         PRIMES.iter().zip(&cosines).any(|(&prime, cosines)| {
-            // Skip the peak around 0. The rest of an unquantised histogram decreases, so its score
-            // tends to be negative.
+            // The score is high if coefficients cluster at multiples of `prime`. Skip the bins near
+            // 0, where unquantised coefficients cluster too.
             let first = (prime as f32 / 2.0 / BIN_WIDTH) as usize;
             let values: f32 = counts[first..].iter().sum();
             let score: f32 =

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use png::chunk::{ChunkType, IDAT};
 use png::{BitDepth, ColorType, Compression, Encoder, EncodingError, Filter, Writer};
 
-use super::cache::Cached;
+use super::cache::Cacheable;
 use super::decode::{Image, Shape};
 use super::metadata::Chunk;
 
@@ -70,7 +70,7 @@ impl DeflatedTail {
     pub fn new(image: &Image, top_rows: u32) -> Self {
         let shape = Shape { height: image.shape.height - top_rows, ..image.shape };
         let rows = &image.raster[top_rows as usize * shape.row_bytes()..];
-        // `Sub` does not refer to the row above.
+        // Use the `Sub` filter, which ignores the previous row, because the top rows will change.
         let file = write(shape, Filter::Sub, [], |writer| writer.write_image_data(rows));
         // Strip the signature, `IHDR`, the framing of the only `IDAT`, and `IEND`.
         Self { shape: image.shape, zlib: file.slice(41..file.len() - 16) }
@@ -103,7 +103,7 @@ impl DeflatedTail {
     }
 }
 
-impl Cached for DeflatedTail {
+impl Cacheable for DeflatedTail {
     fn bytes(&self) -> usize {
         self.zlib.len()
     }
@@ -113,7 +113,8 @@ impl Cached for DeflatedTail {
 fn combine_adler32(sums: [u32; 2], second_bytes: u64) -> u32 {
     const BASE: u64 = 65_521;
     let [(a1, b1), (a2, b2)] = sums.map(|sum| (u64::from(sum & 0xffff), u64::from(sum >> 16)));
-    // The second sum began at 1 instead of `a1`.
+    // Adler-32 starts its byte sum at 1. In the concatenation, the second string starts at `a1`,
+    // which adds `a1 - 1`.
     let offset = a1 + BASE - 1;
     ((((b1 + b2 + second_bytes * offset) % BASE) << 16) | ((a2 + offset) % BASE)) as u32
 }

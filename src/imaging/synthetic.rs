@@ -31,7 +31,8 @@ pub fn dataset(index: u8) -> Option<Bytes> {
         return None;
     }
     let (width, height) = SIZES[usize::from(index) % SIZES.len()];
-    // Adding the tens digit combines each kind of image with several sizes.
+    // The last digit of `index` selects the size. Add the tens digit, so that each size occurs with
+    // both kinds of scene.
     let kind = (index + index / 10) % 2;
     let colours = if index % 10 == 5 { 1 } else { 3 };
     let scene = Scene { seed: u64::from(index) << 32, height };
@@ -151,7 +152,7 @@ mod tests {
         for index in 0..IMAGES {
             let image = dataset(index).unwrap();
             let info = probe(&image).unwrap();
-            // One bit per sample, and a margin for headers.
+            // At one bit per sample, each image must hold 11,000 bytes, including payload headers.
             assert!(info.carriers / 8 >= 11_000, "image {index}: {info:?}");
             digests.insert(Digest::sha256(&image));
         }

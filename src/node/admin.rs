@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 use super::Replica;
 use super::restart::{RestartRequest, reexec_after};
 use crate::api::cluster::{
-    Direction, FailRequest, FaultAction, FormRequest, MembersAction, MembersRequest,
+    Direction, FailRequest, FaultAction, FormClusterRequest, MembersAction, MembersRequest,
 };
 use crate::clock;
 use crate::consensus::bootstrap::BootstrapError;
@@ -39,7 +39,8 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(65);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 const LEADER_BACKOFF: Duration = Duration::from_millis(20);
 
-/// Maximum concurrent requests. A membership change can take a minute, and must not block others.
+/// Maximum number of concurrent admin requests. They run concurrently because a membership change
+/// can take a minute.
 const CONCURRENCY_MAX: usize = 16;
 
 /// Delay that lets the response reach the operator before the process exits or freezes.
@@ -70,7 +71,8 @@ pub struct AdminExecutor {
     replica: Replica,
     pause: PauseGate,
     restart: RestartRequest,
-    /// One signal per [`FaultScope`], which cancels the expiry timers of earlier faults.
+    /// One channel per [`FaultScope`]. Sending on it cancels the expiry timers of that scope's
+    /// faults.
     superseded: [watch::Sender<()>; 3],
 }
 
@@ -183,7 +185,7 @@ async fn transfer(replica: &Replica, consensus: &Consensus, to: Option<&NodeName
 }
 
 /// Forms the cluster without some of the configured nodes.
-async fn form(replica: &Replica, request: &FormRequest) -> AdminResult {
+async fn form(replica: &Replica, request: &FormClusterRequest) -> AdminResult {
     let without = request.without.iter().join(", ");
     match replica.bootstrap().form_without(&request.without).await {
         Ok(()) => Ok(format!(
@@ -349,8 +351,8 @@ impl AdminExecutor {
         Ok(message)
     }
 
-    /// Clears the faults of `scope` after `ms`, unless a newer request supersedes the timer. With
-    /// `None`, they last until restored.
+    /// Starts a timer that clears the faults of `scope` after `ms`. A later call for the same scope
+    /// cancels the timer. If `ms` is `None`, the faults last until an operator clears them.
     fn restore_after(&self, scope: FaultScope, ms: Option<u64>) {
         let superseded = &self.superseded[scope as usize];
         superseded.send_replace(());
@@ -453,7 +455,7 @@ mod tests {
         let replica = unjoined_replica(dir.path(), silent.local_addr().unwrap().to_string());
         let (operator, jobs) = AdminHandle::channel(2);
         replica.rt.clone().spawn_until_stop("operations", run(executor(replica), jobs));
-        let form = AdminOp::Form(FormRequest { without: Default::default() });
+        let form = AdminOp::Form(FormClusterRequest { without: Default::default() });
         let mut forming = Box::pin(operator.execute(form, None));
         assert!(futures_util::poll!(&mut forming).is_pending());
         operator.execute(AdminOp::Restore(Default::default()), None).await.unwrap();

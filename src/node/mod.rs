@@ -58,7 +58,7 @@ const OPERATIONS_MAX: usize = 16;
 /// How long shutdown waits for other threads to release the database.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 const CLOSE_POLL: Duration = Duration::from_millis(1);
-/// How long the client port waits for a leader before it opens without one.
+/// How long a starting node waits for a leader before it opens its client port anyway.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(300);
 const TOKEN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Shutdown timeout for the client runtime. Must exceed `limits::DRAIN_TIMEOUT`.
@@ -120,8 +120,11 @@ pub(crate) fn serve(config: ServeConfig) -> Result<ExitReason, NodeError> {
     }
 }
 
-/// Returns the cause if the data directory is corrupt. Fails only if the directory is locked, to
-/// avoid waiting for the lock twice. Startup reports all other errors later.
+/// Returns the cause if the data directory is corrupt.
+///
+/// # Errors
+/// The directory is locked. Failing here saves startup from waiting for the lock a second time.
+/// Other errors are ignored, because startup reports them later.
 fn check_corruption(config: &ServeConfig) -> Result<Option<String>, DataDirError> {
     if !config.data_dir.join(crate::host::datadir::IDENTITY_FILE).exists() {
         return Ok(None);
@@ -141,8 +144,8 @@ fn run_until(
 ) -> Result<(), NodeError> {
     let credentials = NodeCredentials::read(&config)?;
     let datadir = Arc::new(DataDir::open(&config.data_dir, &config.id)?);
-    // Keep the directory locked until its database is closed, so that the next process can open
-    // both.
+    // Hold the directory lock until the database is closed. Otherwise the next process could get
+    // the lock and then fail to open the database.
     let locked = Arc::clone(&datadir);
     let cover = read_cover(&config)?;
     let runtimes = Runtimes::start().map_err(NodeError::Runtime)?;
@@ -176,8 +179,8 @@ fn run_until(
     result
 }
 
-/// Waits until no other thread uses the database, so that the caller closes it. If another thread
-/// closed it during process exit, RocksDB would use its own destroyed globals, and abort.
+/// Waits until the caller holds the last reference to the database. Otherwise another thread could
+/// close it during process exit, when RocksDB's globals are already destroyed, causing an abort.
 fn close(store: &Arc<dyn Store>) {
     let deadline = clock::now() + CLOSE_TIMEOUT;
     while Arc::strong_count(store) > 1 {
@@ -284,8 +287,8 @@ impl Node {
             replica.transfer_leadership("this node stops").await;
             tracing::info!("stopping");
             port.cancel();
-            // Stop Raft last: until all clients are served, their requests are still forwarded to
-            // the new leader.
+            // Stop Raft last, because unfinished client requests must still be forwarded to the new
+            // leader.
             if tokio::time::timeout(CLIENT_STOP_TIMEOUT, clients.stop()).await.is_err() {
                 tracing::warn!("some requests did not finish in time");
             }
@@ -367,7 +370,8 @@ impl Node {
         let (port, stopped, remote_admin) = (self.client_port, stop.clone(), config.remote_admin);
         let security = PortSecurity::Clients(self.credentials.tls);
         client_rt.spawn("client port", async move {
-            // Wait for a leader before listening. Until then, other nodes serve clients faster.
+            // Wait for a leader before listening, so that clients use other nodes instead of
+            // waiting on this one.
             let has_leader = views.wait_for(|view| view.is_committing());
             let _ = tokio::time::timeout(LEADER_TIMEOUT, has_leader).await;
             match port.listen() {

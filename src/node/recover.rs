@@ -1,5 +1,5 @@
 //! Turns one stopped node into a new cluster, after a permanent loss of quorum.
-//! Begin with [`Survivor`], or with [`repair`] for a corrupt data directory.
+//! Begin with [`SurvivingNode`], or with [`repair`] for a corrupt data directory.
 //!
 //! The node gets a new cluster UUID. If lost nodes come back, they belong to another cluster: they
 //! cannot vote in the new one, and get no messages from it.
@@ -22,7 +22,7 @@ use crate::host::store::{Durability, Store, StoreError};
 use crate::ident::{ClusterUuid, NodeName};
 
 /// The locked data directory of a stopped node, and its contents.
-pub struct Survivor {
+pub struct SurvivingNode {
     datadir: DataDir,
     pub identity: Identity,
     pub summary: RaftSummary,
@@ -30,7 +30,7 @@ pub struct Survivor {
 
 /// The result of a recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Recovery {
+pub struct RecoveryReport {
     pub cluster: ClusterUuid,
     /// A copy of the directory from before the recovery.
     pub backup: PathBuf,
@@ -59,7 +59,7 @@ pub enum RecoverError {
     Node(#[from] NodeError),
 }
 
-impl Survivor {
+impl SurvivingNode {
     /// Locks the directory and reads its state. Changes nothing.
     ///
     /// # Errors
@@ -91,7 +91,7 @@ impl Survivor {
     ///
     /// # Errors
     /// The disk failed. If the copy is incomplete, nothing is changed.
-    pub fn recover(self, backup: &Path) -> Result<Recovery, RecoverError> {
+    pub fn recover(self, backup: &Path) -> Result<RecoveryReport, RecoverError> {
         let me = Member { voter: true, ..self.me()?.clone() };
         copy(self.datadir.path(), backup)
             .map_err(|cause| RecoverError::Backup { to: backup.to_owned(), cause })?;
@@ -101,7 +101,7 @@ impl Survivor {
         let batch = rewrite(&*opened, &me).map_err(failed)?;
         opened.write(batch, Durability::Synced).map_err(failed)?;
         let summary = inspect(&*opened).map_err(failed)?;
-        Ok(Recovery { cluster, backup: backup.to_owned(), summary })
+        Ok(RecoveryReport { cluster, backup: backup.to_owned(), summary })
     }
 }
 
@@ -110,7 +110,7 @@ impl Survivor {
 ///
 /// # Errors
 /// The disk failed, or the data is beyond repair.
-pub fn repair(path: &Path, backup: &Path) -> Result<Recovery, RecoverError> {
+pub fn repair(path: &Path, backup: &Path) -> Result<RecoveryReport, RecoverError> {
     let (datadir, identity) = lock(path, DataDir::open_allow_corrupt)?;
     let node = identity.node.to_string();
     copy(path, backup).map_err(|cause| RecoverError::Backup { to: backup.to_owned(), cause })?;
@@ -125,7 +125,7 @@ pub fn repair(path: &Path, backup: &Path) -> Result<Recovery, RecoverError> {
     rewrite(&*store, &me).and_then(write).map_err(unrecoverable)?;
     datadir.clear_marker().map_err(NodeError::from)?;
     let summary = inspect(&*store).map_err(unrecoverable)?;
-    Ok(Recovery { cluster, backup: backup.to_owned(), summary })
+    Ok(RecoveryReport { cluster, backup: backup.to_owned(), summary })
 }
 
 /// Locks the data directory of a stopped node that belongs to a cluster.

@@ -12,7 +12,7 @@ use crate::api::cluster::{Condition, TransferReport};
 use crate::auth::PeerAuth;
 use crate::clock;
 use crate::config::ServeConfig;
-use crate::consensus::bootstrap::{self, Bootstrap, Membership};
+use crate::consensus::bootstrap::{self, Bootstrap, MemberIdentity};
 use crate::consensus::detector::health::Health;
 use crate::consensus::detector::{self, LastContact, Suspicion};
 use crate::consensus::peer::envelope::LocalPeer;
@@ -37,9 +37,9 @@ use crate::observe::warnings::Warnings;
 #[cfg(sim)]
 use crate::sim::mutation::{self, Bug};
 
-/// How long each founder waits for the previous one to initialise the cluster.
+/// Delay between the founding members' attempts to initialise a new cluster.
 const FOUNDER_STAGGER: Duration = Duration::from_millis(700);
-/// How long the founders may take to get ready to vote.
+/// How long to wait for the other founding members to be ready to vote.
 const READY_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a removed node tries to drain its journal.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -257,7 +257,8 @@ impl Replica {
             NodeError::Raft(raft::StartError::Store(cause)) => self.on_disk_error(&cause),
             error => error,
         })?;
-        // Watch in a task on the Raft runtime: otherwise every Raft update would wake this thread.
+        // Wait for a Raft failure in a separate task. Waiting here would wake this thread on every
+        // Raft update.
         let (failed_tx, failed) = oneshot::channel();
         let failing = consensus.clone();
         self.rt.spawn_until_stop("failure watch", async move {
@@ -305,7 +306,7 @@ impl Replica {
     /// too long, the second if an operator removed this node from the cluster.
     async fn start_consensus(
         &self,
-        membership: Membership,
+        membership: MemberIdentity,
     ) -> Result<(Consensus, oneshot::Receiver<Duration>, oneshot::Receiver<()>), NodeError> {
         // From now on, messages from outside the cluster are rejected.
         self.links.sender().join(membership.cluster, membership.raft_id);
@@ -449,9 +450,9 @@ async fn track_peer_names(links: Links, mut views: watch::Receiver<Arc<LeaderVie
     }
 }
 
-/// Initialises Raft on a new cluster. The first founder acts immediately; the others follow at
-/// staggered times if no leader appears. This is safe because all write the same entry.
-async fn initialize_cluster(consensus: Consensus, membership: Membership) {
+/// Initialises Raft on a new cluster. The first founding member does so immediately. If no leader
+/// appears, the others try in turn. This is safe because all write the same log entry.
+async fn initialize_cluster(consensus: Consensus, membership: MemberIdentity) {
     let founders: Vec<_> = membership.founders.iter().map(bootstrap::Founder::to_member).collect();
     let Some(rank) = founders.iter().position(|founder| founder.raft_id == consensus.me()) else {
         return;

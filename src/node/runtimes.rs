@@ -9,8 +9,8 @@ use crate::host::rt::{self, ClientRt, RaftRt};
 
 /// Two threads are enough for Raft and the messages of peers. More would only add context switches.
 const RAFT_THREADS_MAX: usize = 2;
-/// Up to this many cores, Raft uses one thread. On two cores, that commits 10 to 20 % more than two
-/// threads with 1 or 20 clients, and as much with 100. It also saves a sixth of the idle CPU.
+/// Raft uses a single thread on machines with at most this many cores. Measured on two cores, one
+/// thread gave up to 20 % more commits than two threads, and used a sixth less CPU when idle.
 const FEW_CORES: usize = 2;
 const CLIENT_THREADS: usize = 2;
 /// Niceness added to the client runtime's threads: when all cores are busy, Raft goes first.

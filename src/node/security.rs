@@ -15,7 +15,7 @@ use crate::observe::metrics::Metrics;
 /// How often to check whether the certificates have changed. The files are small, and a separate
 /// thread reads them.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Polls between repeated warnings in the log: about one day.
+/// Warnings are logged again after this many certificate checks, which is about once a day.
 const POLLS_PER_REMINDER: u32 = 43_200;
 
 /// Reads the secret that the cluster generated, if there is one yet.
@@ -89,7 +89,7 @@ impl NodeCredentials {
         self.warnings.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Updates the warnings and returns the new ones.
+    /// Recomputes the warnings, and returns those that were not present before.
     fn update_warnings(&self) -> Vec<String> {
         let mut current = self.fixed.to_vec();
         current.extend(self.tls.iter().flat_map(Tls::warnings));

@@ -1,5 +1,5 @@
-//! Switches solo mode on and off. `consensus::solo` has the rules; this module supplies
-//! observations and applies transitions. Begin with [`watch`].
+//! Switches solo mode on and off. This module monitors the quorum, and `consensus::solo` decides
+//! when to switch. Begin with [`watch`].
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -40,7 +40,8 @@ const POLL_INTERVAL_IDLE: Duration = Duration::from_secs(1);
 const POLL_TIMEOUT: Duration = Duration::from_millis(300);
 /// A peer that does not respond for this long is shown as unhealthy.
 const UNHEALTHY_AFTER: Duration = Duration::from_millis(500);
-/// How long an unresponsive peer causes fast polling. It may be down permanently.
+/// How long fast polling continues after a peer stops responding. Limited, because the peer may
+/// never come back.
 const FAST_POLL_WINDOW: Duration = Duration::from_secs(2);
 /// Sampling interval for CPU and memory use while the status is being read.
 const USAGE_INTERVAL: Duration = Duration::from_secs(1);
@@ -306,8 +307,8 @@ impl StatusPublisher {
         self.replica.emit(Change::HealthChanged { node: peer.clone(), healthy: node.healthy });
     }
 
-    /// Marks the leader as dead if the failure detector declared it so. That verdict is newer than
-    /// the last poll.
+    /// Marks the leader as dead if the failure detector says so, even if the leader responded to
+    /// the last status request.
     fn mark_dead_leader(&self) {
         let Some(leader) = self.replica.verdict.dead_leader() else { return };
         let name = self.replica.views.borrow().member(leader).map(|member| member.name.clone());
@@ -401,7 +402,8 @@ impl StatusPublisher {
         own.term = view.term.0;
         own.leader = view.leader_member().map(|leader| leader.name.clone());
         if own.mode == Mode::Solo {
-            // A solo node reports itself as leader, unless it awaits bootstrap with live peers.
+            // A solo node reports itself as leader. The exception is a node that has not joined a
+            // cluster yet but can reach a peer.
             let responds =
                 |peer: &PeerStatus| peer.received_at.is_some() && peer.last_error.is_none();
             let waits = consensus.is_none() && self.peers().values().any(responds);
@@ -444,7 +446,8 @@ impl StatusPublisher {
         let voters_up = nodes.iter().filter(|node| node.voter && node.healthy).count();
         let quorum = self.has_quorum(&view);
         let spare = |voters: usize| voters.saturating_sub(view.quorum_size()) as u32;
-        // This node may notice a failure before the leader reports it.
+        // Also count the healthy voters, because the leader's figure may not reflect a recent
+        // failure.
         let can_lose = if quorum { view.can_lose().min(spare(voters_up)) } else { 0 };
         let is_healthy = |node: &NodeStatus| node.healthy && node.voter && node.mode != Mode::Solo;
         let healthy =
@@ -529,7 +532,7 @@ fn peer_status(
     } else if !node.healthy {
         node.role = Role::Unknown;
     } else if node.role == Role::Leader && view.leader.is_some() && node.term <= view.term.0 {
-        // The peer's status predates the new leader.
+        // The peer sent this status before the current leader was elected.
         node.role = Role::Follower;
     }
     node

@@ -16,7 +16,8 @@ use crate::ident::FORMAT;
 
 /// How often to check the versions.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Maximum age of a member's advertised format. A silent member may have been downgraded.
+/// How long a member's advertised format is trusted. After that, the member may have restarted with
+/// an older binary.
 const VERSION_MAX_AGE: Duration = Duration::from_secs(3);
 
 /// Polls the cluster's format, and upgrades it if this node leads. Returns once the cluster uses

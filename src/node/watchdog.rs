@@ -56,8 +56,8 @@ impl Watchdog {
     /// Checks the node once, and returns the time until the next check.
     fn tick(&mut self) -> Duration {
         let (replica, consensus) = (&self.replica, &self.consensus);
-        // Probe an idle disk only occasionally. A stall is harmless until the next real write,
-        // which is timed anyway.
+        // Probe an idle disk only occasionally. A stall matters only when the node writes, and
+        // every write is monitored anyway.
         consensus.probe_disk(self.limits.transfer * 2);
         let view = consensus.view();
         let observation = HealthSample {

@@ -7,7 +7,8 @@ use tokio::sync::watch;
 
 use crate::clock::{self, Instant};
 
-/// A flag that stays active for a time window after each touch. Clones share their state.
+/// A flag that stays active for a fixed time after each call to [`Self::touch`]. Clones share their
+/// state.
 #[derive(Debug, Clone)]
 pub struct Activity {
     window: Duration,
@@ -35,7 +36,7 @@ impl Activity {
         }
     }
 
-    /// Returns true if the last touch is within the window.
+    /// Returns true if activity was recorded within the last `window`.
     pub fn is_active(&self) -> bool {
         self.last.lock().unwrap_or_else(PoisonError::into_inner).elapsed() < self.window
     }

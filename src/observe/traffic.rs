@@ -193,9 +193,10 @@ pub struct TrafficDelta {
     pub kind: RpcKind,
     /// Messages sent.
     pub count: u64,
-    /// Responses received, possibly to messages of an earlier report.
+    /// Responses received. The requests may have been counted in an earlier event.
     pub responded: u64,
-    /// Messages rejected by the peer or its host, possibly from an earlier report.
+    /// Messages rejected by the peer or its host. They may have been sent before the previous
+    /// event.
     pub rejected: u64,
     /// Positive responses: granted votes, and agreements that the leader is dead.
     pub granted: u64,

@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::api::cluster::{
-    FailRequest, FormRequest, MembersRequest, RestoreRequest, TransferReport, TransferRequest,
+    FailRequest, FormClusterRequest, MembersRequest, RestoreRequest, TransferReport,
+    TransferRequest,
 };
 use crate::ident::{NodeName, TokenName};
 
@@ -16,7 +17,7 @@ pub enum AdminOp {
     Restore(RestoreRequest),
     TransferLeader(TransferRequest),
     Members(MembersRequest),
-    Form(FormRequest),
+    Form(FormClusterRequest),
 }
 
 impl AdminOp {

@@ -1,6 +1,6 @@
 //! Admission control: limits concurrent requests and the memory of their bodies. Begin with
-//! [`Admission::admit`]. A body is read only after admission, so a waiting client costs only its
-//! connection. [`crate::pool`] limits the memory for image processing.
+//! [`AdmissionController::admit`]. A body is read only after admission, so a waiting client
+//! costs only its connection. [`crate::pool`] limits the memory for image processing.
 //!
 //! The queues use adaptive LIFO: they are FIFO until the oldest request nears its timeout. The
 //! newest request then goes first, because its client is the least likely to give up.
@@ -29,7 +29,7 @@ pub enum WorkKind {
     Other,
 }
 
-/// Concurrency limit of each lane: small images, large images, other requests.
+/// Maximum number of concurrent requests of each class: small images, large images, others.
 const SLOTS: [usize; 3] = [64, 32, usize::MAX];
 /// Large images leave one eighth of the memory to other requests.
 const RESERVE_DIVISOR: u64 = 8;
@@ -46,7 +46,7 @@ fn lane_index(kind: WorkKind, bytes: u64) -> usize {
 
 /// The admission controller, which issues [`Permit`]s.
 #[derive(Debug)]
-pub(crate) struct Admission {
+pub(crate) struct AdmissionController {
     max_bytes: u64,
     timeout: Duration,
     state: Mutex<AdmissionState>,
@@ -74,14 +74,14 @@ struct Waiter {
 /// An admitted request's concurrency slot and body memory. Released on drop.
 #[derive(Debug)]
 pub struct Permit {
-    limiter: Arc<Admission>,
+    limiter: Arc<AdmissionController>,
     lane: usize,
     bytes: u64,
     /// How long the request may still wait for a codec thread.
     timeout: Duration,
 }
 
-impl Admission {
+impl AdmissionController {
     /// Allows `max_bytes` for all bodies together. No request waits longer than `timeout`.
     pub(crate) fn new(max_bytes: u64, timeout: Duration) -> Arc<Self> {
         Arc::new(Self { max_bytes, timeout, state: Mutex::default() })
@@ -114,7 +114,8 @@ impl Admission {
         self.lock().reserved_bytes
     }
 
-    /// Every critical section leaves the counts correct, so a poisoned lock is safe to use.
+    /// Locks the state. Ignores poisoning, because every critical section leaves the counts
+    /// correct.
     fn lock(&self) -> MutexGuard<'_, AdmissionState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -127,7 +128,8 @@ impl Admission {
     /// Admits waiting requests until a limit is reached.
     fn dispatch(self: &Arc<Self>) {
         while let Some((sender, permit)) = self.next() {
-            // A cancelled request's permit is dropped here, so the lock must not be held.
+            // If the request was cancelled, this drops its permit. Dropping a permit takes the
+            // lock, so the lock must not be held here.
             drop(sender.send(permit));
         }
     }
@@ -177,7 +179,7 @@ impl Permit {
     /// [`BODY_GROW_TIMEOUT`], because other requests need the memory that this body already holds.
     ///
     /// # Errors
-    /// The same errors as for [`Admission::admit`].
+    /// The same errors as for [`AdmissionController::admit`].
     pub async fn grow_to(&mut self, bytes: u64) -> Result<()> {
         let max_bytes = self.limiter.memory_limit(self.lane);
         if bytes > max_bytes {
@@ -245,7 +247,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn body_waits_for_memory_until_the_timeout() {
-        let admission = Admission::new(16 * MIB, Duration::from_millis(50));
+        let admission = AdmissionController::new(16 * MIB, Duration::from_millis(50));
         let first = admission.admit(WorkKind::Codec, 8 * MIB).await.unwrap();
         let mut second = Box::pin(admission.admit(WorkKind::Codec, 8 * MIB));
         assert!(futures_util::poll!(&mut second).is_pending());
@@ -256,7 +258,7 @@ mod tests {
         assert_eq!(second.await.unwrap().bytes(), 8 * MIB);
         drop((small, other));
         assert_eq!(admission.reserved_bytes(), 0);
-        // A large body cannot grow into the reserve either.
+        // Nor can a large body grow into the memory that is reserved for other requests.
         let mut large = admission.admit(WorkKind::Codec, 8 * MIB).await.unwrap();
         let other = admission.admit(WorkKind::Other, 5 * MIB).await.unwrap();
         assert!(!large.try_grow_to(10 * MIB) && large.try_grow_to(9 * MIB));
@@ -272,7 +274,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_permit_grows_and_shrinks() {
-        let admission = Admission::new(10 * MIB, TIMEOUT);
+        let admission = AdmissionController::new(10 * MIB, TIMEOUT);
         let mut permit = admission.admit(WorkKind::Other, 8 * MIB).await.unwrap();
         permit.shrink(MIB);
         permit.shrink(2 * MIB);
@@ -287,7 +289,7 @@ mod tests {
     /// Returns the order in which four requests are admitted, after all of them have waited for
     /// `waited`.
     async fn order(timeout: Duration, waited: Duration) -> Vec<usize> {
-        let admission = Admission::new(8 * MIB, timeout);
+        let admission = AdmissionController::new(8 * MIB, timeout);
         let mut permits = vec![admission.admit(WorkKind::Codec, 7 * MIB).await.unwrap()];
         let mut waiting: Vec<_> =
             (0..4).map(|_| Some(Box::pin(admission.admit(WorkKind::Codec, 7 * MIB)))).collect();
@@ -320,7 +322,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn timed_out_requests_do_not_trigger_lifo() {
         let timeout = Duration::from_millis(600);
-        let admission = Admission::new(8 * MIB, timeout);
+        let admission = AdmissionController::new(8 * MIB, timeout);
         let all = admission.admit(WorkKind::Codec, 7 * MIB).await.unwrap();
         assert!(admission.admit(WorkKind::Codec, 7 * MIB).await.is_err(), "it waited too long");
         let mut older = Box::pin(admission.admit(WorkKind::Codec, 7 * MIB));
@@ -334,7 +336,7 @@ mod tests {
 
     #[tokio::test]
     async fn cancelled_request_frees_its_memory() {
-        let admission = Admission::new(10 * MIB, TIMEOUT);
+        let admission = AdmissionController::new(10 * MIB, TIMEOUT);
         let first = admission.admit(WorkKind::Codec, 8 * MIB).await.unwrap();
         let mut second = Box::pin(admission.admit(WorkKind::Codec, 8 * MIB));
         let mut third = Box::pin(admission.admit(WorkKind::Codec, 8 * MIB));

@@ -31,15 +31,17 @@ pub(super) fn embed(
         return jpeg_embed(cover, secret_bytes, encrypted, report);
     }
     let raster = cover.raster_bytes;
-    // Work is counted in sixteenths of the cover's pixels.
+    // The `*_work` values are per pixel, in sixteenths of a `JobCost::work` unit.
     let (decoding, decoding_work) =
         if cover.pixels_cached { (0, 0) } else { (decoding_bytes(cover), 16) };
-    // An unencrypted payload in the top 1/64 of the rows needs no raster copy, and reuses the
-    // compressed rows below it. Count the encoder's memory anyway, in case of a cache miss.
+    // An unencrypted payload that fits in the top 1/64 of the image is cheap: the raster is not
+    // copied, and the remaining rows come compressed from the cache. The PNG encoder's memory is
+    // still counted, in case of a cache miss.
     let carriers = secret_bytes.saturating_mul(8) / u64::from(bits.max(1));
     let is_at_top = !encrypted && carriers < cover.carriers / 64;
     let encoding = encoding_bytes(raster);
-    // A method frees its own buffers before the encoder starts. Only the cost map stays.
+    // Embedding buffers are not counted, because they are freed before PNG encoding starts. The
+    // exception is the cost map of `adaptive`.
     let (embedding, embedding_work) = match method {
         Method::Spread => (raster + encoding, 32),
         Method::Adaptive => (raster + encoding + 2 * cover.carriers, 112),
@@ -58,12 +60,14 @@ fn jpeg_embed(cover: &ImageInfo, secret_bytes: u64, encrypted: bool, report: boo
     let (pixels, raster) = (cover.pixels, cover.raster_bytes);
     // Coefficients take two bytes each. Computing their embedding costs takes four per sample.
     let reading = if cover.dct_cached { 0 } else { 3 * raster + 5 * pixels };
-    // The new coefficients, the trellis, and the file, which is at most as large as the samples.
+    // Add memory for the new coefficients, the trellis, and the output file (at most `raster`
+    // bytes).
     let bytes = reading + 4 * pixels + 2 * raster + secret_bytes + key_bytes(encrypted);
     let reporting = if report { 6 * raster } else { 0 };
     let work = pixels * if cover.dct_cached { 1 } else { 2 } + pixels * if report { 8 } else { 0 };
     let jpeg = JobCost { bytes: bytes + reporting, work: BASE_WORK + work };
-    // One byte per 8x8 block fits in a JPEG. A larger unencrypted secret may fall back to PNG.
+    // A JPEG holds at least one secret byte per 8x8 block. A larger unencrypted secret may be
+    // embedded in a PNG instead, so the estimate must then allow for both formats.
     if encrypted || secret_bytes < pixels / 64 {
         return jpeg;
     }
@@ -137,7 +141,8 @@ pub(super) fn response_bytes(file_bytes: u64, as_json: bool) -> u64 {
     if as_json { file_bytes + file_bytes / 3 * 4 + 4096 } else { file_bytes }
 }
 
-/// Raises `cost.bytes` to cover the response. Assumes an output file as large as the raster.
+/// Raises `cost.bytes` to at least the memory that the response needs. Assumes an output file as
+/// large as the raster.
 pub(super) fn with_response(cost: JobCost, cover: &ImageInfo, as_json: bool) -> JobCost {
     JobCost { bytes: cost.bytes.max(response_bytes(cover.raster_bytes, as_json)), ..cost }
 }

@@ -18,7 +18,8 @@ use crate::record::{Digest, Durability, Method, Record};
 use crate::steganalysis;
 use crate::stego::{self, Codec, CoverFit, EmbedParams, Passphrase, StegoImage};
 
-/// Maximum file size for the digest cache. Comparing larger files would block the async runtime.
+/// Maximum file size for the digest cache. A lookup compares whole files, which would block the
+/// async runtime for larger ones.
 const CACHED_FILE_BYTES_MAX: usize = 1 << 20;
 
 /// A request to embed a file.
@@ -126,8 +127,8 @@ impl Service {
         metrics.covers_bytes.set(stats.bytes as i64);
     }
 
-    /// Returns the client's cover, or the default cover enlarged to fit the secret. JPEG output is
-    /// never enlarged, because enlarging produces a PNG.
+    /// Returns the client's cover, or the default cover enlarged to fit the secret. The cover is
+    /// not enlarged for JPEG output, because enlarging produces a PNG.
     async fn choose_cover(&self, request: &EmbedRequest, timeout: Duration) -> Result<CoverChoice> {
         let encrypted = request.passphrase.is_some();
         let (method, bits) = (request.method, request.bits);

@@ -72,16 +72,18 @@ impl WatermarkCodecs {
 }
 
 impl WatermarkCodec {
+    /// Returns the embedder, building it on first use. `key` must be the same in every call.
     fn embedder(&self, key: &WatermarkKey) -> &Embedder {
         self.embedder.get_or_init(|| Embedder::new(&Key::new(*key.as_bytes())))
     }
 
+    /// Returns the detector, building it on first use. `key` must be the same in every call.
     pub fn detector(&self, key: &WatermarkKey) -> &Detector {
         self.detector.get_or_init(|| Detector::new(&Key::new(*key.as_bytes())))
     }
 }
 
-/// The input for one copy, apart from the key.
+/// The input for one watermarked copy, apart from the watermark key.
 #[derive(Clone)]
 struct CopyInput {
     image: Bytes,
@@ -102,8 +104,9 @@ struct CopyOutput {
 }
 
 impl Service {
-    /// Watermarks the image and commits its record. Cancellation leaves no record until the record
-    /// is submitted; after that, the commit continues in the background.
+    /// Watermarks the image and commits its record. If this future is dropped after the record was
+    /// submitted, the commit continues in the background. If it is dropped earlier, no record is
+    /// stored.
     ///
     /// # Errors
     /// A codec or pool error means that no record was committed. After a ledger error the outcome
@@ -152,8 +155,9 @@ impl Service {
         Ok(MarkResult { receipt, file: output.file, warnings, memory: output.memory })
     }
 
-    /// Creates the copy with the first key. A retry must reproduce the same file, so it uses the
-    /// earlier copy's key, which may have been created in solo mode.
+    /// Creates the watermarked copy, normally with the first watermark key. If `id` already has a
+    /// record, uses the key that reproduces that record's file. This may be another key, such as
+    /// one created in solo mode.
     async fn make_or_repeat_copy(
         &self,
         id: &RecordId,
@@ -195,7 +199,7 @@ impl Service {
             return Ok(created.map_err(|_| stuck)?.map_err(SubmitError::from)?);
         }
         added?;
-        // Read the key back, because another node may have won the race.
+        // Read the key back, because another node may have committed its own key first.
         Ok(self.watermark_keys().await?.into_iter().next().ok_or(SubmitError::NotReady)?)
     }
 
@@ -239,7 +243,7 @@ impl Service {
         .await
     }
 
-    /// Makes the copy, on a codec thread.
+    /// Creates the watermarked copy on a codec thread.
     async fn make_copy(
         &self,
         input: CopyInput,
@@ -249,7 +253,8 @@ impl Service {
         let CopyInput { image, sha256, mark_id, recipient, as_json } = input;
         let codec = self.inner.watermarks.get(&key);
         let covers = self.deps().covers.clone();
-        // The strength of a watermark depends on its key, so each key has its own entry.
+        // Cache the prepared cover per watermark key, because the watermark's strength depends on
+        // the key.
         let cache_key = Digest::sha256_parts([&sha256.0, key.as_bytes()]);
         let info = self.probe(&image).await?;
         let cost = cost::mark(&info, covers.peek::<HostImage>(cache_key).is_some());
@@ -283,7 +288,7 @@ mod tests {
     use super::super::WorkKind;
     use super::super::testing::TestService;
     use super::*;
-    use crate::api::codec::Match;
+    use crate::api::codec::MatchKind;
     use crate::stego;
 
     async fn mark(
@@ -331,16 +336,16 @@ mod tests {
             let consistency = Consistency::Linearizable;
             fixture.service.trace(image.clone(), consistency, permit).await.unwrap()
         };
-        assert_eq!(trace(&legal.file).await.matched, Match::Exact);
+        assert_eq!(trace(&legal.file).await.matched, MatchKind::Exact);
         // Change the file's digest, but not its pixels.
         let mut changed = legal.file.to_vec();
         changed.extend_from_slice(b"something behind the end");
         let traced = trace(&changed.into()).await;
         assert_eq!(
             (traced.matched, traced.records),
-            (Match::Mark, vec![legal.receipt.record.into()])
+            (MatchKind::Mark, vec![legal.receipt.record.into()])
         );
-        assert_eq!(trace(&image).await.matched, Match::Similar);
+        assert_eq!(trace(&image).await.matched, MatchKind::Similar);
     }
 
     #[tokio::test]

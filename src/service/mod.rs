@@ -36,7 +36,7 @@ pub use self::mark::{MarkRequest, MarkResult};
 pub use self::stats::{NodeSettings, RequestStats};
 
 use self::admin::{AdminHandle, AdminOp, AdminOutcome};
-use self::admission::Admission;
+use self::admission::AdmissionController;
 use self::mark::WatermarkCodecs;
 use crate::api::cluster::{ClusterStatus, Mode};
 use crate::api::codec::CapacityResponse;
@@ -102,7 +102,7 @@ pub struct Service {
 struct ServiceState {
     deps: ServiceDeps,
     default_cover_sha256: Digest,
-    admission: Arc<Admission>,
+    admission: Arc<AdmissionController>,
     page_permits: Arc<Semaphore>,
     /// Enlarged copies of the default cover and their digests. The key is the number of doublings.
     enlarged_covers: Mutex<HashMap<u32, (Bytes, Digest)>>,
@@ -117,7 +117,7 @@ impl Service {
     pub fn new(deps: ServiceDeps) -> Self {
         let inner = ServiceState {
             default_cover_sha256: Digest::sha256(&deps.default_cover),
-            admission: Admission::new(deps.body_bytes, deps.queue_timeout),
+            admission: AdmissionController::new(deps.body_bytes, deps.queue_timeout),
             page_permits: Arc::new(Semaphore::new(limits::CONCURRENT_PAGES_MAX)),
             enlarged_covers: Mutex::default(),
             digests: quick_cache::sync::Cache::new(DIGESTS_MAX),

@@ -29,15 +29,15 @@ const RESTORE_CONCURRENCY: usize = 64;
 #[derive(Debug, Clone)]
 pub struct RecordsPage {
     pub records: Vec<Record>,
-    /// The next page's `after`; `None` if nothing follows. After a search, the next page may still
-    /// be empty.
+    /// The cursor to pass as `after` for the next page, or `None` on the last page. In a search,
+    /// the next page may turn out to be empty.
     pub next: Option<RecordId>,
     /// Number of records in the ledger at the time of the read.
     pub total: u64,
 }
 
 /// A chunk of an export stream.
-pub type Chunk = io::Result<Bytes>;
+pub type ExportChunk = io::Result<Bytes>;
 
 impl Service {
     /// Returns the record with this id.
@@ -166,7 +166,7 @@ impl Service {
     ///
     /// # Errors
     /// The read barrier failed. After a later failure, the stream ends with an error.
-    pub async fn export(&self, consistency: Consistency) -> Result<mpsc::Receiver<Chunk>> {
+    pub async fn export(&self, consistency: Consistency) -> Result<mpsc::Receiver<ExportChunk>> {
         if consistency == Consistency::Linearizable {
             self.deps().ledger.barrier().await?;
         }

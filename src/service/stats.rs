@@ -27,7 +27,7 @@ pub struct RequestStats {
 #[derive(Debug)]
 struct SlidingWindow {
     started: Instant,
-    /// One latency histogram (in microseconds) per second with requests, oldest first.
+    /// One latency histogram (in microseconds) for each second that had requests, oldest first.
     seconds: VecDeque<(u64, Histogram<u32>)>,
 }
 

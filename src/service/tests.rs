@@ -7,7 +7,7 @@ use tokio::sync::Semaphore;
 
 use super::testing::{MemoryLedger, TestService};
 use super::{EmbedRequest, Permit, Service, ServiceError, WorkKind};
-use crate::api::codec::{Consistency, Match, OutputFormat};
+use crate::api::codec::{Consistency, MatchKind, OutputFormat};
 use crate::consensus::submit::SubmitError;
 use crate::imaging::ImageError;
 use crate::imaging::metadata::Metadata;
@@ -60,7 +60,7 @@ async fn embed_is_recorded_and_can_be_extracted() {
     let traced = service.trace(png, Consistency::Linearizable, permit).await.unwrap();
     assert_eq!(
         (traced.matched, traced.records),
-        (Match::Exact, vec![embedded.receipt.record.into()])
+        (MatchKind::Exact, vec![embedded.receipt.record.into()])
     );
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::mark::WatermarkCodecs;
 use super::{Permit, Result, Service, cost};
-use crate::api::codec::{Consistency, Match, RecordView, TraceGeometry, TraceResponse};
+use crate::api::codec::{Consistency, MatchKind, RecordView, TraceGeometry, TraceResponse};
 use crate::auth::WatermarkKey;
 use crate::consensus::solo::KnownRecords;
 use crate::pool::Reservation;
@@ -40,7 +40,7 @@ impl Service {
         let exact = ledger.clone();
         let exact = self.blocking(move || exact.by_stego_digest(&sha256)).await?;
         if let Some(record) = exact.filter(|_| !is_empty) {
-            return Ok(response(sha256, Match::Exact, vec![record.into()]));
+            return Ok(response(sha256, MatchKind::Exact, vec![record.into()]));
         }
         let info = self.probe(&image).await?;
         let keys = self.watermark_keys().await?;
@@ -55,7 +55,7 @@ impl Service {
     }
 }
 
-fn response(sha256: Digest, matched: Match, records: Vec<RecordView>) -> TraceResponse {
+fn response(sha256: Digest, matched: MatchKind, records: Vec<RecordView>) -> TraceResponse {
     TraceResponse { sha256, matched, records, mark: None, chance: None, view: None }
 }
 
@@ -69,7 +69,8 @@ fn search(
     let image = suspect.image()?;
     for key in keys {
         let mut failed = None;
-        // Load the known ids lazily: the detector needs them only if blind decoding fails.
+        // Load the ledger's watermark ids lazily. The detector needs them only if it cannot decode
+        // an id from the image alone.
         let known = std::iter::once_with(|| match ledger.watermarks() {
             Ok(ids) => ids,
             Err(error) => {
@@ -96,10 +97,15 @@ fn search(
         });
         let records = record.into_iter().map(RecordView::from).collect();
         let (mark, chance) = (Some(id), Some(detection.p_value));
-        return Ok(TraceResponse { mark, chance, view, ..response(sha256, Match::Mark, records) });
+        return Ok(TraceResponse {
+            mark,
+            chance,
+            view,
+            ..response(sha256, MatchKind::Mark, records)
+        });
     }
     let similar = ledger.similar(&|known| suspect.pdq.distance(known), SIMILAR_MAX)?;
-    let matched = if similar.is_empty() { Match::None } else { Match::Similar };
+    let matched = if similar.is_empty() { MatchKind::None } else { MatchKind::Similar };
     Ok(response(sha256, matched, similar.into_iter().map(RecordView::from).collect()))
 }
 

@@ -68,8 +68,8 @@ fn combine(channels: Vec<f64>) -> Estimate {
     Estimate { rate: mean(&channels), channels }
 }
 
-/// Averages over channels. Also used for standard errors: channel noise is so correlated that
-/// averaging hardly reduces it.
+/// Returns the mean of per-channel values. This is also valid for standard errors, because the
+/// channels' noise is strongly correlated.
 fn mean(channels: &[f64]) -> f64 {
     channels.iter().sum::<f64>() / channels.len() as f64
 }

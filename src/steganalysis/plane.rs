@@ -32,6 +32,7 @@ impl Plane {
         self.samples.chunks_exact(self.width)
     }
 
+    /// Returns the samples of row `y`. Panics if `y` is out of range.
     pub fn row(&self, y: usize) -> &[u16] {
         &self.samples[y * self.width..(y + 1) * self.width]
     }

@@ -16,7 +16,8 @@
 use super::plane::Plane;
 use super::quadratic::{Roots, roots};
 
-/// Regular minus singular group counts. The module docs define the four fields.
+/// The number of regular groups minus the number of singular groups, under the positive mask (`d`)
+/// and the negative mask (`n`), before (`0`) and after (`1`) flipping all LSBs.
 #[derive(Debug, Default, Clone, Copy)]
 struct RsCounts {
     d0: i64,

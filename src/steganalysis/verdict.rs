@@ -1,14 +1,15 @@
 //! Classifies an image by its estimated embedding rates.
 //!
-//! The thresholds were calibrated on clean photos (see `docs/BENCHMARKS.md`). WS is the primary
-//! test, because only WS has a standard error. Sample pairs or RS must also reach half of the WS
-//! threshold.
+//! The thresholds were calibrated on clean photos (see `docs/BENCHMARKS.md`). The weighted stego
+//! (WS) estimate is the primary test, because it alone has a standard error. To confirm a
+//! detection, the sample pair or RS estimate must reach half of the WS threshold.
 
 use crate::api::analysis::{Estimates, Verdict};
 
-/// Minimum WS rate for a detection. Clean images stay below it.
+/// Minimum weighted stego (WS) estimate for a detection. Clean images stay below it.
 const WS_MIN: f64 = 0.015;
-/// Minimum WS rate in standard errors. This matters for small and noisy images.
+/// A detection also needs a WS estimate of this many standard errors. This prevents false positives
+/// on small and noisy images.
 const WS_ERRORS_MIN: f64 = 5.0;
 /// Sample pair and RS rate above which an image is `Doubtful`. One clean photo in thirty exceeds
 /// it.

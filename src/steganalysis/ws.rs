@@ -84,8 +84,8 @@ fn prediction(window: &[[f32; 3]; 3]) -> f32 {
 }
 
 fn weight(window: &[[f32; 3]; 3]) -> f32 {
-    // Subtract one neighbour to avoid catastrophic cancellation with 16-bit samples. Exclude the
-    // centre sample, which would bias the estimate by -2 %.
+    // Compute the variance relative to one neighbour, to avoid catastrophic cancellation with
+    // 16-bit samples. Exclude the centre sample: including it biases the estimate by -2 %.
     let [[nw, n, ne], [w, _, e], [sw, s, se]] = window;
     let (mut sum, mut squares) = (0.0, 0.0);
     for sample in [n, ne, w, e, sw, s, se] {

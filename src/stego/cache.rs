@@ -7,7 +7,7 @@ use ::png::Filter;
 use bytes::Bytes;
 
 use super::method::adaptive::{self, CostMap};
-use crate::imaging::cache::{Cached, CoverCache};
+use crate::imaging::cache::{Cacheable, CoverCache};
 use crate::imaging::decode::{CoverFile, Image, ImageFile, Shape};
 use crate::imaging::metadata::{AncillaryChunks, Metadata};
 use crate::imaging::png::{self, DeflatedTail};
@@ -53,13 +53,15 @@ impl PixelCover {
         png::encode_with(&image, Filter::Adaptive, self.ancillary.chunks(metadata))
     }
 
-    /// Like [`Self::encode`], but faster, and the file structure may identify stegcluster. Use it
-    /// only for a plain payload, which starts with a magic number anyway.
+    /// A faster [`Self::encode`], whose PNG structure may reveal that stegcluster wrote the file.
+    /// Use it only for unencrypted payloads, whose magic number reveals that anyway.
     pub fn encode_plain(&self, top: Vec<u8>, metadata: Metadata, cache: &CoverCache) -> Bytes {
         let (shape, chunks) = (self.image.shape, self.ancillary.chunks(metadata));
-        // Round up, so that payloads of similar sizes share a tail.
+        // The unchanged lower rows are cached in compressed form. Round up the number of top rows,
+        // so that payloads of similar size share a cache entry.
         let rows = ((top.len() / shape.row_bytes()) as u32).next_power_of_two();
-        // Rows above a tail stay uncompressed, so they must be few.
+        // The fast path stores the top rows uncompressed. If there are many, compress the whole
+        // image instead.
         if rows > shape.height / 32 {
             return png::encode_with(&self.extend(top, shape.height), Filter::Up, chunks);
         }
@@ -78,13 +80,13 @@ impl PixelCover {
     }
 }
 
-impl Cached for PixelCover {
+impl Cacheable for PixelCover {
     fn bytes(&self) -> usize {
         self.image.raster.capacity() + self.ancillary.bytes()
     }
 }
 
-impl Cached for CostMap {
+impl Cacheable for CostMap {
     fn bytes(&self) -> usize {
         size_of_val(self.as_slice())
     }

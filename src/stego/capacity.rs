@@ -139,7 +139,8 @@ impl Capacity {
     }
 }
 
-/// Returns how many bytes fit if the head uses one bit per carrier and the rest uses `bits`.
+/// Returns how many bytes fit if the payload's header uses one bit per carrier and its body uses
+/// `bits`.
 fn sequential_bytes(carriers: u64, head_carriers: u64, bits: Bits) -> u64 {
     match carriers.checked_sub(head_carriers) {
         Some(rest) => head_carriers / 8 + rest * u64::from(bits.get()) / 8,
@@ -147,7 +148,7 @@ fn sequential_bytes(carriers: u64, head_carriers: u64, bits: Bits) -> u64 {
     }
 }
 
-/// Returns the capacity for head and body with syndrome-trellis coding.
+/// Returns the capacity in bytes with syndrome-trellis coding, including the payload's header.
 fn stc_bytes(carriers: u64) -> u64 {
     let layout = u32::try_from(carriers).ok().and_then(adaptive::CellLayout::new);
     layout.map_or(0, |layout| envelope::HEAD_BYTES as u64 + layout.body_bytes_max())

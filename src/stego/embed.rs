@@ -17,8 +17,8 @@ use crate::record::Method;
 
 const SALT_DOMAIN: &[u8] = b"stegcluster/2/salt";
 const FRESH_DOMAIN: &[u8] = b"stegcluster/2/fresh salt";
-/// The number of bits to flip in an old head. The new payload may restore a few by chance, but not
-/// this many.
+/// How many header bits to flip to invalidate a payload that the cover already contains. The new
+/// payload may flip a few of them back by chance, but not all.
 const INVALIDATED_BITS: u32 = 64;
 
 /// Derives the salt from the image's shape and first pixels, which keyed payloads never change.
@@ -67,7 +67,8 @@ pub(crate) fn without_plain_payload(cover: &Image) -> Option<Image> {
     }
     let layout = PixelLayout::new(&cover.shape);
     let header = layout.read(&cover.raster, 0, Bits::ONE, HEADER_BYTES);
-    // Also invalidate unknown versions, because extraction fails on them.
+    // A payload with an unknown format version must be invalidated too, or extraction would stop at
+    // it with an error.
     if PlainHeader::decode(&header) == Err(StegoError::NoPayload) {
         return None;
     }
@@ -76,8 +77,8 @@ pub(crate) fn without_plain_payload(cover: &Image) -> Option<Image> {
     Some(cover)
 }
 
-/// Corrupts the heads of old payloads under the same key, so that extraction cannot return one of
-/// them instead of the new payload.
+/// Corrupts the header of any existing payload that `master` decrypts, if extraction would
+/// otherwise return that payload instead of the new one.
 fn invalidate_heads(rows: &mut [u8], region: &CarrierRegion, master: &MasterKey, method: Method) {
     let decrypts = |head: &[u8; HEAD_BYTES], method| {
         envelope::open_head(master, head, method) != Err(StegoError::NoPayload)
@@ -115,8 +116,8 @@ pub(crate) fn write_plain(cover: &Image, bits: Bits, packed: &PackedSecret<'_>) 
     rows
 }
 
-/// Writes an encrypted head and body, which must fit. `costs` returns one cost per carrier, and is
-/// called only for `adaptive`.
+/// Writes an encrypted payload, which must fit. `costs` returns one cost per carrier, and is called
+/// only for `adaptive`.
 pub(crate) fn write_ciphertext<C: AsRef<adaptive::CostMap>>(
     cover: &Image,
     costs: impl FnOnce() -> C,
@@ -165,7 +166,7 @@ mod tests {
         for method in [Method::Lsb, Method::Spread] {
             let plan = EmbedPlan { method, bits: Bits::ONE, encrypted: true };
             let packed = compress::pack(b"old", None, 1000);
-            let descriptor = envelope::Descriptor::new(&packed, method, Bits::ONE);
+            let descriptor = envelope::PayloadDescriptor::new(&packed, method, Bits::ONE);
             let ciphertext = envelope::seal(&master, b"", &descriptor, &packed.bytes);
             let old =
                 write_ciphertext(&cover, || adaptive::costs(&cover), &plan, &master, &ciphertext);

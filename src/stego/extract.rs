@@ -7,7 +7,7 @@ use super::error::{Result, StegoError};
 use super::method::lsb::{Bits, PixelLayout};
 use super::method::{adaptive, spread};
 use super::payload::compress::{self, PackFlags, ReserveFn, Secret};
-use super::payload::envelope::{self, Descriptor, HEAD_BYTES};
+use super::payload::envelope::{self, HEAD_BYTES, PayloadDescriptor};
 use super::payload::header::{HEADER_BYTES, HEADER_CARRIERS, PlainHeader};
 use super::payload::keys::{MasterKey, Passphrase};
 use crate::imaging::decode::{RowReader, Shape};
@@ -108,8 +108,8 @@ fn extract_adaptive(reader: &mut RowReader<'_>, master: &MasterKey) -> Result<Pl
 }
 
 /// Validates the body size against the image's capacity. The size is untrusted, because anyone with
-/// the key can forge a head.
-fn body_bytes(shape: &Shape, descriptor: &Descriptor) -> Result<usize> {
+/// the key can forge the payload's header.
+fn body_bytes(shape: &Shape, descriptor: &PayloadDescriptor) -> Result<usize> {
     let plan = EmbedPlan { method: descriptor.method, bits: descriptor.bits, encrypted: true };
     let is_allowed = descriptor.method == Method::Lsb || descriptor.bits == Bits::ONE;
     let max = Capacity::new(shape, &plan).body_bytes_max(HEAD_BYTES);

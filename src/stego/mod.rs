@@ -57,7 +57,7 @@ use self::error::Result;
 use self::method::jpeg::{self, JpegCover, JpegParams};
 use self::method::lsb;
 use self::payload::compress;
-use self::payload::envelope::{self, Descriptor};
+use self::payload::envelope::{self, PayloadDescriptor};
 use self::payload::keys::MasterKey;
 use crate::api::codec::{CapacityResponse, CoverInfo, MethodCapacity, OutputFormat};
 use crate::imaging::cache::CoverCache;
@@ -236,7 +236,7 @@ impl Codec {
             }
             let salted = if needs_new_salt { &first_rows } else { &image.raster };
             let master = MasterKey::new(params.passphrase, &embed::salt(&shape, salted));
-            let descriptor = Descriptor::new(&packed, plan.method, plan.bits);
+            let descriptor = PayloadDescriptor::new(&packed, plan.method, plan.bits);
             let ciphertext = envelope::seal(&master, params.seed, &descriptor, &packed.bytes);
             // Compute the costs from the original cover. `without_plain_payload` changes at most
             // one low bit, which makes no difference to them.

@@ -10,7 +10,7 @@ use super::method::lsb::{Bits, PixelLayout};
 use super::payload::envelope;
 use super::payload::header::HEADER_CARRIERS;
 use super::*;
-use crate::imaging::cache::Cached;
+use crate::imaging::cache::Cacheable;
 use crate::imaging::decode::{Image, ImageFile};
 use crate::imaging::testing::noise;
 use crate::imaging::{ImageError, png};
@@ -319,7 +319,7 @@ proptest! {
 
 #[test]
 fn stego_images_with_one_passphrase_have_nothing_in_common() {
-    // The heads must share no magic number, size or salt.
+    // Encrypted payloads must not start with common bytes, such as a magic number, size or salt.
     let passphrase = phrase("correct horse");
     let cover = file(&image(64, 64, 3, false, 1));
     let start = 256 * 3;
@@ -771,7 +771,8 @@ fn plain_test_vectors_match() {
         let manual = file(&Image { shape, raster: written });
         assert_eq!(extract(&manual, None), Ok(secret.clone()));
 
-        // The output of the deflate encoder may change.
+        // Skip compressed vectors, because the deflate encoder's output may change between
+        // versions.
         let compressed = frame[5] & 1 != 0;
         if !compressed {
             let stego = embed(&params(&cover, &secret, bits)).unwrap().png;
@@ -781,7 +782,7 @@ fn plain_test_vectors_match() {
     }
 }
 
-/// Returns the cover for the vectors of keyed payloads: half smooth, half rough.
+/// Returns the cover for the encrypted test vectors. One half is smooth and the other is textured.
 fn vector_cover() -> Image {
     let shape = Shape { width: 96, height: 48, colours: 3, alpha: false, sample_bytes: 1 };
     let mut raster = Vec::new();
@@ -834,7 +835,7 @@ fn keyed_test_vectors_match() {
 
         let salt = embed::salt(&cover.shape, &cover.raster);
         let master = MasterKey::new(passphrase, &salt);
-        let descriptor = envelope::Descriptor {
+        let descriptor = envelope::PayloadDescriptor {
             flags: Default::default(),
             method,
             bits: Bits::new(bits).unwrap(),

@@ -1,8 +1,8 @@
 //! Estimates the translation of the pattern and demodulates the code bits.
 //!
-//! Given the right warp, each carrier yields one complex symbol ([`Symbols`]). Cropping shifts the
-//! pattern, which rotates each symbol's phase in proportion to its frequency. The pilots have known
-//! phases, so they reveal the shift.
+//! Once scale and rotation are known, each carrier yields one complex symbol ([`Symbols`]).
+//! Cropping shifts the pattern, which rotates each symbol's phase in proportion to its frequency.
+//! The shift is estimated from the pilot carriers, whose original phases are known.
 
 use std::f32::consts::TAU;
 use std::sync::Arc;
@@ -21,15 +21,15 @@ const BANDS: usize = 8;
 /// The log-likelihood ratio of each code bit.
 pub(super) type Llr = [f32; CODE_BITS];
 
-/// The received symbol of each carrier, with the keyed phase removed and the noise power normalised
-/// to 1 per band.
+/// The received complex value of each carrier. The key-dependent phase is removed, and each
+/// frequency band is scaled to a noise power of 1.
 #[derive(Clone)]
 pub(super) struct Symbols {
     pilots: Vec<Complex32>,
     data: Vec<Complex32>,
 }
 
-/// The position of the image's centre within one period, in units.
+/// The position of the image's centre within one period of the watermark pattern, in pattern units.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Shift {
     pub offset: [f32; 2],
@@ -56,6 +56,8 @@ fn phasor(frequency: Frequency, offset: [f32; 2]) -> Complex32 {
 }
 
 impl Symbols {
+    /// Reads each carrier's symbol from the spectrum `value_at`. Estimates the noise at the
+    /// pattern's unused frequencies.
     pub fn new(pattern: &Pattern, value_at: impl Fn(Frequency) -> Complex32) -> Self {
         let mut noise = [(1e-9, 1e-9); BANDS];
         for &frequency in &pattern.nulls {
@@ -104,12 +106,12 @@ pub(super) struct Aligner {
 }
 
 impl Aligner {
-    /// `fft` is a forward transform of length [`PERIOD`].
+    /// Creates an aligner. `fft` must be a forward transform of length [`PERIOD`].
     pub fn new(fft: Arc<dyn Fft<f32>>) -> Self {
         Self { fft }
     }
 
-    /// Estimates the shift to a fraction of a unit, without trying a 180° rotation.
+    /// Estimates the pattern's fractional shift. Assumes that the image is not upside down.
     pub fn shift(&self, pattern: &Pattern, symbols: &Symbols) -> Shift {
         let pilots: Vec<Complex32> = symbols.pilots.iter().map(|&v| soft_limit(v)).collect();
         let [coarse, _] = self.correlate(pattern, &pilots);
@@ -153,7 +155,7 @@ impl Aligner {
                 }
             }
         }
-        // The sum includes each pilot and its conjugate.
+        // Normalise by twice the power, because the grid holds each pilot and its conjugate.
         best.map(|shift| Shift { score: shift.score / (2.0 * power).sqrt(), ..shift })
     }
 }

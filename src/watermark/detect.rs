@@ -15,15 +15,16 @@ use super::search::{Alignment, WARP_BASIS, WarpSearch, best_by_phase};
 use super::spectrum::{Spectrum, Warp};
 use super::{ImageView, Key};
 
-/// Minimum pilot score for refining a warp.
+/// Minimum pilot correlation, in standard deviations, at which a candidate transform is refined.
 const FIT_SCORE_MIN: f32 = 4.5;
-/// Minimum pilot score for attempting to decode.
+/// Minimum pilot correlation, in standard deviations, at which decoding is attempted.
 const DECODE_SCORE_MIN: f32 = 5.2;
 /// Minimum short side in pixels. Smaller images hold too little signal.
 const SHORT_SIDE_MIN: usize = 48;
-/// Number of shifts and refinements tested per warp, for the false positive bound.
+/// Number of shifts and refinements tested per candidate transform. The p-value is corrected for
+/// these multiple tests.
 const HYPOTHESES_PER_WARP: f64 = (8 * 2 * PERIOD * PERIOD) as f64;
-/// Number of best warps kept for matching against known ids.
+/// Number of candidate transforms kept for correlation with known ids, in case decoding fails.
 const CANDIDATES_MAX: usize = 16;
 
 /// The eight combinations of 90° rotation and mirroring, as matrices.
@@ -56,12 +57,14 @@ pub struct Detection {
     pub geometry: Geometry,
 }
 
-/// The geometric transform from a suspect image to the original, whose area is 1,024² units.
+/// The geometric transform from a suspect image to the original. Lengths in the original are in
+/// pattern units, which are scaled so that its area is 1,024².
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Geometry {
-    /// Maps suspect pixels to units, both relative to the suspect's centre.
+    /// Maps pixel offsets from the suspect image's centre to pattern units.
     pub warp: [[f64; 2]; 2],
-    /// The suspect's centre in units from the original's top left, modulo the period of 128.
+    /// The position of the suspect image's centre in the original, in pattern units from the top
+    /// left. It is known only modulo the pattern's period of 128.
     pub centre: [f64; 2],
     /// Width and height of the suspect image in pixels.
     pub size: [usize; 2],
@@ -104,7 +107,7 @@ impl Geometry {
     }
 }
 
-/// The soft bits demodulated with one warp.
+/// The log-likelihood ratios of the code bits under one candidate transform.
 struct Candidate {
     llr: Llr,
     score: f32,
@@ -113,7 +116,7 @@ struct Candidate {
 
 struct SearchState {
     candidates: Vec<Candidate>,
-    /// Number of warps tried, for the false positive bound.
+    /// Number of transforms tried. The p-value is corrected for these multiple tests.
     warps: usize,
     /// The factor by which the suspect image was downscaled for detection.
     factor: f64,
@@ -189,7 +192,8 @@ impl Detector {
         {
             return Some(hit);
         }
-        // One search step moves the image border by about 1.2 units.
+        // Space the candidate scales so that each step moves the image border by about 1.2 pattern
+        // units.
         let step = (1.2 / (spectrum.extent * base)).max(6e-4);
         let stretched = |i: i32| {
             let aspect = (i as f32 * step).exp();

@@ -130,7 +130,8 @@ impl DecoderPath {
         Self { soft: [0.0; CODE_BITS], sums, info: 0, last: 0, metric: 0.0 }
     }
 
-    /// Computes the LLR of bit `i`. Only the layers up to the lowest set bit of `i` changed.
+    /// Computes the LLR of bit `i`. Reuses the tree layers above the lowest set bit of `i`, which
+    /// are the same as for bit `i - 1`.
     fn compute_llr(&mut self, i: usize, llr: &[f32; CODE_BITS]) {
         let top = if i == 0 { LAYERS } else { i.trailing_zeros() as usize + 1 };
         for layer in (0..top).rev() {
@@ -167,7 +168,8 @@ impl DecoderPath {
     }
 }
 
-/// Returns one path for each fork, given as (path metric, parent index, next bit).
+/// Builds the next list of decoder paths. Each entry of `forks` extends one path by one bit, and
+/// holds (path metric, index in `paths`, bit).
 fn fork(paths: Vec<Box<DecoderPath>>, forks: &[(f32, usize, u8)]) -> Vec<Box<DecoderPath>> {
     let mut uses = [0; LIST_SIZE];
     forks.iter().for_each(|&(_, p, _)| uses[p] += 1);

@@ -22,13 +22,13 @@ const LONG_SIDE_MIN: usize = 256;
 /// Maximum aspect ratio. From about 455:1, [`super::Detector`] would downscale the short side below
 /// its minimum.
 const ASPECT_RATIO_MAX: usize = 400;
-/// Images with a shorter long side, in pixels, get a less robust watermark.
+/// The watermark is less robust if the image's long side has fewer pixels than this.
 const LONG_SIDE_ROBUST: usize = 512;
-/// Samples of the pattern per unit.
+/// Resolution of the synthesised pattern, in samples per pattern unit.
 const OVERSAMPLING: usize = 4;
 const TILE: usize = PERIOD * OVERSAMPLING;
 
-/// Strength of the trial watermark, as PSNR in dB. Higher is weaker.
+/// Strength of the watermark used for calibration, as PSNR in dB. A higher PSNR is a weaker signal.
 const TRIAL_DB: f64 = 48.0;
 /// The pilot score (`Shift::score`) that must remain after the simulated attacks.
 const TARGET_SCORE: f32 = 9.0;
@@ -92,7 +92,7 @@ impl Embedder {
         let tile = plan.repeat_tile(&self.tile(0));
         plan.set_strength(&luma, &tile, TRIAL_DB);
         let score = self.trial_score(&plan, luma.clone(), &tile);
-        // Near the target, the score changes by about 0.8 per dB for any image.
+        // Extrapolate to the PSNR that gives `TARGET_SCORE`. The score falls by about 0.8 per dB.
         let strength_db = TRIAL_DB + f64::from(score - TARGET_SCORE) / 0.8;
         plan.set_strength(&luma, &tile, strength_db.clamp(STRONGEST_DB, WEAKEST_DB));
         Ok(plan)
@@ -150,8 +150,8 @@ impl Embedder {
         tile
     }
 
-    /// Returns the lower pilot score after two simulated attacks: downscaling plus JPEG, and
-    /// cropping plus JPEG.
+    /// Simulates two attacks, downscaling and cropping, each followed by JPEG compression. Returns
+    /// the lower of the two pilot correlations.
     fn trial_score(&self, plan: &WatermarkPlan, mut luma: Plane, tile: &UpsampledPlane) -> f32 {
         let mut delta = vec![0i16; luma.width];
         for y in 0..luma.height {

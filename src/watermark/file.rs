@@ -9,7 +9,7 @@ use ::png::Filter;
 use bytes::Bytes;
 
 use super::{Embedder, ImageView, Thumbnail, WatermarkError, WatermarkPlan, WatermarkSignal};
-use crate::imaging::cache::Cached;
+use crate::imaging::cache::Cacheable;
 use crate::imaging::dct::forward_dct;
 use crate::imaging::decode::{Image, ImageFile, not_an_image, to_8_bit};
 use crate::imaging::jpeg::Jpeg;
@@ -117,7 +117,7 @@ impl HostImage {
     }
 }
 
-impl Cached for HostImage {
+impl Cacheable for HostImage {
     fn bytes(&self) -> usize {
         let pixels = self.width as usize * self.height as usize;
         let file_bytes = match &self.data {

@@ -1,5 +1,5 @@
-//! Recovers the pattern at a known scale: suppresses the image content, then folds all periods onto
-//! one tile.
+//! Recovers the watermark pattern at a known scale. Filters out the image content, then sums all
+//! repetitions of the pattern into one tile.
 
 use std::sync::Arc;
 
@@ -25,11 +25,13 @@ pub(super) fn prefilter(luma: &Plane) -> Plane {
     detail
 }
 
-/// The spectrum of the sum of all periods, with the origin at the image's centre.
+/// The 2D spectrum of the sum of all pattern repetitions. Phases are relative to the image's
+/// centre.
 pub(super) struct FoldedSpectrum(Vec<Complex32>);
 
 impl FoldedSpectrum {
-    /// `fft` is a forward transform of length [`PERIOD`].
+    /// Sums the prefiltered image `residual` into one period and computes its spectrum. `fft` must
+    /// be a forward transform of length [`PERIOD`].
     pub fn new(residual: &Plane, units_per_pixel: [f64; 2], fft: &Arc<dyn Fft<f32>>) -> Self {
         // Split each pixel linearly between its two nearest tile cells.
         let taps = |length: usize, step: f64| {

@@ -7,7 +7,7 @@ use super::ecc::{CODE_BITS, CodeWord, P_VALUE_MAX, PolarCode, p_value};
 const LANES: usize = 8;
 /// Ids per batch. Batching keeps the active part of the table in the CPU cache.
 const BLOCK: usize = 256;
-/// Fixed-point scale of the tables, per standard deviation.
+/// Fixed-point scale of the lookup tables: this value represents one standard deviation.
 const SCALE: f32 = 600.0;
 
 /// Returns the best match as (id, p-value, candidate index), or `None` if it is not significant.

@@ -7,7 +7,7 @@ use super::pattern::{PERIOD, SIDE};
 use super::plane::Plane;
 use super::{Geometry, ImageView};
 
-/// Size of a thumbnail's cell in units.
+/// Side length of one thumbnail pixel (a cell), in pattern units.
 const CELL: f64 = 48.0;
 /// Minimum overlap, in cells, for a reliable correlation.
 const CELLS_MIN: usize = 6;

@@ -13,15 +13,15 @@ use rustfft::{Fft, FftPlanner};
 use super::pattern::{Frequency, Pattern};
 use super::spectrum::{FREQUENCY_MAX, Spectrum, Warp};
 
-/// Angle bins per 180°, the period of the power spectrum.
+/// Number of angle bins. They cover 180°, because the power spectrum repeats after that.
 const ANGLES: usize = 1024;
 const ROWS: usize = 2048;
 const COLUMNS: usize = ANGLES / 2 + 1;
 /// Bin width of both the angle and the log frequency.
 const STEP: f32 = PI / ANGLES as f32;
-/// Image frequency of the first row, in cycles per pixel.
+/// Lowest frequency in the image's log-polar grid, in cycles per pixel.
 const IMAGE_FREQ_MIN: f32 = 0.01;
-/// Pattern frequency of the first row, in cycles per unit.
+/// Lowest frequency in the pattern's log-polar grid, in cycles per pattern unit.
 const PATTERN_FREQ_MIN: f32 = 0.05;
 
 pub(super) struct LogPolarCorrelator {
@@ -29,7 +29,8 @@ pub(super) struct LogPolarCorrelator {
     row_ifft: Arc<dyn ComplexToReal<f32>>,
     column_fft: Arc<dyn Fft<f32>>,
     column_ifft: Arc<dyn Fft<f32>>,
-    /// Conjugate FFT of the log-polar template, which is 1 at carriers and -1 at nulls.
+    /// Conjugate FFT of the log-polar template. The template is 1 at carrier frequencies and -1 at
+    /// unused frequencies.
     template: Vec<Complex32>,
     /// All radial frequencies of the pattern in cycles per unit, ascending.
     frequencies: Vec<f32>,
@@ -151,7 +152,7 @@ fn angle_bin(frequency: Frequency) -> usize {
     (angle / STEP).round() as usize % ANGLES
 }
 
-/// Converts a row shift to a scale in units per pixel.
+/// Converts a shift along the log-frequency axis to a scale, in pattern units per pixel.
 fn scale_of(shift: i32) -> f32 {
     IMAGE_FREQ_MIN / PATTERN_FREQ_MIN * (shift as f32 * STEP).exp()
 }

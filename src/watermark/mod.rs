@@ -10,7 +10,8 @@
 //! # Terms
 //! - The *pattern* is a periodic sum of weak sinusoids, the *carriers* (`pattern.rs`).
 //! - *Pilots* are carriers with known symbols, used for synchronisation. The others carry the id.
-//! - A *unit* is a resolution-independent length: every original has an area of 1,024² units.
+//! - A *pattern unit*, or *unit*, is a length that scales with the image: every original has an
+//!   area of 1,024² units.
 //! - A *warp* is a 2 × 2 matrix from the pixels of a suspect image to units.
 //!
 //! # Example

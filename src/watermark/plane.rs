@@ -70,6 +70,7 @@ impl Plane {
         Some(row(y0) * (1.0 - wy) + row(y1) * wy)
     }
 
+    /// Copies a rectangle, given in pixels. The rectangle must lie inside the plane.
     pub fn crop(&self, left: usize, top: usize, width: usize, height: usize) -> Self {
         let rows = self.rows().skip(top).take(height);
         let values = rows.flat_map(|row| &row[left..left + width]).copied().collect();
@@ -208,7 +209,7 @@ impl UpsampledPlane {
     }
 }
 
-/// Linear interpolation taps for each output pixel: two source indices and the second's weight.
+/// Linear interpolation taps. Each output pixel has (left index, right index, right weight).
 pub(super) struct LerpTaps(Vec<(u32, u32, f32)>);
 
 impl LerpTaps {
@@ -249,6 +250,7 @@ pub(super) struct HighPass {
 }
 
 impl HighPass {
+    /// Filters `image`. `sigma` is the standard deviation of the Gaussian blur, in pixels.
     pub fn new(image: &Plane, sigma: f64) -> Self {
         // Blur a smaller image: this is faster and makes no visible difference.
         let factor = sigma.floor().max(1.0);

@@ -1,6 +1,8 @@
-//! Estimates the warp of a cropped, rotated, mirrored or stretched image, with two tests:
+//! Estimates the linear transform (warp) of a cropped, rotated, mirrored or stretched image.
+//! Candidates are scored with two tests:
 //!
-//! - The magnitude test compares the power at carriers and nulls. It tolerates an inexact warp.
+//! - The magnitude test compares the power at carrier frequencies and at unused frequencies. It
+//!   tolerates an inexact warp.
 //! - The phase test correlates the pilots. It needs an exact warp, but detects weaker watermarks.
 
 use std::f32::consts::FRAC_1_SQRT_2;
@@ -84,7 +86,7 @@ impl WarpSearch {
         }
     }
 
-    /// Scores `warp` by the excess power at the carriers over the nulls.
+    /// Scores `warp` by how much more power the carrier frequencies have than the unused ones.
     fn contrast(&self, spectrum: &Spectrum, warp: &Warp) -> f32 {
         let mean = |frequencies: &[[f32; 2]]| {
             let (mut sum, mut count) = (0, 0);
@@ -132,7 +134,7 @@ fn pilots(pattern: &Pattern, spectrum: &Spectrum, warp: &Warp) -> Vec<Complex32>
     pattern.pilots.iter().map(value).collect()
 }
 
-/// Returns up to `count` of `warps` whose pilot score is a local maximum, best first.
+/// Scores `warps` by pilot correlation. Returns up to `count` local maxima, best first.
 pub(super) fn best_by_phase(
     pattern: &Pattern,
     aligner: &Aligner,

@@ -8,7 +8,8 @@ use rustfft::num_complex::Complex32;
 
 use super::plane::{Plane, vectorised};
 
-/// A 2 × 2 matrix from pixels to units, both measured from the image's centre.
+/// A 2 × 2 matrix from pixel coordinates to pattern coordinates. Both have their origin at the
+/// image's centre.
 pub(super) type Warp = [[f32; 2]; 2];
 
 /// The highest usable frequency, in cycles per pixel.
@@ -23,8 +24,8 @@ pub(super) struct Spectrum {
     pub extent: f32,
     /// Column-major bins for non-negative horizontal frequencies, whitened to unit noise power.
     values: Vec<Complex32>,
-    /// Peak power of each 2 × 2 bins above the noise floor, times [`LEVEL_SCALE`]. A trailing 0 is
-    /// the sentinel for frequencies above [`FREQUENCY_MAX`].
+    /// For each block of 2 × 2 bins: `(peak power - noise floor) * LEVEL_SCALE`. An extra 0 at the
+    /// end stands for all frequencies above [`FREQUENCY_MAX`].
     levels: Vec<i8>,
 }
 
@@ -177,7 +178,8 @@ impl Spectrum {
         if u < 0.0 { value.conj() } else { value }
     }
 
-    /// Returns `(level, 1)` at a frequency, or `(0, 0)` above [`FREQUENCY_MAX`].
+    /// Returns the fixed-point power above the noise floor at `(u, v)` cycles per pixel, and a
+    /// count of 1 for averaging. Returns `(0, 0)` above [`FREQUENCY_MAX`].
     #[inline(always)]
     pub fn level(&self, u: f32, v: f32) -> (i32, i32) {
         let index = self.level_index(u, v);

@@ -2,7 +2,9 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use stegcluster::api::codec::{EmbedResponse, ExtractResponse, Match, RecordView, TraceResponse};
+use stegcluster::api::codec::{
+    EmbedResponse, ExtractResponse, MatchKind, RecordView, TraceResponse,
+};
 use stegcluster::api::problem::{Code, Problem};
 use stegcluster::record::Durability;
 
@@ -44,7 +46,7 @@ fn any_node_extracts_and_traces_what_another_embedded() {
 
     let traced: TraceResponse =
         second.client.form("/api/trace", &[], &[("file", &image)]).unwrap().ok();
-    assert_eq!(traced.matched, Match::Exact);
+    assert_eq!(traced.matched, MatchKind::Exact);
     assert_eq!(traced.records[0].record.id.as_str(), "image-1");
 }
 

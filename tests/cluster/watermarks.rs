@@ -3,7 +3,7 @@
 use std::io::Cursor;
 use std::process::{Output, Stdio};
 
-use stegcluster::api::codec::{Match, TraceResponse};
+use stegcluster::api::codec::{MatchKind, TraceResponse};
 
 use crate::support::{Client, Cluster, command};
 
@@ -54,7 +54,7 @@ fn trace(client: &Client, image: &[u8], query: &str) -> TraceResponse {
 }
 
 #[track_caller]
-fn assert_match(response: &TraceResponse, matched: Match, recipient: &str) {
+fn assert_match(response: &TraceResponse, matched: MatchKind, recipient: &str) {
     assert_eq!(response.matched, matched, "{response:?}");
     let watermark = response.records[0].record.mark.as_ref().expect("the record has a watermark");
     assert_eq!(watermark.recipient.as_str(), recipient);
@@ -71,19 +71,19 @@ fn cropped_copy_is_traced_on_every_node_even_without_a_quorum() {
         marking.into_iter().map(|copy| copy.join().unwrap()).collect()
     });
     let last = cluster.nodes[2].client.clone();
-    assert_match(&trace(&last, &copies[0], ""), Match::Exact, "press");
+    assert_match(&trace(&last, &copies[0], ""), MatchKind::Exact, "press");
     for (copy, recipient) in copies.iter().zip(["press", "legal"]) {
         let response = trace(&last, &crop(copy), "");
-        assert_match(&response, Match::Mark, recipient);
+        assert_match(&response, MatchKind::Mark, recipient);
         let view = response.view.expect("a watermark match reports its geometry");
         assert!((view.part - 0.5625).abs() < 0.05 && (view.scale - 1.0).abs() < 0.02, "{view:?}");
     }
     let original = stegcluster::stego::default_cover();
-    assert_eq!(trace(&last, original, "").matched, Match::Similar);
+    assert_eq!(trace(&last, original, "").matched, MatchKind::Similar);
 
     cluster.kill(0);
     cluster.kill(1);
-    assert_match(&trace(&last, &crop(&copies[1]), "?consistency=stale"), Match::Mark, "legal");
+    assert_match(&trace(&last, &crop(&copies[1]), "?consistency=stale"), MatchKind::Mark, "legal");
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn watermarks_are_traced_after_a_restore_with_the_old_secret() {
     let (code, text) = run(&cluster, &["restore", &path("ledger.jsonl")]);
     assert_eq!(code, Some(1), "{text}");
     assert!(text.contains("1 added") && text.contains("--secret-file"), "{text}");
-    assert_ne!(trace(client, &cropped, "").matched, Match::Mark);
+    assert_ne!(trace(client, &cropped, "").matched, MatchKind::Mark);
 
     let secret = format!("--secret-file={}", path("old.secret"));
     let (code, text) = run(&cluster, &["restore", &path("ledger.jsonl"), &secret]);
@@ -133,7 +133,11 @@ fn copies_marked_before_the_first_bootstrap_are_traced_on_every_node() {
             let (client, name) = (&cluster.nodes[index].client, cluster.nodes[index].name.clone());
             let copy = cluster.wait("a solo node marks", |_| request(client, &name, "local")).body;
             assert!(request(client, "strict", "quorum").is_none());
-            assert_match(&trace(client, &crop(&copy), "?consistency=stale"), Match::Mark, &name);
+            assert_match(
+                &trace(client, &crop(&copy), "?consistency=stale"),
+                MatchKind::Mark,
+                &name,
+            );
             copies.push((name, copy));
             cluster.kill(index);
         }
@@ -143,7 +147,7 @@ fn copies_marked_before_the_first_bootstrap_are_traced_on_every_node() {
     cluster.wait("the journals are drained", |it| (it.caught_up(0).len() == 5).then_some(()));
     for (index, (name, copy)) in copies.iter().enumerate() {
         let other = &cluster.nodes[(index + 1) % 5].client;
-        assert_match(&trace(other, &crop(copy), ""), Match::Mark, name);
+        assert_match(&trace(other, &crop(copy), ""), MatchKind::Mark, name);
         let repeated = request(other, name, "quorum").expect("a repeated request succeeds");
         assert!(repeated.body == *copy, "{name} got another copy");
     }

@@ -136,7 +136,7 @@ impl Host {
             public_url: None,
             memory_mib: 256,
             tokens: None,
-            security: stegcluster::config::Security::default(),
+            security: stegcluster::config::SecurityConfig::default(),
             cover_cache_mib: 0,
             connections_max: 4096,
             connections_per_client_max: 4096,

@@ -14,6 +14,7 @@ const FINE_REQUESTS_MIN: f64 = 10.0;
 /// A timeline bucket and its length in seconds.
 type Row<'a> = (&'a TimeBucket, f64);
 
+/// Builds the chart. `slices` holds the results in 100 ms buckets, which are used for short runs.
 pub(super) fn figure(report: &BenchReport, slices: &[TimeBucket]) -> Figure {
     let rows = rows(report, slices);
     let label = "Elapsed time (s)".to_owned();

@@ -20,7 +20,7 @@ use crate::tools::client::{Client, Interrupt, RetryPolicy, StopSignal};
 use crate::tools::drill::DrillTarget;
 use crate::tools::load::meter::LoadStats;
 use crate::tools::load::{
-    BenchReport, LeaderMonitor, LoadError, LoadMode, LoadPlan, Meter, RequestMix, fresh_prefix,
+    BenchReport, LeaderMonitor, LoadError, LoadMeter, LoadMode, LoadPlan, RequestMix, fresh_prefix,
     generator,
 };
 
@@ -30,7 +30,8 @@ const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 const CLIENTS_CLOSED: u32 = 20;
 /// Default number of requests per client in a closed loop.
 const REQUESTS: u64 = 200;
-/// Default number of clients for an open loop. Sustains 256 requests/s through a one-second stall.
+/// Default number of clients for an open loop. This is enough to keep sending 256 requests/s while
+/// the cluster stalls for one second.
 const CLIENTS_OPEN: u32 = 256;
 /// Each client is a thread. Beyond this limit, the load generator becomes the bottleneck.
 const CLIENTS_MAX: u32 = 10_000;
@@ -192,7 +193,7 @@ fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<(BenchRepo
     let mut monitor = LeaderMonitor::default();
     monitor.poll(&client);
     anyhow::ensure!(monitor.first_term.is_some(), "no server responded: {}", client.servers());
-    let (meter, done) = (Meter::start(), StopSignal::new());
+    let (meter, done) = (LoadMeter::start(), StopSignal::new());
     std::thread::scope(|scope| -> Result<(), LoadError> {
         let _guard = done.drop_guard();
         scope.spawn(|| monitor.watch(&client, &meter, &done));

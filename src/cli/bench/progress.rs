@@ -6,14 +6,14 @@ use indicatif::ProgressBar;
 
 use crate::cli::output;
 use crate::tools::client::StopSignal;
-use crate::tools::load::Meter;
+use crate::tools::load::LoadMeter;
 use crate::tools::load::meter::LiveStats;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 
 /// Shows live statistics on stderr, and blocks until `stop` is triggered. Returns immediately if
 /// stderr is not a terminal.
-pub(super) fn show(meter: &Meter, stop: &StopSignal) {
+pub(super) fn show(meter: &LoadMeter, stop: &StopSignal) {
     let spinner = ProgressBar::new_spinner();
     while !spinner.is_hidden() && !stop.wait(INTERVAL) {
         spinner.set_message(message(&meter.live()));

@@ -8,7 +8,8 @@ use crate::tools::load::histogram::Percentiles;
 use crate::tools::load::meter::RequestCounts;
 use crate::tools::load::report::GroupReport;
 
-/// Warn if the p99 send delay exceeds this. Shorter delays may be timer jitter.
+/// Warn if requests are sent more than this far behind schedule, at the 99th percentile. Shorter
+/// delays may be timer jitter.
 const SEND_DELAY_WARN_MS: f64 = 5.0;
 /// Maximum number of leader changes to list. The JSON report has all of them.
 const LEADER_CHANGES_MAX: usize = 10;

@@ -19,7 +19,8 @@ use crate::tools::client::{Client, ClientError, Server};
 const CLOCK_SAMPLES: usize = 3;
 /// Warn above this clock skew, which makes record timestamps from different nodes incomparable.
 const SKEW_MAX_MS: f64 = 1000.0;
-/// Warn if the RTT exceeds this fraction of the probe timeout, because jitter may then fail probes.
+/// Warn if the round-trip time exceeds this fraction of the failure detector's probe timeout.
+/// Jitter could then make probes of a healthy leader time out.
 const RTT_SHARE_MAX: f64 = 0.5;
 /// An fsync on a healthy disk takes less than this.
 const FSYNC_SLOW_MS: f64 = 50.0;

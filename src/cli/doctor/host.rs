@@ -226,7 +226,7 @@ fn time_fsyncs(dir: &Path) -> io::Result<Vec<f64>> {
 }
 
 /// Returns the pid and name of the process listening on `address`'s port, if visible in `/proc`.
-/// The pid `first` takes precedence, because a node shares its client port with its supervisor.
+/// If several processes share the port, as a node and its supervisor do, prefers the pid `first`.
 fn port_owner(address: SocketAddr, first: Option<&str>) -> Option<(u32, String)> {
     let mut inodes = BTreeSet::new();
     for table in ["/proc/net/tcp", "/proc/net/tcp6"] {

@@ -157,8 +157,8 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
     let timeout = Duration::from_millis(args.timeout_ms);
     let discovered = args.seeds(&resolved)?.discover(timeout).settled(timeout);
     let mut machine = Findings::new("machine");
-    // Skip the host checks if a local node is running with a config that may differ from the
-    // resolved one.
+    // The host checks need the local node's actual settings. The resolved config is assumed to
+    // match them if node flags were given, or if its data directory is in use.
     let is_described =
         args.node.is_set() || DataDir::lock_holder(&resolved.config.data_dir).is_some();
     let running = if is_described { Vec::new() } else { discovered.local_nodes() };

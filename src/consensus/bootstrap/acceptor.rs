@@ -100,9 +100,9 @@ impl PaxosAcceptor {
         let acceptor = self.clone();
         self.rt
             .blocking(move || {
-                // Hold the lock during the write: responses must leave in the order in which their
-                // changes became durable. `hello` may wait for this lock on the Raft runtime, but
-                // only before this node runs Raft.
+                // Hold the lock during the write, so that no response is based on state that is not
+                // durable yet. This can block `hello` on the Raft runtime, but only before Raft has
+                // started.
                 let mut state = acceptor.lock();
                 let mut changed = state.clone();
                 let result = update(&mut changed);
@@ -155,9 +155,9 @@ pub fn mount(routes: &mut Routes, acceptor: &PaxosAcceptor, cell: &ConsensusCell
     let this = acceptor.clone();
     routes.json(HELLO, Access::Anyone, move |envelope, caller: InstanceUuid| {
         let mut hello = this.hello();
-        // The bootstrap config contains the cluster secret, so an unauthenticated caller gets it
-        // only if it is a founder. The caller proves that with its instance id, of which other
-        // nodes know only the digest.
+        // The bootstrap config contains the cluster secret. Reveal it only to authenticated callers
+        // and founders. A founder proves its identity by sending its instance id; other nodes know
+        // only a hash of that id.
         let is_founder = |config: &BootstrapConfig| config.founder(caller).is_some();
         hello.chosen = hello.chosen.filter(|c| envelope.unauthenticated.is_none() || is_founder(c));
         async move { Ok(hello) }

@@ -137,8 +137,8 @@ async fn handle_join(consensus: &Consensus, join: JoinRequest) -> JoinResult {
     let ids = consensus.rt().blocking(move || ledger.raft_ids()).await;
     let (assigned, retired) = ids.map_err(Rejection::unavailable)?;
     if retired.contains(&raft_id) {
-        // A retired node stays a voter until its removal completes. It must keep running, because
-        // the quorum may depend on it.
+        // A node that is being removed must keep running while it is still a voter, because the
+        // quorum may depend on it.
         let is_voter = view.voters().any(|voter| voter.raft_id == raft_id);
         let removed = JoinResponse::Removed { leader: me.raft_addr.clone() };
         return Ok(if is_voter { JoinResponse::Admitted } else { removed });
@@ -246,7 +246,7 @@ pub async fn maintain_membership(
         let addrs = {
             let view = views.borrow();
             let leader = view.leader_member().map(|leader| leader.raft_addr.clone());
-            // A leader that has moved still has its old address in the view.
+            // If this node is the leader, use its current address: the view may list an old one.
             let leader = if view.is_leader() { Some(join.raft_addr.clone()) } else { leader };
             let others = view.members.iter().filter(|member| member.raft_id != me);
             let others = others.map(|member| member.raft_addr.clone());

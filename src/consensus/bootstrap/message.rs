@@ -9,8 +9,8 @@ use crate::consensus::view::Member;
 use crate::ident::{ClusterUuid, InstanceUuid, NodeName, RaftId};
 use crate::record::Digest;
 
-/// Returns the SHA-256 of an instance id. Bootstrap publishes only this digest, so that a founder
-/// can later authenticate with the id itself to learn the chosen config.
+/// Returns the SHA-256 of an instance id. Only this digest is published during bootstrap, so the id
+/// itself can later serve as a founder's password.
 pub(super) fn instance_digest(instance: InstanceUuid) -> Digest {
     Digest::sha256(instance.0.as_bytes())
 }
@@ -103,7 +103,8 @@ pub enum PaxosVote {
     No,
 }
 
-/// Requests a Raft id or, once the node has one, a place as a voter at these addresses.
+/// A request to join a cluster. Without `raft_id`, it asks for a Raft id. With `raft_id`, it asks
+/// the leader to make the node a voter.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct JoinRequest {
     pub name: NodeName,

@@ -70,7 +70,7 @@ pub fn force_new_cluster(datadir: &DataDir, member: &Member) -> Result<ClusterUu
 
 /// This node's cluster and Raft id.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Membership {
+pub struct MemberIdentity {
     pub cluster: ClusterUuid,
     pub raft_id: RaftId,
     /// The nodes with which Raft is initialised; empty for a node that joined later.

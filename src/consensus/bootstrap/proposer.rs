@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::acceptor::{ACCEPT, BootstrapError, HELLO, PREPARE, PaxosAcceptor};
 use super::message::{AcceptRequest, Hello, JoinGrant, PaxosVote};
-use super::{BootstrapConfig, Founder, Membership, join};
+use super::{BootstrapConfig, Founder, MemberIdentity, join};
 use crate::auth::SecretText;
 use crate::clock;
 use crate::config::PeerConfig;
@@ -47,18 +47,18 @@ pub struct Bootstrap {
 struct PeerDiscovery {
     /// This node, and each responding peer that has a cluster or the same peer list.
     present: Vec<Hello>,
-    /// All other configured nodes. A reason is given if an operator must fix something, for example
-    /// a wrong setting.
+    /// The configured nodes that are not in `present`. The value describes a problem that an
+    /// operator must fix, such as a wrong setting.
     missing: BTreeMap<NodeName, Option<String>>,
 }
 
 impl Bootstrap {
-    /// Waits until this node belongs to a cluster. Returns its membership, which is on stable
-    /// storage by then.
+    /// Waits until this node belongs to a cluster. Persists and returns the cluster id and this
+    /// node's Raft id.
     ///
     /// # Errors
     /// The data directory failed. All other errors lead to a retry.
-    pub async fn run(&self) -> Result<Membership, BootstrapError> {
+    pub async fn run(&self) -> Result<MemberIdentity, BootstrapError> {
         if let Some(membership) = self.stored_membership() {
             return Ok(membership);
         }
@@ -148,19 +148,19 @@ impl Bootstrap {
         Err(BootstrapError::Rejected("the nodes did not agree; try again".to_owned()))
     }
 
-    fn stored_membership(&self) -> Option<Membership> {
+    fn stored_membership(&self) -> Option<MemberIdentity> {
         let identity = self.acceptor.identity();
         let (cluster, raft_id) = (identity.cluster_uuid?, identity.raft_id?);
         let is_founder = |config: &BootstrapConfig| config.founder(identity.instance).is_some();
         let founders = self.acceptor.chosen().filter(is_founder);
-        Some(Membership {
+        Some(MemberIdentity {
             cluster,
             raft_id,
             founders: founders.map_or_else(Arc::default, |config| config.founders.into()),
         })
     }
 
-    async fn form_single_node(&self) -> Result<Membership, BootstrapError> {
+    async fn form_single_node(&self) -> Result<MemberIdentity, BootstrapError> {
         let config = new_config(vec![self.acceptor.hello()]);
         tracing::info!("no peers configured: forming a cluster of one node");
         self.adopt(config).await
@@ -244,7 +244,7 @@ impl Bootstrap {
     }
 
     /// Persists the chosen `config` and this node's membership. This node must be a founder.
-    async fn adopt(&self, config: BootstrapConfig) -> Result<Membership, BootstrapError> {
+    async fn adopt(&self, config: BootstrapConfig) -> Result<MemberIdentity, BootstrapError> {
         let instance = self.acceptor.identity().instance;
         let raft_id = config.founder(instance).map(|founder| founder.raft_id);
         let raft_id = raft_id.expect("only a founder adopts a bootstrap config");
@@ -263,7 +263,7 @@ impl Bootstrap {
         self.become_member(grant, config.founders.into()).await
     }
 
-    async fn join(&self, members: &[&Hello]) -> Result<Membership, BootstrapError> {
+    async fn join(&self, members: &[&Hello]) -> Result<MemberIdentity, BootstrapError> {
         let addrs: Vec<String> = members.iter().map(|member| member.raft_addr.clone()).collect();
         let grant =
             join::request_raft_id(&self.links, &self.acceptor.join_request(None), &addrs).await?;
@@ -277,7 +277,7 @@ impl Bootstrap {
         &self,
         grant: JoinGrant,
         founders: Arc<[Founder]>,
-    ) -> Result<Membership, BootstrapError> {
+    ) -> Result<MemberIdentity, BootstrapError> {
         let JoinGrant { cluster, raft_id, secret } = grant;
         let mut identity = self.acceptor.identity();
         identity.cluster_uuid = Some(cluster);
@@ -290,7 +290,7 @@ impl Bootstrap {
         };
         self.acceptor.rt.blocking(saving).await?;
         secret.iter().for_each(|secret| self.links.set_secret(secret));
-        Ok(Membership { cluster, raft_id, founders })
+        Ok(MemberIdentity { cluster, raft_id, founders })
     }
 }
 

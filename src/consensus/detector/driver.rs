@@ -27,30 +27,33 @@ use crate::ident::{RaftId, Term};
 use crate::limits::HEADER_READ_TIMEOUT;
 use crate::observe::events::Change;
 
-/// A probe timeout that fires later than this is ignored, because this process was not scheduled.
+/// If a probe's timer fires more than this late, this process was starved of CPU, and the probe
+/// does not count as missed.
 const LAG_MAX: Duration = Duration::from_millis(25);
-/// Divides the redial interval after a connection reset, because the leader is probably exiting.
+/// Reconnect this many times faster after a connection reset, which suggests that the leader is
+/// exiting.
 const RESET_REDIAL_FACTOR: u32 = 5;
 /// After this many refused connections, the leader is dialled less often.
 const FAST_REFUSALS_MAX: u32 = 12;
 /// After this many connection resets, the leader is dialled less often. An exiting process resets
 /// connections only briefly, so the leader is probably alive but at its connection limit.
 const FAST_RESETS_MAX: u32 = 100;
-/// Timeout for opening the watch connection, in probe timeouts.
+/// Timeout for opening the leader's keepalive stream, as a multiple of the probe timeout.
 const OPEN_TIMEOUT_FACTOR: u32 = 10;
-/// Retry interval for a watch connection that does not open, in probe intervals.
+/// Delay between attempts to open the leader's keepalive stream, as a multiple of the probe
+/// interval.
 const REOPEN_INTERVALS: u32 = 4;
 /// While keepalives arrive, only one probe is sent per this many keepalives. Keepalives test the
 /// path from the leader; probes also test the path to it.
 const KEEPALIVES_PER_PROBE: u32 = 10;
-/// How long a probe stays in flight, in probe timeouts. A late response still shows that the leader
-/// is alive, and the connection survives a TCP retransmission.
+/// A probe is cancelled only after this many probe timeouts. A late response still shows that the
+/// leader is alive, and cancelling would close the connection.
 const PROBE_LIFETIME: u32 = 5;
 /// Maximum number of probes in flight. Each has its own connection.
 const PROBES_MAX: usize = 16;
 /// A keepalive may be late by one eighth of the interval.
 const KEEPALIVE_SLACK: u32 = 8;
-/// Capacity of the event channel. The watch and probe loops block when it is full.
+/// Capacity of the failure detector's event channel. Senders wait while it is full.
 const EVENTS_MAX: usize = 64;
 
 /// Monitors the current leader, across leader changes, until the node stops.
@@ -108,7 +111,8 @@ async fn watch_leader(ctx: &DetectorContext, leader: &Member, term: Term) {
     monitor.publish();
     tracing::debug!(leader = %leader.name, term = term.0, "watching the leader");
     let process_events = async {
-        // Keep processing events during the poll: a message from the leader clears the suspicion.
+        // Keep processing events while polling the other voters, because a message from the leader
+        // can still prove it alive.
         let mut poll = None;
         loop {
             let polling = async {
@@ -164,7 +168,7 @@ async fn keep_connected(ctx: &DetectorContext, leader: RaftId) {
     }
 }
 
-/// Signals from the watch connection to the probes.
+/// Signals between the task that reads the leader's keepalives and the task that probes it.
 #[derive(Default)]
 struct WatchSignals {
     /// The watch connection has closed.
@@ -176,8 +180,8 @@ struct WatchSignals {
 }
 
 impl WatchSignals {
-    /// Sleeps before reconnecting. If `confirming` a suspected crash, the delay lets a live leader
-    /// answer the pending probe; the sleep then ends as soon as that probe fails.
+    /// Sleeps for `delay` before a reconnect, which gives a live leader time to respond to a probe.
+    /// If `confirming` a suspected crash, returns early when that probe fails.
     async fn backoff(&self, delay: Duration, confirming: bool) {
         let mut failed = self.probe_failed.subscribe();
         tokio::select! {
@@ -210,8 +214,8 @@ impl LeaderMonitor<'_> {
             None => false,
             Some(Action::Report { attempt, cause }) => {
                 self.report(attempt, cause);
-                // Start the suspicion poll at the first refused connection, because more refusals
-                // usually follow.
+                // Start polling the other voters at the first refused connection. This saves time,
+                // because further refusals usually confirm the crash.
                 attempt == 1 && cause == FailureKind::Crashed
             }
             Some(Action::DeclareDead(cause)) => {
@@ -239,9 +243,9 @@ impl LeaderMonitor<'_> {
     }
 }
 
-/// Maintains the watch connection. When it closes, redials immediately and reports each refused
-/// connection. An exiting process may still accept connections, so the retries continue until a new
-/// watch is open.
+/// Maintains the watch connection, on which the leader sends keepalives. When it closes, reconnects
+/// immediately and reports each refused attempt. Retries until the leader responds, because an
+/// exiting process may still accept TCP connections.
 async fn run_watch(
     ctx: &DetectorContext,
     leader: &Member,
@@ -274,7 +278,7 @@ async fn run_watch(
                 (refusals, resets) = (refusals + 1, 0);
                 Some(Event::Refused)
             }
-            // Probes detect a silent leader.
+            // A timeout is not evidence of a crash. The probe loop detects a hung leader.
             Err(PeerError::Timeout { .. }) => None,
             // The watch connection cannot open until somebody changes a certificate. Retry slowly,
             // because each attempt costs both sides CPU time.
@@ -324,9 +328,8 @@ fn redial_interval(timings: &Timings, refusals: u32, resets: u32) -> Duration {
     }
 }
 
-/// Probes the leader's Raft runtime periodically, and less often while keepalives arrive. Probes
-/// immediately when the watch connection closes, so that a live leader can respond on the open
-/// probe connection before refused reconnects count as a crash.
+/// Probes the leader periodically, and less often while keepalives arrive. Also probes as soon as
+/// the keepalive stream closes, so that a live leader can respond before it is declared crashed.
 ///
 /// Probes overlap, each on its own connection. TCP may take 200 ms to resend a lost packet, and
 /// that must not delay the next probe.
@@ -355,7 +358,7 @@ async fn probe(
             () = signals.closed.notified() => None,
             Some((sent, response)) = probes.next() => {
                 deadlines.retain(|(other, _)| *other != sent);
-                // The watch connection handles refusals and broken connections.
+                // Only notify `run_watch`, which decides whether the leader has crashed.
                 if let Err(PeerError::Refused { .. } | PeerError::Unreachable { .. }) = response {
                     signals.probe_failed.send_replace(true);
                 }
@@ -366,7 +369,8 @@ async fn probe(
             () = signals.keepalive.notified() => {
                 lag.record(due, clock::now());
                 skipped += 1;
-                // A keepalive is not a probe response: the path to the leader may be partitioned.
+                // Skip probes only if the last one succeeded. A keepalive does not prove that this
+                // node's messages reach the leader.
                 if responded {
                     let skip = skipped < KEEPALIVES_PER_PROBE;
                     next_probe = if skip { next_due() } else { clock::now() };

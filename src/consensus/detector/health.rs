@@ -15,8 +15,8 @@ use crate::config::Timings;
 
 /// The longest time between two checks.
 const TICK_MAX: Duration = Duration::from_millis(100);
-/// The time since the last check counts as at most this many ticks, because the process may have
-/// been stopped in between.
+/// One health check adds at most this many check intervals to a write's measured duration. This
+/// keeps a process pause from counting as a disk stall.
 const LATE_TICKS: u32 = 3;
 /// The interval between leadership transfer attempts while the disk stays stuck or full.
 const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(2);

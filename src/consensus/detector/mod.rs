@@ -5,9 +5,9 @@
 //! refused. If it hangs or is partitioned, probes time out. Raft's election timer covers all other
 //! failures.
 //!
-//! The input is the [`LeaderView`]. The output is a [`Campaign`], once a quorum considers the
-//! leader dead. [`Suspicion`] is the local result, which the vote handler also reads. This module
-//! does not depend on Raft.
+//! The input is the [`LeaderView`]. The output is an [`ElectionRequest`], once a quorum considers
+//! the leader dead. [`Suspicion`] is the local result, which the vote handler also reads. This
+//! module does not depend on Raft.
 
 mod driver;
 pub mod health;
@@ -36,7 +36,7 @@ use crate::observe::metrics::Metrics;
 
 /// A request to start an election, because a quorum considers `leader` dead.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Campaign {
+pub struct ElectionRequest {
     pub leader: RaftId,
     pub leader_name: NodeName,
     pub term: Term,
@@ -75,9 +75,10 @@ pub enum Liveness {
     #[default]
     NoLeader,
     Alive,
-    /// The watch connection closed or a probe timed out, but the threshold is not reached.
+    /// The leader's keepalive stream closed or a probe timed out, but there are too few failures to
+    /// declare the leader dead.
     Suspected,
-    /// The refused connections or missed probes have reached the threshold.
+    /// Too many consecutive connections were refused, or too many probes timed out.
     Dead(FailureKind),
 }
 
@@ -150,9 +151,9 @@ pub struct DetectorContext {
     pub views: watch::Receiver<Arc<LeaderView>>,
     pub contact: LastContact,
     pub suspicion: Suspicion,
-    // If the channel is full, the campaign is dropped. The detector requests another one while the
+    // If the channel is full, the election request is dropped. The detector repeats it while the
     // leader stays dead.
-    pub campaigns: mpsc::Sender<Campaign>,
+    pub campaigns: mpsc::Sender<ElectionRequest>,
     pub events: Events,
     pub metrics: Arc<Metrics>,
 }

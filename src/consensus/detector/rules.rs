@@ -6,8 +6,8 @@
 
 use crate::clock::Instant;
 
-/// Multiplies the threshold for missed probes while keepalives arrive. The leader is then running,
-/// and packet loss is more likely than a one-way partition.
+/// While the leader's keepalives still arrive, it takes this many times more missed probes to
+/// declare it dead. Packet loss is then more likely than a one-way partition.
 const ONE_WAY_FACTOR: u32 = 2;
 
 /// Why a leader is considered dead.
@@ -44,7 +44,7 @@ pub enum Event {
 pub enum Action {
     /// Log a refused connection or a missed probe. `attempt` counts them from 1.
     Report { attempt: u32, cause: FailureKind },
-    /// The threshold is reached: start a suspicion poll.
+    /// This node now considers the leader dead, and must ask the other voters whether they agree.
     DeclareDead(FailureKind),
 }
 
@@ -53,7 +53,8 @@ pub enum Action {
 pub struct LeaderRules {
     /// The threshold: this many consecutive refusals or missed probes declare the leader dead.
     misses_max: u32,
-    /// When the watch connection closed. Each later message from the leader advances this time.
+    /// When the leader's keepalive stream closed, or when the leader's last message arrived if that
+    /// was later. `None` unless the stream has closed.
     closed_at: Option<Instant>,
     was_opened: bool,
     refusals: u32,
@@ -120,8 +121,8 @@ impl LeaderRules {
     }
 
     fn on_refused(&mut self, contact: Option<Instant>) -> Option<Action> {
-        // If the watch connection was never open, a refusal may only mean that the leader's
-        // listener started late or closed.
+        // Count refusals only after an open connection to the leader has closed. Otherwise the
+        // leader may be alive but not listening.
         let closed = self.closed_at?;
         if let Some(contact) = contact.filter(|contact| *contact > closed) {
             // A message from the leader arrived after the watch connection closed.

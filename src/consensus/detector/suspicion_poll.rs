@@ -12,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use tokio::time::MissedTickBehavior;
 
-use super::{Campaign, DetectorContext, Suspicion};
+use super::{DetectorContext, ElectionRequest, Suspicion};
 use crate::clock;
 use crate::config::Timings;
 use crate::consensus::peer::link::{Lane, Links};
@@ -49,7 +49,7 @@ pub fn mount(
     let (token, faults) = (links.rt().token().clone(), links.faults().clone());
     let (started, interval) = (clock::now(), Duration::from_millis(timings.probe_interval_ms));
     routes.raw(WATCH, Access::Members, move |envelope, _| {
-        // Align all watchers' keepalives, so that one wake-up serves them all.
+        // Send the keepalives to all followers at the same instants, to save wake-ups.
         let mut keepalives = tokio::time::interval_at(started, interval);
         keepalives.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let is_allowed = move || faults.allows(PeerRef::Name(&envelope.from), TrafficFlow::Out);
@@ -66,7 +66,7 @@ pub fn mount(
     });
 }
 
-/// Returns how long a poll waits for the local detector to declare the leader dead.
+/// Returns how long a voter waits for its own failure detector to confirm that the leader is dead.
 fn evidence_timeout(timings: &Timings) -> Duration {
     Duration::from_millis(timings.evidence_wait_ms())
 }
@@ -123,9 +123,9 @@ pub(super) async fn run(ctx: &DetectorContext, leader: RaftId, leader_name: &Nod
             return;
         }
     }
-    // The poll may have started before the local detector declared the leader dead.
+    // The other voters agree, but this node's own detector may not have fired yet.
     if ctx.suspicion.wait_until_dead(leader, term, evidence_timeout(&ctx.timings)).await {
-        let campaign = Campaign { leader, leader_name: leader_name.clone(), term };
+        let campaign = ElectionRequest { leader, leader_name: leader_name.clone(), term };
         // If the channel is full, a campaign is already in progress.
         let _ = ctx.campaigns.try_send(campaign);
     }

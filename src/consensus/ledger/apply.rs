@@ -19,8 +19,8 @@ use crate::record::{Method, Record};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LedgerState {
-    /// The generation of this node's current ledger: see `keys`. An import does not use the
-    /// sender's generation.
+    /// The number that prefixes all storage keys of the current ledger. It is local to this node,
+    /// and changes when a snapshot is installed.
     #[serde(default)]
     pub generation: u32,
     /// The head of the hash chain.
@@ -42,8 +42,8 @@ pub struct LedgerState {
     pub watermark_keys: Vec<WatermarkKey>,
 }
 
-/// The number of keys at which a restore stops adding more, because each key slows down tracing.
-/// The ledger itself enforces no limit: acknowledged watermarks may depend on any key.
+/// Restoring a backup adds watermark keys only up to this total, because each key slows down
+/// tracing. The ledger itself accepts more, since existing watermarks may depend on any key.
 pub const WATERMARK_KEYS_MAX: usize = 16;
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]

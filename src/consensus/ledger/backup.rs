@@ -30,8 +30,8 @@ pub enum BackupError {
 #[derive(Debug)]
 pub struct BackupSummary {
     pub head: ChainHead,
-    /// The sealed watermark keys. `None` stands for a key that was omitted, because the cluster had
-    /// no secret to seal it with.
+    /// The watermark keys, encrypted with the cluster secret. `None` marks a key that was omitted
+    /// because the cluster had no secret.
     pub watermark_keys: Vec<Option<String>>,
 }
 

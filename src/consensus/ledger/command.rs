@@ -21,10 +21,10 @@ pub enum Command {
     Assign {
         name: NodeName,
         instance: InstanceUuid,
-        /// The lowest id to assign. It must exceed the founders' ids, which the ledger lacks.
+        /// The lowest id to assign. The ledger does not store the founders' ids, so the proposer
+        /// must pass a value above them.
         min_id: RaftId,
-        /// If true, fail when another instance was assigned an id under this name. Founders have no
-        /// assignment, so removing a founder reserves its name with an unused id.
+        /// If true, fail if another instance was already assigned an id under this name.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         exclusive: bool,
     },
@@ -32,7 +32,8 @@ pub enum Command {
     #[display("retire member {raft_id}")]
     Retire { raft_id: RaftId },
     /// Raise the cluster's data format version. Propose this only after every member has reported
-    /// support for it: any other member could get stuck at this entry. Added in version 2.
+    /// support for the version: an older build may be unable to apply the entry. Added in version
+    /// 2.
     #[display("upgrade the cluster to version {version}")]
     Upgrade { version: u32 },
     /// Add a watermark key. New watermarks use the ledger's first key.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::apply::{LedgerState, put_record};
 use super::chain::{ChainHead, head_at};
 use super::keys;
-use super::query::scan_chain;
+use super::query::{Ledger, scan_chain};
 use crate::auth::ClusterSecret;
 use crate::host::store::{
     Batch, Column, Durability, Reader, Store, StoreError, decode, encode, load,
@@ -28,20 +28,21 @@ const CHUNK_BYTES: usize = if cfg!(sim) { 8 * 1024 } else { 256 * 1024 };
 /// The only format version that this build reads and writes.
 pub(super) const FORMAT: u32 = 1;
 
-/// The generation of the newest import, even if that import failed.
+/// Stores the highest generation (storage key prefix) that any import has used, even a failed one.
 const NEWEST_KEY: &[u8] = b"ledger/newest-generation";
 
 /// Receives the chunks of an export, and returns false to stop it.
 pub type Sink<'a> = &'a mut dyn FnMut(Vec<u8>) -> bool;
 
-/// The first line of an export. An unknown field is an error, because it could hold keys.
+/// The first line of an export. Unknown fields are rejected, so that watermark keys in a newer
+/// format are never silently dropped.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ExportHeader {
     pub format: u32,
     pub state: LedgerState,
-    /// The sealed watermark keys, in backups only. `None` stands for a key that was omitted,
-    /// because the cluster has no secret.
+    /// The encrypted watermark keys, in backups only. `None` marks a key that was omitted because
+    /// the cluster has no secret.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub watermark_keys: Vec<Option<String>>,
 }
@@ -61,7 +62,18 @@ pub fn export(view: &dyn Reader, sink: Sink<'_>) -> Result<(), StoreError> {
     write_stream(view, &ExportHeader { format: FORMAT, state, watermark_keys: Vec::new() }, sink)
 }
 
-/// Like [`export`], but seals the watermark keys with `secret`, or omits them without one.
+impl Ledger {
+    /// Streams a point-in-time backup to `sink`. Stops when `sink` returns false. The watermark
+    /// keys are encrypted with `secret`.
+    ///
+    /// # Errors
+    /// The store failed, or a record is corrupt.
+    pub fn backup(&self, secret: Option<&ClusterSecret>, sink: Sink<'_>) -> Result<(), StoreError> {
+        self.store.view(&mut |view| backup(view, secret, sink))
+    }
+}
+
+/// Like [`export`], but encrypts the watermark keys with `secret`. Omits them if it is `None`.
 ///
 /// # Errors
 /// The store failed, or the ledger is corrupt.
@@ -124,7 +136,7 @@ impl StagedLedger {
         self.state.head
     }
 
-    /// Returns the generation that stores the imported ledger.
+    /// Returns the generation (storage key prefix) of the imported ledger.
     pub fn generation(&self) -> u32 {
         self.state.generation
     }
@@ -156,8 +168,8 @@ impl StagedLedger {
     }
 }
 
-/// Imports a stream from [`export`]. Each import writes to a new generation, so it cannot affect
-/// the current ledger or another import.
+/// Imports a stream from [`export`]. Each import writes under a new generation (storage key
+/// prefix), so it cannot affect the current ledger or another import.
 pub struct Importer {
     store: Arc<dyn Store>,
     generation: u32,
@@ -300,7 +312,6 @@ fn delete_generations(batch: &mut Batch, from: u32, to: u32) {
 mod tests {
     use super::super::Command;
     use super::super::apply::tests::{apply_all, record};
-    use super::super::query::Ledger;
     use super::*;
     use crate::host::store::MemoryStore;
 

@@ -30,10 +30,12 @@ pub(crate) mod keys {
     /// The index of perceptual hashes.
     const PDQ: u8 = b'l';
 
+    /// Returns the prefix of all keys of one ledger copy: `generation` as four big-endian bytes.
     pub fn generation(generation: u32) -> Vec<u8> {
         generation.to_be_bytes().to_vec()
     }
 
+    /// Returns the common prefix of all record keys.
     pub fn records(generation: u32) -> Vec<u8> {
         [self::generation(generation).as_slice(), &[RECORD]].concat()
     }
@@ -52,6 +54,7 @@ pub(crate) mod keys {
         [links(generation).as_slice(), &link.to_be_bytes()].concat()
     }
 
+    /// Returns the common prefix of all keys in the watermark index.
     pub fn watermarks(generation: u32) -> Vec<u8> {
         [self::generation(generation).as_slice(), &[WATERMARK]].concat()
     }
@@ -60,18 +63,22 @@ pub(crate) mod keys {
         [watermarks(generation).as_slice(), &watermark.0.to_be_bytes()].concat()
     }
 
+    /// Returns a key of the watermark index: prefix, big-endian watermark id, record id.
     pub fn watermark(generation: u32, watermark: WatermarkId, id: &RecordId) -> Vec<u8> {
         [watermark_prefix(generation, watermark).as_slice(), id.as_str().as_bytes()].concat()
     }
 
+    /// Returns the common prefix of all keys in the perceptual hash index.
     pub fn pdqs(generation: u32) -> Vec<u8> {
         [self::generation(generation).as_slice(), &[PDQ]].concat()
     }
 
+    /// Returns a key of the perceptual hash index: prefix, hash, record id.
     pub fn pdq(generation: u32, pdq: &PdqHash, id: &RecordId) -> Vec<u8> {
         [pdqs(generation).as_slice(), &pdq.0.0, id.as_str().as_bytes()].concat()
     }
 
+    /// Returns the common prefix of the index keys for stego images with this SHA-256.
     pub fn digests(generation: u32, digest: &Digest) -> Vec<u8> {
         [self::generation(generation).as_slice(), &[DIGEST], &digest.0].concat()
     }

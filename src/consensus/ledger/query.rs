@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::apply::{LedgerState, range_end};
 use super::chain::{self, ChainHead};
 use super::keys;
-use crate::auth::{ClusterSecret, WatermarkKey};
+use crate::auth::WatermarkKey;
 use crate::host::store::{Column, Reader, Store, StoreError, decode, load, try_scan};
 use crate::ident::{NodeName, RaftId, RecordId};
 use crate::record::{Digest, PdqHash, Record, WatermarkId};
@@ -19,7 +19,7 @@ pub type Page = (Vec<Record>, u64);
 /// A read-only handle to this node's replica of the ledger. Cheap to clone.
 #[derive(Clone)]
 pub struct Ledger {
-    store: Arc<dyn Store>,
+    pub(super) store: Arc<dyn Store>,
 }
 
 impl Ledger {
@@ -172,20 +172,8 @@ impl Ledger {
         })
     }
 
-    /// Streams a point-in-time backup to `sink`, in the format of [`super::export`]. Stops when
-    /// `sink` returns false. `secret` seals the watermark keys.
-    ///
-    /// # Errors
-    /// The store failed, or a record is corrupt.
-    pub fn backup(
-        &self,
-        secret: Option<&ClusterSecret>,
-        sink: super::export::Sink<'_>,
-    ) -> Result<(), StoreError> {
-        self.store.view(&mut |view| super::export::backup(view, secret, sink))
-    }
-
-    /// Runs `query` on a point-in-time view, so that the generation cannot change between reads.
+    /// Runs `query` on a point-in-time view, so that a Raft snapshot cannot replace the ledger
+    /// between two reads.
     fn read<T>(
         &self,
         query: impl Fn(&dyn Reader, &LedgerState) -> Result<T, StoreError>,

@@ -201,7 +201,7 @@ pub struct Link {
     addr: String,
     lane: Lane,
     to: Option<RaftId>,
-    /// Overrides the node that [`Links`] expects at `addr`.
+    /// The name that the peer must have. If `None`, [`Links`] looks the name up by address.
     expected: Option<NodeName>,
     pub(super) counts: PeerCounts,
 }

@@ -10,18 +10,18 @@ use super::Consensus;
 use super::rpc::ConsensusCell;
 use crate::clock;
 use crate::config::Timings;
-use crate::consensus::detector::Campaign;
+use crate::consensus::detector::ElectionRequest;
 use crate::consensus::view::LeaderView;
 use crate::observe::events::{Change, Events};
 use crate::observe::metrics::Metrics;
 
-/// The maximum number of elections for one campaign. After that, Raft's own election timer takes
-/// over.
+/// The maximum number of elections after one report of a dead leader. After that, Raft's own
+/// election timer takes over.
 const ELECTIONS_MAX: u32 = 3;
 
-/// Starts an election for each campaign that is still current, until the detector stops.
+/// Starts the elections that the failure detector requests, until it stops. Ignores stale requests.
 pub async fn run_campaigns(
-    mut campaigns: mpsc::Receiver<Campaign>,
+    mut campaigns: mpsc::Receiver<ElectionRequest>,
     cell: ConsensusCell,
     timings: Timings,
     events: Events,
@@ -45,7 +45,7 @@ pub async fn run_campaigns(
             "a quorum considers the leader dead; starting an election"
         );
         events.emit(campaign.term, Change::Campaigning { node: events.reporter().clone() });
-        // Stagger the retries by rank, to avoid another split vote.
+        // Nodes with higher Raft ids wait longer before they retry, to avoid another split vote.
         let timeout = spacing + Duration::from_millis(timings.stagger_ms) * rank(&view, &campaign);
         for election in 1..=ELECTIONS_MAX {
             last = Some(clock::now());
@@ -63,13 +63,17 @@ pub async fn run_campaigns(
 }
 
 /// Returns the number of voters with a lower Raft id than this node, excluding the dead leader.
-fn rank(view: &LeaderView, campaign: &Campaign) -> u32 {
+fn rank(view: &LeaderView, campaign: &ElectionRequest) -> u32 {
     let others = view.voters().filter(|voter| voter.raft_id != campaign.leader);
     others.filter(|voter| Some(voter.raft_id) < view.me).count() as u32
 }
 
 /// Waits up to `timeout` until a later term has a leader. Returns false after a timeout.
-async fn wait_for_leader(consensus: &Consensus, campaign: &Campaign, timeout: Duration) -> bool {
+async fn wait_for_leader(
+    consensus: &Consensus,
+    campaign: &ElectionRequest,
+    timeout: Duration,
+) -> bool {
     let mut views = consensus.views();
     let elected = views.wait_for(|view| view.term > campaign.term && view.leader.is_some());
     matches!(tokio::time::timeout(timeout, elected).await, Ok(Ok(_)))

@@ -32,9 +32,9 @@ const RPC_TIMEOUT: Duration = Duration::from_millis(300);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of successors to try.
 const ATTEMPTS_MAX: usize = 2;
-/// How long to wait for a regular election if no successor took over. An election takes longer with
-/// the `wan` preset, but a stopping leader must not wait for it: its exit triggers an immediate
-/// election.
+/// How long to wait for a regular election after a failed transfer. This may be too short for the
+/// `wan` preset, which is acceptable: when a stopping leader exits, its followers start an election
+/// immediately.
 const ELECTION_WAIT: Duration = Duration::from_secs(2);
 /// A voter is ineligible if a write has been pending for longer than this: its disk may be stuck.
 const STALLED_MS_MAX: f64 = 100.0;

@@ -59,7 +59,7 @@ impl LogStore {
     pub fn open(rt: RaftRt, store: Arc<dyn Store>, writer: LogWriter) -> Result<Self, StoreError> {
         let purged = load(&*store, Column::Meta, PURGED_KEY, "the purge position")?;
         let last = last_entry(&*store, purged)?;
-        // Fill the cache now. Otherwise this node would read these entries during its election.
+        // Preload the newest entries, so that disk reads do not slow down a later election.
         let end = last.map_or(0, |last| last.index() + 1);
         let first = purged.map_or(0, |purged| purged.index() + 1);
         let first = first.max(end.saturating_sub(LOG_CACHE_ENTRIES_MAX as u64));
@@ -81,8 +81,9 @@ impl LogStore {
         (cache.vote.map_or(0, |vote| vote.leader_id.term), cache.flushed)
     }
 
-    /// Returns true if a current leader's `request` would replace a committed entry. Raft rules
-    /// that out, unless the leader was elected with the vote of a rolled-back node.
+    /// Returns true if `request` comes from a current leader and would replace a committed entry.
+    /// This can happen only if a voter lost data, for example because its disk was restored from an
+    /// old copy.
     pub fn overwrites_committed(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         let cache = self.cache();
         let (Some(vote), Some(committed)) = (cache.vote, cache.committed) else { return false };

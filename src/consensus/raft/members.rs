@@ -101,7 +101,8 @@ impl Consensus {
         let (id, name) = (member.raft_id, &member.name);
         let is_replaced = |other: &&Member| other.name == *name && other.raft_id != id;
         let known = view.member(id);
-        // Compare with Raft's membership, because the view already has the announced addresses.
+        // Read the addresses stored in Raft's log. The view shows the latest announced addresses,
+        // which would hide an outdated entry.
         let logged =
             self.raft.metrics().borrow_watched().membership_config.get_node(&id.0).cloned();
         match logged {
@@ -131,8 +132,8 @@ impl Consensus {
             view.voters().partition(is_replaced);
         let voters: Vec<&Member> = staying.into_iter().chain([member]).collect();
         let alive = self.count_alive(&voters).await;
-        // Require a majority plus one, so that writes survive the next failure. Two voters are
-        // exempt: they can never meet this rule, but a second replica is still worth having.
+        // Require one more live voter than a majority, so that writes survive the next failure. A
+        // two-voter cluster cannot meet this rule and is exempt.
         let spare = usize::from(voters.len() > 2);
         if alive < voters.len() / 2 + 1 + spare {
             let error =
@@ -191,9 +192,9 @@ impl Consensus {
             let voters = staying.len();
             return Err(MembersError::QuorumLoss { name: name.clone(), voters, alive });
         }
-        // Reserve the name with an unused Raft id, because the ledger does not list founders.
-        // Otherwise a new node could reuse a removed founder's id, or an unauthenticated node could
-        // obtain the cluster secret under its name.
+        // Assign a placeholder Raft id to the name, because the ledger has no entry for a founder.
+        // This keeps new nodes from reusing the removed id, and from claiming the name to obtain
+        // the cluster secret.
         let unused = Command::Assign {
             name: name.clone(),
             instance: InstanceUuid(clock::uuid_v4()),

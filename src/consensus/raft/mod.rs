@@ -210,9 +210,9 @@ impl Consensus {
         };
         let (rt, this) = (consensus.rt(), || consensus.clone());
         rt.spawn_until_stop("membership changes", this().finish_joint_configs());
-        // Skip the checks without peers: there is no Raft port to announce. Also, the data
-        // directory may be a copy of a running member's, and its checkpoint would trigger a false
-        // rollback detection on that member.
+        // A node without configured peers has no Raft port to announce. It may also be running on a
+        // copy of a live member's data, and contacting that cluster would make the live member
+        // appear rolled back.
         if !consensus.ctx.peers.is_empty() {
             rt.spawn_until_stop("peer checks", this().check_peers());
         }
@@ -251,7 +251,7 @@ impl Consensus {
         self.ctx.links.rt()
     }
 
-    /// Subscribes to this node's view.
+    /// Subscribes to this node's view of the leader and the members.
     pub fn views(&self) -> watch::Receiver<Arc<LeaderView>> {
         self.view.clone()
     }

@@ -1,5 +1,5 @@
-//! Drives `progress` with I/O. Publishes the replication state, and makes a leader step down if it
-//! cannot commit. Begin with [`Consensus::monitor`].
+//! Monitors and publishes the replication state, and makes a leader step down if it cannot commit.
+//! The rules are in `progress`. Begin with [`Consensus::monitor`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::Consensus;
 use super::peer_check::HealthReport;
-use super::progress::{LeaderSample, Progress, VoterProgress};
+use super::progress::{LeaderSample, ProgressTracker, VoterProgress};
 use super::types::{TRANSFER, TypeConfig};
 use crate::clock::{self, Instant};
 use crate::consensus::peer::link::Lane;
@@ -30,7 +30,7 @@ impl Consensus {
         let timings = self.ctx.timings;
         let tick = Duration::from_millis(timings.heartbeat_interval_ms);
         let (mut views, mut peers) = (self.views(), self.checks.peers.subscribe());
-        let mut progress: Option<Progress> = None;
+        let mut progress: Option<ProgressTracker> = None;
         loop {
             let (view, now) = (self.view(), clock::now());
             let (reaches, mut reports) = self.recent_checks();
@@ -40,10 +40,12 @@ impl Consensus {
             reports.insert(self.me(), own.clone());
             if let Some((term, sample)) = self.sample(&reports) {
                 progress.take_if(|progress| progress.term != term);
-                let progress = progress
-                    .get_or_insert_with(|| Progress::new(self.me(), term, self.lease(), now));
+                let progress = progress.get_or_insert_with(|| {
+                    ProgressTracker::new(self.me(), term, self.lease(), now)
+                });
                 is_new = now - progress.elected < tick;
-                // A report before the first commit would only delay that commit.
+                // A new leader withholds its report until its first commit, which the extra
+                // messages would delay.
                 let state = progress.evaluate(now, &sample);
                 own.replication = (state.commits || !is_new).then_some(state);
             }
@@ -154,7 +156,8 @@ impl Consensus {
             .map(|(id, status)| (id, status.last_log))
             .collect();
         let (_, reports) = self.recent_checks();
-        // Assume connectivity if a report is missing: this leader's links may have dropped it.
+        // If a voter's health report is missing, assume that it reaches all members. The fault may
+        // be in this leader's own network.
         let reaches = |a, b| reports.get(&a).is_none_or(|report| report.reaches.contains(&b));
         let followers = |a: RaftId| {
             let follows = |b: RaftId| a == b || (reaches(a, b) && reaches(b, a));

@@ -25,8 +25,8 @@ pub fn options(
         // A leader without a quorum pauses its heartbeats from time to time, so that its followers'
         // election timers can fire.
         quorum_loss_probe_interval: Some(timings.election_timeout_max_ms * 2),
-        // A virtual machine that is restored with its memory loses entries without a restart, and
-        // may respond before `rollback` stops it. The leader must not count those entries.
+        // Tolerate a follower whose log shrinks. This happens when a virtual machine is restored
+        // from a memory snapshot and responds before the rollback is detected.
         allow_log_reversion: Some(true),
         max_payload_entries: 1024,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshots.every_entries),

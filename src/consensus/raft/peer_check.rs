@@ -36,8 +36,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Handshake {
     from: Announcement,
-    /// The sender's checkpoint. `None` until the sender has verified the receiver's, so that a
-    /// rolled-back node cannot overwrite the evidence.
+    /// The sender's durable Raft state, for the receiver to store. `None` until the sender has
+    /// passed the rollback check against the previously stored checkpoint, which this one replaces.
     mine: Option<Checkpoint>,
     /// The receiver's last checkpoint, as stored by the sender.
     yours: Option<Checkpoint>,
@@ -46,7 +46,7 @@ pub struct Handshake {
 /// A member's report on its own health.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthReport {
-    /// The members that respond to the sender's padded checks.
+    /// The members that respond to the sender's periodic checks, which are padded to a full packet.
     pub reaches: BTreeSet<RaftId>,
     pub disk_ok: bool,
     /// Set only if the sender is the leader.
@@ -61,13 +61,14 @@ pub type CheckRequest = (Handshake, HealthReport, String);
 pub struct PeerState {
     /// When the member last responded to a padded check. `None` if its process is gone.
     pub reached: Option<Instant>,
-    /// The number of consecutive padded checks that timed out after an unpadded one succeeded.
+    /// The number of consecutive full-packet requests that timed out although a small one
+    /// succeeded. This indicates an MTU black hole.
     pub large_lost: u32,
     /// The member's latest report, and when it arrived.
     pub report: Option<(Instant, HealthReport)>,
 }
 
-/// The state of all checks.
+/// This node's health report, and the results of its periodic checks of the other members.
 #[derive(Debug, Default)]
 pub struct PeerChecks {
     /// This node's report. A change is sent immediately.
@@ -190,7 +191,8 @@ impl Consensus {
     fn handshake(&self, peer: &NodeName) -> Handshake {
         let (view, guard) = (self.view(), &self.rollback);
         if let Some(seen) = guard.peer_checkpoint(peer) {
-            // A leader knows of acknowledgements that are newer than the peer's last check.
+            // On a leader, advance the peer's stored checkpoint to the last committed entry that
+            // the peer has acknowledged.
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
             let matched = metrics.replication.as_ref().and_then(|all| *all.get(&seen.raft_id.0)?);
@@ -199,7 +201,8 @@ impl Consensus {
         }
         let (term, flushed) = self.log.durable();
         let index = flushed.min(view.applied);
-        // Send a removed node no checkpoint: a detected rollback would make it rejoin.
+        // Send checkpoints only to members. A removed node that detected a disk rollback would
+        // rejoin as a new member.
         let is_member = view.members.iter().any(|member| member.name == *peer);
         Handshake {
             from: Announcement {

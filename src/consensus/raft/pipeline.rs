@@ -52,11 +52,11 @@ pub(super) fn send<S>(link: Link, input: S, timeout: Duration) -> BoxStream<'sta
 where
     S: Stream<Item = Request> + Send + Unpin + 'static,
 {
-    let session = Some(Session::Unary { link, requests: input, timeout, sent_first: false });
+    let session = Some(PipelineState::Unary { link, requests: input, timeout, sent_first: false });
     Box::pin(stream::unfold(session, |session| async move { session?.next().await }))
 }
 
-enum Session<S> {
+enum PipelineState<S> {
     /// No stream is open yet. The first request is a unary RPC, and the second opens the stream.
     Unary {
         link: Link,
@@ -67,13 +67,13 @@ enum Session<S> {
     Pipelined(Pipeline),
 }
 
-type SessionStep<S> = Option<(AppendResult, Option<Session<S>>)>;
+type PipelineStep<S> = Option<(AppendResult, Option<PipelineState<S>>)>;
 
-impl<S> Session<S>
+impl<S> PipelineState<S>
 where
     S: Stream<Item = Request> + Send + Unpin + 'static,
 {
-    async fn next(self) -> SessionStep<S> {
+    async fn next(self) -> PipelineStep<S> {
         let (link, mut requests, timeout, sent_first) = match self {
             Self::Unary { link, requests, timeout, sent_first } => {
                 (link, requests, timeout, sent_first)
@@ -173,12 +173,12 @@ impl Pipeline {
     where
         S: Stream<Item = Request> + Send + Unpin + 'static,
     {
-        // Minus one for the request that `next` has dequeued and is waiting on.
+        // `next` holds one in-flight request outside the channel, so subtract one.
         let (sent, in_flight) = mpsc::channel(IN_FLIGHT_MAX - 1);
         link.rt().spawn_until_stop("entries", async move {
             tokio::select! {
                 biased;
-                // Take no more entries: openraft's next session reads from the same source.
+                // The pipeline was dropped. Leave the remaining requests for its replacement.
                 () = sent.closed() => {}
                 () = send_all(sender, first, rest, &sent) => {}
             }
@@ -186,7 +186,7 @@ impl Pipeline {
         Self { receiver, in_flight, timeout }
     }
 
-    async fn next<S>(mut self) -> SessionStep<S> {
+    async fn next<S>(mut self) -> PipelineStep<S> {
         let (sent, received) = tokio::select! {
             biased;
             sent = self.in_flight.recv() => {
@@ -204,7 +204,7 @@ impl Pipeline {
                 if !proceed {
                     self.receiver.record_lost(self.in_flight.len());
                 }
-                return Some((result, proceed.then_some(Session::Pipelined(self))));
+                return Some((result, proceed.then_some(PipelineState::Pipelined(self))));
             }
             // The follower closed the stream with no request in flight.
             (None, Ok(None)) => return None,

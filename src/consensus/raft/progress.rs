@@ -1,5 +1,5 @@
 //! Defines the cluster's health, from the leader's replication progress. Does no I/O. Begin with
-//! [`Progress::evaluate`].
+//! [`ProgressTracker::evaluate`].
 //!
 //! A voter *replicates* while it acknowledges entries in time, its disk is healthy, and large
 //! messages pass between it and the leader. The fault tolerance is the number of replicating voters
@@ -64,9 +64,9 @@ impl LagTracker {
     }
 }
 
-/// The progress of one leader in one term.
+/// Tracks commit and replication progress for one leader in one term.
 #[derive(Debug)]
-pub struct Progress {
+pub struct ProgressTracker {
     leader: RaftId,
     pub term: Term,
     pub elected: Instant,
@@ -78,7 +78,7 @@ pub struct Progress {
     voters: BTreeMap<RaftId, (LagTracker, Instant)>,
 }
 
-impl Progress {
+impl ProgressTracker {
     /// Starts tracking a leader elected at `now`. An entry may stay unacknowledged for `timeout`.
     pub fn new(leader: RaftId, term: Term, timeout: Duration, now: Instant) -> Self {
         Self { leader, term, elected: now, timeout, commit: (None, now), voters: BTreeMap::new() }
@@ -131,7 +131,7 @@ mod tests {
     /// Evaluates a leader once per second. `sample` receives the elapsed seconds.
     fn run(seconds: u64, sample: impl Fn(u64) -> LeaderSample) -> Vec<Replication> {
         let start = clock::now();
-        let mut progress = Progress::new(RaftId(0), Term(1), Duration::from_secs(2), start);
+        let mut progress = ProgressTracker::new(RaftId(0), Term(1), Duration::from_secs(2), start);
         let at = |second| start + Duration::from_secs(second);
         (0..seconds).map(|second| progress.evaluate(at(second), &sample(second))).collect()
     }

@@ -33,7 +33,8 @@ pub struct ReadIndexWorker {
     pub raft: Raft,
 }
 
-/// The leader's vote, read index and membership at the start of a round.
+/// The leader's vote, read index and membership, captured before it asks a quorum to confirm its
+/// leadership.
 struct Leadership {
     vote: Vote,
     index: u64,
@@ -75,7 +76,7 @@ impl ReadIndexWorker {
                     () = ack_tx.closed() => return,
                 };
                 if let Ok(true) = link.call(FOLLOWS, &vote, timeout).await {
-                    // An error means that the round is over.
+                    // An error means that the leadership check has already finished.
                     let _ = ack_tx.send(voter).await;
                 }
             });

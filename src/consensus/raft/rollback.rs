@@ -17,16 +17,16 @@ use crate::ident::{NodeName, RaftId};
 
 const KEY: &[u8] = b"raft/checkpoints";
 const DESCRIPTION: &str = "the checkpoints";
-/// The number of process starts in the history. Older checkpoints are verified by term and index
-/// only.
+/// How many of its own process starts a node remembers. A checkpoint from an earlier start is
+/// verified by term and log index only.
 const STARTS_MAX: usize = 32;
 
 /// State that a node had on stable storage. No crash or power loss can undo it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     pub raft_id: RaftId,
-    /// The node's start counter and a random nonce. A restored copy repeats the counter, but not
-    /// the nonce.
+    /// Identifies one process start by a counter and a random nonce. A node restored from an old
+    /// disk copy reuses a counter value, but with a different nonce.
     pub start: (u64, u32),
     pub term: u64,
     /// The index of a committed entry in the node's log.
@@ -48,7 +48,8 @@ impl CheckpointHistory {
     }
 }
 
-/// Stores the peers' checkpoints, and verifies this node's disk against the ones that they store.
+/// Detects that this node's disk was restored from an older copy, by comparing it with the
+/// checkpoints that peers hold. Also stores the peers' checkpoints.
 #[derive(Debug)]
 pub struct RollbackGuard {
     me: RaftId,
@@ -59,8 +60,8 @@ pub struct RollbackGuard {
 }
 
 impl RollbackGuard {
-    /// Reads the history and adds this start. Write the returned batch durably before using the
-    /// guard. Blocks on the disk.
+    /// Loads the checkpoint history and records this process start. The caller must fsync the
+    /// returned batch before using the guard. Blocks on the disk.
     ///
     /// # Errors
     /// The store failed, or is corrupt.

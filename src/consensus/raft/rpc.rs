@@ -154,9 +154,11 @@ fn mount_votes(
     });
 }
 
-/// Rejects a message unless its sender is the node named in `vote`, to prevent impersonation.
-/// Accepts an id that is not in the local membership yet. Also rejects the message if this node has
-/// diverged, or has not passed the rollback check with the sender.
+/// Rejects a Raft message in any of these cases:
+///
+/// - The Raft id in `vote` belongs to a known member other than the sender.
+/// - This node's committed log has diverged from a leader's.
+/// - This node has not passed the disk rollback check with the sender.
 pub(super) fn check_sender(
     consensus: &Consensus,
     from: &NodeName,

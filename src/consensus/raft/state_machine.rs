@@ -59,6 +59,7 @@ pub(super) struct AppliedState {
 }
 
 impl AppliedState {
+    /// Loads the state, or the default for an empty store. Fails if it is unreadable or corrupt.
     pub fn load(reader: &dyn Reader) -> Result<Self, StoreError> {
         Ok(load(reader, Column::Meta, POSITION_KEY, "the applied position")?.unwrap_or_default())
     }
@@ -67,6 +68,7 @@ impl AppliedState {
         SnapshotMeta { last_log_id: self.applied, last_membership: self.membership }
     }
 
+    /// Adds the state to `batch`. Fails only if it cannot be serialized.
     pub fn save(&self, batch: &mut Batch) -> Result<(), StoreError> {
         batch.put_json(Column::Meta, POSITION_KEY, "the applied position", self)
     }
@@ -256,8 +258,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    /// Defers building a snapshot while one is being sent, unless `force` is set. openraft would
-    /// then purge log entries that the receiver still needs, which would force another transfer.
+    /// Defers building a snapshot while one is being sent, unless `force` is set. After a new
+    /// snapshot, openraft purges log entries that the receiving follower may still need.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Self> {
         (force || !self.activity.is_active()).then(|| self.clone())
     }

@@ -40,7 +40,7 @@ pub async fn start_leader(store: Arc<dyn Store>, founders: &[Member]) -> Consens
     };
     let (views, mut seen) = watch::channel(Arc::default());
     let consensus = Consensus::start(ctx, views).await.unwrap();
-    // The other founders are test doubles, which know no checkpoints.
+    // Mark the rollback check as passed: the other founders are test doubles that do not run it.
     for founder in founders {
         consensus.rollback.verify(&founder.name, None, consensus.rollback.checkpoint(0, 0));
     }

@@ -1,5 +1,5 @@
-//! Moves journal entries to the ledger under the same ids. Begin with [`Drain::run`]. An entry is
-//! deleted only after it is found in the local replica, if the node still has a current one.
+//! Moves journal entries to the ledger under the same ids. Begin with [`Drain::run`]. A cluster
+//! member deletes an entry only after its own replica of the ledger contains the record.
 //!
 //! Every step is idempotent. After a crash or a lost quorum, the drain resumes with the remaining
 //! entries, and the ledger ignores duplicates.
@@ -641,7 +641,8 @@ mod tests {
         crate::consensus::solo::salvage(&*node.store, &*repaired).unwrap().1.unwrap();
         assert_eq!(open(&repaired, None).watermark_key(), Some(&key));
 
-        // This ledger rejects keys, so the record must stay in the journal.
+        // The fake cluster rejects watermark keys. The key must be committed first, so the record
+        // stays in the journal.
         node.append("a", "a").await;
         node.drain().drain_all(&mut 0).await.unwrap_err();
         assert_eq!(node.journal.size().records, 1);

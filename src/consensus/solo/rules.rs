@@ -27,16 +27,17 @@ pub struct SoloTimings {
     pub after: Duration,
     /// The leader's heartbeat interval.
     pub heartbeat: Duration,
-    /// Probes are sent only while the last contact is more recent than this.
+    /// The node probes for a quorum only if it was in contact with the cluster within this time.
     pub contact_age_max: Duration,
 }
 
-/// The input of one tick.
+/// The observations that [`SoloRules::tick`] uses to decide whether solo mode begins.
 #[derive(Debug, Clone, Copy)]
 pub struct QuorumSample {
     /// The time of the last contact with a quorum, if any.
     pub last_contact: Option<Instant>,
-    /// A leader needs no routine probes, because acknowledgements test both directions.
+    /// True on the leader. It needs no routine quorum probes, because its followers'
+    /// acknowledgements already prove two-way connectivity.
     pub is_leader: bool,
     /// True if the disk accepts writes. A node that cannot store a record must not acknowledge it.
     pub can_write: bool,
@@ -131,9 +132,9 @@ impl SoloRules {
 
     /// Returns the deadline for the next tick.
     ///
-    /// If the leader is declared dead between two ticks, its messages since the last tick are
-    /// missed. Ticks are normally less than one heartbeat apart, and [`SoloRules::isolated_since`]
-    /// adds one heartbeat, so solo mode still does not begin early.
+    /// The recorded time of the last leader contact can be up to one tick too old. Ticks are
+    /// normally less than one heartbeat apart, and [`SoloRules::isolated_since`] adds one
+    /// heartbeat, so this error does not start solo mode early.
     pub fn next_tick(&self, now: Instant) -> Instant {
         let interval = (self.timings.heartbeat * 4 / 5).clamp(TICK_MIN, TICK_MAX);
         let soon = now + if self.is_degraded() { TICK_MIN } else { interval };

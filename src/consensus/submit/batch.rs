@@ -27,19 +27,21 @@ use crate::record::{Durability, Record};
 /// The route for an array of records. The response has one [`PutResponse`] for each.
 pub(super) const PUT_ALL: &str = "/service/put-all";
 
-/// The leader allows one batch in flight per this much commit latency, and at least one. With fast
-/// commits, a second batch only adds fsyncs. On a slow network, it keeps the disks busy.
+/// The leader's limit on batches in flight is the commit latency divided by this value, and at
+/// least 1. Concurrent batches help on a slow network, but only add fsyncs on a fast one.
 const LATENCY_PER_BATCH: Duration = Duration::from_millis(4);
 const LOCAL_IN_FLIGHT_MAX: usize = 4;
-/// The commit latency is the minimum of this many samples, which filters out waits for a CPU.
+/// The commit latency is estimated as the minimum of this many samples, to exclude scheduling
+/// delays.
 const LATENCY_SAMPLES: usize = 8;
 /// The maximum number of batches in flight to a remote leader, which batches them again.
 const REMOTE_IN_FLIGHT_MAX: usize = 4;
-/// A batch lingers if at least this many records are expected soon.
+/// The sender waits for a fuller batch if the previous batch and the queue together have at least
+/// this many records.
 const LINGER_RECORDS_MIN: usize = 8;
 /// How long a batch may wait for more records. Tokio's timer adds up to a millisecond.
 const LINGER: Duration = Duration::from_millis(1);
-/// The linger time while codec jobs are queued, even if few records are expected. Larger batches
+/// How long a batch may wait for more records while codec jobs are queued. Fewer, larger batches
 /// leave more CPU time for those jobs.
 const BUSY_LINGER: Duration = Duration::from_millis(2);
 /// The maximum number of records in a batch (about 80 kB).
@@ -122,7 +124,8 @@ struct LeaderQueue {
     pending: VecDeque<PendingPut>,
     /// The number of sender tasks. Each sends one batch at a time until the queue is empty.
     in_flight: usize,
-    /// The queue length that a lingering sender waits for, and its wake-up signal.
+    /// Set while a sender waits for a fuller batch: the target queue length, and the signal to wake
+    /// it.
     linger: Option<(usize, Arc<Notify>)>,
 }
 

@@ -69,7 +69,8 @@ impl FallbackLedger {
         let was_pending = pending.is_some();
         let record = pending.unwrap_or(record);
         let submit = async {
-            // The watermark may use this node's solo mode key, so commit that key first.
+            // The watermark may use a key that this node created in solo mode. Commit that key
+            // before the record.
             if record.mark.is_some() {
                 let commit = |key| self.submitter.add_watermark_key(key, false);
                 self.journal.commit_watermark_key(commit).await?;
@@ -85,7 +86,8 @@ impl FallbackLedger {
             Err(SubmitError::NoQuorum { .. } | SubmitError::NotReady) if self.solo.is_on() => {
                 self.put_local(record, min).await
             }
-            // A journalled record counts as replayed, even if it is new to the ledger.
+            // If the journal already had the record, this request is a repeat, even if the record
+            // is new to the ledger.
             result => result
                 .map(|receipt| Receipt { replayed: receipt.replayed || was_pending, ..receipt }),
         }

@@ -82,7 +82,7 @@ pub struct Submitter {
 }
 
 impl Submitter {
-    /// Creates a submitter. Its requests can succeed once `cell` is set.
+    /// Creates a submitter. Its requests can succeed only after Raft has started and filled `cell`.
     pub fn new(
         cell: ConsensusCell,
         views: watch::Receiver<Arc<LeaderView>>,

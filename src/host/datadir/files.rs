@@ -10,7 +10,7 @@ use crate::clock;
 use crate::host::rt::sleep_blocking;
 
 const TEMPORARY_SUFFIX: &str = ".tmp";
-/// Exists in the data directory if that is the root of a file system.
+/// A directory at the root of a file system. A data directory that is a mount point may contain it.
 pub const LOST_AND_FOUND: &str = "lost+found";
 
 /// How long to wait for the lock. During a restart, the old process may still hold it after closing
@@ -48,8 +48,8 @@ fn reject_foreign(path: &Path) -> Result<(), DataDirError> {
     Ok(())
 }
 
-/// Takes the lock, and waits up to [`LOCK_TIMEOUT`] if another process has it. Writes this
-/// process's id into the lock file, for error messages of other processes.
+/// Locks `dir`, waiting up to [`LOCK_TIMEOUT`]. Writes the process id into the lock file, so that
+/// other processes can report who holds the lock.
 fn lock(dir: &Path) -> Result<Lock, DataDirError> {
     let path = dir.join(LOCK_FILE);
     let mut file = OpenOptions::new()

@@ -18,9 +18,10 @@ use super::{
 use crate::clock;
 use crate::ident::ClusterUuid;
 
-/// Prefix of a quarantine directory. The Unix time of the incident follows, in seconds.
+/// Name prefix of a quarantine directory. The name ends with a Unix time in seconds.
 const DIR_PREFIX: &str = "quarantine-";
-/// After this many incidents, the node stops rejoining and the disk must be replaced.
+/// After this many corruption incidents, the node no longer rejoins its cluster. The disk must then
+/// be replaced.
 const INCIDENTS_MAX: usize = 8;
 const QUARANTINED_FILES: [&str; 3] = [STORE_DIR, DURABLE_SEQ_FILE, PROMISES_FILE];
 
@@ -42,8 +43,8 @@ pub(super) fn mark_corrupt(dir: &Path, cause: &str) -> Result<(), DataDirError> 
     let identity: Option<Identity> = load_json(&dir.join(IDENTITY_FILE)).unwrap_or_default();
     let subdir = match load(dir)? {
         None => unused_subdir(dir),
-        // The new database is corrupt too, and the old journal is not salvaged yet. Rejoin again,
-        // and salvage from the same subdirectory.
+        // The node rejoined after an earlier corruption, and its new database is corrupt too. Keep
+        // the earlier subdirectory, because its journal has not been recovered yet.
         Some(marker) if identity.is_some_and(|identity| marker.has_rejoined(&identity)) => {
             marker.subdir
         }
@@ -77,7 +78,7 @@ pub(super) fn load(dir: &Path) -> Result<Option<CorruptionMarker>, DataDirError>
 }
 
 impl CorruptionMarker {
-    /// Returns true if the directory already has the new identity.
+    /// Returns true if `identity` is the one that the node received for rejoining its cluster.
     pub fn has_rejoined(&self, identity: &Identity) -> bool {
         self.rejoin.as_ref().is_some_and(|rejoin| rejoin.instance == identity.instance)
     }
@@ -130,7 +131,7 @@ impl Quarantine {
         self.previous.as_ref()?.cluster_uuid
     }
 
-    /// Returns true if an earlier attempt already got a new Raft id.
+    /// Returns true if an earlier attempt to rejoin the cluster already obtained a new Raft id.
     pub fn has_new_id(&self) -> bool {
         self.marker.rejoin.is_some()
     }

@@ -1,5 +1,5 @@
 //! Opens single HTTP/1.1 connections with a deadline. There is no connection pool here. Begin with
-//! [`http`].
+//! [`http()`].
 
 use std::io;
 use std::net::SocketAddr;

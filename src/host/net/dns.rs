@@ -105,8 +105,11 @@ pub fn prefer(addr: &str, address: Option<SocketAddr>) {
     entry(addr).send_modify(|entry| (entry.preferred, entry.refusing_since) = (address, None));
 }
 
-/// Records that `address` refused a connection. Returns true if it is the preferred address and
-/// only just started refusing. The peer has then exited, so other addresses need not be tried.
+/// Records that `address` refused a connection. Returns true if the caller should skip the peer's
+/// other addresses.
+///
+/// That is the case for [`REFUSING_MAX`] after the last working address starts to refuse
+/// connections, which indicates that the peer's process has exited.
 pub(super) fn refusal_is_final(addr: &str, address: SocketAddr) -> bool {
     entry(addr).send_if_modified(|entry| {
         entry.preferred == Some(address)

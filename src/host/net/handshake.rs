@@ -22,7 +22,7 @@ pub trait ReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for S {}
 
 /// An incoming connection after its handshake.
-pub(super) struct Session {
+pub(super) struct EstablishedConn {
     pub stream: Stream,
     /// The node names in the peer's certificate.
     pub cert_names: CertNames,
@@ -93,10 +93,14 @@ pub(super) async fn connect(
 ///
 /// # Errors
 /// See [`HandshakeError`]. A client that sends plain HTTP also receives an HTTP error.
-pub(super) async fn accept(stream: TcpStream, security: &PortSecurity) -> Result<Session> {
+pub(super) async fn accept(stream: TcpStream, security: &PortSecurity) -> Result<EstablishedConn> {
     let config = match security {
         PortSecurity::Clients(None) | PortSecurity::Peers(PeerAuth::Open) => {
-            return Ok(Session { stream: Box::new(stream), cert_names: None, anonymous: false });
+            return Ok(EstablishedConn {
+                stream: Box::new(stream),
+                cert_names: None,
+                anonymous: false,
+            });
         }
         PortSecurity::Clients(Some(tls)) => tls.client_server(),
         PortSecurity::Peers(PeerAuth::Tls(tls)) => tls.peer_server(),
@@ -105,7 +109,7 @@ pub(super) async fn accept(stream: TcpStream, security: &PortSecurity) -> Result
                 return Err(reject(stream, security).await);
             }
             let (stream, anonymous) = noise::accept(stream, keyring).await?;
-            return Ok(Session { stream: Box::new(stream), cert_names: None, anonymous });
+            return Ok(EstablishedConn { stream: Box::new(stream), cert_names: None, anonymous });
         }
     };
     /// The first byte of every TLS connection: a handshake record (RFC 8446 section 5.1).
@@ -119,7 +123,7 @@ pub(super) async fn accept(stream: TcpStream, security: &PortSecurity) -> Result
         PortSecurity::Clients(_) => None,
         PortSecurity::Peers(_) => Some(Tls::names(stream.get_ref().1.peer_certificates())),
     };
-    Ok(Session { stream: Box::new(stream), cert_names, anonymous: false })
+    Ok(EstablishedConn { stream: Box::new(stream), cert_names, anonymous: false })
 }
 
 /// Waits for the first byte and returns it without consuming it.

@@ -20,18 +20,19 @@ pub struct RateMeter {
 }
 
 impl RateMeter {
-    /// Discards the current window. Call this when the client has caught up.
+    /// Discards the current measurement. Call this when I/O no longer waits for the client.
     pub fn reset(&mut self) {
         self.window = None;
         self.bytes = 0;
     }
 
-    /// Adds `bytes` to the current window.
+    /// Counts `bytes` as transferred in the current measurement period.
     pub fn record(&mut self, bytes: u64) {
         self.bytes = self.bytes.saturating_add(bytes);
     }
 
-    /// Becomes ready once a whole window stayed below `rate`. Call this while I/O is pending.
+    /// Becomes ready if fewer than `rate.bytes_min` bytes were transferred during one
+    /// `rate.window`. Call this while I/O is pending.
     pub fn poll_too_slow(&mut self, rate: &MinRate, context: &mut Context<'_>) -> Poll<()> {
         loop {
             if self.window.is_none() {
@@ -52,7 +53,8 @@ impl RateMeter {
 #[derive(Debug, Clone)]
 pub struct RatePolicy {
     pub rate: MinRate,
-    /// True while jobs wait for memory. This raises the rate, because unread responses hold memory.
+    /// True while jobs wait for memory. Clients must then read faster, because unread responses
+    /// occupy memory.
     pub memory_pressure: Arc<AtomicBool>,
 }
 

@@ -35,8 +35,10 @@ pub async fn listen(addr: SocketAddr, role: &'static str) -> Result<TcpListener,
 }
 
 /// Binds `addr` without listening. Until [`ReservedPort::listen`] is called, connections are
-/// refused, so clients fail over immediately. An inherited socket already listens, so its clients
-/// wait.
+/// refused, so clients fail over immediately.
+///
+/// A socket inherited from the parent process is already listening. Its connections wait in the
+/// accept queue instead.
 ///
 /// # Errors
 /// Like [`listen`].

@@ -21,7 +21,7 @@ use tokio_util::task::TaskTracker;
 use super::TcpListener;
 use super::conn_limit::{ConnLimitError, ConnLimiter};
 use super::faults::FaultGate;
-use super::handshake::{self, PortSecurity, Session};
+use super::handshake::{self, EstablishedConn, PortSecurity};
 use super::min_rate::{MinRateStream, RatePolicy};
 use super::noise::HandshakeError;
 use super::rejections::RejectionLog;
@@ -42,7 +42,8 @@ pub struct ServeLimits {
     pub header_read_max: Duration,
     /// Minimum rate at which a client must read responses. Slower clients are disconnected.
     pub min_write_rate: Option<RatePolicy>,
-    /// How long to keep accepting connections after shutdown starts. Each then serves one request.
+    /// How long to keep accepting connections after shutdown starts. During this time, connections
+    /// close after one request.
     pub linger: Duration,
     /// How long requests in progress may take after `linger`.
     pub drain_max: Duration,
@@ -64,7 +65,8 @@ impl ServeLimits {
 
 /// Pause after a failed accept (for example without free file descriptors), to avoid a busy loop.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
-/// Maximum concurrent rejections of excess connections. Further clients wait in the backlog.
+/// How many connections over the limit may be receiving an error response at once. Further
+/// connections wait in the accept queue.
 const REJECTIONS_MAX: usize = 64;
 /// Timeout for sending the error response on an excess connection.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -128,7 +130,7 @@ pub async fn serve<F, S, B>(
             let _permits = (slot, permit);
             let Ok(local) = stream.local_addr() else { return };
             let Some(session) = acceptor.handshake(stream, client, &closing).await else { return };
-            let Session { stream, cert_names, anonymous } = session;
+            let EstablishedConn { stream, cert_names, anonymous } = session;
             let inner = service_for(ConnInfo { addr: client, local, cert_names, anonymous });
             let stream = TokioIo::new(MinRateStream::new(stream, rate));
             let service = service_fn(move |request| {
@@ -167,8 +169,8 @@ pub async fn serve<F, S, B>(
         () = accept_all(&mut gated, &slots, &serve_one) => {}
     }
     gated.close(&slots).into_iter().for_each(&serve_one);
-    // Wait a moment, so that these connections are read at least once. Closing a connection with
-    // unread data would reset it.
+    // Give the newly accepted connections time to read their requests. Closing a socket with unread
+    // data sends a TCP reset.
     tokio::time::sleep(limits.linger / 5).await;
     closing.cancel();
     connections.close();
@@ -221,7 +223,7 @@ impl Acceptor {
         stream: super::TcpStream,
         client: SocketAddr,
         closing: &CancellationToken,
-    ) -> Option<Session> {
+    ) -> Option<EstablishedConn> {
         let pending = timeout(HANDSHAKE_TIMEOUT, handshake::accept(stream, &self.security));
         let session = tokio::select! {
             biased;
@@ -310,13 +312,14 @@ impl GatedListener {
         }
     }
 
-    /// Closes the listener. First accepts and returns the backlog, which closing would reset.
+    /// Accepts and returns all queued connections, then closes the listener. The kernel would reset
+    /// any connection left in the queue.
     #[cfg(not(sim))]
     fn close(self, slots: &Arc<Semaphore>) -> Vec<AcceptedConn> {
         let Some(Ok(listener)) = self.listener.map(TcpListener::into_std) else {
             return Vec::new();
         };
-        // Accept directly, because the runtime may not have seen the newest connections yet.
+        // Bypass tokio, which may not have been notified of the newest connections yet.
         let accept = || {
             let slot = Arc::clone(slots).try_acquire_owned().ok()?;
             let (stream, client) = listener.accept().ok()?;
@@ -354,7 +357,7 @@ mod tests {
             (GatedListener::new(listener, &FaultGate::default()), Arc::new(Semaphore::new(8)));
         let idle = timeout(Duration::ZERO, gated.accept(&slots)).await;
         assert!(idle.is_err());
-        // This blocks the runtime, so it cannot notice the connection.
+        // Connect synchronously, so that tokio has no chance to poll the listener.
         let client = std::net::TcpStream::connect(addr).unwrap();
         let backlog = gated.close(&slots);
         assert_eq!(backlog.len(), 1);

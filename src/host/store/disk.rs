@@ -40,7 +40,7 @@ pub enum FreeSpace {
     Enough,
     /// Less than [`DISK_LOW_BYTES`] are free. A leader should transfer leadership.
     Low,
-    /// A write failed because the disk was full. This stays until the store is reopened.
+    /// A write failed because the disk was full. This state lasts until the store is reopened.
     Exhausted,
 }
 
@@ -132,8 +132,8 @@ impl Disk {
         result.inspect_err(|error| self.record_error(error))
     }
 
-    /// Checks the free space at `dir`. Returns the next poll interval, which shrinks with the free
-    /// space.
+    /// Checks the free space at `dir`, and returns the delay until the next check. A fuller disk is
+    /// checked more often.
     pub fn poll_space(&self, dir: &Path) -> Duration {
         let free = self.free_bytes(dir);
         self.free_space.send_if_modified(|free_space| {

@@ -2,16 +2,15 @@
 //! with [`SeqFile`].
 //!
 //! After each synced write, and before the write is acknowledged, its sequence number is written to
-//! this file. At the next start, the store must contain at least that many writes. This check
-//! distinguishes lost data from an incomplete last record: the log may end anywhere after the last
-//! synced write, but not before it. RocksDB cannot distinguish the two.
+//! this file. At the next start, the store must contain at least that many writes. Without this
+//! check, the loss of synced writes would look like a write that a crash interrupted.
 //!
-//! The file is written without fsync, so that writes do not have to wait for a second fsync. If the
-//! process is killed, the file is still exact, because the kernel keeps the written data. After a
-//! power cut, the file may contain an older, lower number. The store has more writes than that,
-//! which is allowed. A background thread syncs the file once a second. The file has two slots,
-//! written in turn, each in its own sector and with its own checksum. So if one write is torn, the
-//! other slot is still valid.
+//! To avoid a second fsync per write, a background thread syncs the file once a second. If the
+//! process is killed, the page cache preserves the latest number. After a power cut the number may
+//! be too low, which only makes the check less strict.
+//!
+//! The file has two slots that are written alternately, each with its own sector and checksum. If a
+//! write to one slot is torn, the other is still valid.
 
 use std::fs::File;
 use std::io;
@@ -26,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::{Result, StoreError};
 use crate::host::rt::sleep_blocking;
 
-/// One disk sector, which is written atomically.
+/// Size of each of the file's two slots: one disk sector, which is written atomically.
 const SLOT_BYTES: usize = 512;
 const SLOTS: u64 = 2;
 /// Each slot begins with the length of its JSON (4 bytes) and the CRC-32 of the JSON (4 bytes).
@@ -41,7 +40,7 @@ pub struct DurableSeq {
     /// The kernel's boot id at the time of writing, if available. An unchanged id proves that the
     /// page cache was not lost.
     pub boot: Option<String>,
-    /// Increases with every write to the file, and shows which slot is newer.
+    /// Increases with every update. Of the two copies in the file, the newer has the higher value.
     generation: u64,
 }
 
@@ -63,7 +62,7 @@ pub fn path_for(dir: &Path) -> PathBuf {
     dir.with_extension("seq")
 }
 
-/// Reads the newest valid slot. Returns `None` if there is no file.
+/// Reads the newest valid [`DurableSeq`] from `path`. Returns `None` if there is no file.
 ///
 /// # Errors
 /// The file cannot be read, or it has no valid slot.
@@ -156,8 +155,8 @@ impl SeqFile {
         Ok(Self { state })
     }
 
-    /// Records that the store has `writes` synced writes. The caller must have synced them, and
-    /// must call this in order.
+    /// Records that `writes` writes are durable. Call this only after syncing the store, and never
+    /// with a lower number than before.
     ///
     /// # Errors
     /// The disk failed, now or when this file was last synced. The caller must not acknowledge the

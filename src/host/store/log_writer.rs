@@ -58,7 +58,8 @@ struct WriterThread {
     store: Arc<dyn Store>,
     metrics: Arc<Metrics>,
     progress: Arc<Mutex<WriteProgress>>,
-    /// The error of an awaited write. All later writes fail too, to avoid a gap in the log.
+    /// Set when a write with a callback fails. All later writes then fail too, so that the Raft log
+    /// cannot have a gap.
     failed: Option<StoreError>,
     /// Dropped last: [`LogWriter::close`] waits for it.
     receiver: mpsc::Receiver<WriteJob>,

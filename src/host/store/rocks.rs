@@ -69,7 +69,7 @@ const NOT_FOUND: &str = "does not exist";
 pub struct RequiredFiles {
     /// Require the database, instead of creating it if it is missing.
     pub store: bool,
-    /// Require the sequence file. `node::recover` does not.
+    /// Require the file with the last durable sequence number. `node::recover` sets this to false.
     pub seq_file: bool,
 }
 
@@ -115,8 +115,8 @@ impl RocksStore {
         Ok(Self { db, seq_file: Some(Mutex::new(seq_file)) })
     }
 
-    /// Returns the number of the first log in `dir` that the database still needs. Older logs
-    /// may still exist.
+    /// Returns the number of the oldest write-ahead log file that the database still needs. `dir`
+    /// may also contain older, obsolete ones.
     fn first_live_log(dir: &Path) -> Result<u64> {
         let number = Self::open_for_salvage(dir)?.db.property_int_value(MIN_LOG_NUMBER_TO_KEEP)?;
         Ok(number.unwrap_or(0))
@@ -299,8 +299,8 @@ mod tests {
         logs
     }
 
-    /// Opens a store that keeps its older log, because it flushes only when three write buffers are
-    /// full.
+    /// Opens a store that flushes only when three write buffers are full. This delays the deletion
+    /// of old write-ahead log files.
     fn open_without_flushes(dir: &Path) -> RocksStore {
         let mode = DBRecoveryMode::TolerateCorruptedTailRecords;
         let (options, _) = RocksStore::options(true, mode);
@@ -367,7 +367,8 @@ mod tests {
         for (tear, expected) in tears.into_iter().zip([last - 1, 21, 20]) {
             assert!(open_torn(tear).unwrap().into_iter().eq(0..expected));
         }
-        // This write makes all earlier ones durable, but the saved sequence file predates it.
+        // This write syncs all earlier ones. The test's copy of the sequence file does not count
+        // it.
         put(last + 1, Durability::Synced);
         assert!(open_torn(|_, _| {}).unwrap().into_iter().eq(0..last + 2));
         for tear in tears {

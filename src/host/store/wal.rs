@@ -7,9 +7,9 @@
 //! module truncates the log at the first record that is incomplete, missing or out of sequence, and
 //! empties later files.
 //!
-//! No synced write is dropped unnoticed. `durable_seq` knows how far the log reached, up to one
-//! second before the power cut. Also, before RocksDB reports a synced write in a new file, it syncs
-//! the previous file and stores its size in the manifest. It compares these sizes when it opens
+//! Two checks detect the loss of synced writes. First, the log must reach the sequence number in
+//! `durable_seq`, which is at most one second out of date. Second, RocksDB stores the size of each
+//! finished and synced log file in its manifest, and verifies these sizes on opening
 //! (`track_and_verify_wals_in_manifest`).
 //!
 //! If only the process was killed, the kernel still has everything that it wrote, so only the last
@@ -31,7 +31,7 @@ use std::path::{Path, PathBuf};
 use super::durable_seq::DurableSeq;
 use super::{Result, StoreError};
 
-/// Keeps the data that the last truncation removed, for inspection.
+/// The file that preserves the bytes last truncated from the log, for inspection.
 const TORN_FILE: &str = "cut-off.torn";
 /// An all-zero sector is treated as unwritten, since records are mostly text.
 const SECTOR_BYTES: usize = 512;
@@ -44,7 +44,8 @@ const FULL: u8 = 1;
 const FIRST: u8 = 2;
 const MIDDLE: u8 = 3;
 const LAST: u8 = 4;
-/// Types that occur in recycled logs only.
+/// Fragment types that RocksDB writes only when it reuses (recycles) log files. We never enable
+/// that option.
 const RECYCLED: [u8; 6] = [5, 6, 7, 8, 11, 131];
 /// A record begins with the sequence number of its first write (8 bytes) and the number of its
 /// writes (4).
@@ -65,7 +66,8 @@ pub fn recover(
     check_manifest(dir, after_power_cut)?;
     let mut logs = logs(dir).map_err(failed)?;
     if after_power_cut && logs.len() > 1 {
-        // Skip obsolete logs: some may be deleted already, which would look like a hole.
+        // Skip obsolete logs. RocksDB may have deleted some of them, leaving harmless gaps in the
+        // sequence numbers.
         let first = first_live()?;
         logs.retain(|(number, _)| *number >= first);
     }
@@ -124,8 +126,8 @@ pub fn check_types(dir: &Path) -> Result<()> {
     }
 }
 
-/// Resets the fragment types that [`check_types`] rejects. This usually undoes a single bit flip.
-/// Otherwise the checksum fails, and RocksDB skips the record.
+/// Resets the fragment types that [`check_types`] rejects, which usually result from a bit flip. If
+/// the new type is wrong too, the checksum fails and RocksDB skips the record.
 ///
 /// # Errors
 /// The disk failed.
@@ -141,7 +143,7 @@ pub fn repair_types(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Returns the file and byte offset of each recycled-log fragment type.
+/// Returns the file and byte offset of each fragment type field whose value is in [`RECYCLED`].
 fn recycled_fragments(dir: &Path) -> Result<Vec<(PathBuf, usize)>> {
     let failed = |error| StoreError::Io(format!("{}: {error}", dir.display()));
     let logs = logs(dir).map_err(failed)?.into_iter().map(|(_, log)| log);

@@ -103,8 +103,8 @@ pub fn serve(file: &Asset, etag: &str, headers: &HeaderMap, policy: String) -> H
         reply::header(&mut response, "content-encoding", "gzip");
     }
     reply::header(&mut response, "vary", "accept-encoding");
-    // Also send the policy with 304: it replaces the cached one, and the list of nodes may have
-    // changed.
+    // Send the Content Security Policy even with a 304. The policy lists the cluster's nodes, so
+    // the browser's cached copy may be outdated.
     reply::header(&mut response, "content-security-policy", policy);
     reply::header(&mut response, "referrer-policy", "no-referrer");
     // Always revalidate, so that browsers pick up an upgrade immediately.

@@ -14,8 +14,8 @@ pub(super) struct DecodingTable {
     pub counts: SymbolCounts,
 }
 
-/// Reads bits from unstuffed entropy-coded data. It is `Copy`, so that hot loops can hold a local
-/// copy in registers.
+/// Reads bits from entropy-coded data whose byte stuffing has been removed. The type is `Copy`, so
+/// that hot loops can keep it in registers.
 #[derive(Clone, Copy)]
 pub(super) struct BitReader<'a> {
     data: &'a [u8],
@@ -235,8 +235,8 @@ fn decode_ac_refine(
     let mut nonzero = magnitude_mask(block, 1) & scan.band_mask();
     let mut k = scan.band.start;
     while k < scan.band.end {
-        // Each symbol codes a zero run and one newly non-zero coefficient. Each already non-zero
-        // coefficient within the run takes one correction bit.
+        // Each symbol codes a run of zeros, followed by a coefficient that becomes non-zero in this
+        // scan. Coefficients that an earlier scan made non-zero get one correction bit each.
         let (mut zeros, mut value) = (64, 0);
         if *eob_run == 0 {
             let entry = reader.take_symbol(table)?;

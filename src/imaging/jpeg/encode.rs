@@ -21,7 +21,8 @@ pub(super) trait SymbolSink {
     fn symbol(&mut self, symbol: u8, bits: u32, size: u32);
     /// Emits up to 63 raw bits.
     fn bits(&mut self, bits: u64, count: u32);
-    /// Attributes all symbols since the previous call to the luma `blocks`.
+    /// Declares that the symbols since the previous call encode the luma `blocks`. These blocks are
+    /// reported if one of the symbols has no Huffman code.
     fn end_block(&mut self, blocks: Range<usize>);
     /// Selects the Huffman table for the next symbols.
     fn use_table(&mut self, table: usize);
@@ -302,7 +303,8 @@ pub(super) fn encode_ac(block: &[i16; 64], sink: &mut impl SymbolSink) {
     }
 }
 
-/// An end-of-band run (EOBRUN): consecutive blocks with no more newly non-zero coefficients.
+/// An end-of-band run (EOBRUN): consecutive blocks whose remaining coefficients are all zero, or
+/// were made non-zero by an earlier scan.
 #[derive(Default)]
 struct EobRun {
     blocks: u32,
@@ -345,7 +347,8 @@ fn encode_band(scan: &Scan, mcus: Range<usize>, blocks: &[[i16; 64]], sink: &mut
         if run.blocks == eob_run_max || run.correction_bits > CORRECTION_BITS_MAX {
             run.write(sink);
         }
-        // A change in the block before a run can make the run shorter.
+        // Include the block before the end-of-band run: changing that block can shorten the run,
+        // which may then need a different symbol.
         sink.end_block(run_start.saturating_sub(1)..pos + 1);
         if run.blocks <= 1 {
             run_start = pos;

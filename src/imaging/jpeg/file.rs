@@ -296,7 +296,7 @@ impl Parser<'_> {
 
     fn finish(mut self) -> Result<ParsedFile, JpegError> {
         let frame = self.frame.ok_or(JpegError::Corrupt("the file has no image"))?;
-        // Changing a luma coefficient by 1 requires that the scans code all its bits.
+        // Require every bit of every luma coefficient. Otherwise a change by 1 could not be stored.
         if self.low_bits[0].iter().any(|&missing| missing != Some(0)) {
             return Err(JpegError::Truncated);
         }
@@ -305,7 +305,8 @@ impl Parser<'_> {
             let luma = scan.luma();
             if let Some(component) = luma.filter(|_| scan.band.end > 1) {
                 let best = HuffmanTable::optimal(&self.decoding[component.ac_table].counts);
-                // libjpeg computes a table for each scan.
+                // libjpeg optimises tables per scan, so a table that several scans share does not
+                // count as optimised.
                 let one_scan = self.table_uses[component.ac_table].is_power_of_two();
                 let table = &mut self.tables[component.ac_table];
                 table.optimal = one_scan && table.table == best;

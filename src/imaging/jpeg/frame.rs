@@ -39,7 +39,7 @@ pub(super) fn magnitude_mask(block: &[i16; 64], min: i16) -> u64 {
     }
     let rows = large.as_chunks::<8>().0.iter().zip(&ZIGZAG_MASKS);
     rows.fold(0, |mask, (row, masks)| {
-        // The product gathers the lowest bit of each byte in the highest byte.
+        // The multiplication packs bit 0 of each of the 8 bytes into the top byte.
         let columns = u64::from_le_bytes(*row).wrapping_mul(0x0102_0408_1020_4080) >> 56;
         mask | masks[columns as usize]
     })

@@ -134,7 +134,8 @@ pub(super) struct LookupEntry {
     pub symbol: u8,
     /// The number of bits to skip. 0 means that no code matches.
     pub length: u8,
-    /// The coefficient that follows the code. If it is not 0, `length` includes its bits.
+    /// The coefficient that follows the code, or 0 if the lookup did not decode one. `length`
+    /// includes the bits of a decoded coefficient.
     pub value: i16,
 }
 

@@ -62,7 +62,7 @@ const COEFFICIENT_MAX: i16 = 1023;
 /// A parsed JPEG, from which many modified copies can be written.
 pub struct Jpeg {
     bytes: Vec<u8>,
-    /// For the first component this holds only the padding blocks; `luma` holds the visible ones.
+    /// The parsed file, without the visible luma blocks, which are moved to `luma`.
     file: ParsedFile,
     luma: DctPlane,
 }
@@ -128,7 +128,8 @@ impl Jpeg {
         if writer.uncodable.is_empty() {
             return Ok(writer.bytes);
         }
-        // The encoder reports only the blocks with a missing code, so blame all changes in them.
+        // The encoder knows which blocks lack a Huffman code, but not which coefficients. Report
+        // every change in those blocks.
         let blocks: BTreeSet<usize> = writer.uncodable.into_iter().flatten().collect();
         let positions = changes.iter().map(|&(pos, _)| pos);
         let positions: Vec<usize> = positions.filter(|pos| blocks.contains(&(pos / 64))).collect();
@@ -150,7 +151,7 @@ impl Jpeg {
             *block = block.map(|value| value.clamp(-COEFFICIENT_MAX, COEFFICIENT_MAX));
             block[0] = dc;
         }
-        // The first attempt usually succeeds, because most tables have all codes.
+        // First try without adding Huffman codes: most tables already have a code for every symbol.
         let blocks = self.blocks(&luma, &padding);
         let writer = self.encode(&blocks, &self.new_tables(&blocks, false));
         if writer.uncodable.is_empty() {
@@ -295,8 +296,9 @@ impl Jpeg {
         writer
     }
 
-    /// Recomputes the optimised luma AC tables and, if `complete`, all tables that lack a needed
-    /// code. Returns `None` for each other table.
+    /// Returns a replacement for each Huffman table, or `None` to keep the table. Luma AC tables
+    /// are replaced if the original encoder optimised them. If `complete` is true, tables that lack
+    /// a needed code are replaced too.
     fn new_tables(&self, blocks: &Blocks, complete: bool) -> Vec<Option<HuffmanTable>> {
         let tables = &self.file.tables;
         let is_optimal = |index: usize| tables.get(index).is_some_and(|table| table.optimal);

@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 use super::adaptive::{self, CostMap, MODES, SearchEffort, WET_COST};
 use super::lsb::Bits;
 use crate::imaging::ImageError;
-use crate::imaging::cache::Cached;
+use crate::imaging::cache::Cacheable;
 use crate::imaging::decode::{ImageFile, Shape};
 use crate::imaging::jpeg::{Jpeg, JpegError};
 use crate::imaging::pdq::hash_samples;
@@ -22,14 +22,15 @@ use crate::record::{Method, PdqHash};
 use crate::stego::capacity::{Capacity, EmbedPlan};
 use crate::stego::error::{Result, StegoError};
 use crate::stego::payload::compress::{self, ReserveFn, Secret};
-use crate::stego::payload::envelope::{self, Ciphertext, Descriptor, HEAD_BYTES, TAG_BYTES};
+use crate::stego::payload::envelope::{self, Ciphertext, HEAD_BYTES, PayloadDescriptor, TAG_BYTES};
 use crate::stego::payload::keys::{Keystream, MasterKey, Passphrase};
 
 const SALT_DOMAIN: &[u8] = b"stegcluster/2/jpeg salt";
 const FRESH_DOMAIN: &[u8] = b"stegcluster/2/fresh jpeg salt";
-/// The salt hashes this DCT mode and the DC coefficient of each block.
+/// The salt is a hash of two coefficients of each 8x8 block: the DC coefficient and the one at this
+/// index.
 const SALT_MODE: usize = 48;
-/// How many coefficients change to give a common cover a new salt.
+/// How many coefficients are changed to randomise the salt of a widely shared cover.
 const SALT_CHANGES: usize = 8;
 /// The largest magnitude of an AC coefficient in a baseline JPEG.
 const VALUE_MAX: i16 = 1023;
@@ -44,13 +45,13 @@ pub(crate) struct JpegCover {
     pub shape: Shape,
     /// The low byte of each carrier.
     lsbs: Vec<u8>,
-    /// The largest packed size that trained detectors are unlikely to detect.
+    /// The largest secret, in bytes after compression, that trained detectors are unlikely to find.
     pub safe_bytes: u64,
     costs: OnceLock<CostMap>,
     pdq: OnceLock<Option<PdqHash>>,
 }
 
-impl Cached for JpegCover {
+impl Cacheable for JpegCover {
     fn bytes(&self) -> usize {
         // Count the costs too, although only the first embed computes them.
         let luma_bytes = self.jpeg.luma().values.len() * size_of::<i16>();
@@ -128,7 +129,7 @@ impl JpegCover {
             changes = positions.into_iter().map(|pos| (pos, values[pos])).collect();
         }
         let master = master_key(&self.jpeg, &values, params.passphrase);
-        let descriptor = Descriptor::new(&packed, Method::Jpeg, Bits::ONE);
+        let descriptor = PayloadDescriptor::new(&packed, Method::Jpeg, Bits::ONE);
         let ciphertext = envelope::seal(&master, params.seed, &descriptor, &packed.bytes);
         let effort = if plan.encrypted { SearchEffort::Thorough } else { SearchEffort::Fast };
         let file = self.write(changes, &master, &ciphertext, effort)?;
@@ -159,7 +160,8 @@ impl JpegCover {
             match self.jpeg.write(&changes) {
                 Err(JpegError::Uncodable { positions }) => {
                     let carriers: Vec<_> = positions.into_iter().filter_map(carrier_at).collect();
-                    // Only salt changes were uncodable, so a retry would fail too.
+                    // A retry can only avoid changes to carriers. If only salt coefficients lack a
+                    // Huffman code, give up.
                     if carriers.is_empty() {
                         break;
                     }
@@ -196,7 +198,7 @@ pub(crate) fn extract(
     let descriptor = envelope::open_head(&master, &head, Method::Jpeg)?;
     let (width, height) = (u32::from(jpeg.width()), u32::from(jpeg.height()));
     let shape = Shape { width, height, colours: 1, alpha: false, sample_bytes: 1 };
-    // The size is untrusted, because anyone with the key can forge a head.
+    // The size is untrusted, because anyone with the key can forge the payload's header.
     if u64::from(descriptor.body_bytes) > Capacity::new(&shape, &PLAN).body_bytes_max(HEAD_BYTES) {
         return Err(StegoError::NoPayload);
     }
@@ -357,7 +359,7 @@ mod tests {
 
     #[test]
     fn oversized_secret_is_rejected_with_both_sizes() {
-        // If not even the head fits, the bytes that it lacks are added to the needed bytes.
+        // If the cover is too small even for the header, `needed_bytes` includes the shortfall.
         for (side, available_bytes, needed_bytes) in [(8, 0, 65), (48, 0, 65), (100, 144, 145)] {
             let cover = JpegCover::open(&file(side, side, 80)).unwrap();
             assert_eq!(capacity(&cover), available_bytes);

@@ -29,6 +29,7 @@ impl Bits {
         }
     }
 
+    /// Returns the number of bits, from 1 to 4.
     pub fn get(self) -> u8 {
         self.0
     }

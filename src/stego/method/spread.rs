@@ -11,7 +11,7 @@ use crate::stego::payload::keys::{Key, Keystream, MasterKey};
 
 const HEAD_BITS: u32 = HEAD_BYTES as u32 * 8;
 
-/// The head takes one carrier for each bit.
+/// The number of carriers for the payload's header: one per bit.
 pub(crate) const HEAD_CARRIERS: usize = HEAD_BITS as usize;
 
 /// The carrier chosen for one payload bit.
@@ -47,7 +47,7 @@ fn head_sites(master: &MasterKey, carriers: u32) -> Vec<EmbedSite> {
     stratified(&master.expand(b"spread head", b""), carriers, HEAD_BITS).collect()
 }
 
-/// Draws the body's sites from the carriers that `head` does not use.
+/// Chooses a carrier for each bit of the payload's body, avoiding the carriers in `head`.
 fn body_sites(
     master: &MasterKey,
     nonce: &Nonce,
@@ -58,7 +58,7 @@ fn body_sites(
     let key = master.expand(b"spread body", nonce);
     let mut skipped = 0_u32;
     stratified(&key, carriers - HEAD_BITS, bits).map(move |site| {
-        // Each head site at or before this site shifts it by one carrier.
+        // Skip the header's carriers: add 1 to the index for each one at or before this position.
         while head.get(skipped as usize).is_some_and(|h| h.carrier <= site.carrier + skipped) {
             skipped += 1;
         }
@@ -66,7 +66,7 @@ fn body_sites(
     })
 }
 
-/// Writes head and body into the image.
+/// Writes the encrypted payload into the image.
 ///
 /// # Panics
 /// If `region` has too few carriers. Callers check the capacity first.
@@ -102,7 +102,7 @@ fn write_bits(
     }
 }
 
-/// Calls `put` for each bit of `payload`, with its site.
+/// Calls `put` with each bit of `payload` and the carrier chosen for that bit.
 #[inline]
 fn for_each_bit(
     mut sites: impl Iterator<Item = EmbedSite>,
@@ -117,7 +117,7 @@ fn for_each_bit(
     }
 }
 
-/// The sites that the head occupies, which [`read_body`] must skip.
+/// The carriers that hold the payload's header, which [`read_body`] must skip.
 pub(crate) struct HeadSites(Vec<EmbedSite>);
 
 impl HeadSites {
@@ -127,7 +127,8 @@ impl HeadSites {
     }
 }
 
-/// Reads the candidate head, without authenticating it. Returns `None` if a head cannot fit.
+/// Reads the bytes where a payload's header would be, without authenticating them. Returns `None`
+/// if `region` is too small for a header.
 pub(crate) fn read_head(
     raster: &[u8],
     region: &CarrierRegion,

@@ -150,7 +150,7 @@ fn inflate(bytes: &[u8], reserve: ReserveFn<'_>) -> Result<Vec<u8>> {
     if is_consumed { Ok(secret) } else { Err(StegoError::NoPayload) }
 }
 
-/// The total number of bytes to examine, split into [`SAMPLES`] evenly spaced chunks.
+/// How many bytes [`is_incompressible`] examines in total, in [`SAMPLES`] evenly spaced chunks.
 const SAMPLE_BYTES: usize = 16 * 1024;
 const SAMPLES: usize = 8;
 /// Compression is always tried below this size, because it takes almost no time.
@@ -178,8 +178,8 @@ fn is_incompressible(secret: &[u8]) -> bool {
         }
     }
     let total = chunk_len * SAMPLES;
-    // For n random bytes, the squared counts sum to about n * n / 256 + n; text gives about ten
-    // times that. At the threshold of 10 % above random, compression saves about 0.5 %.
+    // Test whether the histogram is uniform. For n random bytes, the squared counts sum to about n
+    // * n / 256 + n. Data within 10 % of that sum compresses by only about 0.5 %.
     let squares: u64 = counts.iter().map(|&count| u64::from(count) * u64::from(count)).sum();
     let total = total as u64;
     let is_uniform = squares * 256 <= total * total + total * 256 + total * total / 10;
@@ -226,8 +226,8 @@ mod tests {
             assert!(!is_incompressible(&seven_bits), "{size}");
         }
         let twice = [noise(1, 40_000), noise(1, 40_000)].concat();
-        // The samples miss the repetition, so this is compressed only if it would not fit
-        // otherwise.
+        // `is_incompressible` does not detect this repetition. The secret also fits uncompressed,
+        // so `pack` does not deflate it.
         assert!(!pack(&twice, None, 80_000).flags.compressed);
     }
 

@@ -26,14 +26,14 @@ pub(crate) const HEAD_BYTES: usize = NONCE_BYTES + DESCRIPTOR_BYTES + TAG_BYTES;
 
 const VERSION: u8 = 2;
 
-/// An encrypted head.
+/// The fixed-size start of an encrypted payload: nonce, encrypted descriptor, and tag.
 pub(crate) type Head = [u8; HEAD_BYTES];
 /// An XChaCha20 nonce.
 pub(crate) type Nonce = [u8; NONCE_BYTES];
 
 /// The plaintext of a head: the size and encoding of the body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Descriptor {
+pub(crate) struct PayloadDescriptor {
     /// How the secret was packed before encryption.
     pub flags: PackFlags,
     pub method: Method,
@@ -55,7 +55,7 @@ fn method_id(method: Method) -> u8 {
     }
 }
 
-impl Descriptor {
+impl PayloadDescriptor {
     /// Describes the body that encrypting `packed` will produce.
     pub fn new(packed: &PackedSecret<'_>, method: Method, bits: Bits) -> Self {
         let body_bytes = packed.bytes.len() + TAG_BYTES;
@@ -68,8 +68,8 @@ impl Descriptor {
         [VERSION, self.flags.to_byte(), method_id(self.method), self.bits.get(), b0, b1, b2, b3]
     }
 
-    /// Decodes an authenticated descriptor. An unknown version therefore means a newer release, not
-    /// corruption.
+    /// Decodes a decrypted descriptor. Authentication has ruled out corruption, so an unknown
+    /// version means that a newer release wrote the payload.
     fn decode(bytes: [u8; DESCRIPTOR_BYTES], method: Method) -> Result<Self> {
         let [version, flags, id, bits, b0, b1, b2, b3] = bytes;
         if version != VERSION {
@@ -107,7 +107,7 @@ pub(crate) fn head_nonce(head: &Head) -> Nonce {
 pub(crate) fn seal(
     master: &MasterKey,
     seed: &[u8],
-    descriptor: &Descriptor,
+    descriptor: &PayloadDescriptor,
     plain: &[u8],
 ) -> Ciphertext {
     let descriptor = descriptor.encode();
@@ -124,18 +124,22 @@ pub(crate) fn seal(
     Ciphertext { head, body }
 }
 
-/// Decrypts a candidate head that was read with `method`.
+/// Authenticates and decrypts a payload's `head`, which was extracted with `method`.
 ///
 /// # Errors
 /// [`StegoError::NoPayload`] if authentication fails, or [`StegoError::UnsupportedVersion`] if a
 /// newer release wrote the head.
-pub(crate) fn open_head(master: &MasterKey, head: &Head, method: Method) -> Result<Descriptor> {
+pub(crate) fn open_head(
+    master: &MasterKey,
+    head: &Head,
+    method: Method,
+) -> Result<PayloadDescriptor> {
     let nonce = head_nonce(head);
     let (text, tag) = head[NONCE_BYTES..].split_at(DESCRIPTOR_BYTES);
     let mut descriptor = [0; DESCRIPTOR_BYTES];
     descriptor.copy_from_slice(text);
     decrypt(&master.expand(b"head", &nonce), &nonce, b"", &mut descriptor, tag)?;
-    Descriptor::decode(descriptor, method)
+    PayloadDescriptor::decode(descriptor, method)
 }
 
 /// Decrypts the body that belongs to `head`.
@@ -178,8 +182,8 @@ fn synthetic_nonce(key: &Key, parts: [&[u8]; 3]) -> Nonce {
 mod tests {
     use super::*;
 
-    fn descriptor(plain: &[u8]) -> Descriptor {
-        Descriptor {
+    fn descriptor(plain: &[u8]) -> PayloadDescriptor {
+        PayloadDescriptor {
             flags: PackFlags { compressed: true, named: true },
             method: Method::Lsb,
             bits: Bits::new(3).unwrap(),
@@ -229,12 +233,12 @@ mod tests {
     #[test]
     fn newer_version_is_reported() {
         let newer = [3, 0, 1, 1, 0, 0, 0, 16];
-        let result = Descriptor::decode(newer, Method::Lsb);
+        let result = PayloadDescriptor::decode(newer, Method::Lsb);
         assert_eq!(result, Err(StegoError::UnsupportedVersion { version: 3 }));
         for unknown in
             [[2, 4, 1, 1, 0, 0, 0, 16], [2, 0, 1, 5, 0, 0, 0, 16], [2, 0, 2, 1, 0, 0, 0, 16]]
         {
-            assert_eq!(Descriptor::decode(unknown, Method::Lsb), Err(StegoError::NoPayload));
+            assert_eq!(PayloadDescriptor::decode(unknown, Method::Lsb), Err(StegoError::NoPayload));
         }
     }
 }

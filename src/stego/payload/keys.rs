@@ -37,8 +37,8 @@ pub(crate) type Key = Zeroizing<[u8; KEY_BYTES]>;
 pub(crate) struct MasterKey(Key);
 
 impl MasterKey {
-    /// Returns the key for payloads without a passphrase. It protects nothing, but lets them share
-    /// the code path of encrypted payloads.
+    /// Returns a fixed, non-secret key. With this key, payloads without a passphrase can use the
+    /// same code as encrypted payloads.
     pub fn well_known() -> Self {
         Self(Zeroizing::new(Sha256::digest(WELL_KNOWN_SEED).into()))
     }

@@ -1,7 +1,7 @@
 //! Converts between secrets and payloads, independently of any image.
 //!
-//! [`compress`] packs the secret. A plain payload then gets a [`header`]. For all other payloads,
-//! [`envelope`] encrypts it with [`keys`] derived from the passphrase.
+//! [`compress`] packs the secret. Method `lsb` without a passphrase then adds an unencrypted
+//! [`header`]. In all other cases, [`envelope`] encrypts the packed secret with derived [`keys`].
 
 pub(crate) mod compress;
 pub(crate) mod envelope;

@@ -2,10 +2,10 @@
 
 use super::bodies::json;
 use super::transport::RawRequest;
-use super::{Client, ClientError, ClientResult, Relay, Server};
+use super::{AdminRelay, Client, ClientError, ClientResult, Server};
 use crate::api::cluster::{
-    AdminResponse, FailRequest, FormRequest, MembersRequest, RestoreRequest, RestoreResponse,
-    TransferRequest, WatermarkKeysRequest,
+    AdminResponse, FailRequest, FormClusterRequest, MembersRequest, RestoreRequest,
+    RestoreResponse, TransferRequest, WatermarkKeysRequest,
 };
 use crate::ident::NodeName;
 
@@ -27,20 +27,20 @@ impl Client {
         self.admin(Some((node, server)), "/admin/restore", json(&request))
     }
 
-    /// Transfers leadership through any member. [`RetryPolicy::attempt_timeout`] must cover the
+    /// Transfers leadership through any member. `RetryPolicy::attempt_timeout` must cover the
     /// whole transfer.
     pub fn transfer(&self, request: &TransferRequest) -> ClientResult<AdminResponse> {
         self.admin(None, "/admin/transfer-leader", json(request))
     }
 
-    /// Changes the membership through any member. [`RetryPolicy::attempt_timeout`] must cover the
+    /// Changes the membership through any member. `RetryPolicy::attempt_timeout` must cover the
     /// whole change.
     pub fn members(&self, request: &MembersRequest) -> ClientResult<AdminResponse> {
         self.admin(None, "/admin/members", json(request))
     }
 
     /// Bootstraps a cluster without waiting for missing nodes, through any configured node.
-    pub fn form(&self, request: &FormRequest) -> ClientResult<AdminResponse> {
+    pub fn form(&self, request: &FormClusterRequest) -> ClientResult<AdminResponse> {
         self.admin(None, "/admin/form", json(request))
     }
 
@@ -58,8 +58,9 @@ impl Client {
         self.admin(None, "/admin/mark-keys", json(request))
     }
 
-    /// Tries the relays and then the other servers, until one is reachable and authorises the
-    /// request. Prefers `target` within each group, to avoid a forwarding hop.
+    /// Sends an admin request to the first server that is reachable and authorises it. Nodes on
+    /// this host are tried before the configured servers. In both lists, `target` is tried first to
+    /// avoid forwarding.
     fn admin<T: serde::de::DeserializeOwned>(
         &self,
         target: Option<(&NodeName, &Server)>,
@@ -67,7 +68,7 @@ impl Client {
         body: Vec<u8>,
     ) -> ClientResult<T> {
         let (node, address) = target.unzip();
-        let mut relays: Vec<&Relay> = self.servers.relays.iter().collect();
+        let mut relays: Vec<&AdminRelay> = self.servers.relays.iter().collect();
         relays.sort_by_key(|relay| Some(&relay.node) != node);
         let relays = relays.into_iter().map(|relay| (&relay.server, Some(&relay.token)));
         let others = self.servers.iter().filter(|server| Some(*server) != address);

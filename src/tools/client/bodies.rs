@@ -12,6 +12,7 @@ pub(super) fn json(value: &impl serde::Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("request bodies are plain data")
 }
 
+/// Builds a request that stores record `id` without an image.
 pub(super) fn commit(id: &RecordId) -> RawRequest {
     RawRequest::post("/api/commit", "application/json", b"{}".to_vec())
         .header(IDEMPOTENCY_KEY, id.as_str())
@@ -41,6 +42,7 @@ pub(super) fn record(id: &RecordId) -> RawRequest {
     RawRequest::get(format!("/api/records/{}", percent_encode(id.as_str())))
 }
 
+/// Builds a request for up to `limit` ledger records that follow the id `after`.
 pub(super) fn page(after: Option<&RecordId>, limit: usize, consistency: Consistency) -> RawRequest {
     let after = after.map_or(String::new(), |id| format!("&after={}", percent_encode(id.as_str())));
     RawRequest::get(format!("/api/records?limit={limit}&consistency={consistency}{after}"))

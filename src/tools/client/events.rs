@@ -15,7 +15,7 @@ use crate::observe::events::Event;
 
 /// Capacity of the event buffer. A drill needs only the events since the last fault.
 const BUFFERED_MAX: usize = 4096;
-/// Short, so that events right after a node's restart are not missed.
+/// Delay before reconnecting. It is short, so that a restarted node's first events are not missed.
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
 /// An event with its local arrival time, which is unaffected by clock skew between nodes.
@@ -27,13 +27,13 @@ pub struct ReceivedEvent {
 
 /// Reads the events of every server until this is dropped.
 #[derive(Debug)]
-pub struct EventWatch {
+pub struct EventSubscriber {
     events: Arc<Mutex<VecDeque<ReceivedEvent>>>,
     stop: StopSignal,
     threads: Vec<JoinHandle<()>>,
 }
 
-impl EventWatch {
+impl EventSubscriber {
     /// Subscribes to all servers in the background. Keeps reconnecting to nodes that are down.
     pub fn open(servers: &Servers) -> Self {
         let events = Arc::new(Mutex::new(VecDeque::new()));
@@ -56,7 +56,7 @@ impl EventWatch {
     }
 }
 
-impl Drop for EventWatch {
+impl Drop for EventSubscriber {
     fn drop(&mut self) {
         self.stop.trigger();
         for thread in self.threads.drain(..) {

@@ -23,7 +23,7 @@ use std::time::Duration;
 use ureq::Agent;
 
 pub use error::{ClientError, RetryError};
-pub use servers::{ParseServerError, Relay, Server, Servers};
+pub use servers::{AdminRelay, ParseServerError, Server, Servers};
 pub use stop::{Interrupt, StopGuard, StopSignal};
 pub use token::{InvalidToken, Token};
 
@@ -447,8 +447,9 @@ impl Client {
         Err(RetryError { last, attempts, elapsed: clock::now() - started, outcome_unknown })
     }
 
-    /// Opens the circuit breaker once an outage exceeds [`RetryPolicy::outage_timeout`]. `started`
-    /// is the start of the request; all connections have failed since `refused_since`.
+    /// Opens the circuit breaker once an outage exceeds [`RetryPolicy::outage_timeout`].
+    ///
+    /// `started` is when the request began. `refused_since` is when connections began to fail.
     fn detect_outage(&self, error: &ClientError, started: Instant, refused_since: Instant) {
         let Some(timeout) = self.policy.outage_timeout else { return };
         if matches!(error, ClientError::NotSent { .. }) && refused_since.elapsed() >= timeout {

@@ -158,8 +158,8 @@ mod tests {
             let draws = (0..1000).map(|draw| pick_of_two(0, states, now, f64::from(draw) / 1000.0));
             draws.filter(|server| *server == index).count().div_ceil(10)
         };
-        // The waits count as 38 + 2 ms and 8 + 2 ms, so the other server is chosen four times as
-        // often.
+        // With `QUEUE_DELAY_MIN` added, the delays are 40 ms and 10 ms. Server 1 is therefore
+        // chosen four times as often as server 0.
         assert_eq!(percent(&[busy(38, now), busy(8, now)], 1), 80);
         assert_eq!(percent(&[busy(8, now), busy(38, now)], 1), 20);
         let three = [busy(38, now), busy(8, now), busy(38, now)];

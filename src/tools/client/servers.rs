@@ -99,7 +99,7 @@ impl FromStr for Server {
 
 /// A node on this host that accepts this user's admin requests, and forwards them to its peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Relay {
+pub struct AdminRelay {
     pub node: NodeName,
     pub server: Server,
     /// The node's local admin token, which is never sent to another server.
@@ -114,7 +114,7 @@ pub struct Servers {
     pub(super) token: Option<Token>,
     /// The CAs that `https://` servers are checked against.
     pub(super) roots: Option<RootCerts>,
-    pub(super) relays: Vec<Relay>,
+    pub(super) relays: Vec<AdminRelay>,
 }
 
 impl Servers {
@@ -137,14 +137,14 @@ impl Servers {
         if list.is_empty() { self.clone() } else { Self { list, ..self.clone() } }
     }
 
-    /// Returns other servers with the same credentials, or `None` if `servers` is empty.
+    /// Returns a list of `servers` with this list's credentials, or `None` if `servers` is empty.
     pub fn with_list(&self, servers: impl IntoIterator<Item = Server>) -> Option<Self> {
         let list = dedup(servers);
         (!list.is_empty()).then(|| Self { list, ..self.clone() })
     }
 
     /// Sends admin requests through `relays`.
-    pub fn with_relays(self, relays: Vec<Relay>) -> Self {
+    pub fn with_relays(self, relays: Vec<AdminRelay>) -> Self {
         Self { relays, ..self }
     }
 

@@ -21,8 +21,8 @@ pub(super) fn tls_config(roots: Option<&RootCerts>) -> TlsConfig {
         .build()
 }
 
-/// Maps handshake errors to [`UntrustedServer`]. ureq reports them as plain I/O errors, which would
-/// make the request's outcome unknown.
+/// Maps TLS handshake errors to [`UntrustedServer`]. ureq reports them as plain I/O errors, from
+/// which the client could not tell that the request was never sent.
 #[derive(Debug)]
 pub(super) struct HandshakeConnector {
     pub connector: DefaultConnector,
@@ -120,7 +120,7 @@ mod tests {
             client: None,
         };
         let tls = Tls::read(node, files).unwrap();
-        // A certificate is valid until the end of its last second, so wait for the next one.
+        // Certificate expiry has a resolution of one second, so wait until the next second begins.
         let second = || crate::clock::unix_ms() / 1000;
         let issued_in = second();
         while days == 0 && second() == issued_in {

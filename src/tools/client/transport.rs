@@ -70,6 +70,7 @@ pub(crate) struct RawResponse {
 }
 
 impl RawResponse {
+    /// Parses the body as JSON. Fails with [`ClientError::BadResponse`] if it is not a valid `T`.
     pub fn json<T: serde::de::DeserializeOwned>(self) -> Result<T, ClientError> {
         serde_json::from_slice(&self.body).map_err(|error| ClientError::BadResponse {
             server: self.server,
@@ -174,7 +175,7 @@ fn classify(server: &str, error: &ureq::Error) -> ClientError {
         ureq::Error::Io(error) => match (error.get_ref(), error.kind()) {
             (Some(cause), _) if cause.is::<UntrustedServer>() => untrusted(cause.to_string()),
             (Some(cause), _) if cause.is::<DialError>() => not_sent(cause.to_string()),
-            // After any other TLS error, the server may have executed the request.
+            // A server that demands a client certificate has not executed the request.
             _ if tls_errors::is_certificate_missing(error) => {
                 untrusted("the server requires a node certificate; is this a Raft port?".into())
             }

@@ -1,11 +1,11 @@
-//! Draws a chart of the gaps that a drill measured.
+//! Draws a chart of how long each fault of a drill interrupted writes.
 
 use super::report::{DrillReport, DrillSummary};
 use super::timeline::{IterationReport, MetricFn};
 use crate::tools::plot::{Axis, Colour, Figure, Panel, Series, SeriesStyle, colours};
 
-/// Draws the client gap and the first commit of every iteration, grouped by fault. The scale is
-/// logarithmic, because some faults cost milliseconds and others seconds.
+/// Plots `client_gap_ms` and `first_commit_ms` of every iteration, grouped by fault. The scale is
+/// logarithmic, because the values range from milliseconds to seconds.
 pub fn gaps(report: &DrillReport) -> Figure {
     let faults: Vec<&str> = report.summary.by_fault.keys().copied().collect();
     let mut panel = Panel::new(Axis::logarithmic("ms from the fault"));

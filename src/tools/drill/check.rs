@@ -101,13 +101,14 @@ fn index(ledger: &LedgerDump) -> HashMap<&RecordId, (Digest, u32)> {
     index
 }
 
-/// Dumps each node's local copy of the ledger, using stale reads after a linearizable read barrier.
+/// Reads each node's local copy of the ledger. A linearizable read first ensures that the copy is
+/// up to date.
 ///
 /// # Errors
 /// A node cannot be read.
 pub(super) fn read_all(client: &Client) -> Result<Vec<LedgerDump>, String> {
-    // Run the barrier on all nodes before dumping any. It waits for solo journals to drain, and an
-    // earlier dump would miss those records.
+    // A read barrier waits until solo mode records have reached the ledger. Finish the barrier on
+    // all nodes first, so that every dump includes those records.
     client.servers().iter().try_for_each(|server| read_barrier(client, server))?;
     client.servers().iter().map(|server| read(client, server)).collect()
 }

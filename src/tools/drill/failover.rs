@@ -18,7 +18,7 @@ use crate::tools::fleet::poll_until;
 /// When the old leader rejoined.
 #[derive(Debug, Clone, Copy)]
 struct Rejoin {
-    /// Time of the node's first response, or of healing if it stayed responsive.
+    /// When the node responded again. If it never stopped responding, when the fault was healed.
     since: Instant,
     /// When the node had stepped down and caught up.
     caught_up: Instant,
@@ -35,8 +35,8 @@ impl Drill<'_> {
         let before = history.counts();
         let leader = self.leader(status)?;
         let victim = self.client.servers().nth(leader.index).clone();
-        // In a single-node cluster, `filter` returns the victim, which is re-elected after its
-        // restart.
+        // A single-node cluster has no survivors. `filter` then falls back to the failed node,
+        // which is re-elected after its restart.
         let survivors: Vec<Server> =
             self.client.servers().filter(|server| *server != victim).iter().cloned().collect();
         let old = OldLeader { name: leader.name.to_string(), term: Term(status.term) };
@@ -101,8 +101,9 @@ impl Drill<'_> {
     /// Waits until `victim` has caught up with a leader of `term` or later. Returns `None` on
     /// timeout.
     ///
-    /// The rejoin starts at `healed` if `is_up`, and otherwise at the victim's first response.
-    /// Responses from a process that started before `exited` are ignored.
+    /// If the victim stayed responsive (`is_up`), the rejoin is timed from `healed`. Otherwise it
+    /// is timed from the victim's first response. If `exited` is set, only responses from a process
+    /// that started after that time count.
     fn await_rejoin(
         &self,
         victim: &Server,
@@ -119,7 +120,7 @@ impl Drill<'_> {
                 return None;
             }
             let since = *up_since.get_or_insert_with(clock::now);
-            // Retry if there was no leader on the previous poll.
+            // Fetch the leader's commit index, unless it is already known.
             commit_index = commit_index.or_else(|| self.leader_commit(term));
             is_caught_up(&status, term, commit_index?)
                 .then(|| Rejoin { since, caught_up: clock::now() })
@@ -154,7 +155,8 @@ fn add_stages(timeline: &mut Timeline, report: &IterationReport, kind: FaultKind
     timeline.after(stages.suspected_ms, "suspected");
     match stages.declared_dead_ms.filter(|confirmed| Some(*confirmed) != stages.suspected_ms) {
         Some(confirmed) => timeline.after(Some(confirmed), "declared dead"),
-        // Only for a crash: during a leadership transfer, no node suspects the leader.
+        // No suspicion event arrived, so use the detection time from status polling. Do this only
+        // for a crash, because a leadership transfer involves no failure detection.
         None if stages.suspected_ms.is_none() && kind == FaultKind::Crash => {
             timeline.after(report.detect_ms, "detected");
         }

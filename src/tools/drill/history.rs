@@ -195,7 +195,7 @@ impl History {
         self.lock().operations.clone()
     }
 
-    /// Returns the earliest acknowledgement time of a load write sent at or after `from`.
+    /// Returns when the first workload write sent at or after `from` was acknowledged.
     pub(super) fn first_response(&self, from: Instant) -> Option<Instant> {
         let since = from.saturating_duration_since(self.started);
         let state = self.lock();
@@ -204,8 +204,8 @@ impl History {
         first.map(|completed| self.started + completed)
     }
 
-    /// Returns the longest gap between acknowledged load writes since `from`. Includes a gap that
-    /// spans `from` or is still open.
+    /// Returns the longest interval without an acknowledged workload write. Considers all intervals
+    /// that end after `from`, including the one from the last acknowledgement until now.
     pub(super) fn longest_gap(&self, from: Instant) -> Duration {
         let state = self.lock();
         let acked = state.operations.iter().filter(|op| op.is_acked_load());

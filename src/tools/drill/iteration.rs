@@ -18,7 +18,7 @@ use super::timeline::IterationReport;
 use super::{DrillError, ProgressHooks, Result};
 use crate::api::cluster::{ClusterStatus, NodeStatus, Role};
 use crate::clock::{self, Instant};
-use crate::tools::client::events::EventWatch;
+use crate::tools::client::events::EventSubscriber;
 use crate::tools::client::{Client, Interrupt, Server, StopSignal};
 use crate::tools::fleet::{is_stable, poll_until};
 use crate::tools::load::seeded_rng;
@@ -29,7 +29,7 @@ pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const WARM_UP: Duration = Duration::from_millis(200);
 /// Maximum random delay before each fault, so that faults do not align with heartbeats.
 const JITTER_MS: u64 = 120;
-/// Minimum time that the load runs after a failover before the gap is measured.
+/// Minimum time that the workload runs after a failover, before the write downtime is computed.
 const COOL_DOWN: Duration = Duration::from_millis(150);
 
 /// An iteration's report, and the reason if the drill cannot continue.
@@ -38,14 +38,14 @@ pub(super) type IterationOutcome = (IterationReport, Option<String>);
 pub(super) struct Drill<'a> {
     pub target: &'a mut DrillTarget,
     pub client: Client,
-    pub events: EventWatch,
+    pub events: EventSubscriber,
     pub plan: &'a DrillPlan,
     pub interrupt: &'a Interrupt,
     pub history: &'a History,
     pub leaders: &'a LeaderHistory,
     pub rng: SmallRng,
     schedule: FaultSchedule,
-    /// Number of elections that the faults so far can explain.
+    /// Maximum number of elections that the faults injected so far may have caused.
     expected_elections: u64,
     /// Descriptions of the safety violations observed so far.
     pub violations: Vec<String>,
@@ -62,7 +62,7 @@ impl<'a> Drill<'a> {
         let client = target.client(&interrupt.forced);
         Self {
             target,
-            events: EventWatch::open(client.servers()),
+            events: EventSubscriber::open(client.servers()),
             client,
             plan,
             interrupt,
@@ -204,8 +204,8 @@ impl<'a> Drill<'a> {
         poll_until(deadline, &self.interrupt.graceful, resumed);
     }
 
-    /// Polls `server` until its own status satisfies `condition`. Returns that time, or `None` on
-    /// timeout.
+    /// Polls `server` until its own status satisfies `condition`. Returns when the condition was
+    /// met, or `None` on timeout.
     pub fn await_node(
         &self,
         server: &Server,

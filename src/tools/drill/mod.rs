@@ -79,8 +79,8 @@ pub struct DrillRun {
     pub ledgers: Vec<LedgerDump>,
 }
 
-/// Attempt timeout of load clients when a fault can make a server hang. It allows for slow
-/// responses, but prevents all clients from blocking on the hung server.
+/// Attempt timeout of workload clients in drills where a server may hang. With a longer timeout,
+/// all clients could end up waiting for the hung server.
 const SILENT_FAULT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs the drill until it completes or is interrupted.

@@ -19,13 +19,13 @@ pub(super) struct OldLeader {
 }
 
 /// Collects [`Observations`] from all probe threads during one fault.
-pub(super) struct Observer<'a> {
+pub(super) struct FailoverObserver<'a> {
     old: &'a OldLeader,
     state: Mutex<Observations>,
     complete: StopSignal,
 }
 
-impl<'a> Observer<'a> {
+impl<'a> FailoverObserver<'a> {
     pub fn new(old: &'a OldLeader, survivors: usize) -> Self {
         let state = Observations { converged_at: vec![None; survivors], ..Observations::default() };
         Self { old, state: Mutex::new(state), complete: StopSignal::new() }
@@ -37,8 +37,8 @@ impl<'a> Observer<'a> {
         &self.complete
     }
 
-    /// Call this just before the fault. Statuses that were requested before `now` are ignored,
-    /// because they cannot show the fault.
+    /// Starts observing; call this just before the fault. Statuses requested before `now` are
+    /// ignored.
     pub fn start(&self, now: Instant) {
         self.update(|state| state.since = Some(now));
     }
@@ -85,7 +85,7 @@ impl<'a> Observer<'a> {
     }
 }
 
-/// What the surviving nodes reported during one fault. Timestamps are first observations.
+/// What the surviving nodes reported during one fault, and when each event was first observed.
 #[derive(Debug, Default)]
 pub(super) struct Observations {
     since: Option<Instant>,
@@ -97,7 +97,7 @@ pub(super) struct Observations {
     leader: Option<(u64, String)>,
     /// The highest term that a survivor reported.
     pub term: u64,
-    /// For each survivor: when it first showed the newest leader as the only leader.
+    /// When each surviving node first reported `leader` and no other leader.
     converged_at: Vec<Option<Instant>>,
     /// For each acknowledged write: when it was sent, and when it was acknowledged.
     acks: Vec<(Instant, Instant)>,
@@ -268,7 +268,7 @@ mod tests {
         test.observe(1, 30, &fresh);
         test.observe(0, 35, &fresh);
         assert_eq!(test.state.converged(), Some(test.at(30)));
-        // A later election makes all earlier views outdated.
+        // After another election, the survivors must converge again on the newer leader.
         let later = status(Some("n3"), 5, None, &[("n3", Role::Leader)]);
         test.observe(0, 40, &later);
         assert_eq!(test.state.converged(), None);

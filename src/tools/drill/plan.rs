@@ -35,8 +35,8 @@ pub struct DrillPlan {
     pub faults: Vec<FaultKind>,
     /// Number of embed clients. If nonzero, each server also gets one commit client.
     pub clients: usize,
-    /// Minimum interval between one client's writes. It keeps the load from saturating the host,
-    /// which would distort the failover gap.
+    /// Minimum interval between one client's writes. Without it, the workload would saturate the
+    /// host and distort the measured failover times.
     pub pace_ms: u64,
     pub secret_bytes: usize,
     pub seed: u64,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::history::History;
 use super::leaders::LeaderHistory;
-use super::observations::{Observations, Observer, OldLeader};
+use super::observations::{FailoverObserver, Observations, OldLeader};
 use super::target::FaultTime;
 use super::workload::commit;
 use crate::clock::{self, Instant};
@@ -35,22 +35,23 @@ pub(super) struct FailoverProbe<'a> {
     pub history: &'a History,
     pub leaders: &'a LeaderHistory,
     pub survivors: &'a [Server],
-    /// The old leader, if it is partitioned but reachable by clients. It also receives writes, to
-    /// check that none it acknowledges is lost.
+    /// The old leader, if it is partitioned from its peers but reachable by clients. The probe also
+    /// writes to this node, to check that its acknowledged writes are not lost.
     pub isolated: Option<&'a Server>,
     pub old: &'a OldLeader,
 }
 
 impl FailoverProbe<'_> {
     /// Starts the probe threads and calls `fault` to inject the fault. Returns when the failover is
-    /// complete ([`Observer::complete`]), on timeout, or when `stop` is triggered.
+    /// complete ([`FailoverObserver::complete`]), on timeout, or when `stop` is triggered.
     pub fn run<E>(
         &self,
         timeout: Duration,
         stop: &StopSignal,
         fault: impl FnOnce() -> Result<FaultTime, E>,
     ) -> Result<(FaultTime, Observations), E> {
-        let (observer, done) = (Observer::new(self.old, self.survivors.len()), StopSignal::new());
+        let (observer, done) =
+            (FailoverObserver::new(self.old, self.survivors.len()), StopSignal::new());
         let next: Vec<Mutex<Instant>> =
             self.survivors.iter().map(|_| Mutex::new(clock::now())).collect();
         let timing = std::thread::scope(|scope| {
@@ -82,7 +83,13 @@ impl FailoverProbe<'_> {
         Ok((timing, observer.finish()))
     }
 
-    fn poll(&self, index: usize, server: &Server, observer: &Observer<'_>, done: &StopSignal) {
+    fn poll(
+        &self,
+        index: usize,
+        server: &Server,
+        observer: &FailoverObserver<'_>,
+        done: &StopSignal,
+    ) {
         loop {
             let sent = clock::now();
             if let Ok(status) = self.client.status(server, STATUS_TIMEOUT) {
@@ -101,7 +108,7 @@ impl FailoverProbe<'_> {
         &self,
         server: &Server,
         next: &Mutex<Instant>,
-        observer: &Observer<'_>,
+        observer: &FailoverObserver<'_>,
         done: &StopSignal,
     ) {
         loop {
@@ -122,7 +129,12 @@ impl FailoverProbe<'_> {
         }
     }
 
-    fn write_to_isolated(&self, server: &Server, observer: &Observer<'_>, done: &StopSignal) {
+    fn write_to_isolated(
+        &self,
+        server: &Server,
+        observer: &FailoverObserver<'_>,
+        done: &StopSignal,
+    ) {
         while !done.wait(ISOLATED_WRITE_INTERVAL) {
             if observer.has_fault() {
                 commit(self.client, self.history, server, ISOLATED_WRITE_TIMEOUT);

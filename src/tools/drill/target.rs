@@ -27,8 +27,8 @@ const FAULT_MS_MAX: u64 = 60_000;
 /// When a fault happened.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FaultTime {
-    /// Just before the injection. For a remote crash or freeze, this is the node's last response;
-    /// for a partition, its response to the fault request.
+    /// The start of the fault, normally just before its injection. A remote crash or freeze starts
+    /// at the node's last response. A partition starts when the node confirms the fault request.
     pub at: Instant,
     /// When the fault took effect. The old leader cannot acknowledge later writes, except after a
     /// leadership transfer or with a slow disk.
@@ -183,7 +183,8 @@ impl DrillTarget {
         match client.fail(&victim.name, server, request) {
             // The node may crash before it responds.
             Ok(_) | Err(ClientError::NoResponse { .. }) => {}
-            // A relay reports a crashed node as 503. The wait below verifies the crash.
+            // A node that forwards the request returns 503 if the victim has crashed. `await_down`
+            // verifies the crash below.
             Err(ClientError::Rejected { status: 503, .. }) if kind == FaultKind::Crash => {}
             Err(error) => return Err(DrillError::Fault(error)),
         }

@@ -28,14 +28,14 @@ pub struct IterationReport {
     pub first_commit_ms: Option<f64>,
     /// From the fault until the first new load write was acknowledged.
     pub first_response_ms: Option<f64>,
-    /// The longest gap between acknowledged load writes around the fault. Uses probe writes if
-    /// there is no load.
+    /// The longest interval around the fault without an acknowledged write. Counts the workload's
+    /// writes, or the failover probe's writes if there is no workload.
     pub client_gap_ms: Option<f64>,
-    /// From the victim's first response until it had caught up. If it stayed responsive, the time
-    /// counts from healing.
+    /// How long the failed node took to catch up, from its first response after the fault. If the
+    /// node never stopped responding, the time starts when the fault is healed.
     ///
-    /// In a rolling restart, this is the longest time of any node. If all followers were killed, it
-    /// is the time from their restart until all nodes had caught up.
+    /// A rolling restart reports the slowest node. If all followers were killed, the time runs from
+    /// their restart until all nodes had caught up.
     pub rejoin_ms: Option<f64>,
     /// From the fault until every affected node had caught up.
     pub caught_up_ms: Option<f64>,
@@ -133,6 +133,7 @@ impl Timeline {
         millis(at.saturating_duration_since(self.fault))
     }
 
+    /// Adds a milestone at the instant `at`.
     pub fn at(&mut self, at: Instant, label: impl Into<String>) {
         let t_ms = self.ms(at);
         self.after(Some(t_ms), label);
@@ -152,13 +153,13 @@ impl Timeline {
     }
 }
 
-/// When the drill received each stage's event, in milliseconds after the fault. `None` if the event
-/// never arrived.
+/// The time of each failover stage, in milliseconds from the fault until the drill received the
+/// event. `None` if no event arrived.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct FailoverStages {
     /// A survivor first suspected the old leader.
     pub suspected_ms: Option<f64>,
-    /// The eventual winner declared the old leader dead.
+    /// The node that later won the election declared the old leader dead.
     pub declared_dead_ms: Option<f64>,
     /// A quorum agreed that the leader is dead, and the winner started to campaign.
     pub agreed_ms: Option<f64>,

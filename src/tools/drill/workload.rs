@@ -33,8 +33,8 @@ impl Workload<'_> {
     pub fn run(&self) {
         let prefix = fresh_prefix("drill");
         let servers = self.client.servers().len();
-        // Add one commit client per server: fast writes measure the gap more precisely. Clients are
-        // sticky, so a hung server delays only its own clients.
+        // Add one commit client per server, because fast writes measure downtime more precisely.
+        // Each client prefers one server, so a hung server does not delay the other clients.
         let committers = if self.plan.clients > 0 { servers } else { 0 };
         std::thread::scope(|scope| {
             for index in 0..self.plan.clients {

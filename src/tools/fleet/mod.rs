@@ -22,13 +22,13 @@ use crate::host::datadir::SECRET_FILE;
 use crate::ident::NodeName;
 use crate::tools::client::{Client, RetryPolicy, Server, Servers, StopSignal};
 
-/// Short compared to the times that a drill measures.
+/// Interval between status checks. It is short compared to the times that a drill measures.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the certificates of a fleet are valid: longer than any drill.
 const CERT_VALIDITY_DAYS: u32 = 30;
-/// Listen ports: above well-known ports and our defaults, and below Linux's ephemeral range. With
-/// an ephemeral port, a peer dialling a stopped node could self-connect and block its restart.
+/// The range of the nodes' listen ports. It lies below Linux's ephemeral ports, so that an outgoing
+/// connection cannot occupy a stopped node's port and prevent its restart.
 const PORTS: std::ops::Range<u16> = 10_240..32_240;
 /// How many random ports to try for each port needed.
 const PORT_TRIES: usize = 200;
@@ -313,8 +313,8 @@ impl Fleet {
     fn signal(&self, index: usize, signal: Signal) -> Result<Instant, FleetError> {
         let pid = self.running_pid(index)?;
         let at = clock::now();
-        // An error means that the process has exited, which the next check reports. The pid cannot
-        // have been reused, because the process is not reaped yet.
+        // Ignore errors: `check_alive` reports a process that has exited. The pid cannot have been
+        // reused, because the process is not reaped yet.
         let _ = kill_process(pid, signal);
         Ok(at)
     }

@@ -110,7 +110,7 @@ fn a_frozen_node_does_nothing_until_it_is_thawed() {
     fleet.wait("a tick", TIMEOUT, &StopSignal::new(), |_| length() > 0).unwrap();
     fleet.freeze(0).unwrap();
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", fleet.pid(0).unwrap()));
-    // Only Linux has `/proc`. Other systems rely on the tick check below.
+    // State `T` means stopped. Systems without `/proc` skip this assertion.
     assert!(stat.map_or(true, |stat| stat.contains(") T ")));
     let before = length();
     let wait = Duration::from_millis(60);

@@ -13,7 +13,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::meter::Meter;
+use super::meter::LoadMeter;
 use super::mix::LoadMode;
 use super::plan::{LoadError, LoadPlan};
 use super::request::{ExtractInput, RequestContext, RequestFailure, RequestSample, prepare};
@@ -35,7 +35,7 @@ struct LoadGenerator<'a> {
     client: &'a Client,
     plan: &'a LoadPlan,
     stop: &'a StopSignal,
-    meter: &'a Meter,
+    meter: &'a LoadMeter,
     images: Vec<ExtractInput>,
     /// Sequence number of the next open-loop request.
     next: AtomicU64,
@@ -58,7 +58,7 @@ pub fn run(
     client: &Client,
     plan: &LoadPlan,
     stop: &StopSignal,
-    meter: &Meter,
+    meter: &LoadMeter,
 ) -> Result<(), LoadError> {
     plan.record_id(0, 0)?;
     if plan.rate_rps.is_some() && plan.duration.is_none() {
@@ -66,7 +66,8 @@ pub fn run(
     }
     let images = prepare(client, plan)?;
     let generator = &LoadGenerator { client, plan, stop, meter, images, next: AtomicU64::new(0) };
-    // Start barrier for the client threads. `None` aborts them if a spawn fails.
+    // Client threads wait until the schedule is set. If a thread cannot be spawned, the schedule is
+    // set to `None` and the other threads exit.
     let schedule = &OnceLock::<Option<LoadSchedule>>::new();
     std::thread::scope(|scope| {
         for index in 0..plan.clients {
@@ -151,8 +152,8 @@ impl LoadGenerator<'_> {
         }
     }
 
-    /// Returns the server to try first: a fixed one for sticky clients, and otherwise load-aware
-    /// round robin.
+    /// Returns the server to try first. A sticky client always uses the same server. Other clients
+    /// rotate through the servers and favour those with shorter queues.
     fn first_server(&self, context: &RequestContext<'_>, index: usize, turn: usize) -> usize {
         if self.plan.sticky { index } else { context.client.pick_server(turn) }
     }
@@ -215,7 +216,7 @@ mod tests {
     }
 
     fn totals(plan: &LoadPlan) -> Result<LoadStats, LoadError> {
-        let meter = Meter::start();
+        let meter = LoadMeter::start();
         run(&failing_client(), plan, &StopSignal::new(), &meter)?;
         Ok(meter.totals())
     }
@@ -262,7 +263,7 @@ mod tests {
 
     #[test]
     fn stopped_load_ends() {
-        let (client, stop, meter) = (failing_client(), StopSignal::new(), Meter::start());
+        let (client, stop, meter) = (failing_client(), StopSignal::new(), LoadMeter::start());
         let endless = LoadPlan { requests: None, ..plan() };
         std::thread::scope(|scope| {
             scope.spawn(|| {

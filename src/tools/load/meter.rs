@@ -96,9 +96,9 @@ pub struct LiveStats {
 
 /// A thread-safe collector of [`LoadStats`], shared by all clients.
 #[derive(Debug)]
-pub struct Meter(Mutex<LoadStats>);
+pub struct LoadMeter(Mutex<LoadStats>);
 
-impl Meter {
+impl LoadMeter {
     /// Starts counting now.
     pub fn start() -> Self {
         Self(Mutex::new(LoadStats::new(clock::now())))
@@ -239,7 +239,7 @@ mod tests {
     use crate::tools::load::request::RequestFailure;
 
     fn sample(
-        meter: &Meter,
+        meter: &LoadMeter,
         at_ms: u64,
         latency_ms: u64,
         outcome: Result<(), RequestFailure>,
@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn seconds_without_requests_are_in_the_timeline() {
-        let meter = Meter::start();
+        let meter = LoadMeter::start();
         meter.record(&sample(&meter, 100, 10, Ok(()), 0));
         meter.record(&sample(&meter, 2500, 20, Ok(()), 1));
         meter.record(&sample(&meter, 2600, 20, failed("down", false), 1));
@@ -287,7 +287,7 @@ mod tests {
 
     #[test]
     fn latency_includes_send_delay_and_service_time_does_not() {
-        let meter = Meter::start();
+        let meter = LoadMeter::start();
         let late = sample(&meter, 1000, 900, Ok(()), 0);
         meter.record(&RequestSample { sent: late.completed - Duration::from_millis(5), ..late });
         let totals = meter.totals();
@@ -302,7 +302,7 @@ mod tests {
 
     #[test]
     fn requests_due_before_the_restart_do_not_count() {
-        let meter = Meter::start();
+        let meter = LoadMeter::start();
         meter.record(&sample(&meter, 300, 10, Ok(()), 0));
         meter.restart(meter.totals().started + Duration::from_secs(2));
         meter.record(&sample(&meter, 5, 10, Ok(()), 0));
@@ -314,7 +314,7 @@ mod tests {
 
     #[test]
     fn unknown_outcome_counts_as_failed_and_as_unknown() {
-        let meter = Meter::start();
+        let meter = LoadMeter::start();
         let unknown = sample(&meter, 5, 1, failed("lost", true), 0);
         meter.record(&RequestSample { verified: Some(false), ..unknown });
         let totals = meter.totals();
@@ -325,7 +325,7 @@ mod tests {
 
     #[test]
     fn late_reports_do_not_lengthen_a_gap() {
-        let meter = Meter::start();
+        let meter = LoadMeter::start();
         for ms in [20, 10, 25] {
             meter.record(&sample(&meter, ms, 0, Ok(()), 0));
         }
@@ -334,7 +334,7 @@ mod tests {
 
     #[test]
     fn only_the_first_few_kinds_of_failure_are_listed() {
-        let meter = Meter::start();
+        let meter = LoadMeter::start();
         for index in 0..100 {
             let cause = failed(&format!("cause {}", index % 20), false);
             meter.record(&sample(&meter, 1, 1, cause, 0));

@@ -15,7 +15,7 @@ pub mod timeline;
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 
-pub use meter::Meter;
+pub use meter::LoadMeter;
 pub use mix::{LoadMode, RequestMix};
 pub use monitor::LeaderMonitor;
 pub use plan::{Corpus, LoadError, LoadPlan, fresh_prefix};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::meter::Meter;
+use super::meter::LoadMeter;
 use crate::api::cluster::ClusterStatus;
 use crate::clock::{self, Instant};
 use crate::tools::client::{Client, StopSignal};
@@ -44,7 +44,7 @@ impl LeaderMonitor {
     }
 
     /// Polls and reports the leader to `meter`. Blocks until `stop` is triggered.
-    pub fn watch(&mut self, client: &Client, meter: &Meter, stop: &StopSignal) {
+    pub fn watch(&mut self, client: &Client, meter: &LoadMeter, stop: &StopSignal) {
         while !stop.wait(POLL_INTERVAL) {
             self.poll(client);
             meter.set_leader(self.leader.clone());
@@ -131,7 +131,7 @@ mod tests {
         let at = |ms| start + Duration::from_millis(ms);
         let mut monitor = LeaderMonitor::default();
         monitor.observe(&[status("n1", "n1", 3)], start);
-        // First the monitor sees the candidacy, and later a report from the old term.
+        // The monitor sees term 4 begin without a leader, and later gets a stale status.
         monitor.observe(&[status("n1", "", 4)], at(100));
         monitor.observe(&[status("n1", "n1", 4)], at(200));
         monitor.observe(&[status("n2", "n1", 3)], at(300));

@@ -90,28 +90,30 @@ impl RequestContext<'_> {
         let output = match (mode, image) {
             (LoadMode::Commit, _) => sample
                 .record(client.commit(first, id))
-                .map(|record| Output::Record(record.stego_sha256)),
+                .map(|record| RequestOutput::Record(record.stego_sha256)),
             (_, Some(input)) => {
-                sample.record(self.extract(first, &input.image)).map(Output::Secret)
+                sample.record(self.extract(first, &input.image)).map(RequestOutput::Secret)
             }
-            (_, None) => sample.record(client.embed_image(first, id, &embed)).map(Output::Image),
+            (_, None) => {
+                sample.record(client.embed_image(first, id, &embed)).map(RequestOutput::Image)
+            }
         };
         let output = match output {
-            Ok(Output::Image(image)) if mode == LoadMode::Roundtrip => {
-                sample.record(self.extract(first + 1, &image)).map(Output::Secret)
+            Ok(RequestOutput::Image(image)) if mode == LoadMode::Roundtrip => {
+                sample.record(self.extract(first + 1, &image)).map(RequestOutput::Secret)
             }
             other => other,
         };
         sample.completed = clock::now();
         let error = match output {
             Err(failure) => return RequestSample { outcome: Err(failure), ..sample },
-            Ok(Output::Secret(actual)) => mismatch(&actual, &secret),
+            Ok(RequestOutput::Secret(actual)) => mismatch(&actual, &secret),
             Ok(_) if !plan.verify => return sample,
-            Ok(Output::Image(image)) => match self.extract(first + 1, &image) {
+            Ok(RequestOutput::Image(image)) => match self.extract(first + 1, &image) {
                 Ok(response) => mismatch(&response.value, &secret),
                 Err(error) => Some(format!("read-back failed: {}", error.last)),
             },
-            Ok(Output::Record(digest)) => match client.record(first + 1, id) {
+            Ok(RequestOutput::Record(digest)) => match client.record(first + 1, id) {
                 Ok(response) if response.value.record.stego_sha256 == digest => None,
                 Ok(response) => {
                     let actual = response.value.record.stego_sha256;
@@ -132,7 +134,7 @@ impl RequestContext<'_> {
 }
 
 /// The result of a successful request.
-enum Output {
+enum RequestOutput {
     Image(Vec<u8>),
     Secret(Vec<u8>),
     Record(Digest),

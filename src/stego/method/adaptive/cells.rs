@@ -8,8 +8,8 @@
 use super::lanes::LANES;
 use crate::stego::payload::keys::{Key, Keystream};
 
-/// 32 adjacent carriers, of which lane `l` gets number `(l + rotation) % 32`. Without the rotation,
-/// each lane would be limited to certain image columns.
+/// A group of 32 adjacent carriers, one per SIMD lane. Lane `l` uses carrier `(l + rotation) % 32`
+/// of the group. Without the rotation, each lane would be limited to certain image columns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CarrierCell {
     index: u32,
@@ -17,7 +17,7 @@ pub(crate) struct CarrierCell {
 }
 
 impl CarrierCell {
-    /// Returns the carrier of a lane.
+    /// Returns the index of the carrier that `lane` uses in this cell.
     pub fn carrier(self, lane: usize) -> u32 {
         self.index * LANES as u32 + ((lane + usize::from(self.rotation)) % LANES) as u32
     }

@@ -19,8 +19,8 @@ const RADIUS: usize = 7;
 const WINDOW: usize = 2 * RADIUS + 1;
 /// The fixed-point scale of the inverted residuals.
 const ONE: f32 = (1 << 20) as f32;
-/// Replaces `1 / 0` in flat areas, where any change is detectable. A whole window of this value
-/// still fits into 32 bits.
+/// Replaces `1 / 0` in flat areas, where any change is detectable. Small enough that its sum over a
+/// 15x15 window fits in 32 bits.
 const FLAT: u32 = 1 << 23;
 /// The sum of inverses is shifted right by this many bits to get a cost.
 const SHIFT: u32 = 12;
@@ -124,7 +124,7 @@ impl SlidingWindow {
         }
     }
 
-    /// Adds row `y` to the window, at `slot`.
+    /// Adds image row `y` to the window. `slot` selects the row buffer to store it in.
     #[inline(always)]
     fn add_row(&mut self, samples: &[u8], y: usize, slot: usize) {
         let (row, colours) = (self.row, self.colours);

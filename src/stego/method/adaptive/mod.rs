@@ -29,16 +29,17 @@ use super::lsb::CarrierRegion;
 use crate::stego::payload::envelope::{Ciphertext, HEAD_BYTES, Nonce};
 use crate::stego::payload::keys::{Keystream, MasterKey};
 
-/// Bytes of a row: one bit for each lane.
+/// Payload bytes per row. A row is 32 payload bits, one for each of the parallel trellises.
 const ROW_BYTES: usize = LANES / 8;
 const HEAD_ROWS: usize = HEAD_BYTES / ROW_BYTES;
-/// The minimum number of cells per row. With one, the encoder could not choose what to change.
+/// The minimum number of carriers per payload bit. With only one, the encoder could not choose
+/// which carrier to change.
 const WIDTH_MIN: usize = 2;
-/// The maximum number of cells per row of the envelope's head (see [`HEAD_BYTES`]). Small images
-/// use fewer, so that the head takes about an eighth of all cells.
+/// The maximum number of carriers per bit of the payload's header. Small images use fewer, so that
+/// the header takes about an eighth of all carriers.
 const HEAD_WIDTH_MAX: usize = 32;
-/// The maximum number of rows per trellis. More would overflow the CPU cache. Fewer would add
-/// distortion, because the last rows of a trellis are coded less efficiently.
+/// The maximum number of message bits per trellis. More would overflow the CPU cache. Fewer would
+/// add distortion, because the last bits of a trellis are coded less efficiently.
 const GROUP_ROWS_MAX: usize = 128;
 
 /// The encoder's trade-off between speed and distortion.
@@ -51,8 +52,8 @@ pub(crate) enum SearchEffort {
 }
 
 impl SearchEffort {
-    /// Returns how many columns to search per message bit. The search skips the most expensive
-    /// columns beyond that number, which would rarely flip.
+    /// Returns how many parity-check columns the Viterbi search considers per message bit. Only the
+    /// cheapest are kept, because expensive ones would rarely be flipped.
     const fn width_max(self) -> usize {
         match self {
             Self::Fast => 4,
@@ -64,7 +65,7 @@ impl SearchEffort {
 /// The cost of a wet carrier, that is, one that must not change.
 pub(crate) const WET_COST: u16 = u16::MAX;
 
-/// How the cells of an image are divided between head and body.
+/// How an image's cells (groups of 32 carriers) are divided between the payload's head and body.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CellLayout {
     head_width: usize,
@@ -72,7 +73,7 @@ pub(crate) struct CellLayout {
 }
 
 impl CellLayout {
-    /// Computes the layout, or returns `None` if the head does not fit.
+    /// Computes the layout, or returns `None` if the payload's header does not fit.
     pub fn new(carriers: u32) -> Option<Self> {
         let cells = carriers as usize / LANES;
         let head_width = (cells / (8 * HEAD_ROWS)).clamp(WIDTH_MIN, HEAD_WIDTH_MAX);
@@ -85,13 +86,13 @@ impl CellLayout {
         (self.body_cells / WIDTH_MIN * ROW_BYTES) as u64
     }
 
-    /// Returns the number of cells of each row of the head.
+    /// Returns the number of cells for each row (32 bits) of the payload's header.
     fn head_rows(&self) -> Vec<usize> {
         vec![self.head_width; HEAD_ROWS]
     }
 
-    /// Returns the number of cells of each row of a body. All cells are used, as evenly as
-    /// possible.
+    /// Returns the number of cells for each row (32 bits) of a body of `bytes` bytes. The cells are
+    /// divided as evenly as possible.
     fn body_rows(&self, bytes: usize) -> Vec<usize> {
         let rows = bytes.div_ceil(ROW_BYTES);
         let start = |row: usize| (row as u64 * self.body_cells as u64 / rows as u64) as usize;
@@ -99,7 +100,8 @@ impl CellLayout {
     }
 }
 
-/// Returns the number of columns in each row. Cell `i` of a row uses column `i % WIDTH_MAX`.
+/// Returns the number of parity-check columns for each row (32 payload bits). Cell `i` of a row
+/// uses column `i % WIDTH_MAX`.
 fn row_widths(row_cells: &[usize]) -> Vec<u8> {
     row_cells.iter().map(|&count| count.min(WIDTH_MAX) as u8).collect()
 }
@@ -114,7 +116,7 @@ fn groups(rows: usize) -> impl Iterator<Item = std::ops::Range<usize>> {
     (0..count).map(move |group| group * rows / count..(group + 1) * rows / count)
 }
 
-/// The head's cells, and the shuffle that yields the body's cells.
+/// The cells that hold the payload's header, and the shuffle from which the body's cells are drawn.
 struct CellOrder {
     shuffle: CellShuffle,
     head: Vec<CarrierCell>,
@@ -161,7 +163,7 @@ pub(crate) fn write(
 }
 
 /// Returns the changes that embed `ciphertext`, as `(carrier, is_increment)`, or `None` if too many
-/// carriers are wet. `lsbs` and `costs` have one value per carrier.
+/// carriers are wet (must not change). `lsbs` and `costs` have one value per carrier.
 ///
 /// # Panics
 /// If there are too few carriers. Callers check the capacity first.
@@ -195,14 +197,14 @@ struct CostScale {
 }
 
 impl CostScale {
-    /// The number of steps for the cost at quantile `1 / (2 * inverse_rate)`. That quantile is
-    /// about the fraction of carriers that change.
+    /// Costs are scaled so that their quantile `1 / (2 * inverse_rate)` maps to this value. Roughly
+    /// that fraction of the carriers gets changed.
     const QUANTILE_STEPS: u32 = 8;
     /// The approximate sample size for estimating the quantile.
     const SAMPLES: usize = 4096;
 
-    /// Fits the scale to `inverse_rate` carriers per payload bit. Costs saturate at [`COST_MAX`]
-    /// steps, because such carriers change only as a last resort.
+    /// Chooses the scale for `inverse_rate` carriers per payload bit. Scaled costs are clamped to
+    /// [`COST_MAX`], which loses little because expensive carriers rarely change.
     fn new(costs: &[u16], inverse_rate: usize) -> Self {
         // Use a stride coprime to 20, so that all 20 DCT modes of a JPEG are sampled equally.
         let step = (costs.len() / Self::SAMPLES) | 1;
@@ -216,11 +218,12 @@ impl CostScale {
         Self { factor: (Self::QUANTILE_STEPS << 16) / u32::from(quantile.max(1)) }
     }
 
-    /// Returns `steps << 1 | lsb` for each carrier. The search reads both in random order, so one
-    /// array is faster than two. Must be inlined to use the caller's instruction set.
+    /// Packs each carrier's quantised cost and LSB into one byte, `cost << 1 | lsb`. Random access
+    /// to one array is faster than to two. Must be inlined to use the caller's instruction set.
     #[inline(always)]
     fn values(self, lsbs: &[u8], costs: &[u16]) -> Vec<u8> {
-        // Higher costs also give `COST_MAX` steps. The limit keeps the product within 32 bits.
+        // Clamp costs to `max`, so that `cost * factor` fits in 32 bits. Higher costs would map to
+        // `COST_MAX` anyway.
         let max = (u32::from(COST_MAX + 1) << 16).div_ceil(self.factor);
         let value = |(&lsb, &cost): (&u8, &u16)| {
             let steps = (u32::from(cost).min(max) * self.factor) >> 16;
@@ -315,8 +318,7 @@ impl StcEncoder {
             let allowed = costs.as_flattened_mut().iter_mut().filter(|cost| **cost != WET);
             allowed.for_each(|cost| *cost = 1);
         }
-        // Too many carriers are wet. Otherwise the retry always succeeds, because each message bit
-        // has at least two columns.
+        // The retry with uniform costs fails only if too many carriers are wet (must not change).
         None
     }
 
@@ -412,7 +414,8 @@ pub(crate) struct StcDecoder<'a> {
 }
 
 impl<'a> StcDecoder<'a> {
-    /// Creates a decoder from the low byte of each carrier. Returns `None` if a head cannot fit.
+    /// Creates a decoder from the low byte of each carrier. Returns `None` if there are too few
+    /// carriers for a payload header.
     pub fn new(lsbs: Cow<'a, [u8]>, master: &MasterKey) -> Option<Self> {
         let carriers = u32::try_from(lsbs.len()).ok()?;
         let layout = CellLayout::new(carriers)?;
@@ -420,7 +423,7 @@ impl<'a> StcDecoder<'a> {
         Some(Self { lsbs, layout, order })
     }
 
-    /// Reads the candidate head, without authenticating it.
+    /// Reads the bytes where a payload's header would be, without authenticating them.
     pub fn head(&self) -> [u8; HEAD_BYTES] {
         let mut head = [0; HEAD_BYTES];
         head.copy_from_slice(&self.read(&self.layout.head_rows(), &self.order.head));
@@ -469,10 +472,10 @@ mod tests {
     use crate::record::Method;
     use crate::stego::method::lsb::Bits;
     use crate::stego::payload::compress::PackFlags;
-    use crate::stego::payload::envelope::{self, Descriptor, TAG_BYTES};
+    use crate::stego::payload::envelope::{self, PayloadDescriptor, TAG_BYTES};
 
     fn ciphertext(bytes: usize) -> Ciphertext {
-        let descriptor = Descriptor {
+        let descriptor = PayloadDescriptor {
             flags: PackFlags::default(),
             method: Method::Jpeg,
             bits: Bits::ONE,

@@ -17,14 +17,15 @@ use super::lanes::{LANES, LaneOps, Lanes, PortableOps};
 const HEIGHT: usize = 8;
 const STATES: usize = 1 << HEIGHT;
 const HALF: usize = STATES / 2;
-/// Number of columns whose decisions share a byte.
+/// Columns per block. The flip decisions of a block are packed into one byte per state and lane.
 const BLOCK: usize = 8;
 
 /// The maximum submatrix width, in columns per message bit.
 pub(crate) const WIDTH_MAX: usize = 64;
 
-/// The weight of an unreachable state. A path that saturates at this weight is lost too. That is
-/// rare, because weights are renormalised after each message bit.
+/// The path weight of an unreachable state. A valid path whose weight saturates at this value is
+/// also treated as unreachable. That is rare, because weights are renormalised after each message
+/// bit.
 const UNREACHABLE: u8 = u8::MAX;
 
 /// The highest cost of a column that may flip.
@@ -270,7 +271,8 @@ fn one_column<E: LaneOps>(
 ) {
     let (low, high) = halves(weights);
     let (low_flips, high_flips) = halves(decisions);
-    // All columns have the highest bit set, so a state and its partner are in different halves.
+    // Every code has its highest bit set, so `state` and `state ^ code` are in different halves of
+    // the state array.
     let partner = usize::from(code) % HALF;
     for state in 0..HALF {
         let other = (state ^ partner) % HALF;
@@ -283,8 +285,8 @@ fn one_column<E: LaneOps>(
     }
 }
 
-/// Processes two columns in one radix-4 step. `FIRST` marks the first pair of a block, which
-/// overwrites stale decisions.
+/// Processes two columns in one radix-4 step. `FIRST` is true for the first two columns of a block.
+/// Their decisions overwrite the buffer's old contents.
 #[inline(always)]
 fn two_columns<E: LaneOps, const FIRST: bool>(
     ops: E,

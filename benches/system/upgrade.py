@@ -47,7 +47,7 @@ def wait_for_new_format(cluster, started):
     deadline = time.monotonic() + 30
     while time.monotonic() < deadline:
         found = set(formats(cluster).values())
-        if len(found) == 1 and found != {1}:
+        if len(found) == 1 and found != {2}:
             before = found.pop()
             break
         time.sleep(0.1)
@@ -66,7 +66,7 @@ def check_downgrade_rejected(cluster, old, new, started):
                f"--raft-listen=127.0.0.1:{node.raft_port}", f"--peers={cluster.peers}"]
     result = subprocess.run(command, capture_output=True, text=True, timeout=30)
     last_line = (result.stderr + result.stdout).strip().splitlines()[-1]
-    if result.returncode == 0 or "format 2" not in last_line:
+    if result.returncode == 0 or "format 3" not in last_line:
         raise SystemExit(f"the old build accepted the upgraded directory: {result.returncode} {last_line}")
     if hash_directory(node.data_dir) != before:
         raise SystemExit("the old build changed the directory that it rejected")

@@ -76,6 +76,12 @@ pub enum DataDirError {
     )]
     NewerFormat { path: PathBuf, found: u32 },
     #[error(
+        "data directory {} has format {found}, and this build needs at least {FORMAT_OLDEST}; \
+         nothing was changed. Run the build that wrote it, or choose another --data-dir",
+        path.display()
+    )]
+    OlderFormat { path: PathBuf, found: u32 },
+    #[error(
         "data directory {} belongs to {owner}, this node is {node}; correct --id or --data-dir",
         path.display()
     )]
@@ -131,7 +137,7 @@ impl DataDir {
     /// Opens and locks the data directory of `node`, and creates it if needed. Blocks on the disk.
     ///
     /// # Errors
-    /// The directory is locked, corrupt, unwritable or full, has a newer format, or belongs to
+    /// The directory is locked, corrupt, unwritable or full, has another format, or belongs to
     /// another node or application.
     pub fn open(path: &Path, node: &NodeName) -> Result<Self> {
         let this = Self::open_allow_corrupt(path, node)?;
@@ -216,7 +222,7 @@ impl DataDir {
     /// if there is no such file.
     ///
     /// # Errors
-    /// The file has a newer format, is corrupt, or cannot be read.
+    /// The file has another format, is corrupt, or cannot be read.
     pub fn peek(path: &Path) -> Result<Option<Identity>> {
         let json = load_value(&path.join(IDENTITY_FILE))?;
         json.map(|json| parse_identity(path, json)).transpose()
@@ -319,7 +325,11 @@ fn parse_identity(path: &Path, json: Value) -> Result<Identity> {
     {
         return Err(DataDirError::NewerFormat { path: path.to_owned(), found: format });
     }
-    decode_json(&path.join(IDENTITY_FILE), json)
+    let identity: Identity = decode_json(&path.join(IDENTITY_FILE), json)?;
+    if identity.format < FORMAT_OLDEST {
+        return Err(DataDirError::OlderFormat { path: path.to_owned(), found: identity.format });
+    }
+    Ok(identity)
 }
 
 fn load_value(path: &Path) -> Result<Option<Value>> {
@@ -451,9 +461,11 @@ mod tests {
             cluster_uuid: None,
             raft_id: None,
         };
+        let older = Identity { format: 1, node: name("n1"), ..other.clone() };
         let table = [
+            (checksummed(serde_json::to_value(older).unwrap()), "has format 1, and this build"),
             (checksummed(serde_json::to_value(other).unwrap()), "belongs to n2, this node is n1"),
-            (r#"{"format":3,"new":[],"crc32":9}"#.to_owned(), "has format 3, and stegcluster "),
+            (r#"{"format":9,"new":[],"crc32":9}"#.to_owned(), "has format 9, and stegcluster "),
             (
                 r#"{"format":1,"node":"n1"}"#.to_owned(),
                 "identity.json is corrupt: its checksum is missing",

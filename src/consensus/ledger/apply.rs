@@ -32,8 +32,8 @@ pub struct LedgerState {
     /// Members that an operator removed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub retired: BTreeSet<RaftId>,
-    /// The cluster's data format version, which every member supports. Version 1 did not store this
-    /// field, so 0 means 1.
+    /// The cluster's data format version, which every member supports. 0 until the first
+    /// upgrade.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub version: u32,
     /// New watermarks use the first key. The others come from restored backups, or from nodes that

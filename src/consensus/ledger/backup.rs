@@ -13,6 +13,8 @@ pub enum BackupError {
     Io(#[from] io::Error),
     #[error("not a ledger backup: {0}")]
     NotABackup(String),
+    #[error("it has format {found}, not {FORMAT}; use the version of stegcluster that wrote it")]
+    UnsupportedFormat { found: u64 },
     #[error("line {line} is not a record: {cause}")]
     InvalidRecord { line: u64, cause: serde_json::Error },
     #[error("it is truncated: the final checksum line is missing")]
@@ -50,10 +52,12 @@ pub fn read(
     let mut line = Vec::new();
     reader.read_until(b'\n', &mut line)?;
     let invalid = |error: serde_json::Error| BackupError::NotABackup(error.to_string());
-    let header: ExportHeader = serde_json::from_slice(&line).map_err(invalid)?;
-    if header.format != FORMAT {
-        return Err(BackupError::NotABackup("its format is not supported".to_owned()));
+    // Check the format first: the header of another format may have other fields.
+    let header: serde_json::Value = serde_json::from_slice(&line).map_err(invalid)?;
+    if let Some(found) = header["format"].as_u64().filter(|format| *format != u64::from(FORMAT)) {
+        return Err(BackupError::UnsupportedFormat { found });
     }
+    let header: ExportHeader = serde_json::from_slice(&line).map_err(invalid)?;
     let mut head = ChainHead::default();
     loop {
         crc.update(&line);
@@ -129,6 +133,12 @@ mod tests {
         changed[digit] = b'4';
         assert!(matches!(check(&changed), Err(BackupError::Corrupt)));
         assert!(matches!(check(b"hello\n"), Err(BackupError::NotABackup(_))));
+    }
+
+    #[test]
+    fn other_format_is_rejected_by_its_number() {
+        let result = read(&mut &b"{\"format\":1,\"mark_keys\":[]}\n"[..], &mut |_, _| Ok(()));
+        assert!(matches!(result, Err(BackupError::UnsupportedFormat { found: 1 })));
     }
 
     #[test]

@@ -32,8 +32,7 @@ pub enum Command {
     #[display("retire member {raft_id}")]
     Retire { raft_id: RaftId },
     /// Raise the cluster's data format version. Propose this only after every member has reported
-    /// support for the version: an older build may be unable to apply the entry. Added in version
-    /// 2.
+    /// support for the version: an older build may be unable to apply the entry.
     #[display("upgrade the cluster to version {version}")]
     Upgrade { version: u32 },
     /// Add a watermark key. New watermarks use the ledger's first key.

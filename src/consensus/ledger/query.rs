@@ -94,7 +94,7 @@ impl Ledger {
     /// # Errors
     /// The store failed.
     pub fn version(&self) -> Result<u32, StoreError> {
-        self.read(|_, state| Ok(state.version.max(1)))
+        self.read(|_, state| Ok(state.version.max(crate::ident::FORMAT_OLDEST)))
     }
 
     /// Returns the Raft ids assigned since bootstrap, with their node names, and the retired ids.

@@ -278,17 +278,17 @@ mod tests {
 
     #[test]
     fn wire_format_is_negotiated_per_peer() {
-        let n1 = LocalPeer::with_format("n1".parse().unwrap(), 2);
-        assert_eq!([None, Some(1), Some(2), Some(9)].map(|t| n1.format_for(t)), [1, 1, 2, 2]);
-        n1.require_format(2);
-        assert_eq!([None, Some(1), Some(2)].map(|theirs| n1.format_for(theirs)), [2, 2, 2]);
-        let old = LocalPeer::with_format("n1".parse().unwrap(), 1);
-        assert_eq!(old.format_for(Some(2)), 1);
+        let n1 = LocalPeer::with_format("n1".parse().unwrap(), 3);
+        assert_eq!([None, Some(2), Some(3), Some(9)].map(|t| n1.format_for(t)), [2, 2, 3, 3]);
+        n1.require_format(3);
+        assert_eq!([None, Some(2), Some(3)].map(|theirs| n1.format_for(theirs)), [3, 3, 3]);
+        let old = LocalPeer::with_format("n1".parse().unwrap(), 2);
+        assert_eq!(old.format_for(Some(3)), 2);
         let mut headers = HeaderMap::new();
         old.announce(&mut headers);
-        assert_eq!(newest_format(&headers), 1);
-        n1.announce(&mut headers);
         assert_eq!(newest_format(&headers), 2);
+        n1.announce(&mut headers);
+        assert_eq!(newest_format(&headers), 3);
     }
 
     #[test]

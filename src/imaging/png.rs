@@ -1,6 +1,6 @@
 //! Writes PNG files with the `png` crate. The same input always gives the same bytes.
 //!
-//! With [`Filter::Adaptive`], the output is identical to the `image` crate's default, so the file
+//! With [`Filter::Adaptive`], the output is identical to the `image` crate's, so the file
 //! structure does not identify stegcluster. [`DeflatedTail`] is faster, but identifiable.
 
 use bytes::Bytes;
@@ -23,12 +23,27 @@ pub(crate) fn encode_with<'a>(
     filter: Filter,
     chunks: impl IntoIterator<Item = Chunk<'a>>,
 ) -> Bytes {
-    write(image.shape, filter, chunks, |writer| writer.write_image_data(&image.raster))
+    write(image.shape, filter, compression_for(image), chunks, |writer| {
+        writer.write_image_data(&image.raster)
+    })
+}
+
+/// Chooses the compression level. The fast level finds no repeated patterns, which costs little in
+/// photos but multiplies the size of screenshots and charts. In those, most pixels equal their left
+/// neighbour.
+fn compression_for(image: &Image) -> Compression {
+    /// A prime, so that the sample does not follow the rows or the blocks of the image.
+    const SAMPLE_STEP: usize = 251;
+    let pixel_bytes = image.shape.row_bytes() / image.shape.width as usize;
+    let pairs = image.raster.chunks_exact(2 * pixel_bytes).step_by(SAMPLE_STEP);
+    let equal = pairs.clone().filter(|pair| pair[..pixel_bytes] == pair[pixel_bytes..]).count();
+    if 2 * equal > pairs.len() { Compression::Balanced } else { Compression::Fast }
 }
 
 fn write<'a>(
     shape: Shape,
     filter: Filter,
+    compression: Compression,
     chunks: impl IntoIterator<Item = Chunk<'a>>,
     write_samples: impl FnOnce(&mut Writer<&mut Vec<u8>>) -> Result<(), EncodingError>,
 ) -> Bytes {
@@ -43,7 +58,7 @@ fn write<'a>(
         (_, true) => ColorType::Rgba,
     });
     encoder.set_depth(if shape.sample_bytes == 2 { BitDepth::Sixteen } else { BitDepth::Eight });
-    encoder.set_compression(Compression::Fast);
+    encoder.set_compression(compression);
     encoder.set_filter(filter);
     let written = encoder.write_header().and_then(|mut writer| {
         for chunk in chunks {
@@ -71,7 +86,9 @@ impl DeflatedTail {
         let shape = Shape { height: image.shape.height - top_rows, ..image.shape };
         let rows = &image.raster[top_rows as usize * shape.row_bytes()..];
         // Use the `Sub` filter, which ignores the previous row, because the top rows will change.
-        let file = write(shape, Filter::Sub, [], |writer| writer.write_image_data(rows));
+        let file = write(shape, Filter::Sub, compression_for(image), [], |writer| {
+            writer.write_image_data(rows)
+        });
         // Strip the signature, `IHDR`, the framing of the only `IDAT`, and `IEND`.
         Self { shape: image.shape, zlib: file.slice(41..file.len() - 16) }
     }
@@ -97,7 +114,7 @@ impl DeflatedTail {
         let tail_bytes = (row_bytes + 1) * self.shape.height as usize - scanlines.len();
         let sums = [simd_adler32::adler32(&&scanlines[..]), u32::from_be_bytes(*tail_sum)];
         let sum = combine_adler32(sums, tail_bytes as u64).to_be_bytes();
-        write(self.shape, Filter::Sub, chunks, |writer| {
+        write(self.shape, Filter::Sub, Compression::Fast, chunks, |writer| {
             [&start, blocks, &sum].iter().try_for_each(|part| writer.write_chunk(IDAT, part))
         })
     }

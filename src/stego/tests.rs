@@ -645,6 +645,33 @@ fn encrypted_stego_png_matches_the_image_crate_output() {
 }
 
 #[test]
+fn text_on_a_flat_background_stays_small() {
+    use image::codecs::png::{CompressionType, FilterType, PngEncoder};
+
+    let mut page = image(400, 300, 3, false, 1);
+    let glyph = noise(1, 15);
+    for cell in page.raster.chunks_exact_mut(48) {
+        cell.fill(255);
+        cell[..15].copy_from_slice(&glyph);
+    }
+    page.raster.chunks_exact_mut(1200).step_by(2).for_each(|row| row.fill(255));
+    let (cover, passphrase) = (file(&page), phrase("correct horse"));
+    for passphrase in [None, Some(&passphrase)] {
+        let ours = embed(&EmbedParams { passphrase, ..params(&cover, b"x", 1) }).unwrap().png;
+        assert!(ours.len() < page.raster.len() / 20, "{} bytes", ours.len());
+        assert_eq!(extract(&ours, passphrase).unwrap(), b"x");
+        let mut theirs = Vec::new();
+        let encoder = PngEncoder::new_with_quality(
+            &mut theirs,
+            CompressionType::Default,
+            FilterType::Adaptive,
+        );
+        image::load_from_memory(&ours).unwrap().write_with_encoder(encoder).unwrap();
+        assert!(passphrase.is_none() || ours == theirs);
+    }
+}
+
+#[test]
 fn truncated_png_is_rejected() {
     let cover = file(&image(31, 17, 3, false, 1));
     let secret = noise(2, 120);

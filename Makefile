@@ -51,8 +51,8 @@ drill-all: $(STEGCLUSTER) ## Inject each fault 5 times, with 3 and 5 nodes; repo
 $(TARGET_DIR)/release/stegcluster:
 	$(MAKE) build
 
-# The modules of tests/cluster that `make test` runs. `make test-slow` runs all others.
-MAIN_CLUSTER_TESTS := bootstrap:: failover:: leader_transfer:: single_node:: solo:: stego:: tokens:: watermarks::
+# The tests in tests/cluster that `make test` runs. `make test-slow` runs all others.
+MAIN_CLUSTER_TESTS := bootstrap:: failover:: leader_transfer:: single_node:: solo::both_sides stego:: tokens:: watermarks::
 
 test: setup ## Run the everyday tests: units, commands, real clusters, 50 simulated clusters
 	@./tests/python.sh $(TARGET_DIR)/tmp/reader tests/it/reader.txt || echo 'docs/read_stego.py will not be tested'

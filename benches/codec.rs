@@ -18,7 +18,7 @@ use stegcluster::api::codec::OutputFormat;
 use stegcluster::clock;
 use stegcluster::imaging::cache::CoverCache;
 use stegcluster::imaging::decode::CoverFile;
-use stegcluster::imaging::metadata::Metadata;
+use stegcluster::imaging::metadata::MetadataPolicy;
 use stegcluster::imaging::synthetic::dataset;
 use stegcluster::record::Method;
 use stegcluster::stego::{Codec, EmbedParams, Passphrase, capacity};
@@ -59,7 +59,7 @@ fn params<'a>(cover: CoverFile<'a>, secret: &'a [u8]) -> EmbedParams<'a> {
         format: OutputFormat::Auto,
         bits: None,
         seed: b"bench",
-        metadata: Metadata::Drop,
+        metadata: MetadataPolicy::Drop,
         is_common: false,
         name: None,
     }

@@ -5,7 +5,7 @@ use crate::imaging::decode::{Image, Shape};
 use crate::imaging::png;
 use crate::record::Method;
 use crate::stego::capacity::{Capacity, EmbedPlan};
-use crate::stego::method::lsb::{Bits, PixelLayout};
+use crate::stego::method::lsb::{BitsPerSample, PixelLayout};
 use crate::stego::payload::compress::PackFlags;
 use crate::stego::payload::envelope::{self, PayloadDescriptor, HEAD_BYTES, TAG_BYTES};
 use crate::stego::payload::header::PlainHeader;
@@ -31,10 +31,10 @@ pub fn payload(input: &[u8]) {
     let raster_bytes = shape.row_bytes() * shape.height as usize;
     let raster: Vec<u8> = samples.iter().copied().cycle().take(raster_bytes).collect();
     let cover = Image { shape, raster };
-    let bits = Bits::new(mode >> 2 & 3 | 1).expect("1 and 3 are valid");
+    let bits = BitsPerSample::new(mode >> 2 & 3 | 1).expect("1 and 3 are valid");
     let method =
         [Method::Lsb, Method::Lsb, Method::Spread, Method::Adaptive][usize::from(mode & 3)];
-    let bits = if method == Method::Lsb { bits } else { Bits::ONE };
+    let bits = if method == Method::Lsb { bits } else { BitsPerSample::ONE };
     let flags = PackFlags { compressed: mode & 16 != 0, named: mode & 64 != 0 };
     let claimed_bytes = u32::from_be_bytes([s0, s1, s2, s3]);
 
@@ -44,7 +44,7 @@ pub fn payload(input: &[u8]) {
         let carriers = shape.carriers() as usize;
         let mut cover = cover;
         let fitting = &bytes[..bytes.len().min(carriers / 8)];
-        PixelLayout::new(&shape).write(&mut cover.raster, 0, Bits::ONE, fitting);
+        PixelLayout::new(&shape).write(&mut cover.raster, 0, BitsPerSample::ONE, fitting);
         cover
     } else {
         let plan = EmbedPlan { method, bits, encrypted: true };

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use crate::api::cluster::{MembersRequest, TransferRequest};
 use crate::auth::CertNames;
 use crate::consensus::bootstrap::message::{
-    AcceptRequest, Ballot, BootstrapConfig, Hello, JoinRequest, JoinResponse, PaxosVote,
+    AcceptRequest, Ballot, BootstrapConfig, HelloResponse, JoinRequest, JoinResponse, PaxosVote,
 };
 use crate::consensus::ledger::{Command, Outcome};
 use crate::consensus::raft::types::{SnapshotHeader, TypeConfig};
@@ -54,7 +54,7 @@ pub fn message(input: &[u8]) {
     round_trip::<Record>(body);
     round_trip::<Command>(body);
     round_trip::<Outcome>(body);
-    round_trip::<Hello>(body);
+    round_trip::<HelloResponse>(body);
     round_trip::<Ballot>(body);
     round_trip::<AcceptRequest>(body);
     round_trip::<PaxosVote>(body);

@@ -3,7 +3,7 @@
 use crate::api::codec::OutputFormat;
 use crate::imaging::cache::CoverCache;
 use crate::imaging::decode::{CoverFile, Image, ImageFile, RowReader, Shape};
-use crate::imaging::metadata::Metadata;
+use crate::imaging::metadata::MetadataPolicy;
 use crate::imaging::png::DeflatedTail;
 use crate::record::Method;
 use crate::stego::{Codec, EmbedParams};
@@ -40,7 +40,7 @@ pub fn decode(file: &[u8]) {
         format: OutputFormat::Auto,
         bits: Some(1),
         seed: b"seed",
-        metadata: Metadata::Keep,
+        metadata: MetadataPolicy::Keep,
         is_common: false,
         name: None,
     };

@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 ///
 /// The estimators assume LSB replacement, which changes about half of the samples that it uses.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct Estimate {
+pub struct RateEstimate {
     /// The mean of `channels`.
     pub rate: f64,
     /// The rate of each channel: red, green, blue, or a single grey.
@@ -17,13 +17,13 @@ pub struct Estimate {
 
 /// The results of all estimators for one image.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct Estimates {
+pub struct RateEstimates {
     /// Sample pair analysis (Dumitrescu, Wu, Wang 2003).
-    pub sample_pairs: Estimate,
+    pub sample_pairs: RateEstimate,
     /// RS analysis (Fridrich, Goljan, Du 2001).
-    pub rs: Estimate,
+    pub rs: RateEstimate,
     /// Weighted stego image (Fridrich, Goljan 2004; Ker, Böhme 2008).
-    pub ws: Estimate,
+    pub ws: RateEstimate,
     /// The standard error of `ws.rate`, estimated from the image itself. It is 1 if the image has
     /// no usable samples.
     #[schema(minimum = 0, maximum = 1)]
@@ -67,12 +67,12 @@ pub struct Analysis {
     pub bits_per_sample: u8,
     /// True if the file is not a JPEG, but its samples were decoded from one.
     pub was_jpeg: bool,
-    pub estimates: Estimates,
+    pub estimates: RateEstimates,
 }
 
 /// The changes that an embed made to its cover, and whether they can be detected.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct Quality {
+pub struct StegoQuality {
     /// Colour samples that differ between cover and stego image.
     pub changed_samples: u64,
     /// `changed_samples` divided by the number of colour samples.
@@ -86,9 +86,9 @@ pub struct Quality {
     #[schema(minimum = 0)]
     pub bits_per_pixel: f64,
     /// Estimates for the cover.
-    pub before: Estimates,
+    pub before: RateEstimates,
     /// Estimates for the stego image.
-    pub after: Estimates,
+    pub after: RateEstimates,
     /// Human-readable advice.
     pub advice: Vec<String>,
 }

@@ -31,7 +31,7 @@ display_as_json!(Role);
 /// - `faulted`: Isolated or paused by `/admin/fail`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum Mode {
+pub enum NodeMode {
     Normal,
     #[default]
     Forming,
@@ -40,7 +40,7 @@ pub enum Mode {
     Faulted,
 }
 
-display_as_json!(Mode);
+display_as_json!(NodeMode);
 
 /// Response to `GET /cluster/status`: the state of all nodes, as one node sees it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -116,7 +116,7 @@ pub struct NodeStatus {
     pub responds: bool,
     /// The node responds, its disk works, and it has not stopped replicating.
     pub healthy: bool,
-    pub mode: Mode,
+    pub mode: NodeMode,
     pub voter: bool,
     pub term: u64,
     /// Name of the leader that this node follows.
@@ -141,7 +141,7 @@ pub struct NodeStatus {
     /// The last entry of the node's log.
     pub last_log: LogPosition,
     /// If the node has no quorum: which voters last denied it a vote or a pre-vote, and why.
-    pub denied: Vec<Denial>,
+    pub denied: Vec<VoteDenial>,
     /// Only on the leader: milliseconds since a quorum last acknowledged it.
     #[schema(required)]
     pub quorum_ack_ms: Option<f64>,
@@ -154,7 +154,7 @@ pub struct NodeStatus {
     pub write_age_ms: Option<f64>,
     /// The node's self-reported health. Null before the first contact.
     #[schema(required)]
-    pub condition: Option<Condition>,
+    pub condition: Option<NodeCondition>,
     /// True while the node is transferring leadership.
     pub transferring: bool,
     /// Whether this node's failure detector considers the leader alive.
@@ -182,7 +182,7 @@ pub struct NodeStatus {
 
 /// A node's own health.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub enum Condition {
+pub enum NodeCondition {
     #[default]
     #[serde(rename = "healthy")]
     Healthy,
@@ -211,7 +211,7 @@ pub enum Condition {
     CorruptDisk,
 }
 
-display_as_json!(Condition);
+display_as_json!(NodeCondition);
 
 /// The state of the leader according to a follower's failure detector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -243,7 +243,7 @@ display_as_json!(LeaderState);
 
 /// A vote request that was not granted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Denial {
+pub struct VoteDenial {
     /// The voter.
     pub by: NodeName,
     /// The term of the election.
@@ -268,7 +268,7 @@ pub enum DenialReason {
     NoResponse,
 }
 
-impl std::fmt::Display for Denial {
+impl std::fmt::Display for VoteDenial {
     /// Writes only the verb of a message such as "n1 denied n2" or "n1 gave no vote to n2".
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.pad(if self.reason == DenialReason::NoResponse { "gave no vote to" } else { "denied" })
@@ -296,7 +296,7 @@ impl NodeStatus {
             role: Role::Unknown,
             responds: false,
             healthy: false,
-            mode: Mode::Forming,
+            mode: NodeMode::Forming,
             voter: false,
             term: 0,
             leader: None,

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::analysis::Quality;
+use super::analysis::StegoQuality;
 use crate::ident::{NodeName, RecordId, display_as_json};
 use crate::record::{Digest, Durability, Method, Record, WatermarkId};
 
@@ -142,7 +142,7 @@ pub struct EmbedResponse {
     pub replayed: bool,
     /// Present if a quality report was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub quality: Option<Quality>,
+    pub quality: Option<StegoQuality>,
 }
 
 /// Response to `POST /api/extract`.

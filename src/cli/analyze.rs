@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 
 use super::{exit, files, output};
-use crate::api::analysis::{Analysis, Estimates, Verdict};
+use crate::api::analysis::{Analysis, RateEstimates, Verdict};
 use crate::steganalysis;
 
 /// Run steganalysis on images, and estimate their LSB payload
@@ -92,7 +92,7 @@ fn row(result: &FileAnalysis) -> Vec<String> {
 }
 
 /// Returns `cells` followed by the estimates.
-pub(super) fn estimates_row(mut cells: Vec<String>, estimates: &Estimates) -> Vec<String> {
+pub(super) fn estimates_row(mut cells: Vec<String>, estimates: &RateEstimates) -> Vec<String> {
     cells.extend([
         percent(estimates.sample_pairs.rate),
         percent(estimates.rs.rate),
@@ -103,7 +103,7 @@ pub(super) fn estimates_row(mut cells: Vec<String>, estimates: &Estimates) -> Ve
     cells
 }
 
-fn verdict(estimates: &Estimates) -> String {
+fn verdict(estimates: &RateEstimates) -> String {
     match (estimates.verdict, estimates.likely_rate) {
         (Verdict::Found, Some(rate)) if rate == estimates.ws_from_top => {
             format!("about {} of samples carry bits, starting at the top", percent(rate))

@@ -9,12 +9,12 @@ use super::discovery::STATUS_TIMEOUT;
 use super::files::ReadError;
 use super::servers::ServersArgs;
 use super::{exit, output};
-use crate::api::analysis::Quality;
+use crate::api::analysis::StegoQuality;
 use crate::api::codec::{CapacityResponse, Format, OutputFormat};
 use crate::ident::RecordId;
 use crate::imaging::cache::CoverCache;
 use crate::imaging::decode::CoverFile;
-use crate::imaging::metadata::Metadata;
+use crate::imaging::metadata::MetadataPolicy;
 use crate::record::{Digest, Durability, Method};
 use crate::steganalysis;
 use crate::stego::{self, Codec, EmbedParams, Passphrase, StegoError};
@@ -60,7 +60,7 @@ pub struct EmbedOutput {
     pub note: Option<String>,
     /// Describes the record's id and durability for the user.
     pub record_note: String,
-    pub quality: Option<Quality>,
+    pub quality: Option<StegoQuality>,
     /// The response without the image, for `--json`.
     pub json: Value,
 }
@@ -199,7 +199,7 @@ fn embed_offline(codec: &Codec, id: &RecordId, request: &EmbedRequest<'_>) -> Re
         format: request.format,
         bits,
         seed: id.as_str().as_bytes(),
-        metadata: Metadata::from_keep(request.keep_metadata),
+        metadata: MetadataPolicy::from_keep(request.keep_metadata),
         is_common: request.cover.is_none(),
         name: request.name,
     };

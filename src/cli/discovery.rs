@@ -1,4 +1,4 @@
-//! Cluster discovery for the client commands. Start at [`Seeds::discover`].
+//! Cluster discovery for the client commands. Start at [`SeedServers::discover`].
 //!
 //! Seed addresses come from flags, the config file or a local node. They are only entry points: the
 //! member list always comes from the cluster.
@@ -30,7 +30,7 @@ pub const NOT_FOUND: &str = "no node runs on this host; start one with `stegclus
 
 /// The seed addresses and credentials for discovery.
 #[derive(Debug, Clone)]
-pub struct Seeds {
+pub struct SeedServers {
     /// Addresses from flags or the config file. If set, these are the only seeds.
     pub configured: Option<Servers>,
     pub token: Option<Token>,
@@ -51,7 +51,7 @@ pub struct Cluster {
     pub failures: Vec<(Server, ClientError)>,
 }
 
-impl Seeds {
+impl SeedServers {
     /// Fetches the member list from the seeds, then the status of each member. `timeout` applies to
     /// each request.
     pub fn discover(&self, timeout: Duration) -> Cluster {

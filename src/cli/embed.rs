@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 use super::backend::{BackendArgs, EmbedOutput, report_error};
 use super::files::{self, check_overwrite, expand, is_stdio, read, targets};
 use super::{analyze, exit, output, process};
-use crate::api::analysis::Quality;
+use crate::api::analysis::StegoQuality;
 use crate::api::codec::OutputFormat;
 use crate::clock;
 use crate::ident::RecordId;
@@ -169,7 +169,7 @@ fn print_result(
 }
 
 /// Renders the quality report as text.
-fn report(quality: &Quality) -> String {
+fn report(quality: &StegoQuality) -> String {
     let changed = format!(
         "{} samples changed ({:.3} %), {:.4} bits per pixel, PSNR {}\n\n",
         quality.changed_samples,

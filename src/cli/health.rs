@@ -3,7 +3,7 @@
 use itertools::Itertools as _;
 use serde::Serialize;
 
-use crate::api::cluster::{ClusterStatus, Mode, NodeStatus, Role};
+use crate::api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use crate::config::nodes::Endpoint;
 use crate::tools::client::ClientError;
 
@@ -161,7 +161,7 @@ fn has_conflict(statuses: &[&ClusterStatus]) -> bool {
     // Count only self-reported leaders, because a peer's view may be stale. Skip solo nodes, which
     // report the leader role without being elected.
     let leaders = statuses.iter().filter_map(|status| status.own());
-    let leaders = leaders.filter(|own| own.role == Role::Leader && own.mode == Mode::Normal);
+    let leaders = leaders.filter(|own| own.role == Role::Leader && own.mode == NodeMode::Normal);
     let mut terms = leaders.unique_by(|own| (own.term, &own.id)).map(|own| own.term);
     !same_cluster || !terms.all_unique() || !diverged_ledgers(statuses).is_empty()
 }

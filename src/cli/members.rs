@@ -8,7 +8,7 @@ use itertools::Itertools as _;
 use super::servers::{ServersArgs, require_quorum};
 use super::{exit, health, output, status_table};
 use crate::api::cluster::{
-    ClusterStatus, FormClusterRequest, MembersAction, MembersRequest, Mode, NodeStatus, Role,
+    ClusterStatus, FormClusterRequest, MembersAction, MembersRequest, NodeMode, NodeStatus, Role,
     TransferRequest,
 };
 use crate::clock::{self, Instant};
@@ -160,7 +160,7 @@ fn table(status: &ClusterStatus) -> String {
         let role = match (node.voter, node.mode) {
             _ if status.leader_id.as_ref() == Some(&node.id) => "leader",
             (true, _) => "voter",
-            (false, mode) if mode == Mode::Joining || node.raft_id.is_some() => "learner",
+            (false, mode) if mode == NodeMode::Joining || node.raft_id.is_some() => "learner",
             (false, _) => "configured only",
         };
         vec![

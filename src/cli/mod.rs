@@ -108,8 +108,6 @@ fn version() -> String {
 
 /// Parses the command line and runs the subcommand.
 pub fn run() -> ExitCode {
-    // A simulation build cannot run commands. The early return also makes them dead code, which
-    // shortens that build.
     if cfg!(sim) {
         output::error(&"this build has a simulated network and disk; rebuild with `cargo build`");
         return ExitCode::FAILURE;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use zeroize::Zeroizing;
 
-use super::discovery::{Cluster, STATUS_TIMEOUT, Seeds};
+use super::discovery::{Cluster, STATUS_TIMEOUT, SeedServers};
 use super::files::first_line;
 use super::output;
 use crate::api::codec::Consistency;
@@ -78,7 +78,7 @@ impl AuthArgs {
     ///
     /// # Errors
     /// The token is not valid, or the CA's certificate cannot be read.
-    pub fn seeds(&self, configured: Option<Servers>) -> anyhow::Result<Seeds> {
+    pub fn seeds(&self, configured: Option<Servers>) -> anyhow::Result<SeedServers> {
         let ca = self.ca.as_deref().filter(|file| !file.as_os_str().is_empty());
         let roots = ca.map(RootCerts::read).transpose().context("--ca")?;
         let variable = std::env::var(TOKEN_VARIABLE).map(Zeroizing::new);
@@ -88,7 +88,7 @@ impl AuthArgs {
             // The variable is empty, unset or not UTF-8.
             (None, Ok(_) | Err(_)) => None,
         };
-        Ok(Seeds { configured, token, roots })
+        Ok(SeedServers { configured, token, roots })
     }
 }
 
@@ -132,7 +132,7 @@ impl ServersArgs {
     ///
     /// # Errors
     /// The configuration file, the CA or the token cannot be read, or an address is invalid.
-    pub fn seeds(&self) -> anyhow::Result<Seeds> {
+    pub fn seeds(&self) -> anyhow::Result<SeedServers> {
         self.auth.seeds(if self.servers.is_some() { self.servers.clone() } else { configured()? })
     }
 

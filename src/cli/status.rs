@@ -154,14 +154,14 @@ mod tests {
     //! Tests health assessment and table rendering.
 
     use super::*;
-    use crate::api::cluster::{ClusterStatus, Mode, NodeStatus, Role};
+    use crate::api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
     use crate::ident::ClusterUuid;
     use crate::tools::client::ClientError;
 
     fn status(node: &str, role: Role, term: u64) -> ClusterStatus {
         let own = |name: &str| {
             let mut own = NodeStatus::unknown(name.parse().unwrap(), "127.0.0.1:1", "");
-            (own.healthy, own.mode, own.term, own.voter) = (true, Mode::Normal, term, true);
+            (own.healthy, own.mode, own.term, own.voter) = (true, NodeMode::Normal, term, true);
             own.responds = true;
             own.role = if name == node { role } else { Role::Follower };
             own
@@ -284,7 +284,7 @@ mod tests {
     fn node_that_does_not_replicate_is_not_shown_as_down() {
         let mut status = ClusterStatus { healthy: false, ..status("n1", Role::Leader, 3) };
         status.nodes[1].healthy = false;
-        status.nodes[1].condition = Some(crate::api::cluster::Condition::NotReplicating);
+        status.nodes[1].condition = Some(crate::api::cluster::NodeCondition::NotReplicating);
         let text = text(&[Ok(status)], 80);
         assert!(text.contains("Follower  not replicating") && !text.contains("DOWN"), "{text}");
     }

@@ -5,7 +5,7 @@ use itertools::Itertools as _;
 use super::health::{Health, HealthReport, address};
 use super::output::duration;
 use super::term::{Style, wrapped};
-use crate::api::cluster::{ClusterStatus, Condition, Mode, NodeStatus};
+use crate::api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus};
 use crate::tools::client::ClientError;
 
 /// A line of text and its style.
@@ -60,9 +60,11 @@ fn detector(node: &NodeStatus) -> String {
 pub(super) fn state(node: &NodeStatus) -> String {
     match node.mode {
         _ if !node.responds => "DOWN".to_owned(),
-        Mode::Normal if !node.healthy => node.condition.unwrap_or_default().to_string(),
-        Mode::Normal => "up".to_owned(),
-        Mode::Forming | Mode::Joining | Mode::Solo | Mode::Faulted => node.mode.to_string(),
+        NodeMode::Normal if !node.healthy => node.condition.unwrap_or_default().to_string(),
+        NodeMode::Normal => "up".to_owned(),
+        NodeMode::Forming | NodeMode::Joining | NodeMode::Solo | NodeMode::Faulted => {
+            node.mode.to_string()
+        }
     }
 }
 
@@ -145,7 +147,7 @@ fn table(nodes: &[NodeStatus], width: usize) -> Vec<StyledLine> {
     for (row, node) in nodes.iter().enumerate() {
         let style = match (node.healthy, node.mode) {
             (false, _) => Style::Bad,
-            (true, Mode::Normal) => Style::Plain,
+            (true, NodeMode::Normal) => Style::Plain,
             (true, _) => Style::Warning,
         };
         lines.push((line(&|(_, cells, _)| cells[row].clone()), style));
@@ -176,7 +178,7 @@ fn notes(report: &HealthReport, status: &ClusterStatus) -> Vec<StyledLine> {
             notes.push((format!("{id} is down: {last_error}"), Style::Bad));
         }
         if let (true, Some(condition)) = (node.responds, node.condition)
-            && condition != Condition::Healthy
+            && condition != NodeCondition::Healthy
         {
             notes.push((format!("{id} reports a problem: {condition}"), Style::Bad));
         }

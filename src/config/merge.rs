@@ -12,7 +12,7 @@ use serde::de::{DeserializeOwned, IntoDeserializer as _};
 
 use super::nodes::NodeEntry;
 use super::raw::{ConfigError, Layer, SETTINGS};
-use super::source::{Result, Source, Sourced};
+use super::source::{Result, Source, SourcedValue};
 use crate::limits;
 
 /// An effective setting, for `serve --print-config`. `value` is empty if it is unset.
@@ -38,12 +38,12 @@ impl<'a> LayerMerger<'a> {
     }
 
     /// Returns the raw value from the first layer that sets `key`.
-    pub fn lookup(&self, key: &str) -> Option<&'a Sourced<String>> {
+    pub fn lookup(&self, key: &str) -> Option<&'a SourcedValue<String>> {
         self.layers.iter().find_map(|layer| layer.value(key))
     }
 
     /// Returns the node list from the first layer that has one. Lists are not merged.
-    pub fn nodes(&self) -> Option<&'a Sourced<Vec<NodeEntry>>> {
+    pub fn nodes(&self) -> Option<&'a SourcedValue<Vec<NodeEntry>>> {
         self.layers.iter().find_map(|layer| layer.nodes.as_ref())
     }
 

@@ -22,7 +22,7 @@ use itertools::Itertools as _;
 use serde::Serialize;
 
 pub use security::SecurityConfig;
-pub use timings::{Preset, Timings};
+pub use timings::{TimingPreset, Timings};
 
 use crate::ident::NodeName;
 use crate::limits;

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket}
 use std::str::FromStr;
 
 use super::PeerConfig;
-use super::source::{ConfigError, Result, Source, Sourced};
+use super::source::{ConfigError, Result, Source, SourcedValue};
 use crate::ident::NodeName;
 
 /// The default Raft port is the client port minus this number: 8081 gives 5001.
@@ -159,8 +159,8 @@ type NodeMap = BTreeMap<NodeName, NodeAddrs>;
 /// This node's listen and advertised addresses, and its peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Topology {
-    pub listen: Sourced<SocketAddr>,
-    pub raft_listen: Sourced<SocketAddr>,
+    pub listen: SourcedValue<SocketAddr>,
+    pub raft_listen: SourcedValue<SocketAddr>,
     pub advertise: String,
     pub raft_advertise: String,
     pub peers: Vec<PeerConfig>,
@@ -173,19 +173,21 @@ pub(super) struct Topology {
 /// An address is invalid or duplicated, or peers could not reach this node.
 pub(super) fn resolve_topology(
     id: &NodeName,
-    nodes: Option<&Sourced<Vec<NodeEntry>>>,
-    listen: Option<&Sourced<String>>,
-    raft_listen: Option<&Sourced<String>>,
+    nodes: Option<&SourcedValue<Vec<NodeEntry>>>,
+    listen: Option<&SourcedValue<String>>,
+    raft_listen: Option<&SourcedValue<String>>,
 ) -> Result<Topology> {
     let mut known = read_nodes(nodes)?;
     let own = known.remove(id);
     let listen = match (listen, &own) {
         (Some(raw), _) => parse_listen(raw, "listen", own.as_ref().map(|own| &own.http))?,
-        (None, Some(own)) => Sourced { value: own.http.listen_addr(), source: own_entry(id, own) },
-        (None, None) => Sourced { value: LISTEN_DEFAULT, source: Source::Default },
+        (None, Some(own)) => {
+            SourcedValue { value: own.http.listen_addr(), source: own_entry(id, own) }
+        }
+        (None, None) => SourcedValue { value: LISTEN_DEFAULT, source: Source::Default },
     };
     let advertise = match &own {
-        Some(own) => Sourced { value: own.http.clone(), source: own_entry(id, own) },
+        Some(own) => SourcedValue { value: own.http.clone(), source: own_entry(id, own) },
         None => advertise_listen(id, &listen, &known)?,
     };
     let raft_listen = match (raft_listen, &own) {
@@ -198,14 +200,14 @@ pub(super) fn resolve_topology(
             if is_open && own.raft.host == own.http.host {
                 value.set_ip(listen.value.ip());
             }
-            Sourced { value, source: own_entry(id, own) }
+            SourcedValue { value, source: own_entry(id, own) }
         }
         (None, None) => {
             let port = default_raft_port(listen.value.port()).map_err(|cause| {
                 ConfigError::Value { at: listen.source.clone(), field: "listen".to_owned(), cause }
             })?;
             let source = Source::Derived("listen's port - 3080".to_owned());
-            Sourced { value: SocketAddr::new(listen.value.ip(), port), source }
+            SourcedValue { value: SocketAddr::new(listen.value.ip(), port), source }
         }
     };
     let raft_advertise = match &own {
@@ -248,7 +250,7 @@ fn own_entry(id: &NodeName, own: &NodeAddrs) -> Source {
     Source::Derived(format!("{id}'s entry, {}", own.source))
 }
 
-fn read_nodes(nodes: Option<&Sourced<Vec<NodeEntry>>>) -> Result<NodeMap> {
+fn read_nodes(nodes: Option<&SourcedValue<Vec<NodeEntry>>>) -> Result<NodeMap> {
     let mut known = BTreeMap::new();
     let Some(nodes) = nodes else { return Ok(known) };
     if nodes.value.is_empty() {
@@ -306,10 +308,10 @@ fn default_raft_port(client: u16) -> Result<u16, String> {
 
 /// Parses and resolves a listen address. `listed` is this port's address in the node list.
 fn parse_listen(
-    raw: &Sourced<String>,
+    raw: &SourcedValue<String>,
     field: &str,
     listed: Option<&Endpoint>,
-) -> Result<Sourced<SocketAddr>> {
+) -> Result<SourcedValue<SocketAddr>> {
     let bound = raw.value.parse::<Endpoint>().and_then(|endpoint| {
         let address = endpoint.resolve()?;
         // Debian resolves the host's own name to 127.0.1.1, which peers cannot reach. Listen on all
@@ -319,7 +321,7 @@ fn parse_listen(
     });
     let source = raw.source.clone();
     match bound {
-        Ok(value) => Ok(Sourced { value, source }),
+        Ok(value) => Ok(SourcedValue { value, source }),
         Err(cause) => Err(ConfigError::Value { at: source, field: field.to_owned(), cause }),
     }
 }
@@ -328,9 +330,9 @@ fn parse_listen(
 /// connect to that address.
 fn advertise_listen(
     id: &NodeName,
-    listen: &Sourced<SocketAddr>,
+    listen: &SourcedValue<SocketAddr>,
     peers: &NodeMap,
-) -> Result<Sourced<Endpoint>> {
+) -> Result<SourcedValue<Endpoint>> {
     let address = listen.value;
     let reject = |reason: &str| {
         let cause = format!(
@@ -348,7 +350,7 @@ fn advertise_listen(
             ip => ip,
         };
         let value = Endpoint::from(SocketAddr::new(ip, address.port()));
-        return Ok(Sourced { value, source });
+        return Ok(SourcedValue { value, source });
     }
     if address.port() == 0 {
         return reject("the other nodes cannot know an ephemeral port");
@@ -359,7 +361,7 @@ fn advertise_listen(
     if address.ip().is_loopback() && peers.values().any(|peer| !peer.http.is_loopback()) {
         return reject(&format!("nodes on other machines cannot connect to {address}"));
     }
-    Ok(Sourced { value: address.into(), source })
+    Ok(SourcedValue { value: address.into(), source })
 }
 
 fn check_unique_addresses(id: &NodeName, this: &NodeAddrs, peers: &NodeMap) -> Result<()> {
@@ -385,7 +387,7 @@ fn check_unique_addresses(id: &NodeName, this: &NodeAddrs, peers: &NodeMap) -> R
 fn warnings(
     peers: &NodeMap,
     raft_advertise: &Endpoint,
-    bound: &Sourced<SocketAddr>,
+    bound: &SourcedValue<SocketAddr>,
 ) -> Vec<String> {
     let mut warnings = Vec::new();
     let count = peers.len() + 1;
@@ -393,7 +395,7 @@ fn warnings(
         let odd = count - 1;
         warnings.push(format!("{count} nodes survive no more failures than {odd}; use 1, 3 or 5"));
     }
-    let Sourced { value: address, source } = bound;
+    let SourcedValue { value: address, source } = bound;
     let is_local = address.ip().is_loopback() && !raft_advertise.is_loopback();
     if !peers.is_empty() && (raft_advertise.port != address.port() || is_local) {
         warnings.push(format!(
@@ -408,15 +410,15 @@ fn warnings(
 mod tests {
     use super::*;
 
-    fn flag(name: &str, value: &str) -> Sourced<String> {
-        Sourced { value: value.to_owned(), source: Source::Flag(name.to_owned()) }
+    fn flag(name: &str, value: &str) -> SourcedValue<String> {
+        SourcedValue { value: value.to_owned(), source: Source::Flag(name.to_owned()) }
     }
 
     fn resolve(id: &str, peers: &str, listen: &str, raft_listen: &str) -> Result<Topology> {
         let at = Source::Flag("--peers".to_owned());
         let nodes = match peers {
             "" => None,
-            text => Some(Sourced { value: parse_peers(text, &at)?, source: at }),
+            text => Some(SourcedValue { value: parse_peers(text, &at)?, source: at }),
         };
         let optional = |name: &str, text: &str| (!text.is_empty()).then(|| flag(name, text));
         let (listen, raft_listen) =

@@ -10,7 +10,7 @@ use serde_yaml::{Mapping, Value};
 
 use super::nodes::{NodeEntry, parse_peers};
 pub use super::source::ConfigError;
-use super::source::{Result, Source, Sourced};
+use super::source::{Result, Source, SourcedValue};
 
 /// A setting's dotted key in `cluster.yaml`, and its description.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,14 +118,14 @@ fn setting(key: &str) -> Option<&'static Setting> {
 /// The unparsed settings from one source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Layer {
-    values: BTreeMap<&'static str, Sourced<String>>,
-    pub(super) nodes: Option<Sourced<Vec<NodeEntry>>>,
+    values: BTreeMap<&'static str, SourcedValue<String>>,
+    pub(super) nodes: Option<SourcedValue<Vec<NodeEntry>>>,
     /// Problems that do not stop the node from starting.
     pub(super) warnings: Vec<String>,
 }
 
 impl Layer {
-    pub(super) fn value(&self, key: &str) -> Option<&Sourced<String>> {
+    pub(super) fn value(&self, key: &str) -> Option<&SourcedValue<String>> {
         self.values.get(key)
     }
 
@@ -195,7 +195,7 @@ impl Layer {
             Self::from_yaml(&name, &std::fs::read_to_string(path).map_err(unreadable)?)?;
         let mut dir = std::path::absolute(path).map_err(unreadable)?;
         dir.pop();
-        for (key, Sourced { value, .. }) in &mut layer.values {
+        for (key, SourcedValue { value, .. }) in &mut layer.values {
             // Keep an empty path, so that `resolve` reports it.
             if PATHS.contains(key) && !value.trim().is_empty() {
                 let joined: PathBuf = dir.join(value.trim()).components().collect();
@@ -244,7 +244,7 @@ impl Layer {
                     continue;
                 }
                 let nodes = file.nodes(value)?;
-                self.nodes = Some(Sourced { value: nodes, source: at });
+                self.nodes = Some(SourcedValue { value: nodes, source: at });
             } else if setting(&key).is_some() {
                 match (value, scalar(value)) {
                     // A key without a value counts as unset.
@@ -280,7 +280,7 @@ impl Layer {
         if setting.key == key::NODES {
             let nodes = parse_peers(value, &at)?;
             // A repeated --peers adds to the list.
-            let all = self.nodes.get_or_insert(Sourced { value: Vec::new(), source: at });
+            let all = self.nodes.get_or_insert(SourcedValue { value: Vec::new(), source: at });
             all.value.extend(nodes);
             return Ok(());
         }
@@ -288,7 +288,7 @@ impl Layer {
             let cause = format!("given twice; {} sets {:?}", earlier.source, earlier.value);
             return Err(ConfigError::Value { at, field: setting.key.to_owned(), cause });
         }
-        self.values.insert(setting.key, Sourced { value: value.to_owned(), source: at });
+        self.values.insert(setting.key, SourcedValue { value: value.to_owned(), source: at });
         Ok(())
     }
 }

@@ -10,8 +10,8 @@ use sysinfo::{Pid, Process, ProcessRefreshKind, ProcessesToUpdate, System};
 use super::merge::{LayerMerger, ResolvedValue, format_solo_after, parse_bool};
 use super::nodes::{NodeEntry, Topology, resolve_topology};
 use super::raw::{ConfigError, Layer, key, scalar};
-use super::source::{Result, Source, Sourced};
-use super::{Preset, ServeConfig, SnapshotConfig};
+use super::source::{Result, Source, SourcedValue};
+use super::{ServeConfig, SnapshotConfig, TimingPreset};
 use crate::ident::NodeName;
 use crate::limits;
 use crate::observe::log::check_filter;
@@ -134,7 +134,7 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     let Topology { listen, raft_listen, .. } = topology;
     merge.record(key::LISTEN, listen.value, listen.source);
     merge.record(key::RAFT_LISTEN, raft_listen.value, raft_listen.source);
-    let preset: Preset = merge.variant(key::PRESET, "lan")?;
+    let preset: TimingPreset = merge.variant(key::PRESET, "lan")?;
     let solo_after = format_solo_after(Some(preset.solo_after()));
     let solo_after = merge.get(key::SOLO_AFTER, &solo_after, parse_solo_after)?;
     let (memory_mib, cover_cache_mib) = memory(&mut merge)?;
@@ -228,10 +228,10 @@ fn default_memory_mib() -> u64 {
 /// the other nodes.
 fn check_id(
     id: &NodeName,
-    input: Option<&Sourced<String>>,
-    nodes: Option<&Sourced<Vec<NodeEntry>>>,
+    input: Option<&SourcedValue<String>>,
+    nodes: Option<&SourcedValue<Vec<NodeEntry>>>,
 ) -> Result<()> {
-    let Some(Sourced { value: nodes, source: list @ Source::File { .. } }) = nodes else {
+    let Some(SourcedValue { value: nodes, source: list @ Source::File { .. } }) = nodes else {
         return Ok(());
     };
     // `resolve_topology` rejects an empty list with a better message.
@@ -507,9 +507,9 @@ codec_threads: 3
         let resolved =
             resolve(&layers(&[(key::PRESET, "wan"), (key::PROBE_INTERVAL_MS, "200")], &[], ""))
                 .unwrap();
-        let wan = Preset::Wan.timings();
+        let wan = TimingPreset::Wan.timings();
         assert_eq!(resolved.config.timings, Timings { probe_interval_ms: 200, ..wan });
-        assert_eq!(resolved.config.solo_after, Some(Preset::Wan.solo_after()));
+        assert_eq!(resolved.config.solo_after, Some(TimingPreset::Wan.solo_after()));
         assert!(resolved.to_yaml().contains("preset: wan"));
         let error = resolve(&layers(&[(key::PRESET, "moon")], &[], "")).unwrap_err().to_string();
         assert!(error.contains("unknown variant `moon`, expected `lan` or `wan`"), "{error}");

@@ -20,7 +20,7 @@ pub enum Source {
 
 /// A value and its source.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sourced<T> {
+pub struct SourcedValue<T> {
     pub value: T,
     pub source: Source,
 }

@@ -13,7 +13,7 @@ use crate::limits;
 /// Default values for all timings.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Preset {
+pub enum TimingPreset {
     /// A single site, with RTTs under about 10 ms.
     #[default]
     Lan,
@@ -21,7 +21,7 @@ pub enum Preset {
     Wan,
 }
 
-impl Preset {
+impl TimingPreset {
     /// Returns the preset's default timings.
     pub const fn timings(self) -> Timings {
         match self {
@@ -43,8 +43,8 @@ impl Preset {
 /// Intervals and timeouts of Raft and of the failure detector, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Timings {
-    /// The preset that supplies the defaults. Fields marked `serde(skip)` always keep its values.
-    pub preset: Preset,
+    /// The preset that supplies the defaults. Fields marked `serde(skip)` cannot be overridden.
+    pub preset: TimingPreset,
     /// Time between two heartbeats from the leader to its followers.
     pub heartbeat_interval_ms: u64,
     /// Lower bound of Raft's randomized election timeout, the fallback for the failure detector.
@@ -76,7 +76,7 @@ pub struct Timings {
 
 impl Timings {
     const LAN: Self = Self {
-        preset: Preset::Lan,
+        preset: TimingPreset::Lan,
         // A quarter of the election timeout, to tolerate two lost heartbeats. Commit notifications
         // and failure detection do not depend on heartbeats, so a shorter interval would not help.
         heartbeat_interval_ms: 250,
@@ -107,7 +107,7 @@ impl Timings {
 
     /// Every timeout is long enough for a few round trips of 300 ms.
     const WAN: Self = Self {
-        preset: Preset::Wan,
+        preset: TimingPreset::Wan,
         heartbeat_interval_ms: 500,
         election_timeout_min_ms: 5000,
         election_timeout_max_ms: 10_000,
@@ -139,13 +139,17 @@ impl Timings {
 
 impl Default for Timings {
     fn default() -> Self {
-        Preset::default().timings()
+        TimingPreset::default().timings()
     }
 }
 
 impl LayerMerger<'_> {
     /// Applies the configured overrides to `preset`, and validates the result.
-    pub fn timings(&mut self, preset: Preset, solo_after: Option<Duration>) -> Result<Timings> {
+    pub fn timings(
+        &mut self,
+        preset: TimingPreset,
+        solo_after: Option<Duration>,
+    ) -> Result<Timings> {
         let base = preset.timings();
         let min = self.milliseconds(key::ELECTION_TIMEOUT_MIN_MS, base.election_timeout_min_ms)?;
         // Scale the default heartbeat interval down for a short election timeout.
@@ -234,7 +238,7 @@ mod tests {
 
     #[test]
     fn presets_leave_time_for_their_elections() {
-        for timings in [Preset::Lan, Preset::Wan].map(Preset::timings) {
+        for timings in [TimingPreset::Lan, TimingPreset::Wan].map(TimingPreset::timings) {
             // A polled voter must wait long enough for its own failure detector to fire.
             assert!(
                 timings.evidence_wait_ms() > timings.probe_interval_ms + timings.probe_timeout_ms

@@ -20,9 +20,9 @@ pub struct Member {
     pub voter: bool,
 }
 
-/// The state of replication, as the leader of `term` sees it. `raft::progress` defines it.
+/// Replication health, as seen by the leader of `term`. Computed in `raft::progress`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Replication {
+pub struct ReplicationHealth {
     pub term: Term,
     /// The leader has committed an entry of its term, and no entry is stuck.
     pub commits: bool,
@@ -50,7 +50,7 @@ pub struct LeaderView {
     /// The voters and learners, with their last announced addresses.
     pub members: Vec<Member>,
     /// `None` without a recent report from the current leader.
-    pub replication: Option<Replication>,
+    pub replication: Option<ReplicationHealth>,
 }
 
 impl LeaderView {

@@ -47,7 +47,7 @@ pub const DURABLE_SEQ_FILE: &str = "store.seq";
 /// The file that marks the directory as corrupt.
 pub const MARKER_FILE: &str = "corrupt.json";
 
-pub use quarantine::Quarantine;
+pub use quarantine::QuarantinedDir;
 
 /// The JSON field that contains the checksum.
 const CRC: &str = "crc32";
@@ -572,7 +572,7 @@ mod tests {
         DataDir::mark_corrupt(temp.path(), "a bad block").unwrap();
         let error = DataDir::open(temp.path(), &name("n1")).unwrap_err();
         assert!(error.to_string().contains("is corrupt: a bad block"), "{error}");
-        let mut quarantine = Quarantine::open(temp.path(), "something else").unwrap();
+        let mut quarantine = QuarantinedDir::open(temp.path(), "something else").unwrap();
         assert_eq!((quarantine.cause(), quarantine.incidents().unwrap()), ("a bad block", 0));
         let instance = InstanceUuid(clock::uuid_v4());
         let new = Identity { instance, raft_id: Some(RaftId(4)), ..previous };
@@ -580,7 +580,7 @@ mod tests {
         drop(quarantine);
         // The new identity is saved, but the data is not quarantined yet.
         assert!(DataDir::open(temp.path(), &name("n1")).is_err());
-        let moved = Quarantine::open(temp.path(), "").unwrap().finish().unwrap();
+        let moved = QuarantinedDir::open(temp.path(), "").unwrap().finish().unwrap();
         assert_eq!(fs::read(moved.join("store/000001.sst")).unwrap(), b"bad");
         let dir = DataDir::open(temp.path(), &name("n1")).unwrap();
         assert_eq!((dir.identity(), dir.salvage_dir()), (new.clone(), Some(moved.clone())));
@@ -600,7 +600,7 @@ mod tests {
             DataDir::mark_corrupt(temp.path(), "a bad block").unwrap();
             let error = DataDir::open(temp.path(), &name("n1")).unwrap_err();
             assert!(error.to_string().contains("is corrupt: a bad block"), "{error}");
-            let mut quarantine = Quarantine::open(temp.path(), "").unwrap();
+            let mut quarantine = QuarantinedDir::open(temp.path(), "").unwrap();
             let instance = InstanceUuid(clock::uuid_v4());
             quarantine.set_new_identity(Identity { instance, ..previous.clone() }).unwrap();
             quarantine.finish().unwrap();

@@ -20,7 +20,7 @@ use hyper::body::Body;
 use crate::host::net;
 use crate::limits::{MinRate, PART_HEAD_BYTES_MAX};
 
-type PollChunk = Poll<Option<Result<Bytes, UploadError>>>;
+type ChunkPoll = Poll<Option<Result<Bytes, UploadError>>>;
 type BoxError = Box<dyn Error + Send + Sync>;
 
 /// Limits for reading a body.
@@ -171,12 +171,12 @@ impl Upload {
 }
 
 impl BodyReader {
-    fn fail(&mut self, error: UploadError) -> PollChunk {
+    fn fail(&mut self, error: UploadError) -> ChunkPoll {
         self.state = ReadState::Failed(error);
         Poll::Ready(Some(Err(error)))
     }
 
-    fn poll_chunk(&mut self, limits: &BodyLimits, cx: &mut Context<'_>) -> PollChunk {
+    fn poll_chunk(&mut self, limits: &BodyLimits, cx: &mut Context<'_>) -> ChunkPoll {
         match self.state {
             ReadState::Unread | ReadState::Reading => self.state = ReadState::Reading,
             ReadState::Complete => return Poll::Ready(None),

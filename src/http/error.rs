@@ -281,7 +281,7 @@ mod tests {
     use http::header::{LOCATION, RETRY_AFTER};
 
     use super::*;
-    use crate::api::cluster::Condition;
+    use crate::api::cluster::NodeCondition;
     use crate::api::codec::MethodCapacity;
     use crate::record::Method;
 
@@ -349,7 +349,7 @@ mod tests {
             (SubmitError::NotReady.into(), 503, true),
             (SubmitError::Stopped.into(), 503, true),
             (SubmitError::NoQuorum { waited, leader: None }.into(), 503, true),
-            (SubmitError::Unhealthy { condition: Condition::StuckDisk }.into(), 503, true),
+            (SubmitError::Unhealthy { condition: NodeCondition::StuckDisk }.into(), 503, true),
             (SubmitError::Solo.into(), 503, true),
             (SubmitError::Draining { records: 1 }.into(), 503, true),
             (SubmitError::Journal(JournalError::Full { records: 1, bytes: 1 }).into(), 503, true),

@@ -22,7 +22,7 @@ use crate::clock;
 use crate::host::net::conn_limit::ConnPermit;
 use crate::ident::Term;
 use crate::limits::EVENTS_HISTORY_MAX;
-use crate::observe::events::{Change, Event, SequencedEvent};
+use crate::observe::events::{Event, EventKind, SequencedEvent};
 use crate::observe::traffic::TrafficWatch;
 use crate::service::Service;
 
@@ -138,7 +138,7 @@ fn changes(
                 time_ms: clock::unix_ms(),
                 reporter: service.deps().node.clone(),
                 term: Term(service.status().term),
-                change: Change::Missed { events },
+                change: EventKind::Missed { events },
             };
             (None, missed)
         }

@@ -23,7 +23,7 @@ use crate::api::percent_encode;
 use crate::clock;
 use crate::consensus::submit::Receipt;
 use crate::ident::{NodeName, RecordId};
-use crate::imaging::metadata::Metadata;
+use crate::imaging::metadata::MetadataPolicy;
 use crate::limits::BODY_BYTES_MAX;
 use crate::record::{Digest, Durability, Method};
 use crate::service::{
@@ -132,7 +132,7 @@ pub async fn embed(
         method: fields.parsed("method")?,
         format: fields.parsed("format")?.unwrap_or(default),
         bits: fields.parsed("bits")?,
-        metadata: Metadata::from_keep(fields.parsed("keep_metadata")?),
+        metadata: MetadataPolicy::from_keep(fields.parsed("keep_metadata")?),
         min_durability,
         report: fields.parsed("report")?.unwrap_or(false),
         by,

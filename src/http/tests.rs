@@ -30,10 +30,10 @@ use crate::host::rt::ClientRt;
 use crate::ident::Term;
 use crate::imaging::cache::CoverCache;
 use crate::limits::CONCURRENT_PAGES_MAX;
-use crate::observe::activity::Activity;
-use crate::observe::events::{Change, Events};
+use crate::observe::activity::ActivityFlag;
+use crate::observe::events::{EventBus, EventKind};
 use crate::observe::metrics::Metrics;
-use crate::observe::traffic::Traffic;
+use crate::observe::traffic::TrafficCounters;
 use crate::pool::Pool;
 use crate::record::{Durability, Record};
 use crate::service::admin::AdminHandle;
@@ -99,10 +99,10 @@ fn router_with_access(
         metrics,
         stats: RequestStats::default(),
         status: watch::channel(status).1,
-        status_reads: Activity::new(std::time::Duration::from_secs(3)),
+        status_reads: ActivityFlag::new(std::time::Duration::from_secs(3)),
         admin: AdminHandle::channel(1).0,
-        events: Events::new(node),
-        traffic: Traffic::default(),
+        events: EventBus::new(node),
+        traffic: TrafficCounters::default(),
         info: crate::service::NodeSettings::default(),
         secret: Keyring::default(),
         ca: None,
@@ -934,7 +934,7 @@ async fn event_stream_starts_with_the_status_and_ends_on_shutdown() {
     assert!(first.starts_with("event:status\ndata:{"), "{first}");
     assert!(first.contains("\"leader_id\":\"n1\""), "{first}");
     let node = fixture.node.service.deps().node.clone();
-    fixture.node.service.deps().events.emit(Term(4), Change::SteppedDown { node });
+    fixture.node.service.deps().events.emit(Term(4), EventKind::SteppedDown { node });
     let next = String::from_utf8(frames.next().await.unwrap().unwrap().to_vec()).unwrap();
     assert!(next.starts_with("event:change\ndata:{"), "{next}");
     assert!(next.contains("\"kind\":\"stepped_down\""), "{next}");

@@ -29,7 +29,7 @@ const IDENTIFYING: [&[u8; 4]; 5] = [b"eXIf", b"tEXt", b"zTXt", b"iTXt", b"tIME"]
 
 /// Whether a stego image keeps the texts, camera data and dates of its cover.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Metadata {
+pub enum MetadataPolicy {
     /// A JPEG keeps everything, so that it looks untouched. A PNG keeps nothing.
     #[default]
     Auto,
@@ -39,7 +39,7 @@ pub enum Metadata {
     Keep,
 }
 
-impl Metadata {
+impl MetadataPolicy {
     /// Converts a client's optional choice to keep or drop metadata.
     pub fn from_keep(keep: Option<bool>) -> Self {
         match keep {
@@ -124,10 +124,11 @@ impl AncillaryChunks {
     }
 
     /// Returns the chunks to write under the `metadata` policy, in file order.
-    pub fn chunks(&self, metadata: Metadata) -> impl Iterator<Item = Chunk<'_>> {
+    pub fn chunks(&self, metadata: MetadataPolicy) -> impl Iterator<Item = Chunk<'_>> {
         let mut colour: Vec<_> = ChunkIter::new(&self.colour).collect();
         colour.sort_by_key(|chunk| COLOUR.iter().position(|(kind, _)| **kind == chunk.kind));
-        let identifying = if metadata == Metadata::Keep { &self.identifying[..] } else { &[] };
+        let identifying =
+            if metadata == MetadataPolicy::Keep { &self.identifying[..] } else { &[] };
         colour.into_iter().chain(ChunkIter::new(identifying))
     }
 

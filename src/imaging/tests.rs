@@ -8,7 +8,7 @@ use image::metadata::Orientation;
 use proptest::prelude::*;
 
 use super::decode::{Image, ImageFile, RowReader, Shape};
-use super::metadata::{AncillaryChunks, Metadata, SIGNATURE, write};
+use super::metadata::{AncillaryChunks, MetadataPolicy, SIGNATURE, write};
 use super::png::{self, DeflatedTail};
 use super::testing::noise;
 
@@ -40,7 +40,7 @@ fn rgb(width: u32, height: u32) -> Shape {
 }
 
 /// Decodes a file, rotates it upright, and writes it as a PNG.
-fn convert(file: &[u8], metadata: Metadata) -> Bytes {
+fn convert(file: &[u8], metadata: MetadataPolicy) -> Bytes {
     let mut source = ImageFile::open(file).unwrap();
     let ancillary = source.ancillary();
     let image = source.decode_upright().unwrap();
@@ -172,7 +172,7 @@ fn colour_chunks_are_kept_and_identifying_chunks_are_opt_in() {
     let after: [([u8; 4], &[u8]); 3] =
         [(*b"tEXt", b"Comment\0here"), (*b"tIME", &[7, 232, 1, 1, 1, 1, 1]), (*b"cHRM", &[0; 32])];
     let cover = with_chunks(&plain, &before, &after);
-    let upright = convert(&cover, Metadata::Keep);
+    let upright = convert(&cover, MetadataPolicy::Keep);
     assert_eq!(decode(&upright).shape.width, 30, "rotated upright");
     let ancillary = |metadata| {
         let mut chunks = chunks(&convert(&cover, metadata));
@@ -186,15 +186,15 @@ fn colour_chunks_are_kept_and_identifying_chunks_are_opt_in() {
         (*b"iCCP", profile.to_vec()),
         (*b"cICP", vec![9, 16, 0, 1]),
     ];
-    assert_eq!(ancillary(Metadata::Drop), colour);
-    let kept = ancillary(Metadata::Keep);
+    assert_eq!(ancillary(MetadataPolicy::Drop), colour);
+    let kept = ancillary(MetadataPolicy::Keep);
     assert_eq!(kept[..4], colour);
     let kinds: Vec<&[u8; 4]> = kept[4..].iter().map(|(kind, _)| kind).collect();
     assert_eq!(kinds, [b"eXIf", b"tEXt", b"tEXt", b"tIME"]);
     let orientation = Orientation::from_exif_chunk(&kept[4].1);
     assert!(matches!(orientation, None | Some(Orientation::NoTransforms)), "{orientation:?}");
     // A second conversion must not rotate the image again.
-    assert_eq!(convert(&upright, Metadata::Keep), upright);
+    assert_eq!(convert(&upright, MetadataPolicy::Keep), upright);
 }
 
 #[test]
@@ -211,10 +211,10 @@ fn jpeg_icc_profile_and_exif_become_chunks() {
     let kinds = |metadata| -> Vec<[u8; 4]> {
         chunks(&convert(&file, metadata)).into_iter().map(|(kind, _)| kind).collect()
     };
-    assert_eq!(kinds(Metadata::Drop)[..3], [*b"IHDR", *b"iCCP", *b"IDAT"]);
-    assert_eq!(kinds(Metadata::Keep)[..4], [*b"IHDR", *b"iCCP", *b"eXIf", *b"IDAT"]);
+    assert_eq!(kinds(MetadataPolicy::Drop)[..3], [*b"IHDR", *b"iCCP", *b"IDAT"]);
+    assert_eq!(kinds(MetadataPolicy::Keep)[..4], [*b"IHDR", *b"iCCP", *b"eXIf", *b"IDAT"]);
     let mut reader = image::ImageReader::with_format(
-        std::io::Cursor::new(convert(&file, Metadata::Keep)),
+        std::io::Cursor::new(convert(&file, MetadataPolicy::Keep)),
         image::ImageFormat::Png,
     )
     .into_decoder()

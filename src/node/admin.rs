@@ -22,7 +22,7 @@ use crate::consensus::raft::{Consensus, MembersError, TransferError};
 use crate::host::net::faults::IsolatedPeer;
 use crate::http::PauseGate;
 use crate::ident::{NodeName, TokenName};
-use crate::observe::events::Change;
+use crate::observe::events::EventKind;
 use crate::service::admin::{AdminError, AdminHandle, AdminJob, AdminOp, AdminOutcome};
 
 /// The route for admin requests that target this node. It bypasses injected network faults, so that
@@ -287,7 +287,7 @@ impl AdminExecutor {
         self.replica.links.faults().restore();
         self.pause.resume();
         self.replica.disk.restore();
-        self.replica.emit(Change::Restored { node: self.replica.config.id.clone() });
+        self.replica.emit(EventKind::Restored { node: self.replica.config.id.clone() });
     }
 
     fn inject_fault(&self, request: &FailRequest) -> Result<String, AdminError> {
@@ -347,7 +347,7 @@ impl AdminExecutor {
         };
         let action = request.action.to_string();
         tracing::warn!(cause = %action, "injecting a fault");
-        self.replica.emit(Change::Fault { node: self.replica.config.id.clone(), action });
+        self.replica.emit(EventKind::Fault { node: self.replica.config.id.clone(), action });
         Ok(message)
     }
 
@@ -369,7 +369,7 @@ impl AdminExecutor {
                 FaultScope::Disk => executor.replica.disk.restore(),
             }
             tracing::warn!("the fault has expired");
-            executor.replica.emit(Change::Restored { node: executor.replica.config.id.clone() });
+            executor.replica.emit(EventKind::Restored { node: executor.replica.config.id.clone() });
         });
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Replica;
 use crate::consensus::view::LeaderView;
 use crate::ident::NodeName;
-use crate::observe::events::Change;
+use crate::observe::events::EventKind;
 
 /// Reports changes until the node stops.
 pub async fn report(replica: Replica) {
@@ -20,12 +20,14 @@ pub async fn report(replica: Replica) {
         }
         if voters(&view) != voters(&before) || view.members.len() != before.members.len() {
             let learners = view.members.iter().filter(|m| !m.voter).map(|m| m.name.clone());
-            let change =
-                Change::MembershipChanged { voters: voters(&view), learners: learners.collect() };
+            let change = EventKind::MembershipChanged {
+                voters: voters(&view),
+                learners: learners.collect(),
+            };
             events.emit(view.term, change);
         }
         for removed in before.members.iter().filter(|old| !has_member(&view, &old.name)) {
-            events.emit(view.term, Change::Removed { node: removed.name.clone() });
+            events.emit(view.term, EventKind::Removed { node: removed.name.clone() });
         }
         before = view;
         if views.changed().await.is_err() {
@@ -61,7 +63,7 @@ fn leader_changed(before: &LeaderView, view: &LeaderView, replica: &Replica) {
         replica.metrics.raft_leader_changes_total.inc();
     }
     if before.is_leader() && !view.is_leader() {
-        events.emit(view.term, Change::SteppedDown { node: events.reporter().clone() });
+        events.emit(view.term, EventKind::SteppedDown { node: events.reporter().clone() });
     }
-    events.emit(view.term, Change::LeaderChanged { leader });
+    events.emit(view.term, EventKind::LeaderChanged { leader });
 }

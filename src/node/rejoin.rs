@@ -22,8 +22,8 @@ use crate::clock;
 use crate::config::ServeConfig;
 use crate::consensus::bootstrap::{self, BootstrapError, JoinGrant, JoinRequest};
 use crate::consensus::peer::envelope::LocalPeer;
-use crate::consensus::peer::link::Links;
-use crate::host::datadir::{Identity, Quarantine};
+use crate::consensus::peer::link::LinkPool;
+use crate::host::datadir::{Identity, QuarantinedDir};
 use crate::host::net::faults::FaultGate;
 use crate::host::store::{Store, StoreError};
 use crate::ident::{FORMAT_OLDEST, InstanceUuid};
@@ -52,7 +52,7 @@ pub fn rejoin(
     cause: &str,
     stop: &CancellationToken,
 ) -> Result<RejoinOutcome, NodeError> {
-    let mut quarantine = Quarantine::open(&config.data_dir, cause)?;
+    let mut quarantine = QuarantinedDir::open(&config.data_dir, cause)?;
     let (dir, cause) = (config.data_dir.clone(), quarantine.cause().to_owned());
     if config.peers.is_empty() {
         return Err(NodeError::Corrupt { dir, cause });
@@ -77,7 +77,7 @@ pub fn rejoin(
 /// Requests a new Raft id until the cluster assigns one. Returns `None` if `stop` is cancelled.
 fn request_identity(
     config: &ServeConfig,
-    quarantine: &Quarantine,
+    quarantine: &QuarantinedDir,
     stop: &CancellationToken,
 ) -> Result<Option<Identity>, NodeError> {
     let runtimes = Runtimes::start().map_err(NodeError::Runtime)?;
@@ -89,9 +89,12 @@ fn request_identity(
         raft_addr: config.raft_advertise.clone(),
         raft_id: None,
     };
-    let links =
-        Links::new(runtimes.raft.clone(), LocalPeer::new(config.id.clone()), FaultGate::default())
-            .with_trust(NodeCredentials::read(config)?.peers);
+    let links = LinkPool::new(
+        runtimes.raft.clone(),
+        LocalPeer::new(config.id.clone()),
+        FaultGate::default(),
+    )
+    .with_trust(NodeCredentials::read(config)?.peers);
     let addrs: Vec<String> = config.peers.iter().map(|peer| peer.raft_addr.clone()).collect();
     let requesting = async {
         let mut logged_at = None;
@@ -190,7 +193,7 @@ mod tests {
         batch.put_json(Column::Journal, *b"ra", "a record", &record("a", "a")).unwrap();
         store.unwrap().write(batch, Durability::Synced).unwrap();
 
-        let mut quarantine = Quarantine::open(dir.path(), "a bad block").unwrap();
+        let mut quarantine = QuarantinedDir::open(dir.path(), "a bad block").unwrap();
         let instance = InstanceUuid(clock::uuid_v4());
         quarantine.set_new_identity(Identity { instance, ..previous }).unwrap();
         quarantine.finish().unwrap();

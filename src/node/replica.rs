@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::{NodeError, leadership, solo, version, watchdog};
-use crate::api::cluster::{Condition, TransferReport};
+use crate::api::cluster::{NodeCondition, TransferReport};
 use crate::auth::PeerAuth;
 use crate::clock;
 use crate::config::ServeConfig;
@@ -16,7 +16,7 @@ use crate::consensus::bootstrap::{self, Bootstrap, MemberIdentity};
 use crate::consensus::detector::health::Health;
 use crate::consensus::detector::{self, LastContact, Suspicion};
 use crate::consensus::peer::envelope::LocalPeer;
-use crate::consensus::peer::link::Links;
+use crate::consensus::peer::link::LinkPool;
 use crate::consensus::peer::routes::Routes;
 use crate::consensus::raft::{self, Consensus, ConsensusCell, TransferError};
 use crate::consensus::solo::{Drain, Journal, LedgerSink, SoloMode};
@@ -31,7 +31,7 @@ use crate::host::rt::RaftRt;
 use crate::host::store::{Disk, LogWriter, Store, StoreError};
 use crate::ident::Term;
 use crate::limits;
-use crate::observe::events::{Change, Events};
+use crate::observe::events::{EventBus, EventKind};
 use crate::observe::metrics::Metrics;
 use crate::observe::warnings::Warnings;
 #[cfg(sim)]
@@ -51,11 +51,11 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct Replica {
     pub rt: RaftRt,
-    pub links: Links,
+    pub links: LinkPool,
     pub consensus: ConsensusCell,
     pub views: watch::Sender<Arc<LeaderView>>,
     pub metrics: Arc<Metrics>,
-    pub events: Events,
+    pub events: EventBus,
     pub contact: LastContact,
     pub verdict: Suspicion,
     pub health: Health,
@@ -94,11 +94,15 @@ impl Replica {
         let journal = Journal::open(Arc::clone(&store), own_writer, rt.clone(), own_metrics)
             .map_err(|cause| NodeError::Store { dir: datadir.store(), cause })?;
         Ok(Self {
-            links: Links::new(rt.clone(), LocalPeer::new(config.id.clone()), FaultGate::default()),
+            links: LinkPool::new(
+                rt.clone(),
+                LocalPeer::new(config.id.clone()),
+                FaultGate::default(),
+            ),
             consensus: ConsensusCell::default(),
             views: watch::Sender::default(),
             metrics,
-            events: Events::new(config.id.clone()),
+            events: EventBus::new(config.id.clone()),
             contact: LastContact::default(),
             verdict: Suspicion::default(),
             health: Health::default(),
@@ -289,14 +293,14 @@ impl Replica {
     fn on_disk_error(&self, cause: &StoreError) -> NodeError {
         let error = NodeError::from_store(&self.config.data_dir, cause);
         let condition = match error {
-            NodeError::DiskFull { .. } => Condition::FullDisk,
-            NodeError::Corrupt { .. } => Condition::CorruptDisk,
-            _ => Condition::FailedDisk,
+            NodeError::DiskFull { .. } => NodeCondition::FullDisk,
+            NodeError::Corrupt { .. } => NodeCondition::CorruptDisk,
+            _ => NodeCondition::FailedDisk,
         };
         // `run` may call this twice for one error, which should be reported once.
         if self.health.set(condition).is_some() {
             let (node, condition) = (self.config.id.clone(), condition.to_string());
-            self.emit(Change::ConditionChanged { node, condition });
+            self.emit(EventKind::ConditionChanged { node, condition });
             tracing::error!(cause = %error, "this node stops serving because of its disk");
         }
         error
@@ -407,11 +411,11 @@ impl Replica {
             leader = %new_leader, term, elapsed_ms, cause, "transferred leadership"
         );
         let (node, to, cause) = (old_leader, new_leader, cause.to_owned());
-        self.events.emit(Term(term), Change::Transferred { node, to, cause });
+        self.events.emit(Term(term), EventKind::Transferred { node, to, cause });
     }
 
     /// Emits an event about a change on this node.
-    pub(super) fn emit(&self, change: Change) {
+    pub(super) fn emit(&self, change: EventKind) {
         self.events.emit(self.views.borrow().term, change);
     }
 
@@ -438,7 +442,7 @@ impl Replica {
 }
 
 /// Keeps the address-to-name map in `links` current, for verifying peer certificates.
-async fn track_peer_names(links: Links, mut views: watch::Receiver<Arc<LeaderView>>) {
+async fn track_peer_names(links: LinkPool, mut views: watch::Receiver<Arc<LeaderView>>) {
     loop {
         let members = views.borrow_and_update().members.clone();
         for member in &members {

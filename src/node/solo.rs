@@ -8,11 +8,11 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use super::Replica;
-use crate::api::cluster::Condition;
+use crate::api::cluster::NodeCondition;
 use crate::clock;
 use crate::consensus::detector::Liveness;
 use crate::consensus::solo::{QuorumSample, SoloRules, SoloTimings, SoloTransition};
-use crate::observe::events::Change;
+use crate::observe::events::EventKind;
 
 /// Monitors the quorum until the node stops. Returns immediately if solo mode is disabled.
 ///
@@ -52,7 +52,7 @@ pub async fn watch(replica: Replica) {
 }
 
 fn observe(replica: &Replica, now: clock::Instant) -> QuorumSample {
-    let can_write = replica.health.condition() != Condition::StuckDisk;
+    let can_write = replica.health.condition() != NodeCondition::StuckDisk;
     let view = Arc::clone(&replica.views.borrow());
     let Some(consensus) = replica.consensus.get() else {
         return QuorumSample { last_contact: None, is_leader: false, can_write };
@@ -79,11 +79,11 @@ fn apply(replica: &Replica, step: SoloTransition) {
                 elapsed_ms = clock::millis(isolated),
                 "no quorum: entering solo mode and storing records in the journal"
             );
-            Change::SoloStarted { node }
+            EventKind::SoloStarted { node }
         }
         SoloTransition::End => {
             tracing::warn!(records, "quorum restored: leaving solo mode");
-            Change::SoloEnded { node, records }
+            EventKind::SoloEnded { node, records }
         }
     };
     let on = matches!(step, SoloTransition::Begin { .. });

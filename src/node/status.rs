@@ -12,7 +12,9 @@ use tokio::sync::watch;
 use super::Replica;
 use super::security::NodeCredentials;
 use super::usage::update_usage;
-use crate::api::cluster::{AuthMode, ClusterStatus, Condition, Mode, NodeStatus, Role, split_addr};
+use crate::api::cluster::{
+    AuthMode, ClusterStatus, NodeCondition, NodeMode, NodeStatus, Role, split_addr,
+};
 use crate::clock;
 use crate::consensus::detector::Liveness;
 use crate::consensus::peer::PeerError;
@@ -22,8 +24,8 @@ use crate::consensus::raft::Consensus;
 use crate::consensus::view::LeaderView;
 use crate::http::PauseGate;
 use crate::ident::{NodeName, RaftId, Term};
-use crate::observe::activity::Activity;
-use crate::observe::events::Change;
+use crate::observe::activity::ActivityFlag;
+use crate::observe::events::EventKind;
 use crate::service::RequestStats;
 
 const STATUS: &str = "/node/status";
@@ -82,7 +84,7 @@ pub struct StatusPublisher {
     pause: PauseGate,
     credentials: NodeCredentials,
     /// Tracks recent reads of the status.
-    readers: Activity,
+    readers: ActivityFlag,
     started: clock::Instant,
     tenure: Arc<Mutex<Option<LeaderTenure>>>,
     peers: Arc<Mutex<PeerMap>>,
@@ -102,7 +104,7 @@ impl StatusPublisher {
             stats,
             pause,
             credentials,
-            readers: Activity::new(READER_WINDOW),
+            readers: ActivityFlag::new(READER_WINDOW),
             started: clock::now(),
             tenure: Arc::default(),
             peers: Arc::default(),
@@ -113,8 +115,8 @@ impl StatusPublisher {
         publisher
     }
 
-    /// Returns a channel with the latest status, and an [`Activity`] to notify on each read.
-    pub fn subscribe(&self) -> (watch::Receiver<Arc<ClusterStatus>>, Activity) {
+    /// Returns a channel with the latest status, and an [`ActivityFlag`] to notify on each read.
+    pub fn subscribe(&self) -> (watch::Receiver<Arc<ClusterStatus>>, ActivityFlag) {
         (self.published.subscribe(), self.readers.clone())
     }
 
@@ -293,8 +295,8 @@ impl StatusPublisher {
     /// Reports a change of a node's health to the log and the events.
     fn report_health(&self, node: &NodeStatus) {
         let peer = &node.id;
-        match node.condition.filter(|condition| *condition != Condition::Healthy) {
-            Some(Condition::NotReplicating) if *peer == self.replica.config.id => {
+        match node.condition.filter(|condition| *condition != NodeCondition::Healthy) {
+            Some(NodeCondition::NotReplicating) if *peer == self.replica.config.id => {
                 tracing::warn!("the leader reports that this node does not replicate");
             }
             // The watchdog and the admin executor log this node's other problems.
@@ -304,7 +306,7 @@ impl StatusPublisher {
             Some(cause) => tracing::warn!(%peer, %cause, "the node is unhealthy"),
             None => tracing::warn!(%peer, cause = %node.mode, "the node is unhealthy"),
         }
-        self.replica.emit(Change::HealthChanged { node: peer.clone(), healthy: node.healthy });
+        self.replica.emit(EventKind::HealthChanged { node: peer.clone(), healthy: node.healthy });
     }
 
     /// Marks the leader as dead if the failure detector says so, even if the leader responded to
@@ -353,23 +355,23 @@ impl StatusPublisher {
         name
     }
 
-    fn mode(&self, consensus: Option<&Consensus>, view: &LeaderView) -> Mode {
+    fn mode(&self, consensus: Option<&Consensus>, view: &LeaderView) -> NodeMode {
         if self.pause.is_paused() {
-            return Mode::Faulted;
+            return NodeMode::Faulted;
         }
         // Report solo mode even if an injected network fault caused it, because clients need to
         // know.
         if self.replica.solo.is_on() {
-            return Mode::Solo;
+            return NodeMode::Solo;
         }
         if self.replica.links.faults().is_isolated() {
-            return Mode::Faulted;
+            return NodeMode::Faulted;
         }
         let voter = is_voter(view);
         match consensus {
-            None => Mode::Forming,
-            Some(_) if voter => Mode::Normal,
-            Some(_) => Mode::Joining,
+            None => NodeMode::Forming,
+            Some(_) if voter => NodeMode::Normal,
+            Some(_) => NodeMode::Joining,
         }
     }
 
@@ -381,8 +383,8 @@ impl StatusPublisher {
             NodeStatus::unknown(config.id.clone(), &config.advertise, &config.raft_advertise);
         own.mode = self.mode(consensus, &view);
         let condition = self.replica.health.condition();
-        let disk_healthy = matches!(condition, Condition::Healthy | Condition::NoQuorum);
-        own.healthy = own.mode != Mode::Faulted && disk_healthy;
+        let disk_healthy = matches!(condition, NodeCondition::Healthy | NodeCondition::NoQuorum);
+        own.healthy = own.mode != NodeMode::Faulted && disk_healthy;
         own.responds = true;
         own.condition = Some(condition);
         if let Some(consensus) = consensus {
@@ -398,10 +400,10 @@ impl StatusPublisher {
         }
         own.last_log = view.last_log;
         own.raft_id = view.me.map(|me| me.0);
-        own.voter = own.mode == Mode::Normal || (own.mode == Mode::Solo && is_voter(&view));
+        own.voter = own.mode == NodeMode::Normal || (own.mode == NodeMode::Solo && is_voter(&view));
         own.term = view.term.0;
         own.leader = view.leader_member().map(|leader| leader.name.clone());
-        if own.mode == Mode::Solo {
+        if own.mode == NodeMode::Solo {
             // A solo node reports itself as leader. The exception is a node that has not joined a
             // cluster yet but can reach a peer.
             let responds =
@@ -429,7 +431,7 @@ impl StatusPublisher {
     fn cluster_status(&self, own: NodeStatus, peers: &PeerMap) -> ClusterStatus {
         let view = Arc::clone(&self.replica.views.borrow());
         // A solo node reports no leader, even if it still receives heartbeats.
-        let leader = view.leader_member().filter(|_| own.mode != Mode::Solo);
+        let leader = view.leader_member().filter(|_| own.mode != NodeMode::Solo);
         let mut nodes = vec![own];
         for (name, (http_addr, raft_addr)) in self.peer_addrs() {
             let peer = peers.get(&name).cloned().unwrap_or_default();
@@ -439,8 +441,8 @@ impl StatusPublisher {
         let commit = nodes.iter().map(|node| node.commit).max().unwrap_or(0);
         for node in &mut nodes {
             node.lag = commit.saturating_sub(node.applied);
-            if node.healthy && node.mode != Mode::Solo && view.is_stalled(&node.id) {
-                (node.healthy, node.condition) = (false, Some(Condition::NotReplicating));
+            if node.healthy && node.mode != NodeMode::Solo && view.is_stalled(&node.id) {
+                (node.healthy, node.condition) = (false, Some(NodeCondition::NotReplicating));
             }
         }
         let voters_up = nodes.iter().filter(|node| node.voter && node.healthy).count();
@@ -449,7 +451,8 @@ impl StatusPublisher {
         // Also count the healthy voters, because the leader's figure may not reflect a recent
         // failure.
         let can_lose = if quorum { view.can_lose().min(spare(voters_up)) } else { 0 };
-        let is_healthy = |node: &NodeStatus| node.healthy && node.voter && node.mode != Mode::Solo;
+        let is_healthy =
+            |node: &NodeStatus| node.healthy && node.voter && node.mode != NodeMode::Solo;
         let healthy =
             quorum && can_lose == spare(view.voters().count()) && nodes.iter().all(is_healthy);
         let config = &self.replica.config;
@@ -489,7 +492,7 @@ impl StatusPublisher {
         let Some(consensus) = replica.consensus.get() else { return false };
         let lease_ms = replica.config.timings.election_timeout_max_ms as f64;
         if view.is_leader() {
-            let stuck = replica.health.condition() == Condition::StuckDisk;
+            let stuck = replica.health.condition() == NodeCondition::StuckDisk;
             let acked = consensus.role().1.is_some_and(|ms| ms < lease_ms);
             return !stuck && (view.voters().count() <= 1 || acked);
         }

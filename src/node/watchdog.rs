@@ -8,13 +8,13 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::Replica;
-use crate::api::cluster::Condition;
+use crate::api::cluster::NodeCondition;
 use crate::clock;
 use crate::consensus::detector::health::{HealthAction, HealthLimits, HealthRules, HealthSample};
 use crate::consensus::raft::Consensus;
 use crate::host::store::FreeSpace;
 use crate::limits;
-use crate::observe::events::Change;
+use crate::observe::events::EventKind;
 
 struct Watchdog {
     replica: Replica,
@@ -97,27 +97,29 @@ impl Watchdog {
         self.limits.tick()
     }
 
-    fn report(&self, before: Condition, now: Condition) {
+    fn report(&self, before: NodeCondition, now: NodeCondition) {
         match now {
-            Condition::Healthy => tracing::info!(%before, "this node is healthy again"),
-            Condition::SlowDisk | Condition::StuckDisk => tracing::warn!(
+            NodeCondition::Healthy => tracing::info!(%before, "this node is healthy again"),
+            NodeCondition::SlowDisk | NodeCondition::StuckDisk => tracing::warn!(
                 limit_ms = clock::millis(self.limits.transfer),
                 "this node: {now}: a write to the Raft log takes too long"
             ),
-            Condition::FullDisk => tracing::warn!(
+            NodeCondition::FullDisk => tracing::warn!(
                 limit_bytes = limits::DISK_LOW_BYTES,
                 "this node: full disk: free some space; if none is left, the node stops until \
                  there is space again"
             ),
             // These conditions are detected and logged elsewhere.
-            Condition::FailedDisk | Condition::CorruptDisk | Condition::NotReplicating => {}
-            Condition::NoQuorum => tracing::warn!(
+            NodeCondition::FailedDisk
+            | NodeCondition::CorruptDisk
+            | NodeCondition::NotReplicating => {}
+            NodeCondition::NoQuorum => tracing::warn!(
                 limit_ms = clock::millis(self.limits.quorum),
                 "this leader has no quorum: it rejects writes and reads with 503"
             ),
         }
         let node = self.replica.config.id.clone();
-        self.replica.emit(Change::ConditionChanged { node, condition: now.to_string() });
+        self.replica.emit(EventKind::ConditionChanged { node, condition: now.to_string() });
     }
 
     fn transfer_leadership(&self, cause: &'static str) {

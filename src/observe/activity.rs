@@ -10,14 +10,14 @@ use crate::clock::{self, Instant};
 /// A flag that stays active for a fixed time after each call to [`Self::touch`]. Clones share their
 /// state.
 #[derive(Debug, Clone)]
-pub struct Activity {
+pub struct ActivityFlag {
     window: Duration,
     last: Arc<Mutex<Instant>>,
     /// Counts transitions from idle to active.
     activations: watch::Sender<u64>,
 }
 
-impl Activity {
+impl ActivityFlag {
     /// Creates a tracker that starts out active.
     pub fn new(window: Duration) -> Self {
         let last = Arc::new(Mutex::new(clock::now()));
@@ -53,7 +53,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn first_touch_after_idle_period_notifies_once() {
-        let activity = Activity::new(Duration::from_secs(2));
+        let activity = ActivityFlag::new(Duration::from_secs(2));
         let mut activations = activity.subscribe();
         let clone = activity.clone();
         assert!(activity.is_active());

@@ -1,4 +1,4 @@
-//! Broadcasts cluster events, such as leader changes, to subscribers. See [`Events`].
+//! Broadcasts cluster events, such as leader changes, to subscribers. See [`EventBus`].
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,7 +14,7 @@ use crate::limits::{EVENTS_HISTORY_MAX, EVENTS_MAX};
 /// A change in the cluster or on one node. `/cluster/events` shows the variant's name as `kind`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-pub enum Change {
+pub enum EventKind {
     LeaderChanged {
         #[schema(required)]
         leader: Option<NodeName>,
@@ -112,7 +112,7 @@ pub struct Event {
     #[schema(value_type = u64)]
     pub term: Term,
     #[serde(flatten)]
-    pub change: Change,
+    pub change: EventKind,
 }
 
 /// An event and its sequence number on the reporting node.
@@ -131,7 +131,7 @@ struct EventBuffer {
 
 /// The node's event bus. Clones share their subscribers.
 #[derive(Debug, Clone)]
-pub struct Events {
+pub struct EventBus {
     reporter: NodeName,
     /// Milliseconds since the Unix epoch.
     started_ms: u64,
@@ -139,16 +139,16 @@ pub struct Events {
     history: Arc<Mutex<EventBuffer>>,
 }
 
-impl Events {
+impl EventBus {
     /// Creates an event bus for the node `reporter`.
     pub fn new(reporter: NodeName) -> Self {
-        // A slow subscriber loses the oldest events and receives `Change::Missed` instead.
+        // A slow subscriber loses the oldest events and receives `EventKind::Missed` instead.
         let (sender, _) = broadcast::channel(EVENTS_MAX);
         Self { reporter, started_ms: clock::unix_ms(), sender, history: Arc::default() }
     }
 
     /// Sends an event to all subscribers without blocking.
-    pub fn emit(&self, term: Term, change: Change) {
+    pub fn emit(&self, term: Term, change: EventKind) {
         let event =
             Event { time_ms: clock::unix_ms(), reporter: self.reporter.clone(), term, change };
         let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
@@ -186,15 +186,15 @@ impl Events {
 mod tests {
     use super::*;
 
-    fn emit(events: &Events, count: u64) {
+    fn emit(events: &EventBus, count: u64) {
         for term in 1..=count {
-            events.emit(Term(term), Change::LeaderChanged { leader: None });
+            events.emit(Term(term), EventKind::LeaderChanged { leader: None });
         }
     }
 
     #[tokio::test]
     async fn subscription_has_bounded_history_and_no_gaps() {
-        let events = Events::new("n1".parse().unwrap());
+        let events = EventBus::new("n1".parse().unwrap());
         let seqs = |events: &[SequencedEvent]| events.iter().map(|e| e.seq).collect::<Vec<_>>();
         emit(&events, 3);
         let (past, mut live) = events.subscribe(2);
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn kind_is_serialized_in_snake_case() {
-        let change = Change::SteppedDown { node: "n1".parse().unwrap() };
+        let change = EventKind::SteppedDown { node: "n1".parse().unwrap() };
         let json = serde_json::to_value(change).unwrap();
         assert_eq!(json, serde_json::json!({ "kind": "stepped_down", "node": "n1" }));
     }

@@ -9,7 +9,7 @@ use prometheus::{
     IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };
 
-use super::traffic::Traffic;
+use super::traffic::TrafficCounters;
 
 /// Builds a metric's options from its name and help text.
 trait MetricOpts {
@@ -109,7 +109,7 @@ metrics! {
 impl Metrics {
     /// Copies the counters in `traffic` to `peer_requests_total`. Call this before rendering.
     /// Deferring the copy keeps label lookups off the send path.
-    pub fn sync_traffic(&self, traffic: &Traffic) {
+    pub fn sync_traffic(&self, traffic: &TrafficCounters) {
         let _guard = self.counting.lock().unwrap_or_else(PoisonError::into_inner);
         for (labels, total) in traffic.totals().into_iter().filter(|(_, total)| *total > 0) {
             let counter = self.peer_requests_total.with_label_values(&labels);
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn messages_to_peers_are_counted_by_peer_kind_and_outcome() {
-        let (metrics, traffic) = (Metrics::new(), Traffic::default());
+        let (metrics, traffic) = (Metrics::new(), TrafficCounters::default());
         let (known, unknown) = (traffic.peer("10.0.0.2:5002"), traffic.peer("10.0.0.3:5003"));
         traffic.set_names(BTreeMap::from([("10.0.0.2:5002".to_owned(), "n2".parse().unwrap())]));
         known.sent(RpcKind::Vote);

@@ -1,5 +1,5 @@
 //! Counts the messages that this node sends to its peers, by peer and kind, so that operators can
-//! watch an election live. See [`Traffic`].
+//! watch an election live. See [`TrafficCounters`].
 //!
 //! Counting must be cheap, because every heartbeat is counted: it takes one or two atomic
 //! additions. Each watcher reads the counters at its own pace and computes the difference.
@@ -122,13 +122,13 @@ impl PeerCounts {
 
 /// The counters of all peers. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct Traffic {
+pub struct TrafficCounters {
     peers: Arc<Mutex<BTreeMap<String, PeerCounts>>>,
     names: Arc<Mutex<BTreeMap<String, NodeName>>>,
     urgent: watch::Sender<()>,
 }
 
-impl Traffic {
+impl TrafficCounters {
     /// Returns the counters for the peer at `addr`. Peers beyond [`TRAFFIC_PEERS_MAX`] get detached
     /// counters that are never reported.
     pub fn peer(&self, addr: &str) -> PeerCounts {
@@ -205,7 +205,7 @@ pub struct TrafficDelta {
 /// A subscription that yields counter changes since its last read.
 #[derive(Debug)]
 pub struct TrafficWatch {
-    traffic: Traffic,
+    traffic: TrafficCounters,
     previous: BTreeMap<String, CounterTable<u64>>,
     urgent: watch::Receiver<()>,
 }
@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn watcher_reports_each_message_once() {
-        let traffic = Traffic::default();
+        let traffic = TrafficCounters::default();
         let n2 = traffic.peer("10.0.0.2:5002");
         n2.sent(RpcKind::Heartbeat);
         let mut watch = traffic.watch();
@@ -292,7 +292,7 @@ mod tests {
 
     #[tokio::test]
     async fn votes_are_urgent_and_heartbeats_are_not() {
-        let traffic = Traffic::default();
+        let traffic = TrafficCounters::default();
         let n2 = traffic.peer("n2");
         let mut watch = traffic.watch();
         n2.sent(RpcKind::Heartbeat);
@@ -307,7 +307,7 @@ mod tests {
 
     #[test]
     fn addresses_beyond_the_bound_are_not_counted() {
-        let traffic = Traffic::default();
+        let traffic = TrafficCounters::default();
         for number in 0..=TRAFFIC_PEERS_MAX {
             traffic.peer(&number.to_string()).sent(RpcKind::Other);
         }

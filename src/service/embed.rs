@@ -6,13 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{Permit, Result, Service, cost};
-use crate::api::analysis::Quality;
+use crate::api::analysis::StegoQuality;
 use crate::api::codec::OutputFormat;
 use crate::clock;
 use crate::consensus::submit::Receipt;
 use crate::ident::{RecordId, TokenName};
 use crate::imaging::decode::CoverFile;
-use crate::imaging::metadata::Metadata;
+use crate::imaging::metadata::MetadataPolicy;
 use crate::pool::Reservation;
 use crate::record::{Digest, Durability, Method, Record};
 use crate::steganalysis;
@@ -41,8 +41,8 @@ pub struct EmbedRequest {
     /// The weakest durability that the client accepts.
     pub min_durability: Durability,
     /// Which of the cover's metadata the stego image keeps.
-    pub metadata: Metadata,
-    /// Whether to compute a [`Quality`] report.
+    pub metadata: MetadataPolicy,
+    /// Whether to compute a [`StegoQuality`] report.
     pub report: bool,
     /// True if the response is JSON, which needs extra memory for base64.
     pub as_json: bool,
@@ -56,7 +56,7 @@ pub struct EmbedResult {
     pub receipt: Receipt,
     pub stego: StegoImage,
     /// Present if a report was requested.
-    pub quality: Option<Quality>,
+    pub quality: Option<StegoQuality>,
     /// The memory reserved for the response.
     pub memory: Reservation,
 }
@@ -65,7 +65,7 @@ pub struct EmbedResult {
 struct EmbedOutput {
     stego: StegoImage,
     stego_sha256: Digest,
-    quality: Option<Quality>,
+    quality: Option<StegoQuality>,
     memory: Reservation,
 }
 
@@ -207,7 +207,7 @@ fn embed_blocking(
     request: &EmbedRequest,
     choice: &CoverChoice,
     id: &RecordId,
-) -> Result<(StegoImage, Digest, Option<Quality>)> {
+) -> Result<(StegoImage, Digest, Option<StegoQuality>)> {
     let params = EmbedParams {
         cover: CoverFile { bytes: &choice.cover, sha256: choice.sha256 },
         secret: &request.secret,

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::{Permit, Result, Service, ServiceError, cost};
-use crate::api::cluster::{Condition, WatermarkKeysRequest};
+use crate::api::cluster::{NodeCondition, WatermarkKeysRequest};
 use crate::api::codec::Consistency;
 use crate::auth::WatermarkKey;
 use crate::clock;
@@ -85,7 +85,7 @@ impl WatermarkCodec {
 
 /// The input for one watermarked copy, apart from the watermark key.
 #[derive(Clone)]
-struct CopyInput {
+struct WatermarkInput {
     image: Bytes,
     sha256: Digest,
     mark_id: WatermarkId,
@@ -93,8 +93,8 @@ struct CopyInput {
     as_json: bool,
 }
 
-/// The result of the work on the codec thread.
-struct CopyOutput {
+/// One watermarked copy and its metadata.
+struct WatermarkOutput {
     file: Bytes,
     sha256: Digest,
     mark: Watermark,
@@ -119,7 +119,7 @@ impl Service {
             .read(Consistency::Stale, move |ledger| ledger.by_stego_digest(&cover_sha256))
             .await?;
         let mark_id = WatermarkId::derive(&id, &cover_sha256, &recipient);
-        let input = CopyInput { image, sha256: cover_sha256, mark_id, recipient, as_json };
+        let input = WatermarkInput { image, sha256: cover_sha256, mark_id, recipient, as_json };
         let output = self.make_or_repeat_copy(&id, input, min_durability, &permit).await?;
         // Release the body's memory before waiting for the commit.
         drop(permit);
@@ -161,10 +161,10 @@ impl Service {
     async fn make_or_repeat_copy(
         &self,
         id: &RecordId,
-        input: CopyInput,
+        input: WatermarkInput,
         min_durability: Durability,
         permit: &Permit,
-    ) -> Result<CopyOutput> {
+    ) -> Result<WatermarkOutput> {
         let mut keys = self.watermark_keys().await?.into_iter();
         let first = match keys.next() {
             Some(key) => key,
@@ -195,7 +195,7 @@ impl Service {
         {
             let created =
                 tokio::time::timeout(SUBMIT_TIMEOUT, journal.create_watermark_key()).await;
-            let stuck = SubmitError::Unhealthy { condition: Condition::StuckDisk };
+            let stuck = SubmitError::Unhealthy { condition: NodeCondition::StuckDisk };
             return Ok(created.map_err(|_| stuck)?.map_err(SubmitError::from)?);
         }
         added?;
@@ -246,11 +246,11 @@ impl Service {
     /// Creates the watermarked copy on a codec thread.
     async fn make_copy(
         &self,
-        input: CopyInput,
+        input: WatermarkInput,
         key: WatermarkKey,
         permit: &Permit,
-    ) -> Result<CopyOutput> {
-        let CopyInput { image, sha256, mark_id, recipient, as_json } = input;
+    ) -> Result<WatermarkOutput> {
+        let WatermarkInput { image, sha256, mark_id, recipient, as_json } = input;
         let codec = self.inner.watermarks.get(&key);
         let covers = self.deps().covers.clone();
         // Cache the prepared cover per watermark key, because the watermark's strength depends on
@@ -267,7 +267,7 @@ impl Service {
             memory.shrink(cost::response_bytes(file.len() as u64, as_json));
             let (width, height) = (cover.width, cover.height);
             let thumbnail = STANDARD.encode(&cover.thumbnail);
-            Ok::<_, WatermarkError>(CopyOutput {
+            Ok::<_, WatermarkError>(WatermarkOutput {
                 sha256: Digest::sha256(&file),
                 file,
                 mark: Watermark { id: mark_id, recipient, width, height, thumbnail },

@@ -38,7 +38,7 @@ pub use self::stats::{NodeSettings, RequestStats};
 use self::admin::{AdminHandle, AdminOp, AdminOutcome};
 use self::admission::AdmissionController;
 use self::mark::WatermarkCodecs;
-use crate::api::cluster::{ClusterStatus, Mode};
+use crate::api::cluster::{ClusterStatus, NodeMode};
 use crate::api::codec::CapacityResponse;
 use crate::auth::Keyring;
 use crate::consensus::submit::LedgerAccess;
@@ -46,10 +46,10 @@ use crate::host::rt::ClientRt;
 use crate::ident::{NodeName, TokenName};
 use crate::imaging::cache::CoverCache;
 use crate::imaging::decode::{self, ImageInfo};
-use crate::observe::activity::Activity;
-use crate::observe::events::Events;
+use crate::observe::activity::ActivityFlag;
+use crate::observe::events::EventBus;
 use crate::observe::metrics::Metrics;
-use crate::observe::traffic::Traffic;
+use crate::observe::traffic::TrafficCounters;
 use crate::pool::{JobCost, Pool, PoolError, Reservation};
 use crate::record::{Digest, Method};
 use crate::stego::Codec;
@@ -81,11 +81,11 @@ pub struct ServiceDeps {
     pub stats: RequestStats,
     pub status: watch::Receiver<Arc<ClusterStatus>>,
     /// Tracks status reads. `node` refreshes the status more often while it has readers.
-    pub status_reads: Activity,
+    pub status_reads: ActivityFlag,
     pub admin: AdminHandle,
-    pub events: Events,
+    pub events: EventBus,
     /// Counts the messages that this node sends to its peers.
-    pub traffic: Traffic,
+    pub traffic: TrafficCounters,
     pub info: NodeSettings,
     /// The cluster secret, which encrypts the watermark keys in backups.
     pub secret: Keyring,
@@ -263,7 +263,7 @@ impl Service {
     pub fn is_solo(&self) -> bool {
         let status = self.deps().status.borrow();
         let own = status.nodes.iter().find(|node| node.id == self.deps().node);
-        own.is_some_and(|own| own.mode == Mode::Solo && own.healthy)
+        own.is_some_and(|own| own.mode == NodeMode::Solo && own.healthy)
     }
 
     /// Sends an admin operation to the node and waits for the outcome.

@@ -19,10 +19,10 @@ use crate::consensus::submit::{LedgerAccess, LedgerFuture, Receipt, SubmitError}
 use crate::host::rt::ClientRt;
 use crate::host::store::{Durability, MemoryStore, Store};
 use crate::imaging::cache::CoverCache;
-use crate::observe::activity::Activity;
-use crate::observe::events::Events;
+use crate::observe::activity::ActivityFlag;
+use crate::observe::events::EventBus;
 use crate::observe::metrics::Metrics;
-use crate::observe::traffic::Traffic;
+use crate::observe::traffic::TrafficCounters;
 use crate::pool::Pool;
 use crate::record::{Durability as Recorded, Record};
 
@@ -140,10 +140,10 @@ impl TestService {
             metrics,
             stats: RequestStats::default(),
             status: status_rx,
-            status_reads: Activity::new(Duration::from_secs(3)),
+            status_reads: ActivityFlag::new(Duration::from_secs(3)),
             admin,
-            events: Events::new(node),
-            traffic: Traffic::default(),
+            events: EventBus::new(node),
+            traffic: TrafficCounters::default(),
             info: super::NodeSettings::default(),
             secret: Keyring::default(),
             ca: None,

@@ -10,7 +10,7 @@ use super::{EmbedRequest, Permit, Service, ServiceError, WorkKind};
 use crate::api::codec::{Consistency, MatchKind, OutputFormat};
 use crate::consensus::submit::SubmitError;
 use crate::imaging::ImageError;
-use crate::imaging::metadata::Metadata;
+use crate::imaging::metadata::MetadataPolicy;
 use crate::imaging::testing::noise;
 use crate::record::{Digest, Durability, Method};
 use crate::stego::{Passphrase, StegoError};
@@ -29,7 +29,7 @@ fn request(id: Option<&str>, secret: &'static [u8]) -> EmbedRequest {
         format: OutputFormat::Auto,
         bits: Some(1),
         min_durability: Durability::Local,
-        metadata: Metadata::Drop,
+        metadata: MetadataPolicy::Drop,
         report: false,
         as_json: false,
         by: None,

@@ -17,7 +17,7 @@ mod ws;
 pub use self::quality::{ChangeMap, changes, compare};
 
 use self::plane::Plane;
-use crate::api::analysis::{Analysis, Estimate, Estimates, Verdict};
+use crate::api::analysis::{Analysis, RateEstimate, RateEstimates, Verdict};
 use crate::imaging::decode::{Image, ImageFile, is_jpeg};
 use crate::imaging::{ImageError, jpeg_artifacts};
 
@@ -40,7 +40,7 @@ pub fn analyze(file: &[u8]) -> Result<Analysis, ImageError> {
 }
 
 /// Runs each estimator on each colour channel.
-pub(crate) fn estimates(image: &Image) -> Estimates {
+pub(crate) fn estimates(image: &Image) -> RateEstimates {
     let (mut sample_pairs, mut rs, mut ws, mut residuals) =
         (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for channel in 0..usize::from(image.shape.colours) {
@@ -51,7 +51,7 @@ pub(crate) fn estimates(image: &Image) -> Estimates {
         ws.push(ws::rate(&rows));
         residuals.push(rows);
     }
-    let mut estimates = Estimates {
+    let mut estimates = RateEstimates {
         sample_pairs: combine(sample_pairs),
         rs: combine(rs),
         ws: combine(ws),
@@ -64,8 +64,8 @@ pub(crate) fn estimates(image: &Image) -> Estimates {
     estimates
 }
 
-fn combine(channels: Vec<f64>) -> Estimate {
-    Estimate { rate: mean(&channels), channels }
+fn combine(channels: Vec<f64>) -> RateEstimate {
+    RateEstimate { rate: mean(&channels), channels }
 }
 
 /// Returns the mean of per-channel values. This is also valid for standard errors, because the

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::estimates;
-use crate::api::analysis::{Quality, Verdict};
+use crate::api::analysis::{StegoQuality, Verdict};
 use crate::imaging::decode::{Image, ImageFile, Shape, is_jpeg};
 use crate::imaging::{ImageError, jpeg_artifacts, png};
 
@@ -20,7 +20,7 @@ const JPEG_COVER_ADVICE: &str = "The cover was decoded from a JPEG, so changes t
 ///
 /// # Errors
 /// If either image cannot be decoded.
-pub fn compare(cover: &[u8], stego: &[u8], payload_bits: u64) -> Result<Quality, ImageError> {
+pub fn compare(cover: &[u8], stego: &[u8], payload_bits: u64) -> Result<StegoQuality, ImageError> {
     let (before, after) = decode_pair(cover, stego)?;
     let mut quality = quality(&before, &after, payload_bits);
     if !is_jpeg(stego) && (is_jpeg(cover) || jpeg_artifacts::was_jpeg(&before)) {
@@ -40,7 +40,7 @@ fn decode_pair(cover: &[u8], stego: &[u8]) -> Result<(Image, Image), ImageError>
 ///
 /// # Panics
 /// If the shapes differ. An embed never changes the shape.
-pub(crate) fn quality(cover: &Image, stego: &Image, payload_bits: u64) -> Quality {
+pub(crate) fn quality(cover: &Image, stego: &Image, payload_bits: u64) -> StegoQuality {
     assert_eq!(cover.shape, stego.shape, "an embed keeps its cover's shape");
     let shape = cover.shape;
     let diff = PixelDiff::between(cover, stego);
@@ -49,7 +49,7 @@ pub(crate) fn quality(cover: &Image, stego: &Image, payload_bits: u64) -> Qualit
     if after.verdict == Verdict::Found && before.verdict != Verdict::Found {
         advice.push(DETECTABLE_ADVICE.to_owned());
     }
-    Quality {
+    StegoQuality {
         changed_samples: diff.changed,
         changed_fraction: diff.changed as f64 / shape.carriers() as f64,
         psnr_db: diff.psnr_db(&shape),
@@ -68,7 +68,7 @@ pub struct ChangeMap {
     pub map: Bytes,
     /// Number of colour samples that differ.
     pub samples: u64,
-    /// See [`Quality::psnr_db`].
+    /// See [`StegoQuality::psnr_db`].
     pub psnr_db: Option<f64>,
 }
 

@@ -68,7 +68,7 @@ fn lsb_match(image: &mut Image, probability: f64) {
     }
 }
 
-fn rates(estimates: &Estimates) -> [f64; 3] {
+fn rates(estimates: &RateEstimates) -> [f64; 3] {
     [estimates.sample_pairs.rate, estimates.rs.rate, estimates.ws.rate]
 }
 

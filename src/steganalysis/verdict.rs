@@ -4,7 +4,7 @@
 //! (WS) estimate is the primary test, because it alone has a standard error. To confirm a
 //! detection, the sample pair or RS estimate must reach half of the WS threshold.
 
-use crate::api::analysis::{Estimates, Verdict};
+use crate::api::analysis::{RateEstimates, Verdict};
 
 /// Minimum weighted stego (WS) estimate for a detection. Clean images stay below it.
 const WS_MIN: f64 = 0.015;
@@ -18,7 +18,7 @@ const SPA_RS_MIN: f64 = 0.05;
 const ERROR_MAX: f64 = 0.05;
 
 /// Returns the verdict, and the embedding rate if a payload was detected.
-pub(super) fn classify(estimates: &Estimates) -> (Verdict, Option<f64>) {
+pub(super) fn classify(estimates: &RateEstimates) -> (Verdict, Option<f64>) {
     let ws = estimates.ws.rate;
     let [pairs, rs] = [estimates.sample_pairs.rate, estimates.rs.rate];
     if estimates.ws_from_top > 0.0 {

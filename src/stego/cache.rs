@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::method::adaptive::{self, CostMap};
 use crate::imaging::cache::{Cacheable, CoverCache};
 use crate::imaging::decode::{CoverFile, Image, ImageFile, Shape};
-use crate::imaging::metadata::{AncillaryChunks, Metadata};
+use crate::imaging::metadata::{AncillaryChunks, MetadataPolicy};
 use crate::imaging::png::{self, DeflatedTail};
 use crate::imaging::{ImageError, jpeg_artifacts, pdq};
 use crate::record::{Digest, PdqHash};
@@ -48,14 +48,19 @@ impl PixelCover {
     }
 
     /// Returns the cover as an ordinary PNG, with `top` in place of its first rows.
-    pub fn encode(&self, top: Vec<u8>, metadata: Metadata) -> Bytes {
+    pub fn encode(&self, top: Vec<u8>, metadata: MetadataPolicy) -> Bytes {
         let image = self.extend(top, self.image.shape.height);
         png::encode_with(&image, Filter::Adaptive, self.ancillary.chunks(metadata))
     }
 
     /// A faster [`Self::encode`], whose PNG structure may reveal that stegcluster wrote the file.
     /// Use it only for unencrypted payloads, whose magic number reveals that anyway.
-    pub fn encode_plain(&self, top: Vec<u8>, metadata: Metadata, cache: &CoverCache) -> Bytes {
+    pub fn encode_plain(
+        &self,
+        top: Vec<u8>,
+        metadata: MetadataPolicy,
+        cache: &CoverCache,
+    ) -> Bytes {
         let (shape, chunks) = (self.image.shape, self.ancillary.chunks(metadata));
         // The unchanged lower rows are cached in compressed form. Round up the number of top rows,
         // so that payloads of similar size share a cache entry.

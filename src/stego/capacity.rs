@@ -1,7 +1,7 @@
 //! Computes a cover's capacity for each method, and suggests alternatives if it is too small.
 
 use super::error::{Result, StegoError};
-use super::method::lsb::Bits;
+use super::method::lsb::BitsPerSample;
 use super::method::{adaptive, spread};
 use super::payload::envelope::{self, TAG_BYTES};
 use super::payload::header;
@@ -18,7 +18,7 @@ const SALT_PIXELS_MAX: u64 = 256;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct EmbedPlan {
     pub method: Method,
-    pub bits: Bits,
+    pub bits: BitsPerSample,
     pub encrypted: bool,
 }
 
@@ -29,10 +29,10 @@ impl EmbedPlan {
     /// If `method` is not an embedding method, or does not support `bits`.
     pub fn new(method: Option<Method>, bits: Option<u8>, encrypted: bool) -> Result<Self> {
         let method = method.unwrap_or(super::default_method(encrypted));
-        let bits = Bits::new(bits.unwrap_or(1))?;
+        let bits = BitsPerSample::new(bits.unwrap_or(1))?;
         match method {
             Method::Lsb => {}
-            Method::Spread | Method::Adaptive | Method::Jpeg if bits == Bits::ONE => {}
+            Method::Spread | Method::Adaptive | Method::Jpeg if bits == BitsPerSample::ONE => {}
             Method::Spread | Method::Adaptive | Method::Jpeg => {
                 return Err(StegoError::OneBitOnly { method, bits: bits.get() });
             }
@@ -47,8 +47,8 @@ impl EmbedPlan {
         let plan = move |method, bits| Self { method, bits, encrypted };
         [Method::Adaptive, Method::Spread]
             .into_iter()
-            .map(move |method| plan(method, Bits::ONE))
-            .chain(Bits::ALL.into_iter().map(move |bits| plan(Method::Lsb, bits)))
+            .map(move |method| plan(method, BitsPerSample::ONE))
+            .chain(BitsPerSample::ALL.into_iter().map(move |bits| plan(Method::Lsb, bits)))
     }
 
     /// Returns true if the payload is written without encryption.
@@ -97,7 +97,9 @@ impl Capacity {
         let head = envelope::HEAD_BYTES as u64;
         let total_bytes = match plan.method {
             Method::Lsb => sequential_bytes(usable, head * 8, plan.bits),
-            Method::Spread => sequential_bytes(usable, spread::HEAD_CARRIERS as u64, Bits::ONE),
+            Method::Spread => {
+                sequential_bytes(usable, spread::HEAD_CARRIERS as u64, BitsPerSample::ONE)
+            }
             Method::Adaptive => stc_bytes(usable),
             Method::Jpeg => stc_bytes(pixels / 64 * adaptive::MODES.len() as u64),
             Method::Mark | Method::None => 0,
@@ -141,7 +143,7 @@ impl Capacity {
 
 /// Returns how many bytes fit if the payload's header uses one bit per carrier and its body uses
 /// `bits`.
-fn sequential_bytes(carriers: u64, head_carriers: u64, bits: Bits) -> u64 {
+fn sequential_bytes(carriers: u64, head_carriers: u64, bits: BitsPerSample) -> u64 {
     match carriers.checked_sub(head_carriers) {
         Some(rest) => head_carriers / 8 + rest * u64::from(bits.get()) / 8,
         None => carriers / 8,

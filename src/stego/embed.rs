@@ -6,7 +6,7 @@ use zeroize::Zeroizing;
 
 use super::capacity::{EmbedPlan, salt_pixels};
 use super::error::StegoError;
-use super::method::lsb::{Bits, CarrierRegion, PixelLayout};
+use super::method::lsb::{BitsPerSample, CarrierRegion, PixelLayout};
 use super::method::{adaptive, spread};
 use super::payload::compress::PackedSecret;
 use super::payload::envelope::{self, Ciphertext, HEAD_BYTES};
@@ -43,7 +43,7 @@ pub(crate) fn randomise_salt(shape: &Shape, rows: &mut [u8], seed: &[u8]) {
     let mut keystream = Keystream::new(&Zeroizing::new(key.into()));
     let carriers = salt_pixels(shape.pixels()) * usize::from(shape.colours);
     let bits: Vec<u8> = (0..carriers / 8).map(|_| keystream.next() as u8).collect();
-    PixelLayout::new(shape).write(rows, 0, Bits::ONE, &bits);
+    PixelLayout::new(shape).write(rows, 0, BitsPerSample::ONE, &bits);
 }
 
 /// Returns how many rows, from the top, the salt depends on.
@@ -66,7 +66,7 @@ pub(crate) fn without_plain_payload(cover: &Image) -> Option<Image> {
         return None;
     }
     let layout = PixelLayout::new(&cover.shape);
-    let header = layout.read(&cover.raster, 0, Bits::ONE, HEADER_BYTES);
+    let header = layout.read(&cover.raster, 0, BitsPerSample::ONE, HEADER_BYTES);
     // A payload with an unknown format version must be invalidated too, or extraction would stop at
     // it with an error.
     if PlainHeader::decode(&header) == Err(StegoError::NoPayload) {
@@ -84,7 +84,7 @@ fn invalidate_heads(rows: &mut [u8], region: &CarrierRegion, master: &MasterKey,
         envelope::open_head(master, head, method) != Err(StegoError::NoPayload)
     };
     let mut head = [0; HEAD_BYTES];
-    let sequential = region.layout.read(rows, region.first, Bits::ONE, HEAD_BYTES);
+    let sequential = region.layout.read(rows, region.first, BitsPerSample::ONE, HEAD_BYTES);
     head.copy_from_slice(&sequential);
     if decrypts(&head, Method::Lsb) {
         (0..INVALIDATED_BITS).for_each(|carrier| region.flip(rows, carrier, true));
@@ -105,13 +105,17 @@ fn first_rows(cover: &Image, carriers: usize) -> Vec<u8> {
 }
 
 /// Writes a payload without a key. The payload must fit.
-pub(crate) fn write_plain(cover: &Image, bits: Bits, packed: &PackedSecret<'_>) -> Vec<u8> {
+pub(crate) fn write_plain(
+    cover: &Image,
+    bits: BitsPerSample,
+    packed: &PackedSecret<'_>,
+) -> Vec<u8> {
     let body = &packed.bytes;
     let body_bytes = u32::try_from(body.len()).expect("SECRET_BYTES_MAX is far below 4 GiB");
     let header = PlainHeader { flags: packed.flags, bits, body_bytes };
     let mut rows = first_rows(cover, HEADER_CARRIERS + bits.carriers(body.len()));
     let layout = PixelLayout::new(&cover.shape);
-    layout.write(&mut rows, 0, Bits::ONE, &header.encode(body));
+    layout.write(&mut rows, 0, BitsPerSample::ONE, &header.encode(body));
     layout.write(&mut rows, HEADER_CARRIERS, bits, body);
     rows
 }
@@ -145,7 +149,7 @@ pub(crate) fn write_ciphertext<C: AsRef<adaptive::CostMap>>(
         Method::Lsb | Method::Jpeg | Method::Mark | Method::None => {
             let start = region.first + HEAD_BYTES * 8;
             let mut rows = first_rows(cover, start + plan.bits.carriers(body.len()));
-            region.layout.write(&mut rows, region.first, Bits::ONE, head);
+            region.layout.write(&mut rows, region.first, BitsPerSample::ONE, head);
             region.layout.write(&mut rows, start, plan.bits, body);
             rows
         }
@@ -164,9 +168,9 @@ mod tests {
         let cover = Image { shape, raster: vec![100; 64 * 64 * 3] };
         let (master, region) = (MasterKey::well_known(), keyed_region(&shape));
         for method in [Method::Lsb, Method::Spread] {
-            let plan = EmbedPlan { method, bits: Bits::ONE, encrypted: true };
+            let plan = EmbedPlan { method, bits: BitsPerSample::ONE, encrypted: true };
             let packed = compress::pack(b"old", None, 1000);
-            let descriptor = envelope::PayloadDescriptor::new(&packed, method, Bits::ONE);
+            let descriptor = envelope::PayloadDescriptor::new(&packed, method, BitsPerSample::ONE);
             let ciphertext = envelope::seal(&master, b"", &descriptor, &packed.bytes);
             let old =
                 write_ciphertext(&cover, || adaptive::costs(&cover), &plan, &master, &ciphertext);

@@ -4,7 +4,7 @@
 use super::capacity::{Capacity, EmbedPlan};
 use super::embed::{keyed_region, salt, salt_rows};
 use super::error::{Result, StegoError};
-use super::method::lsb::{Bits, PixelLayout};
+use super::method::lsb::{BitsPerSample, PixelLayout};
 use super::method::{adaptive, spread};
 use super::payload::compress::{self, PackFlags, ReserveFn, Secret};
 use super::payload::envelope::{self, HEAD_BYTES, PayloadDescriptor};
@@ -50,7 +50,8 @@ fn extract_plain(reader: &mut RowReader<'_>, reserve: ReserveFn<'_>) -> Result<S
     }
     let layout = PixelLayout::new(&shape);
     let rows = reader.rows(shape.rows_for_carriers(HEADER_CARRIERS))?;
-    let (header, checksum) = PlainHeader::decode(&layout.read(rows, 0, Bits::ONE, HEADER_BYTES))?;
+    let (header, checksum) =
+        PlainHeader::decode(&layout.read(rows, 0, BitsPerSample::ONE, HEADER_BYTES))?;
     let plan = EmbedPlan { method: Method::Lsb, bits: header.bits, encrypted: false };
     if u64::from(header.body_bytes) > Capacity::new(&shape, &plan).body_bytes_max(HEADER_BYTES) {
         return Err(StegoError::NoPayload);
@@ -74,7 +75,7 @@ fn extract_lsb(reader: &mut RowReader<'_>, master: &MasterKey) -> Result<Plainte
     }
     let rows = reader.rows(shape.rows_for_carriers(start))?;
     let mut head = [0; HEAD_BYTES];
-    head.copy_from_slice(&region.layout.read(rows, region.first, Bits::ONE, HEAD_BYTES));
+    head.copy_from_slice(&region.layout.read(rows, region.first, BitsPerSample::ONE, HEAD_BYTES));
     let descriptor = envelope::open_head(master, &head, Method::Lsb)?;
     let bytes = body_bytes(&shape, &descriptor)?;
     let rows = reader.rows(shape.rows_for_carriers(start + descriptor.bits.carriers(bytes)))?;
@@ -111,7 +112,7 @@ fn extract_adaptive(reader: &mut RowReader<'_>, master: &MasterKey) -> Result<Pl
 /// the key can forge the payload's header.
 fn body_bytes(shape: &Shape, descriptor: &PayloadDescriptor) -> Result<usize> {
     let plan = EmbedPlan { method: descriptor.method, bits: descriptor.bits, encrypted: true };
-    let is_allowed = descriptor.method == Method::Lsb || descriptor.bits == Bits::ONE;
+    let is_allowed = descriptor.method == Method::Lsb || descriptor.bits == BitsPerSample::ONE;
     let max = Capacity::new(shape, &plan).body_bytes_max(HEAD_BYTES);
     if !is_allowed || u64::from(descriptor.body_bytes) > max {
         return Err(StegoError::NoPayload);

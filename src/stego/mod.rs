@@ -7,7 +7,7 @@
 //! # Example
 //! ```
 //! use stegcluster::api::codec::OutputFormat;
-//! use stegcluster::imaging::{cache::CoverCache, decode::CoverFile, metadata::Metadata};
+//! use stegcluster::imaging::{cache::CoverCache, decode::CoverFile, metadata::MetadataPolicy};
 //! use stegcluster::stego::{Codec, EmbedParams, Passphrase, StegoError, default_cover};
 //!
 //! let codec = Codec::new(CoverCache::new(16 << 20));
@@ -21,7 +21,7 @@
 //!     format: OutputFormat::Auto,
 //!     bits: None,
 //!     seed: b"the id of the record",
-//!     metadata: Metadata::Auto,
+//!     metadata: MetadataPolicy::Auto,
 //!     is_common: true,
 //! })?;
 //!
@@ -64,7 +64,7 @@ use crate::imaging::cache::CoverCache;
 use crate::imaging::decode::{CoverFile, ImageFile, ImageInfo, RowReader, Shape, is_jpeg};
 use crate::imaging::jpeg::segments;
 use crate::imaging::jpeg_artifacts;
-use crate::imaging::metadata::Metadata;
+use crate::imaging::metadata::MetadataPolicy;
 use crate::limits;
 use crate::record::{Method, PdqHash};
 
@@ -89,7 +89,7 @@ pub struct EmbedParams<'a> {
     /// The record's id. Equal parameters give the same result, byte for byte, on every node. A
     /// different seed gives different encryption keys.
     pub seed: &'a [u8],
-    pub metadata: Metadata,
+    pub metadata: MetadataPolicy,
     /// True for a widely shared cover, such as the built-in one. Each encrypted secret then gets
     /// its own salt.
     pub is_common: bool,
@@ -196,8 +196,8 @@ impl Codec {
         let cover = self.cache.get_or_load(sha256, || JpegCover::open(bytes))?;
         let stego = cover.embed(&JpegParams { secret, name, passphrase, seed, is_common })?;
         let file = match params.metadata {
-            Metadata::Drop => segments::strip_metadata(&stego.file),
-            Metadata::Auto | Metadata::Keep => stego.file,
+            MetadataPolicy::Drop => segments::strip_metadata(&stego.file),
+            MetadataPolicy::Auto | MetadataPolicy::Keep => stego.file,
         };
         let (packed_bytes, safe_bytes) = (stego.packed_bytes, cover.safe_bytes);
         let is_unsafe = plan.encrypted && packed_bytes > safe_bytes;
@@ -360,7 +360,7 @@ pub fn capacity(
     let plan = EmbedPlan::new(Some(method), bits, encrypted)?;
     let shape = ImageFile::open(cover)?.upright_shape();
     let jpeg = is_jpeg.then(|| {
-        let plan = EmbedPlan { method: Method::Jpeg, bits: lsb::Bits::ONE, encrypted };
+        let plan = EmbedPlan { method: Method::Jpeg, bits: lsb::BitsPerSample::ONE, encrypted };
         let capacity_bytes = Capacity::new(&shape, &plan).secret_bytes_max();
         MethodCapacity { method: Method::Jpeg, bits: 1, capacity_bytes, safe_bytes: None }
     });

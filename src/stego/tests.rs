@@ -6,7 +6,7 @@ use bytes::Bytes;
 use image::{DynamicImage, ImageFormat};
 use proptest::prelude::*;
 
-use super::method::lsb::{Bits, PixelLayout};
+use super::method::lsb::{BitsPerSample, PixelLayout};
 use super::payload::envelope;
 use super::payload::header::HEADER_CARRIERS;
 use super::*;
@@ -71,7 +71,7 @@ fn params<'a>(cover: &'a [u8], secret: &'a [u8], bits: u8) -> EmbedParams<'a> {
         format: OutputFormat::Auto,
         bits: Some(bits),
         seed: b"seed",
-        metadata: Metadata::Drop,
+        metadata: MetadataPolicy::Drop,
         is_common: false,
         name: None,
     }
@@ -330,7 +330,10 @@ fn stego_images_with_one_passphrase_have_nothing_in_common() {
             let request =
                 EmbedParams { passphrase: Some(&passphrase), seed, ..params(&cover, b"x", 1) };
             let stego = decode(&embed(&request).unwrap().png);
-            (index, PixelLayout::new(&stego.shape).read(&stego.raster, start, Bits::ONE, 48))
+            (
+                index,
+                PixelLayout::new(&stego.shape).read(&stego.raster, start, BitsPerSample::ONE, 48),
+            )
         })
         .collect();
     for (index, head) in &heads {
@@ -793,8 +796,8 @@ fn plain_test_vectors_match() {
 
         let mut written = raster.clone();
         let layout = PixelLayout::new(&shape);
-        layout.write(&mut written, 0, Bits::ONE, &frame[..16]);
-        layout.write(&mut written, 128, Bits::new(bits).unwrap(), &frame[16..]);
+        layout.write(&mut written, 0, BitsPerSample::ONE, &frame[..16]);
+        layout.write(&mut written, 128, BitsPerSample::new(bits).unwrap(), &frame[16..]);
         let manual = file(&Image { shape, raster: written });
         assert_eq!(extract(&manual, None), Ok(secret.clone()));
 
@@ -865,7 +868,7 @@ fn keyed_test_vectors_match() {
         let descriptor = envelope::PayloadDescriptor {
             flags: Default::default(),
             method,
-            bits: Bits::new(bits).unwrap(),
+            bits: BitsPerSample::new(bits).unwrap(),
             body_bytes: 37,
         };
         let ciphertext = envelope::seal(&master, seed.as_bytes(), &descriptor, secret);
@@ -931,7 +934,7 @@ mod hostile {
             format: OutputFormat::Auto,
             bits: Some(1),
             seed: b"seed",
-            metadata: Metadata::Keep,
+            metadata: MetadataPolicy::Keep,
             is_common: false,
             name: None,
         };
@@ -1077,7 +1080,7 @@ mod hostile {
         let cover = PixelCover::open(&CoverFile::new(&file)).unwrap();
         assert!(cover.bytes() < 22 * text.len() + (1 << 20));
         // The colour profile stays; the texts are removed.
-        let len = cover.encode(Vec::new(), Metadata::Drop).len();
+        let len = cover.encode(Vec::new(), MetadataPolicy::Drop).len();
         assert!(len < profile.len() + 2048, "{len}");
     }
 
@@ -1175,7 +1178,7 @@ mod jpeg {
             format: OutputFormat::Auto,
             bits: None,
             seed: b"seed",
-            metadata: Metadata::Auto,
+            metadata: MetadataPolicy::Auto,
             is_common: false,
         }
     }
@@ -1315,9 +1318,11 @@ mod jpeg {
         let plain = photo(128);
         let comment = b"\xff\xfe\0\x0fmade in Paris";
         let file = [&plain[..2], comment, &plain[2..]].concat();
-        for (metadata, kept) in
-            [(Metadata::Auto, true), (Metadata::Keep, true), (Metadata::Drop, false)]
-        {
+        for (metadata, kept) in [
+            (MetadataPolicy::Auto, true),
+            (MetadataPolicy::Keep, true),
+            (MetadataPolicy::Drop, false),
+        ] {
             let stego =
                 codec().embed(&EmbedParams { metadata, ..params(&file, b"secret") }).unwrap();
             let stego = stego.file;

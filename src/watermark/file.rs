@@ -13,7 +13,7 @@ use crate::imaging::cache::Cacheable;
 use crate::imaging::dct::forward_dct;
 use crate::imaging::decode::{Image, ImageFile, not_an_image, to_8_bit};
 use crate::imaging::jpeg::Jpeg;
-use crate::imaging::metadata::{AncillaryChunks, Metadata};
+use crate::imaging::metadata::{AncillaryChunks, MetadataPolicy};
 use crate::imaging::pdq::{DihedralHashes, hash_samples};
 use crate::imaging::{ImageError, png};
 use crate::limits;
@@ -110,7 +110,7 @@ impl HostImage {
                     }
                     _ => apply_16_bit(image, &signal),
                 };
-                let chunks = ancillary.chunks(Metadata::Keep);
+                let chunks = ancillary.chunks(MetadataPolicy::Keep);
                 Ok(png::encode_with(&Image { shape, raster }, Filter::Adaptive, chunks))
             }
         }

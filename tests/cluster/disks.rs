@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use stegcluster::api::cluster::Mode;
+use stegcluster::api::cluster::NodeMode;
 use stegcluster::auth::issue;
 use stegcluster::clock;
 
@@ -362,7 +362,7 @@ fn solo_records_of_a_corrupt_node_are_recovered() {
     cluster.kill(1);
     cluster.kill(2);
     cluster.wait("the node enters solo mode", |cluster| {
-        cluster.own_status(0).filter(|own| own.mode == Mode::Solo)
+        cluster.own_status(0).filter(|own| own.mode == NodeMode::Solo)
     });
     let solo = commit_all(&[&cluster.nodes[0].client], "solo", 20);
     cluster.kill(0);

@@ -7,7 +7,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use stegcluster::api::cluster::{Condition, Role};
+use stegcluster::api::cluster::{NodeCondition, Role};
 
 use crate::support::{Client, Cluster, TIMEOUT, command, commit_all, find_node, poll};
 
@@ -46,7 +46,7 @@ fn leader_with_a_full_disk_steps_down_and_returns_by_itself() {
         let node = find_node(&status, &name)?;
         (!node.healthy && node.role == Role::Unknown).then_some(node.condition)
     });
-    assert_eq!(condition, Some(Some(Condition::FullDisk)));
+    assert_eq!(condition, Some(Some(NodeCondition::FullDisk)));
     // The node rejoins without a process restart.
     cluster.wait_healthy();
     assert!(cluster.term(old) > term);
@@ -146,7 +146,7 @@ fn filling_disk_triggers_a_leadership_transfer_and_then_stops_service() {
     tmpfs.fill(32);
     wait_for_new_leader(&cluster, 0);
     let own = cluster.wait("the node reports its full disk", |cluster| {
-        cluster.own_status(0).filter(|own| own.condition == Some(Condition::FullDisk))
+        cluster.own_status(0).filter(|own| own.condition == Some(NodeCondition::FullDisk))
     });
     assert!(!own.healthy && own.role == Role::Follower, "{own:#?}");
     acknowledged.extend(commit_all(&others(&cluster, 0), "little", 9));

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use stegcluster::api::cluster::{Condition, Role};
+use stegcluster::api::cluster::{NodeCondition, Role};
 
 use crate::support::{Client, Cluster, Host, commit_all};
 
@@ -255,7 +255,7 @@ fn leader_behind_an_mtu_black_hole_steps_down_and_is_reported() {
         let other = &cluster.nodes[(old + 1) % 3].client;
         let status = cluster.wait("the status names the node and the cause", |_| {
             let status = other.status()?;
-            let stalled = status.nodes[old].condition == Some(Condition::NotReplicating);
+            let stalled = status.nodes[old].condition == Some(NodeCondition::NotReplicating);
             (stalled && status.warnings.concat().contains("MTU")).then_some(status)
         });
         assert_eq!((status.quorum, status.healthy, status.can_lose), (true, false, 0));

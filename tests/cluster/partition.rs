@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serde_json::Value;
-use stegcluster::api::cluster::Mode;
+use stegcluster::api::cluster::NodeMode;
 use stegcluster::api::codec::RecordsResponse;
 use stegcluster::clock;
 use stegcluster::tools::drill::check::{LedgerDump, check};
@@ -153,7 +153,7 @@ fn wait_drained(cluster: &Cluster) {
         let drained = |index| {
             cluster
                 .own_status(index)
-                .is_some_and(|own| own.journal == 0 && own.mode == Mode::Normal)
+                .is_some_and(|own| own.journal == 0 && own.mode == NodeMode::Normal)
         };
         nodes.all(drained).then_some(())
     });

@@ -14,7 +14,7 @@ use stegcluster::auth::{ClusterSecret, Keyring, PeerAuth, RootCerts, Tls, TlsFil
 use stegcluster::clock;
 use stegcluster::consensus::ledger::export::export;
 use stegcluster::consensus::peer::envelope::LocalPeer;
-use stegcluster::consensus::peer::link::{Lane, Links};
+use stegcluster::consensus::peer::link::{Lane, LinkPool};
 use stegcluster::host::net::faults::FaultGate;
 use stegcluster::host::rt::RaftRt;
 use stegcluster::host::store::MemoryStore;
@@ -475,7 +475,7 @@ fn unauthenticated_peer_cannot_obtain_the_secret() {
     let (fleet, _client) = start_fleet(FleetConfig::new(3));
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let rt = RaftRt::new(runtime.handle().clone());
-    let links = Links::new(rt, LocalPeer::new(name("n9")), FaultGate::default())
+    let links = LinkPool::new(rt, LocalPeer::new(name("n9")), FaultGate::default())
         .with_trust(PeerAuth::Secret(Keyring::default()));
     let link = links.to(fleet.raft_address(0).to_owned(), Lane::Service);
     let send_hello = |instance: Value| -> Result<Value, String> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::Value;
-use stegcluster::api::cluster::{Mode, Role};
+use stegcluster::api::cluster::{NodeMode, Role};
 use stegcluster::clock;
 
 use crate::support::{Client, Cluster, Reply, TIMEOUT, command, commit_all, poll};
@@ -56,7 +56,7 @@ const JSON: (&str, &str) = ("content-type", "application/json");
 fn await_solo(cluster: &Cluster, index: usize) {
     cluster.wait("the node enters solo mode", |cluster| {
         let own = cluster.own_status(index)?;
-        (own.mode == Mode::Solo).then_some(())
+        (own.mode == NodeMode::Solo).then_some(())
     });
     let own = cluster.own_status(index).unwrap();
     assert_eq!((own.role, own.healthy), (Role::Leader, true), "{own:?}");
@@ -258,5 +258,5 @@ fn solo_after_never_disables_solo_mode() {
     poll(TIMEOUT, || client.get("/healthz").ok()).unwrap();
     // This request waits for a quorum until it times out.
     assert_eq!(status_of(client.commit("nobody")), 503);
-    assert_eq!(cluster.own_status(0).map(|own| own.mode), Some(Mode::Forming));
+    assert_eq!(cluster.own_status(0).map(|own| own.mode), Some(NodeMode::Forming));
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use stegcluster::api::cluster::Condition;
+use stegcluster::api::cluster::NodeCondition;
 use stegcluster::api::problem::{Code, Problem};
 use stegcluster::clock;
 
@@ -116,7 +116,7 @@ fn leader_with_a_stuck_disk_transfers_leadership_and_exits() {
     // The old leader must report its condition and fail new requests fast.
     let own = cluster.wait("the old leader reports its disk", |cluster| {
         let own = cluster.own_status(old)?;
-        (own.condition == Some(Condition::StuckDisk)).then_some(own)
+        (own.condition == Some(NodeCondition::StuckDisk)).then_some(own)
     });
     assert!(!own.healthy && own.write_age_ms.is_some_and(|age| age > 200.0), "{own:#?}");
     let sent_at = clock::now();
@@ -145,8 +145,9 @@ fn follower_with_a_stuck_disk_exits_unless_the_disk_recovers() {
     fail(&client, "disk-stall", "");
     let slow = poll(TIMEOUT, || {
         let own = cluster.own_status(follower)?;
-        (own.condition == Some(Condition::SlowDisk) || own.condition == Some(Condition::StuckDisk))
-            .then_some(())
+        (own.condition == Some(NodeCondition::SlowDisk)
+            || own.condition == Some(NodeCondition::StuckDisk))
+        .then_some(())
     });
     assert!(slow.is_some(), "the stall was not detected");
     // A follower can forward records to the leader without using its own disk.

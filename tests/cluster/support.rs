@@ -13,7 +13,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
-use stegcluster::api::cluster::{ClusterStatus, Mode, NodeStatus, Role};
+use stegcluster::api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster::api::codec::RecordsResponse;
 use stegcluster::clock;
 use stegcluster::host::rt::sleep_blocking;
@@ -515,7 +515,7 @@ impl Cluster {
         // Peer statuses are cached, so a peer may briefly still appear as forming.
         let settled = |node: &NodeStatus| {
             let is_active = matches!(node.role, Role::Leader | Role::Follower);
-            node.healthy && node.voter && is_active && node.mode == Mode::Normal
+            node.healthy && node.voter && is_active && node.mode == NodeMode::Normal
         };
         self.wait("all running nodes are healthy voters under one leader", |cluster| {
             let mut leaders = BTreeSet::new();

@@ -12,7 +12,7 @@ use std::{env, fs};
 use stegcluster::api::codec::OutputFormat;
 use stegcluster::imaging::cache::CoverCache;
 use stegcluster::imaging::decode::CoverFile;
-use stegcluster::imaging::metadata::Metadata;
+use stegcluster::imaging::metadata::MetadataPolicy;
 use stegcluster::imaging::synthetic::dataset;
 use stegcluster::record::Method;
 use stegcluster::stego::{Codec, EmbedParams, Passphrase};
@@ -66,7 +66,7 @@ fn independent_reader_extracts_every_method() {
                     format: OutputFormat::Auto,
                     bits: Some(bits),
                     seed: b"reader",
-                    metadata: Metadata::Drop,
+                    metadata: MetadataPolicy::Drop,
                     is_common: false,
                     name: None,
                 });

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stegcluster::clock;
-use stegcluster::config::Preset;
+use stegcluster::config::TimingPreset;
 use stegcluster::ident::{RaftId, Term};
 use stegcluster::record::Durability;
 use stegcluster::sim::net::{self, LinkQuality};
@@ -18,7 +18,7 @@ use crate::properties::liveness;
 use crate::run::scenario;
 
 /// The production default.
-const SOLO_AFTER: Option<Duration> = Some(Preset::Lan.solo_after());
+const SOLO_AFTER: Option<Duration> = Some(TimingPreset::Lan.solo_after());
 
 /// Runs `body` on a healthy cluster of `hosts` nodes, for several seeds and with all checks.
 pub fn with_cluster<F, Fut>(hosts: usize, body: F)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use stegcluster::config::{Preset, SnapshotConfig};
+use stegcluster::config::{SnapshotConfig, TimingPreset};
 use stegcluster::sim::random::Rng;
 
 use crate::faults::Fault;
@@ -277,7 +277,7 @@ impl Schedule {
 /// setting is per node.
 fn solo_after(rng: &mut Rng, hosts: usize, mix: FaultMix) -> Vec<Option<Duration>> {
     let min = Some(SOLO_AFTER_MIN);
-    let default = Some(Preset::Lan.solo_after());
+    let default = Some(TimingPreset::Lan.solo_after());
     let all = match mix {
         FaultMix::Solo => min,
         _ => *rng.pick(&[None, min, min, default]),

@@ -11,7 +11,7 @@ use stegcluster::api::cluster::Direction;
 use stegcluster::clock;
 use stegcluster::consensus::ledger::Command;
 use stegcluster::consensus::ledger::export::export;
-use stegcluster::consensus::peer::link::{Lane, Links};
+use stegcluster::consensus::peer::link::{Lane, LinkPool};
 use stegcluster::consensus::view::Member;
 use stegcluster::host::net::dial::streamed;
 use stegcluster::host::net::faults::{FaultGate, IsolatedPeer};
@@ -56,7 +56,7 @@ fn snapshot(replica: &Replica) -> Vec<u8> {
 async fn send(replica: Replica, to: Member, body: Vec<u8>, complete: bool, timeout: Duration) {
     // Bypass the leader's fault gate, which blocks its traffic to this follower.
     let links =
-        Links::new(replica.rt.clone(), replica.links.sender().clone(), FaultGate::default());
+        LinkPool::new(replica.rt.clone(), replica.links.sender().clone(), FaultGate::default());
     let link = links.to_member(to.raft_id, &to.raft_addr, Lane::Snapshot);
     let (sender, mut chunks) = mpsc::channel(2);
     process::spawn(async move {

@@ -7,7 +7,7 @@ use itertools::Itertools as _;
 
 use super::host::{FSYNCS_PER_FAILOVER, free_space, open_files};
 use super::{Findings, NodeProbe, Severity, election};
-use crate::api::cluster::{ClusterStatus, Condition, Mode, NodeReport};
+use crate::api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeReport};
 use crate::cli::discovery::Cluster;
 use crate::cli::health::address;
 use crate::cli::output::duration;
@@ -262,14 +262,17 @@ fn node_health(probe: &NodeProbe, findings: &mut Findings) {
             findings.ok(subject, text);
         }
     }
-    if let Some(condition) = own.condition.filter(|condition| *condition != Condition::Healthy) {
+    if let Some(condition) = own.condition.filter(|condition| *condition != NodeCondition::Healthy)
+    {
         let advice = match condition {
-            Condition::NotReplicating => "check its link to the leader (MTU, firewall) and its log",
+            NodeCondition::NotReplicating => {
+                "check its link to the leader (MTU, firewall) and its log"
+            }
             _ => "see its log and the kernel log; until it is healthy, other nodes lead",
         };
         findings.problem(format!("health of {name}"), condition, advice);
     }
-    if own.mode == Mode::Faulted {
+    if own.mode == NodeMode::Faulted {
         let advice = format!("POST /admin/restore on {name} clears injected faults");
         findings.problem(format!("health of {name}"), "a fault is injected", advice);
     }

@@ -115,20 +115,20 @@ fn newest_log(nodes: &[&NodeStatus], findings: &mut Findings) {
 mod tests {
     use super::super::Severity;
     use super::*;
-    use crate::api::cluster::{Denial, Mode, Role};
+    use crate::api::cluster::{NodeMode, Role, VoteDenial};
     use crate::ident::ClusterUuid;
 
     /// Returns the probe of node `name` in a leaderless three-node cluster.
     fn probe(name: &str, index: u64, denied: &[(&str, &str)]) -> NodeProbe {
         let node = |id: &str| {
             let mut node = NodeStatus::unknown(id.parse().unwrap(), "127.0.0.1:1", "127.0.0.1:2");
-            (node.voter, node.mode, node.term) = (true, Mode::Normal, 3);
+            (node.voter, node.mode, node.term) = (true, NodeMode::Normal, 3);
             node.role = Role::Candidate;
             if id == name {
                 node.last_log = LogPosition { term: 2, index };
                 node.denied = denied
                     .iter()
-                    .map(|(by, cause)| Denial {
+                    .map(|(by, cause)| VoteDenial {
                         by: by.parse().unwrap(),
                         term: 3,
                         reason: DenialReason::NewerLog,

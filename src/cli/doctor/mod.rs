@@ -14,7 +14,7 @@ use std::time::Duration;
 use itertools::Itertools as _;
 use serde::Serialize;
 
-use super::discovery::Seeds;
+use super::discovery::SeedServers;
 use super::serve::{NodeArgs, environment};
 use super::servers::{self, ServersArgs};
 use super::term::{self, Style};
@@ -202,7 +202,7 @@ impl DoctorArgs {
     }
 
     /// Returns the nodes from `--peers` or `--config`, or else the default seeds.
-    fn seeds(&self, resolved: &ResolvedConfig) -> anyhow::Result<Seeds> {
+    fn seeds(&self, resolved: &ResolvedConfig) -> anyhow::Result<SeedServers> {
         let config = &resolved.config;
         if self.servers.servers.is_some() || resolved.nodes_source.is_none() {
             return self.servers.seeds();

@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::message::{AcceptRequest, Hello, JoinRequest, PaxosVote, instance_digest};
+use super::message::{AcceptRequest, HelloResponse, JoinRequest, PaxosVote, instance_digest};
 use super::{Ballot, BootstrapConfig, PaxosState, STATE_FILE};
 use crate::config::ServeConfig;
 use crate::consensus::peer::PeerError;
@@ -135,10 +135,10 @@ impl PaxosAcceptor {
         JoinRequest { name: node, instance, http_addr, raft_addr, raft_id }
     }
 
-    pub(super) fn hello(&self) -> Hello {
+    pub(super) fn hello(&self) -> HelloResponse {
         let identity = self.identity();
         let peers = self.config.peers.iter().map(|peer| peer.name.clone());
-        Hello {
+        HelloResponse {
             configured: peers.chain([identity.node.clone()]).collect(),
             name: identity.node,
             instance_digest: instance_digest(identity.instance),

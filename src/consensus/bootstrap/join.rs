@@ -14,14 +14,14 @@ use crate::config::PeerConfig;
 use crate::consensus::detector::LastContact;
 use crate::consensus::ledger::{Command, Outcome};
 use crate::consensus::peer::PeerError;
-use crate::consensus::peer::link::{Lane, Links};
+use crate::consensus::peer::link::{Lane, LinkPool};
 use crate::consensus::peer::routes::{Access, Rejection, Routes};
 use crate::consensus::raft::{Consensus, ConsensusCell, MembersError, ProposeError};
 use crate::consensus::view::{LeaderView, Member};
 use crate::host::datadir::SECRET_FILE;
 use crate::host::net::dns;
 use crate::ident::{NodeName, Term};
-use crate::observe::events::{Change, Events};
+use crate::observe::events::{EventBus, EventKind};
 
 const JOIN: &str = "/bootstrap/join";
 
@@ -180,7 +180,7 @@ async fn handle_join(consensus: &Consensus, join: JoinRequest) -> JoinResult {
 /// # Errors
 /// No node granted an id. Returns the last error.
 pub async fn request_raft_id(
-    links: &Links,
+    links: &LinkPool,
     join: &JoinRequest,
     addrs: &[String],
 ) -> Result<JoinGrant, BootstrapError> {
@@ -196,7 +196,7 @@ pub async fn request_raft_id(
 }
 
 /// Sends a join request to `addr`, following at most one redirect to the leader.
-async fn send(links: &Links, addr: &str, join: &JoinRequest) -> Result<JoinResponse, PeerError> {
+async fn send(links: &LinkPool, addr: &str, join: &JoinRequest) -> Result<JoinResponse, PeerError> {
     let link = links.to(addr, Lane::Service);
     match link.call(JOIN, join, RPC_TIMEOUT).await? {
         JoinResponse::Redirect { leader: Some(leader) } => {
@@ -215,10 +215,10 @@ async fn send(links: &Links, addr: &str, join: &JoinRequest) -> Result<JoinRespo
 /// # Cancel safety
 /// Safe: join requests are idempotent.
 pub async fn maintain_membership(
-    links: Links,
+    links: LinkPool,
     acceptor: PaxosAcceptor,
     consensus: Consensus,
-    events: Events,
+    events: EventBus,
     contact: LastContact,
 ) -> Option<String> {
     let me = consensus.me();
@@ -272,7 +272,7 @@ pub async fn maintain_membership(
             announced = true;
             tracing::info!("this node is a voter of the cluster");
             let term: Term = consensus.view().term;
-            events.emit(term, Change::Joined { node: join.name.clone() });
+            events.emit(term, EventKind::Joined { node: join.name.clone() });
         }
     }
 }

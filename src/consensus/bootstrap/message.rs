@@ -65,7 +65,7 @@ pub struct Ballot {
 
 /// The response to a hello request: the node's identity and its cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Hello {
+pub struct HelloResponse {
     pub name: NodeName,
     pub instance_digest: Digest,
     pub http_addr: String,
@@ -78,7 +78,7 @@ pub struct Hello {
     pub chosen: Option<BootstrapConfig>,
 }
 
-impl Hello {
+impl HelloResponse {
     /// Returns true if the node belongs to a cluster or has learned a chosen config.
     pub fn has_cluster(&self) -> bool {
         self.cluster.is_some() || self.chosen.is_some()

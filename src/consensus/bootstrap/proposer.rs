@@ -10,15 +10,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::acceptor::{ACCEPT, BootstrapError, HELLO, PREPARE, PaxosAcceptor};
-use super::message::{AcceptRequest, Hello, JoinGrant, PaxosVote};
+use super::message::{AcceptRequest, HelloResponse, JoinGrant, PaxosVote};
 use super::{BootstrapConfig, Founder, MemberIdentity, join};
 use crate::auth::SecretText;
 use crate::clock;
 use crate::config::PeerConfig;
 use crate::consensus::peer::PeerError;
-use crate::consensus::peer::link::{Lane, Links};
+use crate::consensus::peer::link::{Lane, LinkPool};
 use crate::ident::{ClusterUuid, NodeName, RaftId, Term};
-use crate::observe::events::{Change, Events};
+use crate::observe::events::{EventBus, EventKind};
 use crate::observe::warnings::Warnings;
 #[cfg(sim)]
 use crate::sim::mutation::{self, Bug};
@@ -38,15 +38,16 @@ const WARNING: &str = "bootstrap";
 #[derive(Clone)]
 pub struct Bootstrap {
     pub acceptor: PaxosAcceptor,
-    pub links: Links,
-    pub events: Events,
+    pub links: LinkPool,
+    pub events: EventBus,
     pub warnings: Warnings,
 }
 
 /// The result of one discovery round.
 struct PeerDiscovery {
-    /// This node, and each responding peer that has a cluster or the same peer list.
-    present: Vec<Hello>,
+    /// This node, and each responding peer that already belongs to a cluster or was started with
+    /// the same `--peers` names.
+    present: Vec<HelloResponse>,
     /// The configured nodes that are not in `present`. The value describes a problem that an
     /// operator must fix, such as a wrong setting.
     missing: BTreeMap<NodeName, Option<String>>,
@@ -74,7 +75,7 @@ impl Bootstrap {
             #[cfg(sim)]
             if mutation::is_active(Bug::FormByMajority)
                 && present.len() * 2 > peers.len() + 1
-                && !present.iter().any(Hello::has_cluster)
+                && !present.iter().any(HelloResponse::has_cluster)
             {
                 self.propose(present.clone(), &missing.keys().cloned().collect()).await?;
             }
@@ -82,7 +83,8 @@ impl Bootstrap {
             if let Some(config) = configs.find(|config| config.founder(me.instance).is_some()) {
                 break self.adopt(config.clone()).await?;
             }
-            let members: Vec<&Hello> = present.iter().filter(|hello| hello.has_cluster()).collect();
+            let members: Vec<&HelloResponse> =
+                present.iter().filter(|hello| hello.has_cluster()).collect();
             let warning = if !members.is_empty() {
                 match self.join(&members).await {
                     Ok(membership) => break membership,
@@ -170,7 +172,7 @@ impl Bootstrap {
     async fn discover(&self) -> PeerDiscovery {
         let (me, instance) = (self.acceptor.hello(), self.acceptor.identity().instance);
         let requests = self.acceptor.config.peers.iter().map(|peer| async {
-            (peer.name.clone(), self.call::<_, Hello>(peer, HELLO, &instance).await)
+            (peer.name.clone(), self.call::<_, HelloResponse>(peer, HELLO, &instance).await)
         });
         let (mut present, mut missing) = (Vec::new(), BTreeMap::new());
         for (name, response) in join_all(requests).await {
@@ -209,7 +211,7 @@ impl Bootstrap {
     /// was chosen. Proposes `present` as founders, unless a node has already accepted a config.
     async fn propose(
         &self,
-        present: Vec<Hello>,
+        present: Vec<HelloResponse>,
         without: &BTreeSet<NodeName>,
     ) -> Result<bool, BootstrapError> {
         let me = self.acceptor.identity().node;
@@ -254,7 +256,7 @@ impl Bootstrap {
         tracing::info!(
             cluster = %config.cluster, founders = %join_names(&members), "the cluster is formed"
         );
-        self.events.emit(Term(0), Change::Formed { members });
+        self.events.emit(Term(0), EventKind::Formed { members });
         let grant = JoinGrant {
             cluster: config.cluster,
             raft_id,
@@ -263,7 +265,7 @@ impl Bootstrap {
         self.become_member(grant, config.founders.into()).await
     }
 
-    async fn join(&self, members: &[&Hello]) -> Result<MemberIdentity, BootstrapError> {
+    async fn join(&self, members: &[&HelloResponse]) -> Result<MemberIdentity, BootstrapError> {
         let addrs: Vec<String> = members.iter().map(|member| member.raft_addr.clone()).collect();
         let grant =
             join::request_raft_id(&self.links, &self.acceptor.join_request(None), &addrs).await?;
@@ -295,7 +297,7 @@ impl Bootstrap {
 }
 
 /// Returns the config of a new cluster with `nodes` as founders.
-fn new_config(mut nodes: Vec<Hello>) -> BootstrapConfig {
+fn new_config(mut nodes: Vec<HelloResponse>) -> BootstrapConfig {
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
     let founders = nodes.into_iter().zip(1..).map(|(hello, id)| Founder {
         raft_id: RaftId(id),

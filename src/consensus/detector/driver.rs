@@ -13,7 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use http_body_util::BodyExt;
 use tokio::sync::{Notify, mpsc, watch};
 
-use super::rules::{Action, Event, FailureKind, LeaderRules};
+use super::rules::{Action, Event, FailureKind, LivenessTracker};
 use super::scheduler_lag::SchedulerLag;
 use super::suspicion_poll::{self, PROBE, WATCH};
 use super::timer::precise_sleep;
@@ -25,7 +25,7 @@ use crate::consensus::peer::link::Lane;
 use crate::consensus::view::{LeaderView, Member, publish};
 use crate::ident::{RaftId, Term};
 use crate::limits::HEADER_READ_TIMEOUT;
-use crate::observe::events::Change;
+use crate::observe::events::EventKind;
 
 /// If a probe's timer fires more than this late, this process was starved of CPU, and the probe
 /// does not count as missed.
@@ -93,7 +93,7 @@ struct LeaderMonitor<'a> {
     ctx: &'a DetectorContext,
     leader: &'a Member,
     term: Term,
-    rules: LeaderRules,
+    rules: LivenessTracker,
     /// True once the leader's failure was logged, so that it is logged only once.
     is_logged: bool,
 }
@@ -105,7 +105,7 @@ async fn watch_leader(ctx: &DetectorContext, leader: &Member, term: Term) {
         ctx,
         leader,
         term,
-        rules: LeaderRules::new(ctx.timings.probe_misses),
+        rules: LivenessTracker::new(ctx.timings.probe_misses),
         is_logged: false,
     };
     monitor.publish();
@@ -238,7 +238,7 @@ impl LeaderMonitor<'_> {
             "failed to reach the leader"
         );
         let leader = self.leader.name.clone();
-        let change = Change::Suspected { leader, cause: reason.into(), attempt };
+        let change = EventKind::Suspected { leader, cause: reason.into(), attempt };
         self.ctx.events.emit(self.term, change);
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::api::cluster::Condition;
+use crate::api::cluster::NodeCondition;
 use crate::clock::Instant;
 use crate::config::Timings;
 
@@ -21,29 +21,30 @@ const LATE_TICKS: u32 = 3;
 /// The interval between leadership transfer attempts while the disk stays stuck or full.
 const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The node's current [`Condition`], shared with request handlers. Cheap to clone.
+/// The node's current [`NodeCondition`], shared with request handlers. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Health {
-    condition: watch::Sender<Condition>,
+    condition: watch::Sender<NodeCondition>,
 }
 
 impl Health {
     /// Returns the current condition.
-    pub fn condition(&self) -> Condition {
+    pub fn condition(&self) -> NodeCondition {
         *self.condition.borrow()
     }
 
     /// Subscribes to condition changes.
-    pub fn subscribe(&self) -> watch::Receiver<Condition> {
+    pub fn subscribe(&self) -> watch::Receiver<NodeCondition> {
         self.condition.subscribe()
     }
 
     /// Sets the condition, and returns the previous one if it changed. `FailedDisk` and
     /// `CorruptDisk` are fatal and are never overwritten.
-    pub fn set(&self, condition: Condition) -> Option<Condition> {
+    pub fn set(&self, condition: NodeCondition) -> Option<NodeCondition> {
         let mut before = None;
         self.condition.send_if_modified(|current| {
-            let is_fatal = matches!(current, Condition::FailedDisk | Condition::CorruptDisk);
+            let is_fatal =
+                matches!(current, NodeCondition::FailedDisk | NodeCondition::CorruptDisk);
             if *current != condition && !is_fatal {
                 before = Some(std::mem::replace(current, condition));
             }
@@ -129,20 +130,20 @@ impl HealthRules {
         &mut self,
         now: Instant,
         sample: &HealthSample,
-    ) -> (Condition, Option<HealthAction>) {
+    ) -> (NodeCondition, Option<HealthAction>) {
         let stalled = self.write_stall(now, sample.writing_since);
         let unacked = self.time_without_quorum(now, sample);
         let limits = self.limits;
         let condition = if stalled >= limits.transfer * 2 {
-            Condition::StuckDisk
+            NodeCondition::StuckDisk
         } else if unacked > limits.quorum {
-            Condition::NoQuorum
+            NodeCondition::NoQuorum
         } else if sample.disk_full {
-            Condition::FullDisk
+            NodeCondition::FullDisk
         } else if stalled >= limits.transfer {
-            Condition::SlowDisk
+            NodeCondition::SlowDisk
         } else {
-            Condition::Healthy
+            NodeCondition::Healthy
         };
         if stalled >= limits.exit {
             return (condition, Some(HealthAction::Exit { stalled }));
@@ -212,7 +213,7 @@ mod tests {
         }
     }
 
-    type Timeline = (Vec<(u64, Condition)>, Vec<(u64, HealthAction)>);
+    type Timeline = (Vec<(u64, NodeCondition)>, Vec<(u64, HealthAction)>);
 
     /// Evaluates the rules from `from` to `to` (in ms). Returns the condition changes and the
     /// actions, with their times.
@@ -235,7 +236,7 @@ mod tests {
 
     #[test]
     fn leader_with_stuck_disk_retries_transfer_then_exits() {
-        use Condition::*;
+        use NodeCondition::*;
         let mut rules = HealthRules::new(LIMITS);
         let (conditions, actions) =
             run(&mut rules, 0, 5100, |ms| leader((ms >= 100).then_some(100), ms));
@@ -248,7 +249,7 @@ mod tests {
 
     #[test]
     fn full_disk_triggers_transfer_only_on_the_leader() {
-        use Condition::*;
+        use NodeCondition::*;
         let mut rules = HealthRules::new(LIMITS);
         let disk_full =
             |ms| HealthSample { disk_full: (100..3000).contains(&ms), ..leader(None, ms) };
@@ -268,7 +269,7 @@ mod tests {
         // Each write takes 450 ms, and the next one begins immediately.
         let (conditions, actions) =
             run(&mut rules, 0, 20_000, |ms| leader(Some(ms / 450 * 450), ms));
-        assert_eq!((conditions, actions), (vec![(0, Condition::Healthy)], vec![]));
+        assert_eq!((conditions, actions), (vec![(0, NodeCondition::Healthy)], vec![]));
     }
 
     #[test]
@@ -286,16 +287,19 @@ mod tests {
     #[test]
     fn process_pause_is_not_a_disk_stall() {
         let mut rules = HealthRules::new(LIMITS);
-        assert_eq!(rules.evaluate(at(0), &leader(Some(0), 0)), (Condition::Healthy, None));
+        assert_eq!(rules.evaluate(at(0), &leader(Some(0), 0)), (NodeCondition::Healthy, None));
         // The process is stopped for a minute during a write. The write ends afterwards.
         let (condition, action) = rules.evaluate(at(60_000), &leader(Some(0), 60_000));
-        assert_eq!((condition, action), (Condition::Healthy, None));
-        assert_eq!(rules.evaluate(at(60_050), &leader(None, 60_050)), (Condition::Healthy, None));
+        assert_eq!((condition, action), (NodeCondition::Healthy, None));
+        assert_eq!(
+            rules.evaluate(at(60_050), &leader(None, 60_050)),
+            (NodeCondition::Healthy, None)
+        );
     }
 
     #[test]
     fn leader_reports_no_quorum_while_its_lease_is_expired() {
-        use Condition::*;
+        use NodeCondition::*;
         let mut rules = HealthRules::new(LIMITS);
         let acked = |ms: u64| if (1000..6000).contains(&ms) { 1000 } else { ms };
         let (conditions, actions) = run(&mut rules, 0, 7000, |ms| leader(None, acked(ms)));
@@ -308,28 +312,31 @@ mod tests {
         let mut rules = HealthRules::new(LIMITS);
         let never = HealthSample { is_leader: true, ..HealthSample::default() };
         let (conditions, _) = run(&mut rules, 10_000, 13_000, |_| never);
-        assert_eq!(conditions, [(10_000, Condition::Healthy), (12_050, Condition::NoQuorum)]);
+        assert_eq!(
+            conditions,
+            [(10_000, NodeCondition::Healthy), (12_050, NodeCondition::NoQuorum)]
+        );
         // After a re-election, the acknowledgement from the earlier term is ignored.
         rules.evaluate(at(13_050), &HealthSample::default());
-        assert_eq!(rules.evaluate(at(13_100), &leader(None, 0)).0, Condition::Healthy);
+        assert_eq!(rules.evaluate(at(13_100), &leader(None, 0)).0, NodeCondition::Healthy);
         let sole_voter = HealthSample { is_sole_voter: true, ..never };
-        assert_eq!(rules.evaluate(at(90_000), &sole_voter).0, Condition::Healthy);
+        assert_eq!(rules.evaluate(at(90_000), &sole_voter).0, NodeCondition::Healthy);
     }
 
     #[test]
     fn condition_change_is_reported_once() {
         let health = Health::default();
-        assert_eq!(health.set(Condition::SlowDisk), Some(Condition::Healthy));
-        assert_eq!(health.set(Condition::SlowDisk), None);
-        assert_eq!(health.condition(), Condition::SlowDisk);
+        assert_eq!(health.set(NodeCondition::SlowDisk), Some(NodeCondition::Healthy));
+        assert_eq!(health.set(NodeCondition::SlowDisk), None);
+        assert_eq!(health.condition(), NodeCondition::SlowDisk);
     }
 
     #[test]
     fn failed_or_corrupt_disk_is_permanent() {
-        for last in [Condition::FailedDisk, Condition::CorruptDisk] {
+        for last in [NodeCondition::FailedDisk, NodeCondition::CorruptDisk] {
             let health = Health::default();
-            assert_eq!(health.set(last), Some(Condition::Healthy));
-            assert_eq!((health.set(Condition::Healthy), health.condition()), (None, last));
+            assert_eq!(health.set(last), Some(NodeCondition::Healthy));
+            assert_eq!((health.set(NodeCondition::Healthy), health.condition()), (None, last));
         }
     }
 

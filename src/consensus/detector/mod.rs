@@ -28,10 +28,10 @@ pub use suspicion_poll::mount;
 use crate::api::cluster::LeaderState;
 use crate::clock;
 use crate::config::Timings;
-use crate::consensus::peer::link::Links;
+use crate::consensus::peer::link::LinkPool;
 use crate::consensus::view::LeaderView;
 use crate::ident::{NodeName, RaftId, Term};
-use crate::observe::events::Events;
+use crate::observe::events::EventBus;
 use crate::observe::metrics::Metrics;
 
 /// A request to start an election, because a quorum considers `leader` dead.
@@ -147,13 +147,13 @@ impl Suspicion {
 /// The dependencies of the failure detector.
 pub struct DetectorContext {
     pub timings: Timings,
-    pub links: Links,
+    pub links: LinkPool,
     pub views: watch::Receiver<Arc<LeaderView>>,
     pub contact: LastContact,
     pub suspicion: Suspicion,
     // If the channel is full, the election request is dropped. The detector repeats it while the
     // leader stays dead.
     pub campaigns: mpsc::Sender<ElectionRequest>,
-    pub events: Events,
+    pub events: EventBus,
     pub metrics: Arc<Metrics>,
 }

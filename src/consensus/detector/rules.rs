@@ -1,5 +1,5 @@
 //! The failure detector's state machine. Does no I/O: it takes events and the time, and returns
-//! actions. Begin with [`LeaderRules::step`].
+//! actions. Begin with [`LivenessTracker::step`].
 //!
 //! A leader is declared dead after several consecutive refused connections or missed probes. An
 //! append, a probe response or a new watch connection resets the count.
@@ -50,7 +50,7 @@ pub enum Action {
 
 /// The detector's state for one leader in one term.
 #[derive(Debug, Clone, Default)]
-pub struct LeaderRules {
+pub struct LivenessTracker {
     /// The threshold: this many consecutive refusals or missed probes declare the leader dead.
     misses_max: u32,
     /// When the leader's keepalive stream closed, or when the leader's last message arrived if that
@@ -68,8 +68,9 @@ pub struct LeaderRules {
     failure: Option<FailureKind>,
 }
 
-impl LeaderRules {
-    /// Creates the state for a live leader, with `misses_max` as the threshold.
+impl LivenessTracker {
+    /// Starts tracking a leader that is assumed alive. `misses_max` is the number of consecutive
+    /// refused connections or missed probes needed to declare it dead.
     pub fn new(misses_max: u32) -> Self {
         Self { misses_max, ..Self::default() }
     }
@@ -195,8 +196,8 @@ mod tests {
         Event::ProbeMissed { sent: at(sent_ms) }
     }
 
-    fn run(events: &[Event], contact: Option<Instant>) -> (LeaderRules, Vec<Action>) {
-        let mut rules = LeaderRules::new(3);
+    fn run(events: &[Event], contact: Option<Instant>) -> (LivenessTracker, Vec<Action>) {
+        let mut rules = LivenessTracker::new(3);
         let step = |(ms, event): (usize, &Event)| rules.step(*event, at(ms as u64 + 1), contact);
         let actions = events.iter().enumerate().filter_map(step).collect();
         (rules, actions)
@@ -230,7 +231,7 @@ mod tests {
 
     #[test]
     fn appending_leader_with_closed_listener_is_alive() {
-        let mut rules = LeaderRules::new(3);
+        let mut rules = LivenessTracker::new(3);
         rules.step(Event::WatchOpened, at(0), None);
         rules.step(closed(1), at(1), None);
         for ms in (2..40).step_by(4) {
@@ -300,7 +301,7 @@ mod tests {
         fn leader_in_contact_is_never_declared_dead(
             events in proptest::collection::vec(any_event(), 0..60)
         ) {
-            let mut rules = LeaderRules::new(3);
+            let mut rules = LivenessTracker::new(3);
             for (ms, event) in events.iter().enumerate() {
                 let now = at(ms as u64 * 10 + 1);
                 let event = match event {
@@ -318,7 +319,7 @@ mod tests {
         fn declaring_dead_needs_three_misses_or_refusals(
             events in proptest::collection::vec(any_event(), 0..60)
         ) {
-            let mut rules = LeaderRules::new(3);
+            let mut rules = LivenessTracker::new(3);
             let (mut misses, mut refusals) = (0, 0);
             for (ms, event) in events.iter().enumerate() {
                 let event = if *event == missed(0) { &missed(ms as u64 + 1) } else { event };

@@ -15,7 +15,7 @@ use tokio::time::MissedTickBehavior;
 use super::{DetectorContext, ElectionRequest, Suspicion};
 use crate::clock;
 use crate::config::Timings;
-use crate::consensus::peer::link::{Lane, Links};
+use crate::consensus::peer::link::{Lane, LinkPool};
 use crate::consensus::peer::routes::{Access, Routes, keepalive_response};
 use crate::host::net::faults::{PeerRef, TrafficFlow};
 use crate::ident::{LogPosition, NodeName, RaftId, Term};
@@ -26,22 +26,23 @@ pub const PROBE: &str = "/detector/probe";
 const SUSPECT: &str = "/detector/suspect";
 
 #[derive(Debug, Serialize, Deserialize)]
-struct SuspectRequest {
+struct SuspicionPollRequest {
     leader: RaftId,
     term: Term,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct SuspectResponse {
+struct SuspicionPollResponse {
     me: RaftId,
     dead: bool,
     last_log: LogPosition,
 }
 
-/// Mounts the handlers for other nodes' detectors: watch, probe and suspicion poll.
+/// Adds the routes that other nodes' failure detectors call: `WATCH` streams keepalives, `PROBE`
+/// checks liveness, and `SUSPECT` asks whether this node also considers the leader dead.
 pub fn mount(
     routes: &mut Routes,
-    links: &Links,
+    links: &LinkPool,
     suspicion: &Suspicion,
     views: &tokio::sync::watch::Receiver<std::sync::Arc<crate::consensus::view::LeaderView>>,
     timings: &Timings,
@@ -59,10 +60,10 @@ pub fn mount(
     routes.json(PROBE, Access::Members, |_, (): ()| async { Ok(()) });
     let (suspicion, views) = (suspicion.clone(), views.clone());
     let timeout = evidence_timeout(timings);
-    routes.json(SUSPECT, Access::Members, move |_, request: SuspectRequest| async move {
+    routes.json(SUSPECT, Access::Members, move |_, request: SuspicionPollRequest| async move {
         let dead = suspicion.wait_until_dead(request.leader, request.term, timeout).await;
         let view = views.borrow();
-        Ok(SuspectResponse { me: view.me.unwrap_or_default(), dead, last_log: view.last_log })
+        Ok(SuspicionPollResponse { me: view.me.unwrap_or_default(), dead, last_log: view.last_log })
     });
 }
 
@@ -79,7 +80,7 @@ pub(super) async fn run(ctx: &DetectorContext, leader: RaftId, leader_name: &Nod
     if !view.voters().any(|voter| voter.raft_id == me) {
         return;
     }
-    let request = SuspectRequest { leader, term };
+    let request = SuspicionPollRequest { leader, term };
     let timeout = Duration::from_millis(ctx.timings.suspicion_poll_ms);
     let mut responses: FuturesUnordered<_> = view
         .voters()
@@ -88,7 +89,8 @@ pub(super) async fn run(ctx: &DetectorContext, leader: RaftId, leader_name: &Nod
             let link = ctx.links.to_member(voter.raft_id, &voter.raft_addr, Lane::Vote);
             let request = &request;
             async move {
-                let response = link.call::<_, SuspectResponse>(SUSPECT, request, timeout).await;
+                let response =
+                    link.call::<_, SuspicionPollResponse>(SUSPECT, request, timeout).await;
                 if response.as_ref().is_ok_and(|response| response.dead) {
                     link.record_granted(RpcKind::SuspicionPoll);
                 }

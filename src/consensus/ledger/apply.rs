@@ -28,7 +28,7 @@ pub struct LedgerState {
     /// The next Raft id to assign.
     pub next_raft_id: RaftId,
     /// The Raft ids of nodes that joined after bootstrap.
-    pub assigned: BTreeMap<InstanceUuid, Assignment>,
+    pub assigned: BTreeMap<InstanceUuid, RaftIdAssignment>,
     /// Members that an operator removed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub retired: BTreeSet<RaftId>,
@@ -53,7 +53,7 @@ fn is_zero(version: &u32) -> bool {
 
 /// The Raft id and name assigned to one node instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Assignment {
+pub struct RaftIdAssignment {
     pub raft_id: RaftId,
     pub name: NodeName,
 }
@@ -147,7 +147,7 @@ impl<'a> Applier<'a> {
         }
         let raft_id = self.state.next_raft_id.max(min_id);
         self.state.next_raft_id = RaftId(raft_id.0 + 1);
-        self.state.assigned.insert(instance, Assignment { raft_id, name });
+        self.state.assigned.insert(instance, RaftIdAssignment { raft_id, name });
         Outcome::Assigned { raft_id }
     }
 }

@@ -12,7 +12,7 @@ use crate::ident::{NodeName, RaftId};
 
 /// A member's current addresses, each as `HOST:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Announcement {
+pub struct PeerAnnouncement {
     pub raft_id: RaftId,
     pub http_addr: String,
     pub raft_addr: String,
@@ -20,11 +20,11 @@ pub struct Announcement {
 
 /// The latest announcement of each node. Clones share their state.
 #[derive(Debug, Clone, Default)]
-pub struct PeerAddresses(watch::Sender<BTreeMap<NodeName, Announcement>>);
+pub struct PeerAddresses(watch::Sender<BTreeMap<NodeName, PeerAnnouncement>>);
 
 impl PeerAddresses {
     /// Stores an announcement, and removes any other with the same Raft address.
-    pub fn insert(&self, name: &NodeName, announcement: &Announcement) {
+    pub fn insert(&self, name: &NodeName, announcement: &PeerAnnouncement) {
         self.0.send_if_modified(|all| {
             let is_new = all.get(name) != Some(announcement);
             if is_new {
@@ -36,7 +36,7 @@ impl PeerAddresses {
     }
 
     /// Returns the latest announcement of `member`.
-    pub fn get(&self, member: RaftId) -> Option<Announcement> {
+    pub fn get(&self, member: RaftId) -> Option<PeerAnnouncement> {
         self.0.borrow().values().find(|announced| announced.raft_id == member).cloned()
     }
 
@@ -48,7 +48,7 @@ impl PeerAddresses {
     }
 
     /// Subscribes to changes of the announcements.
-    pub fn subscribe(&self) -> watch::Receiver<BTreeMap<NodeName, Announcement>> {
+    pub fn subscribe(&self) -> watch::Receiver<BTreeMap<NodeName, PeerAnnouncement>> {
         self.0.subscribe()
     }
 }

@@ -1,4 +1,4 @@
-//! Sends messages to other nodes. Begin with [`Links::to`] and [`Link::call`].
+//! Sends messages to other nodes. Begin with [`LinkPool::to`] and [`Link::call`].
 //!
 //! Each peer has several *lanes* with separate connections, so that a large batch of entries or a
 //! snapshot never delays a heartbeat or a vote.
@@ -26,7 +26,7 @@ use crate::host::net::faults::{FaultGate, PeerRef, TrafficFlow};
 use crate::host::rt::RaftRt;
 use crate::ident::{NodeName, RaftId};
 use crate::limits::{PEER_BODY_BYTES_MAX, PEER_DIAL_TIMEOUT, PEER_IDLE_MAX};
-use crate::observe::traffic::{PeerCounts, RpcKind, RpcOutcome, Traffic};
+use crate::observe::traffic::{PeerCounts, RpcKind, RpcOutcome, TrafficCounters};
 
 /// The purpose of a connection. Messages on the same lane may delay each other, but messages on
 /// different lanes never do.
@@ -51,7 +51,7 @@ type IdlePool = BTreeMap<(String, Lane), Vec<Connection>>;
 
 /// The connection pool for all peers. Cheap to clone.
 #[derive(Clone)]
-pub struct Links {
+pub struct LinkPool {
     rt: RaftRt,
     sender: LocalPeer,
     faults: FaultGate,
@@ -60,7 +60,7 @@ pub struct Links {
     names: Arc<RwLock<BTreeMap<String, NodeName>>>,
     addresses: PeerAddresses,
     idle: Arc<Mutex<IdlePool>>,
-    traffic: Traffic,
+    traffic: TrafficCounters,
     versions: Arc<Mutex<BTreeMap<String, PeerVersion>>>,
 }
 
@@ -73,7 +73,7 @@ pub struct PeerVersion {
     pub at: Instant,
 }
 
-impl Links {
+impl LinkPool {
     /// Creates an empty pool without peer authentication; see [`Self::with_trust`].
     pub fn new(rt: RaftRt, sender: LocalPeer, faults: FaultGate) -> Self {
         let (trust, names, idle) = (PeerAuth::Open, Arc::default(), Arc::default());
@@ -86,7 +86,7 @@ impl Links {
             addresses: PeerAddresses::default(),
             idle,
             versions: Arc::default(),
-            traffic: Traffic::default(),
+            traffic: TrafficCounters::default(),
         }
     }
 
@@ -160,7 +160,7 @@ impl Links {
     }
 
     /// Returns the counters of all messages to peers.
-    pub fn traffic(&self) -> &Traffic {
+    pub fn traffic(&self) -> &TrafficCounters {
         &self.traffic
     }
 
@@ -197,11 +197,11 @@ impl Links {
 /// Sends messages to one peer on one lane. Cheap to clone.
 #[derive(Clone)]
 pub struct Link {
-    links: Links,
+    links: LinkPool,
     addr: String,
     lane: Lane,
     to: Option<RaftId>,
-    /// The name that the peer must have. If `None`, [`Links`] looks the name up by address.
+    /// The name that the peer must have. If `None`, [`LinkPool`] looks the name up by address.
     expected: Option<NodeName>,
     pub(super) counts: PeerCounts,
 }
@@ -435,7 +435,7 @@ impl Link {
     async fn dial(&self) -> Result<Connection, PeerError> {
         // A handshake needs both directions, so inbound faults apply too.
         self.apply_faults(TrafficFlow::In).await;
-        let Links { rt, trust, .. } = &self.links;
+        let LinkPool { rt, trust, .. } = &self.links;
         let expected = self.expected.clone().or_else(|| self.links.expected_name(&self.addr));
         let dialled = dial::http(rt, &self.addr, PEER_DIAL_TIMEOUT, trust, expected.as_ref()).await;
         dialled.map_err(|error| match error {
@@ -564,7 +564,7 @@ mod tests {
         ] {
             let (addr, _stop) = peer(&rt, theirs, required).await;
             let sender = LocalPeer::with_format("n1".parse().unwrap(), mine);
-            let links = Links::new(rt.clone(), sender, FaultGate::default());
+            let links = LinkPool::new(rt.clone(), sender, FaultGate::default());
             let link = links.to(addr.clone(), Lane::Service);
             for number in 0..3_u64 {
                 let result = link.call::<_, u64>("/double", &number, PEER_DIAL_TIMEOUT).await;
@@ -584,7 +584,7 @@ mod tests {
     #[tokio::test]
     async fn request_to_a_downgraded_peer_is_retried_in_its_format() {
         let rt = RaftRt::new(tokio::runtime::Handle::current());
-        let links = Links::new(
+        let links = LinkPool::new(
             rt.clone(),
             LocalPeer::with_format("n1".parse().unwrap(), NEWEST),
             FaultGate::default(),

@@ -12,7 +12,7 @@ use crate::clock;
 use crate::config::Timings;
 use crate::consensus::detector::ElectionRequest;
 use crate::consensus::view::LeaderView;
-use crate::observe::events::{Change, Events};
+use crate::observe::events::{EventBus, EventKind};
 use crate::observe::metrics::Metrics;
 
 /// The maximum number of elections after one report of a dead leader. After that, Raft's own
@@ -24,7 +24,7 @@ pub async fn run_campaigns(
     mut campaigns: mpsc::Receiver<ElectionRequest>,
     cell: ConsensusCell,
     timings: Timings,
-    events: Events,
+    events: EventBus,
     metrics: Arc<Metrics>,
 ) {
     let spacing = Duration::from_millis(timings.campaign_spacing_ms);
@@ -44,7 +44,7 @@ pub async fn run_campaigns(
             term = campaign.term.0 + 1, leader = %campaign.leader_name,
             "a quorum considers the leader dead; starting an election"
         );
-        events.emit(campaign.term, Change::Campaigning { node: events.reporter().clone() });
+        events.emit(campaign.term, EventKind::Campaigning { node: events.reporter().clone() });
         // Nodes with higher Raft ids wait longer before they retry, to avoid another split vote.
         let timeout = spacing + Duration::from_millis(timings.stagger_ms) * rank(&view, &campaign);
         for election in 1..=ELECTIONS_MAX {

@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use openraft::raft::{VoteRequest, VoteResponse};
 
 use super::types::{TypeConfig, position};
-use crate::api::cluster::{Denial, DenialReason};
+use crate::api::cluster::{DenialReason, VoteDenial};
 use crate::consensus::peer::PeerError;
 use crate::ident::NodeName;
 
 /// The voters that denied this node's latest vote request, with their reasons. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct VoteDenials {
-    by_voter: Arc<Mutex<BTreeMap<NodeName, Denial>>>,
+    by_voter: Arc<Mutex<BTreeMap<NodeName, VoteDenial>>>,
 }
 
 impl VoteDenials {
@@ -34,14 +34,14 @@ impl VoteDenials {
             None => drop(by_voter.remove(voter)),
             Some((reason, cause)) => {
                 let term = request.vote.leader_id.term;
-                let denial = Denial { by: voter.clone(), term, reason, cause };
+                let denial = VoteDenial { by: voter.clone(), term, reason, cause };
                 by_voter.insert(voter.clone(), denial);
             }
         }
     }
 
     /// Returns the denials, sorted by voter name.
-    pub fn list(&self) -> Vec<Denial> {
+    pub fn list(&self) -> Vec<VoteDenial> {
         let by_voter = self.by_voter.lock().unwrap_or_else(PoisonError::into_inner);
         by_voter.values().cloned().collect()
     }

@@ -51,14 +51,14 @@ pub use snapshot::mount as mount_snapshots;
 use state_machine::{SharedHead, StateMachine};
 use types::{MemberNode, TypeConfig};
 
-use crate::api::cluster::{Denial, Role};
+use crate::api::cluster::{Role, VoteDenial};
 use crate::clock;
 use crate::config::{PeerConfig, SnapshotConfig, Timings};
 use crate::consensus::ledger::chain::ChainHead;
 use crate::consensus::ledger::export::discard_unfinished;
 use crate::consensus::ledger::query::Ledger;
 use crate::consensus::ledger::{Command, Outcome};
-use crate::consensus::peer::link::Links;
+use crate::consensus::peer::link::LinkPool;
 use crate::consensus::view::{LeaderView, Member};
 use crate::host::rt::RaftRt;
 use crate::host::store::{Disk, LogWriter, Store, StoreError};
@@ -111,7 +111,7 @@ pub struct RaftContext {
     pub store: Arc<dyn Store>,
     /// Writes Raft's log and vote to `store`.
     pub writer: LogWriter,
-    pub links: Links,
+    pub links: LinkPool,
     pub metrics: Arc<Metrics>,
     /// The disk that `store` writes to.
     pub disk: Disk,
@@ -429,7 +429,7 @@ impl Consensus {
 
     /// Returns the voters that denied this node their vote, with their reasons. A denial is listed
     /// until that voter grants a vote.
-    pub fn denials(&self) -> Vec<Denial> {
+    pub fn denials(&self) -> Vec<VoteDenial> {
         self.denials.list()
     }
 

@@ -15,7 +15,7 @@ use super::progress::{LeaderSample, ProgressTracker, VoterProgress};
 use super::types::{TRANSFER, TypeConfig};
 use crate::clock::{self, Instant};
 use crate::consensus::peer::link::Lane;
-use crate::consensus::view::{LeaderView, Member, Replication, publish};
+use crate::consensus::view::{LeaderView, Member, ReplicationHealth, publish};
 use crate::ident::{RaftId, Term};
 #[cfg(sim)]
 use crate::sim::mutation::{self, Bug};
@@ -26,7 +26,7 @@ const NEW_LEADER_TICK: Duration = Duration::from_millis(10);
 impl Consensus {
     /// Publishes this node's health report and the replication state. A leader computes that state;
     /// a follower copies it from the leader's report. Cancel-safe.
-    pub(super) async fn monitor(self, replication: watch::Sender<Option<Replication>>) {
+    pub(super) async fn monitor(self, replication: watch::Sender<Option<ReplicationHealth>>) {
         let timings = self.ctx.timings;
         let tick = Duration::from_millis(timings.heartbeat_interval_ms);
         let (mut views, mut peers) = (self.views(), self.checks.peers.subscribe());
@@ -170,7 +170,7 @@ impl Consensus {
 
 /// Returns true if this node is a leader that cannot commit or cannot replicate to a majority.
 fn is_stalled(view: &LeaderView) -> bool {
-    let stalled = |state: &Replication| {
+    let stalled = |state: &ReplicationHealth| {
         !state.commits || view.voters().count() < view.quorum_size() + state.stalled.len()
     };
     view.is_leader() && view.replication.as_ref().is_some_and(stalled)

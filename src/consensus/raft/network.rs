@@ -24,7 +24,7 @@ use super::types::{
     MemberNode, PRE_VOTE, Snapshot, SnapshotHeader, TRANSFER, TypeConfig, VOTE, Vote,
 };
 use crate::consensus::peer::PeerError;
-use crate::consensus::peer::link::{Lane, Link, Links};
+use crate::consensus::peer::link::{Lane, Link, LinkPool};
 use crate::ident::{NodeName, RaftId};
 use crate::observe::traffic::RpcKind;
 
@@ -38,14 +38,14 @@ const COMMIT_LINGER: Duration = Duration::from_millis(2);
 
 /// openraft's network factory: creates a [`RaftClient`] for each peer.
 pub struct Network {
-    links: Links,
+    links: LinkPool,
     denials: VoteDenials,
     rollback: Arc<RollbackGuard>,
 }
 
 impl Network {
     /// Creates a factory whose clients share `links`.
-    pub fn new(links: Links, denials: VoteDenials, rollback: Arc<RollbackGuard>) -> Self {
+    pub fn new(links: LinkPool, denials: VoteDenials, rollback: Arc<RollbackGuard>) -> Self {
         Self { links, denials, rollback }
     }
 

@@ -18,13 +18,13 @@ use super::rollback::Checkpoint;
 use super::types::position;
 use crate::clock::{self, Instant};
 use crate::consensus::peer::PeerError;
-use crate::consensus::peer::addresses::Announcement;
+use crate::consensus::peer::addresses::PeerAnnouncement;
 use crate::consensus::peer::link::{Lane, Link};
 use crate::consensus::peer::routes::Rejection;
-use crate::consensus::view::{LeaderView, Member, Replication};
+use crate::consensus::view::{LeaderView, Member, ReplicationHealth};
 use crate::ident::{NodeName, RaftId};
 
-/// The route for a [`CheckRequest`].
+/// The route for a [`PeerCheckRequest`].
 pub const CHECK: &str = "/raft/check";
 
 /// The padding is one TCP segment: at least an Ethernet frame, and at most a jumbo frame.
@@ -35,7 +35,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The addresses and checkpoints that both sides exchange in a peer check.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Handshake {
-    from: Announcement,
+    from: PeerAnnouncement,
     /// The sender's durable Raft state, for the receiver to store. `None` until the sender has
     /// passed the rollback check against the previously stored checkpoint, which this one replaces.
     mine: Option<Checkpoint>,
@@ -50,11 +50,11 @@ pub struct HealthReport {
     pub reaches: BTreeSet<RaftId>,
     pub disk_ok: bool,
     /// Set only if the sender is the leader.
-    pub replication: Option<Replication>,
+    pub replication: Option<ReplicationHealth>,
 }
 
-/// The request of a check: handshake, report and padding.
-pub type CheckRequest = (Handshake, HealthReport, String);
+/// The request body of a peer check. The string is padding, to detect MTU black holes.
+pub type PeerCheckRequest = (Handshake, HealthReport, String);
 
 /// The results of the checks with one member.
 #[derive(Debug, Default)]
@@ -153,7 +153,7 @@ impl Consensus {
 
     async fn check(&self, link: &Link, peer: &NodeName, padding: usize) -> Result<(), PeerError> {
         let report = self.checks.own.borrow().clone();
-        let request: CheckRequest = (self.handshake(peer), report, " ".repeat(padding));
+        let request: PeerCheckRequest = (self.handshake(peer), report, " ".repeat(padding));
         let timeout = Duration::from_millis(self.ctx.timings.election_timeout_min_ms);
         let response: Handshake = link.call(CHECK, &request, timeout).await?;
         self.accept_handshake(peer, &response).await;
@@ -167,7 +167,7 @@ impl Consensus {
     pub(super) async fn handle_check(
         &self,
         peer: &NodeName,
-        (handshake, report, _): CheckRequest,
+        (handshake, report, _): PeerCheckRequest,
     ) -> Result<Handshake, Rejection> {
         let (view, from) = (self.view(), &handshake.from);
         if view.member(from.raft_id).is_some_and(|member| member.name != *peer) {
@@ -205,7 +205,7 @@ impl Consensus {
         // rejoin as a new member.
         let is_member = view.members.iter().any(|member| member.name == *peer);
         Handshake {
-            from: Announcement {
+            from: PeerAnnouncement {
                 raft_id: self.me(),
                 http_addr: self.ctx.http_addr.clone(),
                 raft_addr: self.ctx.raft_addr.clone(),

@@ -173,7 +173,8 @@ impl Pipeline {
     where
         S: Stream<Item = Request> + Send + Unpin + 'static,
     {
-        // `next` holds one in-flight request outside the channel, so subtract one.
+        // Subtract one: `Self::next` takes a request out of the channel before its response
+        // arrives, and that request is still in flight.
         let (sent, in_flight) = mpsc::channel(IN_FLIGHT_MAX - 1);
         link.rt().spawn_until_stop("entries", async move {
             tokio::select! {
@@ -252,7 +253,7 @@ mod tests {
     use super::*;
     use crate::consensus::peer::envelope::LocalPeer;
     use crate::consensus::peer::frames::{FrameReader, encode_frame};
-    use crate::consensus::peer::link::{Lane, Links};
+    use crate::consensus::peer::link::{Lane, LinkPool};
     use crate::consensus::peer::routes::{Access, Rejection, Routes, streamed};
     use crate::consensus::peer::testing;
     use crate::consensus::raft::types::Vote;
@@ -275,7 +276,7 @@ mod tests {
 
     struct FakeFollower {
         link: Link,
-        links: Links,
+        links: LinkPool,
         unary_calls: Arc<AtomicUsize>,
         messages: watch::Receiver<usize>,
         _stop: CancellationToken,
@@ -324,7 +325,7 @@ mod tests {
             async move { Ok::<_, Rejection>(streamed(responses)) }
         });
         let (addr, stop) = testing::serve(&rt, routes, LocalPeer::new("n2".parse().unwrap())).await;
-        let links = Links::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
+        let links = LinkPool::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
         links.traffic().set_names([(addr.clone(), "n2".parse().unwrap())].into());
         let link = links.to(addr, Lane::Entries);
         FakeFollower { link, links, unary_calls, messages, _stop: stop }
@@ -438,7 +439,8 @@ mod tests {
             });
             let (addr, _stop) =
                 testing::serve(&rt, routes, LocalPeer::new("n2".parse().unwrap())).await;
-            let links = Links::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
+            let links =
+                LinkPool::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
             let request = Request {
                 vote: Vote::new_committed(2, 1),
                 prev_log_id: Some(id(0)),

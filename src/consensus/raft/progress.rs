@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::clock::Instant;
-use crate::consensus::view::Replication;
+use crate::consensus::view::ReplicationHealth;
 use crate::ident::{RaftId, Term};
 
 /// The replication progress of one voter, which may be the leader itself.
@@ -85,7 +85,7 @@ impl ProgressTracker {
     }
 
     /// Returns the state of replication. Call this several times per timeout.
-    pub fn evaluate(&mut self, now: Instant, sample: &LeaderSample) -> Replication {
+    pub fn evaluate(&mut self, now: Instant, sample: &LeaderSample) -> ReplicationHealth {
         let LeaderSample { last_index, committed, has_lease, is_joint, voters } = sample;
         if *committed != self.commit.0 || *committed >= Some(*last_index) {
             self.commit = (*committed, now);
@@ -107,7 +107,7 @@ impl ProgressTracker {
         }
         let spare = clique(replicating, linked).len().saturating_sub(voters.len() / 2 + 1);
         let can_lose = if commits && !is_joint { spare as u32 } else { 0 };
-        Replication { term: self.term, commits, can_lose, stalled }
+        ReplicationHealth { term: self.term, commits, can_lose, stalled }
     }
 }
 
@@ -129,7 +129,7 @@ mod tests {
     use crate::clock;
 
     /// Evaluates a leader once per second. `sample` receives the elapsed seconds.
-    fn run(seconds: u64, sample: impl Fn(u64) -> LeaderSample) -> Vec<Replication> {
+    fn run(seconds: u64, sample: impl Fn(u64) -> LeaderSample) -> Vec<ReplicationHealth> {
         let start = clock::now();
         let mut progress = ProgressTracker::new(RaftId(0), Term(1), Duration::from_secs(2), start);
         let at = |second| start + Duration::from_secs(second);

@@ -26,7 +26,7 @@ use crate::consensus::peer::frames::{FrameReader, encode_frame};
 use crate::consensus::peer::routes::{Access, PeerResponse, Rejection, Routes, streamed};
 use crate::host::net::faults::{FaultGate, PeerRef, TrafficFlow};
 use crate::ident::{NodeName, RaftId, Term};
-use crate::observe::events::{Change, Events};
+use crate::observe::events::{EventBus, EventKind};
 #[cfg(sim)]
 use crate::sim::{
     hooks,
@@ -62,7 +62,7 @@ pub fn mount(
     cell: &ConsensusCell,
     contact: &LastContact,
     suspicion: &Suspicion,
-    events: &Events,
+    events: &EventBus,
     faults: &FaultGate,
 ) {
     let last_contact = contact.clone();
@@ -105,7 +105,7 @@ fn mount_votes(
     cell: &ConsensusCell,
     #[cfg_attr(not(sim), allow(unused_variables, reason = "for simulation"))] contact: &LastContact,
     suspicion: &Suspicion,
-    events: &Events,
+    events: &EventBus,
 ) {
     let (suspicion, events) = (suspicion.clone(), events.clone());
     #[cfg(sim)]
@@ -140,7 +140,7 @@ fn mount_votes(
             peer = %envelope.from, term, granted = response.vote_granted,
             "vote requested"
         );
-        let change = Change::Voted {
+        let change = EventKind::Voted {
             node: events.reporter().clone(),
             candidate: envelope.from,
             granted: response.vote_granted,

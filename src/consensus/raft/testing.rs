@@ -9,7 +9,7 @@ use super::{Consensus, RaftContext};
 use crate::clock;
 use crate::config::{SnapshotConfig, Timings};
 use crate::consensus::peer::envelope::LocalPeer;
-use crate::consensus::peer::link::Links;
+use crate::consensus::peer::link::LinkPool;
 use crate::consensus::view::Member;
 use crate::host::net::faults::FaultGate;
 use crate::host::rt::RaftRt;
@@ -34,7 +34,7 @@ pub async fn start_leader(store: Arc<dyn Store>, founders: &[Member]) -> Consens
         snapshots: SnapshotConfig::default(),
         writer: LogWriter::start(Arc::clone(&store), Arc::clone(&metrics)).unwrap(),
         store,
-        links: Links::new(rt, sender, FaultGate::default()),
+        links: LinkPool::new(rt, sender, FaultGate::default()),
         metrics,
         disk: Disk::default(),
     };

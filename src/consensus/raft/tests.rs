@@ -17,14 +17,14 @@ use super::types::{TRANSFER, TypeConfig, Vote};
 use crate::consensus::detector::{LastContact, Suspicion};
 use crate::consensus::peer::PeerError;
 use crate::consensus::peer::envelope::LocalPeer;
-use crate::consensus::peer::link::{Lane, Links};
+use crate::consensus::peer::link::{Lane, LinkPool};
 use crate::consensus::peer::routes::Routes;
 use crate::consensus::peer::testing::serve;
 use crate::host::net::faults::FaultGate;
 use crate::host::rt::RaftRt;
 use crate::host::store::{LogWriter, MemoryStore, RocksStore, Store};
 use crate::ident::RaftId;
-use crate::observe::events::Events;
+use crate::observe::events::EventBus;
 
 fn open(store: Arc<dyn Store>) -> (LogStore, StateMachine) {
     let rt = RaftRt::new(tokio::runtime::Handle::current());
@@ -98,7 +98,7 @@ async fn only_the_leader_can_transfer_leadership() {
     let consensus = single_node().await;
     let (rt, cell) = (consensus.rt().clone(), Arc::new(OnceLock::from(consensus.clone())));
     let mut routes = Routes::default();
-    let events = Events::new("n1".parse().unwrap());
+    let events = EventBus::new("n1".parse().unwrap());
     let (contact, suspicion, faults) =
         (LastContact::default(), Suspicion::default(), FaultGate::default());
     super::mount(&mut routes, &cell, &contact, &suspicion, &events, &faults);
@@ -106,7 +106,7 @@ async fn only_the_leader_can_transfer_leadership() {
 
     let sender = LocalPeer::new("n2".parse().unwrap());
     sender.join(consensus.cluster(), RaftId(2));
-    let link = Links::new(rt, sender, FaultGate::default()).to(addr, Lane::Vote);
+    let link = LinkPool::new(rt, sender, FaultGate::default()).to(addr, Lane::Vote);
     let request = TransferLeaderRequest::<TypeConfig>::new(Vote::new_committed(1, 1), 1, None);
     let response =
         link.call::<_, serde_json::Value>(TRANSFER, &request, Duration::from_secs(5)).await;

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::types::{MemberNode, Membership, TypeConfig, position};
 use super::{Raft, RaftContext};
 use crate::clock;
-use crate::consensus::view::{LeaderView, Member, Replication};
+use crate::consensus::view::{LeaderView, Member, ReplicationHealth};
 use crate::ident::{LogPosition, RaftId, Term};
 
 /// The minimum interval between notifications if only log positions changed. Each record changes
@@ -24,7 +24,7 @@ pub async fn publish(
     ctx: Arc<RaftContext>,
     raft: Raft,
     views: watch::Sender<Arc<LeaderView>>,
-    mut replication: watch::Receiver<Option<Replication>>,
+    mut replication: watch::Receiver<Option<ReplicationHealth>>,
 ) {
     let mut addresses = ctx.links.addresses().subscribe();
     let (metrics, lease_ms) = (&ctx.metrics, ctx.timings.election_timeout_max_ms);
@@ -34,7 +34,8 @@ pub async fn publish(
     loop {
         let last_log = position(raft.data_metrics().borrow_watched().last_log.as_ref());
         let mut view = build_view(ctx.me, &raft_metrics.borrow_watched(), last_log, lease_ms);
-        let is_current = |state: &Replication| view.leader.is_some() && state.term == view.term;
+        let is_current =
+            |state: &ReplicationHealth| view.leader.is_some() && state.term == view.term;
         view.replication = replication.borrow_and_update().clone().filter(is_current);
         for member in &mut view.members {
             if let Some(now) = ctx.links.addresses().get(member.raft_id) {

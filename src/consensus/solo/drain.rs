@@ -22,7 +22,7 @@ use crate::consensus::ledger::query::Ledger;
 use crate::host::rt::RaftRt;
 use crate::host::store::StoreError;
 use crate::ident::{RecordId, Term};
-use crate::observe::events::{Change, Events};
+use crate::observe::events::{EventBus, EventKind};
 use crate::observe::metrics::Metrics;
 use crate::record::{Digest, Record};
 
@@ -80,7 +80,7 @@ pub struct Drain {
     pub sink: Arc<dyn LedgerSink>,
     pub solo: SoloMode,
     pub rt: RaftRt,
-    pub events: Events,
+    pub events: EventBus,
     pub metrics: Arc<Metrics>,
 }
 
@@ -140,7 +140,7 @@ impl Drain {
         if records > 0 {
             tracing::info!(records, "drained the journal to the ledger");
             let node = self.events.reporter().clone();
-            self.events.emit(Term(0), Change::JournalDrained { node, records });
+            self.events.emit(Term(0), EventKind::JournalDrained { node, records });
         }
         Ok(())
     }
@@ -187,7 +187,7 @@ impl Drain {
                 self.metrics.journal_conflicts_total.inc();
                 let node = self.events.reporter().clone();
                 let change =
-                    Change::RecordConflict { node, id: id.clone(), kept_as: other.id.clone() };
+                    EventKind::RecordConflict { node, id: id.clone(), kept_as: other.id.clone() };
                 self.events.emit(Term(0), change);
                 return Ok(DrainedEntry { id, record: other });
             }
@@ -322,7 +322,7 @@ mod tests {
         journal: Journal,
         cluster: Arc<FakeCluster>,
         solo: SoloMode,
-        events: Events,
+        events: EventBus,
         metrics: Arc<Metrics>,
     }
 
@@ -348,7 +348,7 @@ mod tests {
                 journal,
                 cluster,
                 solo,
-                events: Events::new(name.parse().unwrap()),
+                events: EventBus::new(name.parse().unwrap()),
                 metrics,
             }
         }
@@ -482,7 +482,7 @@ mod tests {
         sizes.wait_for(|size| size.records == 0).await.unwrap();
         assert_eq!(cluster.records(), appended);
         let change = events.recv().await.unwrap().event.change;
-        assert!(matches!(change, Change::JournalDrained { records: 600, .. }), "{change:?}");
+        assert!(matches!(change, EventKind::JournalDrained { records: 600, .. }), "{change:?}");
         drop(draining);
     }
 
@@ -516,7 +516,7 @@ mod tests {
         );
         assert!(records[1].id.as_str().starts_with("key.conflict-"), "{records:?}");
         assert_eq!(Record { id: lost.id.clone(), ..records[1].clone() }, lost);
-        let Change::RecordConflict { kept_as, .. } = events.recv().await.unwrap().event.change
+        let EventKind::RecordConflict { kept_as, .. } = events.recv().await.unwrap().event.change
         else {
             panic!("another event");
         };

@@ -364,7 +364,7 @@ mod tests {
     use super::*;
     use crate::consensus::ledger::apply::tests::record;
     use crate::consensus::peer::envelope::LocalPeer;
-    use crate::consensus::peer::link::{Lane, Links};
+    use crate::consensus::peer::link::{Lane, LinkPool};
     use crate::consensus::peer::routes::{Access, Routes};
     use crate::consensus::peer::testing;
     use crate::host::net::faults::FaultGate;
@@ -409,7 +409,7 @@ mod tests {
         });
         let (addr, stop) = testing::serve(&rt, routes, LocalPeer::new("n2".parse().unwrap())).await;
         let links =
-            Links::new(rt.clone(), LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
+            LinkPool::new(rt.clone(), LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
         let leader = LeaderHandle::Remote(links.to(addr, Lane::Service));
         FakeLeader {
             batcher: Batcher::new(rt, Arc::default()),

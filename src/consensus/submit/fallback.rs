@@ -11,7 +11,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use super::{ADD_WATERMARK_KEY, LeaderHandle, Receipt, SubmitError, Submitter};
-use crate::api::cluster::Condition;
+use crate::api::cluster::NodeCondition;
 use crate::auth::WatermarkKey;
 use crate::consensus::ledger::Outcome;
 use crate::consensus::ledger::query::Ledger;
@@ -98,7 +98,7 @@ impl FallbackLedger {
             return Err(SubmitError::Solo);
         }
         let appended = tokio::time::timeout(SUBMIT_TIMEOUT, self.journal.append(record)).await;
-        let stuck = SubmitError::Unhealthy { condition: Condition::StuckDisk };
+        let stuck = SubmitError::Unhealthy { condition: NodeCondition::StuckDisk };
         Ok(appended.map_err(|_| stuck)??)
     }
 
@@ -222,7 +222,7 @@ mod tests {
     use super::*;
     use crate::consensus::ledger::apply::tests::record;
     use crate::consensus::peer::envelope::LocalPeer;
-    use crate::consensus::peer::link::Links;
+    use crate::consensus::peer::link::LinkPool;
     use crate::consensus::solo::KnownRecords;
     use crate::consensus::view::LeaderView;
     use crate::host::net::faults::FaultGate;
@@ -233,7 +233,7 @@ mod tests {
     /// The caller must keep the returned sender alive, or the view channel closes.
     fn unjoined() -> (FallbackLedger, watch::Sender<Arc<LeaderView>>) {
         let handle = tokio::runtime::Handle::current();
-        let links = Links::new(
+        let links = LinkPool::new(
             RaftRt::new(handle.clone()),
             LocalPeer::new("n1".parse().unwrap()),
             FaultGate::default(),

@@ -17,13 +17,13 @@ use tokio::sync::watch;
 
 use self::batch::{AttemptError, Batcher, LeaderHandle, NO_QUORUM, PUT_ALL, PutResponse};
 pub use self::fallback::{FallbackLedger, FormerClusterSink, LedgerAccess, LedgerFuture};
-use crate::api::cluster::Condition;
+use crate::api::cluster::NodeCondition;
 use crate::auth::WatermarkKey;
 use crate::clock;
 use crate::consensus::detector::health::Health;
 use crate::consensus::ledger::query::Ledger;
 use crate::consensus::ledger::{Command, Outcome};
-use crate::consensus::peer::link::{Lane, Links};
+use crate::consensus::peer::link::{Lane, LinkPool};
 use crate::consensus::peer::routes::{Access, Rejection, Routes};
 use crate::consensus::raft::{Consensus, ConsensusCell};
 use crate::consensus::solo::JournalError;
@@ -54,7 +54,7 @@ pub enum SubmitError {
     NoQuorum { waited: Duration, leader: Option<NodeName> },
     /// The request failed fast, because it cannot succeed in this node's condition.
     #[error("this node is unhealthy ({condition}); try another node")]
-    Unhealthy { condition: Condition },
+    Unhealthy { condition: NodeCondition },
     /// The client requires a quorum, and there is none.
     #[error(
         "this node reaches no quorum and is in solo mode; try another node, write without \
@@ -76,7 +76,7 @@ pub enum SubmitError {
 pub struct Submitter {
     cell: ConsensusCell,
     views: watch::Receiver<Arc<LeaderView>>,
-    links: Links,
+    links: LinkPool,
     batcher: Batcher,
     health: Health,
 }
@@ -86,7 +86,7 @@ impl Submitter {
     pub fn new(
         cell: ConsensusCell,
         views: watch::Receiver<Arc<LeaderView>>,
-        links: Links,
+        links: LinkPool,
         health: Health,
         metrics: Arc<Metrics>,
     ) -> Self {
@@ -280,15 +280,15 @@ async fn wait_for_new_leader(views: &mut watch::Receiver<Arc<LeaderView>>, term:
 
 /// Waits until this node's condition prevents a request from succeeding, and returns that
 /// condition. Cancel-safe.
-async fn wait_until_unhealthy(health: &Health, is_leader: bool, needs_disk: bool) -> Condition {
+async fn wait_until_unhealthy(health: &Health, is_leader: bool, needs_disk: bool) -> NodeCondition {
     let mut conditions = health.subscribe();
-    let is_unhealthy = |condition: &Condition| match condition {
+    let is_unhealthy = |condition: &NodeCondition| match condition {
         // A full disk is reported by the write that fails.
-        Condition::Healthy | Condition::SlowDisk | Condition::FullDisk => false,
-        Condition::StuckDisk | Condition::FailedDisk | Condition::CorruptDisk => {
+        NodeCondition::Healthy | NodeCondition::SlowDisk | NodeCondition::FullDisk => false,
+        NodeCondition::StuckDisk | NodeCondition::FailedDisk | NodeCondition::CorruptDisk => {
             is_leader || needs_disk
         }
-        Condition::NoQuorum | Condition::NotReplicating => is_leader,
+        NodeCondition::NoQuorum | NodeCondition::NotReplicating => is_leader,
     };
     let found = conditions.wait_for(is_unhealthy).await.map(|condition| *condition);
     match found {

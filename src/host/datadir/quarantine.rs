@@ -1,5 +1,5 @@
 //! Quarantines corrupt data, so that the node can rejoin as a new member. Begin with
-//! [`Quarantine`].
+//! [`QuarantinedDir`].
 //!
 //! A marker file (`corrupt.json`) prevents a normal start, even if the bad block becomes readable
 //! again. It also records progress, so that the rejoin resumes after a crash. Nothing is deleted:
@@ -100,14 +100,14 @@ impl CorruptionMarker {
 
 /// A locked directory that is marked as corrupt.
 #[derive(Debug)]
-pub struct Quarantine {
+pub struct QuarantinedDir {
     path: PathBuf,
     _lock: files::Lock,
     marker: CorruptionMarker,
     previous: Option<Identity>,
 }
 
-impl Quarantine {
+impl QuarantinedDir {
     /// Locks the directory, and marks it with `cause` if it is not marked yet.
     ///
     /// # Errors

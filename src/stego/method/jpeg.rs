@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
 use super::adaptive::{self, CostMap, MODES, SearchEffort, WET_COST};
-use super::lsb::Bits;
+use super::lsb::BitsPerSample;
 use crate::imaging::ImageError;
 use crate::imaging::cache::Cacheable;
 use crate::imaging::decode::{ImageFile, Shape};
@@ -129,7 +129,7 @@ impl JpegCover {
             changes = positions.into_iter().map(|pos| (pos, values[pos])).collect();
         }
         let master = master_key(&self.jpeg, &values, params.passphrase);
-        let descriptor = PayloadDescriptor::new(&packed, Method::Jpeg, Bits::ONE);
+        let descriptor = PayloadDescriptor::new(&packed, Method::Jpeg, BitsPerSample::ONE);
         let ciphertext = envelope::seal(&master, params.seed, &descriptor, &packed.bytes);
         let effort = if plan.encrypted { SearchEffort::Thorough } else { SearchEffort::Fast };
         let file = self.write(changes, &master, &ciphertext, effort)?;
@@ -176,7 +176,8 @@ impl JpegCover {
 }
 
 /// The plan for computing a JPEG's capacity, which does not depend on `encrypted`.
-const PLAN: EmbedPlan = EmbedPlan { method: Method::Jpeg, bits: Bits::ONE, encrypted: false };
+const PLAN: EmbedPlan =
+    EmbedPlan { method: Method::Jpeg, bits: BitsPerSample::ONE, encrypted: false };
 
 /// Extracts the secret from a stego JPEG. For `reserve` and the errors, see
 /// [`crate::stego::Codec::extract_bounded`].

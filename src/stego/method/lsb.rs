@@ -11,9 +11,9 @@ const GROUP_CARRIERS: usize = 4096;
 
 /// The number of low bits per sample that carry payload: 1 to 4.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Bits(u8);
+pub(crate) struct BitsPerSample(u8);
 
-impl Bits {
+impl BitsPerSample {
     pub const ONE: Self = Self(1);
     pub const ALL: [Self; 4] = [Self(1), Self(2), Self(3), Self(4)];
 
@@ -92,7 +92,7 @@ impl PixelLayout {
     ///
     /// # Panics
     /// If the raster is too small. Callers check the capacity first.
-    pub fn write(&self, raster: &mut [u8], first: usize, bits: Bits, payload: &[u8]) {
+    pub fn write(&self, raster: &mut [u8], first: usize, bits: BitsPerSample, payload: &[u8]) {
         if self.is_dense() {
             scatter(bits, &mut raster[first..first + bits.carriers(payload.len())], payload);
             return;
@@ -112,7 +112,7 @@ impl PixelLayout {
     ///
     /// # Panics
     /// If the raster is too small. Callers check the capacity first.
-    pub fn read(&self, raster: &[u8], first: usize, bits: Bits, bytes: usize) -> Vec<u8> {
+    pub fn read(&self, raster: &[u8], first: usize, bits: BitsPerSample, bytes: usize) -> Vec<u8> {
         let mut payload = vec![0; bytes];
         if self.is_dense() {
             gather(bits, &raster[first..first + bits.carriers(bytes)], &mut payload);
@@ -130,22 +130,22 @@ impl PixelLayout {
     }
 }
 
-fn scatter(bits: Bits, carriers: &mut [u8], payload: &[u8]) {
+fn scatter(bits: BitsPerSample, carriers: &mut [u8], payload: &[u8]) {
     match bits.0 {
         1 => scatter_by::<1>(carriers, payload),
         2 => scatter_by::<2>(carriers, payload),
         3 => scatter_by::<3>(carriers, payload),
-        // `Bits` allows only 1 to 4, so this is 4.
+        // `BitsPerSample` allows only 1 to 4, so this is 4.
         _ => scatter_by::<4>(carriers, payload),
     }
 }
 
-fn gather(bits: Bits, carriers: &[u8], payload: &mut [u8]) {
+fn gather(bits: BitsPerSample, carriers: &[u8], payload: &mut [u8]) {
     match bits.0 {
         1 => gather_by::<1>(carriers, payload),
         2 => gather_by::<2>(carriers, payload),
         3 => gather_by::<3>(carriers, payload),
-        // `Bits` allows only 1 to 4, so this is 4.
+        // `BitsPerSample` allows only 1 to 4, so this is 4.
         _ => gather_by::<4>(carriers, payload),
     }
 }
@@ -328,7 +328,7 @@ mod tests {
             let mut slow = cover.clone();
             reference_write(layout, &mut slow, first, bits, &payload);
             let mut fast = cover;
-            let bits = Bits::new(bits).unwrap();
+            let bits = BitsPerSample::new(bits).unwrap();
             layout.write(&mut fast, first, bits, &payload);
             prop_assert_eq!(&fast, &slow);
             prop_assert_eq!(layout.read(&fast, first, bits, payload.len()), payload);

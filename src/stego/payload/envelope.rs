@@ -15,7 +15,7 @@ use super::compress::{PackFlags, PackedSecret};
 use super::keys::{Key, MasterKey};
 use crate::record::Method;
 use crate::stego::error::{Result, StegoError};
-use crate::stego::method::lsb::Bits;
+use crate::stego::method::lsb::BitsPerSample;
 
 pub(crate) const NONCE_BYTES: usize = 24;
 /// Size of a Poly1305 authentication tag.
@@ -38,7 +38,7 @@ pub(crate) struct PayloadDescriptor {
     pub flags: PackFlags,
     pub method: Method,
     /// Low bits of each sample that carry the body. Always one, except for `lsb`.
-    pub bits: Bits,
+    pub bits: BitsPerSample,
     /// Size of the body, including its tag.
     pub body_bytes: u32,
 }
@@ -57,7 +57,7 @@ fn method_id(method: Method) -> u8 {
 
 impl PayloadDescriptor {
     /// Describes the body that encrypting `packed` will produce.
-    pub fn new(packed: &PackedSecret<'_>, method: Method, bits: Bits) -> Self {
+    pub fn new(packed: &PackedSecret<'_>, method: Method, bits: BitsPerSample) -> Self {
         let body_bytes = packed.bytes.len() + TAG_BYTES;
         let body_bytes = u32::try_from(body_bytes).expect("SECRET_BYTES_MAX is far below 4 GiB");
         Self { flags: packed.flags, method, bits, body_bytes }
@@ -76,7 +76,7 @@ impl PayloadDescriptor {
             return Err(StegoError::UnsupportedVersion { version });
         }
         let (Some(flags), Ok(bits), true) =
-            (PackFlags::from_byte(flags), Bits::new(bits), id == method_id(method))
+            (PackFlags::from_byte(flags), BitsPerSample::new(bits), id == method_id(method))
         else {
             return Err(StegoError::NoPayload);
         };
@@ -186,7 +186,7 @@ mod tests {
         PayloadDescriptor {
             flags: PackFlags { compressed: true, named: true },
             method: Method::Lsb,
-            bits: Bits::new(3).unwrap(),
+            bits: BitsPerSample::new(3).unwrap(),
             body_bytes: (plain.len() + TAG_BYTES) as u32,
         }
     }

@@ -3,7 +3,7 @@
 
 use super::compress::PackFlags;
 use crate::stego::error::{Result, StegoError};
-use crate::stego::method::lsb::Bits;
+use crate::stego::method::lsb::BitsPerSample;
 
 /// Size of the header, in bytes.
 pub(crate) const HEADER_BYTES: usize = 16;
@@ -21,7 +21,7 @@ pub(crate) struct PlainHeader {
     /// How the secret was packed.
     pub flags: PackFlags,
     /// Low bits of each sample that carry the body.
-    pub bits: Bits,
+    pub bits: BitsPerSample,
     pub body_bytes: u32,
 }
 
@@ -61,7 +61,7 @@ impl PlainHeader {
             return Err(StegoError::UnsupportedVersion { version });
         }
         let (Some(flags), Ok(bits), METHOD_LSB) =
-            (PackFlags::from_byte(flags), Bits::new(bits), method)
+            (PackFlags::from_byte(flags), BitsPerSample::new(bits), method)
         else {
             return Err(StegoError::NoPayload);
         };
@@ -84,7 +84,7 @@ mod tests {
 
     fn header() -> PlainHeader {
         let flags = PackFlags { compressed: true, named: true };
-        PlainHeader { flags, bits: Bits::new(3).unwrap(), body_bytes: 5 }
+        PlainHeader { flags, bits: BitsPerSample::new(3).unwrap(), body_bytes: 5 }
     }
 
     #[test]

@@ -107,8 +107,8 @@ impl ClientError {
         match self {
             Self::NotSent { .. } | Self::Untrusted { .. } | Self::Stopped => false,
             Self::NoResponse { .. } | Self::BadResponse { .. } | Self::NoQuorum { .. } => true,
-            // A busy or faulted node rejects before doing any work. After other 5xx errors, the
-            // record may have been proposed and may still commit.
+            // A node that is busy or has an injected fault rejects before doing any work. After
+            // other 5xx errors, the record may have been proposed and may still commit.
             Self::Rejected { code: Some(Code::Busy | Code::Faulted), .. } => false,
             Self::Rejected { status, .. } => *status >= 500,
         }

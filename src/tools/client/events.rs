@@ -101,14 +101,14 @@ fn parse_event(line: &str) -> Option<Event> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observe::events::Change;
+    use crate::observe::events::EventKind;
 
     #[test]
     fn only_data_lines_carry_events() {
         let line = r#"data: {"time_ms":1,"reporter":"n1","term":2,"kind":"suspected","leader":"n2","cause":"closed","attempt":1}"#;
         let event = parse_event(line).unwrap();
         assert!(
-            matches!(event.change, Change::Suspected { ref leader, .. } if leader.as_str() == "n2")
+            matches!(event.change, EventKind::Suspected { ref leader, .. } if leader.as_str() == "n2")
         );
         assert!(parse_event(": keep-alive").is_none());
         assert!(parse_event("data: {}").is_none());

@@ -17,7 +17,7 @@ use crate::tools::fleet::poll_until;
 
 /// When the old leader rejoined.
 #[derive(Debug, Clone, Copy)]
-struct Rejoin {
+struct RejoinTimes {
     /// When the node responded again. If it never stopped responding, when the fault was healed.
     since: Instant,
     /// When the node had stepped down and caught up.
@@ -110,7 +110,7 @@ impl Drill<'_> {
         (healed, is_up): (Instant, bool),
         term: u64,
         exited: Option<Instant>,
-    ) -> Option<Rejoin> {
+    ) -> Option<RejoinTimes> {
         let deadline = healed + self.plan.rejoin_timeout;
         let mut up_since = is_up.then_some(healed);
         let mut commit_index = up_since.and_then(|_| self.leader_commit(term));
@@ -123,7 +123,7 @@ impl Drill<'_> {
             // Fetch the leader's commit index, unless it is already known.
             commit_index = commit_index.or_else(|| self.leader_commit(term));
             is_caught_up(&status, term, commit_index?)
-                .then(|| Rejoin { since, caught_up: clock::now() })
+                .then(|| RejoinTimes { since, caught_up: clock::now() })
         })
     }
 }

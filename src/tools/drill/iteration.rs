@@ -13,7 +13,7 @@ use super::faults::{FaultKind, FaultSchedule};
 use super::history::History;
 use super::leaders::LeaderHistory;
 use super::plan::DrillPlan;
-use super::target::{DrillTarget, Victim};
+use super::target::{DrillTarget, FaultTarget};
 use super::timeline::IterationReport;
 use super::{DrillError, ProgressHooks, Result};
 use crate::api::cluster::{ClusterStatus, NodeStatus, Role};
@@ -169,7 +169,7 @@ impl<'a> Drill<'a> {
     }
 
     /// Returns the leader reported in `status`.
-    pub fn leader(&self, status: &ClusterStatus) -> Result<Victim> {
+    pub fn leader(&self, status: &ClusterStatus) -> Result<FaultTarget> {
         let leader = status.leader_id.as_ref();
         let leader = leader.ok_or_else(|| DrillError::NotReady("no leader".to_owned()))?;
         let victim = self.nodes().into_iter().find(|node| node.name == *leader);
@@ -180,9 +180,9 @@ impl<'a> Drill<'a> {
 
     /// Returns the responsive servers with their self-reported names. Names identify nodes more
     /// reliably than addresses, which have aliases.
-    pub fn nodes(&self) -> Vec<Victim> {
+    pub fn nodes(&self) -> Vec<FaultTarget> {
         let named = |(index, status): (usize, Option<ClusterStatus>)| {
-            Some(Victim { name: status?.node?, index })
+            Some(FaultTarget { name: status?.node?, index })
         };
         self.poll_statuses().into_iter().enumerate().filter_map(named).collect()
     }

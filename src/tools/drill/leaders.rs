@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::api::cluster::ClusterStatus;
-use crate::observe::events::Change;
+use crate::observe::events::EventKind;
 use crate::tools::client::events::ReceivedEvent;
 
 /// The leaders that nodes have reported for each term.
@@ -32,7 +32,7 @@ impl LeaderHistory {
     /// Records the leaders reported in `events`.
     pub fn record_events(&self, events: &[ReceivedEvent]) {
         for ReceivedEvent { event, .. } in events {
-            if let Change::LeaderChanged { leader: Some(leader) } = &event.change {
+            if let EventKind::LeaderChanged { leader: Some(leader) } = &event.change {
                 self.record(event.term.0, leader.as_str());
             }
         }

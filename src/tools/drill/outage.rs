@@ -7,11 +7,11 @@ use rand::seq::IteratorRandom as _;
 
 use super::faults::FaultKind;
 use super::iteration::{Drill, IterationOutcome, started_after};
-use super::target::{STOP_TIMEOUT, Victim};
+use super::target::{FaultTarget, STOP_TIMEOUT};
 use super::timeline::{IterationReport, Timeline};
 use super::workload::commit;
 use super::{DrillError, Result};
-use crate::api::cluster::{ClusterStatus, Direction, Mode};
+use crate::api::cluster::{ClusterStatus, Direction, NodeMode};
 use crate::clock::{self, Instant, millis};
 use crate::record::Durability;
 use crate::tools::client::Server;
@@ -25,7 +25,7 @@ const SOLO_WRITE_TIMEOUT: Duration = Duration::from_secs(9);
 /// The state at the start of an iteration.
 struct Baseline {
     fault: &'static str,
-    leader: Victim,
+    leader: FaultTarget,
     counts: super::history::WriteCounts,
     term: u64,
 }
@@ -114,7 +114,7 @@ impl Drill<'_> {
         let lost = lost.ok_or("the survivor did not detect the loss of quorum")?;
         report.detect_ms = Some(timeline.ms(lost));
         timeline.at(lost, "quorum lost");
-        let solo = self.await_node(survivor, timeout, |_, own| own.mode == Mode::Solo);
+        let solo = self.await_node(survivor, timeout, |_, own| own.mode == NodeMode::Solo);
         timeline.at(solo.ok_or("the survivor did not switch to solo mode")?, "solo mode");
         let deadline = clock::now() + timeout;
         let mut local = 0;
@@ -142,8 +142,9 @@ impl Drill<'_> {
         timeline: &mut Timeline,
     ) -> Result<Instant, String> {
         let timeout = self.plan.rejoin_timeout;
-        let quorum = self
-            .await_node(survivor, timeout, |status, own| status.quorum && own.mode == Mode::Normal);
+        let quorum = self.await_node(survivor, timeout, |status, own| {
+            status.quorum && own.mode == NodeMode::Normal
+        });
         timeline.at(quorum.ok_or("quorum was not restored in time")?, "quorum back");
         let drained = self.await_node(survivor, timeout, |_, own| own.journal == 0);
         timeline.at(drained.ok_or("the journal was not drained in time")?, "journal drained");

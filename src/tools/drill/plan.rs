@@ -31,7 +31,8 @@ type Comparator = fn(f64, f64) -> bool;
 #[derive(Debug, Clone, Serialize)]
 pub struct DrillPlan {
     pub iterations: u32,
-    /// The faults of one round, which are shuffled by the seed. Duplicates are allowed.
+    /// The faults to inject. Each pass over this list uses a seeded random order. Duplicates are
+    /// allowed.
     pub faults: Vec<FaultKind>,
     /// Number of embed clients. If nonzero, each server also gets one commit client.
     pub clients: usize,

@@ -79,7 +79,7 @@ impl RestartCommand {
 
 /// The node into which a fault is injected.
 #[derive(Debug, Clone)]
-pub(super) struct Victim {
+pub(super) struct FaultTarget {
     pub name: NodeName,
     /// Index in the list of servers.
     pub index: usize,
@@ -136,7 +136,7 @@ impl DrillTarget {
     pub(super) fn inject(
         &mut self,
         client: &Client,
-        victim: &Victim,
+        victim: &FaultTarget,
         kind: FaultKind,
         direction: Direction,
         plan: &DrillPlan,
@@ -204,7 +204,7 @@ impl DrillTarget {
     pub(super) fn heal(
         &mut self,
         client: &Client,
-        victim: &Victim,
+        victim: &FaultTarget,
         kind: FaultKind,
     ) -> Result<Instant> {
         let (started, index) = (clock::now(), victim.index);
@@ -247,7 +247,7 @@ impl DrillTarget {
     pub(super) fn heal_all(
         &mut self,
         client: &Client,
-        nodes: &[Victim],
+        nodes: &[FaultTarget],
         kinds: &[FaultKind],
     ) -> Result<()> {
         if let Self::Local(fleet) = self {

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::history::WriteCounts;
 use crate::clock::{Instant, millis};
-use crate::observe::events::Change;
+use crate::observe::events::EventKind;
 use crate::tools::client::events::ReceivedEvent;
 
 /// One fault and its effects. A survivor is a node that the fault did not hit. Times are in
@@ -178,12 +178,12 @@ impl FailoverStages {
         let since = |e: &ReceivedEvent| millis(e.at.saturating_duration_since(fault));
         let is_winner = |e: &&ReceivedEvent| Some(e.event.reporter.as_str()) == winner;
         let suspects = |e: &&ReceivedEvent| match &e.event.change {
-            Change::Suspected { leader, .. } => leader.as_str() == old,
+            EventKind::Suspected { leader, .. } => leader.as_str() == old,
             _ => false,
         };
-        let campaigns = |e: &ReceivedEvent| matches!(e.event.change, Change::Campaigning { .. });
+        let campaigns = |e: &ReceivedEvent| matches!(e.event.change, EventKind::Campaigning { .. });
         let wins = |e: &&ReceivedEvent| {
-            let Change::LeaderChanged { leader } = &e.event.change else { return false };
+            let EventKind::LeaderChanged { leader } = &e.event.change else { return false };
             leader.as_ref() == Some(&e.event.reporter)
         };
         let before = events.iter().filter(is_winner).take_while(|e| !campaigns(e));
@@ -227,28 +227,28 @@ mod tests {
         assert_eq!(labels, ["sigkill of n1", "n2 suspects", "first commit"]);
     }
 
-    fn received(fault: Instant, ms: u64, reporter: &str, change: Change) -> ReceivedEvent {
+    fn received(fault: Instant, ms: u64, reporter: &str, change: EventKind) -> ReceivedEvent {
         let reporter = reporter.parse().unwrap();
         let event = Event { time_ms: 0, reporter, term: Term(3), change };
         ReceivedEvent { at: fault + Duration::from_millis(ms), event }
     }
 
-    fn suspected(attempt: u32) -> Change {
-        Change::Suspected { leader: "n1".parse().unwrap(), cause: "refused".into(), attempt }
+    fn suspected(attempt: u32) -> EventKind {
+        EventKind::Suspected { leader: "n1".parse().unwrap(), cause: "refused".into(), attempt }
     }
 
     #[test]
     fn stages_are_the_winners_except_for_the_first_suspicion() {
         let fault = clock::now();
-        let campaigning = Change::Campaigning { node: "n2".parse().unwrap() };
-        let leads = |name: &str| Change::LeaderChanged { leader: name.parse().ok() };
+        let campaigning = EventKind::Campaigning { node: "n2".parse().unwrap() };
+        let leads = |name: &str| EventKind::LeaderChanged { leader: name.parse().ok() };
         let events = [
             received(fault, 1, "n3", suspected(1)),
             received(fault, 2, "n2", suspected(1)),
             received(fault, 4, "n2", suspected(3)),
             received(fault, 5, "n3", suspected(3)),
             received(fault, 6, "n2", campaigning),
-            received(fault, 7, "n2", Change::LeaderChanged { leader: None }),
+            received(fault, 7, "n2", EventKind::LeaderChanged { leader: None }),
             received(fault, 8, "n3", leads("n2")),
             received(fault, 9, "n2", leads("n2")),
             received(fault, 12, "n2", suspected(1)),

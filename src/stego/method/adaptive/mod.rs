@@ -470,7 +470,7 @@ impl<'a> StcDecoder<'a> {
 mod tests {
     use super::*;
     use crate::record::Method;
-    use crate::stego::method::lsb::Bits;
+    use crate::stego::method::lsb::BitsPerSample;
     use crate::stego::payload::compress::PackFlags;
     use crate::stego::payload::envelope::{self, PayloadDescriptor, TAG_BYTES};
 
@@ -478,7 +478,7 @@ mod tests {
         let descriptor = PayloadDescriptor {
             flags: PackFlags::default(),
             method: Method::Jpeg,
-            bits: Bits::ONE,
+            bits: BitsPerSample::ONE,
             body_bytes: (bytes + TAG_BYTES) as u32,
         };
         envelope::seal(&MasterKey::well_known(), b"", &descriptor, &vec![0; bytes])

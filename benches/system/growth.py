@@ -79,7 +79,7 @@ def main():
     svg = ['<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 720 285" font-family="sans-serif" font-size="11">',
            '<rect width="720" height="285" fill="white"/>']
     svg += plot(0, "Embed into a cached 1080p cover", "bytes of secret",
-                [("lsb", "#06c", secrets)], (100, 0.01), (1_000_000, 10))
+                [("lsb", "#06c", secrets)], (100, 0.01), (1_000_000, 100))
     svg += plot(360, "50 kB, by size of the cover", "pixels of the cover",
                 [("embed, new cover", "#c40", new), ("extract", "#080", extract), ("embed, cached", "#06c", cached)],
                 (100_000, 0.1), (100_000_000, 1000))

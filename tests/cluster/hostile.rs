@@ -283,7 +283,7 @@ fn connections_and_streams_are_limited_per_client() {
 fn raft_port_rejects_unauthenticated_peers_before_reading_the_body() {
     let cluster = Cluster::formed(3, &[]);
     let port = cluster.nodes[0].raft_port;
-    let from = "x-stegcluster-wire: 1\r\nx-stegcluster-from: n2\r\n";
+    let from = "x-stegcluster-wire: 2\r\nx-stegcluster-from: n2\r\n";
     for path in ["/api/embed", "/raft/append", "/raft/snapshot", "/bootstrap/join", "/node/admin"] {
         let head =
             format!("POST {path} HTTP/1.1\r\nhost: x\r\n{from}content-length: {}\r\n\r\n", 1 << 30);

@@ -54,7 +54,10 @@ pub fn read(
     let invalid = |error: serde_json::Error| BackupError::NotABackup(error.to_string());
     // Check the format first: the header of another format may have other fields.
     let header: serde_json::Value = serde_json::from_slice(&line).map_err(invalid)?;
-    if let Some(found) = header["format"].as_u64().filter(|format| *format != u64::from(FORMAT)) {
+    let Some(found) = header["format"].as_u64() else {
+        return Err(BackupError::NotABackup("its first line has no format number".to_owned()));
+    };
+    if found != u64::from(FORMAT) {
         return Err(BackupError::UnsupportedFormat { found });
     }
     let header: ExportHeader = serde_json::from_slice(&line).map_err(invalid)?;
@@ -139,6 +142,16 @@ mod tests {
     fn other_format_is_rejected_by_its_number() {
         let result = read(&mut &b"{\"format\":1,\"mark_keys\":[]}\n"[..], &mut |_, _| Ok(()));
         assert!(matches!(result, Err(BackupError::UnsupportedFormat { found: 1 })));
+    }
+
+    /// serde also reads a struct from an array, which must not bypass the format check.
+    #[test]
+    fn header_without_a_format_field_is_rejected() {
+        let text = String::from_utf8(exported(0)).unwrap();
+        let header: serde_json::Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+        let file = format!("[1,{}]\n", header["state"]);
+        let result = read(&mut file.as_bytes(), &mut |_, _| Ok(()));
+        assert!(matches!(result, Err(BackupError::NotABackup(_))), "{result:?}");
     }
 
     #[test]

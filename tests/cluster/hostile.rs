@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use stegcluster::clock;
+use stegcluster::ident::FORMAT;
 use stegcluster::limits;
 
 use crate::support::{Cluster, TIMEOUT, poll};
@@ -283,7 +284,7 @@ fn connections_and_streams_are_limited_per_client() {
 fn raft_port_rejects_unauthenticated_peers_before_reading_the_body() {
     let cluster = Cluster::formed(3, &[]);
     let port = cluster.nodes[0].raft_port;
-    let from = "x-stegcluster-wire: 2\r\nx-stegcluster-from: n2\r\n";
+    let from = &format!("x-stegcluster-wire: {FORMAT}\r\nx-stegcluster-from: n2\r\n");
     for path in ["/api/embed", "/raft/append", "/raft/snapshot", "/bootstrap/join", "/node/admin"] {
         let head =
             format!("POST {path} HTTP/1.1\r\nhost: x\r\n{from}content-length: {}\r\n\r\n", 1 << 30);

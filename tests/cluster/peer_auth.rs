@@ -18,7 +18,7 @@ use stegcluster::consensus::peer::link::{Lane, LinkPool};
 use stegcluster::host::net::faults::FaultGate;
 use stegcluster::host::rt::RaftRt;
 use stegcluster::host::store::MemoryStore;
-use stegcluster::ident::{NodeName, RecordId};
+use stegcluster::ident::{FORMAT, NodeName, RecordId};
 use stegcluster::tools::client::{
     Client, ClientError, EmbedRequest, RetryPolicy, Servers, StopSignal,
 };
@@ -73,7 +73,7 @@ fn send_plain(address: &str, request: &str) -> String {
 fn message(from: &str) -> String {
     let crc = crc32fast::hash(b"null");
     format!(
-        "POST /node/status HTTP/1.1\r\nHost: x\r\nx-stegcluster-wire: 2\r\nx-stegcluster-from: {from}\r\n\
+        "POST /node/status HTTP/1.1\r\nHost: x\r\nx-stegcluster-wire: {FORMAT}\r\nx-stegcluster-from: {from}\r\n\
          x-stegcluster-crc32: {crc}\r\nContent-Length: 4\r\nConnection: close\r\n\r\nnull"
     )
 }
@@ -512,7 +512,7 @@ fn compromised_member_cannot_replace_others_or_delete_records() {
     let post = |node: usize, path: &str, body: &str| {
         let crc = crc32fast::hash(body.as_bytes());
         let request = format!(
-            "POST {path} HTTP/1.1\r\nHost: x\r\nx-stegcluster-wire: 2\r\nx-stegcluster-from: n2\r\n\
+            "POST {path} HTTP/1.1\r\nHost: x\r\nx-stegcluster-wire: {FORMAT}\r\nx-stegcluster-from: n2\r\n\
              x-stegcluster-cluster: {cluster}\r\nx-stegcluster-crc32: {crc}\r\n\
              Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
             body.len()

@@ -12,9 +12,9 @@ use uuid::Uuid;
 /// Version of the format in which nodes write messages, data directories and log entries. Increase
 /// it when an older release could misread something new. `node::version` then upgrades a running
 /// cluster. The feature `next-format` simulates a future release, for `make upgrade-test`.
-pub const FORMAT: u32 = if cfg!(feature = "next-format") { 3 } else { 2 };
+pub const FORMAT: u32 = if cfg!(feature = "next-format") { 4 } else { 3 };
 /// The oldest format that this release can read. Nodes write it until all members know a newer one.
-pub const FORMAT_OLDEST: u32 = 2;
+pub const FORMAT_OLDEST: u32 = 3;
 
 /// The error for a text that is not a valid [`NodeName`] or [`RecordId`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -14,7 +14,7 @@ pub mod ident;
 pub mod imaging;
 #[path = "../../src/limits.rs"]
 pub mod limits;
-#[path = "../../src/record.rs"]
+#[path = "../../src/record/mod.rs"]
 pub mod record;
 #[path = "../../src/stego/mod.rs"]
 pub mod stego;

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use super::analysis::StegoQuality;
 use crate::ident::{NodeName, RecordId, display_as_json};
-use crate::record::{Digest, Durability, Method, Record, WatermarkId};
+use crate::record::{Digest, Durability, Method, Record, TIME_MS_MAX, WatermarkId};
 
 /// The request header with a client-chosen record id, which makes retries idempotent.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
@@ -175,8 +175,12 @@ pub struct RecordView {
 }
 
 impl From<Record> for RecordView {
-    fn from(record: Record) -> Self {
-        let since_epoch = std::time::Duration::from_millis(record.time_ms);
+    /// Removes the thumbnail and the commitments, which only backups contain.
+    fn from(mut record: Record) -> Self {
+        if let Some(mark) = &mut record.mark {
+            (mark.thumbnail, mark.commitments) = (String::new(), None);
+        }
+        let since_epoch = std::time::Duration::from_millis(record.time_ms.min(TIME_MS_MAX));
         let time = humantime::format_rfc3339_millis(std::time::UNIX_EPOCH + since_epoch);
         Self { time: time.to_string(), record }
     }

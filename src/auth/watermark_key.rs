@@ -14,6 +14,7 @@ use zeroize::{Zeroize, Zeroizing};
 
 use super::ClusterSecret;
 use crate::clock;
+use crate::record::{Digest, KeyId};
 
 const KEY_BYTES: usize = 32;
 const NONCE_BYTES: usize = 24;
@@ -49,6 +50,11 @@ impl WatermarkKey {
         first.copy_from_slice(clock::uuid_v4().as_bytes());
         second.copy_from_slice(clock::uuid_v4().as_bytes());
         Self(key)
+    }
+
+    /// Returns the key's fingerprint, which may be published.
+    pub fn id(&self) -> KeyId {
+        Digest::sha256_parts([b"stegcluster watermark key id".as_slice(), &self.0]).into()
     }
 
     /// Returns the raw key.

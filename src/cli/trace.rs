@@ -116,7 +116,9 @@ fn describe(view: &RecordView) -> String {
     let (record, id) = (&view.record, &view.record.id);
     let day = view.time.split('T').next().unwrap_or_default();
     match &record.mark {
-        Some(mark) => format!("the copy made for {} on {day} (record {id})", mark.recipient),
+        Some(mark) => {
+            format!("the copy made for {} on {day} (record {id})", mark.display_recipient())
+        }
         None => format!("made by {} with {} on {day} (record {id})", record.node, record.method),
     }
 }

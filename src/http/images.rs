@@ -25,7 +25,7 @@ use crate::consensus::submit::Receipt;
 use crate::ident::{NodeName, RecordId};
 use crate::imaging::metadata::MetadataPolicy;
 use crate::limits::BODY_BYTES_MAX;
-use crate::record::{Digest, Durability, Method};
+use crate::record::{Digest, Durability, Method, Title};
 use crate::service::{
     EmbedRequest, EmbedResult, ExtractResult, MarkRequest, MarkResult, Service, ServiceError,
     WorkKind,
@@ -272,7 +272,8 @@ pub async fn mark(
     let missing = || HttpError::BadRequest("the field `for` is missing: name the recipient".into());
     let image = fields.required("file")?;
     let recipient = fields.parsed("for")?.ok_or_else(missing)?;
-    let request = MarkRequest { id, image, recipient, min_durability, as_json, by };
+    let title = file_name.as_deref().and_then(Title::from_file_name);
+    let request = MarkRequest { id, image, recipient, title, min_durability, as_json, by };
     let MarkResult { receipt, file, warnings, memory } = service.mark(request, permit).await?;
     let media_type = sniff_mime(&file);
     if as_json {
@@ -294,8 +295,10 @@ pub async fn mark(
         let text = warnings.join("; ").replace(|c: char| !(' '..='~').contains(&c), "?");
         reply::header(&mut response, "x-warning", text);
     }
-    if let (Some(name), Some(mark)) = (file_name, &receipt.record.mark) {
-        let name = copy_name(&name, &mark.recipient, media_type);
+    if let Some((name, recipient)) =
+        file_name.zip(receipt.record.mark.and_then(|mark| mark.recipient))
+    {
+        let name = copy_name(&name, &recipient, media_type);
         reply::header(&mut response, "content-disposition", attachment(&name));
     }
     Ok(response)

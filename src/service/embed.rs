@@ -97,19 +97,15 @@ impl Service {
         drop(permit);
         let EmbedOutput { stego, stego_sha256, quality, memory } = output;
         let record = Record {
-            id,
-            time_ms: clock::unix_ms(),
-            node: self.deps().node.clone(),
             method: stego.method,
             secret_bytes,
             cover_bytes,
             stego_bytes: stego.file.len() as u64,
             cover_sha256,
             stego_sha256,
-            durability: Durability::Quorum,
             by,
             pdq: stego.pdq,
-            mark: None,
+            ..Record::blank(id, self.deps().node.clone())
         };
         let receipt = self.submit(record, min_durability).await?;
         Ok(EmbedResult { receipt, stego, quality, memory })

@@ -16,7 +16,9 @@ use crate::consensus::submit::{Receipt, SubmitError};
 use crate::ident::{RecordId, TokenName};
 use crate::limits::SUBMIT_TIMEOUT;
 use crate::pool::Reservation;
-use crate::record::{Digest, Durability, Method, Recipient, Record, Watermark, WatermarkId};
+use crate::record::{
+    Commitments, Digest, Durability, Method, Recipient, Record, Title, Watermark, WatermarkId,
+};
 use crate::watermark::{Detector, Embedder, HostImage, Key, WatermarkError};
 
 /// A request to watermark an image.
@@ -25,6 +27,7 @@ pub struct MarkRequest {
     pub id: Option<RecordId>,
     pub image: Bytes,
     pub recipient: Recipient,
+    pub title: Option<Title>,
     /// The weakest durability that the client accepts.
     pub min_durability: Durability,
     /// True if the response is JSON, which needs extra memory for base64.
@@ -90,6 +93,7 @@ struct WatermarkInput {
     sha256: Digest,
     mark_id: WatermarkId,
     recipient: Recipient,
+    title: Option<Title>,
     as_json: bool,
 }
 
@@ -112,17 +116,19 @@ impl Service {
     /// A codec or pool error means that no record was committed. After a ledger error the outcome
     /// is unknown, and a retry with the same id is safe.
     pub async fn mark(&self, request: MarkRequest, permit: Permit) -> Result<MarkResult> {
-        let MarkRequest { id, image, recipient, min_durability, as_json, by } = request;
+        let MarkRequest { id, image, recipient, title, min_durability, as_json, by } = request;
         let id = id.unwrap_or_else(|| clock::uuid_v7().into());
         let (cover_bytes, cover_sha256) = (image.len() as u64, self.digest(&image).await);
         let existing = self
             .read(Consistency::Stale, move |ledger| ledger.by_stego_digest(&cover_sha256))
             .await?;
-        let mark_id = WatermarkId::derive(&id, &cover_sha256, &recipient);
-        let input = WatermarkInput { image, sha256: cover_sha256, mark_id, recipient, as_json };
-        let output = self.make_or_repeat_copy(&id, input, min_durability, &permit).await?;
-        // Release the body's memory before waiting for the commit.
-        drop(permit);
+        let key = match self.watermark_keys().await?.into_iter().next() {
+            Some(key) => key,
+            None => self.create_watermark_key(min_durability).await?,
+        };
+        let (sha256, mark_id) = (cover_sha256, WatermarkId::generate());
+        let input = WatermarkInput { image, sha256, mark_id, recipient, title, as_json };
+        let output = self.make_copy(input.clone(), key, &permit).await?;
         let mut warnings = Vec::new();
         if output.is_small {
             warnings.push(format!(
@@ -130,60 +136,54 @@ impl Service {
                 output.mark.width, output.mark.height
             ));
         }
-        if let Some(Watermark { recipient, .. }) = existing.and_then(|record| record.mark) {
+        if let Some(mark) = existing.and_then(|record| record.mark) {
+            let recipient = mark.display_recipient();
             warnings.push(format!(
                 "this image is the copy for {recipient}, and may be traced to either record; mark \
                  the original instead"
             ));
         }
         let record = Record {
-            id,
-            time_ms: clock::unix_ms(),
-            node: self.deps().node.clone(),
             method: Method::Mark,
-            secret_bytes: 0,
             cover_bytes,
             stego_bytes: output.file.len() as u64,
             cover_sha256,
             stego_sha256: output.sha256,
-            durability: Durability::Quorum,
             by,
             pdq: output.pdq,
             mark: Some(output.mark),
+            ..Record::blank(id, self.deps().node.clone())
         };
-        let receipt = self.submit(record, min_durability).await?;
-        Ok(MarkResult { receipt, file: output.file, warnings, memory: output.memory })
+        let receipt = self.put(record, min_durability).await?;
+        if receipt.record.mark.as_ref().is_some_and(|mark| mark.id == mark_id) {
+            return Ok(MarkResult { receipt, file: output.file, warnings, memory: output.memory });
+        }
+        // The id has an earlier record. The new copy has none, and must not leave the node.
+        drop((output.file, output.memory));
+        let WatermarkOutput { file, memory, .. } =
+            self.repeat_copy(&receipt.record, input, &permit).await?;
+        Ok(MarkResult { receipt, file, warnings, memory })
     }
 
-    /// Creates the watermarked copy, normally with the first watermark key. If `id` already has a
-    /// record, uses the key that reproduces that record's file. This may be another key, such as
-    /// one created in solo mode.
-    async fn make_or_repeat_copy(
+    /// Reproduces the file of `record`, with its watermark id and key, if `input` is a retry of the
+    /// request that made it.
+    async fn repeat_copy(
         &self,
-        id: &RecordId,
+        record: &Record,
         input: WatermarkInput,
-        min_durability: Durability,
         permit: &Permit,
     ) -> Result<WatermarkOutput> {
-        let mut keys = self.watermark_keys().await?.into_iter();
-        let first = match keys.next() {
-            Some(key) => key,
-            None => self.create_watermark_key(min_durability).await?,
+        let conflict = || ServiceError::IdempotencyConflict { id: record.id.clone() };
+        let is_retry = |mark: &&Watermark| {
+            record.cover_sha256 == input.sha256 && mark.recipient.as_ref() == Some(&input.recipient)
         };
-        let id = id.clone();
-        if keys.len() > 0
-            && let Some(earlier) =
-                self.read(Consistency::Stale, move |ledger| ledger.get(&id)).await?
-            && earlier.mark.is_some_and(|mark| mark.id == input.mark_id)
-        {
-            for key in keys {
-                let output = self.make_copy(input.clone(), key, permit).await?;
-                if output.sha256 == earlier.stego_sha256 {
-                    return Ok(output);
-                }
-            }
-        }
-        self.make_copy(input, first, permit).await
+        let mark = record.mark.as_ref().filter(is_retry).ok_or_else(conflict)?;
+        let key = self.watermark_keys().await?.into_iter().find(|key| key.id() == mark.key);
+        // Only a node that lags can lack the key.
+        let key = key.ok_or(SubmitError::NotReady)?;
+        let input = WatermarkInput { mark_id: mark.id, ..input };
+        let output = self.make_copy(input, key, permit).await?;
+        if output.sha256 == record.stego_sha256 { Ok(output) } else { Err(conflict()) }
     }
 
     /// Creates the cluster's first key. In solo mode, creates a key in this node's journal instead.
@@ -250,7 +250,7 @@ impl Service {
         key: WatermarkKey,
         permit: &Permit,
     ) -> Result<WatermarkOutput> {
-        let WatermarkInput { image, sha256, mark_id, recipient, as_json } = input;
+        let WatermarkInput { image, sha256, mark_id, recipient, title, as_json } = input;
         let codec = self.inner.watermarks.get(&key);
         let covers = self.deps().covers.clone();
         // Cache the prepared cover per watermark key, because the watermark's strength depends on
@@ -270,7 +270,16 @@ impl Service {
             Ok::<_, WatermarkError>(WatermarkOutput {
                 sha256: Digest::sha256(&file),
                 file,
-                mark: Watermark { id: mark_id, recipient, width, height, thumbnail },
+                mark: Watermark {
+                    id: mark_id,
+                    recipient: Some(recipient),
+                    title,
+                    key: key.id(),
+                    width,
+                    height,
+                    thumbnail,
+                    commitments: Some(Commitments::generate()),
+                },
                 pdq: cover.pdq,
                 is_small: cover.is_small(),
                 memory,
@@ -301,6 +310,7 @@ mod tests {
             id: Some(id.parse().unwrap()),
             image: image.clone(),
             recipient: recipient.parse().unwrap(),
+            title: None,
             min_durability: Durability::Local,
             as_json: false,
             by: None,

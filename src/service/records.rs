@@ -15,7 +15,7 @@ use crate::consensus::submit::{Receipt, SubmitError};
 use crate::host::store::StoreError;
 use crate::ident::{RecordId, TokenName};
 use crate::limits;
-use crate::record::{Digest, Durability, Method, Record};
+use crate::record::{Digest, Durability, Record};
 
 /// How many records a search reads at a time.
 const SCAN_PAGE: usize = 1000;
@@ -124,13 +124,32 @@ impl Service {
         record: Record,
         min_durability: Durability,
     ) -> Result<Receipt> {
-        let (service, expected) = (self.clone(), record.clone());
-        let put = async move { Ok(service.deps().ledger.put(record, min_durability).await?) };
-        let submitted = self.detached("record", put).await?;
-        if !submitted.record.is_same_embed(&expected) {
-            return Err(ServiceError::IdempotencyConflict { id: submitted.record.id });
+        let receipt = self.put(record.clone(), min_durability).await?;
+        let expected = Record { id: receipt.record.id.clone(), ..record };
+        if !receipt.record.is_same_embed(&expected) {
+            return Err(ServiceError::IdempotencyConflict { id: expected.id });
         }
-        Ok(submitted)
+        Ok(receipt)
+    }
+
+    /// Like [`Self::submit`], but leaves the comparison with an existing record to the caller.
+    ///
+    /// Idempotency keys are scoped to their token: this never returns another token's record. If
+    /// another token has the id, the record gets the id from [`Record::scoped_to_token`].
+    pub(super) async fn put(&self, record: Record, min_durability: Durability) -> Result<Receipt> {
+        let service = self.clone();
+        self.detached("record", async move {
+            let (ledger, by) = (&service.deps().ledger, record.by.clone());
+            let mut receipt = ledger.put(record.clone(), min_durability).await?;
+            if receipt.record.by != by {
+                receipt = ledger.put(record.scoped_to_token(), min_durability).await?;
+            }
+            if receipt.record.by != by {
+                return Err(ServiceError::IdempotencyConflict { id: receipt.record.id });
+            }
+            Ok(receipt)
+        })
+        .await
     }
 
     /// Commits a record without an image. Runs to completion even if this future is dropped.
@@ -143,21 +162,8 @@ impl Service {
         min_durability: Durability,
         by: Option<TokenName>,
     ) -> Result<Receipt> {
-        let record = Record {
-            id: id.unwrap_or_else(|| clock::uuid_v7().into()),
-            time_ms: clock::unix_ms(),
-            node: self.deps().node.clone(),
-            method: Method::None,
-            secret_bytes: 0,
-            cover_bytes: 0,
-            stego_bytes: 0,
-            cover_sha256: Digest::sha256(b""),
-            stego_sha256: Digest::sha256(b""),
-            durability: Durability::Quorum,
-            by,
-            pdq: None,
-            mark: None,
-        };
+        let id = id.unwrap_or_else(|| clock::uuid_v7().into());
+        let record = Record { by, ..Record::blank(id, self.deps().node.clone()) };
         self.submit(record, min_durability).await
     }
 
@@ -260,13 +266,13 @@ fn find(
 /// Returns true if `record` matches. `prefix` is `query` in lower case, for case-insensitive
 /// fields.
 fn matches(record: &Record, query: &str, prefix: &str) -> bool {
-    let recipient = record.mark.as_ref().map(|mark| mark.recipient.as_str());
+    let recipient = record.mark.as_ref().and_then(|mark| mark.recipient.as_ref());
     record.id.as_str().starts_with(query)
         || record.node.as_str() == query
         || record.method.to_string() == prefix
         || record.stego_sha256.to_string().starts_with(prefix)
         || record.cover_sha256.to_string().starts_with(prefix)
-        || recipient.is_some_and(|name| name.to_lowercase().starts_with(prefix))
+        || recipient.is_some_and(|name| name.folded().starts_with(prefix))
 }
 
 #[cfg(test)]

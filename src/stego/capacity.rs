@@ -37,7 +37,9 @@ impl EmbedPlan {
                 return Err(StegoError::OneBitOnly { method, bits: bits.get() });
             }
             // These are not steganographic methods.
-            Method::Mark | Method::None => return Err(StegoError::UnsupportedMethod),
+            Method::Mark | Method::None | Method::Erasure => {
+                return Err(StegoError::UnsupportedMethod);
+            }
         }
         Ok(Self { method, bits, encrypted })
     }
@@ -102,7 +104,7 @@ impl Capacity {
             }
             Method::Adaptive => stc_bytes(usable),
             Method::Jpeg => stc_bytes(pixels / 64 * adaptive::MODES.len() as u64),
-            Method::Mark | Method::None => 0,
+            Method::Mark | Method::None | Method::Erasure => 0,
         };
         Self { total_bytes, overhead_bytes: head + TAG_BYTES as u64 }
     }

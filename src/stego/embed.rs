@@ -146,7 +146,7 @@ pub(crate) fn write_ciphertext<C: AsRef<adaptive::CostMap>>(
             adaptive::write(&mut rows, &region, costs, master, ciphertext);
             rows
         }
-        Method::Lsb | Method::Jpeg | Method::Mark | Method::None => {
+        Method::Lsb | Method::Jpeg | Method::Mark | Method::None | Method::Erasure => {
             let start = region.first + HEAD_BYTES * 8;
             let mut rows = first_rows(cover, start + plan.bits.carriers(body.len()));
             region.layout.write(&mut rows, region.first, BitsPerSample::ONE, head);

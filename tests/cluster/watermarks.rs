@@ -57,7 +57,7 @@ fn trace(client: &Client, image: &[u8], query: &str) -> TraceResponse {
 fn assert_match(response: &TraceResponse, matched: MatchKind, recipient: &str) {
     assert_eq!(response.matched, matched, "{response:?}");
     let watermark = response.records[0].record.mark.as_ref().expect("the record has a watermark");
-    assert_eq!(watermark.recipient.as_str(), recipient);
+    assert_eq!(watermark.display_recipient(), recipient);
 }
 
 #[test]

@@ -189,19 +189,10 @@ impl FakeState {
     fn commit(&mut self, key: &str, number: usize, method: Method, image: &[u8]) -> Record {
         let id: RecordId = key.parse().unwrap();
         let record = Record {
-            id: id.clone(),
             time_ms: 1,
-            node: name(number).parse().unwrap(),
             method,
-            secret_bytes: 0,
-            cover_bytes: 0,
-            stego_bytes: 0,
-            cover_sha256: Digest::sha256(b""),
             stego_sha256: Digest::sha256(image),
-            durability: Durability::Quorum,
-            by: None,
-            pdq: None,
-            mark: None,
+            ..Record::blank(id.clone(), name(number).parse().unwrap())
         };
         self.records.entry(id).or_insert(record).clone()
     }

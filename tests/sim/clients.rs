@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use stegcluster::clock;
 use stegcluster::consensus::solo::KnownRecords;
 use stegcluster::consensus::submit::{FallbackLedger, LedgerAccess, SubmitError};
 use stegcluster::ident::RecordId;
-use stegcluster::record::{Digest, Durability, Method, Record};
+use stegcluster::record::{Digest, Durability, Record};
 use stegcluster::sim::random::Rng;
 use stegcluster::sim::{self, process, random};
 
@@ -43,21 +42,7 @@ async fn pause(min_ms: u64, max_ms: u64) {
 /// Returns a record for an embed. `embed` distinguishes embeds that use the same id.
 pub fn record(id: RecordId, embed: &str, node: &Host) -> Record {
     let digest = Digest::sha256(format!("{id} {embed}").as_bytes());
-    Record {
-        id,
-        time_ms: clock::unix_ms(),
-        node: node.name.clone(),
-        method: Method::None,
-        secret_bytes: 0,
-        cover_bytes: 0,
-        stego_bytes: 0,
-        cover_sha256: digest,
-        stego_sha256: digest,
-        durability: Durability::Quorum,
-        by: None,
-        pdq: None,
-        mark: None,
-    }
+    Record { cover_sha256: digest, stego_sha256: digest, ..Record::blank(id, node.name.clone()) }
 }
 
 /// Writes records in a loop. Retries some indeterminate writes on a random node. Some embeds share

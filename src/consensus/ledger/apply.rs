@@ -13,7 +13,7 @@ use crate::host::store::{
     Batch, Column, Reader, StoreError, decode, encode, load, prefix_end, try_scan,
 };
 use crate::ident::{InstanceUuid, NodeName, RaftId, RecordId};
-use crate::record::{Method, Record};
+use crate::record::{Record, Watermark};
 
 /// The ledger's metadata, stored under one key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +25,9 @@ pub struct LedgerState {
     pub generation: u32,
     /// The head of the hash chain.
     pub head: ChainHead,
+    /// The number of erasure records. A node scrubs its files whenever this changes.
+    #[serde(default)]
+    pub erasures: u64,
     /// The next Raft id to assign.
     pub next_raft_id: RaftId,
     /// The Raft ids of nodes that joined after bootstrap.
@@ -128,17 +131,48 @@ impl<'a> Applier<'a> {
 
     fn put(&mut self, record: Record) -> Result<Outcome, StoreError> {
         let generation = self.state.generation;
-        let existing = match self.pending.get(&record.id) {
-            Some(record) => Some(record.clone()),
-            None => super::query::get(self.reader, generation, &record.id)?,
-        };
-        if let Some(record) = existing {
+        if let Some(record) = self.get(&record.id)? {
             return Ok(Outcome::Put { record, replayed: true });
+        }
+        if let Some(erasure) = &record.erasure {
+            self.erase(&erasure.recipients, Watermark::erase_recipient)?;
+            self.erase(&erasure.titles, Watermark::erase_title)?;
+            self.state.erasures += 1;
         }
         let json = encode("a record", &record)?;
         self.state.head = put_record(&mut self.batch, generation, self.state.head, &record, json);
         self.pending.insert(record.id.clone(), record.clone());
         Ok(Outcome::Put { record, replayed: false })
+    }
+
+    /// Returns the record with this id, including the changes of this batch.
+    fn get(&self, id: &RecordId) -> Result<Option<Record>, StoreError> {
+        match self.pending.get(id) {
+            Some(record) => Ok(Some(record.clone())),
+            None => super::query::get(self.reader, self.state.generation, id),
+        }
+    }
+
+    /// Erases one field of each of these records, and the index entries derived from it.
+    fn erase(&mut self, ids: &[RecordId], field: fn(&mut Watermark)) -> Result<(), StoreError> {
+        let generation = self.state.generation;
+        for id in ids {
+            let Some(mut record) = self.get(id)? else { continue };
+            let before = keys::indexes(generation, &record);
+            record.mark.iter_mut().for_each(field);
+            let after = keys::indexes(generation, &record);
+            for index in before.into_iter().filter(|index| !after.contains(index)) {
+                self.batch.delete(Column::Ledger, index);
+            }
+            self.batch.put_json(
+                Column::Ledger,
+                keys::record(generation, id),
+                "a record",
+                &record,
+            )?;
+            self.pending.insert(id.clone(), record);
+        }
+        Ok(())
     }
 
     fn assign(&mut self, name: NodeName, instance: InstanceUuid, min_id: RaftId) -> Outcome {
@@ -161,19 +195,10 @@ pub(super) fn put_record(
     record: &Record,
     json: Vec<u8>,
 ) -> ChainHead {
-    let head = head.next(&json);
+    let head = head.next(record);
     batch.put(Column::Ledger, keys::link(generation, head.records), head.to_link(&record.id));
     batch.put(Column::Ledger, keys::record(generation, &record.id), json);
-    // Records without an image are not indexed by digest.
-    if record.method != Method::None {
-        let index = keys::digest(generation, &record.stego_sha256, &record.id);
-        batch.put(Column::Ledger, index, Vec::new());
-    }
-    if let Some(pdq) = &record.pdq {
-        batch.put(Column::Ledger, keys::pdq(generation, pdq, &record.id), Vec::new());
-    }
-    if let Some(watermark) = &record.mark {
-        let index = keys::watermark(generation, watermark.id, &record.id);
+    for index in keys::indexes(generation, record) {
         batch.put(Column::Ledger, index, Vec::new());
     }
     head
@@ -209,24 +234,52 @@ pub(super) fn range_end(prefix: &[u8]) -> Vec<u8> {
 pub(crate) mod tests {
     use super::*;
     use crate::host::store::{Durability as Sync, MemoryStore, Store};
-    use crate::record::{Digest, Durability};
+    use crate::record::{Commitments, Digest, KeyId, Method};
     use uuid::Uuid;
 
     pub(crate) fn record(id: &str, content: &str) -> Record {
         Record {
-            id: id.parse().unwrap(),
             time_ms: 1,
-            node: "n1".parse().unwrap(),
             method: Method::Lsb,
             secret_bytes: 1,
             cover_bytes: 2,
             stego_bytes: 3,
             cover_sha256: Digest::sha256(b"cover"),
             stego_sha256: Digest::sha256(content.as_bytes()),
-            durability: Durability::Quorum,
-            by: None,
-            pdq: None,
-            mark: None,
+            ..Record::blank(id.parse().unwrap(), "n1".parse().unwrap())
+        }
+    }
+
+    /// Returns the record of a copy for `recipient`, with the title `ID.jpg`.
+    pub(crate) fn mark_record(id: &str, recipient: &str) -> Record {
+        let mark = Watermark {
+            id: Digest::sha256(id.as_bytes()).into(),
+            recipient: Some(recipient.parse().unwrap()),
+            title: Some(format!("{id}.jpg").parse().unwrap()),
+            key: KeyId(1),
+            width: 8,
+            height: 8,
+            thumbnail: "AAAA".into(),
+            commitments: Some(Commitments::generate()),
+        };
+        Record { method: Method::Mark, mark: Some(mark), ..record(id, id) }
+    }
+
+    #[test]
+    fn chain_covers_names_but_survives_their_erasure() {
+        let head = |record: &Record| ChainHead::default().next(record);
+        let record = mark_record("a", "anna");
+        let erased = record.redacted();
+        assert_eq!((head(&erased), erased.validate()), (head(&record), Ok(())));
+        let json = serde_json::to_string(&erased).unwrap();
+        assert!(!["anna", "a.jpg", "salt"].iter().any(|text| json.contains(text)), "{json}");
+        let forgeries: [fn(&mut Watermark); 2] =
+            [|mark| mark.recipient = "bob".parse().ok(), |mark| mark.title = "b".parse().ok()];
+        for forge in forgeries {
+            for mut forged in [record.clone(), erased.clone()] {
+                forged.mark.iter_mut().for_each(forge);
+                assert_ne!(head(&forged), head(&record));
+            }
         }
     }
 

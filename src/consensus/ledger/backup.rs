@@ -85,7 +85,7 @@ pub fn read(
         let json = line.trim_ascii_end();
         let record = serde_json::from_slice(json)
             .map_err(|cause| BackupError::InvalidRecord { line: number, cause })?;
-        head = head.next(json);
+        head = head.next(&record);
         visit(record, head)?;
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::keys;
 use crate::host::store::{Column, Reader, StoreError};
 use crate::ident::RecordId;
-use crate::record::Digest;
+use crate::record::{Digest, Record};
 
 /// The length and last hash of the hash chain.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,10 +18,12 @@ pub struct ChainHead {
 }
 
 impl ChainHead {
-    /// Returns the head after one more record; `json` is the record as the ledger stores it.
+    /// Returns the head after one more record. Hashes the JSON of [`Record::redacted`], so an
+    /// erasure changes no head.
     #[must_use]
-    pub fn next(&self, json: &[u8]) -> Self {
-        Self { records: self.records + 1, hash: Digest::sha256_parts([&self.hash.0[..], json]) }
+    pub fn next(&self, record: &Record) -> Self {
+        let json = serde_json::to_vec(&record.redacted()).expect("a record is plain data");
+        Self { records: self.records + 1, hash: Digest::sha256_parts([&self.hash.0[..], &json]) }
     }
 
     /// Encodes this head as a stored link: the hash, a space, and the id of the last record.

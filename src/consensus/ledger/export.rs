@@ -26,7 +26,7 @@ use crate::sim::mutation::{self, Bug};
 const CHUNK_BYTES: usize = if cfg!(sim) { 8 * 1024 } else { 256 * 1024 };
 
 /// The only format version that this build reads and writes.
-pub(super) const FORMAT: u32 = 2;
+pub(super) const FORMAT: u32 = 3;
 
 /// Stores the highest generation (storage key prefix) that any import has used, even a failed one.
 const NEWEST_KEY: &[u8] = b"ledger/newest-generation";

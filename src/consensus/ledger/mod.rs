@@ -12,7 +12,7 @@ pub mod query;
 pub use self::command::{Command, Outcome};
 
 use crate::ident::RecordId;
-use crate::record::{Digest, PdqHash, WatermarkId};
+use crate::record::{Digest, PdqHash, Record, WatermarkId};
 
 /// Keys in [`crate::host::store::Column::Ledger`].
 ///
@@ -20,7 +20,7 @@ use crate::record::{Digest, PdqHash, WatermarkId};
 /// loaded into a new generation, which then becomes current in one batch. So a crash at any moment
 /// leaves one complete ledger.
 pub(crate) mod keys {
-    use super::{Digest, PdqHash, RecordId, WatermarkId};
+    use super::{Digest, PdqHash, Record, RecordId, WatermarkId};
 
     const RECORD: u8 = b'r';
     const DIGEST: u8 = b'd';
@@ -42,6 +42,15 @@ pub(crate) mod keys {
 
     pub fn record(generation: u32, id: &RecordId) -> Vec<u8> {
         [records(generation).as_slice(), id.as_str().as_bytes()].concat()
+    }
+
+    /// Returns the keys of all index entries for `record`. Their values are empty.
+    pub fn indexes(generation: u32, record: &Record) -> Vec<Vec<u8>> {
+        let (id, mut keys) = (&record.id, Vec::new());
+        keys.extend(record.has_image().then(|| digest(generation, &record.stego_sha256, id)));
+        keys.extend(record.pdq.map(|hash| pdq(generation, &hash, id)));
+        keys.extend(record.mark.as_ref().map(|mark| watermark(generation, mark.id, id)));
+        keys
     }
 
     /// Returns the common prefix of all links of the chain: see [`super::chain`].

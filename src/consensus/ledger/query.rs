@@ -222,7 +222,7 @@ pub fn scan_chain(
         let json = reader.get(Column::Ledger, &keys::record(generation, &id))?;
         let json =
             json.ok_or_else(|| StoreError::corrupt("the ledger", format!("no record {id}")))?;
-        head = head.next(&json);
+        head = head.next(&decode("a record", &json)?);
         if head.hash != hash {
             let cause = format!("record {id} does not match the hash chain");
             return Err(StoreError::corrupt("the ledger", cause));

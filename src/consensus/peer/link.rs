@@ -573,7 +573,7 @@ mod tests {
                     Ok(response) => assert_eq!(response, 2 * number),
                     Err(error) => {
                         let text = error.to_string();
-                        assert!(text.contains("n1 writes wire format 2, and"), "{text}");
+                        assert!(text.contains(&format!("writes wire format {OLDEST},")), "{text}");
                     }
                 }
             }

@@ -24,7 +24,7 @@ use crate::host::store::StoreError;
 use crate::ident::{RecordId, Term};
 use crate::observe::events::{EventBus, EventKind};
 use crate::observe::metrics::Metrics;
-use crate::record::{Digest, Record};
+use crate::record::Record;
 
 /// How many entries are moved before they are deleted from the journal together.
 const BATCH_SIZE: usize = 256;
@@ -33,8 +33,6 @@ const CONCURRENCY: usize = 32;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How many derived ids to try after an id conflict. Only deliberate collisions can exhaust them.
 const CONFLICT_IDS_MAX: u32 = 16;
-const CONFLICT_INFIX: &str = ".conflict-";
-const CONFLICT_HEX: usize = 16;
 
 /// Why the ledger did not acknowledge a record. The record may have been committed anyway.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -173,7 +171,11 @@ impl Drain {
         let id = record.id.clone();
         #[cfg(sim)]
         let record = renamed(record);
-        let stored = self.sink.put(record.clone()).await?;
+        let (mut stored, mut record) = (self.sink.put(record.clone()).await?, record);
+        if stored.by != record.by {
+            record = record.scoped_to_token();
+            stored = self.sink.put(record.clone()).await?;
+        }
         if stored.is_same_embed(&record) {
             return Ok(DrainedEntry { id, record });
         }
@@ -219,13 +221,8 @@ fn verify(ledger: &Ledger, entries: Vec<DrainedEntry>) -> Result<Vec<DrainedEntr
 
 /// Derives a deterministic replacement id for a record whose id is taken.
 fn conflict_id(record: &Record, attempt: u32) -> RecordId {
-    let Record { id, cover_sha256, stego_sha256, .. } = record;
-    let hash = Digest::sha256(format!("{id} {cover_sha256} {stego_sha256} {attempt}").as_bytes());
-    let base_max = RecordId::LENGTH_MAX - CONFLICT_INFIX.len() - CONFLICT_HEX;
-    // Ids are ASCII, so any byte offset is a char boundary.
-    let base = &id.as_str()[..id.as_str().len().min(base_max)];
-    let hex = &hash.to_string()[..CONFLICT_HEX];
-    format!("{base}{CONFLICT_INFIX}{hex}").parse().expect("a short enough id with ASCII added")
+    let Record { cover_sha256, stego_sha256, .. } = record;
+    record.derived_id("conflict", &format!("{cover_sha256} {stego_sha256} {attempt}"))
 }
 
 #[cfg(test)]
@@ -245,7 +242,7 @@ mod tests {
     use crate::consensus::ledger::apply::{Applier, LedgerState};
     use crate::consensus::ledger::{Command, Outcome};
     use crate::host::store::{self, LogWriter, MemoryStore, Store};
-    use crate::record::{Durability, Method};
+    use crate::record::{Digest, Durability, Method};
 
     /// How a put fails.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]

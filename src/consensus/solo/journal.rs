@@ -24,7 +24,7 @@ use crate::host::store::{
 use crate::ident::RecordId;
 use crate::limits::{JOURNAL_BYTES_MAX, JOURNAL_RECORDS_MAX};
 use crate::observe::metrics::Metrics;
-use crate::record::{Digest, Durability, Method, Record};
+use crate::record::{Digest, Durability, Record};
 
 /// Why the journal did not accept a record or could not be read.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -266,8 +266,7 @@ impl Journal {
     pub fn by_stego_digest(&self, digest: &Digest) -> Option<Record> {
         let entries = self.inner.entries();
         // Skip records without an image, which have the digest of the empty string.
-        let is_wanted =
-            |record: &&Record| record.method != Method::None && record.stego_sha256 == *digest;
+        let is_wanted = |record: &&Record| record.has_image() && record.stego_sha256 == *digest;
         entries.synced_after(None).find(is_wanted).cloned()
     }
 

@@ -47,7 +47,7 @@ pub(crate) struct PayloadDescriptor {
 fn method_id(method: Method) -> u8 {
     match method {
         // These are not steganographic methods.
-        Method::Mark | Method::None => 0,
+        Method::Mark | Method::None | Method::Erasure => 0,
         Method::Lsb => 1,
         Method::Spread => 2,
         Method::Adaptive => 3,

@@ -1,6 +1,9 @@
 //! The ledger's record of one embed or watermarked copy. It never contains the secret, its file
 //! name or the passphrase. Begin with [`Record`].
 
+mod mark;
+mod name;
+
 use std::fmt;
 use std::str::FromStr;
 
@@ -9,7 +12,15 @@ use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use utoipa::ToSchema;
 
-use crate::ident::{NodeName, RecordId, TokenName, display_as_json, string_newtype};
+pub use self::mark::{Commitments, Erasure, KeyId, Watermark, WatermarkId};
+pub use self::name::{NameError, Recipient, Title, escape_invisible};
+use crate::clock;
+use crate::ident::{NodeName, RecordId, TokenName, display_as_json};
+
+/// The last millisecond of the year 9999, where RFC 3339 ends.
+pub const TIME_MS_MAX: u64 = 253_402_300_799_999;
+/// Longest thumbnail, in characters of base64.
+const THUMBNAIL_BYTES_MAX: usize = 16 * 1024;
 
 /// A SHA-256 digest (FIPS 180-4), written as 64 lower-case hex digits.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, ToSchema)]
@@ -107,82 +118,6 @@ impl<'de> Deserialize<'de> for Digest {
 #[serde(transparent)]
 pub struct PdqHash(pub Digest);
 
-/// The 64-bit id that a watermark encodes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(try_from = "String", into = "String")]
-#[schema(value_type = String, pattern = "^[0-9a-f]{16}$")]
-pub struct WatermarkId(pub u64);
-
-impl WatermarkId {
-    /// Derives the id of one copy. Hashing makes any two ids differ in many bits.
-    pub fn derive(id: &RecordId, cover: &Digest, recipient: &Recipient) -> Self {
-        let digest =
-            Digest::sha256_parts([id.as_str().as_bytes(), &cover.0, recipient.as_str().as_bytes()]);
-        let (first, _) = digest.0.split_first_chunk().expect("a digest has 32 bytes");
-        Self(u64::from_be_bytes(*first))
-    }
-}
-
-impl From<WatermarkId> for String {
-    fn from(id: WatermarkId) -> Self {
-        format!("{:016x}", id.0)
-    }
-}
-
-impl TryFrom<String> for WatermarkId {
-    type Error = std::num::ParseIntError;
-
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        u64::from_str_radix(&text, 16).map(Self)
-    }
-}
-
-/// The person or group that a watermarked copy is for, as named by the client.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(try_from = "String", into = "String")]
-#[schema(min_length = 1, max_length = 200)]
-pub struct Recipient(String);
-
-/// Longest name of a recipient, in bytes.
-const RECIPIENT_BYTES_MAX: usize = 200;
-
-/// The error from parsing an invalid [`Recipient`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the recipient needs a name of 1 to {RECIPIENT_BYTES_MAX} bytes on one line")]
-pub struct RecipientError;
-
-string_newtype!(Recipient);
-
-impl FromStr for Recipient {
-    type Err = RecipientError;
-
-    fn from_str(text: &str) -> Result<Self, RecipientError> {
-        let name = text.trim();
-        let fits = (1..=RECIPIENT_BYTES_MAX).contains(&name.len());
-        if fits && !name.contains(char::is_control) {
-            Ok(Self(name.to_owned()))
-        } else {
-            Err(RecipientError)
-        }
-    }
-}
-
-/// A watermark, as recorded in the ledger.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Watermark {
-    pub id: WatermarkId,
-    #[serde(rename = "for")]
-    pub recipient: Recipient,
-    /// Width of the watermarked image, in pixels.
-    #[schema(minimum = 1)]
-    pub width: u32,
-    /// Height of the watermarked image, in pixels.
-    #[schema(minimum = 1)]
-    pub height: u32,
-    /// A thumbnail in base64. A trace uses it to locate a crop within the image.
-    pub thumbnail: String,
-}
-
 /// How durably a record is stored. In a response, this is the current level. In a stored record, it
 /// is the level at the time the record was first acknowledged.
 /// - `quorum`: On stable storage of a majority of the voters.
@@ -205,6 +140,7 @@ display_as_json!(Durability);
 ///   J-UNIWARD costs).
 /// - `mark`: A watermarked copy without a secret. Only `/api/mark` makes it.
 /// - `none`: A record without an image, for benchmarks and drills. Only `/api/commit` makes it.
+/// - `erasure`: Records that names were erased. Only `/admin/forget` makes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Method {
@@ -214,6 +150,7 @@ pub enum Method {
     Jpeg,
     Mark,
     None,
+    Erasure,
 }
 
 impl FromStr for Method {
@@ -232,7 +169,7 @@ impl FromStr for Method {
 
 display_as_json!(Method);
 
-/// One ledger entry. Immutable once committed.
+/// One ledger entry. Immutable once committed, except that names can be erased.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Record {
     pub id: RecordId,
@@ -259,16 +196,112 @@ pub struct Record {
     /// The watermark, if the image has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mark: Option<Watermark>,
+    /// What was erased, if the method is `erasure`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub erasure: Option<Erasure>,
+    /// The benchmark or drill that made this test record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub test_run: Option<RecordId>,
+}
+
+/// A record whose fields are out of range or contradict each other.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("record {id} is invalid: {cause}")]
+pub struct InvalidRecord {
+    pub id: RecordId,
+    pub cause: &'static str,
 }
 
 impl Record {
-    /// Returns true if both records describe the same embed. A client that repeats an embed with
-    /// the same id gets the same image, but the time and the node may differ.
+    /// Returns a record without an image, with the current time.
+    pub fn blank(id: RecordId, node: NodeName) -> Self {
+        let empty = Digest::sha256(b"");
+        Self {
+            id,
+            time_ms: clock::unix_ms().min(TIME_MS_MAX),
+            node,
+            method: Method::None,
+            secret_bytes: 0,
+            cover_bytes: 0,
+            stego_bytes: 0,
+            cover_sha256: empty,
+            stego_sha256: empty,
+            durability: Durability::Quorum,
+            by: None,
+            pdq: None,
+            mark: None,
+            erasure: None,
+            test_run: None,
+        }
+    }
+
+    /// Returns true if the digests are those of images.
+    pub fn has_image(&self) -> bool {
+        !matches!(self.method, Method::None | Method::Erasure)
+    }
+
+    /// Returns the record with its recipient and title erased. The hash chain covers this form.
+    #[must_use]
+    pub fn redacted(&self) -> Self {
+        let mut record = self.clone();
+        if let Some(mark) = &mut record.mark {
+            mark.erase_recipient();
+            mark.erase_title();
+        }
+        record
+    }
+
+    /// Checks a record that comes from outside the cluster.
+    ///
+    /// # Errors
+    /// No node could have made this record.
+    pub fn validate(&self) -> Result<(), InvalidRecord> {
+        let require = |holds: bool, cause| {
+            holds.then_some(()).ok_or_else(|| InvalidRecord { id: self.id.clone(), cause })
+        };
+        require(self.time_ms <= TIME_MS_MAX, "time_ms is after the year 9999")?;
+        let fits_method = self.mark.is_some() == (self.method == Method::Mark)
+            && self.erasure.is_some() == (self.method == Method::Erasure)
+            && (self.pdq.is_none() || self.has_image());
+        require(fits_method, "its fields do not match its method")?;
+        if let Some(mark) = &self.mark {
+            require(mark.width > 0 && mark.height > 0, "its image has no pixels")?;
+            require(mark.thumbnail.len() <= THUMBNAIL_BYTES_MAX, "its thumbnail is too large")?;
+            let cause = "its commitments are missing or wrong; only a backup has them";
+            require(mark.has_valid_commitments(), cause)?;
+        }
+        if let Some(Erasure { recipients, titles }) = &self.erasure {
+            let ids = recipients.len().max(titles.len());
+            require(ids <= Erasure::IDS_MAX, "it erases too many records")?;
+        }
+        Ok(())
+    }
+
+    /// Returns this record's id with `.LABEL-` and 16 hex digits appended, shortened if necessary.
+    /// The digits depend on the whole id and on `seed`. `label` is a short ASCII word.
+    pub fn derived_id(&self, label: &'static str, seed: &str) -> RecordId {
+        let id = self.id.as_str();
+        let hash = Digest::sha256_parts([id, " ", seed]).to_string();
+        let suffix = format!(".{label}-{}", &hash[..16]);
+        // Ids are ASCII, so any byte offset is a char boundary.
+        let base = &id[..id.len().min(RecordId::LENGTH_MAX - suffix.len())];
+        format!("{base}{suffix}").parse().expect("a short enough id with ASCII added")
+    }
+
+    /// Returns the record under the id that it gets if another token has used its idempotency key.
+    #[must_use]
+    pub fn scoped_to_token(self) -> Self {
+        let token = self.by.as_ref().map_or("", TokenName::as_str);
+        Self { id: self.derived_id("token", token), ..self }
+    }
+
+    /// Returns true if both records describe the same embed by the same token. A client that repeats
+    /// an embed with the same id gets the same image, but the time and the node may differ.
     pub fn is_same_embed(&self, other: &Self) -> bool {
         fn key(record: &Record) -> impl PartialEq + '_ {
             let Record { id, method, secret_bytes, cover_bytes, stego_bytes, .. } = record;
             let digests = (record.cover_sha256, record.stego_sha256);
-            (id, method, secret_bytes, cover_bytes, stego_bytes, digests)
+            (id, method, secret_bytes, cover_bytes, stego_bytes, digests, &record.by)
         }
         key(self) == key(other)
     }

@@ -12,7 +12,7 @@ use stegcluster::api::cluster::{ClusterStatus, NodeStatus, Role};
 use stegcluster::api::codec::RecordView;
 use stegcluster::clock::{self, Instant};
 use stegcluster::ident::RecordId;
-use stegcluster::record::{Digest, Durability, Method, Record};
+use stegcluster::record::{Digest, Method, Record};
 use stegcluster::tools::client::{Interrupt, Servers, StopSignal};
 use stegcluster::tools::drill::timeline::IterationReport;
 use stegcluster::tools::drill::{

@@ -721,7 +721,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__mark)
-            opts="-o -f -h --servers --token-file --ca --for --for-file --out --force --json --help"
+            opts="-o -f -h --servers --token-file --ca --for --for-file --title --out --force --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -744,6 +744,10 @@ _stegcluster() {
                     return 0
                     ;;
                 --for-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --title)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1003,7 +1007,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__records__subcmd__export)
-            opts="-o -f -h --out --force --after --stale --servers --token-file --ca --help"
+            opts="-o -f -h --out --force --for --image --since --after --stale --servers --token-file --ca --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1014,6 +1018,18 @@ _stegcluster() {
                     return 0
                     ;;
                 -o)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --for)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --image)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --since)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1041,7 +1057,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__records__subcmd__get)
-            opts="-h --json --servers --token-file --ca --help"
+            opts="-h --stale --json --servers --token-file --ca --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1067,13 +1083,25 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__records__subcmd__list)
-            opts="-h --limit --all --after --stale --json --servers --token-file --ca --help"
+            opts="-h --limit --all --for --image --since --after --stale --json --servers --token-file --ca --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --limit)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --for)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --image)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --since)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

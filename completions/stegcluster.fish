@@ -253,6 +253,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l token-f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l for -d 'Recipient of a copy; may be repeated' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l for-file -d 'A file with a recipient on each line' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l title -d 'Name of the image in the ledger [default: its file name]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s o -l out -d 'The directory for the copies [default: the image\'s directory]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s f -l force -d 'Overwrite existing files'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l json -d 'Print a line of JSON for each copy'
@@ -270,25 +271,32 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export" -s h -l help -d 'Print help'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export" -f -a "list" -d 'List records, sorted by id'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export" -f -a "list" -d 'List records, newest first'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export" -f -a "get" -d 'Show one record'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export" -f -a "export" -d 'Write every record as a line of JSON'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export" -f -a "export" -d 'Write each record as a line of JSON, newest first'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l limit -d 'Maximum number of records to list' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l after -d 'List only records after this id' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l for -d 'Only the copies for this recipient; case is ignored' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l image -d 'Only the records of this file: an original, or an unchanged copy' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l since -d 'Only the records since a date (2026-03-01, in UTC), since an RFC 3339 time, or within a duration (7d, 12h)' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l after -d 'Continue a listing after the record with this id' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l servers -d 'Comma-separated seed nodes, as HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l all -d 'List every record'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l all -d 'List every matching record'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l json -d 'Print JSON instead of a table'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -s h -l help -d 'Print help'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l servers -d 'Comma-separated seed nodes, as HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l json -d 'Print JSON instead of a table'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -s h -l help -d 'Print help'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -s o -l out -d 'Where to write the records' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -l after -d 'List only records after this id' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -l for -d 'Only the copies for this recipient; case is ignored' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -l image -d 'Only the records of this file: an original, or an unchanged copy' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -l since -d 'Only the records since a date (2026-03-01, in UTC), since an RFC 3339 time, or within a duration (7d, 12h)' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -l after -d 'Continue a listing after the record with this id' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -l servers -d 'Comma-separated seed nodes, as HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F

@@ -30,6 +30,12 @@ pub enum IdentError {
     RecordId,
 }
 
+/// Formats a count with its noun, such as `1 record` or `2 records`. The plural must end with `s`.
+pub fn counted(count: impl fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
 /// Longest name of a node or a token, in characters.
 const NAME_LENGTH_MAX: usize = 64;
 

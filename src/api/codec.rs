@@ -269,12 +269,12 @@ pub struct TraceGeometry {
 /// Response to `GET /api/records`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecordsResponse {
-    /// Ordered by id. Generated ids sort chronologically.
+    /// Newest first. Records with the same time are in descending order of id.
     pub records: Vec<RecordView>,
     /// Pass this as `after` to get the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<RecordId>,
-    /// Number of all records on this node at the time of the read.
+    /// Number of all records on this node at the time of the read, regardless of filters.
     pub total: u64,
     pub consistency: Consistency,
 }

@@ -14,7 +14,7 @@ use super::{exit, output};
 use crate::api::codec::MarkResponse;
 use crate::clock;
 use crate::imaging::decode::is_jpeg;
-use crate::record::{Durability, Recipient};
+use crate::record::{Durability, Recipient, Title};
 use crate::tools::client::Client;
 use crate::watermark::copy_name;
 
@@ -38,6 +38,9 @@ pub struct MarkArgs {
     /// A file with a recipient on each line
     #[arg(long, value_name = "FILE")]
     for_file: Option<PathBuf>,
+    /// Name of the image in the ledger [default: its file name]
+    #[arg(long, value_name = "TEXT")]
+    title: Option<Title>,
     /// The directory for the copies [default: the image's directory]
     #[arg(long, short, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -88,6 +91,8 @@ fn mark(
     names: &mut NameAllocator,
 ) -> anyhow::Result<exit::Code> {
     let bytes = read(image)?;
+    let name = image.file_name().filter(|_| !is_stdio(image));
+    let title = args.title.clone().or_else(|| Title::from_file_name(&name?.to_string_lossy()));
     let expected = if is_jpeg(&bytes) { "image/jpeg" } else { "image/png" };
     let mut target = |recipient: &Recipient, media_type: &str| {
         names.allocate(&args.out, image, recipient, media_type)
@@ -98,7 +103,7 @@ fn mark(
     let (mut code, mut written, mut warnings) = (exit::OK, Vec::new(), HashSet::new());
     for (recipient, mut path) in recipients.iter().zip(targets) {
         let id = clock::uuid_v7().into();
-        let mut response = match client.mark(0, &id, &bytes, recipient.as_str()) {
+        let mut response = match client.mark(0, &id, &bytes, recipient.as_str(), title.as_ref()) {
             Ok(response) => response.value,
             Err(error) => {
                 let subject = format!("{} for {recipient}", image.display());

@@ -5,12 +5,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use itertools::Itertools as _;
 
 use super::servers::ServersArgs;
 use super::{exit, files, output};
 use crate::api::codec::{Consistency, RecordView};
-use crate::ident::RecordId;
+use crate::api::filter::{RecordFilter, Since};
+use crate::ident::{RecordId, counted};
 use crate::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX};
+use crate::record::{Digest, Erasure, Recipient, Record, Title, Watermark};
 use crate::tools::client::Client;
 
 /// List, show or export the records in the ledger
@@ -18,7 +21,8 @@ use crate::tools::client::Client;
 #[command(
     mut_args(|arg| arg.global(true)),
     after_help = "Examples:
-  stegcluster records list --limit 20
+  stegcluster records list --for press --since 7d
+  stegcluster records list --image photo.jpg
   stegcluster records list --all --json
   stegcluster records export --out records.jsonl
   stegcluster records get 01980f5e-0000-7000-8000-000000000000"
@@ -32,12 +36,13 @@ pub struct RecordsArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum RecordsCommand {
-    /// List records, sorted by id
+    /// List records, newest first
     List {
         /// Maximum number of records to list
         #[arg(long, value_name = "N", default_value_t = RECORDS_PAGE)]
+        #[arg(value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..))]
         limit: usize,
-        /// List every record
+        /// List every matching record
         #[arg(long, conflicts_with = "limit")]
         all: bool,
         #[command(flatten)]
@@ -51,11 +56,14 @@ enum RecordsCommand {
         /// The record's id
         #[arg(value_name = "ID")]
         id: RecordId,
+        /// Allow a stale read from the first node that responds, even without a quorum
+        #[arg(long)]
+        stale: bool,
         /// Print JSON instead of a table
         #[arg(long)]
         json: bool,
     },
-    /// Write every record as a line of JSON
+    /// Write each record as a line of JSON, newest first
     ///
     /// Use this as input for jq or a database. Records are read page by page, so concurrent writes
     /// may be missing. For a consistent snapshot that can be restored, use stegcluster backup.
@@ -74,16 +82,39 @@ enum RecordsCommand {
     },
 }
 
-/// The start position and read consistency of a scan.
+/// The filters, start position and read consistency of a scan.
 #[derive(Debug, clap::Args)]
 struct ScanArgs {
-    /// List only records after this id
+    /// Only the copies for this recipient; case is ignored
+    #[arg(long = "for", value_name = "NAME")]
+    recipient: Option<Recipient>,
+    /// Only the records of this file: an original, or an unchanged copy
+    #[arg(long, value_name = "FILE")]
+    image: Option<PathBuf>,
+    /// Only the records since a date (2026-03-01, in UTC), since an RFC 3339 time, or within a
+    /// duration (7d, 12h)
+    #[arg(long, value_name = "TIME")]
+    since: Option<Since>,
+    /// Continue a listing after the record with this id
     #[arg(long, value_name = "ID")]
     after: Option<RecordId>,
     /// Allow a stale read from the first node that responds, even without a quorum
     #[arg(long)]
     stale: bool,
 }
+
+impl ScanArgs {
+    /// Returns the filter. Fails if the image cannot be read.
+    fn filter(&self) -> anyhow::Result<RecordFilter> {
+        let image = self.image.as_deref().map(files::read).transpose()?;
+        let image = image.map(|bytes| Digest::sha256(&bytes));
+        Ok(RecordFilter { recipient: self.recipient.clone(), image, since: self.since })
+    }
+}
+
+/// The note for an `--image` without records.
+const NO_EXACT_MATCH: &str = "no record matches; --image finds only an original or an unchanged \
+                              copy, so try `stegcluster trace` for an edited one";
 
 /// Lists, shows or exports records.
 ///
@@ -93,28 +124,28 @@ pub fn run(args: RecordsArgs) -> anyhow::Result<exit::Code> {
     let (client, _) = args.servers.client(Duration::from_secs(30))?;
     match args.action {
         RecordsCommand::List { limit, all, scan, json } => {
-            let mut records = Vec::new();
-            for_each_page(&client, scan, if all { usize::MAX } else { limit }, |page| {
-                records.extend(page);
-                Ok(())
-            })?;
-            output::emit(json, &records, |records| render(records))?;
+            list(&client, &scan, if all { usize::MAX } else { limit }, json)?;
         }
-        RecordsCommand::Get { id, json } => {
-            let record = client.record(0, &id)?.value;
-            output::emit(json, &vec![record], |records| render(records))?;
+        RecordsCommand::Get { id, stale, json } => {
+            let read = if stale { Client::stale_record } else { Client::record };
+            output::emit(json, &[read(&client, 0, &id)?.value], |[record]| details(record))?;
         }
         RecordsCommand::Export { out, force, scan } => {
+            let filter = scan.filter()?;
             let written = if files::is_stdio(&out) {
-                export(&client, scan, io::stdout().lock())
+                export(&client, &scan, &filter, io::stdout().lock())
             } else {
-                export(&client, scan, files::create(&out, force)?)
+                export(&client, &scan, &filter, files::create(&out, force)?)
             };
+            if matches!(written, Ok(0)) && filter.image.is_some() {
+                output::progress(NO_EXACT_MATCH);
+            }
             let closed = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
             match written {
                 Ok(_) if files::is_stdio(&out) => {}
                 Ok(written) => {
-                    output::print(&format!("{written} records written to {}\n", out.display()));
+                    let written = counted(written, "record");
+                    output::print(&format!("{written} written to {}\n", out.display()));
                 }
                 // The reader has closed the pipe, as `head` does.
                 Err(error) if error.downcast_ref().is_some_and(closed) => {}
@@ -125,31 +156,59 @@ pub fn run(args: RecordsArgs) -> anyhow::Result<exit::Code> {
     Ok(exit::OK)
 }
 
-/// Reads up to `limit` records, and passes them to `sink` page by page.
-fn for_each_page(
-    client: &Client,
-    scan: ScanArgs,
-    limit: usize,
-    mut sink: impl FnMut(Vec<RecordView>) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    let consistency = if scan.stale { Consistency::Stale } else { Consistency::Linearizable };
-    let (mut after, mut count) = (scan.after, 0);
-    while count < limit {
-        let page = (limit - count).min(RECORDS_PAGE_MAX);
-        let response = client.records(0, after.as_ref(), page, consistency)?.value;
-        count += response.records.len();
-        sink(response.records)?;
-        // Stop if the cursor does not advance, to avoid an infinite loop.
-        let Some(next) = response.next.filter(|next| after.as_ref() != Some(next)) else { break };
-        after = Some(next);
+/// Prints up to `limit` records, and a note if there are more or none.
+fn list(client: &Client, scan: &ScanArgs, limit: usize, json: bool) -> anyhow::Result<()> {
+    let mut records = Vec::new();
+    let next = for_each_page(client, scan, &scan.filter()?, limit, |page| {
+        records.extend(page);
+        Ok(())
+    })?;
+    output::emit(json, &records, |records| table(records))?;
+    let note = if json { output::progress } else { output::eprint };
+    if let Some(next) = next {
+        note(&format!("there are more records; add --all, or continue with --after {next}"));
+    } else if records.is_empty() {
+        note(if scan.image.is_some() { NO_EXACT_MATCH } else { "no record matches" });
     }
     Ok(())
 }
 
+/// Reads up to `limit` records, and passes them to `sink` page by page. Returns the cursor for the
+/// remaining records, if there are any.
+fn for_each_page(
+    client: &Client,
+    scan: &ScanArgs,
+    filter: &RecordFilter,
+    limit: usize,
+    mut sink: impl FnMut(Vec<RecordView>) -> anyhow::Result<()>,
+) -> anyhow::Result<Option<RecordId>> {
+    let consistency = if scan.stale { Consistency::Stale } else { Consistency::Linearizable };
+    let (mut after, mut count, mut server) = (scan.after.clone(), 0, 0);
+    loop {
+        let size = (limit - count).min(RECORDS_PAGE_MAX);
+        let response = client.records(server, filter, after.as_ref(), size, consistency)?;
+        // Stay with one node, because stale reads differ between nodes.
+        server = response.server_index;
+        let page = response.value;
+        count += page.records.len();
+        sink(page.records)?;
+        if page.next.is_none() || count >= limit {
+            return Ok(page.next);
+        }
+        anyhow::ensure!(page.next != after, "{} repeats a page", client.servers().nth(server));
+        after = page.next;
+    }
+}
+
 /// Writes each record as a line of JSON, and returns the number of records.
-fn export(client: &Client, scan: ScanArgs, mut out: impl Write) -> anyhow::Result<usize> {
+fn export(
+    client: &Client,
+    scan: &ScanArgs,
+    filter: &RecordFilter,
+    mut out: impl Write,
+) -> anyhow::Result<usize> {
     let mut written = 0;
-    for_each_page(client, scan, usize::MAX, |page| {
+    for_each_page(client, scan, filter, usize::MAX, |page| {
         let mut lines = Vec::new();
         for record in &page {
             serde_json::to_writer(&mut lines, record)?;
@@ -161,19 +220,79 @@ fn export(client: &Client, scan: ScanArgs, mut out: impl Write) -> anyhow::Resul
     Ok(written)
 }
 
-fn render(records: &[RecordView]) -> String {
-    let row = |view: &RecordView| {
-        let record = &view.record;
-        vec![
-            record.id.to_string(),
-            view.time.clone(),
-            record.node.to_string(),
-            record.method.to_string(),
-            record.secret_bytes.to_string(),
-            record.stego_bytes.to_string(),
-            record.stego_sha256.to_string(),
-        ]
+fn table(records: &[RecordView]) -> String {
+    let row = |RecordView { record, time }: &RecordView| {
+        let (recipient, title) = match (&record.mark, &record.erasure) {
+            (Some(mark), _) => (recipient(mark), title(mark).to_owned()),
+            (None, Some(Erasure { recipients, titles })) => {
+                let names = counted(recipients.len(), "name");
+                ("-", format!("(removed {names} and {})", counted(titles.len(), "title")))
+            }
+            (None, None) => ("-", "-".to_owned()),
+        };
+        let Record { id, node, method, .. } = record;
+        let cells = [id.as_str(), time, node.as_str(), &method.to_string(), recipient, &title];
+        cells.map(str::to_owned).into()
     };
     let rows: Vec<Vec<String>> = records.iter().map(row).collect();
-    output::table(&["ID", "TIME", "NODE", "METHOD", "SECRET", "IMAGE", "SHA-256"], &rows)
+    output::table(&["ID", "TIME", "NODE", "METHOD", "FOR", "TITLE"], &rows)
+}
+
+fn recipient(mark: &Watermark) -> &str {
+    mark.recipient.as_ref().map_or("(erased)", Recipient::as_str)
+}
+
+fn title(mark: &Watermark) -> &str {
+    mark.title.as_ref().map_or("-", Title::as_str)
+}
+
+/// Returns one line for each field that the record has.
+fn details(RecordView { record, time }: &RecordView) -> String {
+    let mut fields = vec![
+        ("id", record.id.to_string()),
+        ("time", time.clone()),
+        ("node", record.node.to_string()),
+        ("method", record.method.to_string()),
+    ];
+    fields.extend(record.by.as_ref().map(|token| ("token", token.to_string())));
+    if let Some(mark) = &record.mark {
+        fields.extend([("for", recipient(mark).into()), ("title", title(mark).into())]);
+        fields.push(("key", mark.key.to_string()));
+    } else if record.has_image() {
+        fields.push(("secret", counted(record.secret_bytes, "byte")));
+    }
+    if record.has_image() {
+        let file = |bytes, digest| format!("{bytes} bytes, SHA-256 {digest}");
+        fields.push(("original", file(record.cover_bytes, record.cover_sha256)));
+        fields.push(("result", file(record.stego_bytes, record.stego_sha256)));
+    }
+    if let Some(Erasure { recipients, titles }) = &record.erasure {
+        fields.extend(recipients.iter().map(|id| ("erased", format!("the recipient of {id}"))));
+        fields.extend(titles.iter().map(|id| ("erased", format!("the title of {id}"))));
+    }
+    fields.iter().map(|(name, value)| format!("{name:<10}{value}\n")).join("")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::consensus::ledger::apply::tests::{mark_record, record};
+    use crate::record::Method;
+
+    #[test]
+    fn erased_names_and_erasures_are_shown() {
+        let erased = mark_record("a", "anna").redacted();
+        let erasure = Some(Erasure { recipients: vec![erased.id.clone()], titles: Vec::new() });
+        let erasure = Record { method: Method::Erasure, erasure, ..record("e", "") };
+        let views = [erasure, mark_record("b", "bob"), erased].map(RecordView::from);
+        let expected = "\
+ID  TIME                      NODE  METHOD   FOR       TITLE
+e   1970-01-01T00:00:00.001Z  n1    erasure  -         (removed 1 name and 0 titles)
+b   1970-01-01T00:00:00.001Z  n1    mark     bob       b.jpg
+a   1970-01-01T00:00:00.001Z  n1    mark     (erased)  -
+";
+        assert_eq!(table(&views), expected);
+        assert!(details(&views[0]).ends_with("erasure\nerased    the recipient of a\n"));
+        assert!(details(&views[2]).contains("for       (erased)\n"));
+    }
 }

@@ -11,6 +11,7 @@ use super::discovery::{Cluster, STATUS_TIMEOUT, SeedServers};
 use super::files::first_line;
 use super::output;
 use crate::api::codec::Consistency;
+use crate::api::filter::RecordFilter;
 use crate::auth::RootCerts;
 use crate::auth::issue::CA_CERT;
 use crate::clock;
@@ -200,7 +201,8 @@ fn connect(servers: Servers, timeout: Duration) -> anyhow::Result<(Client, StopS
 pub fn require_quorum(servers: &Servers, stop: &StopSignal) -> Result<(), ClientError> {
     let policy = RetryPolicy { outage_timeout: Some(READ_TIMEOUT), ..retry_policy(QUORUM_TIMEOUT) };
     let client = Client::new(servers.clone(), policy, stop.clone()).on_slow_request(output::eprint);
-    match client.records(0, None, 1, Consistency::Linearizable).map_err(|error| error.last) {
+    let read = client.records(0, &RecordFilter::default(), None, 1, Consistency::Linearizable);
+    match read.map_err(|error| error.last) {
         Err(error @ ClientError::NoQuorum { .. }) => Err(error),
         _ => Ok(()),
     }

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 
 use crate::api::codec::OutputFormat;
-use crate::record::{Method, Recipient};
+use crate::record::{Method, Recipient, Title};
 
 /// The fields that a form accepts.
 pub type FieldNames = Arc<[String]>;
@@ -78,6 +78,9 @@ pub struct MarkForm {
     file: Binary,
     /// The recipient of this copy, as one line. The ledger stores this name.
     r#for: Recipient,
+    /// Names the image in the ledger. Default: the file's name, without its directory.
+    #[schema(nullable = false)]
+    title: Option<Title>,
 }
 
 #[derive(ToSchema)]

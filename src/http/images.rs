@@ -272,7 +272,7 @@ pub async fn mark(
     let missing = || HttpError::BadRequest("the field `for` is missing: name the recipient".into());
     let image = fields.required("file")?;
     let recipient = fields.parsed("for")?.ok_or_else(missing)?;
-    let title = file_name.as_deref().and_then(Title::from_file_name);
+    let title = fields.parsed("title")?.or_else(|| Title::from_file_name(file_name.as_ref()?));
     let request = MarkRequest { id, image, recipient, title, min_durability, as_json, by };
     let MarkResult { receipt, file, warnings, memory } = service.mark(request, permit).await?;
     let media_type = sniff_mime(&file);

@@ -1,5 +1,8 @@
 //! Handlers that read the ledger: a single record, a page of records, or all of them.
 
+use std::fmt::Display;
+use std::str::FromStr;
+
 use futures_util::stream;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
@@ -8,16 +11,18 @@ use utoipa::IntoParams;
 use super::error::HttpError;
 use super::{HttpResult, reply};
 use crate::api::codec::{Consistency, RecordView, RecordsResponse};
+use crate::api::filter::RecordFilter;
 use crate::host::net::conn_limit::ConnPermit;
 use crate::ident::RecordId;
 use crate::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX, SEARCH_BYTES_MAX};
-use crate::service::Service;
+use crate::record::{Digest, Recipient};
+use crate::service::{ListRequest, Service};
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct PageQuery {
-    /// The value of `next` on the previous page.
+    /// The value of `next` on the previous page. An id that this node does not have gives 404.
     #[param(value_type = Option<RecordId>)]
     after: Option<String>,
     #[param(minimum = 1, maximum = 1000, default = 100)]
@@ -25,9 +30,19 @@ pub struct PageQuery {
     #[serde(default)]
     #[param(default = Consistency::default)]
     consistency: Consistency,
-    /// Filters by a prefix of the id, image digest, cover digest or recipient, or by the exact node
-    /// or method. One request scans at most 20,000 records, so follow `next` even if the page is
-    /// empty.
+    /// Only the copies for this recipient. Compares the whole name, and ignores case.
+    #[serde(rename = "for")]
+    #[param(value_type = Option<Recipient>)]
+    recipient: Option<String>,
+    /// Only the records whose original or resulting file has this SHA-256.
+    #[param(value_type = Option<Digest>)]
+    image: Option<String>,
+    /// Only the records since a date (`2026-03-01`, in UTC), since an RFC 3339 time, or within a
+    /// duration (`7d`, `12h`).
+    since: Option<String>,
+    /// Searches for a part of the title, a prefix of the id, a digest or the recipient, or the exact
+    /// node or method. This uses no index. One request scans at most 20,000 records, so follow `next`
+    /// even if the page is empty.
     #[param(max_length = 256)]
     q: Option<String>,
 }
@@ -42,36 +57,39 @@ pub struct ReadQuery {
     pub consistency: Consistency,
 }
 
-/// Returns a page of the ledger, ordered by id.
+/// Returns a page of the ledger, newest first.
+///
+/// A record must match all given filters.
 #[utoipa::path(
     get, path = "/api/records", tag = "Ledger", params(PageQuery),
-    responses((status = 200, description = "The page.", body = RecordsResponse)),
+    responses((status = 200, description = "The page.", body = RecordsResponse), (status = 404)),
 )]
 pub async fn page(service: Service, query: PageQuery) -> HttpResult {
-    let after = query.after.map(|after| after.parse()).transpose();
-    let after = after.map_err(HttpError::invalid("after"))?;
+    let after = parse("after", query.after)?;
+    let filter = RecordFilter {
+        recipient: parse::<Recipient>("for", query.recipient)?,
+        image: parse::<Digest>("image", query.image)?,
+        since: parse("since", query.since)?,
+    };
     let limit = query.limit.unwrap_or(RECORDS_PAGE);
     if !(1..=RECORDS_PAGE_MAX).contains(&limit) {
         return Err(HttpError::BadRequest(format!("limit must be 1 to {RECORDS_PAGE_MAX}")));
     }
-    let consistency = query.consistency;
+    let text = query.q.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
+    if text.as_ref().is_some_and(|text| text.len() > SEARCH_BYTES_MAX) {
+        return Err(HttpError::BadRequest(format!("q may have at most {SEARCH_BYTES_MAX} bytes")));
+    }
     let permit = service.page_permit().await?;
-    let text = query.q.as_deref().map(str::trim).filter(|text| !text.is_empty());
-    let page = match text {
-        None => service.records(after, limit, consistency).await?,
-        Some(text) if text.len() > SEARCH_BYTES_MAX => {
-            let cause = format!("q may have at most {SEARCH_BYTES_MAX} bytes");
-            return Err(HttpError::BadRequest(cause));
-        }
-        Some(text) => service.search(text.to_owned(), after, limit, consistency).await?,
-    };
-    let body = reply::to_json(&RecordsResponse {
-        records: page.records.into_iter().map(RecordView::from).collect(),
-        next: page.next,
-        total: page.total,
-        consistency,
-    });
-    Ok(reply::json_with_guard(body, permit))
+    let request = ListRequest { filter, text, after, limit, consistency: query.consistency };
+    Ok(reply::json_with_guard(reply::to_json(&service.records(request).await?), permit))
+}
+
+/// Parses a query parameter. Unlike serde, names the parameter in the error.
+fn parse<T: FromStr<Err: Display>>(
+    name: &str,
+    text: Option<String>,
+) -> Result<Option<T>, HttpError> {
+    text.map(|text| text.parse()).transpose().map_err(HttpError::invalid(name))
 }
 
 /// Exports a snapshot of the whole ledger.

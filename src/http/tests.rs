@@ -767,10 +767,15 @@ async fn the_ledger_is_read_in_pages_and_by_id() {
     assert_eq!((&page["next"], &page["total"]), (&"b:1".into(), &3.into()));
     assert_eq!(page["consistency"], "linearizable");
     let page = fixture.get("/api/records?limit=2&after=b%3A1&consistency=stale").await.json();
-    assert_eq!(page["records"][0]["id"], "c");
+    assert_eq!(page["records"][0]["id"], "a");
     assert_eq!(page.get("next"), None);
     assert_eq!(fixture.get("/api/records/b%3A1").await.json()["id"], "b:1");
     assert_eq!(fixture.get("/api/records/zzz").await.problem().0, 404);
+    assert_eq!(fixture.get("/api/records?after=zzz").await.problem().0, 404);
+    for (name, value) in [("for", ""), ("image", "a.jpg"), ("since", "soon")] {
+        let problem = fixture.get(&format!("/api/records?{name}={value}")).await.problem();
+        assert!(problem.0 == 400 && problem.2.contains(name), "{problem:?}");
+    }
     for bad in ["?limit=0", "?limit=1001", "?limit=x", "?consistency=soon", "?afer=a", "?after="] {
         let problem = fixture.get(&format!("/api/records{bad}")).await.problem();
         assert_eq!((problem.0, &*problem.1), (400, "bad_request"), "{bad}: {}", problem.2);

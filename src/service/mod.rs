@@ -11,6 +11,7 @@ mod covers;
 mod embed;
 mod error;
 mod extract;
+mod listing;
 mod mark;
 mod records;
 mod stats;
@@ -32,6 +33,7 @@ pub use self::admission::{Permit, WorkKind, body_share};
 pub use self::embed::{EmbedRequest, EmbedResult};
 pub use self::error::{Result, ServiceError};
 pub use self::extract::ExtractResult;
+pub use self::listing::ListRequest;
 pub use self::mark::{MarkRequest, MarkResult};
 pub use self::stats::{NodeSettings, RequestStats};
 

@@ -160,7 +160,8 @@ async fn pages_end_exactly_at_the_last_record() {
     let mut after = None;
     let mut sizes = Vec::new();
     loop {
-        let page = service.records(after, 2, Consistency::Linearizable).await.unwrap();
+        let request = super::ListRequest { after, limit: 2, ..Default::default() };
+        let page = service.records(request).await.unwrap();
         assert_eq!(page.total, 4);
         sizes.push(page.records.len());
         after = page.next;

@@ -34,6 +34,7 @@ mod netns;
 mod pages;
 mod partition;
 mod peer_auth;
+mod queries;
 mod replication;
 mod secrets;
 mod signals;

@@ -255,7 +255,7 @@ fn tls_cluster_admits_only_its_own_nodes() {
     std::fs::write(&file, issued.cert).unwrap();
     let wrong_ca = fleet.servers().clone().with_roots(RootCerts::read(&file).unwrap());
     let wrong_ca = Client::new(wrong_ca, RetryPolicy::default(), StopSignal::new());
-    let error = wrong_ca.records(0, None, 1, Default::default()).unwrap_err();
+    let error = wrong_ca.records(0, &Default::default(), None, 1, Default::default()).unwrap_err();
     assert!(matches!(error.last, ClientError::Untrusted { .. }) && error.attempts == 3, "{error}");
     assert_eq!(members(&fleet, &client), ["n1", "n2", "n3"]);
 
@@ -506,7 +506,9 @@ fn compromised_member_cannot_replace_others_or_delete_records() {
     round_trip(&client);
     let status = client.status(fleet.servers().nth(0), TIMEOUT).unwrap();
     let cluster = status.cluster_uuid.unwrap();
-    let records = || client.records(0, None, 100, Default::default()).unwrap().value.total;
+    let records = || {
+        client.records(0, &Default::default(), None, 100, Default::default()).unwrap().value.total
+    };
     let before = records();
     let cert_dir = fleet.dir().join("tls/n2");
     let post = |node: usize, path: &str, body: &str| {

@@ -1,7 +1,7 @@
 //! Starts nodes as real processes, waits for conditions with a deadline, and sends HTTP requests.
 
 mod dir;
-mod form;
+pub mod form;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};

@@ -8,7 +8,7 @@ use stegcluster::api::codec::{MatchKind, TraceResponse};
 use crate::support::{Client, Cluster, command};
 
 /// Runs a command against the first node. Returns its exit code and combined output.
-fn run(cluster: &Cluster, args: &[&str]) -> (Option<i32>, String) {
+pub fn run(cluster: &Cluster, args: &[&str]) -> (Option<i32>, String) {
     let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[0].http_port);
     let all = args.iter().map(|arg| (*arg).to_owned()).chain([servers]);
     let mut command = command(&all.collect::<Vec<_>>());

@@ -7,6 +7,7 @@ pub mod backup;
 pub mod chain;
 mod command;
 pub mod export;
+pub(crate) mod listing;
 pub mod query;
 
 pub use self::command::{Command, Outcome};
@@ -21,6 +22,7 @@ use crate::record::{Digest, PdqHash, Record, WatermarkId};
 /// leaves one complete ledger.
 pub(crate) mod keys {
     use super::{Digest, PdqHash, Record, RecordId, WatermarkId};
+    use crate::record::Recipient;
 
     const RECORD: u8 = b'r';
     const DIGEST: u8 = b'd';
@@ -29,6 +31,8 @@ pub(crate) mod keys {
     const WATERMARK: u8 = b'm';
     /// The index of perceptual hashes.
     const PDQ: u8 = b'l';
+    /// The index for [`super::listing`].
+    const LISTING: u8 = b'q';
 
     /// Returns the prefix of all keys of one ledger copy: `generation` as four big-endian bytes.
     pub fn generation(generation: u32) -> Vec<u8> {
@@ -50,7 +54,46 @@ pub(crate) mod keys {
         keys.extend(record.has_image().then(|| digest(generation, &record.stego_sha256, id)));
         keys.extend(record.pdq.map(|hash| pdq(generation, &hash, id)));
         keys.extend(record.mark.as_ref().map(|mark| watermark(generation, mark.id, id)));
+        let recipient = record.mark.as_ref().and_then(|mark| mark.recipient.as_ref());
+        let images = [None, Some(record.cover_sha256), Some(record.stego_sha256)];
+        for image in images.into_iter().filter(|image| image.is_none() || record.has_image()) {
+            let entry = |recipient| listing_entry(&listing(generation, recipient, image), record);
+            keys.push(entry(None));
+            keys.extend(recipient.is_some().then(|| entry(recipient)));
+        }
         keys
+    }
+
+    /// Returns the common prefix of the listing entries for a recipient and an image; `None` means
+    /// any. It ends with 8 bytes of their hash, so that no key contains a name.
+    pub fn listing(
+        generation: u32,
+        recipient: Option<&Recipient>,
+        image: Option<Digest>,
+    ) -> Vec<u8> {
+        let name = recipient.map(Recipient::folded).unwrap_or_default();
+        let image = image.as_ref().map_or(&[][..], |image| &image.0);
+        let hash = Digest::sha256_parts([name.as_bytes(), &[0], image]);
+        [&generation.to_be_bytes()[..], &[LISTING], &hash.0[..8]].concat()
+    }
+
+    /// Returns the common prefix of the entries under `listing` with this time.
+    pub fn listing_time(listing: &[u8], time_ms: u64) -> Vec<u8> {
+        [listing, &(!time_ms).to_be_bytes()].concat()
+    }
+
+    /// Returns a key under `listing`: the big-endian time, the id and a zero byte. All their bits are
+    /// inverted, so that a scan begins with the newest record.
+    pub fn listing_entry(listing: &[u8], record: &Record) -> Vec<u8> {
+        let mut key = listing_time(listing, record.time_ms);
+        key.extend(record.id.as_str().bytes().chain([0]).map(|byte| !byte));
+        key
+    }
+
+    /// Returns the record id in a key from [`listing_entry`].
+    pub fn listing_id(listing: &[u8], key: &[u8]) -> Vec<u8> {
+        let id = key.iter().skip(listing.len() + size_of::<u64>()).map(|byte| !byte);
+        id.take_while(|byte| *byte != 0).collect()
     }
 
     /// Returns the common prefix of all links of the chain: see [`super::chain`].

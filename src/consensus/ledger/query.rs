@@ -174,7 +174,7 @@ impl Ledger {
 
     /// Runs `query` on a point-in-time view, so that a Raft snapshot cannot replace the ledger
     /// between two reads.
-    fn read<T>(
+    pub(super) fn read<T>(
         &self,
         query: impl Fn(&dyn Reader, &LedgerState) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
@@ -189,11 +189,11 @@ impl Ledger {
 }
 
 /// Reads the record id at the end of an index's key.
-fn parse_id(id: &[u8]) -> Result<RecordId, StoreError> {
+pub(super) fn parse_id(id: &[u8]) -> Result<RecordId, StoreError> {
     String::from_utf8_lossy(id).parse().map_err(corrupt_index)
 }
 
-fn corrupt_index(cause: impl std::fmt::Display) -> StoreError {
+pub(super) fn corrupt_index(cause: impl std::fmt::Display) -> StoreError {
     StoreError::corrupt("an index of the ledger", cause)
 }
 

@@ -426,6 +426,27 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn listings_interleave_ledger_and_journal() {
+        use crate::consensus::ledger::listing::tests::{assert_pages, filters, records};
+        let cluster = Arc::new(FakeCluster::default());
+        let node = TestNode::new("n1", &cluster);
+        for (number, record) in records().into_iter().enumerate() {
+            // Some ids are in both, with different times.
+            let time_ms = record.time_ms + if number % 5 == 2 { 3000 } else { 0 };
+            if number % 5 <= 2 {
+                node.journal.append(Record { time_ms, ..record.clone() }).await.unwrap();
+            }
+            if number % 5 >= 2 {
+                cluster.commit(record);
+            }
+        }
+        let known = KnownRecords::new(Ledger::new(cluster.store.clone()), Some(node.journal));
+        for filter in filters() {
+            assert_pages(&filter, |after, limit| known.list(&filter, after, limit));
+        }
+    }
+
+    #[tokio::test]
     async fn known_records_merge_ledger_and_journal() {
         let cluster = Arc::new(FakeCluster::default());
         let node = TestNode::new("n1", &cluster);
@@ -437,16 +458,7 @@ mod tests {
         }
         let known =
             KnownRecords::new(Ledger::new(cluster.store.clone()), Some(node.journal.clone()));
-        let mut after = None;
-        let mut ids = Vec::new();
-        loop {
-            let (page, total) = known.page(after.as_ref(), 2).unwrap();
-            assert_eq!(total, 6);
-            let Some(last) = page.last() else { break };
-            after = Some(last.id.clone());
-            ids.extend(page.iter().map(|record| record.id.to_string()));
-        }
-        assert_eq!(ids, ["a", "b", "c", "d", "e", "f"]);
+        assert_eq!(known.count().unwrap(), 6);
         let get = |id: &str| known.get(&id.parse().unwrap()).unwrap();
         assert_eq!(get("d"), Some(record("d", "d")), "the ledger's record counts");
         assert_eq!(get("c").unwrap().durability, Durability::Local);

@@ -1,10 +1,12 @@
 //! A merged read view of the ledger and the journal.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::journal::Journal;
+use crate::api::filter::RecordFilter;
 use crate::auth::WatermarkKey;
-use crate::consensus::ledger::query::{Ledger, Page};
+use crate::consensus::ledger::query::Ledger;
 use crate::host::store::StoreError;
 use crate::ident::RecordId;
 use crate::record::{Digest, PdqHash, Record, WatermarkId};
@@ -113,22 +115,41 @@ impl KnownRecords {
         pages.flatten()
     }
 
-    /// Returns up to `limit` records after the id `after`, ordered by id, and the total record
-    /// count.
+    /// Like [`Ledger::list`], but includes the journal, which has no index and is scanned.
     ///
     /// # Errors
     /// The store failed, or a record is corrupt.
-    pub fn page(&self, after: Option<&RecordId>, limit: usize) -> Result<Page, StoreError> {
-        let Some(journal) = &self.journal else { return self.ledger.page(after, limit) };
-        let pending = journal.page(after, limit);
+    pub fn list(
+        &self,
+        filter: &RecordFilter,
+        after: Option<&Record>,
+        limit: usize,
+    ) -> Result<Vec<Record>, StoreError> {
+        let position = |record: &Record| Reverse((record.time_ms, record.id.clone()));
+        let (start, mut merged) = (after.map(position), BTreeMap::new());
+        for record in self.pending().filter(|record| filter.matches(record)) {
+            if Some(position(&record)) > start && self.ledger.get(&record.id)?.is_none() {
+                merged.insert(position(&record), record);
+                if merged.len() > limit {
+                    merged.pop_last();
+                }
+            }
+        }
+        // A record that was drained meanwhile replaces its journal entry.
+        let committed = self.ledger.list(filter, after, limit)?;
+        merged.extend(committed.into_iter().map(|record| (position(&record), record)));
+        Ok(merged.into_values().take(limit).collect())
+    }
+
+    /// Returns the number of records, without test records.
+    ///
+    /// # Errors
+    /// The store failed, or a record is corrupt.
+    pub fn count(&self) -> Result<u64, StoreError> {
         let mut only_pending = 0;
-        for record in self.pending() {
+        for record in self.pending().filter(|record| record.test_run.is_none()) {
             only_pending += u64::from(self.ledger.get(&record.id)?.is_none());
         }
-        let (committed, total) = self.ledger.page(after, limit)?;
-        let by_id = pending.into_iter().chain(committed).map(|record| (record.id.clone(), record));
-        // If both have the same id, the map keeps the later record, which is the ledger's.
-        let merged: BTreeMap<_, _> = by_id.collect();
-        Ok((merged.into_values().take(limit).collect(), total + only_pending))
+        Ok(self.ledger.head()?.records + only_pending)
     }
 }

@@ -294,7 +294,7 @@ mod tests {
         assert!(matches!(access.barrier().await, Err(SubmitError::Solo)));
         access.put(record("a", "a"), Durability::Local).await.unwrap();
         let known = KnownRecords::new(access.ledger().unwrap(), LedgerAccess::journal(&access));
-        assert_eq!(known.page(None, 10).unwrap().1, 1);
+        assert_eq!(known.count().unwrap(), 1);
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,6 +4,7 @@
 use super::EmbedRequest;
 use super::transport::RawRequest;
 use crate::api::codec::{Consistency, IDEMPOTENCY_KEY, OutputFormat};
+use crate::api::filter::RecordFilter;
 use crate::api::percent_encode;
 use crate::clock;
 use crate::ident::RecordId;
@@ -42,10 +43,22 @@ pub(super) fn record(id: &RecordId) -> RawRequest {
     RawRequest::get(format!("/api/records/{}", percent_encode(id.as_str())))
 }
 
-/// Builds a request for up to `limit` ledger records that follow the id `after`.
-pub(super) fn page(after: Option<&RecordId>, limit: usize, consistency: Consistency) -> RawRequest {
-    let after = after.map_or(String::new(), |id| format!("&after={}", percent_encode(id.as_str())));
-    RawRequest::get(format!("/api/records?limit={limit}&consistency={consistency}{after}"))
+/// Builds a request for up to `limit` matching records that follow the record `after`.
+pub(super) fn page(
+    filter: &RecordFilter,
+    after: Option<&RecordId>,
+    limit: usize,
+    consistency: Consistency,
+) -> RawRequest {
+    fn parameter(name: &str, value: Option<impl ToString>) -> String {
+        value.map_or_else(String::new, |it| format!("&{name}={}", percent_encode(&it.to_string())))
+    }
+    let path = format!("/api/records?limit={limit}&consistency={consistency}")
+        + &parameter("after", after)
+        + &parameter("for", filter.recipient.as_ref())
+        + &parameter("image", filter.image)
+        + &parameter("since", filter.since);
+    RawRequest::get(path)
 }
 
 /// Builds a `multipart/form-data` body.

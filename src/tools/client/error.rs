@@ -69,7 +69,9 @@ impl ClientError {
         let (all, up) = (nodes.clone().count(), nodes.count() - down.len());
         let needed = all / 2 + 1;
         let advice = if down.is_empty() || (is_formed && up >= needed) {
-            "enough nodes respond, but they cannot commit; run `stegcluster doctor`".to_owned()
+            "enough nodes respond, but they cannot commit; run `stegcluster doctor`. Until then, \
+             read with --stale"
+                .to_owned()
         } else if is_formed {
             format!(
                 "{up} of {all} voters respond, and {needed} are needed. Start or reconnect \
@@ -83,6 +85,17 @@ impl ClientError {
             )
         };
         Self::NoQuorum { advice }
+    }
+
+    /// Returns the progress message for a retry after this error.
+    pub(crate) fn retry_message(&self) -> String {
+        match self {
+            // The server's own advice names HTTP options, which a command's user cannot set.
+            Self::Rejected { server, code: Some(Code::NoQuorum), .. } => {
+                format!("{server} has no quorum; retrying")
+            }
+            _ => format!("request failed ({self}); retrying"),
+        }
     }
 
     /// Returns true if a missing quorum may have caused this rejection.

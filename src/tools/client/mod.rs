@@ -32,9 +32,10 @@ use crate::api::codec::{
     CapacityResponse, Consistency, EmbedResponse, ExtractResponse, IDEMPOTENCY_KEY, MarkResponse,
     OutputFormat, RecordView, RecordsResponse, TraceResponse,
 };
+use crate::api::filter::RecordFilter;
 use crate::clock::{self, Instant};
 use crate::ident::{RecordId, Term};
-use crate::record::{Durability, Method, Record};
+use crate::record::{Durability, Method, Record, Title};
 use bodies::{MultipartForm, commit, embed_form, image_form, page, record};
 use retry::{ServerState, backoff, jittered, next_attempt, pick_of_two, retry_delay};
 use transport::{RawRequest, RawResponse};
@@ -246,8 +247,11 @@ impl Client {
         id: &RecordId,
         image: &[u8],
         recipient: &str,
+        title: Option<&Title>,
     ) -> RetryResult<MarkResponse> {
-        let form = MultipartForm::new().text("for", Some(recipient)).file("file", image);
+        let form = MultipartForm::new().text("for", Some(recipient)).text("title", title);
+        // A file name would become the default title.
+        let form = form.named_file("file", "", image);
         let request = form.post("/api/mark").header(IDEMPOTENCY_KEY, id.as_str());
         self.send(first, &request.header("accept", "application/json"), RawResponse::json)
     }
@@ -284,15 +288,22 @@ impl Client {
         self.send(first, &record(id), RawResponse::json)
     }
 
-    /// Reads one page of the ledger from any server.
+    /// Reads one record from the first server that responds, even without a quorum.
+    pub fn stale_record(&self, first: usize, id: &RecordId) -> RetryResult<RecordView> {
+        let request = RawRequest::get(record(id).path + "?consistency=stale");
+        self.send(first, &request, RawResponse::json)
+    }
+
+    /// Reads one page of the matching records from any server, newest first.
     pub fn records(
         &self,
         first: usize,
+        filter: &RecordFilter,
         after: Option<&RecordId>,
         limit: usize,
         consistency: Consistency,
     ) -> RetryResult<RecordsResponse> {
-        self.send(first, &page(after, limit, consistency), RawResponse::json)
+        self.send(first, &page(filter, after, limit, consistency), RawResponse::json)
     }
 
     /// Reads one page of the ledger from `server` only.
@@ -303,7 +314,8 @@ impl Client {
         limit: usize,
         consistency: Consistency,
     ) -> ClientResult<RecordsResponse> {
-        self.send_once(server, &page(after, limit, consistency), self.policy.attempt_timeout)
+        let request = page(&RecordFilter::default(), after, limit, consistency);
+        self.send_once(server, &request, self.policy.attempt_timeout)
     }
 
     /// Reads one record from `server` only, without retries.
@@ -431,7 +443,7 @@ impl Client {
             }
             let refused = matches!(error, ClientError::NotSent { .. });
             if let Some(watchdog) = &watchdog {
-                watchdog.set_message(format!("request failed ({error}); retrying"));
+                watchdog.set_message(error.retry_message());
             }
             if !refused {
                 refused_since = clock::now();

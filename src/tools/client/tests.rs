@@ -267,7 +267,7 @@ fn ids_are_escaped_in_paths() {
     client.record(0, &"a?b#c%d".parse().unwrap()).unwrap();
     assert!(good.requests()[0].starts_with("GET /api/records/a%3Fb%23c%25d "));
     let after: RecordId = "x&y".parse().unwrap();
-    let path = page(Some(&after), 10, Consistency::Stale).path;
+    let path = page(&RecordFilter::default(), Some(&after), 10, Consistency::Stale).path;
     assert_eq!(path, "/api/records?limit=10&consistency=stale&after=x%26y");
 }
 

@@ -1,0 +1,89 @@
+//! Tests how people query the ledger: titles, filters, paging, and reads without a quorum.
+
+use std::time::Duration;
+
+use stegcluster::api::codec::{MarkResponse, RecordView};
+use stegcluster::stego::default_cover;
+
+use crate::support::{Cluster, form};
+use crate::watermarks::run;
+
+/// Runs a command, and checks its exit code and a part of its output. Returns the output.
+#[track_caller]
+fn expect(cluster: &Cluster, args: &[&str], code: i32, part: &str) -> String {
+    let (found, text) = run(cluster, args);
+    assert!(found == Some(code) && text.contains(part), "{args:?}: {found:?}: {text}");
+    text
+}
+
+fn write_image(cluster: &Cluster, name: &str) -> String {
+    let path = cluster.dir().join(name);
+    std::fs::write(&path, default_cover()).unwrap();
+    path.display().to_string()
+}
+
+#[test]
+fn copies_are_listed_by_recipient_image_and_time() {
+    let cluster = Cluster::formed(1, &[]);
+    let photo = write_image(&cluster, "photo.png");
+    expect(&cluster, &["records", "list", "--image", &photo], 0, "stegcluster trace");
+    expect(&cluster, &["mark", &photo, "--for=Zoë & Co"], 0, "");
+    expect(&cluster, &["mark", &photo, "--for=bob", "--title=Launch"], 0, "");
+    // The newest record has the smallest id.
+    let fields = [("file", "in/upload.png", default_cover()), ("for", "", b"Bob")];
+    let (media_type, body) = form::multipart(&fields);
+    let headers =
+        [("content-type", &*media_type), ("accept", "application/json"), ("idempotency-key", "0")];
+    let _: MarkResponse = cluster.nodes[0].client.post("/api/mark", &headers, &body).unwrap().ok();
+
+    let copy = photo.replace("photo.png", "photo.bob.png");
+    for (flags, expected) in [
+        (&[][..], "upload.png Launch photo.png"),
+        (&["--for=ZOË & co"], "photo.png"),
+        (&["--image", &copy], "Launch"),
+        (&["--image", &photo, "--for=bob", "--since=1h"], "upload.png Launch"),
+        (&["--image", &copy, "--for=Zoë & Co"], ""),
+        (&["--since=2999-01-01T00:00:00+01:00"], ""),
+        (&["--after=0", "--since=2020-01-01"], "Launch photo.png"),
+    ] {
+        let output = |command: &[&str]| expect(&cluster, &[command, flags].concat(), 0, "");
+        let listed: Vec<RecordView> =
+            serde_json::from_str(&output(&["records", "list", "--json"])).unwrap();
+        let lines = listed.iter().map(|view| serde_json::to_string(view).unwrap() + "\n");
+        assert_eq!(output(&["records", "export"]), lines.collect::<String>());
+        let title = |view: RecordView| view.record.mark.unwrap().title.unwrap().to_string();
+        assert_eq!(listed.into_iter().map(title).collect::<Vec<_>>().join(" "), expected);
+    }
+    expect(&cluster, &["records", "list", "--limit=1"], 0, "Bob  upload.png\nthere are more");
+    assert!(!expect(&cluster, &["records", "list", "--limit=3"], 0, "Launch").contains("more"));
+    expect(&cluster, &["records", "get", "0"], 0, "for       Bob\ntitle     upload.png\n");
+}
+
+#[test]
+fn reads_without_a_quorum_name_the_stale_flag_and_work_with_it() {
+    let mut cluster = Cluster::formed(3, &["solo_after=2100ms"]);
+    let photo = write_image(&cluster, "photo.png");
+    cluster.kill(1);
+    cluster.nodes[2].freeze();
+    let commit = |it: &Cluster| it.nodes[0].client.commit("solo").ok();
+    cluster.wait("a write in solo mode", |it| commit(it).filter(|reply| reply.status == 200));
+    expect(&cluster, &["mark", &photo, "--for=anna"], 0, "");
+    let (cluster, copy) = (&cluster, photo.replace("photo.png", "photo.anna.png"));
+    let commands = [
+        (&["trace", &copy, &copy, &copy][..], "made for anna"),
+        (&["records", "list", "--for=anna"], "anna  photo.png"),
+        (&["records", "export", "--image", &photo], "anna"),
+        (&["records", "get", "solo"], "none"),
+    ];
+    std::thread::scope(|scope| {
+        for (args, answer) in commands {
+            scope.spawn(move || {
+                let started = stegcluster::clock::now();
+                let text = expect(cluster, args, 1, "--stale");
+                assert!(started.elapsed() < Duration::from_secs(15), "{args:?}");
+                assert!(!text.contains("consistency="), "{text}");
+                expect(cluster, &[args, &["--stale"]].concat(), 0, answer);
+            });
+        }
+    });
+}

@@ -239,6 +239,8 @@ pub struct TraceResponse {
     /// How the copy was transformed. Requires a detected watermark and its record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub view: Option<TraceGeometry>,
+    /// True if nothing matched, and the ledger has no records at all.
+    pub ledger_empty: bool,
 }
 
 /// The geometric transform from a watermarked copy to the traced image.

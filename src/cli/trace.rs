@@ -77,7 +77,8 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
         } else {
             format!("{file}: {}\n", summary(&response))
         });
-        if !matches!(response.matched, MatchKind::Exact | MatchKind::Mark) {
+        let is_match = matches!(response.matched, MatchKind::Exact | MatchKind::Mark);
+        if !is_match || response.records.is_empty() {
             code = code.max(exit::FAILED);
         }
     }
@@ -104,6 +105,10 @@ fn summary(response: &TraceResponse) -> String {
             let separator = if response.records.len() == 1 { " " } else { "\n  " };
             let records = response.records.iter().map(describe).join(separator);
             format!("{verdict}{separator}{records}")
+        }
+        (MatchKind::None, _) if response.ledger_empty => {
+            "the ledger is empty; check --servers and the node's --data-dir, or restore a backup"
+                .to_owned()
         }
         (MatchKind::Exact | MatchKind::Similar | MatchKind::None, _) => {
             "not in the ledger".to_owned()

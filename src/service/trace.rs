@@ -56,7 +56,15 @@ impl Service {
 }
 
 fn response(sha256: Digest, matched: MatchKind, records: Vec<RecordView>) -> TraceResponse {
-    TraceResponse { sha256, matched, records, mark: None, chance: None, view: None }
+    TraceResponse {
+        sha256,
+        matched,
+        records,
+        mark: None,
+        chance: None,
+        view: None,
+        ledger_empty: false,
+    }
 }
 
 fn search(
@@ -106,7 +114,9 @@ fn search(
     }
     let similar = ledger.similar(&|known| suspect.pdq.distance(known), SIMILAR_MAX)?;
     let matched = if similar.is_empty() { MatchKind::None } else { MatchKind::Similar };
-    Ok(response(sha256, matched, similar.into_iter().map(RecordView::from).collect()))
+    let ledger_empty = similar.is_empty() && ledger.count()? == 0;
+    let records = similar.into_iter().map(RecordView::from).collect();
+    Ok(TraceResponse { ledger_empty, ..response(sha256, matched, records) })
 }
 
 fn geometry(mark: &Watermark, detection: &Detection, corners: Option<Quad>) -> TraceGeometry {

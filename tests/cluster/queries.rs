@@ -87,3 +87,22 @@ fn reads_without_a_quorum_name_the_stale_flag_and_work_with_it() {
         }
     });
 }
+
+#[test]
+fn trace_fails_on_an_empty_ledger_and_on_a_watermark_without_a_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let [out, backup, secret, copy] = ["", "backup", "secret", "photo.bob.png"]
+        .map(|name| dir.path().join(name).display().to_string());
+    {
+        let old = Cluster::formed(1, &[]);
+        let photo = write_image(&old, "photo.png");
+        expect(&old, &["mark", &photo, "--for=anna"], 0, "");
+        expect(&old, &["backup", "--out", &backup], 0, "");
+        expect(&old, &["mark", &photo, "--for=bob", "--out", &out], 0, "");
+        std::fs::copy(old.nodes[0].data_dir.join("cluster.secret"), &secret).unwrap();
+    }
+    let new = Cluster::formed(1, &[]);
+    expect(&new, &["trace", &copy], 1, "the ledger is empty");
+    expect(&new, &["restore", &backup, "--secret-file", &secret], 0, "");
+    expect(&new, &["trace", &copy], 1, "the ledger has no record of it");
+}

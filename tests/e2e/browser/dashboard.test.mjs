@@ -1,7 +1,7 @@
 // The dashboard in a real browser, against real nodes. `make browser-test` runs it.
 
 import assert from "node:assert/strict";
-import { randomBytes } from "node:crypto";
+import { createHash, randomBytes } from "node:crypto";
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
@@ -43,6 +43,11 @@ async function assertAccessible(page, what) {
   const { violations } = await page.evaluate(() => axe.run(document, { resultTypes: ["violations"] }));
   const messages = violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => `${node.target} ${node.failureSummary}`).join("; ")}`);
   assert.deepEqual(messages, [], what);
+}
+
+async function restore(cluster, record) {
+  const response = await fetch(`${cluster.url("n1")}/admin/records`, { method: "POST", body: JSON.stringify(record) });
+  assert.ok(response.ok, await response.text());
 }
 
 after(close);
@@ -279,11 +284,13 @@ describe("three nodes", () => {
 
   test("the ledger is paged and searched", async () => {
     for (let i = 0; i < 30; i += 1) await fetch(`${cluster.url("n1")}/api/commit`, { method: "POST" });
-    // By its id, this record is older than all others.
-    await fetch(`${cluster.url("n1")}/api/commit`, { method: "POST", headers: { "Idempotency-Key": "0-old" } });
+    const newest = await (await fetch(`${cluster.url("n1")}/api/commit`, { method: "POST", headers: { "Idempotency-Key": "0-new" } })).json();
+    const { time, replayed, ...record } = newest;
+    await restore(cluster, { ...record, id: "0-old", time_ms: 1000 });
     await withPage(cluster.url("n2"), {}, async (page) => {
       await show(page, "records");
       await page.waitForFunction(() => document.querySelectorAll("#records-table tbody tr").length === 25);
+      await textIs(page, "#records-table tbody th", /^0-new$/);
       await page.click("#records-next");
       await textIs(page, "#records-page", /^Page 2$/);
       await page.waitForFunction(() => document.querySelectorAll("#records-table tbody tr").length < 25);
@@ -500,6 +507,47 @@ describe("three nodes", () => {
     for (const url of names) if (url.includes("/page/")) bytes += (await (await fetch(url)).arrayBuffer()).byteLength;
     console.log(`the page and all that it loads: ${bytes} bytes in ${[...names].filter((url) => url.includes("/page/")).length + 1} files`);
     assert.ok(bytes < 300_000);
+  });
+});
+
+test("copies are listed by recipient and image, also without crypto.subtle", async (context) => {
+  const cluster = await Cluster.start(1);
+  context.after(() => cluster.stop());
+  await cluster.healthy("n1");
+  await withPage(cluster.url("n1"), {}, async (page) => {
+    await page.evaluate(() => delete Crypto.prototype.subtle);
+    for (const length of [0, 55, 56, 63, 64, 119, 120]) {
+      const bytes = randomBytes(length);
+      const digest = await page.evaluate(async (bytes) => (await import("./page/sha256.js")).sha256(new Blob([Uint8Array.from(bytes)])), [...bytes]);
+      assert.equal(digest, createHash("sha256").update(bytes).digest("hex"));
+    }
+    await show(page, "trace");
+    await page.setInputFiles("#trace-image input", png);
+    await textIs(page, "#trace-verdict", /^The ledger is empty$/);
+    await show(page, "mark");
+    for (const [image, name, title] of [[png, "anna", ""], [png, "bob", "<b>Launch"], [jpeg, "anna", ""]]) {
+      await page.setInputFiles("#mark-image input", image);
+      await page.fill("#mark-names", name);
+      await page.fill("#mark-image-title", title);
+      await page.click("#mark-form button[type=submit]");
+      await textIs(page, "#mark-copies", new RegExp(`^${name}`));
+    }
+    const listed = (expected) =>
+      page.waitForFunction((expected) => Array.from(document.querySelectorAll("#records-table td.name"), (cell) => cell.textContent).join(" ") === expected, expected);
+    await show(page, "records");
+    await listed("anna photo.jpg bob <b>Launch anna photo.png");
+    await page.setInputFiles("#records-image", png);
+    await listed("bob <b>Launch anna photo.png");
+    await page.fill("#records-for", "ANNA");
+    await listed("anna photo.png");
+    await assertAccessible(page, "filtered records");
+    await page.setInputFiles("#records-image", text("edited.png"));
+    await textIs(page, "#records-table", /Nothing in the ledger matches.*use Trace/);
+    await page.click("#records-image-clear");
+    await listed("anna photo.jpg anna photo.png");
+    await page.fill("#records-for", "");
+    await page.fill("#records-search", "launch");
+    await listed("bob <b>Launch");
   });
 });
 

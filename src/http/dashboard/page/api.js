@@ -181,15 +181,12 @@ export async function requestJson(path, options) {
   return (await request(path, options)).json();
 }
 
-/**
- * Returns a new UUIDv7 (RFC 9562, section 5.7). The service uses the same kind, so the ledger stays
- * sorted by time.
- */
-export function newId(time_ms = Date.now()) {
+/** Returns a new UUIDv7 (RFC 9562, section 5.7), like the ids that the service generates. */
+export function newId() {
   // `crypto.randomUUID` creates another version, and is missing if a remote page was loaded over
   // plain HTTP.
   const id = crypto.getRandomValues(new Uint8Array(16));
-  let time = time_ms;
+  let time = Date.now();
   for (let i = 5; i >= 0; i -= 1) {
     id[i] = time % 256;
     time = Math.floor(time / 256);

@@ -87,7 +87,7 @@ function paint(canvas, { columns, rows, peak, background }) {
 }
 
 /** Decodes base64 into a `Uint8Array`. */
-export function decodeBase64(text) {
+function decodeBase64(text) {
   const binary = atob(text);
   const bytes = new Uint8Array(binary.length);
   for (let i = 0; i < binary.length; i += 1) bytes[i] = binary.charCodeAt(i);

@@ -54,6 +54,7 @@ async function makeCopy(recipient) {
   const data = new FormData();
   data.set("file", image.file);
   data.set("for", recipient);
+  data.set("title", form.elements.title.value.trim());
   const headers = { Accept: "application/json", "Idempotency-Key": ids.get(recipient) };
   const response = await requestJson("/api/mark", { method: "POST", body: data, headers });
   const copy = fromBase64(response.image_b64, response.media_type);
@@ -91,5 +92,6 @@ function flip(toCopy, recipient = after.dataset.for) {
 
 export function startMark() {
   form.addEventListener("submit", mark);
+  form.elements.title.addEventListener("input", () => ids.clear());
   byId("mark-flip").addEventListener("click", () => flip(after.classList.contains("away")));
 }

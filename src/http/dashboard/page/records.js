@@ -1,11 +1,11 @@
-// The Records view: shows the ledger page by page, sorted by id. Ids begin with the time, unless
-// the client has chosen the id itself. So a page can begin at any time.
+// The Records view: shows the ledger page by page, newest first, with filters and a text search.
 
-import { requestJson, newId, showError } from "./api.js";
+import { requestJson, showError } from "./api.js";
 import { byId, code, setDetails, h, setText } from "./dom.js";
 import { onShown } from "./router.js";
+import { sha256 } from "./sha256.js";
 import { mustReadStale } from "./state.js";
-import { bytes, number } from "./format.js";
+import { NONE, bytes, plural } from "./format.js";
 
 const PAGE = 25;
 const DEBOUNCE_MS = 250;
@@ -17,7 +17,10 @@ let after = null;
 /** The values of `after` for the pages before it. */
 let cursors = [];
 let next = null;
-let query = "";
+/** The parameters `q`, `for` and `since`. Empty values are not sent. */
+let filters = {};
+/** A promise of the chosen image's digest, or null. */
+let image = null;
 let generation = 0;
 let timer = 0;
 
@@ -29,10 +32,11 @@ async function load(from = after, before = cursors) {
   const current = (generation += 1);
   const parameters = new URLSearchParams({ limit: PAGE });
   if (from) parameters.set("after", from);
-  if (query) parameters.set("q", query);
+  for (const [name, value] of Object.entries(filters)) if (value) parameters.set(name, value);
   if (mustReadStale()) parameters.set("consistency", "stale");
   rows.parentElement.setAttribute("aria-busy", "true");
   try {
+    if (image) parameters.set("image", await image);
     let page;
     // One search request reads only a part of the ledger. If it finds nothing, continue with the
     // next part.
@@ -40,7 +44,7 @@ async function load(from = after, before = cursors) {
       if (page) parameters.set("after", page.next);
       page = await requestJson(`/api/records?${parameters}`);
       if (current !== generation) return;
-    } while (query && !page.records.length && page.next);
+    } while (!page.records.length && page.next);
     message.hidden = true;
     [after, cursors] = [from, before];
     show(page);
@@ -54,16 +58,24 @@ async function load(from = after, before = cursors) {
 function show({ records, next: following, total, consistency }) {
   next = following ?? null;
   rows.replaceChildren(...records.map(row));
-  if (!records.length) {
-    const text = query ? `Nothing in the ledger matches “${query}”.` : after ? "Nothing after this." : "The ledger is empty: embed or mark something first.";
-    rows.append(h("tr", {}, h("td", { colspan: 8, class: "quiet" }, text)));
-  }
+  if (!records.length) rows.append(h("tr", {}, h("td", { colspan: 8, class: "quiet" }, emptyText(total))));
   const stale = consistency === "stale" ? ", possibly stale (there is no quorum)" : "";
-  setText(byId("records-total"), `${number(total)} records${stale}`);
+  setText(byId("records-total"), `${plural(total, "record")} in the ledger${stale}`);
   setText(byId("records-page"), `Page ${cursors.length + 1}`);
   byId("records-back").disabled = cursors.length === 0;
   byId("records-next").disabled = next === null;
 }
+
+function emptyText(total) {
+  if (!total) return "The ledger is empty: embed or mark something first.";
+  if (after) return "Nothing after this.";
+  const advice = image ? " For an edited copy, use Trace." : "";
+  return `Nothing in the ledger matches${filters.q ? ` “${filters.q}”` : ""}.${advice}`;
+}
+
+const hasImage = ({ method }) => method !== "none" && method !== "erasure";
+const recipient = ({ mark }) => mark && (mark.for ?? "(erased)");
+const erasureSummary = ({ erasure }) => erasure && `(removed ${plural(erasure.recipients.length, "name")} and ${plural(erasure.titles.length, "title")})`;
 
 function row(record) {
   const at = new Date(record.time_ms);
@@ -73,12 +85,12 @@ function row(record) {
     {},
     h("th", { scope: "row" }, recordButton(record)),
     cell("Created", h("time", { datetime: at.toISOString() }, at.toLocaleString("en-GB"))),
+    cell("For", recipient(record) ?? NONE, "name"),
+    cell("Title", record.mark?.title ?? erasureSummary(record) ?? NONE, "name"),
     cell("By", record.node),
-    cell("Method", record.mark ? `watermark for ${record.mark.for}` : record.method, "method"),
-    cell("Secret", bytes(record.secret_bytes), "n"),
-    cell("Image", bytes(record.stego_bytes), "n"),
+    cell("Method", record.method),
+    cell("Image", hasImage(record) ? bytes(record.stego_bytes) : NONE, "n"),
     cell("Stored by", h("span", { class: record.durability === "quorum" ? "pill" : "pill warn" }, record.durability)),
-    cell("SHA-256", code(record.stego_sha256, 12)),
   );
 }
 
@@ -86,12 +98,15 @@ export function recordDetails(record) {
   return [
     ["Record", code(record.id)],
     ["Created", new Date(record.time_ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" })],
-    ["For", record.mark?.for],
+    ["For", recipient(record)],
+    ["Title", record.mark?.title],
+    ["Recipient erased in", record.erasure?.recipients.join(", ") || null],
+    ["Title erased in", record.erasure?.titles.join(", ") || null],
     ["By", record.node],
     ["Method", record.method === "none" ? "none: an entry without an image" : record.method],
-    ["Secret", record.mark ? null : bytes(record.secret_bytes)],
-    ["Cover", bytes(record.cover_bytes)],
-    ["Image", bytes(record.stego_bytes)],
+    ["Secret", record.mark || !hasImage(record) ? null : bytes(record.secret_bytes)],
+    ["Cover", hasImage(record) ? bytes(record.cover_bytes) : null],
+    ["Image", hasImage(record) ? bytes(record.stego_bytes) : null],
     ["Acknowledged by", record.durability === "quorum" ? "a quorum" : "one node in solo mode"],
   ];
 }
@@ -106,31 +121,40 @@ function recordButton(record, shown) {
 }
 
 function openRecord(record) {
-  setDetails(byId("record-details"), [...recordDetails(record), ["Cover’s SHA-256", code(record.cover_sha256)], ["Image’s SHA-256", code(record.stego_sha256)]]);
+  const digests = [["Cover’s SHA-256", code(record.cover_sha256)], ["Image’s SHA-256", code(record.stego_sha256)]];
+  setDetails(byId("record-details"), recordDetails(record).concat(hasImage(record) ? digests : []));
   byId("record-dialog").showModal();
 }
 
 /** Shows the first page of the search results. */
 function search() {
   clearTimeout(timer);
-  query = byId("records-search").value.trim();
-  const minutes = Number(byId("records-since").value);
-  // Begin at the smallest id of that millisecond.
-  load(minutes ? newId(Date.now() - minutes * 60_000).slice(0, 13) + "-7000-8000-000000000000" : null, []);
+  const [q, name, minutes] = ["search", "for", "since"].map((field) => byId(`records-${field}`).value.trim());
+  filters = { q, for: name, since: minutes && `${minutes}m` };
+  load(null, []);
+}
+
+function chooseImage() {
+  const [file] = byId("records-image").files;
+  image = file ? sha256(file) : null;
+  search();
 }
 
 export function startRecords() {
   byId("records-back").addEventListener("click", () => load(cursors.at(-1), cursors.slice(0, -1)));
   byId("records-next").addEventListener("click", () => load(next, [...cursors, after]));
-  byId("records-search").addEventListener("input", () => {
-    clearTimeout(timer);
-    timer = setTimeout(search, DEBOUNCE_MS);
+  for (const id of ["records-search", "records-for"]) {
+    byId(id).addEventListener("input", () => {
+      clearTimeout(timer);
+      timer = setTimeout(search, DEBOUNCE_MS);
+    });
+  }
+  byId("records-image").addEventListener("change", chooseImage);
+  byId("records-image-clear").addEventListener("click", () => {
+    byId("records-image").value = "";
+    chooseImage();
   });
   byId("records-since").addEventListener("change", search);
-  byId("records-form").addEventListener("submit", (event) => {
-    event.preventDefault();
-    search();
-  });
   byId("record-close").addEventListener("click", () => byId("record-dialog").close());
   onShown("records", load);
 }

@@ -4,7 +4,7 @@
 import { requestJson, showBusy, showError } from "./api.js";
 import { byId, code, setDetails, h, setAttr, setText, svg } from "./dom.js";
 import { dropZone } from "./drop.js";
-import { IMAGE_TYPES, decodeBase64, showBlob } from "./image.js";
+import { IMAGE_TYPES, showBlob } from "./image.js";
 import { recordDetails, recordLine } from "./records.js";
 import { mustReadStale } from "./state.js";
 import { number } from "./format.js";
@@ -46,25 +46,27 @@ async function trace() {
   }
 }
 
+const ERASED = "a recipient whose name was erased";
 const ADVICE = "Try the largest and least changed version that you can get: a watermark needs about a quarter of the image, not too small and not redrawn.";
 
 /** Returns the result as a heading and an explanation. */
-function verdictOn(match, record) {
-  if (record?.mark) return [["This is the copy for ", h("strong", {}, record.mark.for)], ""];
+function verdictOn(match, record, isEmpty) {
+  if (isEmpty) return [["The ledger is empty"], "Check that this is the right cluster and data directory, or restore a backup."];
+  if (record?.mark) return [["This is the copy for ", h("strong", {}, record.mark.for ?? ERASED)], ""];
   if (match === "exact") return [["Created by this cluster, without a recipient"], "This exact file is in the ledger. Use Extract to recover its secret."];
   if (match === "mark") return [["A marked copy without a record"], "The watermark was made with a key of this cluster, but the ledger does not say for whom."];
   if (match === "similar") return [["Only similar to a known image"], `No watermark was found. The images below look similar, but this proves nothing. ${ADVICE}`];
   return [["Not found"], `No record matches by hash, watermark or similarity. ${ADVICE}`];
 }
 
-function show({ match, records, mark, chance, view, sha256 }, isStale) {
+function show({ match, records, mark, chance, view, sha256, ledger_empty }, isStale) {
   const isFound = match === "exact" || match === "mark";
   const record = isFound ? records[0] : null;
-  let [title, more] = verdictOn(match, record);
+  let [title, more] = verdictOn(match, record, ledger_empty);
   if (isStale) more += " There is no quorum now, so the newest records may be missing.";
   const verdict = byId("trace-verdict");
   verdict.replaceChildren(...title);
-  verdict.className = `verdict ${isFound ? "good" : "warn"}`;
+  verdict.className = `verdict ${record ? "good" : "warn"}`;
   setText(byId("trace-more"), more);
   setDetails(byId("trace-details"), [
     ["Changes", match === "exact" ? "none, this is the exact file" : view ? changes(view) : null],
@@ -83,7 +85,7 @@ function show({ match, records, mark, chance, view, sha256 }, isStale) {
 
 function similarItem(record) {
   const created = new Date(record.time_ms).toLocaleDateString("en-GB", { dateStyle: "medium" });
-  const what = record.mark ? `The copy for ${record.mark.for}` : `Created with the method ${record.method}`;
+  const what = record.mark ? `The copy for ${record.mark.for ?? ERASED}` : `Created with the method ${record.method}`;
   return h("li", {}, recordLine(what, created, record));
 }
 
@@ -106,8 +108,8 @@ function odds(chance) {
   return `less than 1 in ${number(10 ** digits)}`;
 }
 
-/** Draws the traced image at its position on the thumbnail of the watermarked copy. */
-function drawPart({ width, height, thumbnail }, corners, file) {
+/** Draws the traced image at its position in the watermarked copy. */
+function drawPart({ width, height }, corners, file) {
   const [[left, top], [right, rightTop], , [bottomLeft, bottom]] = corners;
   const matrix = [right - left, rightTop - top, bottomLeft - left, bottom - top, left, top];
   const traced = svg("image", { width: 1, height: 1, preserveAspectRatio: "none", transform: `matrix(${matrix})` });
@@ -128,27 +130,11 @@ function drawPart({ width, height, thumbnail }, corners, file) {
     svg(
       "g",
       { transform: `rotate(${quarters * 90})` },
-      svg("image", { width, height, preserveAspectRatio: "none", href: thumbnailUrl(width, height, thumbnail) }),
       traced,
       svg("rect", { width, height }),
       svg("polygon", { points: corners }),
     ),
   );
-}
-
-/**
- * Returns a record's thumbnail as the URL of an image. The thumbnail has the width and the height in
- * four bytes each, and then the brightness of about 455 square cells, row by row.
- */
-function thumbnailUrl(width, height, thumbnail) {
-  const cells = decodeBase64(thumbnail).subarray(8);
-  const side = Math.max(1, (48 / 1024) * Math.sqrt(width * height));
-  const columns = Math.max(1, Math.floor(width / side + 1e-6));
-  const canvas = h("canvas", { width: columns, height: cells.length / columns });
-  const image = new ImageData(columns, canvas.height);
-  cells.forEach((grey, i) => image.data.set([grey, grey, grey, 255], i * 4));
-  canvas.getContext("2d").putImageData(image, 0, 0);
-  return canvas.toDataURL();
 }
 
 export function startTrace() {

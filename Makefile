@@ -201,6 +201,7 @@ bench: $(STEGCLUSTER) ## Measure codec and cluster, and update docs/BENCHMARKS.m
 	benches/system/throughput.py --stegcluster $(STEGCLUSTER) --write docs/BENCHMARKS.md
 	benches/system/idle.py --stegcluster $(STEGCLUSTER)
 	benches/system/ledger.py --stegcluster $(STEGCLUSTER)
+	benches/system/queries.py --stegcluster $(STEGCLUSTER)
 
 screencast: $(STEGCLUSTER) ## Record docs/failover.gif again, with real nodes and Chromium
 	./tests/python.sh $(TARGET_DIR)/tmp/screencast packaging/screencast.txt

@@ -4,8 +4,10 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
+use super::files::EscapedPath as _;
 use super::{exit, files, output};
 use crate::api::analysis::{Analysis, RateEstimates, Verdict};
+use crate::record::escape_invisible;
 use crate::steganalysis;
 
 /// Run steganalysis on images, and estimate their LSB payload
@@ -66,7 +68,7 @@ pub fn run(args: &AnalyzeArgs) -> anyhow::Result<exit::Code> {
 fn analyze(file: &Path) -> anyhow::Result<Analysis> {
     use anyhow::Context as _;
     let bytes = files::read(file)?;
-    steganalysis::analyze(&bytes).with_context(|| file.display().to_string())
+    steganalysis::analyze(&bytes).with_context(|| file.escaped())
 }
 
 /// Headers of the columns that [`estimates_row`] appends.
@@ -84,7 +86,7 @@ fn row(result: &FileAnalysis) -> Vec<String> {
     let colour = if *channels == 1 { "grey" } else { "RGB" };
     let origin = if *was_jpeg { ", was a JPEG" } else { "" };
     let cells = vec![
-        result.file.clone(),
+        escape_invisible(&result.file),
         format!("{width}x{height}"),
         format!("{colour} {bits_per_sample}-bit{origin}"),
     ];

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::backend::{BackendArgs, report_error};
-use super::files::{expand, read};
+use super::files::{EscapedPath as _, expand, read};
 use super::{exit, output};
 use crate::api::codec::CapacityResponse;
 
@@ -41,7 +41,7 @@ pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
     let mut code = exit::OK;
     for cover in &covers {
         let bytes = cover.map(|cover| read(cover)).transpose()?;
-        let name = cover.map_or("the default cover".into(), |cover| cover.display().to_string());
+        let name = cover.map_or("the default cover".into(), |cover| cover.escaped());
         match backend.capacity(bytes.as_deref(), args.passphrase) {
             Ok(response) => {
                 if covers.len() > 1 && !args.json {

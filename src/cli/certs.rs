@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 
+use super::files::EscapedPath as _;
 use super::{exit, output};
 use crate::auth::certificates::{CertInfo, read_chain};
 use crate::auth::issue::{self, CA_CERT, CA_KEY, CertAuthority, IssueError, IssuedCert};
@@ -121,9 +122,9 @@ fn init(dir: &Path, name: &str, days: u32) -> anyhow::Result<String> {
     issue::create_dir(dir)?;
     issue::write_new(&key, issued.key.as_bytes(), 0o600)?;
     issue::write_new(&cert, issued.cert.as_bytes(), 0o644)?;
-    let (cert, key) = (cert.display(), key.display());
+    let (cert, key) = (cert.escaped(), key.escaped());
     let is_default = dir == Path::new(DEFAULT_DIR);
-    let dir_flag = if is_default { String::new() } else { format!(" --dir {}", dir.display()) };
+    let dir_flag = if is_default { String::new() } else { format!(" --dir {}", dir.escaped()) };
     Ok(format!(
         "{cert}  the CA's certificate: for every node and every client\n\
          {key}  its key: anybody who has it can add nodes; keep it off the nodes; back it up\n\n\
@@ -141,7 +142,7 @@ fn node(name: &NodeName, args: &IssueArgs) -> anyhow::Result<String> {
          Next, copy the directory to {name}'s machine, and start the node with it:\n  \
          stegcluster serve --id {name} --tls-dir {dir} ...\n\
          Clients need the CA:\n  stegcluster status --ca {} --servers ...\n",
-        ca.display()
+        ca.escaped()
     );
     if args.hosts.is_empty() {
         text += "\nNo --host was given: clients on other machines will not trust this node.\n";
@@ -172,26 +173,26 @@ fn issue(
     sign: impl FnOnce(&CertAuthority) -> Result<IssuedCert, IssueError>,
 ) -> anyhow::Result<CertSummary> {
     let ca = CertAuthority::open(&args.dir)
-        .with_context(|| format!("no CA in {}; run stegcluster certs init", args.dir.display()))?;
+        .with_context(|| format!("no CA in {}; run stegcluster certs init", args.dir.escaped()))?;
     let dir = args.out.clone().unwrap_or_else(|| args.dir.join(name));
     issue::write_node(&dir, ca.cert(), &sign(&ca)?)?;
     let chain = read_info(&dir.join(issue::NODE_CERT))?;
     let info = chain.first().context("the new file contains no certificate")?;
     let until = humantime::format_rfc3339_seconds(info.not_after);
-    Ok(CertSummary { dir: dir.display().to_string(), until, hosts: info.hosts.join(", ") })
+    Ok(CertSummary { dir: dir.escaped(), until, hosts: info.hosts.join(", ") })
 }
 
 fn read_info(file: &Path) -> anyhow::Result<Vec<CertInfo>> {
     let chain = read_chain(file)?;
     let infos = chain.iter().map(CertInfo::from_der).collect::<Result<Vec<_>, _>>();
-    infos.map_err(|cause| anyhow::anyhow!("{}: {cause}", file.display()))
+    infos.map_err(|cause| anyhow::anyhow!("{}: {cause}", file.escaped()))
 }
 
 fn show(files: &[PathBuf]) -> anyhow::Result<String> {
     let mut text = String::new();
     for file in files {
         for info in read_info(file)? {
-            text += &format!("{}: {}\n", file.display(), info.subject);
+            text += &format!("{}: {}\n", file.escaped(), info.subject);
             let mut line = |label: &str, value: &str| text += &format!("  {label:<12} {value}\n");
             let nodes: Vec<&str> = info.nodes.iter().map(NodeName::as_str).collect();
             match (info.is_ca, nodes.is_empty()) {

@@ -6,7 +6,7 @@ use anyhow::Result;
 use zeroize::Zeroizing;
 
 use super::backend::{BackendArgs, EmbedOutput, report_error};
-use super::files::{self, check_overwrite, expand, is_stdio, read, targets};
+use super::files::{self, EscapedPath as _, check_overwrite, expand, is_stdio, read, targets};
 use super::{analyze, exit, output, process};
 use crate::api::analysis::StegoQuality;
 use crate::api::codec::OutputFormat;
@@ -121,7 +121,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
             print_result(&args, &embedded, bytes.len(), target)
         };
         if let Err(error) = read(secret).and_then(embed) {
-            code = report_error(&secret.display().to_string(), &error);
+            code = report_error(&secret.escaped(), &error);
             // A retry with another id could create a second record.
             if error.downcast_ref().is_some_and(|error: &RetryError| error.outcome_unknown) {
                 output::error(&format!("the record may exist already; repeat with --id {id}"));
@@ -153,7 +153,7 @@ fn print_result(
         format!(
             "{size} bytes embedded by {} in {} ({} bytes); {}\n",
             embedded.method,
-            target.display(),
+            target.escaped(),
             embedded.image.len(),
             embedded.record_note
         )
@@ -163,7 +163,7 @@ fn print_result(
     }
     output::print_summary(target, &text);
     if let Some(note) = &embedded.note {
-        output::error(&format!("{}: {note}", target.display()));
+        output::error(&format!("{}: {note}", target.escaped()));
     }
     Ok(())
 }
@@ -191,6 +191,6 @@ fn report(quality: &StegoQuality) -> String {
 pub(super) fn passphrase(path: Option<&PathBuf>) -> Result<Option<Zeroizing<String>>> {
     let Some(path) = path else { return Ok(None) };
     let line = files::first_line(path)?;
-    anyhow::ensure!(!line.is_empty(), "{} has no passphrase on its first line", path.display());
+    anyhow::ensure!(!line.is_empty(), "{} has no passphrase on its first line", path.escaped());
     Ok(Some(line))
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::backend::{BackendArgs, ExtractOutput, report_error};
 use super::embed::passphrase;
-use super::files::{self, base_name, check_overwrite, expand, read};
+use super::files::{self, EscapedPath as _, base_name, check_overwrite, expand, read};
 use super::{exit, output, process};
 use crate::stego;
 
@@ -54,7 +54,7 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
                 images.len() == 1,
                 "{} images need a directory for the files, and {} is not a directory",
                 images.len(),
-                out.display()
+                out.escaped()
             );
             check_overwrite(out, args.force)?;
             None
@@ -75,21 +75,21 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
             anyhow::ensure!(
                 !written.contains(&target),
                 "{} was just written for another image; name another file with --out",
-                target.display()
+                target.escaped()
             );
             files::write(&target, &extracted.secret, args.force)?;
             let text = if args.json {
                 output::json(&extracted.json)?
             } else {
                 let (bytes, mime) = (extracted.secret.len(), &extracted.mime);
-                format!("{bytes} bytes ({mime}) written to {}\n", target.display())
+                format!("{bytes} bytes ({mime}) written to {}\n", target.escaped())
             };
             output::print_summary(&target, &text);
             written.push(target);
             Ok(())
         };
         if let Err(error) = read(image).and_then(extract) {
-            code = report_error(&image.display().to_string(), &error);
+            code = report_error(&image.escaped(), &error);
         }
     }
     Ok(code)

@@ -11,8 +11,22 @@ use anyhow::{Context as _, Result};
 use tempfile::NamedTempFile;
 use zeroize::Zeroizing;
 
+use crate::record::escape_invisible;
+
 /// The file name that stands for standard input or output.
 pub const STDIO: &str = "-";
+
+/// Formats paths for messages. Use it instead of [`Path::display`]: file names are untrusted.
+pub trait EscapedPath {
+    /// Returns the path with all control, bidirectional and invisible characters escaped.
+    fn escaped(&self) -> String;
+}
+
+impl EscapedPath for Path {
+    fn escaped(&self) -> String {
+        escape_invisible(&self.to_string_lossy())
+    }
+}
 
 /// Returns true if `path` is `-`.
 pub fn is_stdio(path: &Path) -> bool {
@@ -47,15 +61,16 @@ pub fn expand(args: &[PathBuf]) -> Result<Vec<PathBuf>> {
             files.push(name.clone());
             continue;
         }
-        let matches = glob::glob(&text).with_context(|| format!("invalid pattern {text}"))?;
+        let pattern = name.escaped();
+        let matches = glob::glob(&text).with_context(|| format!("invalid pattern {pattern}"))?;
         let before = files.len();
         for path in matches {
-            let path = path.with_context(|| format!("cannot search for {text}"))?;
+            let path = path.with_context(|| format!("cannot search for {pattern}"))?;
             if path.is_file() {
                 files.push(path);
             }
         }
-        anyhow::ensure!(files.len() > before, "no file matches {text}");
+        anyhow::ensure!(files.len() > before, "no file matches {pattern}");
     }
     Ok(files)
 }
@@ -82,7 +97,7 @@ pub fn list(dir: &Path, recursive: bool, filter: fn(&Path) -> bool) -> Result<Ve
 
 /// An I/O error, with the path that could not be read.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot read {}: {cause}", path.display())]
+#[error("cannot read {}: {cause}", path.escaped())]
 pub struct ReadError {
     path: PathBuf,
     cause: io::Error,
@@ -108,7 +123,7 @@ pub fn read(path: &Path) -> Result<Vec<u8>> {
 /// The file cannot be read.
 pub fn first_line(path: &Path) -> Result<Zeroizing<String>> {
     let text = fs::read_to_string(path).map(Zeroizing::new);
-    let text = text.with_context(|| format!("cannot read {}", path.display()))?;
+    let text = text.with_context(|| format!("cannot read {}", path.escaped()))?;
     Ok(Zeroizing::new(text.lines().next().unwrap_or_default().to_owned()))
 }
 
@@ -127,14 +142,14 @@ pub fn targets(
             files.len() == 1,
             "{} files need a directory for the results, and {} is not a directory",
             files.len(),
-            out.display()
+            out.escaped()
         );
         return Ok(vec![out.to_owned()]);
     }
     let mut targets: Vec<PathBuf> = Vec::new();
     for file in files {
         let target = out.join(rename(&base_name(file)));
-        anyhow::ensure!(!targets.contains(&target), "two files would go to {}", target.display());
+        anyhow::ensure!(!targets.contains(&target), "two files would go to {}", target.escaped());
         targets.push(target);
     }
     Ok(targets)
@@ -146,7 +161,7 @@ pub fn targets(
 /// The file exists, and `force` is not set.
 pub fn check_overwrite(path: &Path, force: bool) -> Result<()> {
     let exists = !force && !is_stdio(path) && path.symlink_metadata().is_ok();
-    anyhow::ensure!(!exists, "{} exists already; --force overwrites it", path.display());
+    anyhow::ensure!(!exists, "{} exists already; --force overwrites it", path.escaped());
     Ok(())
 }
 
@@ -155,7 +170,7 @@ pub fn check_overwrite(path: &Path, force: bool) -> Result<()> {
 /// # Errors
 /// The file cannot be written, or it exists and `force` is not set.
 pub fn write(path: &Path, bytes: &[u8], force: bool) -> Result<()> {
-    let context = || format!("cannot write {}", path.display());
+    let context = || format!("cannot write {}", path.escaped());
     if is_stdio(path) {
         let mut stdout = io::stdout().lock();
         return stdout.write_all(bytes).and_then(|()| stdout.flush()).with_context(context);
@@ -194,7 +209,7 @@ pub fn create(path: &Path, force: bool) -> Result<fs::File> {
     check_overwrite(path, force)?;
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).create_new(!force);
-    options.open(path).with_context(|| format!("cannot write {}", path.display()))
+    options.open(path).with_context(|| format!("cannot write {}", path.escaped()))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use serde::Serialize;
 
 use super::backend::{decode_base64, report_error};
-use super::files::{self, expand, is_stdio, read};
+use super::files::{self, EscapedPath as _, expand, is_stdio, read};
 use super::servers::ServersArgs;
 use super::{exit, output};
 use crate::api::codec::MarkResponse;
@@ -67,7 +67,7 @@ pub fn run(args: &MarkArgs) -> anyhow::Result<exit::Code> {
     let recipients = recipients(args)?;
     let images = expand(&args.images)?;
     if let Some(out) = &args.out {
-        anyhow::ensure!(out.is_dir(), "{} is not a directory", out.display());
+        anyhow::ensure!(out.is_dir(), "{} is not a directory", out.escaped());
     }
     let client = args.servers.image_client()?;
     let mut names = NameAllocator::default();
@@ -76,7 +76,7 @@ pub fn run(args: &MarkArgs) -> anyhow::Result<exit::Code> {
         match mark(args, &client, image, &recipients, &mut names) {
             Ok(exit::OK) => {}
             Ok(failed) => code = failed,
-            Err(error) => code = report_error(&image.display().to_string(), &error),
+            Err(error) => code = report_error(&image.escaped(), &error),
         }
     }
     Ok(code)
@@ -106,7 +106,7 @@ fn mark(
         let mut response = match client.mark(0, &id, &bytes, recipient.as_str(), title.as_ref()) {
             Ok(response) => response.value,
             Err(error) => {
-                let subject = format!("{} for {recipient}", image.display());
+                let subject = format!("{} for {recipient}", image.escaped());
                 code = report_error(&subject, &error.into());
                 continue;
             }
@@ -127,15 +127,14 @@ fn mark(
         }
         for warning in &response.warnings {
             if warnings.insert(warning.clone()) {
-                output::error(&format!("{}: {warning}", image.display()));
+                output::error(&format!("{}: {warning}", image.escaped()));
             }
         }
-        let file = path.display().to_string();
         if args.json {
-            let line = MarkOutput { file, response: &response };
+            let line = MarkOutput { file: path.display().to_string(), response: &response };
             output::print(&(serde_json::to_string(&line)? + "\n"));
         } else {
-            written.push(file);
+            written.push(path.escaped());
         }
     }
     if !written.is_empty() {
@@ -148,10 +147,10 @@ fn mark(
 fn recipients(args: &MarkArgs) -> anyhow::Result<Vec<Recipient>> {
     let mut recipients = args.recipients.clone();
     if let Some(file) = &args.for_file {
-        let context = || format!("cannot read {}", file.display());
+        let context = || format!("cannot read {}", file.escaped());
         let text = fs::read_to_string(file).with_context(context)?;
         for (number, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
-            let context = || format!("{}, line {}", file.display(), number + 1);
+            let context = || format!("{}, line {}", file.escaped(), number + 1);
             recipients.push(line.parse().with_context(context)?);
         }
     }

@@ -8,13 +8,24 @@ use anyhow::Context as _;
 use itertools::Itertools as _;
 use serde::Serialize;
 
-use super::{exit, files};
+use super::exit;
+use super::files::{self, EscapedPath as _};
 use crate::observe::log::escape_controls;
+use crate::record::is_invisible;
 
-/// Escapes control characters except newlines, tabs and colour codes, so that text from a server
-/// cannot inject terminal escape sequences.
+/// Escapes invisible and control characters except newlines, tabs and colour codes, so that text
+/// from a server can neither control the terminal nor reorder a line. JSON keeps its value.
 pub fn sanitize(text: &str) -> String {
-    escape_controls(text, "\n\t", true)
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        // These characters may occur in JSON strings, so use JSON's escapes.
+        if c > '~' && is_invisible(c) {
+            escaped.extend(c.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")));
+        } else {
+            escaped.push(c);
+        }
+    }
+    escape_controls(&escaped, "\n\t", true)
 }
 
 /// Prints to standard output. Ignores errors: the reader may have closed the pipe, as `head` does.
@@ -30,7 +41,7 @@ pub fn print_summary(result: &Path, text: &str) {
 
 /// Prints `stegcluster: {message}` to stderr.
 pub fn error(message: &dyn Display) {
-    let message = sanitize(&message.to_string());
+    let message = sanitize(&escape_controls(&message.to_string(), "\n\t", false));
     let _ = writeln!(std::io::stderr().lock(), "stegcluster: {message}");
 }
 
@@ -79,7 +90,7 @@ pub fn write_json(path: &Path, value: &impl Serialize) -> anyhow::Result<()> {
 /// # Errors
 /// The file cannot be written.
 pub fn write(path: &Path, bytes: impl AsRef<[u8]>) -> anyhow::Result<()> {
-    std::fs::write(path, bytes).with_context(|| format!("cannot write {}", path.display()))
+    std::fs::write(path, bytes).with_context(|| format!("cannot write {}", path.escaped()))
 }
 
 /// Parses the value of `--plot`.
@@ -156,6 +167,14 @@ mod tests {
         let rows = [vec!["n1".into(), "Leader".into()], vec!["long-name".into(), "-".into()]];
         let text = table(&["NODE", "ROLE"], &rows);
         assert_eq!(text, "NODE       ROLE\nn1         Leader\nlong-name  -\n");
+    }
+
+    #[test]
+    fn sanitized_json_keeps_its_value() {
+        let name = "a\u{202e}\u{9b}\u{7f}\u{e0041}\u{1b}[8m\n.png";
+        let text = sanitize(&json(&name).unwrap());
+        assert!(text.trim_end().bytes().all(|byte| byte.is_ascii_graphic()), "{text:?}");
+        assert_eq!(serde_json::from_str::<String>(&text).unwrap(), name);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use itertools::Itertools as _;
 
+use super::files::EscapedPath as _;
 use super::servers::ServersArgs;
 use super::{exit, files, output};
 use crate::api::codec::{Consistency, RecordView};
@@ -145,7 +146,7 @@ pub fn run(args: RecordsArgs) -> anyhow::Result<exit::Code> {
                 Ok(_) if files::is_stdio(&out) => {}
                 Ok(written) => {
                     let written = counted(written, "record");
-                    output::print(&format!("{written} written to {}\n", out.display()));
+                    output::print(&format!("{written} written to {}\n", out.escaped()));
                 }
                 // The reader has closed the pipe, as `head` does.
                 Err(error) if error.downcast_ref().is_some_and(closed) => {}

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use zeroize::Zeroizing;
 
 use super::discovery::{Cluster, STATUS_TIMEOUT, SeedServers};
-use super::files::first_line;
+use super::files::{EscapedPath as _, first_line};
 use super::output;
 use crate::api::codec::Consistency;
 use crate::api::filter::RecordFilter;
@@ -111,7 +111,7 @@ fn configured() -> anyhow::Result<Option<Servers>> {
         return Ok(None);
     }
     let servers = addresses.join(",").parse::<Servers>();
-    let servers = servers.with_context(|| format!("{}: nodes", file.display()))?;
+    let servers = servers.with_context(|| format!("{}: nodes", file.escaped()))?;
     let dir = layer.text(key::TLS_DIR).map(|dir| Path::new(dir).join(CA_CERT));
     // Skip a path that contains `{id}`, because a client has no node id to substitute.
     let ca = layer.text(key::TLS_CA).map(PathBuf::from).or(dir);
@@ -256,7 +256,7 @@ impl TargetArgs {
         let mut fleet = Fleet::new(FleetConfig { tls: self.tls, ..FleetConfig::new(nodes) }, stop)?;
         if self.keep {
             fleet.keep_dir();
-            output::eprint(&format!("the local nodes write to {}", fleet.dir().display()));
+            output::eprint(&format!("the local nodes write to {}", fleet.dir().escaped()));
         }
         fleet.start_all()?;
         Ok(DrillTarget::Local(Box::new(fleet)))

@@ -6,7 +6,7 @@ use itertools::Itertools as _;
 use serde::Serialize;
 
 use super::backend::report_error;
-use super::files::{expand, is_image, list, read};
+use super::files::{EscapedPath as _, expand, is_image, list, read};
 use super::servers::ServersArgs;
 use super::{exit, output};
 use crate::api::codec::{Consistency, MatchKind, RecordView, TraceGeometry, TraceResponse};
@@ -54,7 +54,7 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
         if path.is_dir() {
             let before = images.len();
             images.extend(list(&path, args.recursive, is_image)?);
-            anyhow::ensure!(images.len() > before, "{} has no images", path.display());
+            anyhow::ensure!(images.len() > before, "{} has no images", path.escaped());
         } else {
             images.push(path);
         }
@@ -63,7 +63,7 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
     let mut code = exit::OK;
     for path in images {
-        let file = path.display().to_string();
+        let file = path.escaped();
         let traced = read(&path).and_then(|image| Ok(client.trace(0, &image, consistency)?));
         let response = match traced {
             Ok(response) => response.value,
@@ -73,7 +73,8 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
             }
         };
         output::print(&if args.json {
-            serde_json::to_string(&TraceOutput { file: &file, response: &response })? + "\n"
+            let file = &path.to_string_lossy();
+            serde_json::to_string(&TraceOutput { file, response: &response })? + "\n"
         } else {
             format!("{file}: {}\n", summary(&response))
         });

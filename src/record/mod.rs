@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use utoipa::ToSchema;
 
 pub use self::mark::{Commitments, Erasure, KeyId, Watermark, WatermarkId};
-pub use self::name::{NameError, Recipient, Title, escape_invisible};
+pub use self::name::{NameError, Recipient, Title, escape_invisible, is_invisible};
 use crate::clock;
 use crate::ident::{NodeName, RecordId, TokenName, display_as_json};
 

@@ -109,7 +109,7 @@ pub fn escape_invisible(text: &str) -> String {
 /// annotation controls, and Unicode's `Default_Ignorable_Code_Point`, which includes the
 /// bidirectional controls. The list is fixed here, so that no library update can invalidate a
 /// stored name.
-fn is_invisible(c: char) -> bool {
+pub fn is_invisible(c: char) -> bool {
     c.is_control()
         || matches!(
             u32::from(c),

@@ -106,3 +106,22 @@ fn trace_fails_on_an_empty_ledger_and_on_a_watermark_without_a_record() {
     expect(&new, &["restore", &backup, "--secret-file", &secret], 0, "");
     expect(&new, &["trace", &copy], 1, "the ledger has no record of it");
 }
+
+#[test]
+fn file_names_cannot_control_the_terminal() {
+    let cluster = Cluster::formed(1, &[]);
+    let photo = write_image(&cluster, "a\u{202e}\n\u{1b}[8m.png");
+    let (copy, missing) = (photo.replace(".png", ".anna.png"), format!("{photo}.missing"));
+    for (args, code) in [
+        (&["mark", &photo, "--for=anna"][..], 0),
+        (&["mark", &photo, "--for=anna"], 1),
+        (&["trace", &copy], 0),
+        (&["trace", &missing], 1),
+        (&["records", "list"], 0),
+        (&["records", "list", "--image", &missing], 1),
+    ] {
+        expect(&cluster, args, code, r"a\u{202e}\u{a}\u{1b}[8m.");
+    }
+    let json = expect(&cluster, &["trace", "--json", &copy], 0, r"\u202e");
+    assert_eq!(serde_json::from_str::<serde_json::Value>(&json).unwrap()["file"], copy);
+}

@@ -7,6 +7,7 @@ use anyhow::Context as _;
 
 use super::BenchArgs;
 use crate::cli::embed::passphrase;
+use crate::cli::files::EscapedPath as _;
 use crate::cli::files::{self, is_image};
 use crate::tools::load::Corpus;
 
@@ -30,7 +31,7 @@ fn read_all(paths: &[PathBuf], filter: fn(&Path) -> bool) -> anyhow::Result<Vec<
         if path.is_dir() {
             let mut entries = files::list(path, false, filter)?;
             entries.retain(|file| file.is_file());
-            anyhow::ensure!(!entries.is_empty(), "no usable file in directory {}", path.display());
+            anyhow::ensure!(!entries.is_empty(), "no usable file in directory {}", path.escaped());
             inputs.extend(entries);
         } else {
             inputs.push(path.clone());

@@ -10,6 +10,7 @@ use rustix::process::{Resource, getrlimit};
 
 use super::{Findings, Severity};
 use crate::auth::{ClusterSecret, Tls};
+use crate::cli::files::EscapedPath as _;
 use crate::config::ServeConfig;
 use crate::host::datadir::{self, DataDir, DiskSpace};
 use crate::{clock, limits};
@@ -113,7 +114,7 @@ fn ports(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {
 
 fn data_dir(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {
     let path = &config.data_dir;
-    let subject = format!("data directory {}", path.display());
+    let subject = format!("data directory {}", path.escaped());
     let id = &config.id;
     if let Some(pid) = owner {
         findings.ok(subject, format!("in use by the node itself (process {pid})"));
@@ -185,7 +186,7 @@ fn disk(config: &ServeConfig, findings: &mut Findings) {
         Ok(times) => report_fsyncs(&times, config, findings),
         Err(error) => findings.problem(
             subject,
-            format!("a file in {} cannot be written: {error}", existing.display()),
+            format!("a file in {} cannot be written: {error}", existing.escaped()),
             "make the directory writable for this user, or name another with --data-dir",
         ),
     }

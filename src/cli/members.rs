@@ -12,7 +12,7 @@ use crate::api::cluster::{
     TransferRequest,
 };
 use crate::clock::{self, Instant};
-use crate::ident::NodeName;
+use crate::ident::{NodeName, counted};
 use crate::tools::client::{Client, ClientError, Server, StopSignal};
 
 /// List, add, remove, promote or replace members of the cluster
@@ -300,8 +300,8 @@ impl MemberChange {
         };
         ensure!(
             !node.healthy || node.journal == 0,
-            "{name} holds {} records from solo mode; wait until they are in the ledger",
-            node.journal
+            "{name} holds {} from solo mode; wait until its journal is drained",
+            counted(node.journal, "record")
         );
         if status.leader_id.as_ref() == Some(name) {
             self.log(&format!("{name} leads: transferring leadership first"));

@@ -6,6 +6,7 @@ use super::health::{Health, HealthReport, address};
 use super::output::duration;
 use super::term::{Style, wrapped};
 use crate::api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus};
+use crate::ident::counted;
 use crate::tools::client::ClientError;
 
 /// A line of text and its style.
@@ -91,7 +92,7 @@ pub(super) fn render(report: &HealthReport, width: usize) -> Vec<StyledLine> {
         && let Some(head) = node.ledger_head
     {
         lines.push((String::new(), Style::Plain));
-        let ledger = format!("ledger: {} records, head {head}", node.records);
+        let ledger = format!("ledger: {}, head {head}", counted(node.records, "record"));
         lines.extend(wrap(&ledger, Style::Faint));
     }
     let notes: Vec<StyledLine> = notes(report, status);
@@ -191,9 +192,8 @@ fn notes(report: &HealthReport, status: &ClusterStatus) -> Vec<StyledLine> {
             notes.push((format!("{id}'s detector: {leader}"), Style::Warning));
         }
         if node.journal > 0 {
-            let records = node.journal;
-            let note =
-                format!("{id}: {records} records are only on its disk, and wait for a quorum");
+            let records = counted(node.journal, "record");
+            let note = format!("{id}: {records} only on its disk, waiting for a quorum");
             notes.push((note, Style::Warning));
         }
         for denial in &node.denied {

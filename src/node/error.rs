@@ -85,8 +85,8 @@ fn removal_hint(dir: &Path, records: u64) -> String {
         return format!("to add it again, start it with an empty data directory instead of {dir}");
     }
     format!(
-        "{records} records from solo mode are only in {dir}: keep that directory, and restart this \
-         node while the cluster has a leader; it then drains its journal and exits"
+        "records from solo mode are only in {dir} ({records} in all): keep that directory, and \
+         restart this node while the cluster has a leader; it then drains its journal and exits"
     )
 }
 

@@ -13,6 +13,7 @@ use crate::cli::health::address;
 use crate::cli::output::duration;
 use crate::clock;
 use crate::host::datadir::DiskSpace;
+use crate::ident::counted;
 use crate::tools::client::{Client, ClientError, Server};
 
 /// Requests per node for estimating clock skew. The sample with the lowest RTT is used.
@@ -277,7 +278,8 @@ fn node_health(probe: &NodeProbe, findings: &mut Findings) {
         findings.problem(format!("health of {name}"), "a fault is injected", advice);
     }
     if own.journal > 0 {
-        let text = format!("{} records are only on this node's disk", own.journal);
+        let text =
+            format!("this node's disk has the only copy of {}", counted(own.journal, "record"));
         let advice = "the node adds them to the ledger once it reaches a quorum; until then, do \
                       not lose its disk";
         findings.warn(format!("journal of {name}"), text, advice);

@@ -29,7 +29,7 @@ use crate::consensus::raft::{Consensus, ConsensusCell};
 use crate::consensus::solo::JournalError;
 pub use crate::consensus::solo::Receipt;
 use crate::consensus::view::LeaderView;
-use crate::ident::{NodeName, Term};
+use crate::ident::{NodeName, Term, counted};
 use crate::limits::{READ_TIMEOUT, SUBMIT_TIMEOUT};
 use crate::observe::metrics::Metrics;
 use crate::record::Record;
@@ -62,7 +62,8 @@ pub enum SubmitError {
     )]
     Solo,
     #[error(
-        "this node is still moving {records} records from its journal to the ledger; try again shortly"
+        "this node is still moving {} from its journal to the ledger; try again shortly",
+        counted(records, "record")
     )]
     Draining { records: u64 },
     #[error(transparent)]

@@ -65,7 +65,8 @@ function showTiles(all) {
   const records = Math.max(0, ...all.map((node) => node.records));
   const commit = Math.max(0, ...all.map((node) => node.commit));
   const waiting = all.reduce((sum, node) => sum + node.journal, 0);
-  tile("ledger", number(records), waiting ? `records, ${number(waiting)} wait for a quorum` : `records, log index ${number(commit)}`, waiting ? "warn" : "");
+  const unit = records === 1 ? "record" : "records";
+  tile("ledger", number(records), waiting ? `${unit}, ${number(waiting)} waiting for a quorum` : `${unit}, log index ${number(commit)}`, waiting ? "warn" : "");
   const qps = all.reduce((sum, node) => sum + (node.healthy ? node.qps_1m : 0), 0);
   const p95 = Math.max(0, ...all.filter((node) => node.healthy).map((node) => node.p95_ms));
   tile("load", `${rate(qps)}/s`, p95 > 0 ? `requests, p95 ${millis(p95)}` : "no requests this minute");

@@ -10,8 +10,8 @@ use anyhow::{bail, ensure};
 use super::servers::{AuthArgs, ServersArgs};
 use super::{exit, output, term};
 use crate::api::cluster::ClusterStatus;
-use crate::clock;
 use crate::consensus::view::Member;
+use crate::host::datadir::default_copy_path;
 use crate::node;
 use crate::node::recover::SurvivingNode;
 use crate::tools::client::{Client, RetryPolicy, Server, StopSignal};
@@ -60,7 +60,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Recovery is unsafe, was not confirmed, or failed.
 pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
     let dir = &args.data_dir;
-    let backup = args.backup.clone().unwrap_or_else(|| default_backup_dir(dir));
+    let backup = args.backup.clone().unwrap_or_else(|| default_copy_path(dir));
     if args.accept_corruption {
         let repaired = node::recover::repair(dir, &backup)?;
         output::print(&format!(
@@ -97,12 +97,6 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
         recovered.summary.records
     ));
     Ok(exit::OK)
-}
-
-fn default_backup_dir(dir: &Path) -> PathBuf {
-    let mut name = dir.file_name().unwrap_or_default().to_owned();
-    name.push(format!(".before-recover-{}", clock::unix_ms() / 1000));
-    dir.with_file_name(name)
 }
 
 fn describe(dir: &Path, survivor: &SurvivingNode) -> String {

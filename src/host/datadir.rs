@@ -12,11 +12,14 @@
 //! | `store.seq` | the sequence number of the last durable write |
 //! | `corrupt.json` | the corruption marker: see `quarantine` |
 //! | `quarantine-SECONDS/` | quarantined corrupt data; never deleted |
+//! | `copies.txt` | the paths of the copies that `recover` made |
+//! | `salvage/` | the new store, while `recover` builds it |
 //!
 //! Each JSON file has a `crc32` field: the checksum of the other fields, as compact JSON with
 //! sorted keys. A new directory starts at the oldest supported format, and is upgraded once all
 //! members support the newest (`node::version`).
 
+mod copies;
 #[cfg_attr(sim, path = "datadir/files_sim.rs")]
 mod files;
 mod quarantine;
@@ -46,7 +49,12 @@ pub const STORE_DIR: &str = "store";
 pub const DURABLE_SEQ_FILE: &str = "store.seq";
 /// The file that marks the directory as corrupt.
 pub const MARKER_FILE: &str = "corrupt.json";
+/// The subdirectory in which `recover` builds a new store.
+pub const SALVAGE_DIR: &str = "salvage";
+/// A directory at the root of a file system. A data directory that is a mount point may contain it.
+const LOST_AND_FOUND: &str = "lost+found";
 
+pub use copies::{copy, default_copy_path, old_copies};
 pub use quarantine::QuarantinedDir;
 
 /// The JSON field that contains the checksum.
@@ -210,12 +218,6 @@ impl DataDir {
         }
         *marker = None;
         Ok(())
-    }
-
-    /// Lists the quarantine directories, which remain until an operator deletes them.
-    pub fn quarantine_dirs(&self) -> Vec<PathBuf> {
-        // Ignore errors: the list is informational, and other code reports an unreadable disk.
-        quarantine::list(&self.path).unwrap_or_default()
     }
 
     /// Reads the directory's `identity.json` without locking or changing anything. Returns `None`
@@ -385,7 +387,6 @@ fn save_json<T: Serialize>(dir: &Path, file: &str, value: &T) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::files::LOST_AND_FOUND;
     use super::*;
     use std::fs;
 
@@ -585,7 +586,7 @@ mod tests {
         let dir = DataDir::open(temp.path(), &name("n1")).unwrap();
         assert_eq!((dir.identity(), dir.salvage_dir()), (new.clone(), Some(moved.clone())));
         dir.clear_marker().unwrap();
-        assert_eq!((dir.salvage_dir(), dir.quarantine_dirs()), (None, vec![moved]));
+        assert_eq!((dir.salvage_dir(), old_copies(temp.path()).unwrap()), (None, vec![moved]));
         drop(dir);
         assert_eq!(DataDir::open(temp.path(), &name("n1")).unwrap().identity(), new);
     }
@@ -608,6 +609,6 @@ mod tests {
         let dir = DataDir::open(temp.path(), &name("n1")).unwrap();
         let salvage_dir = dir.salvage_dir().unwrap();
         assert_eq!(fs::read(salvage_dir.join("store/000001.sst")).unwrap(), b"first");
-        assert_eq!(dir.quarantine_dirs().len(), 2);
+        assert_eq!(old_copies(temp.path()).unwrap().len(), 2);
     }
 }

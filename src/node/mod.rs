@@ -32,7 +32,7 @@ use crate::auth::access::AccessControl;
 use crate::clock;
 use crate::config::ServeConfig;
 use crate::consensus::peer::routes::Routes;
-use crate::host::datadir::{DataDir, DataDirError};
+use crate::host::datadir::{DataDir, DataDirError, old_copies};
 use crate::host::net::faults::FaultGate;
 use crate::host::net::handshake::PortSecurity;
 use crate::host::net::min_rate::RatePolicy;
@@ -442,10 +442,11 @@ fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError
             .map_err(|cause| NodeError::from_store(datadir.path(), &cause))?;
         datadir.clear_marker()?;
     }
-    for dir in datadir.quarantine_dirs() {
+    // Ignore errors: the list is informational, and other code reports an unreadable disk.
+    for dir in old_copies(datadir.path()).unwrap_or_default() {
         tracing::warn!(
             dir = %dir.display(),
-            "this directory has quarantined data; delete it when it is no longer needed"
+            "this directory has an old copy of the ledger; delete it when it is no longer needed"
         );
     }
     Ok(store)

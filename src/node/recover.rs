@@ -8,7 +8,6 @@
 //! belongs to the new cluster but still has the old members, so it has no quorum and can do no
 //! harm. Running the recovery again completes it.
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -17,7 +16,7 @@ use crate::consensus::bootstrap;
 use crate::consensus::ledger::apply::rebuild_chain;
 use crate::consensus::raft::recover::{RaftSummary, inspect, rewrite};
 use crate::consensus::view::Member;
-use crate::host::datadir::{self, DataDir, DataDirError, Identity};
+use crate::host::datadir::{self, DataDir, DataDirError, Identity, copy};
 use crate::host::store::{Durability, Store, StoreError};
 use crate::ident::{ClusterUuid, NodeName};
 
@@ -171,22 +170,4 @@ fn open(_dir: &Path, _mode: OpenMode) -> Result<Box<dyn Store>, StoreError> {
 
 fn store_error(datadir: &DataDir, cause: StoreError) -> NodeError {
     NodeError::Store { dir: datadir.store(), cause }
-}
-
-/// Copies a directory recursively and makes the copy durable. The lock file is left out.
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    fs::create_dir(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let target = to.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            copy(&entry.path(), &target)?;
-        } else if entry.file_name() != datadir::LOCK_FILE {
-            fs::copy(entry.path(), &target)?;
-            fs::File::open(&target)?.sync_all()?;
-        }
-    }
-    fs::File::open(to)?.sync_all()?;
-    // Sync the parent directory too, so that the copy itself survives a power cut.
-    fs::File::open(to.join(".."))?.sync_all()
 }

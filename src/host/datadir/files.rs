@@ -5,13 +5,11 @@ use std::io::{self, Seek as _, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
-use super::{DataDirError, IDENTITY_FILE, LOCK_FILE, SECRET_FILE, io_error};
+use super::{DataDirError, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND, SECRET_FILE, io_error};
 use crate::clock;
 use crate::host::rt::sleep_blocking;
 
 const TEMPORARY_SUFFIX: &str = ".tmp";
-/// A directory at the root of a file system. A data directory that is a mount point may contain it.
-pub const LOST_AND_FOUND: &str = "lost+found";
 
 /// How long to wait for the lock. During a restart, the old process may still hold it after closing
 /// its ports.

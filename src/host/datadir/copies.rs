@@ -1,0 +1,132 @@
+//! Copies a data directory before a recovery, and lists such copies. An erasure cannot reach them.
+
+use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
+use std::path::{Path, PathBuf};
+
+use rustix::io::Errno;
+
+use super::{LOCK_FILE, LOST_AND_FOUND, SALVAGE_DIR, quarantine};
+use crate::clock;
+
+/// The file that lists the absolute paths of the copies, one per line.
+const COPIES_FILE: &str = "copies.txt";
+const SECTOR_BYTES: usize = 4096;
+
+/// Returns the absolute paths of all old copies of the store that still exist: quarantine
+/// directories, and copies that `recover` made. Blocks on the disk.
+///
+/// # Errors
+/// The data directory cannot be read.
+pub fn old_copies(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let data_dir = data_dir.canonicalize()?;
+    let mut copies = BTreeSet::from_iter(quarantine::list(&data_dir)?);
+    copies.insert(data_dir.join(SALVAGE_DIR));
+    let listed = match fs::read(data_dir.join(COPIES_FILE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        listed => listed?,
+    };
+    copies.extend(listed.split(|byte| *byte == b'\n').map(|line| OsStr::from_bytes(line).into()));
+    // The list is lost if an operator empties the data directory, so also search by name.
+    let prefix = default_prefix(&data_dir);
+    let siblings = data_dir.parent().into_iter().flat_map(fs::read_dir).flatten().flatten();
+    let is_copy = |path: &PathBuf| path.as_os_str().as_bytes().starts_with(prefix.as_bytes());
+    copies.extend(siblings.map(|entry| entry.path()).filter(is_copy));
+    // A copy that this user may not access can still exist.
+    Ok(copies.into_iter().filter(|path| path.try_exists().unwrap_or(true)).collect())
+}
+
+fn default_prefix(data_dir: &Path) -> OsString {
+    let mut prefix = data_dir.canonicalize().unwrap_or_else(|_| data_dir.into()).into_os_string();
+    prefix.push(".before-recover-");
+    prefix
+}
+
+/// Returns an unused path of the form `DIR.before-recover-SECONDS`.
+pub fn default_copy_path(data_dir: &Path) -> PathBuf {
+    let mut seconds = clock::unix_ms() / 1000;
+    loop {
+        let mut path = default_prefix(data_dir);
+        path.push(seconds.to_string());
+        if !Path::new(&path).exists() {
+            return path.into();
+        }
+        seconds += 1;
+    }
+}
+
+/// Copies a locked data directory durably to the new, private directory `to`, which [`old_copies`]
+/// then lists. Unreadable sectors are copied as zeros.
+///
+/// # Errors
+/// `to` exists, or a disk failed.
+pub fn copy(data_dir: &Path, to: &Path) -> io::Result<()> {
+    DirBuilder::new().mode(0o700).create(to)?;
+    let to = to.canonicalize()?;
+    let mut list = File::options().create(true).append(true).open(data_dir.join(COPIES_FILE))?;
+    list.write_all(&[to.as_os_str().as_bytes(), b"\n"].concat())?;
+    list.sync_all()?;
+    copy_entries(&data_dir.canonicalize()?, &to, &to)?;
+    // Sync the parent directory too, so that the copy itself survives a power cut.
+    File::open(to.join(".."))?.sync_all()
+}
+
+/// Copies recursively. Skips `root`, the top of the copy, which may be inside `from`.
+fn copy_entries(from: &Path, to: &Path, root: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(from)? {
+        let name = entry?.file_name();
+        let (source, target) = (from.join(&name), to.join(&name));
+        if source == root || [LOCK_FILE, LOST_AND_FOUND, COPIES_FILE].iter().any(|it| name == *it) {
+            continue;
+        }
+        if source.is_dir() {
+            fs::create_dir(&target)?;
+            copy_entries(&source, &target, root)?;
+        } else {
+            copy_file(&File::open(source)?, File::create(target)?)?;
+        }
+    }
+    File::open(to)?.sync_all()
+}
+
+fn copy_file(from: &File, mut to: File) -> io::Result<()> {
+    let (metadata, mut sector) = (from.metadata()?, [0; SECTOR_BYTES]);
+    to.set_permissions(metadata.permissions())?;
+    for at in (0..metadata.len()).step_by(SECTOR_BYTES) {
+        let sector = &mut sector[..(metadata.len() - at).min(SECTOR_BYTES as u64) as usize];
+        match from.read_exact_at(sector, at) {
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => sector.fill(0),
+            read => read?,
+        }
+        to.write_all(sector)?;
+    }
+    to.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copies_are_listed_until_they_are_deleted() {
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path().canonicalize().unwrap().join("n1");
+        fs::create_dir(&dir).unwrap();
+        fs::write(dir.join("file"), [7; 5000]).unwrap();
+        assert_eq!(old_copies(&dir).unwrap(), [] as [PathBuf; 0]);
+        let copies = [dir.with_file_name("beside"), dir.join("inside"), default_copy_path(&dir)];
+        for to in &copies {
+            copy(&dir, to).unwrap();
+            assert_eq!(fs::read(to.join("file")).unwrap(), [7; 5000]);
+        }
+        assert_eq!(old_copies(&dir).unwrap(), copies);
+        assert_ne!(default_copy_path(&dir), copies[2]);
+        copies.iter().for_each(|copy| fs::remove_dir_all(copy).unwrap());
+        fs::create_dir(dir.join("quarantine-1")).unwrap();
+        assert_eq!(old_copies(&dir).unwrap(), [dir.join("quarantine-1")]);
+    }
+}

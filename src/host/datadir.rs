@@ -314,6 +314,32 @@ pub fn space(path: &Path) -> Option<DiskSpace> {
     Some(DiskSpace { free: stat.f_bavail * stat.f_frsize, total: stat.f_blocks * stat.f_frsize })
 }
 
+/// Removes the permissions of group and others from `path` and its contents. Does not follow
+/// symbolic links below `path`. Returns true if anything changed. Blocks on the disk.
+///
+/// # Errors
+/// A file belongs to another user, or the disk failed. The remaining files are still changed.
+pub fn make_private(path: &Path) -> io::Result<bool> {
+    use std::os::unix::fs::PermissionsExt as _;
+    let metadata = path.metadata()?;
+    let mode = metadata.permissions().mode();
+    let private = std::fs::Permissions::from_mode(mode & !0o077);
+    let mut changed = match mode & 0o077 {
+        0 => Ok(false),
+        _ => std::fs::set_permissions(path, private).map(|()| true),
+    };
+    if metadata.is_dir() {
+        for entry in path.read_dir()? {
+            let entry = entry?;
+            if !entry.file_type()?.is_symlink() && entry.file_name() != LOST_AND_FOUND {
+                let inner = make_private(&entry.path());
+                changed = changed.and_then(|changed| Ok(changed | inner?));
+            }
+        }
+    }
+    changed
+}
+
 fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
     let path = path.to_owned();
     move |cause| DataDirError::Io { action, path, cause }

@@ -32,7 +32,7 @@ use crate::auth::access::AccessControl;
 use crate::clock;
 use crate::config::ServeConfig;
 use crate::consensus::peer::routes::Routes;
-use crate::host::datadir::{DataDir, DataDirError, old_copies};
+use crate::host::datadir::{DataDir, DataDirError, make_private, old_copies};
 use crate::host::net::faults::FaultGate;
 use crate::host::net::handshake::PortSecurity;
 use crate::host::net::min_rate::RatePolicy;
@@ -144,6 +144,7 @@ fn run_until(
 ) -> Result<(), NodeError> {
     let credentials = NodeCredentials::read(&config)?;
     let datadir = Arc::new(DataDir::open(&config.data_dir, &config.id)?);
+    prepare_data_dir(&config, &datadir);
     // Hold the directory lock until the database is closed. Otherwise the next process could get
     // the lock and then fail to open the database.
     let locked = Arc::clone(&datadir);
@@ -177,6 +178,25 @@ fn run_until(
     }
     drop(locked);
     result
+}
+
+/// Logs the data directory's full path, and makes the directory private.
+fn prepare_data_dir(config: &ServeConfig, datadir: &DataDir) {
+    let path = std::path::absolute(datadir.path()).unwrap_or_else(|_| config.data_dir.clone());
+    let dir = path.display();
+    if datadir.identity().cluster_uuid.is_none() && config.peers.is_empty() {
+        tracing::info!(%dir, "creating a new, empty ledger; to use an existing one, set --data-dir");
+    } else {
+        tracing::info!(%dir, "opened the data directory");
+    }
+    match make_private(&path) {
+        Ok(false) => {}
+        Ok(true) => tracing::info!(%dir, "removed other users' access to the data directory"),
+        Err(cause) => tracing::warn!(
+            %dir, %cause,
+            "other users may have access to the data directory; run chmod -R go= on it as root"
+        ),
+    }
 }
 
 /// Waits until the caller holds the last reference to the database. Otherwise another thread could

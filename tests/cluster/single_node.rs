@@ -48,3 +48,26 @@ fn leader_transfers_leadership_on_sigterm() {
     cluster.wait_healthy();
     cluster.assert_replicated(&acknowledged);
 }
+
+#[test]
+fn data_directory_is_logged_and_made_private() {
+    use std::fs;
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
+
+    let mut cluster = Cluster::formed(1, &[]);
+    cluster.kill(0);
+    let (dir, outside) = (cluster.nodes[0].data_dir.clone(), cluster.dir().join("outside"));
+    fs::write(&outside, "").unwrap();
+    symlink(&outside, dir.join("link")).unwrap();
+    let paths = ["", "cluster.secret", "store", "store/IDENTITY", "link"].map(|it| dir.join(it));
+    for path in &paths {
+        fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    cluster.start(0);
+    cluster.wait_healthy();
+    let modes = paths.map(|path| path.metadata().unwrap().permissions().mode() & 0o777);
+    assert_eq!(modes, [0o700, 0o700, 0o700, 0o700, 0o755]);
+    let log = cluster.nodes[0].log();
+    let created: Vec<_> = log.lines().filter(|line| line.contains("new, empty ledger")).collect();
+    assert!(created.len() == 1 && created[0].contains(dir.to_str().unwrap()), "{log}");
+}

@@ -67,7 +67,7 @@ pub struct Replica {
     store: Arc<dyn Store>,
     writer: LogWriter,
     pub(super) datadir: Arc<DataDir>,
-    bootstrap_state: bootstrap::PaxosAcceptor,
+    pub(super) bootstrap_state: bootstrap::PaxosAcceptor,
     pub(super) config: Arc<ServeConfig>,
     /// Shared by all clones, so that their records are batched together.
     submitter: Arc<OnceLock<Submitter>>,

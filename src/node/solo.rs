@@ -21,17 +21,23 @@ use crate::observe::events::EventKind;
 pub async fn watch(replica: Replica) {
     let Some(after) = replica.config.solo_after else { return };
     let (timings, submitter) = (replica.config.timings, replica.submitter());
-    let rules = SoloTimings {
+    let solo_timings = SoloTimings {
         after,
         heartbeat: Duration::from_millis(timings.heartbeat_interval_ms),
         contact_age_max: Duration::from_millis(timings.election_timeout_max_ms),
     };
     let probe_timeout = Duration::from_millis(timings.election_timeout_min_ms);
-    let mut rules = SoloRules::new(rules, clock::now());
+    let mut rules = SoloRules::new(solo_timings, clock::now());
     // Holds at most one quorum probe.
     let mut probes = FuturesUnordered::new();
     loop {
         let now = clock::now();
+        if replica.bootstrap_state.is_rejected() {
+            // This node could never drain its journal, so clients must use the members.
+            rules = SoloRules::new(solo_timings, now);
+            replica.metrics.solo.set(0);
+            replica.solo.set(false);
+        }
         let observation = observe(&replica, now);
         if let Some(step) = rules.tick(now, &observation) {
             apply(&replica, step);

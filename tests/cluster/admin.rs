@@ -43,7 +43,12 @@ fn last_node_is_recovered_after_two_lost_disks_and_new_nodes_join() {
     let mut cluster = Cluster::formed(3, &["solo_after=never"]);
     let clients: Vec<_> = cluster.nodes.iter().map(|node| node.client.clone()).collect();
     let before = commit_all(&clients.iter().collect::<Vec<_>>(), "before", 30);
+    // Replace n3, so that the ledger has assigned its name.
+    cluster.kill(2);
+    cluster.wipe(2);
+    cluster.start(2);
     cluster.wait_healthy();
+    cluster.caught_up(0);
     let dir = cluster.nodes[0].data_dir.clone();
     let recover = |flags: &[&str]| {
         let mut args = vec!["recover".to_owned(), format!("--data-dir={}", dir.display())];
@@ -89,6 +94,22 @@ fn last_node_is_recovered_after_two_lost_disks_and_new_nodes_join() {
     cluster.kill(0);
     cluster.wait_healthy();
     cluster.assert_replicated(&all);
+}
+
+#[test]
+fn replaced_node_without_the_secret_is_not_ready() {
+    let mut cluster = Cluster::formed(3, &["solo_after=2500ms"]);
+    (0..3).for_each(|index| cluster.kill(index));
+    std::fs::remove_dir_all(&cluster.nodes[2].data_dir).unwrap();
+    let readyz = |cluster: &Cluster, status| {
+        cluster.nodes[2].client.get("/readyz").ok().filter(|reply| reply.status == status)
+    };
+    cluster.start(2);
+    cluster.wait("the node enters solo mode", |cluster| readyz(cluster, 200));
+    (0..2).for_each(|index| cluster.start(index));
+    cluster.wait("the rejected node is not ready", |cluster| readyz(cluster, 503));
+    assert_eq!(cluster.nodes[2].client.commit("a").unwrap().status, 503);
+    assert!(cluster.nodes[2].log().contains("copy the file cluster.secret"));
 }
 
 #[test]

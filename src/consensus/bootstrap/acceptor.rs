@@ -1,6 +1,7 @@
 //! The Paxos acceptor for cluster bootstrap. The rules are pure functions on [`PaxosState`].
 //! [`PaxosAcceptor`] persists the state before it responds.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::message::{AcceptRequest, HelloResponse, JoinRequest, PaxosVote, instance_digest};
@@ -64,6 +65,7 @@ pub struct PaxosAcceptor {
     pub(super) datadir: Arc<DataDir>,
     pub(super) config: Arc<ServeConfig>,
     state: Arc<Mutex<PaxosState>>,
+    rejected: Arc<AtomicBool>,
 }
 
 impl PaxosAcceptor {
@@ -77,7 +79,22 @@ impl PaxosAcceptor {
         config: Arc<ServeConfig>,
     ) -> Result<Self, BootstrapError> {
         let state = datadir.load(STATE_FILE)?.unwrap_or_default();
-        Ok(Self { rt, datadir, config, state: Arc::new(Mutex::new(state)) })
+        Ok(Self {
+            rt,
+            datadir,
+            config,
+            state: Arc::new(Mutex::new(state)),
+            rejected: Arc::default(),
+        })
+    }
+
+    /// Returns true if the cluster does not admit this node, for example for lack of the secret.
+    pub fn is_rejected(&self) -> bool {
+        self.rejected.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_rejected(&self, rejected: bool) {
+        self.rejected.store(rejected, Ordering::Relaxed);
     }
 
     pub(super) fn identity(&self) -> Identity {

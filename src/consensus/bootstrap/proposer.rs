@@ -90,7 +90,12 @@ impl Bootstrap {
                     Ok(membership) => break membership,
                     Err(error @ BootstrapError::DataDir(_)) => return Err(error),
                     // Show the reason: usually, an operator must fix something.
-                    Err(BootstrapError::Peer(PeerError::Rejected { reason, .. })) => reason,
+                    Err(BootstrapError::Peer(PeerError::Rejected { reason, status, .. })) => {
+                        if status == http::StatusCode::FORBIDDEN {
+                            self.acceptor.set_rejected(true);
+                        }
+                        reason
+                    }
                     Err(cause) => {
                         tracing::debug!(%cause, "could not join yet");
                         let names = join_names(members.iter().map(|member| &member.name));
@@ -116,6 +121,7 @@ impl Bootstrap {
             tokio::time::sleep(POLL_INTERVAL).await;
         };
         self.warnings.clear(WARNING);
+        self.acceptor.set_rejected(false);
         Ok(membership)
     }
 

@@ -99,7 +99,7 @@ pub fn inspect(reader: &dyn Reader) -> Result<RaftSummary, StoreError> {
 /// The store failed, or the log is empty.
 pub fn rewrite(reader: &dyn Reader, me: &Member) -> Result<Batch, StoreError> {
     let stored = load_state(reader)?;
-    let highest = members(&stored).iter().map(|member| member.raft_id.0).max().unwrap_or(0);
+    let members = members(&stored);
     let Some(last) = stored.last else {
         return Err(StoreError::corrupt("the log", "it is empty: there is nothing to recover"));
     };
@@ -109,9 +109,28 @@ pub fn rewrite(reader: &dyn Reader, me: &Member) -> Result<Batch, StoreError> {
             applier.apply(command)?;
         }
     }
-    let (mut batch, mut state) = applier.finish()?;
+    let (mut batch, state) = applier.finish()?;
+    batch.extend(sole_member(state, &members, me, last)?);
+    Ok(batch)
+}
+
+/// Returns the changes that replace `members` with `me`, and leave an empty log after `last`.
+pub(super) fn sole_member(
+    mut state: LedgerState,
+    members: &[Member],
+    me: &Member,
+    last: LogId,
+) -> Result<Batch, StoreError> {
+    for lost in members.iter().filter(|member| member.name != me.name) {
+        // Free the name, so that an empty node can claim it. Removed members stay barred.
+        if !state.retired.contains(&lost.raft_id) {
+            state.assigned.retain(|_, assigned| assigned.name != lost.name);
+        }
+    }
     // A new node must never get the Raft id of a lost member.
-    state.next_raft_id = state.next_raft_id.max(RaftId(highest + 1));
+    let highest = members.iter().map(|member| member.raft_id).fold(me.raft_id, RaftId::max);
+    state.next_raft_id = state.next_raft_id.max(RaftId(highest.0 + 1));
+    let mut batch = Batch::default();
     state.save(&mut batch)?;
     let voters = vec![BTreeSet::from([me.raft_id.0])];
     let nodes = BTreeMap::from([(me.raft_id.0, to_node(me))]);

@@ -66,7 +66,7 @@ impl ClusterSecret {
             Ok(Some(secret)) => Ok(secret),
             // A file of exactly this length is taken to be a corrupt `cluster.secret`. Reading it
             // as plain text would give the wrong key.
-            Err(corrupt) if super::read(file)?.len() == 2 * LINE_BYTES => Err(corrupt),
+            Err(corrupt) if super::read(file)?.len() == SECTOR_BYTES + LINE_BYTES => Err(corrupt),
             _ => Ok(Self::read(file)?.0),
         }
     }
@@ -118,13 +118,15 @@ impl SecretText {
     /// The file cannot be read, or is corrupt.
     pub fn read(file: &Path) -> Result<Self, CredentialError> {
         let bytes = super::read(file)?;
-        // The file has two fixed-length lines. Split by length, because a newline may be corrupt.
-        let parse = |line: &[u8]| {
-            let (secret, crc) = std::str::from_utf8(line).ok()?.trim_end().split_once(' ')?;
+        // Each sector begins with one copy. Split by length, because a newline may be corrupt.
+        let parse = |sector: &[u8]| {
+            let line = sector.get(..LINE_BYTES - 1)?;
+            let (secret, crc) = std::str::from_utf8(line).ok()?.split_once(' ')?;
             (crc == checksum(secret)).then(|| Self(secret.to_owned()))
         };
-        bytes.chunks(LINE_BYTES).find_map(parse).ok_or_else(|| {
-            let cause = "it is corrupt; copy it from the data directory of another member";
+        bytes.chunks(SECTOR_BYTES).find_map(parse).ok_or_else(|| {
+            let cause = "it is corrupt; copy it from the data directory of another member, or on \
+                         a single node, run stegcluster recover --accept-corruption";
             CredentialError::unusable(file, cause)
         })
     }
@@ -144,9 +146,10 @@ impl SecretText {
         Ok(())
     }
 
-    /// Returns the file contents: two checksummed copies of the secret, in case one gets corrupted.
+    /// Returns the file contents: two checksummed copies of the secret, in separate disk sectors.
     pub fn to_file(&self) -> Vec<u8> {
-        format!("{0} {1}\n{0} {1}\n", self.0, checksum(&self.0)).into_bytes()
+        let line = format!("{} {}\n", self.0, checksum(&self.0));
+        format!("{line:padded$}\n{line}", padded = SECTOR_BYTES - 1).into_bytes()
     }
 
     /// Creates a secret with 244 random bits.
@@ -157,6 +160,8 @@ impl SecretText {
 
 /// Length of a line in `cluster.secret`: two UUIDs in hex, a space, a CRC-32 in hex, a newline.
 const LINE_BYTES: usize = 32 + 32 + 1 + 8 + 1;
+/// The distance between the two copies in `cluster.secret`.
+const SECTOR_BYTES: usize = 4096;
 
 fn checksum(secret: &str) -> String {
     format!("{:08x}", crc32fast::hash(secret.as_bytes()))
@@ -314,11 +319,17 @@ mod tests {
     }
 
     #[test]
-    fn one_flipped_bit_leaves_the_secret_readable() {
+    fn one_flipped_bit_or_lost_sector_leaves_the_secret_readable() {
         let dir = tempfile::tempdir().unwrap();
         let (secret, file) = (SecretText::generate(), dir.path().join("secret"));
         let intact = secret.to_file();
-        for at in 0..intact.len() {
+        for lost in [0..4096, 4096..intact.len()] {
+            let mut zeroed = intact.clone();
+            zeroed[lost].fill(0);
+            std::fs::write(&file, zeroed).unwrap();
+            assert_eq!(SecretText::read(&file).unwrap(), secret);
+        }
+        for at in (0..=LINE_BYTES).chain(SECTOR_BYTES..intact.len()) {
             let mut flipped = intact.clone();
             flipped[at] ^= 1;
             std::fs::write(&file, &flipped).unwrap();
@@ -327,7 +338,7 @@ mod tests {
         assert!(ClusterSecret::read_any(&file).is_ok());
         let mut corrupt = intact;
         corrupt[0] ^= 1;
-        corrupt[LINE_BYTES] ^= 1;
+        corrupt[SECTOR_BYTES] ^= 1;
         std::fs::write(&file, corrupt).unwrap();
         assert!(ClusterSecret::read_any(&file).is_err());
         std::fs::write(&file, b"a secret of an operator").unwrap();

@@ -367,7 +367,11 @@ fn load_value(path: &Path) -> Result<Option<Value>> {
     serde_json::from_slice(&bytes).map(Some).map_err(|cause| corrupt(path, cause))
 }
 
-fn load_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
+/// Like [`DataDir::load`], but for a directory that is not open.
+///
+/// # Errors
+/// Same as [`DataDir::load`].
+pub fn load_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     let value = load_value(path)?;
     value.map(|value| decode_json(path, value)).transpose()
 }

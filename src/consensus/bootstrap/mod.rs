@@ -17,6 +17,7 @@ mod join;
 mod message;
 mod proposer;
 
+use std::path::Path;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -30,7 +31,7 @@ use self::message::instance_digest;
 use crate::auth::SecretText;
 use crate::clock;
 use crate::consensus::view::Member;
-use crate::host::datadir::{DataDir, DataDirError};
+use crate::host::datadir::{DataDir, DataDirError, SECRET_FILE, load_json};
 use crate::ident::{ClusterUuid, RaftId};
 
 /// The file in the data directory that contains the [`PaxosState`].
@@ -43,6 +44,12 @@ pub struct PaxosState {
     pub accepted: Option<(Ballot, BootstrapConfig)>,
     /// The chosen value, once this node has learned it.
     pub chosen: Option<BootstrapConfig>,
+}
+
+/// Returns the bootstrap config in a founder's data directory, if it is readable. It contains a
+/// copy of the generated secret. Blocks on the disk.
+pub fn stored_config(data_dir: &Path) -> Option<BootstrapConfig> {
+    load_json::<PaxosState>(&data_dir.join(STATE_FILE)).ok()??.chosen
 }
 
 /// Makes the node of this data directory the only founder of a new cluster. The node must be
@@ -60,7 +67,9 @@ pub fn force_new_cluster(datadir: &DataDir, member: &Member) -> Result<ClusterUu
         http_addr: member.http_addr.clone(),
         raft_addr: member.raft_addr.clone(),
     };
-    let secret = SecretText::generate();
+    let secret = SecretText::read(&datadir.path().join(SECRET_FILE)).ok();
+    let secret = secret.or_else(|| Some(stored_config(datadir.path())?.secret));
+    let secret = secret.unwrap_or_else(SecretText::generate);
     let chosen = Some(BootstrapConfig { cluster, founders: vec![founder], secret });
     datadir.save(STATE_FILE, &PaxosState { chosen, ..PaxosState::default() })?;
     identity.cluster_uuid = Some(cluster);

@@ -259,7 +259,7 @@ impl Replica {
         let (consensus, stuck, removed) = started.map_err(|error| match error {
             // Treat a disk error at startup like one at run time.
             NodeError::Raft(raft::StartError::Store(cause)) => self.on_disk_error(&cause),
-            error => error,
+            error => self.disk.failure().map_or(error, |cause| self.on_disk_error(&cause)),
         })?;
         // Wait for a Raft failure in a separate task. Waiting here would wake this thread on every
         // Raft update.

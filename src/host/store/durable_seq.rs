@@ -40,6 +40,9 @@ pub struct DurableSeq {
     /// The kernel's boot id at the time of writing, if available. An unchanged id proves that the
     /// page cache was not lost.
     pub boot: Option<String>,
+    /// The file name and the durable size in bytes of RocksDB's manifest. With a truncated
+    /// manifest, RocksDB would delete the newest tables as obsolete.
+    pub manifest: Option<(String, u64)>,
     /// Increases with every update. Of the two copies in the file, the newer has the higher value.
     generation: u64,
 }
@@ -60,6 +63,23 @@ pub fn boot_id() -> Option<String> {
 /// Returns the path of the sequence file for the store in `dir`.
 pub fn path_for(dir: &Path) -> PathBuf {
     dir.with_extension("seq")
+}
+
+/// Returns the file name and size of the current manifest of the store in `dir`. Returns `None` if
+/// the file `CURRENT` is missing or corrupt, which RocksDB reports itself.
+pub fn manifest(dir: &Path) -> Option<(String, u64)> {
+    let name = std::fs::read_to_string(dir.join("CURRENT")).ok()?.trim().to_owned();
+    let bytes = dir.join(&name).metadata().ok()?.len();
+    name.starts_with("MANIFEST-").then_some((name, bytes))
+}
+
+/// Like [`manifest`], for the store of the sequence file `path`. Syncs the manifest unless it
+/// equals `known`, because RocksDB may be between a write and its fsync.
+fn durable_manifest(path: &Path, known: Option<&(String, u64)>) -> Option<(String, u64)> {
+    let dir = path.with_extension("");
+    let sync = |name| File::open(dir.join(name)).and_then(|file| file.sync_data()).is_ok();
+    let current = manifest(&dir)?;
+    (Some(&current) == known || sync(current.0.clone())).then_some(current)
 }
 
 /// Reads the newest valid [`DurableSeq`] from `path`. Returns `None` if there is no file.
@@ -134,7 +154,8 @@ impl SeqFile {
     /// The disk failed.
     pub fn open(path: &Path, writes: u64) -> Result<Self> {
         let failed = |error: io::Error| io_error(path, &error);
-        let durable = DurableSeq { writes, boot: boot_id(), generation: 0 };
+        let manifest = durable_manifest(path, None);
+        let durable = DurableSeq { writes, boot: boot_id(), manifest, generation: 0 };
         let slot = encode(&durable).map_err(failed)?;
         // Write to a temporary file: an empty file after a crash would look like corruption.
         let temporary = path.with_extension("seq.tmp");
@@ -178,6 +199,7 @@ impl SeqFile {
 }
 
 fn sync_loop(weak: &Weak<SeqFileState>) {
+    let mut manifest = None;
     loop {
         sleep_blocking(SYNC_INTERVAL);
         let Some(state) = weak.upgrade() else { return };
@@ -194,6 +216,8 @@ fn sync_loop(weak: &Weak<SeqFileState>) {
             );
             return;
         }
+        manifest = durable_manifest(&state.path, manifest.as_ref());
+        state.durable.lock().unwrap_or_else(PoisonError::into_inner).manifest = manifest.clone();
     }
 }
 

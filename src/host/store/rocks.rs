@@ -45,7 +45,8 @@ impl From<rocksdb::Error> for StoreError {
             rocksdb::ErrorKind::Corruption => Self::corrupt("the database", error),
             // The manifest or a file that it lists is missing.
             _ if error.as_ref().contains("No such file") => Self::corrupt("the database", error),
-            rocksdb::ErrorKind::InvalidArgument if error.as_ref().contains(NOT_FOUND) => {
+            // Our options are constant, so the files have a wrong version or lack a column.
+            rocksdb::ErrorKind::InvalidArgument | rocksdb::ErrorKind::NotSupported => {
                 Self::corrupt("the database", error)
             }
             _ if error.as_ref().contains("lock") && error.as_ref().contains("LOCK") => {
@@ -60,9 +61,6 @@ impl From<rocksdb::Error> for StoreError {
         }
     }
 }
-
-/// Part of RocksDB's message if the expected database does not exist.
-const NOT_FOUND: &str = "does not exist";
 
 /// The files that must already exist when the store is opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -406,6 +404,26 @@ mod tests {
             store.scan(Column::Log, &[], &[u8::MAX], visit).unwrap();
             assert_eq!(found, 3, "{file}");
         }
+    }
+
+    #[test]
+    fn truncated_manifest_does_not_delete_tables() {
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path().join("store");
+        let mut batch = Batch::default();
+        batch.put(Column::Log, [1], [2]);
+        RocksStore::open(&dir).unwrap().write(batch, Durability::Synced).unwrap();
+        // The second start moves the value into a table.
+        drop(RocksStore::open(&dir).unwrap());
+        durable_seq::simulate_reboot(&durable_seq::path_for(&dir));
+        let manifest = dir.join(durable_seq::manifest(&dir).unwrap().0);
+        let bytes = fs::read(&manifest).unwrap();
+        for size in 0..bytes.len() {
+            fs::write(&manifest, &bytes[..size]).unwrap();
+            assert!(RocksStore::open(&dir).is_err_and(|error| error.is_corruption()), "{size}");
+        }
+        fs::write(&manifest, bytes).unwrap();
+        assert_eq!(RocksStore::open(&dir).unwrap().get(Column::Log, &[1]).unwrap(), Some(vec![2]));
     }
 
     #[test]

@@ -28,7 +28,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use super::durable_seq::DurableSeq;
+use super::durable_seq::{DurableSeq, manifest};
 use super::{Result, StoreError};
 
 /// The file that preserves the bytes last truncated from the log, for inspection.
@@ -63,7 +63,7 @@ pub fn recover(
 ) -> Result<()> {
     let failed = |error| StoreError::Io(format!("{}: {error}", dir.display()));
     let after_power_cut = durable.is_none_or(DurableSeq::may_be_stale);
-    check_manifest(dir, after_power_cut)?;
+    check_manifest(dir, durable)?;
     let mut logs = logs(dir).map_err(failed)?;
     if after_power_cut && logs.len() > 1 {
         // Skip obsolete logs. RocksDB may have deleted some of them, leaving harmless gaps in the
@@ -148,7 +148,7 @@ fn recycled_fragments(dir: &Path) -> Result<Vec<(PathBuf, usize)>> {
     let failed = |error| StoreError::Io(format!("{}: {error}", dir.display()));
     let logs = logs(dir).map_err(failed)?.into_iter().map(|(_, log)| log);
     let mut found = Vec::new();
-    for path in logs.chain(manifest(dir).map_err(failed)?) {
+    for path in logs.chain(manifest(dir).map(|(name, _)| dir.join(name))) {
         // A running node may have deleted the file.
         let Ok(bytes) = fs::read(&path) else { continue };
         for (number, block) in bytes.chunks(BLOCK_BYTES).enumerate() {
@@ -184,17 +184,22 @@ fn truncate(dir: &Path, logs: &[(u64, PathBuf)], mut at: usize) -> io::Result<()
 
 /// Checks the manifest, which has the same format as a log. RocksDB syncs it after every record, so
 /// only a power cut can tear it.
-fn check_manifest(dir: &Path, after_power_cut: bool) -> Result<()> {
-    let failed = |error| StoreError::Io(format!("{}: {error}", dir.display()));
-    let Some(manifest) = manifest(dir).map_err(failed)? else { return Ok(()) };
-    match scan(&fs::read(&manifest).map_err(failed)?, |_, _| true) {
-        ScanEnd::Clean => Ok(()),
-        ScanEnd::Torn(_) if after_power_cut => Ok(()),
-        ScanEnd::Torn(at) | ScanEnd::SequenceGap(at) | ScanEnd::Invalid(at) => {
-            let cause = format!("{}: no complete record at byte {at}", manifest.display());
-            Err(StoreError::Corrupt { what: "the database's manifest", cause })
-        }
+fn check_manifest(dir: &Path, durable: Option<&DurableSeq>) -> Result<()> {
+    let Some((name, _)) = manifest(dir) else { return Ok(()) };
+    let path = dir.join(&name);
+    let failed = |error| StoreError::Io(format!("{}: {error}", path.display()));
+    let bytes = fs::read(&path).map_err(failed)?;
+    let (end, is_valid) = match scan(&bytes, |_, _| true) {
+        ScanEnd::Clean => (bytes.len(), true),
+        ScanEnd::Torn(at) => (at, durable.is_none_or(DurableSeq::may_be_stale)),
+        ScanEnd::SequenceGap(at) | ScanEnd::Invalid(at) => (at, false),
+    };
+    let synced = durable.and_then(|durable| durable.manifest.as_ref());
+    if is_valid && synced.is_none_or(|(synced, size)| *synced != name || end as u64 >= *size) {
+        return Ok(());
     }
+    let cause = format!("{}: no complete record at byte {end}", path.display());
+    Err(StoreError::Corrupt { what: "the database's manifest", cause })
 }
 
 /// How the scan of a log file ended.
@@ -261,18 +266,6 @@ fn sequence_range(batch_header: &[u8]) -> Option<(u64, u64)> {
     let first = u64::from_le_bytes(*first);
     let count = u32::from_le_bytes(count.try_into().ok()?);
     Some((first, first.wrapping_add(u64::from(count))))
-}
-
-/// Returns the current manifest, if there is a database. If the file `CURRENT` is corrupt, this
-/// returns `None`, and RocksDB reports the corruption itself.
-fn manifest(dir: &Path) -> io::Result<Option<PathBuf>> {
-    let current = match fs::read(dir.join("CURRENT")) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        current => current?,
-    };
-    let name = String::from_utf8_lossy(&current).trim().to_owned();
-    let manifest = dir.join(&name);
-    Ok((name.starts_with("MANIFEST-") && manifest.is_file()).then_some(manifest))
 }
 
 /// Returns the logs with their numbers, oldest first.

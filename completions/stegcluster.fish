@@ -154,11 +154,12 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l timeout-s -d 'Seconds to wait until a change is done' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l data-dir -d 'The surviving node\'s data directory; if several survive, choose the one with the newest log' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l id -d 'The node\'s name. Needed only if the node had peers and its identity.json is corrupt' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l backup -d 'Where to back up the data directory [default: DIR.before-recover-SECONDS]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l majority-is-lost -d 'Recover now. This confirms that the majority will never come back'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l accept-corruption -d 'Salvage a corrupt data directory: keep the readable records, discard the rest, and form a single-node cluster. If the other nodes have a quorum, just start the node instead, and it repairs its data from them'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l accept-corruption -d 'Salvage a corrupt data directory: keep the readable records, report the lost ones, and form a single-node cluster. If the other nodes have a quorum, just start the node instead, and it repairs its data from them'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l dry-run -d 'Only print the plan; exits with 0 if recovery is possible'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l servers -d 'Comma-separated seed nodes, as HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r

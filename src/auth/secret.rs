@@ -131,12 +131,12 @@ impl SecretText {
         })
     }
 
-    /// Writes the file again if one of its two copies of the secret is corrupt.
+    /// Writes the file again if it is missing, or if one of its two copies of the secret is corrupt.
     ///
     /// # Errors
-    /// The file cannot be read or written.
+    /// The file cannot be written.
     pub fn repair(&self, file: &Path) -> std::io::Result<()> {
-        if std::fs::read(file)? == self.to_file() {
+        if std::fs::read(file).is_ok_and(|bytes| bytes == self.to_file()) {
             return Ok(());
         }
         let mut temp = tempfile::NamedTempFile::new_in(file.parent().unwrap_or(Path::new(".")))?;

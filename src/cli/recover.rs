@@ -8,12 +8,13 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 
 use super::servers::{AuthArgs, ServersArgs};
-use super::{exit, output, term};
+use super::{exit, output, process, term};
 use crate::api::cluster::ClusterStatus;
 use crate::consensus::view::Member;
 use crate::host::datadir::default_copy_path;
-use crate::node;
+use crate::ident::NodeName;
 use crate::node::recover::SurvivingNode;
+use crate::node::salvage::{SalvageReport, salvage};
 use crate::tools::client::{Client, RetryPolicy, Server, StopSignal};
 
 /// Create a new cluster from one surviving node after permanent quorum loss
@@ -36,11 +37,14 @@ pub struct RecoverArgs {
     /// Recover now. This confirms that the majority will never come back
     #[arg(long)]
     majority_is_lost: bool,
-    /// Salvage a corrupt data directory: keep the readable records, discard the rest, and form a
+    /// Salvage a corrupt data directory: keep the readable records, report the lost ones, and form a
     /// single-node cluster. If the other nodes have a quorum, just start the node instead, and it
     /// repairs its data from them
-    #[arg(long, conflicts_with_all = ["majority_is_lost", "dry_run"])]
+    #[arg(long, alias = "damage-is-accepted", conflicts_with_all = ["majority_is_lost", "dry_run"])]
     accept_corruption: bool,
+    /// The node's name. Needed only if the node had peers and its identity.json is corrupt
+    #[arg(long, value_name = "NAME", requires = "accept_corruption")]
+    id: Option<NodeName>,
     /// Only print the plan; exits with 0 if recovery is possible
     #[arg(long, conflicts_with = "majority_is_lost")]
     dry_run: bool,
@@ -59,17 +63,12 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// # Errors
 /// Recovery is unsafe, was not confirmed, or failed.
 pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
+    process::restrict_umask();
     let dir = &args.data_dir;
     let backup = args.backup.clone().unwrap_or_else(|| default_copy_path(dir));
     if args.accept_corruption {
-        let repaired = node::recover::repair(dir, &backup)?;
-        output::print(&format!(
-            "copied to {}\n{} records can be read, in cluster {} with this node as its only member; start \
-             it as before\n",
-            repaired.backup.display(),
-            repaired.summary.records,
-            repaired.cluster
-        ));
+        let report = salvage(dir, &backup, args.id.as_ref())?;
+        output::print(&format!("{}{}", describe_copy(&backup), describe_salvage(&report)));
         return Ok(exit::OK);
     }
     let survivor = SurvivingNode::open(dir)?;
@@ -91,12 +90,51 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
     let node = survivor.identity.node.clone();
     let recovered = survivor.recover(&backup)?;
     output::print(&format!(
-        "copied to {}\n{node} is the only member of cluster {}, with {} records; start it as before\n",
-        recovered.backup.display(),
+        "{}{node} is the only member of cluster {}, with {} records; start it as before\n",
+        describe_copy(&recovered.backup),
         recovered.cluster,
         recovered.summary.records
     ));
     Ok(exit::OK)
+}
+
+fn describe_copy(backup: &Path) -> String {
+    format!("copied to {}; delete the copy when you no longer need it\n", backup.display())
+}
+
+fn describe_salvage(report: &SalvageReport) -> String {
+    let SalvageReport { node, cluster, ledger, .. } = report;
+    let (lost, unchanged) = (ledger.lost.len(), ledger.unchanged_records);
+    let is_count_exact = report.has_last_write && ledger.has_old_head;
+    let ids = ledger.lost.iter().flatten();
+    let mut lines: Vec<String> = ids.map(|id| format!("lost record {id}")).collect();
+    if lines.len() < lost {
+        lines.push(format!("lost records with unknown ids: {}", lost - lines.len()));
+    }
+    let lost_key = |id| format!("lost watermark key {id}: its watermarks cannot be detected");
+    lines.extend(ledger.lost_keys.iter().map(lost_key));
+    if report.lost_secret {
+        lines.push("lost the cluster secret, and made a new one; old backups need the old".into());
+    }
+    let at_least = if is_count_exact { "" } else { "at least " };
+    lines.push(format!("records: {} kept, {at_least}{lost} lost", ledger.head.records));
+    if !is_count_exact {
+        lines.push("the newest records and keys may be lost: the last write was not found".into());
+    }
+    if let Some(records) = report.journal_records {
+        lines.push(format!("solo-mode records: {records} kept; lost ones cannot be counted"));
+    }
+    lines.push(format!("watermark keys: {} kept", ledger.keys));
+    let change = match unchanged == ledger.old_records {
+        true => format!("unchanged up to record {unchanged}"),
+        false => format!("changed after record {unchanged}, so later heads no longer verify"),
+    };
+    lines.push(format!("hash chain: {change}\nhead: {}", ledger.head.hash));
+    lines.push(format!("{node} is the only member of cluster {cluster}; start it as before"));
+    if lost > 0 || !is_count_exact || !ledger.lost_keys.is_empty() {
+        lines.push("then add what is missing from your newest backup: stegcluster restore".into());
+    }
+    lines.join("\n") + "\n"
 }
 
 fn describe(dir: &Path, survivor: &SurvivingNode) -> String {

@@ -23,6 +23,7 @@ mod copies;
 #[cfg_attr(sim, path = "datadir/files_sim.rs")]
 mod files;
 mod quarantine;
+mod salvage;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -56,6 +57,7 @@ const LOST_AND_FOUND: &str = "lost+found";
 
 pub use copies::{copy, default_copy_path, old_copies};
 pub use quarantine::QuarantinedDir;
+pub use salvage::CorruptDir;
 
 /// The JSON field that contains the checksum.
 const CRC: &str = "crc32";
@@ -76,6 +78,12 @@ pub enum DataDirError {
         path.display()
     )]
     Foreign { path: PathBuf },
+    #[error(
+        "data directory {path} has lost its {IDENTITY_FILE}; if other nodes have a quorum, start \
+         with an empty directory, or else run stegcluster recover --data-dir {path} \
+         --accept-corruption", path = path.display()
+    )]
+    NoIdentity { path: PathBuf },
     #[error(
         "data directory {} has format {found}, and stegcluster {} supports up to {FORMAT}; nothing \
          was changed. Run a version that supports format {found}. To downgrade, take a backup with \
@@ -148,20 +156,6 @@ impl DataDir {
     /// The directory is locked, corrupt, unwritable or full, has another format, or belongs to
     /// another node or application.
     pub fn open(path: &Path, node: &NodeName) -> Result<Self> {
-        let this = Self::open_allow_corrupt(path, node)?;
-        match this.marker() {
-            Some(marker) if !marker.has_rejoined(&this.identity()) => {
-                Err(DataDirError::Corrupt { path: path.to_owned(), cause: marker.cause })
-            }
-            _ => Ok(this),
-        }
-    }
-
-    /// Like [`Self::open`], but also opens a directory that is marked as corrupt.
-    ///
-    /// # Errors
-    /// Same as [`Self::open`], except that a corruption marker is ignored.
-    pub fn open_allow_corrupt(path: &Path, node: &NodeName) -> Result<Self> {
         let lock = files::open_dir(path)?;
         let identity = match load_value(&path.join(IDENTITY_FILE))? {
             Some(json) => parse_identity(path, json)?,
@@ -184,8 +178,13 @@ impl DataDir {
             let (owner, node) = (identity.node, node.clone());
             return Err(DataDirError::OtherNode { path: path.to_owned(), owner, node });
         }
-        let marker = Mutex::new(quarantine::load(path)?);
-        Ok(Self { path: path.to_owned(), _lock: lock, marker, identity: Mutex::new(identity) })
+        match quarantine::load(path)? {
+            Some(marker) if !marker.has_rejoined(&identity) => Err(corrupt(path, marker.cause)),
+            marker => {
+                let (marker, identity) = (Mutex::new(marker), Mutex::new(identity));
+                Ok(Self { path: path.to_owned(), _lock: lock, marker, identity })
+            }
+        }
     }
 
     fn marker(&self) -> Option<quarantine::CorruptionMarker> {

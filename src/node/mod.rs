@@ -9,6 +9,7 @@ mod rejoin;
 mod replica;
 pub mod restart;
 mod runtimes;
+pub mod salvage;
 mod security;
 pub mod signals;
 mod solo;

@@ -1,5 +1,5 @@
 //! Turns one stopped node into a new cluster, after a permanent loss of quorum.
-//! Begin with [`SurvivingNode`], or with [`repair`] for a corrupt data directory.
+//! Begin with [`SurvivingNode`]. For a corrupt data directory, see [`super::salvage`].
 //!
 //! The node gets a new cluster UUID. If lost nodes come back, they belong to another cluster: they
 //! cannot vote in the new one, and get no messages from it.
@@ -9,16 +9,16 @@
 //! harm. Running the recovery again completes it.
 
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::NodeError;
 use crate::consensus::bootstrap;
-use crate::consensus::ledger::apply::rebuild_chain;
 use crate::consensus::raft::recover::{RaftSummary, inspect, rewrite};
 use crate::consensus::view::Member;
-use crate::host::datadir::{self, DataDir, DataDirError, Identity, copy};
+use crate::host::datadir::{self, DataDir, Identity, copy};
 use crate::host::store::{Durability, Store, StoreError};
-use crate::ident::{ClusterUuid, NodeName};
+use crate::ident::ClusterUuid;
 
 /// The locked data directory of a stopped node, and its contents.
 pub struct SurvivingNode {
@@ -45,17 +45,30 @@ pub enum RecoverError {
     NoCluster { node: String },
     #[error("the log of {node} does not list it as a member: it was removed, or never joined")]
     NotMember { node: String },
-    #[error("{node} is already a single-node cluster; start it")]
+    #[error("{node} is already a single-node cluster; start it, or use --accept-corruption")]
     SingleNode { node: String },
     #[error(
         "{}: the data is beyond repair ({cause}); restore a backup into an empty directory",
         dir.display()
     )]
     Unrecoverable { dir: PathBuf, cause: StoreError },
-    #[error("the directory cannot be copied to {}: {cause}", to.display())]
+    #[error("the directory cannot be copied to {}: {cause}; see --backup", to.display())]
     Backup { to: PathBuf, cause: io::Error },
+    #[error("{} belongs to user {uid}; run this command with sudo -u '#{uid}'", dir.display())]
+    OtherUser { dir: PathBuf, uid: u32 },
+    #[error("{} is unreadable; give the node's name with --id", .0.display())]
+    UnknownName(PathBuf),
+    #[error("{0}; to keep the readable records, use --accept-corruption")]
+    Corrupt(String),
     #[error(transparent)]
-    Node(#[from] NodeError),
+    Node(NodeError),
+}
+
+impl<E: Into<NodeError>> From<E> for RecoverError {
+    fn from(error: E) -> Self {
+        let error = error.into();
+        error.corruption().map_or(Self::Node(error), Self::Corrupt)
+    }
 }
 
 impl SurvivingNode {
@@ -64,7 +77,13 @@ impl SurvivingNode {
     /// # Errors
     /// A node is using the directory, or there is nothing to recover in it.
     pub fn open(path: &Path) -> Result<Self, RecoverError> {
-        let (datadir, identity) = lock(path, DataDir::open)?;
+        check_owner(path)?;
+        let identity = DataDir::peek(path)?;
+        let identity = identity.ok_or_else(|| RecoverError::NotDataDir(path.to_owned()))?;
+        let datadir = DataDir::open(path, &identity.node)?;
+        if identity.cluster_uuid.is_none() {
+            return Err(RecoverError::NoCluster { node: identity.node.to_string() });
+        }
         let summary = open(&datadir.store(), OpenMode::Read).and_then(|store| inspect(&*store));
         let summary = summary.map_err(|cause| store_error(&datadir, cause))?;
         let survivor = Self { datadir, identity, summary };
@@ -94,7 +113,7 @@ impl SurvivingNode {
         let me = Member { voter: true, ..self.me()?.clone() };
         copy(self.datadir.path(), backup)
             .map_err(|cause| RecoverError::Backup { to: backup.to_owned(), cause })?;
-        let cluster = bootstrap::force_new_cluster(&self.datadir, &me).map_err(NodeError::from)?;
+        let cluster = bootstrap::force_new_cluster(&self.datadir, &me)?;
         let failed = |cause| store_error(&self.datadir, cause);
         let opened = open(&self.datadir.store(), OpenMode::Write).map_err(failed)?;
         let batch = rewrite(&*opened, &me).map_err(failed)?;
@@ -104,67 +123,39 @@ impl SurvivingNode {
     }
 }
 
-/// Copies a corrupt data directory to `backup`, then repairs it, keeping all readable data. The
-/// node becomes a new single-node cluster, because it may have lost votes and entries.
-///
-/// # Errors
-/// The disk failed, or the data is beyond repair.
-pub fn repair(path: &Path, backup: &Path) -> Result<RecoveryReport, RecoverError> {
-    let (datadir, identity) = lock(path, DataDir::open_allow_corrupt)?;
-    let node = identity.node.to_string();
-    copy(path, backup).map_err(|cause| RecoverError::Backup { to: backup.to_owned(), cause })?;
-    let unrecoverable = |cause| RecoverError::Unrecoverable { dir: path.to_owned(), cause };
-    let store = open(&datadir.store(), OpenMode::Repair).map_err(unrecoverable)?;
-    let summary = inspect(&*store).map_err(unrecoverable)?;
-    let me = summary.members.iter().find(|member| Some(member.raft_id) == identity.raft_id);
-    let me = Member { voter: true, ..me.ok_or(RecoverError::NotMember { node })?.clone() };
-    let cluster = bootstrap::force_new_cluster(&datadir, &me).map_err(NodeError::from)?;
-    let write = |batch| store.write(batch, Durability::Synced);
-    rebuild_chain(&*store).and_then(write).map_err(unrecoverable)?;
-    rewrite(&*store, &me).and_then(write).map_err(unrecoverable)?;
-    datadir.clear_marker().map_err(NodeError::from)?;
-    let summary = inspect(&*store).map_err(unrecoverable)?;
-    Ok(RecoveryReport { cluster, backup: backup.to_owned(), summary })
-}
-
-/// Locks the data directory of a stopped node that belongs to a cluster.
-fn lock(
-    path: &Path,
-    open: fn(&Path, &NodeName) -> Result<DataDir, DataDirError>,
-) -> Result<(DataDir, Identity), RecoverError> {
-    let identity = DataDir::peek(path).map_err(NodeError::from)?;
-    let identity = identity.ok_or_else(|| RecoverError::NotDataDir(path.to_owned()))?;
-    let datadir = open(path, &identity.node).map_err(NodeError::from)?;
-    match identity.cluster_uuid {
-        Some(_) => Ok((datadir, identity)),
-        None => Err(RecoverError::NoCluster { node: identity.node.to_string() }),
+/// Fails if `path` belongs to another user, whose node could not read the files that we write.
+pub(super) fn check_owner(path: &Path) -> Result<(), RecoverError> {
+    match path.join(datadir::STORE_DIR).metadata().map(|metadata| metadata.uid()) {
+        Ok(uid) if uid != rustix::process::geteuid().as_raw() => {
+            Err(RecoverError::OtherUser { dir: path.to_owned(), uid })
+        }
+        _ => Ok(()),
     }
 }
 
 #[derive(Debug, Clone, Copy)]
-enum OpenMode {
+pub(super) enum OpenMode {
     Read,
     Write,
-    /// Opens a corrupt database and keeps what can be read.
-    Repair,
+    Create,
 }
 
 #[cfg(not(sim))]
-fn open(dir: &Path, mode: OpenMode) -> Result<Box<dyn Store>, StoreError> {
+pub(super) fn open(dir: &Path, mode: OpenMode) -> Result<Box<dyn Store>, StoreError> {
     use crate::host::store::{Disk, RequiredFiles, RocksStore, WatchedStore};
     let store = match mode {
         OpenMode::Read => RocksStore::open_read_only(dir)?,
         OpenMode::Write => {
             RocksStore::open_requiring(dir, RequiredFiles { store: true, seq_file: false })?
         }
-        OpenMode::Repair => RocksStore::repair(dir)?,
+        OpenMode::Create => RocksStore::open(dir)?,
     };
     Ok(Box::new(WatchedStore::new(store, Disk::default())))
 }
 
 /// Unused in simulations: simulated disks do not outlive their simulation.
 #[cfg(sim)]
-fn open(_dir: &Path, _mode: OpenMode) -> Result<Box<dyn Store>, StoreError> {
+pub(super) fn open(_dir: &Path, _mode: OpenMode) -> Result<Box<dyn Store>, StoreError> {
     Ok(Box::new(crate::host::store::MemoryStore::default()))
 }
 

@@ -17,13 +17,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::NodeError;
 use super::runtimes::Runtimes;
+use super::salvage::carve_journal;
 use super::security::NodeCredentials;
 use crate::clock;
 use crate::config::ServeConfig;
 use crate::consensus::bootstrap::{self, BootstrapError, JoinGrant, JoinRequest};
 use crate::consensus::peer::envelope::LocalPeer;
 use crate::consensus::peer::link::LinkPool;
-use crate::host::datadir::{Identity, QuarantinedDir};
+use crate::consensus::solo;
+use crate::host::datadir::{Identity, QuarantinedDir, STORE_DIR};
 use crate::host::net::faults::FaultGate;
 use crate::host::store::{Store, StoreError};
 use crate::ident::{FORMAT_OLDEST, InstanceUuid};
@@ -138,37 +140,21 @@ fn request_identity(
 ///
 /// # Errors
 /// The disk is full, or `store` could not be written. Try again at the next start.
-#[cfg(not(sim))]
 pub fn salvage_journal(salvage_dir: &Path, store: &dyn Store) -> Result<(), StoreError> {
-    use crate::consensus::solo::salvage;
-    use crate::host::datadir::STORE_DIR;
-    use crate::host::store::{Disk, RocksStore, WatchedStore};
-
-    let dir = salvage_dir.join(STORE_DIR);
-    let opened = RocksStore::open_for_salvage(&dir).or_else(|_| RocksStore::repair(&dir));
-    let (records, read) = match opened {
-        Ok(source) => salvage(&WatchedStore::new(source, Disk::default()), store)?,
-        Err(full @ StoreError::Full(_)) => return Err(full),
+    let (records, read) = match carve_journal(&salvage_dir.join(STORE_DIR)) {
+        Ok(journal) => solo::salvage(&journal, store)?,
         Err(error) => (0, Err(error)),
     };
     match read {
-        Ok(()) if records == 0 => {}
         Ok(()) => tracing::warn!(
             records, dir = %salvage_dir.display(),
-            "salvaged solo-mode records from the corrupt data"
+            "salvaged the intact solo-mode records; any in a corrupt block are lost"
         ),
         Err(error) => tracing::error!(
             records, dir = %salvage_dir.display(), cause = %error,
             "solo-mode records may be lost: part of the corrupt data is unreadable"
         ),
     }
-    Ok(())
-}
-
-/// Does nothing: simulated disks are never corrupt.
-#[cfg(sim)]
-#[allow(clippy::unnecessary_wraps, reason = "as with real disks")]
-pub fn salvage_journal(_salvage_dir: &Path, _store: &dyn Store) -> Result<(), StoreError> {
     Ok(())
 }
 

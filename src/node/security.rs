@@ -8,6 +8,7 @@ use super::NodeError;
 use crate::auth::tls::ReloadOutcome;
 use crate::auth::{ClusterSecret, CredentialError, Keyring, PeerAuth, SecretText, Tls};
 use crate::config::ServeConfig;
+use crate::consensus::bootstrap::stored_secret;
 use crate::host::datadir::SECRET_FILE;
 use crate::host::rt::RaftRt;
 use crate::observe::metrics::Metrics;
@@ -22,10 +23,13 @@ const POLLS_PER_REMINDER: u32 = 43_200;
 fn generated_secret(config: &ServeConfig) -> Result<Keyring, CredentialError> {
     let file = config.data_dir.join(SECRET_FILE);
     let keyring = Keyring::default();
-    if file.exists() {
-        let secret = SecretText::read(&file)?;
+    let secret = match stored_secret(&config.data_dir) {
+        None if file.exists() => Some(SecretText::read(&file)?),
+        secret => secret.filter(|_| file.exists() || config.security.tls.is_none()),
+    };
+    if let Some(secret) = secret {
         if let Err(cause) = secret.repair(&file) {
-            tracing::warn!(%cause, "one of the two copies in {} is corrupt", file.display());
+            tracing::warn!(%cause, "{} is corrupt, and cannot be repaired", file.display());
         }
         keyring.set(&secret);
     }

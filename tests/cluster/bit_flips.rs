@@ -21,12 +21,12 @@ const FLIPS: u64 = 60;
 /// Flips in the three-node test.
 const ROUNDS: usize = 12;
 
-fn env_or(variable: &str, default: u64) -> u64 {
+pub fn env_or(variable: &str, default: u64) -> u64 {
     let value = std::env::var(variable).ok().and_then(|number| number.parse().ok());
     value.unwrap_or(default)
 }
 
-fn seed() -> u64 {
+pub fn seed() -> u64 {
     env_or("STEGCLUSTER_FLIP_SEED", u64::from(std::process::id()))
 }
 
@@ -37,7 +37,7 @@ fn temp_dir() -> tempfile::TempDir {
     memory.unwrap_or_else(|| tempfile::tempdir().unwrap())
 }
 
-fn files_by_kind(dir: &Path) -> BTreeMap<String, Vec<PathBuf>> {
+pub fn files_by_kind(dir: &Path) -> BTreeMap<String, Vec<PathBuf>> {
     let mut kinds: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
     let entries = fs::read_dir(dir).into_iter().chain(fs::read_dir(dir.join("store")));
     for path in entries.flatten().flatten().map(|entry| entry.path()) {
@@ -56,7 +56,7 @@ fn files_by_kind(dir: &Path) -> BTreeMap<String, Vec<PathBuf>> {
     kinds
 }
 
-fn flip(path: &Path, rng: &mut SmallRng) -> String {
+pub fn flip(path: &Path, rng: &mut SmallRng) -> String {
     let mut bytes = fs::read(path).unwrap();
     let (at, bit) = (rng.random_range(0..bytes.len()), rng.random_range(0..8));
     bytes[at] ^= 1 << bit;

@@ -18,7 +18,7 @@ const EROFS: i32 = 30;
 
 /// Compiles the library once. Prints a warning and returns `None` if there is no C compiler.
 #[allow(clippy::print_stderr, reason = "reports a skipped test")]
-fn library() -> Option<&'static Path> {
+pub fn library() -> Option<&'static Path> {
     static LIBRARY: OnceLock<Option<PathBuf>> = OnceLock::new();
     let compile = || {
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/faulty_io.c");
@@ -417,6 +417,6 @@ fn single_node_rejects_corrupt_data_and_explains_recovery() {
     cluster.start(0);
     cluster.wait_healthy();
     let recovered = cluster.caught_up(0);
-    assert!(stdout.contains(&format!("{} records can be read", recovered.len())), "{stdout}");
+    assert!(stdout.contains(&format!("records: {} kept", recovered.len())), "{stdout}");
     assert!(recovered.len() >= 15, "only the last records may be lost: {recovered:?}");
 }

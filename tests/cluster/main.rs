@@ -36,6 +36,8 @@ mod partition;
 mod peer_auth;
 mod queries;
 mod replication;
+#[cfg(target_os = "linux")]
+mod salvage;
 mod secrets;
 mod signals;
 mod single_node;

@@ -52,6 +52,12 @@ pub fn stored_config(data_dir: &Path) -> Option<BootstrapConfig> {
     load_json::<PaxosState>(&data_dir.join(STATE_FILE)).ok()??.chosen
 }
 
+/// Returns the generated secret from its file, or else from the bootstrap config. Blocks on the disk.
+pub fn stored_secret(data_dir: &Path) -> Option<SecretText> {
+    let secret = SecretText::read(&data_dir.join(SECRET_FILE)).ok();
+    secret.or_else(|| Some(stored_config(data_dir)?.secret))
+}
+
 /// Makes the node of this data directory the only founder of a new cluster. The node must be
 /// stopped. The change is durable when this function returns.
 ///
@@ -67,9 +73,7 @@ pub fn force_new_cluster(datadir: &DataDir, member: &Member) -> Result<ClusterUu
         http_addr: member.http_addr.clone(),
         raft_addr: member.raft_addr.clone(),
     };
-    let secret = SecretText::read(&datadir.path().join(SECRET_FILE)).ok();
-    let secret = secret.or_else(|| Some(stored_config(datadir.path())?.secret));
-    let secret = secret.unwrap_or_else(SecretText::generate);
+    let secret = stored_secret(datadir.path()).unwrap_or_else(SecretText::generate);
     let chosen = Some(BootstrapConfig { cluster, founders: vec![founder], secret });
     datadir.save(STATE_FILE, &PaxosState { chosen, ..PaxosState::default() })?;
     identity.cluster_uuid = Some(cluster);

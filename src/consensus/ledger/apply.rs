@@ -2,16 +2,13 @@
 //! collects the changes in a batch, which the caller writes together with the applied log position.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 use serde::{Deserialize, Serialize};
 
 use super::chain::ChainHead;
 use super::{Command, Outcome, keys};
 use crate::auth::WatermarkKey;
-use crate::host::store::{
-    Batch, Column, Reader, StoreError, decode, encode, load, prefix_end, try_scan,
-};
+use crate::host::store::{Batch, Column, Reader, StoreError, encode, load, prefix_end};
 use crate::ident::{InstanceUuid, NodeName, RaftId, RecordId};
 use crate::record::{Record, Watermark};
 
@@ -61,7 +58,7 @@ pub struct RaftIdAssignment {
     pub name: NodeName,
 }
 
-const STATE_KEY: &[u8] = b"ledger/state";
+pub(super) const STATE_KEY: &[u8] = b"ledger/state";
 
 impl LedgerState {
     /// Loads the state, or returns the default for an empty store.
@@ -75,6 +72,13 @@ impl LedgerState {
     /// Adds the state to `batch`. Fails only if it cannot be serialized.
     pub fn save(&self, batch: &mut Batch) -> Result<(), StoreError> {
         batch.put_json(Column::Meta, STATE_KEY, "the ledger's state", self)
+    }
+
+    /// Adds a second copy of the state to `batch`, for [`super::salvage`]. Call this whenever the
+    /// watermark keys change. The copy is in another column, and therefore in another table.
+    pub(super) fn save_copy(&self, batch: &mut Batch) -> Result<(), StoreError> {
+        let key = keys::state_copy(self.generation);
+        batch.put_json(Column::Ledger, key, "the ledger's state", self)
     }
 }
 
@@ -98,6 +102,15 @@ impl<'a> Applier<'a> {
     /// # Errors
     /// The store failed. A rejected command is not an error: its [`Outcome`] reports that.
     pub fn apply(&mut self, command: Command) -> Result<Outcome, StoreError> {
+        let keys = self.state.watermark_keys.len();
+        let outcome = self.execute(command)?;
+        if self.state.watermark_keys.len() != keys {
+            self.state.save_copy(&mut self.batch)?;
+        }
+        Ok(outcome)
+    }
+
+    fn execute(&mut self, command: Command) -> Result<Outcome, StoreError> {
         match command {
             Command::Put { record } => self.put(record),
             Command::Assign { name, instance, min_id, exclusive } => {
@@ -202,27 +215,6 @@ pub(super) fn put_record(
         batch.put(Column::Ledger, index, Vec::new());
     }
     head
-}
-
-/// Returns a batch that rebuilds the hash chain of a corrupt ledger, in record id order. The old
-/// chain is invalid if records were lost.
-///
-/// # Errors
-/// The store failed, or a remaining record cannot be decoded.
-pub fn rebuild_chain(reader: &dyn Reader) -> Result<Batch, StoreError> {
-    let mut state = LedgerState::load(reader)?;
-    let mut batch = Batch::default();
-    let links = keys::links(state.generation);
-    batch.delete_range(Column::Ledger, links.clone(), range_end(&links));
-    state.head = ChainHead::default();
-    let records = keys::records(state.generation);
-    try_scan(reader, Column::Ledger, &records, &range_end(&records), &mut |_, json| {
-        let record = decode("a record", json)?;
-        state.head = put_record(&mut batch, state.generation, state.head, &record, json.to_vec());
-        Ok(ControlFlow::Continue(()))
-    })?;
-    state.save(&mut batch)?;
-    Ok(batch)
 }
 
 /// Returns the end of the range of keys that start with `prefix`.

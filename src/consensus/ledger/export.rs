@@ -163,6 +163,7 @@ impl StagedLedger {
         let (mut batch, state) = (Batch::default(), self.state);
         let previous = LedgerState::load(reader)?.generation;
         state.save(&mut batch)?;
+        state.save_copy(&mut batch)?;
         delete_generations(&mut batch, previous, previous + 1);
         Ok(batch)
     }

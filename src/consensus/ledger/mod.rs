@@ -9,6 +9,7 @@ mod command;
 pub mod export;
 pub(crate) mod listing;
 pub mod query;
+pub mod salvage;
 
 pub use self::command::{Command, Outcome};
 
@@ -37,6 +38,11 @@ pub(crate) mod keys {
     /// Returns the prefix of all keys of one ledger copy: `generation` as four big-endian bytes.
     pub fn generation(generation: u32) -> Vec<u8> {
         generation.to_be_bytes().to_vec()
+    }
+
+    /// Returns the key of the second copy of the ledger's state.
+    pub fn state_copy(generation: u32) -> Vec<u8> {
+        [self::generation(generation).as_slice(), b"S"].concat()
     }
 
     /// Returns the common prefix of all record keys.

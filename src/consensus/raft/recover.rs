@@ -9,16 +9,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::entry::RaftEntry;
+use openraft::vote::RaftLeaderId as _;
 use openraft::{EntryPayload, Membership};
 
 use super::log_store::{COMMITTED_KEY, PURGED_KEY, VOTE_KEY, key, read_range};
 use super::members::to_node;
-use super::state_machine::AppliedState;
+use super::state_machine::{AppliedState, POSITION_KEY};
 use super::types::{Entry, LogId, StoredMembership, Vote, position};
 use super::view::members_of;
+use crate::consensus::ledger::Command;
 use crate::consensus::ledger::apply::{Applier, LedgerState};
 use crate::consensus::view::Member;
-use crate::host::store::{Batch, Column, Reader, StoreError, load};
+use crate::host::store::{Batch, CarvedEntry, Column, Reader, StoreError, load};
 use crate::ident::{LogPosition, RaftId, Term};
 
 /// The Raft state on a node's disk.
@@ -115,7 +117,7 @@ pub fn rewrite(reader: &dyn Reader, me: &Member) -> Result<Batch, StoreError> {
 }
 
 /// Returns the changes that replace `members` with `me`, and leave an empty log after `last`.
-pub(super) fn sole_member(
+fn sole_member(
     mut state: LedgerState,
     members: &[Member],
     me: &Member,
@@ -144,12 +146,58 @@ pub(super) fn sole_member(
     Ok(batch)
 }
 
+/// Collects the newest membership from the carved entries of a corrupt store.
+#[derive(Debug, Default)]
+pub struct RaftSalvage {
+    membership: StoredMembership,
+}
+
+impl RaftSalvage {
+    /// Adds an entry. Returns its index and command if it is a log entry with a command.
+    pub fn add_entry(&mut self, entry: CarvedEntry<'_>) -> Option<(u64, Command)> {
+        let found = match (entry.column, entry.key) {
+            (Column::Meta, POSITION_KEY) => {
+                serde_json::from_slice::<AppliedState>(entry.value).ok()?.membership
+            }
+            (Column::Log, _) => {
+                let Entry { log_id, payload } = serde_json::from_slice(entry.value).ok()?;
+                match payload {
+                    EntryPayload::Blank => return None,
+                    EntryPayload::Normal(command) => return Some((log_id.index(), command)),
+                    EntryPayload::Membership(found) => StoredMembership::new(Some(log_id), found),
+                }
+            }
+            _ => return None,
+        };
+        if found.log_id() > self.membership.log_id() {
+            self.membership = found;
+        }
+        None
+    }
+
+    /// Returns the members of the old cluster. Empty if no membership survived.
+    pub fn members(&self) -> Vec<Member> {
+        members_of(self.membership.membership())
+    }
+
+    /// Returns the Raft state for a new store that has only a ledger, with `me` as the only member.
+    /// Terms start again, so the node needs a new cluster id.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub fn rebuild(&self, reader: &dyn Reader, me: &Member) -> Result<Batch, StoreError> {
+        let vote = Vote::new(1, me.raft_id.0);
+        // The log starts as purged, so that a new member receives the ledger as a snapshot.
+        let last = LogId::new(vote.leader_id.to_committed(), 1);
+        let mut batch = sole_member(LedgerState::load(reader)?, &self.members(), me, last)?;
+        batch.put_json(Column::Meta, VOTE_KEY, "the vote", &vote)?;
+        Ok(batch)
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use openraft::vote::RaftLeaderId as _;
-
     use super::*;
-    use crate::consensus::ledger::Command;
     use crate::consensus::ledger::apply::tests::record;
     use crate::consensus::ledger::query::Ledger;
     use crate::host::store::{Durability, MemoryStore, Store};

@@ -23,7 +23,7 @@ use crate::host::rt::RaftRt;
 use crate::host::store::{Batch, Column, Durability, Reader, Store, StoreError, load};
 use crate::observe::metrics::Metrics;
 
-const POSITION_KEY: &[u8] = b"raft/applied";
+pub(super) const POSITION_KEY: &[u8] = b"raft/applied";
 
 /// The maximum number of commands that are applied in one batch.
 const APPLY_MAX: usize = 1024;

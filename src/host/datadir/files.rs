@@ -5,7 +5,9 @@ use std::io::{self, Seek as _, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
-use super::{DataDirError, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND, SECRET_FILE, io_error};
+use super::{
+    DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND, SECRET_FILE, io_error,
+};
 use crate::clock;
 use crate::host::rt::sleep_blocking;
 
@@ -33,6 +35,9 @@ fn reject_foreign(path: &Path) -> Result<(), DataDirError> {
     if path.join(IDENTITY_FILE).exists() {
         return Ok(());
     }
+    if path.join(DURABLE_SEQ_FILE).exists() {
+        return Err(DataDirError::NoIdentity { path: path.to_owned() });
+    }
     for entry in fs::read_dir(path).map_err(io_error("read data directory", path))? {
         let entry = entry.map_err(io_error("read data directory", path))?;
         let name = entry.file_name();
@@ -48,7 +53,7 @@ fn reject_foreign(path: &Path) -> Result<(), DataDirError> {
 
 /// Locks `dir`, waiting up to [`LOCK_TIMEOUT`]. Writes the process id into the lock file, so that
 /// other processes can report who holds the lock.
-fn lock(dir: &Path) -> Result<Lock, DataDirError> {
+pub fn lock(dir: &Path) -> Result<Lock, DataDirError> {
     let path = dir.join(LOCK_FILE);
     let mut file = OpenOptions::new()
         .read(true)

@@ -15,6 +15,8 @@ pub fn open_dir(path: &Path) -> Result<Lock, DataDirError> {
     Ok(Lock)
 }
 
+pub use open_dir as lock;
+
 pub fn lock_holder(_dir: &Path) -> Option<String> {
     None
 }

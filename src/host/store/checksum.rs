@@ -33,17 +33,17 @@ pub fn add_checksum(column: Column, key: &[u8], value: &[u8]) -> Vec<u8> {
 /// # Errors
 /// The stored value has changed, or has no checksum.
 pub fn verify<'a>(column: Column, key: &[u8], stored: &'a [u8]) -> Result<&'a [u8]> {
-    let Some((&MAGIC, rest)) = stored.split_first() else {
-        return Err(StoreError::corrupt("a value", "its checksum is missing"));
-    };
-    match rest.split_first_chunk() {
-        Some((crc, value)) if *crc == checksum(column, key, value) => Ok(value),
-        _ => {
-            let key = key.escape_ascii();
-            let cause = format!("checksum mismatch in column {}, key {key}", column.name());
-            Err(StoreError::corrupt("a value", cause))
-        }
-    }
+    intact_value(column, key, stored).ok_or_else(|| {
+        let key = key.escape_ascii();
+        let cause = format!("checksum mismatch in column {}, key {key}", column.name());
+        StoreError::corrupt("a value", cause)
+    })
+}
+
+/// Like [`verify`], but without the cost of an error message.
+pub fn intact_value<'a>(column: Column, key: &[u8], stored: &'a [u8]) -> Option<&'a [u8]> {
+    let (crc, value) = stored.strip_prefix(&[MAGIC])?.split_first_chunk()?;
+    (*crc == checksum(column, key, value)).then_some(value)
 }
 
 #[cfg(test)]

@@ -3,15 +3,16 @@
 //! [`Store`] has two implementations: RocksDB for real nodes, and memory for tests and simulations.
 //! Both are independent of Raft and the ledger. Begin with the traits [`Reader`] and [`Store`].
 
+mod carve;
 mod checksum;
 mod disk;
-#[cfg(not(sim))]
+#[cfg_attr(sim, allow(dead_code, reason = "simulations do not open RocksDB"))]
 mod durable_seq;
 mod log_writer;
 mod memory;
 #[cfg(not(sim))]
 mod rocks;
-#[cfg(not(sim))]
+#[cfg_attr(sim, allow(dead_code, reason = "simulations do not open RocksDB"))]
 mod wal;
 
 use std::ops::ControlFlow;
@@ -19,6 +20,7 @@ use std::ops::ControlFlow;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use carve::{CarvedEntry, carve};
 pub use disk::{Disk, FreeSpace, WatchedStore};
 pub use log_writer::{LogWriter, WritePermit};
 pub use memory::MemoryStore;

@@ -116,7 +116,8 @@ impl RocksStore {
     /// Returns the number of the oldest write-ahead log file that the database still needs. `dir`
     /// may also contain older, obsolete ones.
     fn first_live_log(dir: &Path) -> Result<u64> {
-        let number = Self::open_for_salvage(dir)?.db.property_int_value(MIN_LOG_NUMBER_TO_KEEP)?;
+        let store = Self::read_only(dir, DBRecoveryMode::SkipAnyCorruptedRecord)?;
+        let number = store.db.property_int_value(MIN_LOG_NUMBER_TO_KEEP)?;
         Ok(number.unwrap_or(0))
     }
 
@@ -126,14 +127,6 @@ impl RocksStore {
     /// The store does not exist, is unreadable, or is corrupt.
     pub fn open_read_only(dir: &Path) -> Result<Self> {
         Self::read_only(dir, DBRecoveryMode::TolerateCorruptedTailRecords)
-    }
-
-    /// Like [`Self::open_read_only`], but for a corrupt store: skips unreadable records of its log.
-    ///
-    /// # Errors
-    /// The store does not exist, or is too corrupt to be opened.
-    pub fn open_for_salvage(dir: &Path) -> Result<Self> {
-        Self::read_only(dir, DBRecoveryMode::SkipAnyCorruptedRecord)
     }
 
     fn read_only(dir: &Path, mode: DBRecoveryMode) -> Result<Self> {
@@ -151,23 +144,6 @@ impl RocksStore {
                 Err(error) => return Err(error.into()),
             }
         }
-    }
-
-    /// Repairs a corrupt store, so that it opens again with everything that can still be read.
-    /// Replaces the sequence file, because writes may be missing.
-    ///
-    /// # Errors
-    /// The disk failed, or the store cannot be repaired.
-    pub fn repair(dir: &Path) -> Result<Self> {
-        wal::repair_types(dir)?;
-        let (options, columns) = Self::options(false, DBRecoveryMode::SkipAnyCorruptedRecord);
-        if DB::open_cf_descriptors(&options, dir, columns).is_err() {
-            DB::repair(&options, dir)?;
-        }
-        let (options, columns) = Self::options(false, DBRecoveryMode::TolerateCorruptedTailRecords);
-        let db = DB::open_cf_descriptors(&options, dir, columns)?;
-        let seq_file = SeqFile::open(&durable_seq::path_for(dir), db.latest_sequence_number())?;
-        Ok(Self { db, seq_file: Some(Mutex::new(seq_file)) })
     }
 
     fn options(
@@ -195,6 +171,7 @@ impl RocksStore {
             blocks.set_bloom_filter(10.0, false);
             options.set_block_based_table_factory(&blocks);
             options.set_write_buffer_size(WRITE_BUFFER_BYTES);
+            // `carve` needs uncompressed tables.
             options.set_compression_type(rocksdb::DBCompressionType::None);
             ColumnFamilyDescriptor::new(column.name(), options)
         });
@@ -393,16 +370,8 @@ mod tests {
             bytes[second + 6] ^= 4;
             fs::write(&path, bytes).unwrap();
 
-            let error = RocksStore::open_for_salvage(dir.path()).map(drop).unwrap_err();
+            let error = RocksStore::open_read_only(dir.path()).map(drop).unwrap_err();
             assert!(error.is_corruption(), "{error}");
-            let store = RocksStore::repair(dir.path()).unwrap();
-            let mut found = 0;
-            let visit = &mut |_: &[u8], _: &[u8]| {
-                found += 1;
-                ControlFlow::Continue(())
-            };
-            store.scan(Column::Log, &[], &[u8::MAX], visit).unwrap();
-            assert_eq!(found, 3, "{file}");
         }
     }
 

@@ -32,7 +32,7 @@ use super::durable_seq::{DurableSeq, manifest};
 use super::{Result, StoreError};
 
 /// The file that preserves the bytes last truncated from the log, for inspection.
-const TORN_FILE: &str = "cut-off.torn";
+pub const TORN_FILE: &str = "cut-off.torn";
 /// An all-zero sector is treated as unwritten, since records are mostly text.
 const SECTOR_BYTES: usize = 512;
 const BLOCK_BYTES: usize = 32 * 1024;
@@ -64,7 +64,7 @@ pub fn recover(
     let failed = |error| StoreError::Io(format!("{}: {error}", dir.display()));
     let after_power_cut = durable.is_none_or(DurableSeq::may_be_stale);
     check_manifest(dir, durable)?;
-    let mut logs = logs(dir).map_err(failed)?;
+    let mut logs = numbered_files(dir, "log").map_err(failed)?;
     if after_power_cut && logs.len() > 1 {
         // Skip obsolete logs. RocksDB may have deleted some of them, leaving harmless gaps in the
         // sequence numbers.
@@ -118,50 +118,52 @@ pub fn recover(
 /// follows normal ones.
 ///
 /// # Errors
-/// Such a fragment exists. [`repair_types`] fixes it.
+/// Such a fragment exists.
 pub fn check_types(dir: &Path) -> Result<()> {
-    match recycled_fragments(dir)?.first() {
-        Some((file, at)) => Err(corrupt(file, format!("invalid record type at byte {at}"))),
-        None => Ok(()),
-    }
-}
-
-/// Resets the fragment types that [`check_types`] rejects, which usually result from a bit flip. If
-/// the new type is wrong too, the checksum fails and RocksDB skips the record.
-///
-/// # Errors
-/// The disk failed.
-pub fn repair_types(dir: &Path) -> Result<()> {
-    for (path, at) in recycled_fragments(dir)? {
-        let repair = || {
-            let mut bytes = fs::read(&path)?;
-            bytes[at] &= FULL | FIRST;
-            fs::write(&path, bytes)
-        };
-        repair().map_err(|error| StoreError::Io(format!("{}: {error}", path.display())))?;
+    let failed = |error| StoreError::Io(format!("{}: {error}", dir.display()));
+    let logs = numbered_files(dir, "log").map_err(failed)?.into_iter().map(|(_, log)| log);
+    for path in logs.chain(manifest(dir).map(|(name, _)| dir.join(name))) {
+        // A running node may have deleted the file.
+        let Ok(bytes) = fs::read(&path) else { continue };
+        if fragments(&bytes).any(|(kind, _)| RECYCLED.contains(&kind)) {
+            return Err(corrupt(&path, "a record has an invalid type".to_owned()));
+        }
     }
     Ok(())
 }
 
-/// Returns the file and byte offset of each fragment type field whose value is in [`RECYCLED`].
-fn recycled_fragments(dir: &Path) -> Result<Vec<(PathBuf, usize)>> {
-    let failed = |error| StoreError::Io(format!("{}: {error}", dir.display()));
-    let logs = logs(dir).map_err(failed)?.into_iter().map(|(_, log)| log);
-    let mut found = Vec::new();
-    for path in logs.chain(manifest(dir).map(|(name, _)| dir.join(name))) {
-        // A running node may have deleted the file.
-        let Ok(bytes) = fs::read(&path) else { continue };
-        for (number, block) in bytes.chunks(BLOCK_BYTES).enumerate() {
-            let mut at = 0;
-            while let Some(header) = block.get(at..at + HEADER_BYTES) {
-                if RECYCLED.contains(&header[TYPE_OFFSET]) {
-                    found.push((path.clone(), number * BLOCK_BYTES + at + TYPE_OFFSET));
-                }
-                at += HEADER_BYTES + usize::from(u16::from_le_bytes([header[4], header[5]]));
-            }
+/// Returns the type and data of each fragment, without validation. Truncated data is `None`.
+fn fragments(log: &[u8]) -> impl Iterator<Item = (u8, Option<&[u8]>)> {
+    log.chunks(BLOCK_BYTES).flat_map(|mut block| {
+        std::iter::from_fn(move || {
+            let (header, rest) = block.split_first_chunk::<HEADER_BYTES>()?;
+            let length = usize::from(u16::from_le_bytes([header[4], header[5]]));
+            block = rest.get(length..).unwrap_or_default();
+            Some((header[TYPE_OFFSET], rest.get(..length)))
+        })
+    })
+}
+
+/// Returns the sequence number of the last complete write in a possibly corrupt log, or 0.
+pub fn last_sequence(log: &[u8]) -> u64 {
+    let (mut range, mut last) = (None, 0);
+    for (kind, data) in fragments(log) {
+        // No write ends with so many zeros, but a lost sector does.
+        let Some(data) = data.filter(|data| !data.ends_with(&[0; 16])) else { continue };
+        if matches!(kind, FULL | FIRST) {
+            range = data.get(..BATCH_HEADER_BYTES).and_then(sequence_range);
+        }
+        if let (FULL | LAST, Some((_, next))) = (kind, range) {
+            last = next.saturating_sub(1);
         }
     }
-    Ok(found)
+    last
+}
+
+/// Removes the header at the start of each block, which makes the data of every record contiguous.
+pub fn join_fragments(log: &[u8]) -> Vec<u8> {
+    let blocks = log.chunks(BLOCK_BYTES).filter_map(|block| block.get(HEADER_BYTES..));
+    blocks.collect::<Vec<_>>().concat()
 }
 
 fn corrupt(log: &Path, cause: String) -> StoreError {
@@ -268,9 +270,9 @@ fn sequence_range(batch_header: &[u8]) -> Option<(u64, u64)> {
     Some((first, first.wrapping_add(u64::from(count))))
 }
 
-/// Returns the logs with their numbers, oldest first.
-fn logs(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
-    let mut logs: Vec<(u64, PathBuf)> = Vec::new();
+/// Returns the files named `NUMBER.extension` with their numbers, oldest first.
+pub fn numbered_files(dir: &Path, extension: &str) -> io::Result<Vec<(u64, PathBuf)>> {
+    let mut files: Vec<(u64, PathBuf)> = Vec::new();
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -278,12 +280,12 @@ fn logs(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     for entry in entries {
         let path = entry?.path();
         let number = path.file_stem().and_then(|stem| stem.to_str()?.parse::<u64>().ok());
-        if path.extension().is_some_and(|extension| extension == "log") {
-            logs.extend(number.map(|number| (number, path)));
+        if path.extension().is_some_and(|found| found == extension) {
+            files.extend(number.map(|number| (number, path)));
         }
     }
-    logs.sort();
-    Ok(logs)
+    files.sort();
+    Ok(files)
 }
 
 #[cfg(test)]

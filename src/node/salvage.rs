@@ -1,0 +1,180 @@
+//! Builds a new store from everything that is intact in a corrupt data directory. Begin with
+//! [`salvage`].
+//!
+//! The node becomes a new single-node cluster, because it may have lost votes and entries.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::NodeError;
+use super::recover::{OpenMode, RecoverError, check_owner, open};
+use crate::auth::SecretText;
+use crate::clock;
+use crate::consensus::bootstrap::{self, Founder};
+use crate::consensus::ledger::export::export;
+use crate::consensus::ledger::query::Ledger;
+use crate::consensus::ledger::salvage::{LedgerReport, LedgerSalvage, ledger_record};
+use crate::consensus::raft::recover::{RaftSalvage, inspect};
+use crate::consensus::solo;
+use crate::consensus::view::Member;
+use crate::host::datadir::{
+    self, CorruptDir, DURABLE_SEQ_FILE, DataDir, IDENTITY_FILE, Identity, SECRET_FILE, STORE_DIR,
+};
+use crate::host::store::{Batch, Column, Disk, Durability, MemoryStore, Store, StoreError, carve};
+use crate::ident::{ClusterUuid, InstanceUuid, NodeName, RaftId};
+use crate::record::Record;
+
+/// The result of [`salvage`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SalvageReport {
+    pub node: NodeName,
+    pub cluster: ClusterUuid,
+    pub ledger: LedgerReport,
+    /// False if the newest writes may be lost without a trace.
+    pub has_last_write: bool,
+    /// The number of salvaged solo-mode records. `None` if the node had no peers and no journal.
+    pub journal_records: Option<u64>,
+    /// True if all copies of the generated cluster secret were corrupt, and a new one was saved.
+    pub lost_secret: bool,
+}
+
+/// Copies the data directory to `backup`, replaces its store, and verifies the result. `name` is
+/// used only if the identity file is lost.
+///
+/// # Errors
+/// The directory is in use, the disk failed, or no part of the ledger is readable.
+pub fn salvage(
+    path: &Path,
+    backup: &Path,
+    name: Option<&NodeName>,
+) -> Result<SalvageReport, RecoverError> {
+    if ![IDENTITY_FILE, DURABLE_SEQ_FILE].iter().any(|file| path.join(file).exists()) {
+        return Err(RecoverError::NotDataDir(path.to_owned()));
+    }
+    check_owner(path)?;
+    let dir = CorruptDir::open(path)?;
+    if let Some(Identity { node, cluster_uuid: None, .. }) = &dir.identity {
+        return Err(RecoverError::NoCluster { node: node.to_string() });
+    }
+    let failed = |cause: StoreError| match cause.is_corruption() {
+        true => RecoverError::Unrecoverable { dir: path.to_owned(), cause },
+        false => NodeError::Store { dir: path.to_owned(), cause }.into(),
+    };
+    datadir::copy(path, backup)
+        .map_err(|cause| RecoverError::Backup { to: backup.to_owned(), cause })?;
+
+    // Read the copy, in which unreadable sectors are zeros.
+    let old_store = backup.join(STORE_DIR);
+    let spool = tempfile::tempfile_in(path).map_err(|error| StoreError::Io(error.to_string()));
+    let mut ledger = LedgerSalvage::new(spool.map_err(failed)?);
+    let mut raft = RaftSalvage::default();
+    let carved = carve(&old_store, &mut |entry| match raft.add_entry(entry) {
+        Some((index, command)) => ledger.add_command(index, command),
+        None => ledger.add_entry(entry),
+    });
+    let has_last_write = carved.map_err(failed)?;
+    let me = identify(path, dir.identity.as_ref(), name, raft.members())?;
+
+    let new_store = dir.create_new_store()?;
+    let build = || {
+        let store = open(&new_store, OpenMode::Create)?;
+        let ledger = ledger.rebuild(&*store)?;
+        store.write(raft.rebuild(&*store, &me)?, Durability::Synced)?;
+        let (journal_records, _) = solo::salvage(&carve_journal(&old_store)?, &*store)?;
+        Ok((ledger, journal_records, Ledger::new(store.into()).version()?))
+    };
+    let (ledger, journal_records, format) = build().map_err(failed)?;
+
+    let identity = dir.identity.clone().unwrap_or_else(|| Identity {
+        format,
+        node: me.name.clone(),
+        instance: InstanceUuid(clock::uuid_v4()),
+        cluster_uuid: None,
+        raft_id: Some(me.raft_id),
+    });
+    let datadir = dir.into_data_dir(identity);
+    let lost_secret = repair_secret(&datadir)?;
+    // Change the cluster id first, so that the new store never runs in the old cluster.
+    let cluster = bootstrap::force_new_cluster(&datadir, &me)?;
+    datadir.install_new_store()?;
+    drop(datadir);
+
+    // Open the directory as a starting node does, and verify every record.
+    let datadir = DataDir::open(path, &me.name)?;
+    let store = super::open_store(&datadir, Disk::default())?;
+    inspect(&*store).and_then(|_| export(&*store, &mut |_| true)).map_err(failed)?;
+    let journal_records = Some(journal_records).filter(|it| *it > 0 || raft.members().len() > 1);
+    let node = me.name;
+    Ok(SalvageReport { node, cluster, ledger, has_last_write, journal_records, lost_secret })
+}
+
+/// Returns this node as a voter. Each of the sources may be lost.
+fn identify(
+    path: &Path,
+    identity: Option<&Identity>,
+    name: Option<&NodeName>,
+    mut members: Vec<Member>,
+) -> Result<Member, RecoverError> {
+    if let (true, Some(config)) = (members.is_empty(), bootstrap::stored_config(path)) {
+        members.extend(config.founders.iter().map(Founder::to_member));
+    }
+    let only = members.first().filter(|_| members.len() == 1).map(|only| &only.name);
+    let name = identity.map(|identity| &identity.node).or(name).or(only);
+    let name = name.ok_or_else(|| RecoverError::UnknownName(path.join(IDENTITY_FILE)))?;
+    let old = members.iter().rfind(|member| member.name == *name);
+    let raft_id = identity.and_then(|identity| identity.raft_id).or(old.map(|old| old.raft_id));
+    // A node with peers corrects its addresses when it starts.
+    let (http_addr, raft_addr) =
+        old.map(|old| (old.http_addr.clone(), old.raft_addr.clone())).unwrap_or_default();
+    let raft_id = raft_id.unwrap_or(RaftId(1));
+    Ok(Member { raft_id, name: name.clone(), http_addr, raft_addr, voter: true })
+}
+
+/// Rewrites the generated secret from any intact copy. Returns true if there is none.
+fn repair_secret(datadir: &DataDir) -> Result<bool, RecoverError> {
+    let file = datadir.path().join(SECRET_FILE);
+    // The operator may have configured a secret. If not, the starting node restores the file.
+    if !file.exists() {
+        return Ok(false);
+    }
+    let secret = bootstrap::stored_secret(datadir.path());
+    let is_lost = secret.is_none();
+    datadir.save_secret(&secret.unwrap_or_else(SecretText::generate).to_file())?;
+    Ok(is_lost)
+}
+
+/// Returns the intact journal entries of the corrupt store in `dir`, without the drained records.
+pub(super) fn carve_journal(dir: &Path) -> Result<MemoryStore, StoreError> {
+    let mut entries = Vec::new();
+    carve(dir, &mut |entry| {
+        if entry.column == Column::Journal {
+            entries.push((entry.order, entry.key.to_vec(), entry.value.to_vec()));
+        }
+        Ok(())
+    })?;
+    entries.sort();
+    let (mut batch, mut records) = (Batch::default(), BTreeMap::new());
+    for (_, key, value) in entries {
+        match serde_json::from_slice::<Record>(&value) {
+            Ok(record) if record.test_run.is_some() => continue,
+            Ok(record) => drop(records.insert(record.id.clone(), (record.redacted(), key.clone()))),
+            Err(_) => {}
+        }
+        batch.put(Column::Journal, key, value);
+    }
+    // Carving also finds deleted entries. A record was drained if the ledger has it.
+    if !records.is_empty() {
+        carve(dir, &mut |entry| {
+            if let Some(applied) = ledger_record(entry)
+                && let Some((record, key)) = records.get(&applied.id)
+                && *record == applied.redacted()
+            {
+                batch.delete(Column::Journal, key.clone());
+            }
+            Ok(())
+        })?;
+    }
+    let journal = MemoryStore::default();
+    journal.write(batch, Durability::Buffered)?;
+    Ok(journal)
+}

@@ -46,6 +46,9 @@ _stegcluster() {
             stegcluster,healthcheck)
                 cmd="stegcluster__subcmd__healthcheck"
                 ;;
+            stegcluster,keys)
+                cmd="stegcluster__subcmd__keys"
+                ;;
             stegcluster,kill-leader)
                 cmd="stegcluster__subcmd__kill__subcmd__leader"
                 ;;
@@ -91,6 +94,12 @@ _stegcluster() {
             stegcluster__subcmd__certs,show)
                 cmd="stegcluster__subcmd__certs__subcmd__show"
                 ;;
+            stegcluster__subcmd__keys,list)
+                cmd="stegcluster__subcmd__keys__subcmd__list"
+                ;;
+            stegcluster__subcmd__keys,rotate)
+                cmd="stegcluster__subcmd__keys__subcmd__rotate"
+                ;;
             stegcluster__subcmd__members,add)
                 cmd="stegcluster__subcmd__members__subcmd__add"
                 ;;
@@ -125,7 +134,7 @@ _stegcluster() {
 
     case "${cmd}" in
         stegcluster)
-            opts="-h -V --help --version serve status doctor healthcheck kill-leader members recover transfer-leader bench failover-drill embed extract capacity mark trace verify records backup restore certs analyze"
+            opts="-h -V --help --version serve status doctor healthcheck kill-leader members recover transfer-leader bench failover-drill embed extract capacity mark trace verify records keys backup restore certs analyze"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -667,6 +676,72 @@ _stegcluster() {
                 return 0
             fi
             case "${prev}" in
+                --token-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --ca)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        stegcluster__subcmd__keys)
+            opts="-h --help list rotate"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        stegcluster__subcmd__keys__subcmd__list)
+            opts="-h --servers --token-file --ca --json --stale --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --token-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --ca)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        stegcluster__subcmd__keys__subcmd__rotate)
+            opts="-h --servers --token-file --ca --json --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --token-file)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0

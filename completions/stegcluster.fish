@@ -43,6 +43,7 @@ complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "mark" -d 'W
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "trace" -d 'Trace a watermarked image to its recipient, even from a crop or a screenshot'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "verify" -d 'Verify the integrity of a backup'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "records" -d 'List, show or export the records in the ledger'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "keys" -d 'List or rotate the watermark keys'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "backup" -d 'Back up the ledger to a file'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "restore" -d 'Restore records from a backup into a running cluster'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "certs" -d 'Create a CA and issue TLS certificates'
@@ -304,6 +305,20 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -s f -l force -d 'Overwrite an existing file'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and not __fish_seen_subcommand_from list rotate" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and not __fish_seen_subcommand_from list rotate" -f -a "list" -d 'Show the id, creation time and state of each key'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and not __fish_seen_subcommand_from list rotate" -f -a "rotate" -d 'Retire the active key, and mark with a new one'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l servers -d 'Comma-separated seed nodes, as HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l json -d 'Print JSON instead of text'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -s h -l help -d 'Print help'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l servers -d 'Comma-separated seed nodes, as HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l json -d 'Print JSON instead of text'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup" -l servers -d 'Comma-separated seed nodes, as HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F

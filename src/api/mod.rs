@@ -5,6 +5,7 @@ pub mod analysis;
 pub mod cluster;
 pub mod codec;
 pub mod filter;
+pub mod keys;
 pub mod problem;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};

@@ -14,20 +14,22 @@ use zeroize::{Zeroize, Zeroizing};
 
 use super::ClusterSecret;
 use crate::clock;
-use crate::record::{Digest, KeyId};
+use crate::record::{Digest, KeyId, TIME_MS_MAX};
 
 const KEY_BYTES: usize = 32;
+/// The key, followed by its creation time as a big-endian `u64`.
+const STORED_BYTES: usize = KEY_BYTES + 8;
 const NONCE_BYTES: usize = 24;
 const KDF_LABEL: &[u8] = b"stegcluster backup mark key";
 
-/// A 32-byte key. Its holder can detect, remove and forge the cluster's watermarks.
+/// A 32-byte key with its creation time. Its holder can detect, remove and forge its watermarks.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct WatermarkKey([u8; KEY_BYTES]);
+pub struct WatermarkKey([u8; STORED_BYTES]);
 
 /// A string is not a valid watermark key.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
-#[error("a watermark key is {KEY_BYTES} bytes in base64")]
+#[error("a watermark key is {STORED_BYTES} bytes in base64")]
 pub struct WatermarkKeyError;
 
 impl fmt::Debug for WatermarkKey {
@@ -45,11 +47,17 @@ impl Drop for WatermarkKey {
 impl WatermarkKey {
     /// Generates a key with 244 random bits.
     pub fn generate() -> Self {
-        let mut key = [0; KEY_BYTES];
-        let (first, second) = key.split_at_mut(KEY_BYTES / 2);
-        first.copy_from_slice(clock::uuid_v4().as_bytes());
-        second.copy_from_slice(clock::uuid_v4().as_bytes());
-        Self(key)
+        let mut key = Self([0; STORED_BYTES]);
+        for half in key.0[..KEY_BYTES].chunks_exact_mut(KEY_BYTES / 2) {
+            half.copy_from_slice(clock::uuid_v4().as_bytes());
+        }
+        key.0[KEY_BYTES..].copy_from_slice(&clock::unix_ms().to_be_bytes());
+        key
+    }
+
+    /// Returns when the key was generated, in milliseconds since the Unix epoch.
+    pub fn created_ms(&self) -> u64 {
+        u64::from_be_bytes(*self.0.last_chunk().expect("the time comes last")).min(TIME_MS_MAX)
     }
 
     /// Returns the key's fingerprint, which may be published.
@@ -59,12 +67,12 @@ impl WatermarkKey {
 
     /// Returns the raw key.
     pub fn as_bytes(&self) -> &[u8; KEY_BYTES] {
-        &self.0
+        self.0.first_chunk().expect("the key comes first")
     }
 
     /// Encrypts the key with XChaCha20-Poly1305. Returns nonce, ciphertext and tag in base64.
     pub fn seal(&self, secret: &ClusterSecret) -> String {
-        let mut sealed = Vec::with_capacity(NONCE_BYTES + KEY_BYTES + 16);
+        let mut sealed = Vec::with_capacity(NONCE_BYTES + STORED_BYTES + 16);
         sealed.extend_from_slice(clock::uuid_v4().as_bytes());
         sealed.extend_from_slice(&clock::uuid_v4().as_bytes()[..NONCE_BYTES - 16]);
         let nonce = *XNonce::from_slice(&sealed);
@@ -81,7 +89,7 @@ impl WatermarkKey {
     pub fn open(sealed: &str, secret: &ClusterSecret) -> Option<Self> {
         let sealed = STANDARD.decode(sealed).ok()?;
         let (nonce, rest) = sealed.split_at_checked(NONCE_BYTES)?;
-        let (text, tag) = rest.split_at_checked(KEY_BYTES)?;
+        let (text, tag) = rest.split_at_checked(STORED_BYTES)?;
         let mut key = Self(text.try_into().ok()?);
         let tag: [u8; 16] = tag.try_into().ok()?;
         cipher(secret)

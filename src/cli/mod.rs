@@ -16,6 +16,7 @@ mod failover_drill;
 mod files;
 mod health;
 mod healthcheck;
+mod keys;
 mod kill_leader;
 mod local_node;
 mod mark;
@@ -77,6 +78,7 @@ enum Command {
     Trace(trace::TraceArgs),
     Verify(verify::VerifyArgs),
     Records(records::RecordsArgs),
+    Keys(keys::KeysArgs),
     Backup(backup::BackupArgs),
     Restore(backup::RestoreArgs),
     Certs(certs::CertsArgs),
@@ -148,6 +150,7 @@ impl Command {
             Self::Trace(args) => trace::run(&args),
             Self::Verify(args) => verify::run(&args),
             Self::Records(args) => records::run(args),
+            Self::Keys(args) => keys::run(&args),
             Self::Backup(args) => backup::run_backup(&args),
             Self::Restore(args) => backup::run_restore(&args),
             Self::Certs(args) => certs::run(&args),

@@ -51,8 +51,8 @@ pub async fn records(admin: AdminRequest, upload: Upload) -> HttpResult {
 
 /// Restores watermark keys from a backup.
 ///
-/// The watermarks of the backup can then be traced. New watermarks still use the first key of this
-/// cluster. Safe to repeat.
+/// The watermarks of the backup can then be traced. New watermarks never use a restored
+/// key. Safe to repeat.
 #[utoipa::path(
     post, path = "/admin/mark-keys", tag = "Admin", request_body = WatermarkKeysRequest,
     responses((status = 200, description = "Done.", body = AdminResponse), (status = 500)),

@@ -152,7 +152,7 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
         }
         ServiceError::WrongSecret
         | ServiceError::WatermarkKey(_)
-        | ServiceError::TooManyKeys { .. } => (S::BAD_REQUEST, Code::BadRequest),
+        | ServiceError::UnknownKey { .. } => (S::BAD_REQUEST, Code::BadRequest),
         ServiceError::Stego(error) => classify_stego(error),
         ServiceError::Image(error) | ServiceError::Watermark(WatermarkError::Image(error)) => {
             classify_image(error)

@@ -14,6 +14,7 @@ mod events;
 mod filters;
 mod forms;
 mod images;
+mod keys;
 mod multipart;
 mod openapi;
 mod origin;

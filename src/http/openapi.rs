@@ -10,7 +10,9 @@ use utoipa::{OpenApi, ToSchema};
 
 use super::dashboard::{self, Asset};
 use super::error::{CHALLENGE, HttpError};
-use super::{CODEC_ROUTES, HttpResult, admin, auth, cluster, events, images, origin, records};
+use super::{
+    CODEC_ROUTES, HttpResult, admin, auth, cluster, events, images, keys, origin, records,
+};
 use crate::api::cluster::TrafficReport;
 use crate::api::codec::BUSY_MS;
 use crate::api::problem::{Code, Problem};
@@ -43,6 +45,7 @@ use crate::service::Service;
         cluster::status, cluster::node, cluster::healthz, cluster::readyz, cluster::leaderz,
         cluster::metrics, admin::fail, admin::restore, admin::form, admin::members,
         admin::transfer_leader, admin::records, admin::watermark_keys,
+        keys::list, keys::rotate,
         dashboard::index, dashboard::file, openapi,
     ),
     components(schemas(Problem, Event, TrafficReport)),

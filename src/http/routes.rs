@@ -16,7 +16,7 @@ use super::forms::{CapacityForm, CompareForm, EmbedForm, ExtractForm, MarkForm};
 use super::images::{capacity, commit, compare, default_capacity, embed, extract, mark, trace};
 use super::reply::Response;
 use super::{
-    ClientService, HttpResult, NO_ROUTE, admin, cluster, dashboard, events, images, openapi,
+    ClientService, HttpResult, NO_ROUTE, admin, cluster, dashboard, events, images, keys, openapi,
     records,
 };
 use crate::clock;
@@ -63,6 +63,7 @@ fn api_routes() -> Vec<Route> {
         route("api_compare", path!("api" / "compare").and(compare)),
         route("api_cover", path!("api" / "cover").and(get()).then(images::cover)),
         route("api_dataset", path!("api" / "dataset" / String).and(get()).then(images::dataset)),
+        route("api_keys", path!("api" / "keys").and(get()).and(query()).then(keys::list)),
         route("api_records", path!("api" / "records").and(get()).and(query()).then(records::page)),
         route("api_record", record.then(records::record)),
         route("ledger", path!("api" / "ledger").and(export)),
@@ -100,6 +101,7 @@ fn admin_routes() -> Vec<Route> {
         route("admin", post("members").and(json()).then(admin::members)),
         route("admin", post("records").and(upload()).then(admin::records)),
         route("admin", post("restore").and(optional_json()).then(admin::restore)),
+        route("admin", post("rotate-key").and(optional_json()).then(keys::rotate)),
         route("admin", post("transfer-leader").and(optional_json()).then(admin::transfer_leader)),
     ]
 }

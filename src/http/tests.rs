@@ -22,8 +22,9 @@ use warp::Filter;
 use super::openapi::description;
 use super::*;
 use crate::api::cluster::{ClusterStatus, NodeStatus};
-use crate::auth::{Keyring, WatermarkKey};
+use crate::auth::Keyring;
 use crate::consensus::ledger::query::Ledger;
+use crate::consensus::ledger::{Command, Outcome};
 use crate::consensus::solo::Journal;
 use crate::consensus::submit::{LedgerAccess, LedgerFuture, Receipt};
 use crate::host::rt::ClientRt;
@@ -48,8 +49,8 @@ impl LedgerAccess for NullLedger {
         Box::pin(async move { Ok(Receipt { record, replayed: false, durability }) })
     }
 
-    fn add_watermark_key(&self, _key: WatermarkKey, _first: bool) -> LedgerFuture<'_, ()> {
-        Box::pin(async { Ok(()) })
+    fn propose(&self, commands: Vec<Command>) -> LedgerFuture<'_, Vec<Outcome>> {
+        Box::pin(async move { Ok(vec![Outcome::Empty; commands.len()]) })
     }
 
     fn barrier(&self) -> LedgerFuture<'_, ()> {

@@ -8,6 +8,7 @@ use crate::consensus::submit::SubmitError;
 use crate::host::store::StoreError;
 use crate::ident::RecordId;
 use crate::imaging::ImageError;
+use crate::record::KeyId;
 use crate::stego::StegoError;
 use crate::watermark::WatermarkError;
 
@@ -39,8 +40,8 @@ pub enum ServiceError {
     WrongSecret,
     #[error(transparent)]
     WatermarkKey(#[from] WatermarkKeyError),
-    #[error("this ledger already has the maximum of {max} watermark keys")]
-    TooManyKeys { max: usize },
+    #[error("there is no watermark key {id}; see `stegcluster keys list`")]
+    UnknownKey { id: KeyId },
     #[error("there is no record {id}")]
     RecordNotFound { id: RecordId },
     #[error("there are {count} built-in images, numbered from 0; there is no {index}")]

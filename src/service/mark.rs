@@ -7,14 +7,11 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::{Permit, Result, Service, ServiceError, cost};
-use crate::api::cluster::{NodeCondition, WatermarkKeysRequest};
 use crate::api::codec::Consistency;
 use crate::auth::WatermarkKey;
 use crate::clock;
-use crate::consensus::ledger::apply::WATERMARK_KEYS_MAX;
 use crate::consensus::submit::{Receipt, SubmitError};
 use crate::ident::{RecordId, TokenName};
-use crate::limits::SUBMIT_TIMEOUT;
 use crate::pool::Reservation;
 use crate::record::{
     Commitments, Digest, Durability, Method, Recipient, Record, Title, Watermark, WatermarkId,
@@ -48,7 +45,10 @@ pub struct MarkResult {
     pub memory: Reservation,
 }
 
-/// Caches one [`WatermarkCodec`] per key.
+/// How many codecs are cached. The number of keys has no limit, but their memory must have one.
+const CODECS_MAX: usize = 4;
+
+/// Caches a [`WatermarkCodec`] for each recently used key, the most recent one first.
 #[derive(Default)]
 pub(super) struct WatermarkCodecs {
     codecs: Mutex<Vec<(WatermarkKey, Arc<WatermarkCodec>)>>,
@@ -65,12 +65,11 @@ impl WatermarkCodecs {
     /// Returns the codec for `key`, creating it on first use.
     pub fn get(&self, key: &WatermarkKey) -> Arc<WatermarkCodec> {
         let mut codecs = self.codecs.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, codec)) = codecs.iter().find(|(existing, _)| existing == key) {
-            return Arc::clone(codec);
-        }
-        let new = Arc::new(WatermarkCodec::default());
-        codecs.push((key.clone(), Arc::clone(&new)));
-        new
+        let cached = codecs.iter().position(|(existing, _)| existing == key);
+        let codec = cached.map_or_else(Arc::default, |index| codecs.remove(index).1);
+        codecs.insert(0, (key.clone(), Arc::clone(&codec)));
+        codecs.truncate(CODECS_MAX);
+        codec
     }
 }
 
@@ -119,13 +118,10 @@ impl Service {
         let MarkRequest { id, image, recipient, title, min_durability, as_json, by } = request;
         let id = id.unwrap_or_else(|| clock::uuid_v7().into());
         let (cover_bytes, cover_sha256) = (image.len() as u64, self.digest(&image).await);
+        let key = self.active_watermark_key(min_durability).await?;
         let existing = self
             .read(Consistency::Stale, move |ledger| ledger.by_stego_digest(&cover_sha256))
             .await?;
-        let key = match self.watermark_keys().await?.into_iter().next() {
-            Some(key) => key,
-            None => self.create_watermark_key(min_durability).await?,
-        };
         let (sha256, mark_id) = (cover_sha256, WatermarkId::generate());
         let input = WatermarkInput { image, sha256, mark_id, recipient, title, as_json };
         let output = self.make_copy(input.clone(), key, &permit).await?;
@@ -184,63 +180,6 @@ impl Service {
         let input = WatermarkInput { mark_id: mark.id, ..input };
         let output = self.make_copy(input, key, permit).await?;
         if output.sha256 == record.stego_sha256 { Ok(output) } else { Err(conflict()) }
-    }
-
-    /// Creates the cluster's first key. In solo mode, creates a key in this node's journal instead.
-    async fn create_watermark_key(&self, min_durability: Durability) -> Result<WatermarkKey> {
-        let added = self.add_watermark_key(WatermarkKey::generate(), true).await;
-        if matches!(added, Err(ServiceError::Submit(SubmitError::Solo)))
-            && min_durability == Durability::Local
-            && let Some(journal) = self.deps().ledger.journal()
-        {
-            let created =
-                tokio::time::timeout(SUBMIT_TIMEOUT, journal.create_watermark_key()).await;
-            let stuck = SubmitError::Unhealthy { condition: NodeCondition::StuckDisk };
-            return Ok(created.map_err(|_| stuck)?.map_err(SubmitError::from)?);
-        }
-        added?;
-        // Read the key back, because another node may have committed its own key first.
-        Ok(self.watermark_keys().await?.into_iter().next().ok_or(SubmitError::NotReady)?)
-    }
-
-    /// Adds a backup's watermark keys to the ledger. Returns the number of keys in the request.
-    ///
-    /// # Errors
-    /// A key is invalid or cannot be decrypted, or the ledger rejected it.
-    pub async fn restore_watermark_keys(&self, request: &WatermarkKeysRequest) -> Result<usize> {
-        let secret = self.deps().secret.secret();
-        let open = |sealed: &String| {
-            let key = secret.and_then(|secret| WatermarkKey::open(sealed, secret));
-            key.ok_or(ServiceError::WrongSecret)
-        };
-        let mut keys = request.sealed.iter().map(open).collect::<Result<Vec<_>, _>>()?;
-        for key in &request.plain {
-            keys.push(WatermarkKey::try_from(key.clone())?);
-        }
-        for key in &keys {
-            let existing = self.watermark_keys().await?;
-            if existing.len() >= WATERMARK_KEYS_MAX && !existing.contains(key) {
-                return Err(ServiceError::TooManyKeys { max: WATERMARK_KEYS_MAX });
-            }
-            self.add_watermark_key(key.clone(), false).await?;
-        }
-        Ok(keys.len())
-    }
-
-    /// Returns the keys in this node's ledger and journal. New watermarks use the first one.
-    pub(super) async fn watermark_keys(&self) -> Result<Vec<WatermarkKey>> {
-        self.read(Consistency::Stale, |ledger| ledger.watermark_keys()).await
-    }
-
-    /// Commits a key and waits until it is applied locally. With `first`, adds the key only if the
-    /// ledger has none.
-    async fn add_watermark_key(&self, key: WatermarkKey, first: bool) -> Result<()> {
-        let service = self.clone();
-        self.detached("watermark key", async move {
-            service.deps().ledger.add_watermark_key(key, first).await?;
-            Ok(service.deps().ledger.barrier().await?)
-        })
-        .await
     }
 
     /// Creates the watermarked copy on a codec thread.
@@ -356,26 +295,5 @@ mod tests {
             (MatchKind::Mark, vec![legal.receipt.record.into()])
         );
         assert_eq!(trace(&image).await.matched, MatchKind::Similar);
-    }
-
-    #[tokio::test]
-    async fn backup_keys_are_restored_up_to_a_limit() {
-        let fixture = TestService::new();
-        let restore = async |sealed: Vec<String>, plain: Vec<String>| {
-            fixture.service.restore_watermark_keys(&WatermarkKeysRequest { sealed, plain }).await
-        };
-        let sealed = restore(vec!["no key".into()], Vec::new()).await;
-        assert!(matches!(sealed, Err(ServiceError::WrongSecret)));
-        assert!(matches!(
-            restore(Vec::new(), vec!["no key".into()]).await,
-            Err(ServiceError::WatermarkKey(_))
-        ));
-        for _ in 0..WATERMARK_KEYS_MAX {
-            let key = String::from(WatermarkKey::generate());
-            assert_eq!(restore(Vec::new(), vec![key.clone()]).await.unwrap(), 1);
-            assert_eq!(restore(Vec::new(), vec![key]).await.unwrap(), 1, "repeated");
-        }
-        let more = restore(Vec::new(), vec![WatermarkKey::generate().into()]).await;
-        assert!(matches!(more, Err(ServiceError::TooManyKeys { .. })));
     }
 }

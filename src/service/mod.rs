@@ -11,6 +11,7 @@ mod covers;
 mod embed;
 mod error;
 mod extract;
+mod keys;
 mod listing;
 mod mark;
 mod records;

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use super::admin::{AdminHandle, AdminJob};
 use super::{RequestStats, Service, ServiceDeps};
 use crate::api::cluster::ClusterStatus;
-use crate::auth::{Keyring, WatermarkKey};
+use crate::auth::Keyring;
 use crate::consensus::ledger::apply::{Applier, LedgerState};
 use crate::consensus::ledger::query::Ledger;
 use crate::consensus::ledger::{Command, Outcome};
@@ -79,11 +79,10 @@ impl LedgerAccess for MemoryLedger {
         })
     }
 
-    fn add_watermark_key(&self, key: WatermarkKey, if_empty: bool) -> LedgerFuture<'_, ()> {
+    fn propose(&self, commands: Vec<Command>) -> LedgerFuture<'_, Vec<Outcome>> {
         Box::pin(async move {
             self.check()?;
-            self.apply(Command::AddWatermarkKey { key, if_empty });
-            Ok(())
+            Ok(commands.into_iter().map(|command| self.apply(command)).collect())
         })
     }
 

@@ -36,15 +36,10 @@ pub struct LedgerState {
     /// upgrade.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub version: u32,
-    /// New watermarks use the first key. The others come from restored backups, or from nodes that
-    /// created their own key in solo mode.
+    /// The first key is active: new watermarks use it. The others are retired, and only trace.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub watermark_keys: Vec<WatermarkKey>,
 }
-
-/// Restoring a backup adds watermark keys only up to this total, because each key slows down
-/// tracing. The ledger itself accepts more, since existing watermarks may depend on any key.
-pub const WATERMARK_KEYS_MAX: usize = 16;
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]
 fn is_zero(version: &u32) -> bool {
@@ -126,10 +121,16 @@ impl<'a> Applier<'a> {
                 self.state.version = self.state.version.max(version);
                 Ok(Outcome::Empty)
             }
-            Command::AddWatermarkKey { key, if_empty } => {
+            Command::AddWatermarkKey { key } => {
+                if !self.state.watermark_keys.contains(&key) {
+                    self.state.watermark_keys.push(key);
+                }
+                Ok(Outcome::Empty)
+            }
+            Command::RotateWatermarkKey { key, replaces } => {
                 let keys = &mut self.state.watermark_keys;
-                if (!if_empty || keys.is_empty()) && !keys.contains(&key) {
-                    keys.push(key);
+                if keys.first().map(WatermarkKey::id) == replaces && !keys.contains(&key) {
+                    keys.insert(0, key);
                 }
                 Ok(Outcome::Empty)
             }

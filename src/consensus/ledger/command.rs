@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::auth::WatermarkKey;
 use crate::ident::{InstanceUuid, NodeName, RaftId};
-use crate::record::Record;
+use crate::record::{KeyId, Record};
 
 /// One entry of the replicated log. New variants may be added. Never change the meaning of an old
 /// one, because old logs contain it.
@@ -35,14 +35,20 @@ pub enum Command {
     /// support for the version: an older build may be unable to apply the entry.
     #[display("upgrade the cluster to version {version}")]
     Upgrade { version: u32 },
-    /// Add a watermark key. New watermarks use the ledger's first key.
+    /// Add a watermark key for tracing. It becomes the active key only if the ledger has no other.
     #[display("add a watermark key")]
-    AddWatermarkKey {
-        key: WatermarkKey,
-        /// If true, the key is ignored when the ledger has one already.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        if_empty: bool,
-    },
+    AddWatermarkKey { key: WatermarkKey },
+    /// Make a new key the active one, if the active key is `replaces`. `None` stands for a ledger
+    /// without keys. The comparison makes retries and races harmless.
+    #[display("rotate the watermark key")]
+    RotateWatermarkKey { key: WatermarkKey, replaces: Option<KeyId> },
+}
+
+impl Command {
+    /// Returns true if the command needs checks by the leader, so that no peer may forward it.
+    pub fn is_leader_only(&self) -> bool {
+        matches!(self, Self::Assign { .. } | Self::Retire { .. } | Self::Upgrade { .. })
+    }
 }
 
 /// The result of a command. It is the same on every replica.

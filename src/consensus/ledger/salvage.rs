@@ -388,7 +388,7 @@ mod tests {
         let (key, mut copy) = (WatermarkKey::generate(), mark_record("a", "anna"));
         let key_id = key.id();
         copy.mark.as_mut().unwrap().key = key_id;
-        let log = [Command::AddWatermarkKey { key, if_empty: false }, put(copy)];
+        let log = [Command::AddWatermarkKey { key }, put(copy)];
         let (old, states) = (ledger(&log), [STATE_KEY.to_vec(), keys::state_copy(0)]);
         for (log, lost) in [(&log[..], &states[..]), (&[], &states[..1]), (&[], &states[1..])] {
             let (report, _) = salvage(&[&old], log, lost);

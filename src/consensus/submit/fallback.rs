@@ -10,11 +10,11 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use super::{ADD_WATERMARK_KEY, LeaderHandle, Receipt, SubmitError, Submitter};
+use super::{LeaderHandle, PROPOSE, Receipt, SubmitError, Submitter};
 use crate::api::cluster::NodeCondition;
 use crate::auth::WatermarkKey;
-use crate::consensus::ledger::Outcome;
 use crate::consensus::ledger::query::Ledger;
+use crate::consensus::ledger::{Command, Outcome};
 use crate::consensus::peer::link::Lane;
 use crate::consensus::solo::{Journal, LedgerSink, SinkError, SinkFuture, SoloMode};
 use crate::host::store::Store;
@@ -34,11 +34,18 @@ pub trait LedgerAccess: Send + Sync + 'static {
     /// Not cancel-safe: call it from a task that runs to its end.
     fn put(&self, record: Record, min: Durability) -> LedgerFuture<'_, Receipt>;
 
-    /// Adds a watermark key to the ledger; see [`Submitter::add_watermark_key`].
+    /// Commits idempotent commands in order; see [`Submitter::propose`]. Fails in solo mode.
     ///
     /// # Cancel safety
-    /// A key that was already sent may be added even if this future is dropped.
-    fn add_watermark_key(&self, key: WatermarkKey, if_empty: bool) -> LedgerFuture<'_, ()>;
+    /// Commands that were already sent may be committed even if this future is dropped.
+    fn propose(&self, commands: Vec<Command>) -> LedgerFuture<'_, Vec<Outcome>>;
+
+    /// Waits until the local replica has everything committed before the call, or until solo mode
+    /// begins. Unlike [`Self::barrier`], waits as long as a write, and not for the drain.
+    /// Cancel-safe.
+    fn catch_up(&self) -> LedgerFuture<'_, ()> {
+        self.barrier()
+    }
 
     /// Waits until the local replica has every record acknowledged before the call, including those
     /// in this node's journal. Cancel-safe.
@@ -72,7 +79,7 @@ impl FallbackLedger {
             // The watermark may use a key that this node created in solo mode. Commit that key
             // before the record.
             if record.mark.is_some() {
-                let commit = |key| self.submitter.add_watermark_key(key, false);
+                let commit = |key| self.submitter.commit_key(key);
                 self.journal.commit_watermark_key(commit).await?;
             }
             self.submitter.put(record.clone()).await
@@ -125,12 +132,22 @@ impl LedgerAccess for FallbackLedger {
         Box::pin(Self::put(self, record, min))
     }
 
-    fn add_watermark_key(&self, key: WatermarkKey, if_empty: bool) -> LedgerFuture<'_, ()> {
+    fn propose(&self, commands: Vec<Command>) -> LedgerFuture<'_, Vec<Outcome>> {
         Box::pin(async move {
             tokio::select! {
                 biased;
                 () = self.solo.wait_for(true) => Err(SubmitError::Solo),
-                added = self.submitter.add_watermark_key(key, if_empty) => added,
+                outcomes = self.submitter.propose(commands) => outcomes,
+            }
+        })
+    }
+
+    fn catch_up(&self) -> LedgerFuture<'_, ()> {
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = self.solo.wait_for(true) => Ok(()),
+                caught_up = self.submitter.barrier_within(SUBMIT_TIMEOUT) => caught_up,
             }
         })
     }
@@ -156,9 +173,16 @@ impl From<SubmitError> for SinkError {
     }
 }
 
+impl Submitter {
+    /// Commits a key that this node created in solo mode.
+    async fn commit_key(&self, key: WatermarkKey) -> Result<(), SubmitError> {
+        self.propose(vec![Command::AddWatermarkKey { key }]).await.map(drop)
+    }
+}
+
 impl LedgerSink for Submitter {
     fn add_watermark_key(&self, key: WatermarkKey) -> SinkFuture<'_, ()> {
-        Box::pin(async move { Ok(Self::add_watermark_key(self, key, false).await?) })
+        Box::pin(async move { Ok(self.commit_key(key).await?) })
     }
 
     fn put(&self, record: Record) -> SinkFuture<'_, Record> {
@@ -186,8 +210,8 @@ impl LedgerSink for FormerClusterSink {
     fn add_watermark_key(&self, key: WatermarkKey) -> SinkFuture<'_, ()> {
         let link = self.submitter.links.to(&self.leader, Lane::Service);
         Box::pin(async move {
-            let added =
-                link.call::<_, Outcome>(ADD_WATERMARK_KEY, &(key, false), SUBMIT_TIMEOUT).await;
+            let commands = [Command::AddWatermarkKey { key }];
+            let added = link.call::<_, Vec<Outcome>>(PROPOSE, &commands, SUBMIT_TIMEOUT).await;
             added.map(drop).map_err(|error| SinkError(error.to_string()))
         })
     }

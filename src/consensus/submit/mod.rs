@@ -18,7 +18,6 @@ use tokio::sync::watch;
 use self::batch::{AttemptError, Batcher, LeaderHandle, NO_QUORUM, PUT_ALL, PutResponse};
 pub use self::fallback::{FallbackLedger, FormerClusterSink, LedgerAccess, LedgerFuture};
 use crate::api::cluster::NodeCondition;
-use crate::auth::WatermarkKey;
 use crate::clock;
 use crate::consensus::detector::health::Health;
 use crate::consensus::ledger::query::Ledger;
@@ -35,7 +34,7 @@ use crate::observe::metrics::Metrics;
 use crate::record::Record;
 
 const READ_INDEX: &str = "/service/read-index";
-const ADD_WATERMARK_KEY: &str = "/service/add-watermark-key";
+const PROPOSE: &str = "/service/propose";
 
 /// The initial backoff, which doubles up to `BACKOFF_MAX`. It is short because a new leader accepts
 /// entries one round trip after its election.
@@ -109,17 +108,13 @@ impl Submitter {
         .await
     }
 
-    /// Commits a watermark key. With `if_empty`, the ledger ignores it if it already has a key.
+    /// Commits idempotent `commands` in order, and returns one outcome for each. A leader change
+    /// can commit only a prefix, and the retry sends them all again, so the order always holds.
     ///
     /// # Errors
     /// See [`SubmitError`].
-    pub async fn add_watermark_key(
-        &self,
-        key: WatermarkKey,
-        if_empty: bool,
-    ) -> Result<(), SubmitError> {
-        self.retry(SUBMIT_TIMEOUT, false, |leader| leader.add_key(key.clone(), if_empty)).await?;
-        Ok(())
+    pub async fn propose(&self, commands: Vec<Command>) -> Result<Vec<Outcome>, SubmitError> {
+        self.retry(SUBMIT_TIMEOUT, false, |leader| leader.propose(&commands)).await
     }
 
     /// Waits until this node's ledger holds everything that was acknowledged anywhere
@@ -131,19 +126,22 @@ impl Submitter {
     /// # Cancel safety
     /// Safe: it has no side effects.
     pub async fn barrier(&self) -> Result<(), SubmitError> {
+        self.barrier_within(READ_TIMEOUT).await
+    }
+
+    async fn barrier_within(&self, timeout: Duration) -> Result<(), SubmitError> {
         let started = clock::now();
         // Each attempt requests a new index, because a deposed leader's index may be stale.
-        let index =
-            self.retry(READ_TIMEOUT, true, |leader| leader.read_index(READ_TIMEOUT)).await?;
+        let index = self.retry(timeout, true, |leader| leader.read_index(READ_TIMEOUT)).await?;
         let consensus = self.cell.get().ok_or(SubmitError::NotReady)?;
-        let remaining = READ_TIMEOUT.saturating_sub(started.elapsed());
+        let remaining = timeout.saturating_sub(started.elapsed());
         let applied = tokio::time::timeout(remaining, consensus.wait_applied(index));
         let unhealthy = wait_until_unhealthy(&self.health, false, true);
         tokio::select! {
             applied = applied => match applied {
                 Ok(Ok(())) => Ok(()),
                 Ok(Err(_)) => Err(SubmitError::Stopped),
-                Err(_) => Err(self.no_quorum(READ_TIMEOUT)),
+                Err(_) => Err(self.no_quorum(timeout)),
             },
             condition = unhealthy => Err(SubmitError::Unhealthy { condition }),
         }
@@ -238,9 +236,13 @@ impl Submitter {
             Ok(results.into_iter().map(to_response).collect::<Vec<PutResponse>>())
         });
         let this = self.clone();
-        routes.json(ADD_WATERMARK_KEY, Access::Members, move |_, (key, if_empty)| async move {
-            let added = local_leader(&this.cell)?.add_key(key, if_empty);
-            while_healthy(&this.health, added).await?.map_err(to_rejection)
+        routes.json(PROPOSE, Access::Members, move |_, commands: Vec<Command>| async move {
+            if commands.iter().any(Command::is_leader_only) {
+                let reason = "only the leader may propose this command".to_owned();
+                return Err(Rejection { status: http::StatusCode::BAD_REQUEST, reason });
+            }
+            let outcomes = local_leader(&this.cell)?.propose(&commands);
+            while_healthy(&this.health, outcomes).await?.map_err(to_rejection)
         });
         let this = self.clone();
         routes.json(READ_INDEX, Access::Members, move |_, (): ()| async move {
@@ -251,15 +253,14 @@ impl Submitter {
 }
 
 impl LeaderHandle {
-    /// Commits a watermark key, without retries.
-    async fn add_key(self, key: WatermarkKey, if_empty: bool) -> Result<Outcome, AttemptError> {
+    /// Commits `commands` as consecutive log entries, without retries.
+    async fn propose(self, commands: &[Command]) -> Result<Vec<Outcome>, AttemptError> {
         Ok(match self {
             Self::Local(consensus) => {
-                consensus.propose(Command::AddWatermarkKey { key, if_empty }).await?
+                let outcomes = consensus.propose_all(commands.to_vec()).await;
+                outcomes.into_iter().collect::<Result<_, _>>()?
             }
-            Self::Remote(link) => {
-                link.call(ADD_WATERMARK_KEY, &(key, if_empty), SUBMIT_TIMEOUT).await?
-            }
+            Self::Remote(link) => link.call(PROPOSE, &commands, SUBMIT_TIMEOUT).await?,
         })
     }
 

@@ -1,13 +1,20 @@
 //! Sends admin requests, through the node on this host if there is one.
 
+use std::time::Duration;
+
 use super::bodies::json;
-use super::transport::RawRequest;
-use super::{AdminRelay, Client, ClientError, ClientResult, Server};
+use super::transport::{RawRequest, RawResponse};
+use super::{AdminRelay, Client, ClientError, ClientResult, RetryResult, Server};
 use crate::api::cluster::{
     AdminResponse, FailRequest, FormClusterRequest, MembersRequest, RestoreRequest,
     RestoreResponse, TransferRequest, WatermarkKeysRequest,
 };
+use crate::api::codec::Consistency;
+use crate::api::keys::{KeysResponse, RotateKeyRequest};
+use crate::clock;
 use crate::ident::NodeName;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Client {
     /// Injects a fault into `node` at `server`. A crash may result in [`ClientError::NoResponse`].
@@ -47,7 +54,7 @@ impl Client {
     /// Writes the records of a backup, given as JSON lines, into the ledger. Nodes accept at most
     /// [`RECORDS_PAGE_MAX`](crate::limits::RECORDS_PAGE_MAX) records at a time.
     pub fn restore_records(&self, lines: Vec<u8>) -> ClientResult<RestoreResponse> {
-        self.admin(None, "/admin/records", lines)
+        self.idempotent_admin("/admin/records", &lines)
     }
 
     /// Adds a backup's watermark keys to the ledger.
@@ -55,7 +62,39 @@ impl Client {
         &self,
         request: &WatermarkKeysRequest,
     ) -> ClientResult<AdminResponse> {
-        self.admin(None, "/admin/mark-keys", json(request))
+        self.idempotent_admin("/admin/mark-keys", &json(request))
+    }
+
+    /// Lists the watermark keys.
+    pub fn keys(&self, consistency: Consistency) -> RetryResult<KeysResponse> {
+        let request = RawRequest::get(format!("/api/keys?consistency={consistency}"));
+        self.send(0, &request, RawResponse::json)
+    }
+
+    /// Replaces the active watermark key once, even if a response is lost.
+    pub fn rotate_key(&self) -> ClientResult<KeysResponse> {
+        let keys = self.keys(Consistency::Linearizable).map_err(|error| error.last)?.value.keys;
+        let retire = Some(keys.iter().filter(|key| key.active).map(|key| key.id).collect());
+        self.idempotent_admin("/admin/rotate-key", &json(&RotateKeyRequest { retire }))
+    }
+
+    /// Like [`Self::admin`], but retries during an outage, such as a failover.
+    fn idempotent_admin<T: serde::de::DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &[u8],
+    ) -> ClientResult<T> {
+        let timeout = self.policy.outage_timeout.unwrap_or(self.policy.total_timeout);
+        let mut failed_at = None;
+        loop {
+            let response = self.admin(None, path, body.to_vec());
+            if !response.as_ref().is_err_and(ClientError::is_retryable)
+                || failed_at.get_or_insert_with(clock::now).elapsed() >= timeout
+                || self.stop.wait(RETRY_INTERVAL)
+            {
+                return response;
+            }
+        }
     }
 
     /// Sends an admin request to the first server that is reachable and authorises it. Nodes on

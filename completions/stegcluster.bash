@@ -1238,7 +1238,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__restore)
-            opts="-h --servers --token-file --ca --secret-file --json --help"
+            opts="-h --servers --token-file --ca --secret-file --partial --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1460,13 +1460,17 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__verify)
-            opts="-h --head --help"
+            opts="-h --head --secret-file --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --head)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --secret-file)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

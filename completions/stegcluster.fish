@@ -41,11 +41,11 @@ complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "extract" -d
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "capacity" -d 'Show the capacity of a cover image for each steganography method'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "mark" -d 'Watermark a copy of an image for each recipient, so that leaks can be traced'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "trace" -d 'Trace a watermarked image to its recipient, even from a crop or a screenshot'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "verify" -d 'Verify the integrity of a backup'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "verify" -d 'Verify that a backup is unchanged and can be restored'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "records" -d 'List, show or export the records in the ledger'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "keys" -d 'List or rotate the watermark keys'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "backup" -d 'Back up the ledger to a file'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "restore" -d 'Restore records from a backup into a running cluster'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "backup" -d 'Back up the ledger and the watermark keys to a file'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "restore" -d 'Restore keys and records from a backup into a running cluster'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "certs" -d 'Create a CA and issue TLS certificates'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "analyze" -d 'Run steganalysis on images, and estimate their LSB payload'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l id -d 'This node\'s name [default: n1]' -r
@@ -268,6 +268,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l stale 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l json -d 'Print a line of JSON for each image'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand verify" -l head -d 'Also check that the hash chain includes this head, as printed by `status` or `backup`' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand verify" -l secret-file -d 'Also check that this secret decrypts the watermark keys' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand verify" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export" -l servers -d 'Comma-separated seed nodes, as HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
@@ -324,12 +325,13 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup" -l token
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup" -s o -l out -d 'Where to write the backup' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup" -s f -l force -d 'Overwrite an existing file'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup" -l stale -d 'Save the ledger and the journal of the first node that responds, even without a quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l servers -d 'Comma-separated seed nodes, as HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l secret-file -d 'The secret of the cluster that wrote the backup (its cluster.secret or --secret-file). Needed to decrypt the watermark key when restoring into a different cluster' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l secret-file -d 'The secret that the backup was made with (a cluster.secret or --secret-file). Needed to decrypt the watermark keys, unless this cluster has the same secret' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l partial -d 'Restore the rest even if the secret or a key is lost, or if two records claim one copy. The exit code is still 1'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from init node host show" -s h -l help -d 'Print help (see more with \'--help\')'

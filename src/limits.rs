@@ -185,6 +185,9 @@ pub const TIMING_MS_MAX: u64 = 3_600_000;
 pub const PROBE_MISSES_MAX: u32 = 1000;
 /// Maximum length of a cluster name, in characters.
 pub const CLUSTER_NAME_MAX: usize = 64;
+/// Maximum size of one line of a backup, and of a request that restores records or keys (HTTP 413).
+/// A header of this size has about 30,000 keys.
+pub const RESTORE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Default number of records per page.
 pub const RECORDS_PAGE: usize = 100;
 /// Maximum number of records per page.

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use crate::ident::{ClusterUuid, LogPosition, NodeName, RecordId, display_as_json};
 use crate::observe::traffic::TrafficDelta;
-use crate::record::Digest;
+use crate::record::{Digest, KeyId};
 
 /// A node's role in Raft.
 // Do not rename the variants: `jq` commands in the documentation match their JSON names.
@@ -168,6 +168,10 @@ pub struct NodeStatus {
     pub ledger_head: Option<Digest>,
     /// Records that the node acknowledged without a quorum and that are not in the ledger yet.
     pub journal: u64,
+    /// Only with certificates: the fingerprint of the node's secret, if it has one. Without
+    /// certificates, nodes with different secrets cannot connect at all.
+    #[schema(required)]
+    pub secret_fingerprint: Option<String>,
     /// CPU use in per cent of one core. May be above 100.
     pub cpu_pct: f64,
     /// Memory use in per cent of the machine's memory.
@@ -317,6 +321,7 @@ impl NodeStatus {
             records: 0,
             ledger_head: None,
             journal: 0,
+            secret_fingerprint: None,
             cpu_pct: 0.0,
             mem_pct: 0.0,
             qps_1m: 0.0,
@@ -325,6 +330,23 @@ impl NodeStatus {
             version: String::new(),
         }
     }
+}
+
+/// Returns a warning if the responding `nodes` do not all have the same secret.
+pub fn secret_mismatch<'a>(nodes: impl IntoIterator<Item = &'a NodeStatus>) -> Option<String> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for node in nodes.into_iter().filter(|node| node.responds) {
+        let fingerprint = node.secret_fingerprint.as_deref().unwrap_or("none");
+        groups.entry(fingerprint).or_default().push(node.id.as_str());
+    }
+    let groups = groups.iter().map(|(secret, nodes)| format!("{secret} on {}", nodes.join(", ")));
+    (groups.len() > 1).then(|| {
+        format!(
+            "the nodes have different secrets ({}), so one secret does not open all backups; \
+             restart them with the same --secret-file",
+            groups.collect::<Vec<_>>().join("; ")
+        )
+    })
 }
 
 /// Splits `HOST:PORT`, stripping IPv6 brackets. A missing port becomes 0.
@@ -346,6 +368,10 @@ pub struct NodeReport {
     /// `nodes` lists every configured node, including this one.
     pub settings: BTreeMap<String, String>,
     pub data_dir: String,
+    /// Where the node reads the secret that encrypts the keys in backups.
+    pub secret_file: String,
+    /// Records in the node's journal at this moment. The status can be a second old.
+    pub journal: u64,
     /// Free space for the node's user on the file system of the data directory. `disk_bytes` is the
     /// total size of that file system.
     #[schema(required)]
@@ -495,10 +521,16 @@ pub struct FormClusterRequest {
 pub struct RestoreResponse {
     /// Number of records that were added to the ledger.
     pub added: u64,
-    /// Number of records that the ledger already had, identical in every byte.
+    /// Number of records that the ledger already had.
     pub present: u64,
-    /// Ids for which the ledger has a different record, which is left unchanged.
+    /// Records that were rejected, because another record has their watermark or their copy.
     pub conflicts: Vec<RecordId>,
+    /// The new id of each added or present record whose own id belongs to another record. Use the
+    /// new ids in later erasure records.
+    #[schema(value_type = Object)]
+    pub renamed: BTreeMap<RecordId, RecordId>,
+    /// The head of the ledger's hash chain afterwards.
+    pub head: Digest,
 }
 
 /// Body of `POST /admin/mark-keys`: the watermark keys from a backup.
@@ -509,6 +541,9 @@ pub struct WatermarkKeysRequest {
     /// Encrypted keys, copied from the backup. This cluster's secret must be able to decrypt them.
     #[serde(default)]
     pub sealed: Vec<String>,
+    /// The backup's `key_ids`. Needed with `sealed`.
+    #[serde(default)]
+    pub ids: Vec<KeyId>,
     /// Keys that the client has already decrypted, in base64.
     #[serde(default)]
     pub plain: Vec<String>,

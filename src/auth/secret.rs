@@ -56,19 +56,28 @@ impl ClusterSecret {
         Ok((secret, super::permission_warning(file)))
     }
 
-    /// Reads a secret in either format: a node's checksummed `cluster.secret`, or the plain text
-    /// that `--secret-file` takes.
+    /// Reads the secret with this fingerprint from a file in either format: a node's checksummed
+    /// `cluster.secret`, or the plain text that `--secret-file` takes.
     ///
     /// # Errors
-    /// The file cannot be read or is corrupt, or the secret is shorter than [`SECRET_BYTES_MIN`].
-    pub fn read_any(file: &Path) -> Result<Self, CredentialError> {
-        match SecretText::read(file).map(|text| Self::from_bytes(text.0.as_bytes())) {
-            Ok(Some(secret)) => Ok(secret),
-            // A file of exactly this length is taken to be a corrupt `cluster.secret`. Reading it
-            // as plain text would give the wrong key.
-            Err(corrupt) if super::read(file)?.len() == SECTOR_BYTES + LINE_BYTES => Err(corrupt),
-            _ => Ok(Self::read(file)?.0),
-        }
+    /// The file cannot be read, or does not have this secret.
+    pub fn read_matching(file: &Path, fingerprint: &str) -> Result<Self, CredentialError> {
+        let plain = Self::from_bytes(super::read(file)?.trim_ascii());
+        let text = SecretText::read(file).ok();
+        let generated = text.and_then(|text| Self::from_bytes(text.0.as_bytes()));
+        let matching =
+            generated.into_iter().chain(plain).find(|it| it.fingerprint() == fingerprint);
+        matching.ok_or_else(|| {
+            let cause = format!("it is not the secret with the fingerprint {fingerprint}");
+            CredentialError::unusable(file, cause)
+        })
+    }
+
+    /// Returns eight hex digits that tell secrets apart. They allow offline guessing of a weak
+    /// secret, as a backup does.
+    pub fn fingerprint(&self) -> String {
+        let [a, b, c, d, ..] = *self.derive(b"stegcluster secret fingerprint");
+        format!("{:08x}", u32::from_be_bytes([a, b, c, d]))
     }
 
     /// Derives the key from a secret. Returns `None` if the secret is shorter than
@@ -335,15 +344,23 @@ mod tests {
             std::fs::write(&file, &flipped).unwrap();
             assert_eq!(SecretText::read(&file).unwrap(), secret, "byte {at}");
         }
-        assert!(ClusterSecret::read_any(&file).is_ok());
-        let mut corrupt = intact;
-        corrupt[0] ^= 1;
-        corrupt[SECTOR_BYTES] ^= 1;
-        std::fs::write(&file, corrupt).unwrap();
-        assert!(ClusterSecret::read_any(&file).is_err());
-        std::fs::write(&file, b"a secret of an operator").unwrap();
-        assert!(SecretText::read(&file).is_err());
-        assert!(ClusterSecret::read_any(&file).is_ok());
+    }
+
+    #[test]
+    fn secret_is_found_by_its_fingerprint_in_either_format() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, text) = (dir.path().join("cluster.secret"), SecretText::generate());
+        let generated = ClusterSecret::from_bytes(text.0.as_bytes()).unwrap().fingerprint();
+        let mut bytes = text.to_file();
+        std::fs::write(&file, &bytes).unwrap();
+        let plain = ClusterSecret::read(&file).unwrap().0.fingerprint();
+        assert!(plain != generated && ClusterSecret::read_matching(&file, &plain).is_ok());
+        // Corrupt one copy of the secret, and then the other.
+        for (at, is_readable) in [(0, true), (SECTOR_BYTES, false)] {
+            bytes[at] ^= 1;
+            std::fs::write(&file, &bytes).unwrap();
+            assert_eq!(ClusterSecret::read_matching(&file, &generated).is_ok(), is_readable);
+        }
     }
 
     #[test]

@@ -70,15 +70,31 @@ impl WatermarkKey {
         self.0.first_chunk().expect("the key comes first")
     }
 
+    /// Encrypts each key for a backup. Each ciphertext also authenticates the ids of all keys, so
+    /// that none can be removed or moved without the secret.
+    pub fn seal_all(keys: &[Self], secret: &ClusterSecret) -> Vec<String> {
+        let ids = digest_ids(&keys.iter().map(Self::id).collect::<Vec<_>>());
+        keys.iter().map(|key| key.seal(secret, &ids)).collect()
+    }
+
+    /// Decrypts the result of [`Self::seal_all`]. Returns `None` for a wrong secret, or unless the
+    /// keys are exactly those in `ids`.
+    pub fn open_all(sealed: &[String], ids: &[KeyId], secret: &ClusterSecret) -> Option<Vec<Self>> {
+        let digest = digest_ids(ids);
+        let keys: Option<Vec<_>> =
+            sealed.iter().map(|it| Self::open(it, secret, &digest)).collect();
+        keys.filter(|keys| keys.iter().map(Self::id).eq(ids.iter().copied()))
+    }
+
     /// Encrypts the key with XChaCha20-Poly1305. Returns nonce, ciphertext and tag in base64.
-    pub fn seal(&self, secret: &ClusterSecret) -> String {
+    fn seal(&self, secret: &ClusterSecret, ids: &Digest) -> String {
         let mut sealed = Vec::with_capacity(NONCE_BYTES + STORED_BYTES + 16);
         sealed.extend_from_slice(clock::uuid_v4().as_bytes());
         sealed.extend_from_slice(&clock::uuid_v4().as_bytes()[..NONCE_BYTES - 16]);
         let nonce = *XNonce::from_slice(&sealed);
         let mut text = Zeroizing::new(self.0);
         let tag = cipher(secret)
-            .encrypt_in_place_detached(&nonce, b"", text.as_mut_slice())
+            .encrypt_in_place_detached(&nonce, &ids.0, text.as_mut_slice())
             .expect("a key is far shorter than the cipher's 256 GiB");
         sealed.extend_from_slice(text.as_slice());
         sealed.extend_from_slice(&tag);
@@ -86,17 +102,21 @@ impl WatermarkKey {
     }
 
     /// Decrypts the result of [`Self::seal`]. Returns `None` for a wrong secret or corrupt input.
-    pub fn open(sealed: &str, secret: &ClusterSecret) -> Option<Self> {
+    fn open(sealed: &str, secret: &ClusterSecret, ids: &Digest) -> Option<Self> {
         let sealed = STANDARD.decode(sealed).ok()?;
         let (nonce, rest) = sealed.split_at_checked(NONCE_BYTES)?;
         let (text, tag) = rest.split_at_checked(STORED_BYTES)?;
         let mut key = Self(text.try_into().ok()?);
         let tag: [u8; 16] = tag.try_into().ok()?;
         cipher(secret)
-            .decrypt_in_place_detached(XNonce::from_slice(nonce), b"", &mut key.0, &tag.into())
+            .decrypt_in_place_detached(XNonce::from_slice(nonce), &ids.0, &mut key.0, &tag.into())
             .ok()?;
         Some(key)
     }
+}
+
+fn digest_ids(ids: &[KeyId]) -> Digest {
+    Digest::sha256_parts(ids.iter().map(|id| id.0.to_be_bytes()))
 }
 
 fn cipher(secret: &ClusterSecret) -> XChaCha20Poly1305 {
@@ -128,11 +148,15 @@ mod tests {
     fn only_the_clusters_secret_opens_a_sealed_key() {
         let secret = |text: &str| ClusterSecret::from_bytes(text.as_bytes()).unwrap();
         let (ours, other) = (secret("the secret of this cluster"), secret("that of another one"));
-        let key = WatermarkKey::generate();
-        let sealed = key.seal(&ours);
-        assert_eq!(WatermarkKey::open(&sealed, &ours), Some(key.clone()));
-        assert_eq!(WatermarkKey::open(&sealed, &other), None);
-        assert_eq!(WatermarkKey::open(&sealed[4..], &ours), None);
-        assert!(!sealed.contains(&String::from(key)));
+        let keys = [WatermarkKey::generate(), WatermarkKey::generate()];
+        let mut ids = keys.each_ref().map(WatermarkKey::id);
+        let mut sealed = WatermarkKey::seal_all(&keys, &ours);
+        assert_eq!(WatermarkKey::open_all(&sealed, &ids, &ours).unwrap(), keys);
+        assert_eq!(WatermarkKey::open_all(&sealed, &ids, &other), None);
+        assert_eq!(WatermarkKey::open_all(&sealed[1..], &ids[1..], &ours), None, "one is removed");
+        sealed.reverse();
+        assert_eq!(WatermarkKey::open_all(&sealed, &ids, &ours), None);
+        ids.reverse();
+        assert_eq!(WatermarkKey::open_all(&sealed, &ids, &ours), None);
     }
 }

@@ -1,27 +1,29 @@
-//! `stegcluster backup` and `stegcluster restore`: online export and import of the ledger.
+//! `stegcluster backup`: downloads a backup, and checks that it restores everything.
 
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Seek as _};
+use std::io::{BufReader, Seek as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
-use indicatif::ProgressBar;
+use anyhow::{Context as _, Result};
 
-use super::servers::{ServersArgs, require_quorum};
-use super::{exit, files, output};
-use crate::api::cluster::{RestoreResponse, WatermarkKeysRequest};
+use super::discovery::{Cluster, STATUS_TIMEOUT};
+use super::files::EscapedPath as _;
+use super::servers::{ServersArgs, connect, require_quorum};
+use super::{exit, files, output, verify};
+use crate::api::cluster::{NodeStatus, secret_mismatch};
 use crate::api::codec::Consistency;
-use crate::auth::{ClusterSecret, WatermarkKey};
-use crate::consensus::ledger::backup::{self, BackupSummary};
-use crate::limits::RECORDS_PAGE_MAX;
-use crate::tools::client::ClientError;
+use crate::clock;
+use crate::consensus::ledger::backup::{self, BackupHeader, BackupSummary};
+use crate::ident::counted;
+use crate::tools::client::{Client, ClientError, Server};
 
-/// Back up the ledger to a file
+/// Back up the ledger and the watermark keys to a file
 ///
-/// The cluster stays online. The backup contains every record that was committed before the backup
-/// started. It ends with a checksum, which both backup and restore verify. Like the ledger, it
-/// contains no images or secrets.
+/// The cluster stays online. Exit code 0 means that the file and the cluster's secret restore all
+/// keys, and all records that the reachable nodes had acknowledged. If something is missing, the
+/// exit code is 1, and the rest is saved as FILE.incomplete. Run this on the host of a member, or
+/// with an admin token.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster backup --out ledger.jsonl
@@ -35,50 +37,46 @@ pub struct BackupArgs {
     /// Overwrite an existing file
     #[arg(long, short)]
     force: bool,
-    /// Allow a stale read from the first node that responds, even without a quorum
+    /// Save the ledger and the journal of the first node that responds, even without a quorum
     #[arg(long)]
     stale: bool,
 }
 
-/// Restore records from a backup into a running cluster
-///
-/// Existing records are not changed, so it is safe to rerun the command after an interruption. The
-/// whole file is verified before the first record is added. Run this on the host of a member.
-#[derive(Debug, clap::Args)]
-#[command(after_help = "Examples:
-  stegcluster verify ledger.jsonl
-  stegcluster restore ledger.jsonl
-  stegcluster restore ledger.jsonl --secret-file old/cluster.secret")]
-pub struct RestoreArgs {
-    #[command(flatten)]
-    servers: ServersArgs,
-    /// The file that stegcluster backup wrote
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
-    /// The secret of the cluster that wrote the backup (its cluster.secret or --secret-file).
-    /// Needed to decrypt the watermark key when restoring into a different cluster
-    #[arg(long, value_name = "FILE")]
-    secret_file: Option<PathBuf>,
-    /// Print JSON instead of text
-    #[arg(long)]
-    json: bool,
-}
-
-/// Timeout for the start of the backup stream, and for restoring one page of records.
+/// Timeout for the start of the backup stream.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to wait for the nodes to drain their journals.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+const DRAIN_POLL: Duration = Duration::from_millis(200);
+
+/// A member's state just before the backup.
+struct MemberState {
+    status: NodeStatus,
+    /// `None` if this host does not reach the member.
+    server: Option<Server>,
+    secret_file: Option<String>,
+}
 
 /// Downloads a backup and verifies it.
 ///
 /// # Errors
 /// No server sent its whole ledger, or the file could not be written.
-pub fn run_backup(args: &BackupArgs) -> Result<exit::Code> {
+pub fn run(args: &BackupArgs) -> Result<exit::Code> {
     files::check_overwrite(&args.out, args.force)?;
-    let (client, stop) = args.servers.client(ATTEMPT_TIMEOUT)?;
+    let cluster = args.servers.cluster()?;
+    let (client, stop) = connect(cluster.servers().with_relays(cluster.relays()), ATTEMPT_TIMEOUT)?;
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
+    let mut members = survey(&cluster, &client);
     if !args.stale {
         require_quorum(client.servers(), &stop)?;
+        let deadline = clock::now() + DRAIN_TIMEOUT;
+        while members.iter().any(|it| it.status.responds && it.status.journal > 0)
+            && clock::now() < deadline
+            && !stop.wait(DRAIN_POLL)
+        {
+            members = survey(&cluster.refresh(STATUS_TIMEOUT), &client);
+        }
     }
-    let context = || format!("cannot write {}", args.out.display());
+    let context = || format!("cannot write {}", args.out.escaped());
     // Write to a temporary file, and rename it only after verification.
     let mut temporary = files::temp_sibling(&args.out, 0o600).with_context(context)?;
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
@@ -86,104 +84,102 @@ pub fn run_backup(args: &BackupArgs) -> Result<exit::Code> {
     for server in client.servers().iter() {
         temporary.as_file_mut().set_len(0).with_context(context)?;
         temporary.rewind().with_context(context)?;
-        copied = client.ledger(server, consistency, &mut temporary);
+        copied = client.ledger(server, consistency, &mut temporary).map(|bytes| (server, bytes));
         if !copied.as_ref().is_err_and(ClientError::is_retryable) {
             break;
         }
     }
-    let bytes = copied?;
+    let (server, bytes) = copied?;
     temporary.as_file().sync_all().with_context(context)?;
     let mut reader = BufReader::new(temporary.reopen().with_context(context)?);
-    let BackupSummary { head, watermark_keys } = backup::read(&mut reader, &mut |_, _| Ok(()))
-        .map_err(|error| anyhow!("the backup is corrupt: {error}"))?;
-    files::persist(temporary, &args.out, args.force).with_context(context)?;
-    let (records, out) = (head.records, args.out.display());
-    let hash = head.hash;
-    output::print(&format!("{records} records, {bytes} bytes, written to {out}; head {hash}\n"));
-    if watermark_keys.contains(&None) {
-        output::error(
-            &"the watermark key was omitted, because these nodes have no secret to seal it with; \
-              start them with --secret-file, or watermarks cannot be traced after a restore",
-        );
-    } else if !watermark_keys.is_empty() {
-        output::eprint(
-            "the backup contains the watermark key, sealed with the cluster's secret; also keep \
-             a copy of that secret (cluster.secret in a data directory, or your --secret-file)",
-        );
-    }
-    Ok(exit::OK)
+    let BackupSummary { header, defect } =
+        backup::read(&mut reader, &mut |_, _| anyhow::Ok(())).context("the backup is corrupt")?;
+    let (source, others): (Vec<_>, Vec<_>) =
+        members.iter().partition(|member| member.server.as_ref() == Some(server));
+    let mut problems = Vec::from_iter(defect.map(|defect| defect.to_string()));
+    problems.extend(secret_mismatch(members.iter().map(|member| &member.status)));
+    problems.extend(others.iter().filter_map(|other| missing_records(&other.status, &header)));
+
+    // An incomplete backup is better than none, but must not replace a complete one.
+    let is_complete = problems.is_empty();
+    let out = args.out.with_added_extension(if is_complete { "" } else { "incomplete" });
+    files::persist(temporary, &out, args.force || !is_complete).with_context(context)?;
+    sync_parent(&out).with_context(context)?;
+    let (records, head) =
+        (counted(header.state.head.records, "record"), verify::describe_head(&header));
+    let out = out.escaped();
+    output::print(&format!("{records}, {bytes} bytes, written to {out}; {head}\n"));
+    print_notes(&header, source.first().copied(), &others, args.stale);
+    problems.iter().for_each(|problem| output::error(&format!("incomplete backup: {problem}")));
+    Ok(if is_complete { exit::OK } else { exit::FAILED })
 }
 
-/// Verifies the backup, then adds its records to the ledger.
-///
-/// # Errors
-/// The file is unreadable or corrupt, or no server accepted the records.
-pub fn run_restore(args: &RestoreArgs) -> Result<exit::Code> {
-    let file = args.file.display();
-    let context = || format!("cannot read {file}");
-    let open = || File::open(&args.file).map(BufReader::new).with_context(context);
-    let backup = backup::read(&mut open()?, &mut |_, _| Ok(()))
-        .map_err(|error| anyhow!("{file}: {error}"))?;
-    let records = backup.head.records;
-    let keys = open_keys(backup.watermark_keys, args.secret_file.as_deref())?;
-    let (client, stop) = args.servers.admin_client(ATTEMPT_TIMEOUT)?;
-    require_quorum(client.servers(), &stop)?;
-    let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
-    // indicatif hides the bar if standard error is not a terminal.
-    let bar = ProgressBar::new(records);
-    let mut total = RestoreResponse::default();
-    // Skip the header. Each following line is one record.
-    let mut lines = open()?.split(b'\n').skip(1).take(records as usize);
-    loop {
-        let page: io::Result<Vec<Vec<u8>>> = lines.by_ref().take(RECORDS_PAGE_MAX).collect();
-        let page = page.with_context(context)?;
-        if page.is_empty() {
-            break;
+/// Returns the state of each member: from the member itself, or else as its peers last saw it.
+fn survey(cluster: &Cluster, client: &Client) -> Vec<MemberState> {
+    let reachable = cluster.nodes.iter().filter_map(|(server, status)| {
+        let (mut status, mut secret_file) = (status.own()?.clone(), None);
+        match client.report(server, STATUS_TIMEOUT) {
+            Ok(report) => {
+                (status.journal, secret_file) = (report.journal, Some(report.secret_file))
+            }
+            Err(_) => status.responds = false,
         }
-        let retry_hint = || format!("{} records were added; repeat the command", total.added);
-        ensure!(!stop.is_triggered(), "interrupted: {}", retry_hint());
-        let response = client.restore_records(page.join(&b'\n')).with_context(retry_hint)?;
-        total.added += response.added;
-        total.present += response.present;
-        total.conflicts.extend(response.conflicts);
-        bar.inc(page.len() as u64);
-    }
-    bar.finish_and_clear();
-    output::emit(args.json, &total, |total| {
-        format!(
-            "{records} records: {} added, {} already there, {} different in the ledger\n",
-            total.added,
-            total.present,
-            total.conflicts.len()
-        )
-    })?;
-    for id in &total.conflicts {
-        output::error(&format!("skipped record {id}: it conflicts with the ledger"));
-    }
-    let mut code = if total.conflicts.is_empty() { exit::OK } else { exit::FAILED };
-    if !keys.sealed.is_empty() || !keys.plain.is_empty() {
-        let restored = client.restore_watermark_keys(&keys);
-        if let Err(error) = restored {
-            code = exit::FAILED;
-            output::error(&format!(
-                "the records are restored, but earlier watermarks cannot be traced: {error}"
-            ));
-        }
-    }
-    Ok(code)
+        Some(MemberState { status, server: Some(server.clone()), secret_file })
+    });
+    let last_seen = |status| MemberState { status, server: None, secret_file: None };
+    reachable.chain(cluster.unreachable().cloned().map(last_seen)).collect()
 }
 
-/// Decrypts a backup's watermark keys with the cluster secret in the file `secret`. If `secret` is
-/// `None`, leaves the keys encrypted for the cluster to decrypt.
-fn open_keys(keys: Vec<Option<String>>, secret: Option<&Path>) -> Result<WatermarkKeysRequest> {
-    let sealed: Vec<String> = keys.into_iter().flatten().collect();
-    let Some(file) = secret else {
-        return Ok(WatermarkKeysRequest { sealed, plain: Vec::new() });
+/// Describes the records that `other` is known to have, and that the backup lacks.
+fn missing_records(other: &NodeStatus, header: &BackupHeader) -> Option<String> {
+    let NodeStatus { id, journal, records, .. } = other;
+    let committed = header.committed;
+    let has_other_head = other.ledger_head.is_some_and(|head| head != committed.hash);
+    let cause = if other.responds && *journal > 0 {
+        format!("it lacks {} from the journal of {id}", counted(journal, "record"))
+    } else if *records >= committed.records && has_other_head {
+        format!("the ledger of {id} has records that the backup lacks")
+    } else {
+        return None;
     };
-    let secret = ClusterSecret::read_any(file)?;
-    let open = |sealed: &String| WatermarkKey::open(sealed, &secret).map(String::from);
-    let opened: Option<Vec<String>> = sealed.iter().map(open).collect();
-    let context =
-        || format!("{} is not the secret of the cluster that wrote the backup", file.display());
-    Ok(WatermarkKeysRequest { sealed: Vec::new(), plain: opened.with_context(context)? })
+    Some(format!("{cause}; reconnect the nodes, or also back up {id} with --stale and --servers"))
+}
+
+/// Says what else to keep, and what could not be checked.
+fn print_notes(
+    header: &BackupHeader,
+    source: Option<&MemberState>,
+    others: &[&MemberState],
+    stale: bool,
+) {
+    if let Some(fingerprint) = &header.secret_fingerprint {
+        let file =
+            source.and_then(|it| Some(format!("{} on {}", it.secret_file.as_ref()?, it.status.id)));
+        output::print(&format!(
+            "{}, sealed with the cluster's secret; also keep {} (fingerprint \
+             {fingerprint})\n",
+            counted(header.key_ids.len(), "watermark key"),
+            file.as_deref().unwrap_or("that secret"),
+        ));
+    }
+    for other in others.iter().filter(|other| !other.status.responds) {
+        output::eprint(&format!(
+            "warning: {} does not respond; if its journal has records from solo mode, the backup \
+             lacks them",
+            other.status.id
+        ));
+    }
+    if source.is_none() {
+        output::eprint("warning: the server sent no status, so other journals were not checked");
+    }
+    if stale && !others.is_empty() {
+        output::eprint(
+            "warning: this was a stale read; other nodes may have newer records or keys",
+        );
+    }
+}
+
+/// Makes the directory entry of `file` durable.
+fn sync_parent(file: &Path) -> std::io::Result<()> {
+    File::open(file.with_file_name("."))?.sync_all()
 }

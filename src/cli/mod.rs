@@ -26,6 +26,7 @@ mod process;
 mod records;
 mod recover;
 pub mod reference;
+mod restore;
 mod serve;
 mod servers;
 mod status;
@@ -80,7 +81,7 @@ enum Command {
     Records(records::RecordsArgs),
     Keys(keys::KeysArgs),
     Backup(backup::BackupArgs),
-    Restore(backup::RestoreArgs),
+    Restore(restore::RestoreArgs),
     Certs(certs::CertsArgs),
     Analyze(analyze::AnalyzeArgs),
 }
@@ -151,8 +152,8 @@ impl Command {
             Self::Verify(args) => verify::run(&args),
             Self::Records(args) => records::run(args),
             Self::Keys(args) => keys::run(&args),
-            Self::Backup(args) => backup::run_backup(&args),
-            Self::Restore(args) => backup::run_restore(&args),
+            Self::Backup(args) => backup::run(&args),
+            Self::Restore(args) => restore::run(&args),
             Self::Certs(args) => certs::run(&args),
             Self::Analyze(args) => analyze::run(&args),
         }

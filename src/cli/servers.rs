@@ -188,7 +188,11 @@ fn retry_policy(total_timeout: Duration) -> RetryPolicy {
     RetryPolicy { total_timeout, outage_timeout: Some(OUTAGE_TIMEOUT), ..RetryPolicy::default() }
 }
 
-fn connect(servers: Servers, timeout: Duration) -> anyhow::Result<(Client, StopSignal)> {
+/// Returns a client of `servers` that Ctrl-C cancels, and its stop signal.
+///
+/// # Errors
+/// [`interrupt`] failed.
+pub fn connect(servers: Servers, timeout: Duration) -> anyhow::Result<(Client, StopSignal)> {
     let stop = interrupt()?.graceful;
     let client = Client::new(servers, retry_policy(timeout), stop.clone());
     Ok((client.on_slow_request(output::eprint), stop))

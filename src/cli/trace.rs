@@ -92,7 +92,11 @@ fn summary(response: &TraceResponse) -> String {
         (MatchKind::Exact, Some(first)) => format!("{first}; unchanged"),
         (MatchKind::Mark, Some(first)) => {
             let changes = response.view.as_ref().map_or_else(String::new, changes);
-            format!("{first}; {changes}by chance: {}", odds(response.chance.unwrap_or(1.0)))
+            let odds = odds(response.chance.unwrap_or(1.0));
+            let claim = response.records.get(1).map_or_else(String::new, |other| {
+                format!("\n  another record claims this exact file: {}", describe(other))
+            });
+            format!("{first}; {changes}by chance: {odds}{claim}")
         }
         (MatchKind::Mark, None) => {
             "has a watermark of this cluster, but the ledger has no record of it".to_owned()

@@ -1,22 +1,28 @@
 //! `stegcluster verify`: verifies the integrity of backups.
 
-use std::path::PathBuf;
+use std::collections::{BTreeSet, HashSet};
+use std::fs::File;
+use std::hash::BuildHasher as _;
+use std::io::{self, BufRead, BufReader};
+use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, Result};
 
-use super::files::{expand, read};
-use super::{exit, output};
-use crate::consensus::ledger::backup;
-use crate::record::Digest;
+use super::files::EscapedPath as _;
+use super::{exit, files, output};
+use crate::auth::{ClusterSecret, WatermarkKey};
+use crate::consensus::ledger::backup::{self, BackupHeader, BackupSummary};
+use crate::ident::{RecordId, counted};
+use crate::record::{Digest, Record};
 
-/// Verify the integrity of a backup
+/// Verify that a backup is unchanged and can be restored
 ///
-/// Works without a server. The records form a hash chain, which exposes any modified, missing or
-/// reordered record. For images, use `stegcluster trace`.
+/// Works without a server. A forger can recompute all hashes in the file, so also use --head for
+/// the records and --secret-file for the keys. For images, use `stegcluster trace`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster verify ledger.jsonl
-  stegcluster verify ledger.jsonl --head 5f0c...")]
+  stegcluster verify ledger.jsonl --head 5f0c... --secret-file kept/secret")]
 pub struct VerifyArgs {
     /// Backup files; accepts glob patterns, and `-` for standard input
     #[arg(value_name = "FILE", required = true)]
@@ -24,51 +30,115 @@ pub struct VerifyArgs {
     /// Also check that the hash chain includes this head, as printed by `status` or `backup`
     #[arg(long, value_name = "HASH")]
     head: Option<Digest>,
+    /// Also check that this secret decrypts the watermark keys
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
 }
 
 /// Checks each backup.
 ///
 /// # Errors
 /// A pattern matches nothing.
-pub fn run(args: &VerifyArgs) -> anyhow::Result<exit::Code> {
+pub fn run(args: &VerifyArgs) -> Result<exit::Code> {
     let mut code = exit::OK;
-    for path in expand(&args.files)? {
-        let file = path.display().to_string();
-        let checked = read(&path).and_then(|bytes| {
-            let is_backup = bytes.starts_with(BACKUP_PREFIX);
-            anyhow::ensure!(is_backup, "{file}: this is not a backup; for an image, use trace");
-            check_backup(&file, &bytes, args.head)
-        });
-        if let Err(error) = checked {
-            output::error(&format!("{error:#}"));
-            code = exit::FAILED;
+    for path in files::expand(&args.files)? {
+        let file = path.escaped();
+        match check(&path, args) {
+            Ok(lines) => lines.iter().for_each(|line| output::print(&format!("{file}: {line}\n"))),
+            Err(error) => code = output::fail(exit::FAILED, &format!("{file}: {error:#}")),
         }
     }
     Ok(code)
 }
 
-/// The first bytes of every backup, used to reject other files such as images.
-const BACKUP_PREFIX: &[u8] = b"{\"format\":";
-
-/// Verifies a backup's hash chain. If `expected` is given, it must be one of the chain's hashes.
-fn check_backup(file: &str, bytes: &[u8], expected: Option<Digest>) -> anyhow::Result<()> {
-    let mut matched_at = None;
-    let read = backup::read(&mut &*bytes, &mut |_, head| {
-        if Some(head.hash) == expected {
-            matched_at = Some(head.records);
+/// Verifies one backup. Returns lines that say what was checked, and what was not.
+fn check(path: &Path, args: &VerifyArgs) -> Result<Vec<String>> {
+    let mut reader: Box<dyn BufRead> = match files::is_stdio(path) {
+        true => Box::new(io::stdin().lock()),
+        false => Box::new(BufReader::new(File::open(path).context("cannot read it")?)),
+    };
+    let mut later = (args.head == Some(Digest::default())).then(LaterRecords::default);
+    let BackupSummary { header, defect } = backup::read(&mut reader, &mut |record, head| {
+        match &mut later {
+            Some(later) => later.add(record),
+            None => later = (args.head == Some(head.hash)).then(LaterRecords::default),
         }
-        Ok(())
-    });
-    let head = read.map_err(|error| anyhow::anyhow!("{file}: {error}"))?.head;
-    output::print(&format!("{file}: {} records, unchanged; head {}\n", head.records, head.hash));
-    if let Some(expected) = expected {
-        let records = matched_at.with_context(|| {
+        anyhow::Ok(())
+    })?;
+    defect.map_or(Ok(()), Err)?;
+    let records = header.state.head.records;
+    let mut lines =
+        vec![format!("{}, unchanged; {}", counted(records, "record"), describe_head(&header))];
+    if let Some(fingerprint) = &header.secret_fingerprint {
+        lines.push(match &args.secret_file {
+            Some(file) => {
+                format!("{} decrypted", counted(open_keys(&header, file)?.len(), "watermark key"))
+            }
+            None => format!(
+                "not checked: that the watermark keys decrypt; add --secret-file with the secret \
+                 whose fingerprint is {fingerprint}"
+            ),
+        });
+    }
+    if let Some(expected) = args.head {
+        let LaterRecords { count, erased, .. } = later.with_context(|| {
             format!(
-                "{file}: its chain never had the head {expected}: it comes from another ledger, is \
-                 older than that head, or was forged"
+                "its chain never had the head {expected}: it comes from another ledger, is older \
+                 than that head, or was forged"
             )
         })?;
-        output::print(&format!("{file}: the given head covers the first {records} records\n"));
+        lines.push(format!(
+            "the given head covers the first {}",
+            counted(records - count, "record")
+        ));
+        if count > 0 {
+            lines.push(format!(
+                "not covered: {}, erasing a recipient or title in {}",
+                counted(count, "later record"),
+                counted(erased.len(), "covered record")
+            ));
+        }
     }
-    Ok(())
+    Ok(lines)
+}
+
+/// The records after the head that the operator gave.
+#[derive(Default)]
+struct LaterRecords {
+    count: u64,
+    /// Hashes of the ids of those with a watermark.
+    marks: HashSet<u64>,
+    /// The earlier records that they erase.
+    erased: BTreeSet<RecordId>,
+}
+
+impl LaterRecords {
+    fn add(&mut self, record: Record) {
+        self.count += 1;
+        let hasher = self.marks.hasher().clone();
+        self.marks.extend(record.mark.map(|_| hasher.hash_one(&record.id)));
+        let ids = record.erasure.into_iter().flat_map(|it| [it.recipients, it.titles]).flatten();
+        self.erased.extend(ids.filter(|id| !self.marks.contains(&hasher.hash_one(id))));
+    }
+}
+
+/// Names the head that an operator should write down.
+pub fn describe_head(header: &BackupHeader) -> String {
+    let committed = header.committed.hash;
+    match header.state.head.records - header.committed.records {
+        0 => format!("head {committed}"),
+        tail => format!("{} after the committed head {committed}", counted(tail, "record")),
+    }
+}
+
+/// Decrypts a backup's watermark keys.
+///
+/// # Errors
+/// `secret_file` is unreadable or has another secret, or the keys were changed.
+pub fn open_keys(header: &BackupHeader, secret_file: &Path) -> Result<Vec<WatermarkKey>> {
+    let Some(fingerprint) = &header.secret_fingerprint else { return Ok(Vec::new()) };
+    let secret = ClusterSecret::read_matching(secret_file, fingerprint)
+        .context("the watermark keys need the secret that the backup was made with")?;
+    WatermarkKey::open_all(&header.watermark_keys, &header.key_ids, &secret)
+        .context("the backup's watermark keys were changed: its secret does not decrypt them")
 }

@@ -10,18 +10,16 @@ use crate::api::cluster::{
     RestoreResponse, TransferRequest, WatermarkKeysRequest,
 };
 use crate::ident::TokenName;
-use crate::limits::RECORDS_PAGE_MAX;
+use crate::limits::{RECORDS_PAGE_MAX, RESTORE_BYTES_MAX};
 use crate::record::Record;
 use crate::service::admin::{AdminError, AdminOp};
 use crate::service::{ServiceError, WorkKind};
 
-/// Largest body of a request to restore records, in bytes. A record takes about 500 bytes.
-const RECORDS_BYTES_MAX: u64 = 4 * 1024 * 1024;
-
 /// Restores records from a backup.
 ///
-/// Adds each record whose id is not in the ledger yet. Existing records stay unchanged. Safe to
-/// repeat. The body has at most 1000 records, in the format of `GET /api/ledger`.
+/// Adds the records that the ledger lacks, in order. Skips a record that would change whom a copy
+/// traces to. Adds nothing if a record is invalid. Safe to repeat. The body has at most 1000
+/// records, in the format of `GET /api/ledger`.
 #[utoipa::path(
     post, path = "/admin/records", operation_id = "restore_records", tag = "Admin",
     request_body(content((String = "application/jsonl"))),
@@ -32,7 +30,7 @@ const RECORDS_BYTES_MAX: u64 = 4 * 1024 * 1024;
 )]
 pub async fn records(admin: AdminRequest, upload: Upload) -> HttpResult {
     let mut permit = filters::admit(&admin.service, &upload, WorkKind::Other).await?;
-    let body = multipart::read_body(&upload, Some(&mut permit), RECORDS_BYTES_MAX).await?;
+    let body = multipart::read_body(&upload, Some(&mut permit), RESTORE_BYTES_MAX as u64).await?;
     let lines = body.split(|byte| *byte == b'\n').enumerate();
     let lines = lines.filter(|(_, line)| !line.is_empty());
     let parse = |(number, line): (usize, &[u8])| {
@@ -57,7 +55,10 @@ pub async fn records(admin: AdminRequest, upload: Upload) -> HttpResult {
     post, path = "/admin/mark-keys", tag = "Admin", request_body = WatermarkKeysRequest,
     responses((status = 200, description = "Done.", body = AdminResponse), (status = 500)),
 )]
-pub async fn watermark_keys(admin: AdminRequest, request: WatermarkKeysRequest) -> HttpResult {
+pub async fn watermark_keys(admin: AdminRequest, upload: Upload) -> HttpResult {
+    let mut permit = filters::admit(&admin.service, &upload, WorkKind::Other).await?;
+    let body = multipart::read_body(&upload, Some(&mut permit), RESTORE_BYTES_MAX as u64).await?;
+    let request = serde_json::from_slice(&body).map_err(HttpError::invalid("body"))?;
     let keys = admin.service.restore_watermark_keys(&request).await?;
     let by = admin.by.as_ref().map(TokenName::as_str);
     tracing::info!(keys, by, "restored watermark keys from a backup");

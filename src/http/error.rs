@@ -151,6 +151,9 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
             (S::NOT_FOUND, Code::NotFound)
         }
         ServiceError::WrongSecret
+        | ServiceError::NoSecret
+        | ServiceError::SecretFileChanged { .. }
+        | ServiceError::InvalidRecord(_)
         | ServiceError::WatermarkKey(_)
         | ServiceError::UnknownKey { .. } => (S::BAD_REQUEST, Code::BadRequest),
         ServiceError::Stego(error) => classify_stego(error),

@@ -94,8 +94,9 @@ fn parse<T: FromStr<Err: Display>>(
 
 /// Exports a snapshot of the whole ledger.
 ///
-/// JSON lines: a header, one line per record in order of id, and a last line with the number of
+/// JSON lines: a header, one line per record in commit order, and a last line with the number of
 /// records and the CRC-32 of all previous lines. A missing last line indicates truncation.
+/// A stale export includes the node's journal. Responds with 400 if the keys cannot be sealed.
 #[utoipa::path(
     get, path = "/api/ledger", tag = "Ledger", params(ReadQuery),
     responses((status = 200, description = "The ledger.", content((String = "application/jsonl")))),

@@ -97,7 +97,7 @@ fn admin_routes() -> Vec<Route> {
     vec![
         route("admin", post("fail").and(json()).then(admin::fail)),
         route("admin", post("form").and(json()).then(admin::form)),
-        route("admin", post("mark-keys").and(json()).then(admin::watermark_keys)),
+        route("admin", post("mark-keys").and(upload()).then(admin::watermark_keys)),
         route("admin", post("members").and(json()).then(admin::members)),
         route("admin", post("records").and(upload()).then(admin::records)),
         route("admin", post("restore").and(optional_json()).then(admin::restore)),

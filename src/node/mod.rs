@@ -353,6 +353,7 @@ impl Node {
             traffic: self.replica.links.traffic().clone(),
             info: NodeSettings {
                 settings: config.shared_settings(),
+                secret_file: security::secret_file(config),
                 public_url: config.public_url.as_ref().and_then(|url| url.parse().ok()),
                 data_dir: std::path::absolute(&config.data_dir)
                     .unwrap_or_else(|_| config.data_dir.clone()),

@@ -1,6 +1,7 @@
 //! The node's certificates and cluster secret: reads them at the start, reloads certificates when
 //! they change, and warns the operator about problems with them. Begin with [`NodeCredentials`].
 
+use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -18,6 +19,13 @@ use crate::observe::metrics::Metrics;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Warnings are logged again after this many certificate checks, which is about once a day.
 const POLLS_PER_REMINDER: u32 = 43_200;
+
+/// Returns the absolute path of the configured secret, or else of the generated one.
+pub fn secret_file(config: &ServeConfig) -> PathBuf {
+    let configured = config.security.secret_file.clone();
+    let file = configured.unwrap_or_else(|| config.data_dir.join(SECRET_FILE));
+    std::path::absolute(&file).unwrap_or(file)
+}
 
 /// Reads the secret that the cluster generated, if there is one yet.
 fn generated_secret(config: &ServeConfig) -> Result<Keyring, CredentialError> {
@@ -66,6 +74,15 @@ impl NodeCredentials {
             Some(file) => {
                 let (secret, warning) = ClusterSecret::read(file)?;
                 fixed.extend(warning);
+                let old = config.data_dir.join(SECRET_FILE);
+                if old.exists()
+                    && ClusterSecret::read_matching(&old, &secret.fingerprint()).is_err()
+                {
+                    tracing::info!(
+                        "{} is no longer in use; keep it for the backups that were made with it",
+                        old.display()
+                    );
+                }
                 Keyring::configured(secret)
             }
             None => generated_secret(config)?,

@@ -13,8 +13,9 @@ use super::Replica;
 use super::security::NodeCredentials;
 use super::usage::update_usage;
 use crate::api::cluster::{
-    AuthMode, ClusterStatus, NodeCondition, NodeMode, NodeStatus, Role, split_addr,
+    AuthMode, ClusterStatus, NodeCondition, NodeMode, NodeStatus, Role, secret_mismatch, split_addr,
 };
+use crate::auth::ClusterSecret;
 use crate::clock;
 use crate::consensus::detector::Liveness;
 use crate::consensus::peer::PeerError;
@@ -413,6 +414,9 @@ impl StatusPublisher {
             own.leader = None;
         }
         own.journal = self.replica.journal.size().records;
+        // Do not publish the fingerprint of a secret that authenticates peers.
+        let secret = self.credentials.secret.secret().filter(|_| self.credentials.tls.is_some());
+        own.secret_fingerprint = secret.map(ClusterSecret::fingerprint);
         own.commit = view.committed;
         own.applied = view.applied;
         own.last_contact_ms = Some(0.0);
@@ -438,6 +442,10 @@ impl StatusPublisher {
             nodes.push(peer_status(name, &http_addr, &raft_addr, peer, &view));
         }
         nodes.sort_by(|a, b| a.id.cmp(&b.id));
+        match secret_mismatch(&nodes) {
+            Some(warning) => self.replica.warnings.set("secrets", warning),
+            None => self.replica.warnings.clear("secrets"),
+        }
         let commit = nodes.iter().map(|node| node.commit).max().unwrap_or(0);
         for node in &mut nodes {
             node.lag = commit.saturating_sub(node.applied);

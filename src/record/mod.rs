@@ -260,6 +260,7 @@ impl Record {
             holds.then_some(()).ok_or_else(|| InvalidRecord { id: self.id.clone(), cause })
         };
         require(self.time_ms <= TIME_MS_MAX, "time_ms is after the year 9999")?;
+        require(self.test_run.is_none(), "it is a test record")?;
         let fits_method = self.mark.is_some() == (self.method == Method::Mark)
             && self.erasure.is_some() == (self.method == Method::Erasure)
             && (self.pdq.is_none() || self.has_image());
@@ -304,6 +305,7 @@ impl Record {
             (id, method, secret_bytes, cover_bytes, stego_bytes, digests, &record.by)
         }
         key(self) == key(other)
+            && (self.mark == other.mark || self.redacted().mark == other.redacted().mark)
     }
 }
 

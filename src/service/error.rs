@@ -8,7 +8,7 @@ use crate::consensus::submit::SubmitError;
 use crate::host::store::StoreError;
 use crate::ident::RecordId;
 use crate::imaging::ImageError;
-use crate::record::KeyId;
+use crate::record::{InvalidRecord, KeyId};
 use crate::stego::StegoError;
 use crate::watermark::WatermarkError;
 
@@ -34,10 +34,22 @@ pub enum ServiceError {
     #[error("the id {id} belongs to another embed; use a new Idempotency-Key")]
     IdempotencyConflict { id: RecordId },
     #[error(
-        "the watermark keys were sealed with the secret of another cluster; retry with \
-         --secret-file and that cluster's cluster.secret"
+        "this cluster's secret does not decrypt the watermark keys; retry with --secret-file and \
+         the secret that the backup was made with"
     )]
     WrongSecret,
+    #[error(
+        "this node has no secret to seal the watermark keys with, so a backup could not trace \
+         copies; start all nodes with the same --secret-file"
+    )]
+    NoSecret,
+    #[error(
+        "no file has the secret that seals the watermark keys ({cause}); put the file back, or \
+         restart all nodes with a new --secret-file"
+    )]
+    SecretFileChanged { cause: String },
+    #[error(transparent)]
+    InvalidRecord(#[from] InvalidRecord),
     #[error(transparent)]
     WatermarkKey(#[from] WatermarkKeyError),
     #[error("there is no watermark key {id}; see `stegcluster keys list`")]

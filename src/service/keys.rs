@@ -85,12 +85,11 @@ impl Service {
     /// # Errors
     /// A key is invalid or cannot be decrypted, and nothing was added. Or there is no quorum.
     pub async fn restore_watermark_keys(&self, request: &WatermarkKeysRequest) -> Result<usize> {
-        let secret = self.deps().secret.secret();
-        let open = |sealed: &String| {
-            let key = secret.and_then(|secret| WatermarkKey::open(sealed, secret));
-            key.ok_or(ServiceError::WrongSecret)
-        };
-        let mut keys = request.sealed.iter().map(open).collect::<Result<Vec<_>, _>>()?;
+        let mut keys = Vec::new();
+        if !request.sealed.is_empty() {
+            let open = |secret| WatermarkKey::open_all(&request.sealed, &request.ids, secret);
+            keys = self.deps().secret.secret().and_then(open).ok_or(ServiceError::WrongSecret)?;
+        }
         for key in &request.plain {
             keys.push(WatermarkKey::try_from(key.clone())?);
         }

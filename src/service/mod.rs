@@ -6,6 +6,7 @@
 
 pub mod admin;
 mod admission;
+mod backup;
 mod cost;
 mod covers;
 mod embed;

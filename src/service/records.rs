@@ -1,13 +1,6 @@
-//! Reads, exports and commits records. Reads are linearizable by default.
-
-use std::io;
-
-use bytes::Bytes;
-use futures_util::{StreamExt, stream};
-use tokio::sync::mpsc;
+//! Reads and commits records. Reads are linearizable by default.
 
 use super::{Result, Service, ServiceError};
-use crate::api::cluster::RestoreResponse;
 use crate::api::codec::Consistency;
 use crate::clock;
 use crate::consensus::solo::KnownRecords;
@@ -15,14 +8,6 @@ use crate::consensus::submit::{Receipt, SubmitError};
 use crate::host::store::StoreError;
 use crate::ident::{RecordId, TokenName};
 use crate::record::{Durability, Record};
-
-/// Number of export chunks (about 256 KiB each) to buffer before applying backpressure.
-const CHUNKS_MAX: usize = 4;
-/// Number of records restored concurrently, so that they share fsyncs.
-const RESTORE_CONCURRENCY: usize = 64;
-
-/// A chunk of an export stream.
-pub type ExportChunk = io::Result<Bytes>;
 
 impl Service {
     /// Returns the record with this id.
@@ -109,61 +94,5 @@ impl Service {
         let id = id.unwrap_or_else(|| clock::uuid_v7().into());
         let record = Record { by, ..Record::blank(id, self.deps().node.clone()) };
         self.submit(record, min_durability).await
-    }
-
-    /// Streams a snapshot of the ledger in the format of [`crate::consensus::ledger::export`]. A
-    /// linearizable export first waits for the read barrier. Dropping the receiver cancels it.
-    ///
-    /// # Errors
-    /// The read barrier failed. After a later failure, the stream ends with an error.
-    pub async fn export(&self, consistency: Consistency) -> Result<mpsc::Receiver<ExportChunk>> {
-        if consistency == Consistency::Linearizable {
-            self.deps().ledger.barrier().await?;
-        }
-        let ledger = self.deps().ledger.ledger().ok_or(SubmitError::NotReady)?;
-        let secret = self.deps().secret.secret().cloned();
-        let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
-        let rt = self.deps().rt.clone();
-        self.deps().rt.spawn("export", async move {
-            rt.produce(sender, move |send| {
-                let mut write = |chunk: Vec<u8>| send(Ok(chunk.into()));
-                if let Err(error) = ledger.backup(secret.as_ref(), &mut write) {
-                    tracing::error!(cause = %error, "failed to export the ledger");
-                    send(Err(error.into()));
-                }
-            })
-            .await;
-        });
-        Ok(chunks)
-    }
-
-    /// Adds each of `records` whose id is not in the ledger yet. Existing records stay unchanged.
-    /// Runs to completion even if this future is dropped, and is safe to repeat.
-    ///
-    /// # Errors
-    /// A record was not acknowledged by a quorum. Some of the others may be in the ledger.
-    pub async fn restore(&self, records: Vec<Record>) -> Result<RestoreResponse> {
-        let service = self.clone();
-        self.detached("restore", async move {
-            let put = async |record: Record| {
-                let put = service.deps().ledger.put(record.clone(), Durability::Quorum);
-                Ok::<_, ServiceError>((put.await?, record))
-            };
-            let mut outcomes = stream::iter(records).map(put).buffer_unordered(RESTORE_CONCURRENCY);
-            let mut response = RestoreResponse::default();
-            while let Some(outcome) = outcomes.next().await {
-                let (submitted, record) = outcome?;
-                if submitted.record != record {
-                    response.conflicts.push(record.id);
-                } else if submitted.replayed {
-                    response.present += 1;
-                } else {
-                    response.added += 1;
-                }
-            }
-            response.conflicts.sort();
-            Ok(response)
-        })
-        .await
     }
 }

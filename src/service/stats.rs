@@ -112,6 +112,8 @@ pub struct NodeSettings {
     /// Settings that must be equal on all nodes.
     pub settings: BTreeMap<String, String>,
     pub data_dir: PathBuf,
+    /// The configured or generated file with the cluster secret. It may not exist.
+    pub secret_file: PathBuf,
     /// The URL under which a reverse proxy serves this node.
     pub public_url: Option<http::Uri>,
 }
@@ -119,7 +121,7 @@ pub struct NodeSettings {
 impl Service {
     /// Returns this node's report, with the current time.
     pub async fn node_report(&self) -> NodeReport {
-        let NodeSettings { settings, data_dir, .. } = self.deps().info.clone();
+        let NodeSettings { settings, data_dir, secret_file, .. } = self.deps().info.clone();
         let dir = data_dir.clone();
         let space = self.blocking(move || datadir::space(&dir)).await;
         NodeReport {
@@ -127,6 +129,8 @@ impl Service {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             settings,
             data_dir: data_dir.display().to_string(),
+            secret_file: secret_file.display().to_string(),
+            journal: self.deps().ledger.journal().map_or(0, |journal| journal.size().records),
             disk_free_bytes: space.map(|space| space.free),
             disk_bytes: space.map(|space| space.total),
             open_files_max: getrlimit(Resource::Nofile).current,

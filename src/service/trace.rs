@@ -7,12 +7,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::mark::WatermarkCodecs;
-use super::{Permit, Result, Service, cost};
+use super::{Permit, Result, Service, ServiceError, cost};
 use crate::api::codec::{Consistency, MatchKind, RecordView, TraceGeometry, TraceResponse};
 use crate::auth::WatermarkKey;
 use crate::consensus::solo::KnownRecords;
 use crate::pool::Reservation;
-use crate::record::{Digest, Watermark, WatermarkId};
+use crate::record::{Digest, KeyId, Record, Watermark, WatermarkId};
 use crate::watermark::{Detection, SuspectImage, Thumbnail};
 
 /// Maximum number of records in a `similar` match.
@@ -39,16 +39,52 @@ impl Service {
         let ledger = self.ledger_view(consistency).await?;
         let exact = ledger.clone();
         let exact = self.blocking(move || exact.by_stego_digest(&sha256)).await?;
-        if let Some(record) = exact.filter(|_| !is_empty) {
-            return Ok(response(sha256, MatchKind::Exact, vec![record.into()]));
+        let Some(record) = exact.filter(|_| !is_empty) else {
+            return self.detect(image, sha256, ledger, None, permit).await;
+        };
+        let (committed, exact) = (ledger.committed().clone(), record.clone());
+        // A forged backup can claim the digest of a leaked file, so the watermark decides.
+        if self.blocking(move || committed.may_be_restored(&exact)).await? {
+            let key = record.mark.as_ref().map(|mark| mark.key);
+            let is_other = |view: &RecordView| view.record.id != record.id;
+            match self.detect(image, sha256, ledger, key, permit).await {
+                Ok(mut traced)
+                    if traced.matched == MatchKind::Mark && traced.records.iter().any(is_other) =>
+                {
+                    traced.records.push(record.into());
+                    return Ok(traced);
+                }
+                // A file that cannot be decoded has no readable watermark.
+                Ok(_) | Err(ServiceError::Image(_) | ServiceError::Watermark(_)) => {}
+                Err(error) => return Err(error),
+            }
         }
+        Ok(response(sha256, MatchKind::Exact, vec![record.into()]))
+    }
+
+    /// Searches for a watermark, first with `likely_key`, and then for similar images.
+    async fn detect(
+        &self,
+        image: Bytes,
+        sha256: Digest,
+        ledger: KnownRecords,
+        likely_key: Option<KeyId>,
+        permit: Permit,
+    ) -> Result<TraceResponse> {
         let info = self.probe(&image).await?;
-        let keys = self.watermark_keys().await?;
+        let mut keys = self.read(Consistency::Stale, KnownRecords::keys_in_use).await?;
         let cost = cost::trace(&info, keys.len() as u64);
         let codecs = Arc::clone(&self.inner.watermarks);
         let search = move |_: Reservation| {
             let suspect = SuspectImage::open(&image)?;
             drop(image);
+            // Each wrong key costs a full search, so begin with the keys of similar images.
+            let mut likely = Vec::from_iter(likely_key);
+            if likely.is_empty() && keys.len() > 2 {
+                let similar = ledger.similar(&|known| suspect.pdq.distance(known), SIMILAR_MAX)?;
+                likely.extend(similar.into_iter().filter_map(|record| Some(record.mark?.key)));
+            }
+            keys.sort_by_cached_key(|key| !likely.contains(&key.id()));
             search(&suspect, sha256, &codecs, &keys, &ledger)
         };
         self.run_job(cost, permit.timeout(), search).await?
@@ -93,7 +129,9 @@ fn search(
         }
         let Some(detection) = detection else { continue };
         let id = WatermarkId(detection.id);
-        let record = ledger.by_watermark(id)?;
+        // The thief of a retired key must not be able to forge the id of a newer copy.
+        let has_key = |record: &Record| record.mark.as_ref().is_some_and(|it| it.key == key.id());
+        let record = ledger.by_watermark(id)?.filter(has_key);
         let mark = record.as_ref().and_then(|record| record.mark.as_ref());
         let view = mark.map(|mark| {
             let bytes = STANDARD.decode(&mark.thumbnail).ok();

@@ -200,7 +200,7 @@ fn backup_restores_into_another_cluster_idempotently() {
         check(&run(&cluster, &["records", "export", &out]), 0, &["40 records written"]);
         let lines = std::fs::read_to_string(&jsonl).unwrap();
         let first: Value = serde_json::from_str(lines.lines().next().unwrap()).unwrap();
-        assert_eq!((lines.lines().count(), first["id"].as_str()), (40, Some("kept-0000")));
+        assert_eq!((lines.lines().count(), first["id"].as_str()), (40, Some("kept-0039")));
         ids
     };
     let cluster = Cluster::formed(1, &[]);

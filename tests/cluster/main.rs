@@ -7,6 +7,7 @@
 
 mod admin;
 mod admin_origin;
+mod backup;
 mod bench;
 #[cfg(target_os = "linux")]
 mod bit_flips;

@@ -106,7 +106,7 @@ fn watermarks_are_traced_after_a_restore_with_the_old_secret() {
     let client = &cluster.nodes[0].client;
     let (code, text) = run(&cluster, &["restore", &path("ledger.jsonl")]);
     assert_eq!(code, Some(1), "{text}");
-    assert!(text.contains("1 added") && text.contains("--secret-file"), "{text}");
+    assert!(text.contains("no record was restored") && text.contains("--secret-file"), "{text}");
     assert_ne!(trace(client, &cropped, "").matched, MatchKind::Mark);
 
     let secret = format!("--secret-file={}", path("old.secret"));

@@ -10,7 +10,7 @@ use super::{Command, Outcome, keys};
 use crate::auth::WatermarkKey;
 use crate::host::store::{Batch, Column, Reader, StoreError, encode, load, prefix_end};
 use crate::ident::{InstanceUuid, NodeName, RaftId, RecordId};
-use crate::record::{Record, Watermark};
+use crate::record::{Durability, Record, Watermark};
 
 /// The ledger's metadata, stored under one key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +25,9 @@ pub struct LedgerState {
     /// The number of erasure records. A node scrubs its files whenever this changes.
     #[serde(default)]
     pub erasures: u64,
+    /// The latest `time_ms` of a restored record with an image. Later records were made here.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_until_ms: Option<u64>,
     /// The next Raft id to assign.
     pub next_raft_id: RaftId,
     /// The Raft ids of nodes that joined after bootstrap.
@@ -79,11 +82,11 @@ impl LedgerState {
 
 /// Applies commands, and collects their changes in a batch.
 pub struct Applier<'a> {
-    reader: &'a dyn Reader,
-    state: LedgerState,
+    pub(super) reader: &'a dyn Reader,
+    pub(super) state: LedgerState,
     batch: Batch,
     /// The records of this batch, which `reader` does not show yet.
-    pending: BTreeMap<RecordId, Record>,
+    pub(super) pending: BTreeMap<RecordId, Record>,
 }
 
 impl<'a> Applier<'a> {
@@ -108,6 +111,7 @@ impl<'a> Applier<'a> {
     fn execute(&mut self, command: Command) -> Result<Outcome, StoreError> {
         match command {
             Command::Put { record } => self.put(record),
+            Command::Restore { record } => self.restore(record),
             Command::Assign { name, instance, min_id, exclusive } => {
                 let mut others = self.state.assigned.iter().filter(|(id, _)| **id != instance);
                 let taken = exclusive && others.any(|(_, other)| other.name == name);
@@ -143,7 +147,7 @@ impl<'a> Applier<'a> {
         Ok((self.batch, self.state))
     }
 
-    fn put(&mut self, record: Record) -> Result<Outcome, StoreError> {
+    pub(super) fn put(&mut self, record: Record) -> Result<Outcome, StoreError> {
         let generation = self.state.generation;
         if let Some(record) = self.get(&record.id)? {
             return Ok(Outcome::Put { record, replayed: true });
@@ -212,6 +216,11 @@ pub(super) fn put_record(
     let head = head.next(record);
     batch.put(Column::Ledger, keys::link(generation, head.records), head.to_link(&record.id));
     batch.put(Column::Ledger, keys::record(generation, &record.id), json);
+    // A restore cannot see other nodes' journals, so a forged record may have this watermark. The
+    // drained record comes later, and wins.
+    if let Some(mark) = record.mark.as_ref().filter(|_| record.durability == Durability::Local) {
+        batch.put(Column::Ledger, keys::solo_watermark(generation, mark.id), record.id.as_str());
+    }
     for index in keys::indexes(generation, record) {
         batch.put(Column::Ledger, index, Vec::new());
     }

@@ -4,7 +4,7 @@ use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use crate::auth::WatermarkKey;
-use crate::ident::{InstanceUuid, NodeName, RaftId};
+use crate::ident::{InstanceUuid, NodeName, RaftId, RecordId};
 use crate::record::{KeyId, Record};
 
 /// One entry of the replicated log. New variants may be added. Never change the meaning of an old
@@ -16,6 +16,9 @@ pub enum Command {
     /// Add a record, unless its id already exists.
     #[display("put {}", record.id)]
     Put { record: Record },
+    /// Add a record from a backup, unless that would change whom a copy traces to.
+    #[display("restore {}", record.id)]
+    Restore { record: Record },
     /// Assign a Raft id to a node instance (a data directory), unless it has one.
     #[display("assign a Raft id to {name}")]
     Assign {
@@ -65,10 +68,26 @@ pub enum Outcome {
         /// True if the ledger already had a record with this id.
         replayed: bool,
     },
+    Restored {
+        /// The record's id in the ledger. Meaningless after a conflict.
+        id: RecordId,
+        status: RestoreStatus,
+    },
     Assigned {
         raft_id: RaftId,
     },
     /// The name belongs to another instance.
     NameTaken,
     Retired,
+}
+
+/// What [`Command::Restore`] does with a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RestoreStatus {
+    Added,
+    /// The ledger already has the record.
+    Present,
+    /// Another record has the same watermark or the same watermarked file.
+    Conflict,
 }

@@ -1,4 +1,4 @@
-//! Exports a ledger as a byte stream, and imports it. Raft snapshots and backups share this format.
+//! Exports a ledger as a byte stream, and imports it. Raft snapshots and backups share the framing.
 //! Begin with [`export`] and [`Importer`].
 //!
 //! The format is JSON lines: a header with the ledger's state, one line for each record in the
@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use super::apply::{LedgerState, put_record};
 use super::chain::{ChainHead, head_at};
 use super::keys;
-use super::query::{Ledger, scan_chain};
-use crate::auth::ClusterSecret;
+use super::query::scan_chain;
 use crate::host::store::{
     Batch, Column, Durability, Reader, Store, StoreError, decode, encode, load,
 };
+use crate::record::Record;
 #[cfg(sim)]
 use crate::sim::mutation::{self, Bug};
 
@@ -41,10 +41,6 @@ pub type Sink<'a> = &'a mut dyn FnMut(Vec<u8>) -> bool;
 pub(super) struct ExportHeader {
     pub format: u32,
     pub state: LedgerState,
-    /// The encrypted watermark keys, in backups only. `None` marks a key that was omitted because
-    /// the cluster has no secret.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub watermark_keys: Vec<Option<String>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -59,56 +55,39 @@ pub(super) struct ExportTrailer {
 /// The store failed, or the ledger is corrupt.
 pub fn export(view: &dyn Reader, sink: Sink<'_>) -> Result<(), StoreError> {
     let state = LedgerState::load(view)?;
-    write_stream(view, &ExportHeader { format: FORMAT, state, watermark_keys: Vec::new() }, sink)
+    let header = ExportHeader { format: FORMAT, state };
+    write_stream(view, &header.state, &header, &[], sink)
 }
 
-impl Ledger {
-    /// Streams a point-in-time backup to `sink`. Stops when `sink` returns false. The watermark
-    /// keys are encrypted with `secret`.
-    ///
-    /// # Errors
-    /// The store failed, or a record is corrupt.
-    pub fn backup(&self, secret: Option<&ClusterSecret>, sink: Sink<'_>) -> Result<(), StoreError> {
-        self.store.view(&mut |view| backup(view, secret, sink))
-    }
-}
-
-/// Like [`export`], but encrypts the watermark keys with `secret`. Omits them if it is `None`.
-///
-/// # Errors
-/// The store failed, or the ledger is corrupt.
-pub fn backup(
+/// Writes `header`, the records of the chain, the records in `tail`, and the trailer.
+pub(super) fn write_stream(
     view: &dyn Reader,
-    secret: Option<&ClusterSecret>,
+    state: &LedgerState,
+    header: &impl Serialize,
+    tail: &[Record],
     sink: Sink<'_>,
 ) -> Result<(), StoreError> {
-    let mut state = LedgerState::load(view)?;
-    let keys = std::mem::take(&mut state.watermark_keys);
-    let watermark_keys = keys.iter().map(|key| secret.map(|secret| key.seal(secret))).collect();
-    write_stream(view, &ExportHeader { format: FORMAT, state, watermark_keys }, sink)
-}
-
-fn write_stream(
-    view: &dyn Reader,
-    header: &ExportHeader,
-    sink: Sink<'_>,
-) -> Result<(), StoreError> {
-    let (generation, expected) = (header.state.generation, header.state.head);
+    let (generation, expected) = (state.generation, state.head);
     let mut chunk = encode("a snapshot header", header)?;
     chunk.push(b'\n');
     let mut crc = crc32fast::Hasher::new();
-    let mut stopped = false;
-    let mut found = ChainHead::default();
-    scan_chain(view, generation, &mut |head, json| {
-        found = head;
-        chunk.extend_from_slice(&json);
+    let mut write = |json: &[u8]| {
+        chunk.extend_from_slice(json);
         chunk.push(b'\n');
-        if chunk.len() >= CHUNK_BYTES {
-            crc.update(&chunk);
-            stopped = !sink(std::mem::take(&mut chunk));
+        if chunk.len() < CHUNK_BYTES {
+            return true;
         }
+        crc.update(&chunk);
+        sink(std::mem::take(&mut chunk))
+    };
+    let (mut found, mut stopped) = (ChainHead::default(), false);
+    scan_chain(view, generation, &mut |head, json| {
+        (found, stopped) = (head, !write(&json));
         if stopped { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
+    for record in tail {
+        stopped = stopped || !write(&encode("a record", record)?);
+    }
     if stopped {
         return Ok(());
     }
@@ -117,7 +96,8 @@ fn write_stream(
         return Err(StoreError::corrupt("the ledger", cause));
     }
     crc.update(&chunk);
-    let trailer = ExportTrailer { records: found.records, crc32: crc.finalize() };
+    let trailer =
+        ExportTrailer { records: found.records + tail.len() as u64, crc32: crc.finalize() };
     chunk.extend_from_slice(&encode("a snapshot trailer", &trailer)?);
     chunk.push(b'\n');
     sink(chunk);
@@ -313,6 +293,7 @@ fn delete_generations(batch: &mut Batch, from: u32, to: u32) {
 mod tests {
     use super::super::Command;
     use super::super::apply::tests::{apply_all, record};
+    use super::super::query::Ledger;
     use super::*;
     use crate::host::store::MemoryStore;
 

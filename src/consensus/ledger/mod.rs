@@ -9,12 +9,13 @@ mod command;
 pub mod export;
 pub(crate) mod listing;
 pub mod query;
+pub mod restore;
 pub mod salvage;
 
-pub use self::command::{Command, Outcome};
+pub use self::command::{Command, Outcome, RestoreStatus};
 
 use crate::ident::RecordId;
-use crate::record::{Digest, PdqHash, Record, WatermarkId};
+use crate::record::{Digest, KeyId, PdqHash, Record, WatermarkId};
 
 /// Keys in [`crate::host::store::Column::Ledger`].
 ///
@@ -22,7 +23,7 @@ use crate::record::{Digest, PdqHash, Record, WatermarkId};
 /// loaded into a new generation, which then becomes current in one batch. So a crash at any moment
 /// leaves one complete ledger.
 pub(crate) mod keys {
-    use super::{Digest, PdqHash, Record, RecordId, WatermarkId};
+    use super::{Digest, KeyId, PdqHash, Record, RecordId, WatermarkId};
     use crate::record::Recipient;
 
     const RECORD: u8 = b'r';
@@ -30,6 +31,9 @@ pub(crate) mod keys {
     /// Hash chain links, by sequence number.
     const LINK: u8 = b'p';
     const WATERMARK: u8 = b'm';
+    const KEY_USE: u8 = b'K';
+    const TOMBSTONE: u8 = b'E';
+    const SOLO_WATERMARK: u8 = b'S';
     /// The index of perceptual hashes.
     const PDQ: u8 = b'l';
     /// The index for [`super::listing`].
@@ -67,6 +71,11 @@ pub(crate) mod keys {
             keys.push(entry(None));
             keys.extend(recipient.is_some().then(|| entry(recipient)));
         }
+        let used = record.mark.iter().map(|mark| key_uses(generation, mark.key));
+        let erased = record.erasure.iter().flat_map(|it| it.recipients.iter().chain(&it.titles));
+        for prefix in used.chain(erased.map(|erased| tombstones(generation, erased))) {
+            keys.push([&prefix, id.as_str().as_bytes()].concat());
+        }
         keys
     }
 
@@ -100,6 +109,23 @@ pub(crate) mod keys {
     pub fn listing_id(listing: &[u8], key: &[u8]) -> Vec<u8> {
         let id = key.iter().skip(listing.len() + size_of::<u64>()).map(|byte| !byte);
         id.take_while(|byte| *byte != 0).collect()
+    }
+
+    /// Returns the common prefix of the index keys for records with this watermark key.
+    pub fn key_uses(generation: u32, key: KeyId) -> Vec<u8> {
+        [self::generation(generation).as_slice(), &[KEY_USE], &key.0.to_be_bytes()].concat()
+    }
+
+    /// Returns the common prefix of the index keys for erasure records that list `erased`.
+    pub fn tombstones(generation: u32, erased: &RecordId) -> Vec<u8> {
+        let erased = erased.as_str().as_bytes();
+        [self::generation(generation).as_slice(), &[TOMBSTONE], erased, &[0]].concat()
+    }
+
+    /// Returns the key whose value is the id of the last solo mode record with this watermark.
+    pub fn solo_watermark(generation: u32, watermark: WatermarkId) -> Vec<u8> {
+        let watermark = watermark.0.to_be_bytes();
+        [self::generation(generation).as_slice(), &[SOLO_WATERMARK], &watermark].concat()
     }
 
     /// Returns the common prefix of all links of the chain: see [`super::chain`].

@@ -11,7 +11,7 @@ use super::keys;
 use crate::auth::WatermarkKey;
 use crate::host::store::{Column, Reader, Store, StoreError, decode, load, try_scan};
 use crate::ident::{NodeName, RaftId, RecordId};
-use crate::record::{Digest, PdqHash, Record, WatermarkId};
+use crate::record::{Digest, KeyId, PdqHash, Record, WatermarkId};
 
 /// One page of records, and the total record count.
 pub type Page = (Vec<Record>, u64);
@@ -48,12 +48,7 @@ impl Ledger {
     /// Returns the record of the first index entry under `prefix`.
     fn by_prefix(&self, prefix: impl Fn(u32) -> Vec<u8>) -> Result<Option<Record>, StoreError> {
         self.read(|view, state| {
-            let (prefix, mut id) = (prefix(state.generation), None);
-            view.scan(Column::Ledger, &prefix, &range_end(&prefix), &mut |key, _| {
-                id = Some(key[prefix.len()..].to_vec());
-                ControlFlow::Break(())
-            })?;
-            id.map_or(Ok(None), |id| get(view, state.generation, &parse_id(&id)?))
+            Ok(indexed(view, state.generation, &prefix(state.generation), 1)?.pop())
         })
     }
 
@@ -133,7 +128,34 @@ impl Ledger {
     /// # Errors
     /// The store failed, or a record is corrupt.
     pub fn by_watermark(&self, watermark: WatermarkId) -> Result<Option<Record>, StoreError> {
-        self.by_prefix(|generation| keys::watermark_prefix(generation, watermark))
+        let key = |state: &LedgerState| keys::solo_watermark(state.generation, watermark);
+        match self.read(|view, state| view.get(Column::Ledger, &key(state)))? {
+            Some(id) => self.get(&parse_id(&id)?),
+            None => self.by_prefix(|generation| keys::watermark_prefix(generation, watermark)),
+        }
+    }
+
+    /// Returns those of `ids` that marked at least one recorded copy.
+    ///
+    /// # Errors
+    /// The store failed, or a record is corrupt.
+    pub fn used_keys(&self, ids: &[KeyId]) -> Result<BTreeSet<KeyId>, StoreError> {
+        self.read(|view, &LedgerState { generation, .. }| {
+            let mut used = BTreeSet::new();
+            for &id in ids {
+                let record = indexed(view, generation, &keys::key_uses(generation, id), 1)?.pop();
+                used.extend(record.map(|_| id));
+            }
+            Ok(used)
+        })
+    }
+
+    /// Returns false if this cluster certainly made `record` itself.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub fn may_be_restored(&self, record: &Record) -> Result<bool, StoreError> {
+        self.read(|_, state| Ok(Some(record.time_ms) <= state.restored_until_ms))
     }
 
     /// Scans all perceptual hashes. Returns the distance and record id of each hash for which
@@ -186,6 +208,21 @@ impl Ledger {
         })?;
         result.ok_or_else(|| StoreError::Io("the store did not open a view".into()))
     }
+}
+
+/// Returns the records of the first `limit` index keys that consist of `prefix` and a record id.
+pub(super) fn indexed(
+    reader: &dyn Reader,
+    generation: u32,
+    prefix: &[u8],
+    limit: usize,
+) -> Result<Vec<Record>, StoreError> {
+    let mut ids = Vec::new();
+    try_scan(reader, Column::Ledger, prefix, &range_end(prefix), &mut |key, _| {
+        ids.push(parse_id(&key[prefix.len()..])?);
+        Ok(if ids.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+    })?;
+    ids.iter().filter_map(|id| get(reader, generation, id).transpose()).collect()
 }
 
 /// Reads the record id at the end of an index's key.

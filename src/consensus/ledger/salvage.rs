@@ -48,7 +48,8 @@ enum CopySource {
     /// `unerased` counts the name and the title, so that an erased version comes first.
     Ledger { unerased: u8, order: u64, generation: u32 },
     /// The ledger ignores all but the first log entry for an id.
-    Log { index: u64 },
+    /// It may have rejected or renamed the record of a [`Command::Restore`].
+    Log { index: u64, is_restore: bool },
 }
 
 /// One copy of a record, and the place of its JSON in the spool file.
@@ -58,6 +59,12 @@ struct RecordCopy {
     time_ms: u64,
     offset: u64,
     bytes: usize,
+}
+
+impl RecordCopy {
+    fn is_restore(&self) -> bool {
+        matches!(self.source, CopySource::Log { is_restore: true, .. })
+    }
 }
 
 type Links = BTreeMap<u64, (Digest, RecordId)>;
@@ -127,10 +134,11 @@ impl LedgerSalvage {
     /// # Errors
     /// The spool file cannot be written.
     pub fn add_command(&mut self, index: u64, command: Command) -> Result<()> {
+        let is_restore = matches!(command, Command::Restore { .. });
         match command {
-            Command::Put { record } => {
+            Command::Put { record } | Command::Restore { record } => {
                 let json = encode("a record", &record)?;
-                self.add_record(record, &json, CopySource::Log { index })?;
+                self.add_record(record, &json, CopySource::Log { index, is_restore })?;
             }
             // The other commands are idempotent, so it is safe to apply them again.
             command => drop(self.commands.insert(index, command)),
@@ -172,7 +180,17 @@ impl LedgerSalvage {
             return Err(StoreError::corrupt("the ledger", "no part of it is readable"));
         }
         let links = self.select_generation();
-        let old = self.state.take().unwrap_or_default().0;
+        let mut old = self.state.take().unwrap_or_default().0;
+        if old.watermark_keys.is_empty() {
+            // A rotation cannot be applied again without the key that it replaced.
+            for command in self.commands.values() {
+                if let Command::RotateWatermarkKey { key, .. } = command
+                    && !old.watermark_keys.contains(key)
+                {
+                    old.watermark_keys.insert(0, key.clone());
+                }
+            }
+        }
         let old_records = links.keys().copied().fold(old.head.records, u64::max);
         let old_heads = [ChainHead::default(), old.head];
         let old_head = |records| match links.get(&records) {
@@ -197,12 +215,19 @@ impl LedgerSalvage {
             {
                 report.lost_keys.push(mark.key);
             }
-            records.push(Command::Put { record });
+            let is_unproven = !links.contains_key(&position)
+                && self.copies[&record.id].iter().all(RecordCopy::is_restore);
+            records.push(if is_unproven {
+                Command::Restore { record }
+            } else {
+                Command::Put { record }
+            });
             if records.len() == BATCH_RECORDS {
                 state = apply(store, state, records.drain(..))?;
             }
         }
         let state = apply(store, state, records.into_iter())?;
+        let state = self.repeat_restores(store, state, &report.lost)?;
         report.lost_keys.retain(|id| !state.watermark_keys.iter().any(|key| key.id() == *id));
         // Read everything back, which verifies the new chain.
         scan_chain(store, state.generation, &mut |head, _| {
@@ -237,7 +262,7 @@ impl LedgerSalvage {
     fn order<'a>(&'a self, links: &'a Links, old_records: u64) -> Vec<Option<&'a RecordId>> {
         let log_index = |id: &RecordId| {
             self.copies.get(id)?.iter().find_map(|copy| match copy.source {
-                CopySource::Log { index } => Some(index),
+                CopySource::Log { index, .. } => Some(index),
                 CopySource::Ledger { .. } => None,
             })
         };
@@ -263,12 +288,35 @@ impl LedgerSalvage {
         ids
     }
 
+    /// Applies the restores in the log again. This adds the records whose id was taken.
+    fn repeat_restores(
+        &self,
+        store: &dyn Store,
+        mut state: LedgerState,
+        lost: &[Option<RecordId>],
+    ) -> Result<LedgerState> {
+        let lost: BTreeSet<_> = lost.iter().flatten().collect();
+        let kept = self.copies.iter().filter(|(id, _)| !lost.contains(id));
+        let mut copies: Vec<_> = kept.flat_map(|it| it.1).filter(|it| it.is_restore()).collect();
+        copies.sort();
+        for batch in copies.chunks(BATCH_RECORDS) {
+            let restore = |copy: &&RecordCopy| Ok(Command::Restore { record: self.load(copy)? });
+            let commands = batch.iter().map(restore).collect::<Result<Vec<_>>>()?;
+            state = apply(store, state, commands.into_iter())?;
+        }
+        Ok(state)
+    }
+
+    fn load(&self, copy: &RecordCopy) -> Result<Record> {
+        let mut json = vec![0; copy.bytes];
+        self.spool.read_exact_at(&mut json, copy.offset).map_err(spool_error)?;
+        decode("a record", &json)
+    }
+
     /// Returns the best copy of a record that leads from the first of `heads` to the second.
     fn read(&self, id: &RecordId, heads: Option<(ChainHead, ChainHead)>) -> Result<Option<Record>> {
         for copy in self.copies.get(id).into_iter().flatten() {
-            let mut json = vec![0; copy.bytes];
-            self.spool.read_exact_at(&mut json, copy.offset).map_err(spool_error)?;
-            let mut record: Record = decode("a record", &json)?;
+            let mut record = self.load(copy)?;
             if heads.is_some_and(|(before, after)| before.next(&record) != after) {
                 continue;
             }
@@ -395,6 +443,19 @@ mod tests {
             assert_eq!((report.keys, report.lost_keys), (1, vec![]));
         }
         assert_eq!(salvage(&[&old], &[], &states).0.lost_keys, [key_id]);
+    }
+
+    #[test]
+    fn restores_and_rotations_in_the_log_keep_their_outcome() {
+        let (key, anna) = (WatermarkKey::generate(), mark_record("m", "anna"));
+        let forged = Record { id: id("a"), ..mark_record("m", "bob") };
+        let log = [anna, forged, record("m", "renamed")].map(|record| Command::Restore { record });
+        let old = ledger(&log);
+        for stores in [&[&old][..], &[]] {
+            assert_eq!(salvage(stores, &log, &[]).0.head, LedgerState::load(&old).unwrap().head);
+        }
+        let rotate = Command::RotateWatermarkKey { key, replaces: Some(KeyId(1)) };
+        assert_eq!(salvage(&[&old], &[rotate], &[]).0.keys, 1);
     }
 
     #[test]

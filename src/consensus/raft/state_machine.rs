@@ -15,10 +15,10 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::clock::{self, Instant};
-use crate::consensus::ledger::Outcome;
 use crate::consensus::ledger::apply::{Applier, LedgerState};
 use crate::consensus::ledger::chain::ChainHead;
 use crate::consensus::ledger::export::{Importer, StagedLedger, discard, export};
+use crate::consensus::ledger::{Outcome, RestoreStatus};
 use crate::host::rt::RaftRt;
 use crate::host::store::{Batch, Column, Durability, Reader, Store, StoreError, load};
 use crate::observe::metrics::Metrics;
@@ -181,7 +181,11 @@ fn apply_entries(
             EntryPayload::Normal(command) => applier.apply(command)?,
             EntryPayload::Blank | EntryPayload::Membership(_) => Outcome::Empty,
         };
-        records += u64::from(matches!(outcome, Outcome::Put { replayed: false, .. }));
+        records += u64::from(matches!(
+            outcome,
+            Outcome::Put { replayed: false, .. }
+                | Outcome::Restored { status: RestoreStatus::Added, .. }
+        ));
         position.applied = Some(log_id);
         #[cfg(sim)]
         if responder.is_some() {

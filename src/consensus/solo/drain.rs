@@ -19,6 +19,7 @@ use super::SoloMode;
 use super::journal::{Journal, JournalError};
 use crate::auth::WatermarkKey;
 use crate::consensus::ledger::query::Ledger;
+use crate::consensus::ledger::restore::{CONFLICT_IDS_MAX, conflict_id};
 use crate::host::rt::RaftRt;
 use crate::host::store::StoreError;
 use crate::ident::{RecordId, Term};
@@ -31,8 +32,6 @@ const BATCH_SIZE: usize = 256;
 /// How many entries are submitted concurrently, so that they share fsyncs.
 const CONCURRENCY: usize = 32;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// How many derived ids to try after an id conflict. Only deliberate collisions can exhaust them.
-const CONFLICT_IDS_MAX: u32 = 16;
 
 /// Why the ledger did not acknowledge a record. The record may have been committed anyway.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -217,12 +216,6 @@ fn verify(ledger: &Ledger, entries: Vec<DrainedEntry>) -> Result<Vec<DrainedEntr
         }
     }
     Ok(entries)
-}
-
-/// Derives a deterministic replacement id for a record whose id is taken.
-fn conflict_id(record: &Record, attempt: u32) -> RecordId {
-    let Record { cover_sha256, stego_sha256, .. } = record;
-    record.derived_id("conflict", &format!("{cover_sha256} {stego_sha256} {attempt}"))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! A merged read view of the ledger and the journal.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::journal::Journal;
 use crate::api::filter::RecordFilter;
@@ -63,6 +63,27 @@ impl KnownRecords {
         Ok(keys)
     }
 
+    /// Returns the active key, and each retired key that marked a recorded copy.
+    ///
+    /// # Errors
+    /// The store failed, or a record is corrupt.
+    pub fn keys_in_use(&self) -> Result<Vec<WatermarkKey>, StoreError> {
+        let mut keys = self.watermark_keys()?;
+        if keys.len() > 1 {
+            let ids: Vec<_> = keys.iter().map(WatermarkKey::id).collect();
+            let mut used: BTreeSet<_> =
+                self.pending().filter_map(|it| Some(it.mark?.key)).collect();
+            used.extend(self.ledger.used_keys(&ids)?);
+            keys.retain(|key| key.id() == ids[0] || used.contains(&key.id()));
+        }
+        Ok(keys)
+    }
+
+    /// Returns the ledger without the journal.
+    pub fn committed(&self) -> &Ledger {
+        &self.ledger
+    }
+
     /// Returns the ids of all watermarks.
     ///
     /// # Errors
@@ -81,7 +102,9 @@ impl KnownRecords {
     pub fn by_watermark(&self, id: WatermarkId) -> Result<Option<Record>, StoreError> {
         let matches = |record: &Record| record.mark.as_ref().is_some_and(|mark| mark.id == id);
         let pending = self.pending().find(matches);
-        Ok(self.ledger.by_watermark(id)?.or(pending))
+        // Only a forged record can have the watermark of a different journal entry.
+        let agrees = |record: &Record| pending.as_ref().is_none_or(|it| it.is_same_embed(record));
+        Ok(self.ledger.by_watermark(id)?.filter(agrees).or(pending))
     }
 
     /// Returns up to `limit` records with a similar perceptual hash, nearest first. `distance`
@@ -105,7 +128,7 @@ impl KnownRecords {
     }
 
     /// Returns the records in the journal, in order of id. The ledger may have some of them too.
-    fn pending(&self) -> impl Iterator<Item = Record> {
+    pub fn pending(&self) -> impl Iterator<Item = Record> {
         let mut after: Option<RecordId> = None;
         let pages = std::iter::from_fn(move || {
             let page = self.journal.as_ref()?.page(after.as_ref(), JOURNAL_PAGE_SIZE);

@@ -1,0 +1,185 @@
+//! Tests backups, restores and key rotation on real nodes.
+
+use std::fs;
+
+use serde_json::{Value, json};
+use stegcluster::api::cluster::{NodeMode, RestoreResponse};
+use stegcluster::api::codec::{MatchKind, TraceResponse};
+use stegcluster::api::keys::KeysResponse;
+use stegcluster::record::{Digest, Erasure, Method, Record};
+
+use crate::support::{Client, Cluster, TIMEOUT};
+use crate::watermarks::run;
+
+/// Runs a command against the first node, and checks its exit code and a part of its output.
+#[track_caller]
+fn check(cluster: &Cluster, args: &[&str], code: i32, expected: &str) {
+    let (actual, text) = run(cluster, args);
+    assert!(actual == Some(code) && text.contains(expected), "exit code {actual:?}: {text}");
+}
+
+/// Returns a copy with a changed digest, so that only its watermark identifies it.
+fn mark(client: &Client, id: &str, recipient: &str) -> Vec<u8> {
+    let fields = [("file", stegcluster::stego::default_cover()), ("for", recipient.as_bytes())];
+    let headers = [("accept", "*/*"), ("idempotency-key", id)];
+    let reply = client.with_timeout(TIMEOUT * 4).form("/api/mark", &headers, &fields).unwrap();
+    assert_eq!(reply.status, 200, "{}", reply.text());
+    [reply.body, b"changed".to_vec()].concat()
+}
+
+fn recipient(client: &Client, copy: &[u8]) -> Option<String> {
+    let reply = client.with_timeout(TIMEOUT * 4).post("/api/trace", &[], copy);
+    let mut response: TraceResponse = reply.unwrap().ok();
+    assert_eq!(response.matched, MatchKind::Mark, "{response:?}");
+    response.records.remove(0).record.mark.unwrap().recipient.map(String::from)
+}
+
+fn blank(id: &str) -> Record {
+    Record::blank(id.parse().unwrap(), "n1".parse().unwrap())
+}
+
+fn lines(records: impl IntoIterator<Item = Record>) -> Vec<u8> {
+    records.into_iter().flat_map(|record| format!("{}\n", json!(record)).into_bytes()).collect()
+}
+
+fn import(client: &Client, records: impl IntoIterator<Item = Record>) -> RestoreResponse {
+    client.post("/admin/records", &[], &lines(records)).unwrap().ok()
+}
+
+/// Returns a temporary directory, and paths in it for a backup and a secret.
+fn paths() -> (tempfile::TempDir, [String; 2]) {
+    let dir = tempfile::tempdir().unwrap();
+    let paths = ["ledger.jsonl", "secret"].map(|name| dir.path().join(name).display().to_string());
+    (dir, paths)
+}
+
+#[test]
+fn rotation_reaches_every_node_and_old_copies_keep_their_recipient() {
+    let cluster = Cluster::formed(3, &[]);
+    let client = &cluster.nodes[1].client;
+    let old = mark(client, "old", "anna");
+    for node in &cluster.nodes {
+        let (_, text) = run(&cluster, &["keys", "rotate", "--json"]);
+        let keys = serde_json::from_str::<KeysResponse>(&text).expect(&text).keys;
+        mark(&node.client, &node.name, "bob");
+        let record: Value = client.get(&format!("/api/records/{}", node.name)).unwrap().ok();
+        assert_eq!(record["mark"]["key"], json!(keys[0].id));
+    }
+    check(&cluster, &["keys", "list"], 0, "retired");
+    // A forged record claims the leaked file itself.
+    let forged = Record { method: Method::Lsb, stego_sha256: Digest::sha256(&old), ..blank("x") };
+    assert_eq!(import(client, [forged]).added, 1);
+    assert_eq!(recipient(client, &old).unwrap(), "anna");
+}
+
+#[test]
+fn backup_saves_the_own_journal_and_fails_for_another() {
+    let (_dir, [file, secret]) = paths();
+    let mut cluster = Cluster::formed(3, &["solo_after=2100ms"]);
+    fs::copy(cluster.nodes[0].data_dir.join("cluster.secret"), &secret).unwrap();
+    cluster.nodes[0].client.fail(r#"{"action":"isolate"}"#);
+    cluster.wait("solo mode", |it| it.own_status(0).filter(|own| own.mode == NodeMode::Solo));
+    let copy = mark(&cluster.nodes[0].client, "solo", "anna");
+    check(&cluster, &["backup", "--out", &file], 1, "1 record from the journal of n1");
+    assert!(!fs::exists(&file).unwrap() && fs::exists(format!("{file}.incomplete")).unwrap());
+    cluster.kill(2);
+    check(&cluster, &["backup", "--stale", "--out", &file], 0, "n3 does not respond");
+    drop(cluster);
+
+    let cluster = Cluster::formed(1, &[]);
+    check(&cluster, &["restore", &file], 1, "--secret-file");
+    assert!(cluster.caught_up(0).is_empty());
+    check(&cluster, &["restore", &file, "--partial"], 1, "1 added");
+    check(&cluster, &["restore", &file, "--secret-file", &secret], 0, "as in the backup");
+    assert_eq!(recipient(&cluster.nodes[0].client, &copy).unwrap(), "anna");
+    // The file that an operator would keep is no longer the node's secret.
+    fs::copy(&secret, cluster.nodes[0].data_dir.join("cluster.secret")).unwrap();
+    check(&cluster, &["backup", "--force", "--out", &file], 1, "put the file back");
+}
+
+#[test]
+fn resumed_restore_through_a_follower_keeps_the_head_across_a_failover() {
+    let (_dir, [file, _]) = paths();
+    let records: Vec<_> = (0..4000).rev().map(|id| blank(&id.to_string())).collect();
+    let cluster = Cluster::formed(1, &[]);
+    records.chunks(1000).for_each(|page| drop(import(&cluster.nodes[0].client, page.to_vec())));
+    check(&cluster, &["backup", "--out", &file], 0, "4000 records");
+    drop(cluster);
+
+    let cluster = Cluster::formed(3, &[]);
+    let leader = cluster.wait_healthy();
+    let follower = &cluster.nodes[(leader + 1) % 3].client;
+    let invalid = lines([blank("valid"), Record { time_ms: u64::MAX, ..blank("invalid") }]);
+    assert_eq!(follower.post("/admin/records", &[], &invalid).unwrap().status, 400);
+    import(follower, records[..700].to_vec());
+    std::thread::scope(|scope| {
+        scope.spawn(|| check(&cluster, &["restore", &file], 0, "as in the backup"));
+        let path = format!("/api/records/{}", records[700].id);
+        cluster
+            .wait("the restore runs", |_| follower.get(&path).ok().filter(|it| it.status == 200));
+        let _ = cluster.nodes[leader].client.post("/admin/fail", &[], br#"{"action":"crash"}"#);
+    });
+}
+
+#[test]
+fn restored_erasure_spares_another_record_with_the_same_id() {
+    let (_dir, [file, secret]) = paths();
+    let cluster = Cluster::formed(1, &[]);
+    let client = &cluster.nodes[0].client;
+    let anna = mark(client, "order-1", "anna");
+    let head = import(client, []).head.to_string();
+    let erasure = Some(Erasure { recipients: vec![blank("order-1").id], titles: Vec::new() });
+    import(client, [Record { method: Method::Erasure, erasure, ..blank("erasure") }]);
+    check(&cluster, &["backup", "--out", &file], 0, "cluster.secret on n1 (fingerprint");
+    fs::copy(cluster.nodes[0].data_dir.join("cluster.secret"), &secret).unwrap();
+    drop(cluster);
+
+    for (flag, value, code, expected) in [
+        ("--head", &head, 0, "1 later record, erasing a recipient or title in 1 covered"),
+        ("--head", &head, 0, "not checked: that the watermark keys decrypt"),
+        ("--secret-file", &secret, 0, "1 watermark key decrypted"),
+        ("--secret-file", &file, 1, "it is not the secret"),
+    ] {
+        let mut verify = std::process::Command::new(crate::support::BINARY);
+        let output = verify.args(["verify", &file, flag, value]).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.code() == Some(code) && text.contains(expected), "{text}");
+    }
+
+    let cluster = Cluster::formed(1, &[]);
+    let client = &cluster.nodes[0].client;
+    let bob = mark(client, "order-1", "bob");
+    for expected in ["the ledger was not empty", "0 added, 2 already there"] {
+        check(&cluster, &["restore", &file, "--secret-file", &secret], 0, expected);
+    }
+    assert_eq!([&anna, &bob].map(|copy| recipient(client, copy)), [None, Some("bob".into())]);
+}
+
+#[test]
+fn missing_or_different_secrets_are_reported_with_certificates() {
+    let (dir, [file, secret]) = paths();
+    let mut cluster = Cluster::configured(3, &[]);
+    let certs = |args: &[&str]| {
+        let mut command = std::process::Command::new(crate::support::BINARY);
+        assert!(
+            command.current_dir(&dir).arg("certs").args(args).output().unwrap().status.success()
+        );
+    };
+    certs(&["init"]);
+    fs::write(&secret, "a secret that only n2 has").unwrap();
+    cluster.nodes[1].env.push(("STEGCLUSTER_SECRET_FILE", secret.into()));
+    for index in 0..3 {
+        let node = &mut cluster.nodes[index];
+        certs(&["node", &node.name, "--host", "127.0.0.1"]);
+        node.env.push(("STEGCLUSTER_TLS_DIR", dir.path().join("certs").join(&node.name)));
+        cluster.start(index);
+    }
+    let ca = format!("--ca={}/certs/ca.pem", dir.path().display());
+    for command in ["status", "doctor"] {
+        let warns = |it: &Cluster| run(it, &[command, &ca]).1.contains("on n2; none on n1, n3");
+        cluster.wait("the command warns", |it| warns(it).then_some(()));
+    }
+    check(&cluster, &["backup", &ca, "--out", &file], 1, "different secrets");
+    check(&cluster, &["keys", "rotate", &ca], 0, "active");
+    check(&cluster, &["backup", &ca, "--out", &file], 1, "no secret to seal");
+}

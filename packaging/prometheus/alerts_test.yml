@@ -68,6 +68,8 @@ tests:
       - {series: 'stegcluster_cluster_quorum{job="stegcluster",instance="n1"}', values: "0x60"}
       - {series: 'stegcluster_solo{job="stegcluster",instance="n1"}', values: "1x60"}
       - {series: 'stegcluster_journal_records{job="stegcluster",instance="n1"}', values: "90000x60"}
+      - {series: 'stegcluster_journal_records{job="stegcluster",instance="n2"}', values: "40000x60"}
+      - {series: 'stegcluster_journal_bytes{job="stegcluster",instance="n2"}', values: "56000000x60"}
       - {series: 'stegcluster_http_requests_total{job="stegcluster",instance="n1",route="api_embed",status="503"}', values: "0+50x200"}
       - {series: 'stegcluster_http_requests_total{job="stegcluster",instance="n1",route="api_embed",status="200"}', values: "0+50x200"}
     alert_rule_test:
@@ -91,7 +93,11 @@ tests:
           - exp_labels: {severity: critical, job: stegcluster, instance: n1}
             exp_annotations:
               summary: n1 holds 90000 unreplicated records in its journal
-              description: At 100,000 records the node rejects further embeds until a quorum is back.
+              description: At 100,000 records or 64 MiB the node rejects further writes until a quorum is back.
+          - exp_labels: {severity: critical, job: stegcluster, instance: n2}
+            exp_annotations:
+              summary: n2 holds 40000 unreplicated records in its journal
+              description: At 100,000 records or 64 MiB the node rejects further writes until a quorum is back.
       - eval_time: 10m
         alertname: StegclusterErrors
         exp_alerts:

@@ -119,7 +119,9 @@ fn describe_salvage(report: &SalvageReport) -> String {
     let at_least = if is_count_exact { "" } else { "at least " };
     lines.push(format!("records: {} kept, {at_least}{lost} lost", ledger.head.records));
     if !is_count_exact {
-        lines.push("the newest records and keys may be lost: the last write was not found".into());
+        lines.push(
+            "the newest records and keys may be lost: the last writes cannot be verified".into(),
+        );
     }
     if let Some(records) = report.journal_records {
         lines.push(format!("solo-mode records: {records} kept; lost ones cannot be counted"));

@@ -72,7 +72,7 @@ pub fn salvage(
         Some((index, command)) => ledger.add_command(index, command),
         None => ledger.add_entry(entry),
     });
-    let has_last_write = carved.map_err(failed)?;
+    let has_last_write = carved.map_err(failed)? && !raft.lost_unapplied_entry();
     let me = identify(path, dir.identity.as_ref(), name, raft.members())?;
 
     let new_store = dir.create_new_store()?;

@@ -110,7 +110,7 @@ impl Fixture {
         let mut lost: BTreeSet<_> = self.records.iter().map(json).collect();
         kept.iter().for_each(|record| assert!(lost.remove(&json(record)), "changed: {record:?}"));
         assert!(report.contains(&format!("records: {} kept, ", kept.len())), "{report}");
-        if !report.contains("the last write was not found") {
+        if !report.contains("the last writes cannot be verified") {
             assert!(report.contains(&format!("kept, {} lost", lost.len())), "{report}");
             assert_eq!(report.contains("chain: unchanged"), kept == self.records, "{report}");
         }

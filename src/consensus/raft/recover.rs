@@ -146,10 +146,14 @@ fn sole_member(
     Ok(batch)
 }
 
-/// Collects the newest membership from the carved entries of a corrupt store.
+/// Collects Raft's state from the carved entries of a corrupt store.
 #[derive(Debug, Default)]
 pub struct RaftSalvage {
     membership: StoredMembership,
+    applied: u64,
+    committed: u64,
+    /// The indexes of the intact log entries.
+    indexes: BTreeSet<u64>,
 }
 
 impl RaftSalvage {
@@ -157,10 +161,18 @@ impl RaftSalvage {
     pub fn add_entry(&mut self, entry: CarvedEntry<'_>) -> Option<(u64, Command)> {
         let found = match (entry.column, entry.key) {
             (Column::Meta, POSITION_KEY) => {
-                serde_json::from_slice::<AppliedState>(entry.value).ok()?.membership
+                let state: AppliedState = serde_json::from_slice(entry.value).ok()?;
+                self.applied = self.applied.max(state.applied?.index());
+                state.membership
+            }
+            (Column::Meta, COMMITTED_KEY) => {
+                let committed: LogId = serde_json::from_slice(entry.value).ok()?;
+                self.committed = self.committed.max(committed.index());
+                return None;
             }
             (Column::Log, _) => {
                 let Entry { log_id, payload } = serde_json::from_slice(entry.value).ok()?;
+                self.indexes.insert(log_id.index());
                 match payload {
                     EntryPayload::Blank => return None,
                     EntryPayload::Normal(command) => return Some((log_id.index(), command)),
@@ -173,6 +185,13 @@ impl RaftSalvage {
             self.membership = found;
         }
         None
+    }
+
+    /// Returns true if an entry is lost that was not applied yet, so that the ledger has no trace
+    /// of it.
+    pub fn lost_unapplied_entry(&self) -> bool {
+        let last = self.indexes.last().map_or(0, |last| *last).max(self.committed);
+        (self.applied + 1..=last).any(|index| !self.indexes.contains(&index))
     }
 
     /// Returns the members of the old cluster. Empty if no membership survived.
@@ -254,6 +273,17 @@ mod tests {
         assert_eq!(inspect(&store).unwrap(), after);
         let ledger = Ledger::new(std::sync::Arc::new(store));
         assert_eq!(ledger.page(None, 10).unwrap().0, [record("a", "a"), record("b", "b")]);
+    }
+
+    #[test]
+    fn salvage_notices_a_lost_unapplied_entry() {
+        let (store, mut salvage) = (survivor(), RaftSalvage::default());
+        for (index, is_lost) in [(0, false), (2, true), (1, false)] {
+            let key = &key(index);
+            let value = &store.get(Column::Log, key).unwrap().unwrap();
+            salvage.add_entry(CarvedEntry { column: Column::Log, key, value, order: 0 });
+            assert_eq!(salvage.lost_unapplied_entry(), is_lost);
+        }
     }
 
     #[test]

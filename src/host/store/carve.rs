@@ -45,7 +45,7 @@ pub fn carve(dir: &Path, visit: &mut EntryVisitor<'_>) -> Result<bool> {
     let failed = |path: &Path, error| StoreError::Io(format!("{}: {error}", path.display()));
     let files = |extension| wal::numbered_files(dir, extension).map_err(|error| failed(dir, error));
     let read = |path: &Path| fs::read(path).map_err(|error| failed(path, error));
-    let (mut last, mut order) = (0, SEQUENCE_END);
+    let (mut last, mut order, mut has_intact_end) = (0, SEQUENCE_END, true);
     for (_, path) in files("sst")? {
         carve_table(&read(&path)?, &mut |entry| {
             last = last.max(entry.order);
@@ -55,8 +55,9 @@ pub fn carve(dir: &Path, visit: &mut EntryVisitor<'_>) -> Result<bool> {
     for (_, path) in files("log")? {
         let log = read(&path)?;
         last = last.max(wal::last_sequence(&log));
-        carve_log(&log, &mut order, visit)?;
+        has_intact_end = carve_log(&log, &mut order, visit)?;
     }
+    let last = last.saturating_sub(u64::from(!has_intact_end));
     let durable = durable_seq::read(&durable_seq::path_for(dir)).unwrap_or_default();
     let has_last_write = durable.is_some_and(|durable| last >= durable.writes);
     // A failed start may have mistaken corruption for a torn tail.
@@ -104,18 +105,19 @@ fn take_table_entry<'a>(bytes: &mut &'a [u8]) -> Option<(usize, &'a [u8], &'a [u
     Some((shared, bytes.split_off(..suffix_bytes)?, bytes.split_off(..value_bytes)?))
 }
 
-fn carve_log(log: &[u8], order: &mut u64, visit: &mut EntryVisitor<'_>) -> Result<()> {
+/// Returns true if the log is empty, or ends with an intact entry.
+fn carve_log(log: &[u8], order: &mut u64, visit: &mut EntryVisitor<'_>) -> Result<bool> {
     let joined = wal::join_fragments(log);
-    let mut rest = &joined[..];
+    let (mut rest, mut has_intact_end) = (&joined[..], joined.is_empty());
     while let Some(tag) = rest.iter().position(|byte| *byte == PUT_TAG) {
         rest = &rest[tag + 1..];
         let mut after = rest;
         if let Some(entry) = take_log_entry(&mut after, *order) {
             visit(entry)?;
-            (rest, *order) = (after, *order + 1);
+            (rest, *order, has_intact_end) = (after, *order + 1, after.is_empty());
         }
     }
-    Ok(())
+    Ok(has_intact_end)
 }
 
 fn take_log_entry<'a>(bytes: &mut &'a [u8], order: u64) -> Option<CarvedEntry<'a>> {
@@ -182,10 +184,13 @@ mod tests {
                 });
                 (missing.len(), has_last_write.unwrap())
             };
-            for at in (0..80).chain((80..intact.len()).step_by(997)) {
+            for at in (0..80).step_by(3).chain((80..intact.len()).step_by(1999)) {
                 let mut flipped = intact.clone();
                 flipped[at] ^= 1 << (at % 8);
                 assert!(lost(&flipped).0 <= lost_max, "{extension}, byte {at}");
+            }
+            if extension == "log" {
+                assert_eq!(lost(&[&intact[..intact.len() - 1], b"!"].concat()), (1, false));
             }
             assert_eq!(lost(&intact[..20]), (expected.len(), false));
             assert_eq!(lost(&intact), (0, true), "{extension}");

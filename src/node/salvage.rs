@@ -147,7 +147,7 @@ fn repair_secret(datadir: &DataDir) -> Result<bool, RecoverError> {
 pub(super) fn carve_journal(dir: &Path) -> Result<MemoryStore, StoreError> {
     let mut entries = Vec::new();
     carve(dir, &mut |entry| {
-        if entry.column == Column::Journal {
+        if entry.column == Column::Journal || entry.key == solo::WATERMARK_KEY {
             entries.push((entry.order, entry.key.to_vec(), entry.value.to_vec()));
         }
         Ok(())
@@ -177,4 +177,40 @@ pub(super) fn carve_journal(dir: &Path) -> Result<MemoryStore, StoreError> {
     let journal = MemoryStore::default();
     journal.write(batch, Durability::Buffered)?;
     Ok(journal)
+}
+
+#[cfg(test)]
+#[cfg(not(sim))]
+mod tests {
+    use super::*;
+    use crate::auth::WatermarkKey;
+    use crate::consensus::ledger::Command;
+    use crate::consensus::ledger::apply::tests::{apply_all, record};
+    use crate::host::store::Reader as _;
+
+    #[test]
+    fn journal_keeps_its_key_and_drops_drained_records() {
+        let temp = tempfile::tempdir().unwrap();
+        let (dir, journal) = (temp.path().join(STORE_DIR), MemoryStore::default());
+        let (key, mut batch) = (WatermarkKey::generate(), Batch::default());
+        batch.put_json(Column::Journal, solo::WATERMARK_KEY, "", &key).unwrap();
+        for id in ["a", "b"] {
+            batch.put_json(Column::Journal, format!("r{id}"), "", &record(id, id)).unwrap();
+        }
+        journal.write(batch, Durability::Synced).unwrap();
+        let store = open(&dir, OpenMode::Create).unwrap();
+        solo::salvage(&journal, &*store).unwrap().1.unwrap();
+        apply_all(&*store, vec![Command::Put { record: record("a", "a") }]);
+        drop(store);
+
+        let mut files = dir.read_dir().unwrap().map(|entry| entry.unwrap().path());
+        let wal = files.find(|path| path.extension().is_some_and(|it| it == "log")).unwrap();
+        let (mut bytes, key) = (std::fs::read(&wal).unwrap(), String::from(key));
+        let at = bytes.windows(key.len()).rposition(|it| it == key.as_bytes()).unwrap();
+        bytes[at] ^= 1;
+        std::fs::write(wal, bytes).unwrap();
+        let carved = carve_journal(&dir).unwrap();
+        let has = |key| carved.get(Column::Journal, key).unwrap().is_some();
+        assert_eq!([solo::WATERMARK_KEY, b"ra", b"rb"].map(has), [true, false, true]);
+    }
 }

@@ -105,9 +105,15 @@ struct JournalEntry {
 /// Keys in [`Column::Journal`] begin with this byte. The record's id follows.
 const RECORDS: &[u8] = b"r";
 const RECORDS_END: &[u8] = b"s";
-/// The entry of [`Column::Journal`] with this node's watermark key.
-const WATERMARK_KEY: &[u8] = b"k";
+/// The entry of [`Column::Journal`] with this node's watermark key. [`Column::Meta`] has a copy
+/// under the same key, for a salvage.
+pub const WATERMARK_KEY: &[u8] = b"k";
 const KEY_DESCRIPTION: &str = "the journal's watermark key";
+
+fn put_watermark_key(batch: &mut Batch, key: &WatermarkKey) -> Result<(), StoreError> {
+    batch.put_json(Column::Meta, WATERMARK_KEY, KEY_DESCRIPTION, key)?;
+    batch.put_json(Column::Journal, WATERMARK_KEY, KEY_DESCRIPTION, key)
+}
 
 fn read_watermark_key(store: &dyn Reader) -> Result<Option<WatermarkKey>, StoreError> {
     load(store, Column::Journal, WATERMARK_KEY, KEY_DESCRIPTION)
@@ -194,7 +200,7 @@ impl Journal {
     pub async fn create_watermark_key(&self) -> Result<WatermarkKey, JournalError> {
         let create = || async {
             let (key, mut batch) = (WatermarkKey::generate(), Batch::default());
-            batch.put(Column::Journal, WATERMARK_KEY, encode(KEY_DESCRIPTION, &key)?);
+            put_watermark_key(&mut batch, &key)?;
             self.writer.write_and_wait(batch).await?;
             Ok(key)
         };
@@ -299,7 +305,7 @@ pub fn salvage(
         ControlFlow::Continue(())
     });
     match read_watermark_key(from) {
-        Ok(Some(key)) => batch.put(Column::Journal, WATERMARK_KEY, encode(KEY_DESCRIPTION, &key)?),
+        Ok(Some(key)) => put_watermark_key(&mut batch, &key)?,
         Ok(None) => {}
         Err(error) => corruption = Err(error),
     }

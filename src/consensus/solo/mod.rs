@@ -21,7 +21,7 @@ mod rules;
 use tokio::sync::watch;
 
 pub use drain::{Drain, DrainError, LedgerSink, SinkError, SinkFuture};
-pub use journal::{Journal, JournalError, JournalSize, Receipt, salvage};
+pub use journal::{Journal, JournalError, JournalSize, Receipt, WATERMARK_KEY, salvage};
 pub use known_records::KnownRecords;
 pub use rules::{QuorumSample, SoloRules, SoloTimings, SoloTransition};
 

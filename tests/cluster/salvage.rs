@@ -37,6 +37,9 @@ impl Fixture {
         let purge = ["snapshots.every_entries=20", "snapshots.keep_entries=0"];
         let mut cluster = Cluster::formed(1, if is_purged { &purge } else { &[] });
         let (client, dir) = (cluster.nodes[0].client.clone(), cluster.nodes[0].data_dir.clone());
+        for _ in 0..2 {
+            client.post("/admin/rotate-key", &[], &[]).unwrap().ok::<serde_json::Value>();
+        }
         let count = env_or("STEGCLUSTER_SALVAGE_RECORDS", 200);
         // Random ids make the chain's order differ from the order of the keys.
         let ids: Vec<_> = (0..count).map(|_| stegcluster::clock::uuid_v4().to_string()).collect();
@@ -66,7 +69,9 @@ impl Fixture {
             }
             copy_dir(&dir, copy);
         }
-        Self { state: stored_state(&dir), cluster, copies, records }
+        let state = stored_state(&dir);
+        assert!(state.watermark_keys.len() >= 2);
+        Self { cluster, copies, records, state }
     }
 
     /// Replaces the data directory with one of the intact copies, and returns its path.

@@ -145,7 +145,6 @@ fn run_until(
 ) -> Result<(), NodeError> {
     let credentials = NodeCredentials::read(&config)?;
     let datadir = Arc::new(DataDir::open(&config.data_dir, &config.id)?);
-    prepare_data_dir(&config, &datadir);
     // Hold the directory lock until the database is closed. Otherwise the next process could get
     // the lock and then fail to open the database.
     let locked = Arc::clone(&datadir);
@@ -251,6 +250,8 @@ impl Node {
             false => Some(net::listen(config.raft_listen, "Raft port").await?),
         };
         let client_port = net::reserve(config.listen, "client port").await?;
+        let (settings, opened) = (config.clone(), Arc::clone(&datadir));
+        runtimes.raft.blocking(move || prepare_data_dir(&settings, &opened)).await;
         let (opened, watched) = (Arc::clone(&datadir), disk.clone());
         let store = runtimes.raft.blocking(move || open_store(&opened, watched)).await?;
         *database = Some(Arc::clone(&store));

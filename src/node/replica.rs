@@ -166,7 +166,7 @@ impl Replica {
         raft::mount_snapshots(routes, &self.consensus, &self.contact);
         let (views, timings) = (self.views.subscribe(), &self.config.timings);
         detector::mount(routes, &self.links, &self.verdict, &views, timings);
-        bootstrap::mount(routes, &self.bootstrap_state, &self.consensus);
+        bootstrap::mount(routes, &self.bootstrap_state, &self.links, &self.consensus);
         self.submitter().mount(routes);
     }
 

@@ -1,8 +1,18 @@
 //! Tests automatic cluster bootstrap.
 
-use serde_json::Value;
+use std::fs;
+use std::net::TcpListener;
 
-use crate::support::{Cluster, leaders};
+use serde_json::{Value, json};
+use stegcluster::auth::{Keyring, PeerAuth};
+use stegcluster::clock;
+use stegcluster::consensus::peer::PeerError;
+use stegcluster::consensus::peer::envelope::LocalPeer;
+use stegcluster::consensus::peer::link::{Lane, LinkPool};
+use stegcluster::host::net::faults::FaultGate;
+use stegcluster::host::rt::RaftRt;
+
+use crate::support::{Cluster, Host, Process, TIMEOUT, free_port, leaders};
 
 #[test]
 fn three_nodes_form_one_healthy_cluster_with_one_leader() {
@@ -37,4 +47,81 @@ fn the_status_lists_each_node_with_id_health_and_role() {
     let ids: Vec<&str> = nodes.iter().filter_map(|node| node["id"].as_str()).collect();
     assert_eq!(ids, ["n1", "n2", "n3"], "{status:#}");
     assert!(nodes.iter().all(|node| node["healthy"] == Value::Bool(true)), "{status:#}");
+}
+
+/// Starts a second n1 on the host of the real one, but on other ports.
+fn start_impostor(cluster: &Cluster) -> Process {
+    let (real, http, raft) = (&cluster.nodes[0], free_port(), free_port());
+    let dir = cluster.dir().join("impostor");
+    let change = |arg: String| match arg.starts_with("--data-dir") {
+        true => format!("--data-dir={}", dir.display()),
+        false => arg
+            .replace(&real.http_port.to_string(), &http.to_string())
+            .replace(&real.raft_port.to_string(), &raft.to_string()),
+    };
+    let args: Vec<String> = cluster.args(0).into_iter().map(change).collect();
+    Process::start(&args, &dir.with_extension("log"), None, &[])
+}
+
+fn wait_for_rejection(cluster: &Cluster, reason: &str) {
+    cluster.wait(reason, |cluster| {
+        fs::read_to_string(cluster.dir().join("impostor.log")).ok().filter(|it| it.contains(reason))
+    });
+    assert!(!cluster.dir().join("impostor/cluster.secret").exists());
+}
+
+#[test]
+fn only_the_node_at_the_configured_address_becomes_a_founder() {
+    // On Linux, a connection to 127.0.0.11 has the source address 127.0.0.1.
+    let hosts = ["127.0.0.11", "[::1]", "localhost"];
+    for ip in hosts.into_iter().filter(|ip| TcpListener::bind(format!("{ip}:0")).is_ok()) {
+        let mut cluster = Cluster::on_hosts(&vec![Host { ip: ip.into(), netns: None }; 3], &[]);
+        (1..3).for_each(|index| cluster.start(index));
+        let _impostor = start_impostor(&cluster);
+        wait_for_rejection(&cluster, "cannot reach n1 at the address in its --peers");
+        cluster.start(0);
+        cluster.wait_healthy();
+        wait_for_rejection(&cluster, "where another node runs");
+    }
+}
+
+#[test]
+fn only_the_node_at_the_configured_address_joins_under_an_unused_name() {
+    let mut cluster = Cluster::configured(3, &[]);
+    (1..3).for_each(|index| cluster.start(index));
+    cluster.wait("n2 and n3 form a cluster", |cluster| {
+        let formed = cluster.nodes[1].client.post("/admin/form", &[], br#"{"without":["n1"]}"#);
+        formed.ok().filter(|reply| reply.status == 200)
+    });
+    cluster.caught_up(1);
+    let _impostor = start_impostor(&cluster);
+    wait_for_rejection(&cluster, "this cluster does not know n1");
+    cluster.start(0);
+    cluster.wait_healthy();
+}
+
+/// An attacker can skip the prepare request, and can use the name of a running node.
+#[test]
+fn forged_paxos_requests_are_rejected() {
+    let mut cluster = Cluster::configured(3, &[]);
+    (1..3).for_each(|index| cluster.start(index));
+    cluster.wait("n2 and n3 run", |cluster| cluster.own_status(1).and(cluster.own_status(2)));
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    for name in ["n1", "n2", "n3", "n9"] {
+        let sender = LocalPeer::new(name.parse().unwrap());
+        let link =
+            LinkPool::new(RaftRt::new(runtime.handle().clone()), sender, FaultGate::default())
+                .with_trust(PeerAuth::Secret(Keyring::default()))
+                .to(format!("127.0.0.1:{}", cluster.nodes[1].raft_port), Lane::Service);
+        let ballot = json!({ "round": 1_000_000, "proposer": name });
+        let config = json!({ "cluster": clock::uuid_v4(), "founders": [] });
+        let accept = json!({ "ballot": ballot, "config": config });
+        for (path, message) in [("/bootstrap/prepare", ballot), ("/bootstrap/accept", accept)] {
+            let request = (clock::uuid_v4(), message);
+            let vote = runtime.block_on(link.call::<_, Value>(path, &request, TIMEOUT));
+            assert!(matches!(vote, Err(PeerError::Rejected { status: 403, .. })), "{vote:?}");
+        }
+    }
+    cluster.start(0);
+    cluster.wait_healthy();
 }

@@ -5,16 +5,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::message::{AcceptRequest, HelloResponse, JoinRequest, PaxosVote, instance_digest};
+use super::verify::{HELLO, PeerVerifier};
 use super::{Ballot, BootstrapConfig, PaxosState, STATE_FILE};
 use crate::config::ServeConfig;
 use crate::consensus::peer::PeerError;
+use crate::consensus::peer::link::LinkPool;
 use crate::consensus::peer::routes::{Access, Rejection, Routes};
 use crate::consensus::raft::ConsensusCell;
 use crate::host::datadir::{DataDir, DataDirError, Identity};
 use crate::host::rt::RaftRt;
 use crate::ident::{InstanceUuid, NodeName, RaftId};
 
-pub(super) const HELLO: &str = "/bootstrap/hello";
 pub(super) const PREPARE: &str = "/bootstrap/prepare";
 pub(super) const ACCEPT: &str = "/bootstrap/accept";
 
@@ -168,26 +169,35 @@ impl PaxosAcceptor {
 }
 
 /// Mounts the bootstrap and join handlers.
-pub fn mount(routes: &mut Routes, acceptor: &PaxosAcceptor, cell: &ConsensusCell) {
+pub fn mount(
+    routes: &mut Routes,
+    acceptor: &PaxosAcceptor,
+    links: &LinkPool,
+    cell: &ConsensusCell,
+) {
     let this = acceptor.clone();
-    routes.json(HELLO, Access::Anyone, move |envelope, caller: InstanceUuid| {
+    routes.json(HELLO, Access::Anyone, move |envelope, caller: Option<InstanceUuid>| {
         let mut hello = this.hello();
         // The bootstrap config contains the cluster secret. Reveal it only to authenticated callers
         // and founders. A founder proves its identity by sending its instance id; other nodes know
         // only a hash of that id.
-        let is_founder = |config: &BootstrapConfig| config.founder(caller).is_some();
-        hello.chosen = hello.chosen.filter(|c| envelope.unauthenticated.is_none() || is_founder(c));
+        let is_founder =
+            |config: &BootstrapConfig| caller.is_some_and(|id| config.founder(id).is_some());
+        hello.chosen = hello.chosen.filter(|c| !envelope.unauthenticated || is_founder(c));
         async move { Ok(hello) }
     });
-    let this = acceptor.clone();
-    routes.json(PREPARE, Access::Joiners, move |_, ballot: Ballot| async move {
+    let verifier = PeerVerifier::new(Arc::clone(&acceptor.config), links);
+    let (this, peers) = (acceptor.clone(), verifier.clone());
+    routes.json(PREPARE, Access::Joiners, move |envelope, (instance, ballot)| async move {
+        peers.verify(&envelope, instance).await.map_err(Rejection::forbidden)?;
         this.vote(move |state| state.prepare(&ballot)).await.map_err(storage_error)
     });
-    let this = acceptor.clone();
-    routes.json(ACCEPT, Access::Joiners, move |_, accept: AcceptRequest| async move {
+    let (this, peers) = (acceptor.clone(), verifier.clone());
+    routes.json(ACCEPT, Access::Joiners, move |envelope, (instance, accept)| async move {
+        peers.verify(&envelope, instance).await.map_err(Rejection::forbidden)?;
         this.vote(move |state| state.accept(&accept)).await.map_err(storage_error)
     });
-    super::join::mount(routes, acceptor, cell);
+    super::join::mount(routes, acceptor, verifier, cell);
 }
 
 fn storage_error(error: DataDirError) -> Rejection {

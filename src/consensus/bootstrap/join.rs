@@ -2,15 +2,14 @@
 //! promotes it to voter. Begin with [`request_raft_id`], then read [`maintain_membership`].
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::acceptor::{BootstrapError, PaxosAcceptor};
 use super::message::{JoinGrant, JoinRequest, JoinResponse};
+use super::verify::PeerVerifier;
 use crate::auth::SecretText;
 use crate::clock;
-use crate::config::PeerConfig;
 use crate::consensus::detector::LastContact;
 use crate::consensus::ledger::{Command, Outcome};
 use crate::consensus::peer::PeerError;
@@ -19,7 +18,6 @@ use crate::consensus::peer::routes::{Access, Rejection, Routes};
 use crate::consensus::raft::{Consensus, ConsensusCell, MembersError, ProposeError};
 use crate::consensus::view::{LeaderView, Member};
 use crate::host::datadir::SECRET_FILE;
-use crate::host::net::dns;
 use crate::ident::{NodeName, Term};
 use crate::observe::events::{EventBus, EventKind};
 
@@ -28,13 +26,17 @@ const JOIN: &str = "/bootstrap/join";
 const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 /// After this long without leader contact, a follower checks whether it is still a member.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
-const DNS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval between join requests while this node's membership is out of date.
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 
 type JoinResult = Result<JoinResponse, Rejection>;
 
-pub(super) fn mount(routes: &mut Routes, acceptor: &PaxosAcceptor, cell: &ConsensusCell) {
+pub(super) fn mount(
+    routes: &mut Routes,
+    acceptor: &PaxosAcceptor,
+    verifier: PeerVerifier,
+    cell: &ConsensusCell,
+) {
     let (acceptor, cell) = (acceptor.clone(), Arc::clone(cell));
     routes.json(JOIN, Access::Anyone, move |envelope, join: JoinRequest| async move {
         if envelope.from != join.name {
@@ -44,30 +46,18 @@ pub(super) fn mount(routes: &mut Routes, acceptor: &PaxosAcceptor, cell: &Consen
         let Some(consensus) = cell.get().cloned() else {
             return Err(Rejection::unavailable("this node belongs to no cluster yet"));
         };
-        let Some(from) = envelope.unauthenticated else {
+        if !envelope.unauthenticated {
             return handle_join(&consensus, join).await;
-        };
-        if join.raft_id.is_some()
-            || !is_configured(&acceptor.config.peers, &join.name, from).await?
-        {
+        }
+        if join.raft_id.is_some() {
             return Err(unknown_node(&join.name));
+        }
+        if let Err(cause) = verifier.verify(&envelope, join.instance).await {
+            let (advice, me) = (unknown_node(&join.name).reason, &acceptor.config.id);
+            return Err(Rejection::forbidden(format!("{advice}. {me} reports that {cause}")));
         }
         claim_name(&consensus, &acceptor, join).await
     });
-}
-
-/// Returns true if `peers` lists `name` with an address that resolves to `ip`.
-async fn is_configured(
-    peers: &[PeerConfig],
-    name: &NodeName,
-    ip: IpAddr,
-) -> Result<bool, Rejection> {
-    let Some(peer) = peers.iter().find(|peer| peer.name == *name) else {
-        return Ok(false);
-    };
-    let addresses = dns::resolve(&peer.raft_addr, DNS_TIMEOUT).await;
-    let addresses = addresses.map_err(Rejection::unavailable)?;
-    Ok(addresses.iter().any(|address| address.ip().to_canonical() == ip))
 }
 
 fn unknown_node(name: &NodeName) -> Rejection {

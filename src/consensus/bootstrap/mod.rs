@@ -10,12 +10,13 @@
 //! interrupted bootstrap resumes after a restart.
 //!
 //! Begin with [`Bootstrap::run`]. `proposer` and `acceptor` are the Paxos roles, and `join` adds a
-//! node to an existing cluster.
+//! node to an existing cluster. `verify` admits only the nodes at the configured addresses.
 
 mod acceptor;
 mod join;
 mod message;
 mod proposer;
+mod verify;
 
 use std::path::Path;
 use std::sync::Arc;

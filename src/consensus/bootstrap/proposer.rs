@@ -9,8 +9,9 @@ use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::acceptor::{ACCEPT, BootstrapError, HELLO, PREPARE, PaxosAcceptor};
+use super::acceptor::{ACCEPT, BootstrapError, PREPARE, PaxosAcceptor};
 use super::message::{AcceptRequest, HelloResponse, JoinGrant, PaxosVote};
+use super::verify::{HELLO, HELLO_TIMEOUT};
 use super::{BootstrapConfig, Founder, MemberIdentity, join};
 use crate::auth::SecretText;
 use crate::clock;
@@ -25,14 +26,16 @@ use crate::sim::mutation::{self, Bug};
 
 /// The interval between discovery rounds.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const RPC_TIMEOUT: Duration = Duration::from_millis(500);
+/// Includes the hello request with which the acceptor verifies the proposer.
+const VOTE_TIMEOUT: Duration = HELLO_TIMEOUT.saturating_mul(2);
 /// A node warns of missing nodes only after this time. Nodes that are started together find each
 /// other sooner.
 const WARN_AFTER: Duration = Duration::from_secs(1);
 /// The maximum number of Paxos rounds in [`Bootstrap::form_without`].
 const ATTEMPTS: usize = 5;
-/// The key of this module's entry in [`Warnings`].
+/// The keys of this module's entries in [`Warnings`].
 const WARNING: &str = "bootstrap";
+const VOTE_WARNING: &str = "bootstrap vote";
 
 /// Finds or forms a cluster: see [`Bootstrap::run`]. Cheap to clone.
 #[derive(Clone)]
@@ -122,6 +125,7 @@ impl Bootstrap {
         };
         self.warnings.clear(WARNING);
         self.acceptor.set_rejected(false);
+        self.warnings.clear(VOTE_WARNING);
         Ok(membership)
     }
 
@@ -178,7 +182,10 @@ impl Bootstrap {
     async fn discover(&self) -> PeerDiscovery {
         let (me, instance) = (self.acceptor.hello(), self.acceptor.identity().instance);
         let requests = self.acceptor.config.peers.iter().map(|peer| async {
-            (peer.name.clone(), self.call::<_, HelloResponse>(peer, HELLO, &instance).await)
+            (
+                peer.name.clone(),
+                self.call::<_, HelloResponse>(peer, HELLO, &instance, HELLO_TIMEOUT).await,
+            )
         });
         let (mut present, mut missing) = (Vec::new(), BTreeMap::new());
         for (name, response) in join_all(requests).await {
@@ -209,8 +216,9 @@ impl Bootstrap {
         peer: &PeerConfig,
         path: &'static str,
         message: &Q,
+        timeout: Duration,
     ) -> Result<A, PeerError> {
-        self.links.to(&peer.raft_addr, Lane::Service).call(path, message, RPC_TIMEOUT).await
+        self.links.to(&peer.raft_addr, Lane::Service).call(path, message, timeout).await
     }
 
     /// Runs one Paxos round with all configured nodes except `without`. Returns true if a config
@@ -238,7 +246,8 @@ impl Bootstrap {
         Ok(decided)
     }
 
-    /// Returns the votes of all peers except `without`. A failed request counts as a no.
+    /// Returns the votes of all peers except `without`. A failed request counts as a no, and a
+    /// rejection also sets a warning.
     async fn collect_votes<Q: Serialize>(
         &self,
         path: &'static str,
@@ -246,8 +255,12 @@ impl Bootstrap {
         without: &BTreeSet<NodeName>,
     ) -> Vec<PaxosVote> {
         let peers = self.acceptor.config.peers.iter().filter(|peer| !without.contains(&peer.name));
-        let requests = peers.map(|peer| self.call(peer, path, message));
-        let votes = join_all(requests).await;
+        let request = (self.acceptor.identity().instance, message);
+        let votes = join_all(peers.map(|peer| self.call(peer, path, &request, VOTE_TIMEOUT))).await;
+        let mut errors = votes.iter().filter_map(|vote| vote.as_ref().err());
+        if let Some(error) = errors.find(|error| matches!(error, PeerError::Rejected { .. })) {
+            self.warnings.set(VOTE_WARNING, format!("this node cannot form a cluster: {error}"));
+        }
         votes.into_iter().map(|vote| vote.unwrap_or(PaxosVote::No)).collect()
     }
 

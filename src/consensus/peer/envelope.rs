@@ -9,7 +9,6 @@
 //! Each message has a CRC-32 of its body, because TCP's checksum misses about one corrupt packet in
 //! ten thousand, and does not cover corruption in memory.
 
-use std::net::IpAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -146,7 +145,7 @@ impl LocalPeer {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 Err(EnvelopeError::WrongCluster { from, ours, theirs })
             }
-            _ => Ok(Envelope { from, cluster: theirs, unauthenticated: None, crc }),
+            _ => Ok(Envelope { from, cluster: theirs, unauthenticated: false, crc }),
         }
     }
 }
@@ -173,8 +172,8 @@ pub struct Envelope {
     pub from: NodeName,
     /// `None` from a node that belongs to no cluster yet.
     pub cluster: Option<ClusterUuid>,
-    /// The sender's IP address if it did not authenticate with the cluster secret.
-    pub unauthenticated: Option<IpAddr>,
+    /// True if the sender did not authenticate with the cluster secret.
+    pub unauthenticated: bool,
     crc: Option<u32>,
 }
 

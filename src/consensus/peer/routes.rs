@@ -166,8 +166,7 @@ impl PeerService {
         };
         let envelope = match sender.read_envelope(&parts.headers, &caller.cert_names) {
             Ok(mut envelope) => {
-                envelope.unauthenticated =
-                    caller.anonymous.then(|| caller.addr.ip().to_canonical());
+                envelope.unauthenticated = caller.anonymous;
                 envelope
             }
             Err(error) => {
@@ -177,7 +176,7 @@ impl PeerService {
         };
         let me = sender.name();
         let from = envelope.from.clone();
-        let is_untrusted = envelope.unauthenticated.is_some() && sender.cluster().is_some();
+        let is_untrusted = envelope.unauthenticated && sender.cluster().is_some();
         if is_untrusted && route.access != Access::Anyone {
             let reason = format!("{me} belongs to a cluster, and {from} does not know its secret");
             return reject(Rejection::forbidden(reason));

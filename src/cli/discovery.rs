@@ -10,6 +10,7 @@ use itertools::Itertools as _;
 
 use super::health::{self, StatusResult};
 use super::local_node::{self, LocalNode};
+use super::output;
 use crate::api::cluster::{ClusterStatus, NodeStatus};
 use crate::auth::RootCerts;
 use crate::host::rt::sleep_blocking;
@@ -109,7 +110,31 @@ impl SeedServers {
         let rank = |node: &LocalNode| (node.is_trusted, node.is_trusted && !node.peers.is_empty());
         let nodes = all.iter().max_set_by_key(|node| rank(node));
         let seeds = self.for_node(nodes.first()?, nodes.iter().map(|node| &node.address))?;
-        Some(Cluster { local_nodes: Some(all), ..Cluster::query(seeds, timeout, |_| true) })
+        let cluster = match nodes.first()?.is_trusted {
+            true => Cluster::query(seeds, timeout, |_| true),
+            false => self.query_without_token(seeds, timeout, |_| true),
+        };
+        Some(Cluster { local_nodes: Some(all), ..cluster })
+    }
+
+    /// Queries seeds that any local user may control, so they must not get the token.
+    fn query_without_token(
+        &self,
+        seeds: Servers,
+        timeout: Duration,
+        accept: impl FnMut(&ClusterStatus) -> bool,
+    ) -> Cluster {
+        let cluster = Cluster::query(seeds.with_token(None), timeout, accept);
+        let needs_token = |error: &_| matches!(error, ClientError::Rejected { status: 401, .. });
+        if self.token.is_some()
+            && let Some((server, _)) = cluster.failures.iter().find(|(_, error)| needs_token(error))
+        {
+            output::eprint(&format!(
+                "your token was not sent to {server}, because another user may run that node; if \
+                 you trust it, add --servers {server}"
+            ));
+        }
+        cluster
     }
 
     /// Uses the saved peers of a stopped local node as seeds, if that node is still a member.
@@ -125,7 +150,7 @@ impl SeedServers {
     /// Tries the default ports, and selects the cluster of the first node that responds.
     fn via_fallback(&self, timeout: Duration) -> Cluster {
         let mut first = None;
-        let mut cluster = Cluster::query(self.unverified(), timeout, |status| {
+        let mut cluster = self.query_without_token(self.unverified(), timeout, |status| {
             *first.get_or_insert(status.cluster_uuid) == status.cluster_uuid
         });
         let members = cluster.unreachable().filter_map(|node| cluster.address(node)).collect_vec();

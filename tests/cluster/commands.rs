@@ -322,3 +322,15 @@ fn bench_fails_without_a_quorum() {
         }
     });
 }
+
+#[test]
+fn discovery_sends_no_token_to_the_node_of_another_user() {
+    on_three_hosts(|hosts| {
+        hosts.check(0, "echo admin me token-0123456789ab > tokens; chmod 644 tokens", 0, &[]);
+        hosts.start(0, &format!("{AS_NOBODY} stegcluster serve --tokens tokens --data-dir data"));
+        let list = "env STEGCLUSTER_TOKEN=token-0123456789ab stegcluster records list";
+        hosts.wait(0, &format!("{AS_NOBODY} {list}"), 0, &[]);
+        hosts.check(0, &format!("{AS_OTHER} {list}"), 1, &["token was not sent", "needs a token"]);
+        hosts.check(0, &format!("{AS_OTHER} {list} --servers 127.0.0.1:8081"), 0, &[]);
+    });
+}

@@ -148,6 +148,9 @@ pub const LOG_WRITER_QUEUE_MAX: usize = 4096;
 pub const JOURNAL_RECORDS_MAX: u64 = 100_000;
 /// Maximum total size of the solo journal's keys and values (HTTP 503).
 pub const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// The leader deletes a test run after this long without a new record. Only time with a quorum
+/// counts.
+pub const TEST_RUN_IDLE_MAX: Duration = Duration::from_secs(40);
 /// Recent log entries kept in memory for replication. Older ones are read from disk.
 pub const LOG_CACHE_ENTRIES_MAX: usize = 8192;
 /// Number of events buffered for a slow subscriber. Older events are dropped and reported as

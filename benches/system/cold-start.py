@@ -11,12 +11,11 @@ if a start takes longer than the target.
 
 import argparse
 import os
-import subprocess
 import sys
 import tempfile
 import time
 
-from nodes import Cluster, fetch
+from nodes import Cluster, fetch, fill
 
 
 def evict_page_cache(directory):
@@ -50,7 +49,7 @@ def main():
     parser.add_argument("--embeds", type=int, default=10_000)
     parser.add_argument("--starts", type=int, default=3)
     parser.add_argument("--target-ms", type=float, default=1000)
-    parser.add_argument("--mode", default="embed", help="the --mode of bench")
+    parser.add_argument("--mode", default="embed", choices=["embed", "commit"])
     args = parser.parse_args()
     slowest = 0.0
     with tempfile.TemporaryDirectory(prefix="stegcluster-cold-") as directory:
@@ -59,15 +58,7 @@ def main():
         try:
             cluster.start(node, args.stegcluster)
             time_until_ok(node, "/readyz", time.monotonic())
-            clients = 8
-            started = time.monotonic()
-            load = [args.stegcluster, "bench", f"--servers={cluster.servers()}",
-                    f"--mode={args.mode}", f"--clients={clients}",
-                    f"--reqs={-(-args.embeds // clients)}"]
-            result = subprocess.run(load, capture_output=True, text=True)
-            if result.returncode != 0:
-                raise SystemExit(result.stdout + result.stderr)
-            elapsed = time.monotonic() - started
+            elapsed = args.embeds / fill(node, args.embeds, args.mode, clients=8)
             print(f"{args.embeds} of {args.mode} in {elapsed:.0f} s; {size(node.data_dir)} bytes in "
                   f"the data directory", flush=True)
             for start in range(args.starts):

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures what a ledger of a million records costs: disk, memory, and time to open.
 
-One node commits records over HTTP (`bench --mode commit`) until it reaches each size in a list. At
+One node commits records over HTTP (`POST /api/commit`) until it reaches each size in a list. At
 each size, the script stops the node with SIGKILL and with SIGTERM, removes its files from the page
 cache, and starts it again. It measures the time until /readyz returns 200 and until a linearizable
 read returns the first record. It also prints the size of the data directory, the memory after the
@@ -13,32 +13,19 @@ start, and the time to read the whole ledger (`/api/ledger`, as backups and snap
 import argparse
 import importlib
 import re
-import subprocess
 import sys
 import tempfile
 import time
 import urllib.request
 
-from nodes import Cluster
+from nodes import Cluster, fill
 
 cold = importlib.import_module("cold-start")
-CLIENTS = 64
 
 
 def memory_mb(node):
     with open(f"/proc/{node.process.pid}/smaps_rollup") as file:
         return int(re.search(r"^Rss:\s+(\d+)", file.read(), re.M)[1]) * 1024 / 1e6
-
-
-def fill(node, binary, records):
-    """Commits this many records. Returns the commits per second."""
-    started = time.monotonic()
-    load = [binary, "bench", f"--servers={node.url}", "--mode=commit", f"--clients={CLIENTS}",
-            f"--reqs={-(-records // CLIENTS)}"]
-    result = subprocess.run(load, capture_output=True, text=True)
-    if result.returncode != 0:
-        raise SystemExit(result.stdout + result.stderr)
-    return records / (time.monotonic() - started)
 
 
 def start(cluster, node, binary, stop_signal):
@@ -72,7 +59,7 @@ def main():
             cluster.start(node, args.stegcluster)
             cold.time_until_ok(node, "/readyz", time.monotonic())
             for records in map(int, args.sizes.split(",")):
-                rate = fill(node, args.stegcluster, records - count)
+                rate = fill(node, records - count)
                 count = records
                 opened = {stop_signal: start(cluster, node, args.stegcluster, stop_signal)
                           for stop_signal in ("SIGKILL", "SIGTERM")}

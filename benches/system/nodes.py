@@ -1,6 +1,7 @@
 """Starts nodes as real processes, for the other scripts in this directory."""
 
 import hashlib
+import http.client
 import json
 import os
 import signal
@@ -10,6 +11,7 @@ import threading
 import time
 import urllib.error
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
 # Below the ephemeral ports, which the kernel assigns to outgoing connections.
 PORTS = range(20000, 32000)
@@ -155,6 +157,28 @@ class Cluster:
             if node.process and node.process.poll() is None:
                 node.process.kill()
                 node.process.wait()
+
+
+def fill(node, records, mode="commit", clients=64):
+    """Adds real records by `commit` or `embed`; `bench` deletes its own. Returns records per second."""
+    head = b'--boundary\r\nContent-Disposition: form-data; name="file"; filename="secret"\r\n\r\n'
+    headers = {"Content-Type": "multipart/form-data; boundary=boundary", "Accept": "image/*"}
+
+    def write(client):
+        connection = http.client.HTTPConnection(node.url.removeprefix("http://"), timeout=60)
+        for _ in range(client, records, clients):
+            body = head + os.urandom(1024) + b"\r\n--boundary--\r\n" if mode == "embed" else None
+            connection.request("POST", f"/api/{mode}", body, headers if body else {})
+            response = connection.getresponse()
+            text = response.read()
+            if response.status != 200:
+                raise SystemExit(f"{node.name}: {response.status} {text[:200]}")
+        connection.close()
+
+    started = time.monotonic()
+    with ThreadPoolExecutor(clients) as pool:
+        list(pool.map(write, range(clients)))
+    return records / (time.monotonic() - started)
 
 
 class Writers:

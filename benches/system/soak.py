@@ -99,7 +99,8 @@ class Soak:
             if self.elapsed() - self.sampled >= SAMPLE_EVERY_S:
                 self.sampled = self.elapsed()
                 status = self.cluster.nodes[2].status()
-                records = max((n["records"] for n in status["nodes"]), default=0) if status else 0
+                nodes = status["nodes"] if status else []
+                records = max((n["records"] + n.get("test_records", 0) for n in nodes), default=0)
                 for node in self.cluster.nodes:
                     usage = sample(node)
                     if usage and records:

@@ -162,6 +162,9 @@ pub struct NodeStatus {
     pub detector: Option<LeaderState>,
     /// Records in the node's ledger.
     pub records: u64,
+    /// Records of benchmarks and drills that are not deleted yet. They are not in `records`.
+    #[serde(default)]
+    pub test_records: u64,
     /// The last hash in the ledger's hash chain. Nodes with the same number of records must have
     /// the same hash.
     #[schema(required)]
@@ -319,6 +322,7 @@ impl NodeStatus {
             transferring: false,
             detector: None,
             records: 0,
+            test_records: 0,
             ledger_head: None,
             journal: 0,
             secret_fingerprint: None,
@@ -370,7 +374,7 @@ pub struct NodeReport {
     pub data_dir: String,
     /// Where the node reads the secret that encrypts the keys in backups.
     pub secret_file: String,
-    /// Records in the node's journal at this moment. The status can be a second old.
+    /// Real records in the node's journal at this moment. The status can be a second old.
     pub journal: u64,
     /// Free space for the node's user on the file system of the data directory. `disk_bytes` is the
     /// total size of that file system.

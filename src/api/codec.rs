@@ -11,6 +11,8 @@ use crate::record::{Digest, Durability, Method, Record, TIME_MS_MAX, WatermarkId
 
 /// The request header with a client-chosen record id, which makes retries idempotent.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
+/// The request header that makes a record a test record. Its value is the id of the run.
+pub const TEST_RUN: &str = "x-test-run";
 /// The header that carries a [`Durability`]: the required minimum in a request, and the achieved
 /// level in an image response.
 pub const DURABILITY: &str = "x-durability";
@@ -184,6 +186,22 @@ impl From<Record> for RecordView {
         let time = humantime::format_rfc3339_millis(std::time::UNIX_EPOCH + since_epoch);
         Self { time: time.to_string(), record }
     }
+}
+
+/// Response to `GET /api/test-runs/{run}/records`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TestRecordsResponse {
+    pub records: Vec<RecordView>,
+    /// The value of `after` for the next page, which may be empty. Null on the last page.
+    #[schema(required)]
+    pub next: Option<RecordId>,
+}
+
+/// Response to `POST /api/test-runs/{run}/end`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct EndTestRunResponse {
+    /// The number of records that were deleted.
+    pub deleted: u64,
 }
 
 /// JSON response to `POST /api/mark`.

@@ -8,7 +8,7 @@ use anyhow::ensure;
 use super::discovery::STATUS_TIMEOUT;
 use super::files::is_stdio;
 use super::health::address;
-use super::servers::{TargetArgs, interrupt, ready_for_faults};
+use super::servers::{TargetArgs, in_test_run, interrupt, ready_for_faults};
 use super::{exit, output, term};
 use crate::api::cluster::NodeStatus;
 use crate::tools::client::Interrupt;
@@ -31,8 +31,8 @@ const WIDTH: usize = 80;
 /// drill starts temporary nodes only with --local, or if no cluster is configured or running.
 ///
 /// Each round injects every fault in --faults once, shuffled by the seed. At the end, the drill
-/// reads the ledger from every node and checks the operation history. Ctrl-C stops the drill early,
-/// with a report.
+/// reads its test records from every node, checks the operation history, and deletes the records.
+/// Ctrl-C stops the drill early, with a report.
 ///
 /// Leader faults: crash (SIGKILL), term (SIGTERM: transfers leadership and exits), freeze
 /// (SIGSTOP), isolate (drops peer traffic), isolate-oneway (drops it in one random direction),
@@ -136,7 +136,8 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
         }
     };
     let hooks = ProgressHooks { progress: &progress, iteration: &on_iteration };
-    let outcome = match drill::run(&mut target, &plan, &interrupt, &hooks) {
+    let run = |target: &mut _| drill::run(target, &plan, &interrupt, &hooks);
+    let outcome = match in_test_run(&plan.test_run, &mut target, run) {
         Ok(outcome) => outcome,
         Err(error) => {
             keep_nodes(&mut target);

@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use serde::Serialize;
 
 use super::discovery::STATUS_TIMEOUT;
-use super::servers::{ServersArgs, interrupt, ready_for_faults};
+use super::servers::{ServersArgs, in_test_run, interrupt, ready_for_faults};
 use super::{exit, output};
 use crate::tools::client::Interrupt;
 use crate::tools::drill::timeline::IterationReport;
@@ -19,7 +19,7 @@ const NO_QUORUM_TIMEOUT_MS: u64 = 3000;
 ///
 /// With --signal kill, the leader exits immediately. With term, it transfers leadership first. With
 /// stop, it freezes and resumes after --stop-ms. Restarting the process is left to the node's
-/// supervisor. The command commits small records throughout, to measure when writes resume. Run it
+/// supervisor. The command commits test records throughout, to measure when writes resume. Run it
 /// on the host of any member, as root or as the node's user. If the nodes use --tokens, it needs an
 /// admin token, and works from any host.
 #[derive(Debug, clap::Args)]
@@ -119,7 +119,9 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
     // Abort on the first Ctrl-C. Unlike the drill, this command has no final verification.
     let interrupt = Interrupt { graceful: stop.clone(), forced: stop };
     let mut target = DrillTarget::Remote(servers, None);
-    let (failover, _) = drill::fail_over(&mut target, &plan, &interrupt, status)?;
+    let (failover, _) = in_test_run(&plan.test_run, &mut target, |target| {
+        drill::fail_over(target, &plan, &interrupt, status)
+    })?;
 
     let timeline = timeline(&failover);
     if !args.json {

@@ -20,7 +20,7 @@ use crate::config::resolve::CONFIG_VARIABLE;
 use crate::host::rt::sleep_blocking;
 use crate::limits::READ_TIMEOUT;
 use crate::tools::client::{
-    Client, ClientError, Interrupt, RetryPolicy, Servers, StopSignal, Token,
+    Client, ClientError, Interrupt, RetryPolicy, Servers, StopSignal, TestRun, Token,
 };
 use crate::tools::drill::DrillTarget;
 use crate::tools::fleet::{Fleet, FleetConfig};
@@ -265,6 +265,26 @@ impl TargetArgs {
         fleet.start_all()?;
         Ok(DrillTarget::Local(Box::new(fleet)))
     }
+}
+
+/// Calls `work`, and then deletes the records of `run`. Prints a note if the deletion fails.
+pub fn in_test_run<T>(
+    run: &TestRun,
+    target: &mut DrillTarget,
+    work: impl FnOnce(&mut DrillTarget) -> T,
+) -> T {
+    let servers = target.servers().clone();
+    let result = run.renew_during(&servers, || work(target));
+    // Temporary nodes are deleted anyway, or are kept as evidence.
+    if let DrillTarget::Remote(..) = target
+        && let Err(error) = run.end(&servers)
+    {
+        output::eprint(&format!(
+            "could not delete the test records ({error}); with a quorum, the cluster deletes them \
+             within a minute"
+        ));
+    }
+    result
 }
 
 /// Installs the handler for Ctrl-C, SIGTERM and terminal hangup. Call it only once.

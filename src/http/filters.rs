@@ -18,7 +18,7 @@ use super::error::HttpError;
 use super::forms::{FieldNames, field_names};
 use super::multipart::{self, Fields, UNDECLARED_BYTES};
 use super::{ClientService, HttpResult};
-use crate::api::codec::{DURABILITY, IDEMPOTENCY_KEY};
+use crate::api::codec::{DURABILITY, IDEMPOTENCY_KEY, TEST_RUN};
 use crate::host::net::conn_limit::ConnPermit;
 use crate::ident::{RecordId, TokenName};
 use crate::record::Durability;
@@ -42,6 +42,10 @@ pub struct WriteOptions {
     /// With `quorum`, a node in solo mode responds with 503 instead of acknowledging locally.
     #[param(rename = "X-Durability", required = false, default = "local")]
     pub min_durability: Durability,
+    /// Makes the record a test record of this run: see `/api/test-runs/{run}/end`. Choose a random
+    /// id for each run. `/api/mark` rejects this header.
+    #[param(rename = "X-Test-Run", nullable = false)]
+    pub test_run: Option<RecordId>,
     /// The name of the request's token.
     #[param(ignore)]
     pub by: Option<TokenName>,
@@ -108,14 +112,17 @@ pub fn query<T: DeserializeOwned + Send + 'static>() -> BoxedFilter<(T,)> {
 /// Extracts [`WriteOptions`]. Rejects invalid headers with 400.
 pub fn write_options() -> BoxedFilter<(WriteOptions,)> {
     let parse = |headers: HeaderMap, by| {
-        let id = headers.get(IDEMPOTENCY_KEY).map(|id| id.to_str().unwrap_or_default().parse());
-        let id = id.transpose().map_err(HttpError::invalid("Idempotency-Key"))?;
+        let id_in =
+            |name: &str| headers.get(name).map(|id| id.to_str().unwrap_or_default().parse());
+        let id =
+            id_in(IDEMPOTENCY_KEY).transpose().map_err(HttpError::invalid("Idempotency-Key"))?;
+        let test_run = id_in(TEST_RUN).transpose().map_err(HttpError::invalid("X-Test-Run"))?;
         let min_durability = match headers.get(DURABILITY).map(HeaderValue::as_bytes) {
             None | Some(b"local") => Durability::Local,
             Some(b"quorum") => Durability::Quorum,
             _ => return Err(HttpError::BadRequest("X-Durability is `quorum` or `local`".into())),
         };
-        Ok(WriteOptions { id, min_durability, by })
+        Ok(WriteOptions { id, min_durability, test_run, by })
     };
     headers().and(warp::ext::optional()).map(parse).and_then(or_reject).boxed()
 }

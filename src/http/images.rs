@@ -117,7 +117,7 @@ pub async fn embed(
     headers: HeaderMap,
     (mut fields, permit): Form,
 ) -> HttpResult {
-    let WriteOptions { id, min_durability, by } = options;
+    let WriteOptions { id, min_durability, test_run, by } = options;
     let [png, jpeg, bytes] = ["image/png", "image/jpeg", "application/octet-stream"]
         .map(|media_type| reply::prefers(&headers, media_type));
     let as_image = png || jpeg || bytes;
@@ -136,6 +136,7 @@ pub async fn embed(
         min_durability,
         report: fields.parsed("report")?.unwrap_or(false),
         by,
+        test_run,
         as_json: !as_image,
     };
     if as_image && request.report {
@@ -266,7 +267,10 @@ pub async fn mark(
     headers: HeaderMap,
     (mut fields, permit): Form,
 ) -> HttpResult {
-    let WriteOptions { id, min_durability, by } = options;
+    let WriteOptions { id, min_durability, test_run: None, by } = options else {
+        let cause = "a watermarked copy always needs a real record; omit X-Test-Run";
+        return Err(HttpError::BadRequest(cause.into()));
+    };
     let as_json = reply::prefers_json(&headers);
     let file_name = fields.file_name("file");
     let missing = || HttpError::BadRequest("the field `for` is missing: name the recipient".into());
@@ -387,7 +391,7 @@ pub async fn compare(service: Service, (mut fields, permit): Form) -> HttpResult
 
 /// Commits a record without an image.
 ///
-/// Benchmarks and drills use this route to measure the ledger. The request's body is ignored.
+/// Benchmarks and drills use this route with `X-Test-Run`. The request's body is ignored.
 #[utoipa::path(
     post, path = "/api/commit", tag = "Ledger", params(WriteOptions),
     responses(
@@ -397,7 +401,8 @@ pub async fn compare(service: Service, (mut fields, permit): Form) -> HttpResult
     ),
 )]
 pub async fn commit(service: Service, options: WriteOptions) -> HttpResult {
-    let receipt = service.commit(options.id, options.min_durability, options.by).await?;
+    let receipt =
+        service.commit(options.id, options.min_durability, options.by, options.test_run).await?;
     let Receipt { mut record, replayed, durability } = receipt;
     // Report the current durability. The stored field of a record from solo mode still says `local`
     // after replication.

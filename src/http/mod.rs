@@ -22,6 +22,7 @@ mod records;
 mod reply;
 mod routes;
 mod socket_owner;
+mod test_runs;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

@@ -12,6 +12,7 @@ use super::dashboard::{self, Asset};
 use super::error::{CHALLENGE, HttpError};
 use super::{
     CODEC_ROUTES, HttpResult, admin, auth, cluster, events, images, keys, origin, records,
+    test_runs,
 };
 use crate::api::cluster::TrafficReport;
 use crate::api::codec::BUSY_MS;
@@ -47,6 +48,7 @@ use crate::service::Service;
         admin::transfer_leader, admin::records, admin::watermark_keys,
         keys::list, keys::rotate,
         dashboard::index, dashboard::file, openapi,
+        test_runs::test_records, test_runs::test_record, test_runs::end_test_run,
     ),
     components(schemas(Problem, Event, TrafficReport)),
 )]

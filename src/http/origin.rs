@@ -14,7 +14,7 @@ use crate::api::cluster::{ClusterStatus, NodeStatus};
 
 /// Request headers that a page may set.
 const ALLOWED_HEADERS: &str = "accept, authorization, content-type, idempotency-key, last-event-id, x-durability, \
-     x-requested-with";
+     x-requested-with, x-test-run";
 const ALLOWED_METHODS: &str = "GET, HEAD, POST";
 /// How long a browser may cache a preflight response, in seconds.
 const MAX_AGE_S: &str = "600";

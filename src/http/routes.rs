@@ -15,6 +15,7 @@ use super::filters::{
 use super::forms::{CapacityForm, CompareForm, EmbedForm, ExtractForm, MarkForm};
 use super::images::{capacity, commit, compare, default_capacity, embed, extract, mark, trace};
 use super::reply::Response;
+use super::test_runs::{end_test_run, test_record, test_records};
 use super::{
     ClientService, HttpResult, NO_ROUTE, admin, cluster, dashboard, events, images, keys, openapi,
     records,
@@ -53,6 +54,7 @@ fn api_routes() -> Vec<Route> {
     let capacity = allow("GET, POST").and(default_capacity.or(capacity).unify());
     let record = path!("api" / "records" / String).and(get()).and(query());
     let export = get().and(query()).and(stream_permit()).then(records::export);
+    let run = || path!("api" / "test-runs" / String / ..).boxed();
     vec![
         route("api_commit", path!("api" / "commit").and(write()).then(commit)),
         route("api_embed", path!("api" / "embed").and(embed)),
@@ -66,6 +68,9 @@ fn api_routes() -> Vec<Route> {
         route("api_keys", path!("api" / "keys").and(get()).and(query()).then(keys::list)),
         route("api_records", path!("api" / "records").and(get()).and(query()).then(records::page)),
         route("api_record", record.then(records::record)),
+        route("test_run", run().and(path!("records")).and(get()).and(query()).then(test_records)),
+        route("test_run", run().and(path!("records" / String)).and(get()).then(test_record)),
+        route("test_run", run().and(path!("end")).and(post()).then(end_test_run)),
         route("ledger", path!("api" / "ledger").and(export)),
     ]
 }

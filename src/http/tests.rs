@@ -28,7 +28,7 @@ use crate::consensus::ledger::{Command, Outcome};
 use crate::consensus::solo::Journal;
 use crate::consensus::submit::{LedgerAccess, LedgerFuture, Receipt};
 use crate::host::rt::ClientRt;
-use crate::ident::Term;
+use crate::ident::{RecordId, Term};
 use crate::imaging::cache::CoverCache;
 use crate::limits::CONCURRENT_PAGES_MAX;
 use crate::observe::activity::ActivityFlag;
@@ -55,6 +55,10 @@ impl LedgerAccess for NullLedger {
 
     fn barrier(&self) -> LedgerFuture<'_, ()> {
         Box::pin(async { Ok(()) })
+    }
+
+    fn end_test_run(&self, _run: RecordId) -> LedgerFuture<'_, u64> {
+        Box::pin(async { Ok(0) })
     }
 
     fn ledger(&self) -> Option<Ledger> {
@@ -152,6 +156,7 @@ async fn status_of(routes: &ClientService, method: &str, target: &str) -> Status
 fn described() -> Vec<(String, serde_json::Map<String, Value>)> {
     let example = |(path, operations): (&String, &Value)| {
         let target = path.replace("{index}", "0").replace("{id}", "some-record");
+        let target = target.replace("{run}", "some-run");
         (target.replace("{name}", "main.js"), operations.as_object().unwrap().clone())
     };
     description()["paths"].as_object().unwrap().iter().map(example).collect()
@@ -445,6 +450,7 @@ async fn headers_of_a_commit_are_checked() {
     for (name, value, expected) in [
         ("idempotency-key", "my-id", StatusCode::OK),
         ("idempotency-key", "my/id", StatusCode::BAD_REQUEST),
+        ("x-test-run", "", StatusCode::BAD_REQUEST),
         ("x-durability", "quorum", StatusCode::OK),
         ("x-durability", "local", StatusCode::OK),
         ("x-durability", "none", StatusCode::BAD_REQUEST),

@@ -14,6 +14,7 @@ mod security;
 pub mod signals;
 mod solo;
 mod status;
+mod test_runs;
 mod usage;
 mod version;
 mod watchdog;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::{NodeError, leadership, solo, version, watchdog};
+use super::{NodeError, leadership, solo, test_runs, version, watchdog};
 use crate::api::cluster::{NodeCondition, TransferReport};
 use crate::auth::PeerAuth;
 use crate::clock;
@@ -179,6 +179,7 @@ impl Replica {
         self.start_detector();
         self.rt.spawn_until_stop("solo", solo::watch(self.clone()));
         self.rt.spawn_until_stop("drain", self.drain(Arc::new(self.submitter())).run());
+        self.rt.spawn_until_stop("test runs", test_runs::expire(self.clone()));
         self.rt.spawn_until_stop("leadership", leadership::report(self.clone()));
         let Some(listener) = listener else { return };
         let peers = ServeLimits {

@@ -417,6 +417,7 @@ impl StatusPublisher {
         // Do not publish the fingerprint of a secret that authenticates peers.
         let secret = self.credentials.secret.secret().filter(|_| self.credentials.tls.is_some());
         own.secret_fingerprint = secret.map(ClusterSecret::fingerprint);
+        own.test_records = self.replica.metrics.test_records.get().unsigned_abs();
         own.commit = view.committed;
         own.applied = view.applied;
         own.last_contact_ms = Some(0.0);

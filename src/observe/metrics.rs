@@ -93,6 +93,7 @@ metrics! {
     raft_write_age_seconds: Gauge::with_opts(), "Age of the log write in progress. 0 if there is none.";
     raft_group_commit_writes: Histogram::with_opts(), "Log writes that shared one fsync.";
     ledger_records_total: IntCounter::with_opts(), "Records that this process applied to the ledger.";
+    test_records: IntGauge::with_opts(), "Records of benchmarks and drills that are not deleted yet.";
     solo: IntGauge::with_opts(), "1 while this node is in solo mode.";
     journal_records: IntGauge::with_opts(), "Records in the journal, which wait for a quorum.";
     journal_bytes: IntGauge::with_opts(), "Size of the records in the journal.";

@@ -48,6 +48,8 @@ pub struct EmbedRequest {
     pub as_json: bool,
     /// The name of the client's token, if the node requires tokens.
     pub by: Option<TokenName>,
+    /// If set, the record is a test record of this run.
+    pub test_run: Option<RecordId>,
 }
 
 /// An acknowledged embed.
@@ -89,7 +91,7 @@ impl Service {
     pub async fn embed(&self, request: EmbedRequest, permit: Permit) -> Result<EmbedResult> {
         let id = request.id.clone().unwrap_or_else(|| clock::uuid_v7().into());
         let (secret_bytes, min_durability) = (request.secret.len() as u64, request.min_durability);
-        let by = request.by.clone();
+        let (by, test_run) = (request.by.clone(), request.test_run.clone());
         let choice = self.choose_cover(&request, permit.timeout()).await?;
         let (cover_bytes, cover_sha256) = (choice.cover.len() as u64, choice.sha256);
         let output = self.run_embed(request, choice, id.clone(), permit.timeout()).await?;
@@ -104,6 +106,7 @@ impl Service {
             cover_sha256,
             stego_sha256,
             by,
+            test_run,
             pdq: stego.pdq,
             ..Record::blank(id, self.deps().node.clone())
         };

@@ -17,6 +17,7 @@ mod listing;
 mod mark;
 mod records;
 mod stats;
+mod test_runs;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]

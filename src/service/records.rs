@@ -90,9 +90,10 @@ impl Service {
         id: Option<RecordId>,
         min_durability: Durability,
         by: Option<TokenName>,
+        test_run: Option<RecordId>,
     ) -> Result<Receipt> {
         let id = id.unwrap_or_else(|| clock::uuid_v7().into());
-        let record = Record { by, ..Record::blank(id, self.deps().node.clone()) };
+        let record = Record { by, test_run, ..Record::blank(id, self.deps().node.clone()) };
         self.submit(record, min_durability).await
     }
 }

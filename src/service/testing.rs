@@ -18,6 +18,7 @@ use crate::consensus::solo::Journal;
 use crate::consensus::submit::{LedgerAccess, LedgerFuture, Receipt, SubmitError};
 use crate::host::rt::ClientRt;
 use crate::host::store::{Durability, MemoryStore, Store};
+use crate::ident::RecordId;
 use crate::imaging::cache::CoverCache;
 use crate::observe::activity::ActivityFlag;
 use crate::observe::events::EventBus;
@@ -88,6 +89,16 @@ impl LedgerAccess for MemoryLedger {
 
     fn barrier(&self) -> LedgerFuture<'_, ()> {
         Box::pin(async move { self.check() })
+    }
+
+    fn end_test_run(&self, run: RecordId) -> LedgerFuture<'_, u64> {
+        Box::pin(async move {
+            self.check()?;
+            match self.apply(Command::EndTestRun { run }) {
+                Outcome::TestRunEnded { records } => Ok(records),
+                other => panic!("ending a run had the outcome {other:?}"),
+            }
+        })
     }
 
     fn ledger(&self) -> Option<Ledger> {

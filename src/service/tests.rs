@@ -33,6 +33,7 @@ fn request(id: Option<&str>, secret: &'static [u8]) -> EmbedRequest {
         report: false,
         as_json: false,
         by: None,
+        test_run: None,
         name: None,
     }
 }
@@ -103,7 +104,8 @@ async fn the_same_id_gives_one_record_and_the_same_image() {
     assert!(service.deps().metrics.covers_bytes.get() > 0);
     let other = embed(b"another secret").await;
     assert!(matches!(other, Err(ServiceError::IdempotencyConflict { .. })));
-    let commit = service.commit(Some("key-1".parse().unwrap()), Durability::Local, None).await;
+    let commit =
+        service.commit(Some("key-1".parse().unwrap()), Durability::Local, None, None).await;
     assert!(matches!(commit, Err(ServiceError::IdempotencyConflict { .. })));
     assert_eq!(fixture.ledger.records().len(), 1);
 }
@@ -112,7 +114,7 @@ async fn the_same_id_gives_one_record_and_the_same_image() {
 async fn empty_image_matches_no_record() {
     let fixture = TestService::new();
     let service = &fixture.service;
-    service.commit(None, Durability::Local, None).await.unwrap();
+    service.commit(None, Durability::Local, None, None).await.unwrap();
     let permit = admit(service).await;
     let traced = service.trace(Bytes::new(), Consistency::Linearizable, permit).await;
     assert!(matches!(traced, Err(ServiceError::Image(ImageError::NotAnImage { .. }))));
@@ -125,7 +127,7 @@ async fn disconnected_client_leaves_a_complete_record() {
     let fixture = TestService::with_ledger(ledger);
     let service = &fixture.service;
     let mut commit =
-        Box::pin(service.commit(Some("key-1".parse().unwrap()), Durability::Local, None));
+        Box::pin(service.commit(Some("key-1".parse().unwrap()), Durability::Local, None, None));
     assert!(futures_util::poll!(&mut commit).is_pending());
     drop(commit);
     fixture.ledger.permits.as_ref().unwrap().add_permits(1);
@@ -139,7 +141,7 @@ async fn without_a_quorum_only_stale_reads_succeed() {
     let fixture = TestService::new();
     let service = &fixture.service;
     let id = "key-1".parse().unwrap();
-    let committed = service.commit(Some(id), Durability::Local, None).await.unwrap().record;
+    let committed = service.commit(Some(id), Durability::Local, None, None).await.unwrap().record;
     fixture.ledger.without_quorum.store(true, Ordering::SeqCst);
     let rejected = service.record(committed.id.clone(), Consistency::Linearizable).await;
     assert!(matches!(rejected, Err(ServiceError::Submit(SubmitError::NoQuorum { .. }))));
@@ -155,7 +157,7 @@ async fn pages_end_exactly_at_the_last_record() {
     let service = &fixture.service;
     for number in 0..4 {
         let id = format!("r{number}").parse().unwrap();
-        service.commit(Some(id), Durability::Local, None).await.unwrap();
+        service.commit(Some(id), Durability::Local, None, None).await.unwrap();
     }
     let mut after = None;
     let mut sizes = Vec::new();

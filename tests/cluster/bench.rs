@@ -34,7 +34,7 @@ fn wait_for_report(child: Child, code: i32) -> (Value, Output) {
 fn freeze_under_load(cluster: &Cluster, records: u64) {
     let node = &cluster.nodes[0];
     cluster.wait("the load has started", |cluster| {
-        cluster.own_status(0).filter(|own| own.records >= records)
+        cluster.own_status(0).filter(|own| own.test_records >= records)
     });
     node.freeze();
     // The test needs a real pause of this length, so wait for a condition that never holds.

@@ -165,7 +165,7 @@ fn deployment_guide_passes_its_four_tests() {
         let old = hosts.leader();
         let follower = (old + 1) % 3;
         let bench = hosts.start(old, "stegcluster bench --clients 20 --reqs 200");
-        hosts.wait(old, "stegcluster status | grep -E 'ledger: [0-9]{3}'", 0, &[]);
+        hosts.wait(old, "stegcluster status --json | grep -E 'test_records.: ?[0-9]{3}'", 0, &[]);
         hosts.check(follower, "stegcluster kill-leader", 0, &["writes resume"]);
         let status = hosts.processes[bench].wait().unwrap();
         let report = hosts.log(bench);

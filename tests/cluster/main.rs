@@ -48,6 +48,7 @@ mod stalls;
 mod startup_errors;
 mod stego;
 mod support;
+mod test_runs;
 mod tokens;
 mod upgrade;
 mod watermarks;

@@ -123,8 +123,8 @@ impl FakeCluster {
                 (200, image)
             }
             "/api/commit" => ok(json!(state.commit(key, number, Method::None, b""))),
-            "/api/records" => ok(self.listing(number, &state)),
-            other => match other.strip_prefix("/api/records/") {
+            run if run.ends_with("/records") => ok(self.listing(number, &state)),
+            other => match other.split_once("/records/").map(|(_, id)| id) {
                 Some(_) if self.bug == Bug::StaleRead && number == 2 => missing,
                 Some(id) => match state.records.get(&id.parse::<RecordId>().unwrap()) {
                     Some(record) => ok(json!(RecordView::from(record.clone()))),
@@ -157,7 +157,7 @@ impl FakeCluster {
             }
             Bug::None | Bug::StaleRead | Bug::Leaderless => {}
         }
-        json!({"records": records, "total": state.records.len(), "consistency": "stale"})
+        json!({"records": records, "next": null})
     }
 
     fn status(&self, number: usize, state: &FakeState) -> ClusterStatus {

@@ -13,10 +13,10 @@ use anyhow::Context as _;
 use rustix::process::{Resource, getrlimit};
 
 use super::files::is_stdio;
-use super::servers::{OUTAGE_TIMEOUT, TargetArgs, interrupt};
+use super::servers::{OUTAGE_TIMEOUT, TargetArgs, in_test_run, interrupt};
 use super::{exit, output, process};
 use crate::record::Method;
-use crate::tools::client::{Client, Interrupt, RetryPolicy, StopSignal};
+use crate::tools::client::{Client, Interrupt, RetryPolicy, StopSignal, TestRun};
 use crate::tools::drill::DrillTarget;
 use crate::tools::load::meter::LoadStats;
 use crate::tools::load::{
@@ -49,6 +49,8 @@ const RESERVED_FDS: u64 = 128;
 ///
 /// A failed request is retried on another node with the same id, and its latency includes all
 /// attempts. Ctrl-C stops the run and prints a partial report.
+///
+/// All records are test records: they stay out of listings and backups, and are deleted afterwards.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster bench --local 3 --clients 20 --reqs 200
@@ -190,23 +192,33 @@ fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<(BenchRepo
     };
     let policy = RetryPolicy { attempts_max, outage_timeout: Some(OUTAGE_TIMEOUT), ..default };
     let client = Client::new(target.servers().clone(), policy, interrupt.forced.clone());
+    let run = TestRun::generate();
+    let client = client.with_test_run(&run);
+    in_test_run(&run, &mut target, |_| send_load(&client, &plan, interrupt))
+}
+
+fn send_load(
+    client: &Client,
+    plan: &LoadPlan,
+    interrupt: &Interrupt,
+) -> anyhow::Result<(BenchReport, LoadStats)> {
     let mut monitor = LeaderMonitor::default();
-    monitor.poll(&client);
+    monitor.poll(client);
     anyhow::ensure!(monitor.first_term.is_some(), "no server responded: {}", client.servers());
     let (meter, done) = (LoadMeter::start(), StopSignal::new());
     std::thread::scope(|scope| -> Result<(), LoadError> {
         let _guard = done.drop_guard();
-        scope.spawn(|| monitor.watch(&client, &meter, &done));
+        scope.spawn(|| monitor.watch(client, &meter, &done));
         scope.spawn(|| progress::show(&meter, &done));
-        generator::run(&client, &plan, &interrupt.graceful, &meter)
+        generator::run(client, plan, &interrupt.graceful, &meter)
     })?;
-    monitor.poll(&client);
+    monitor.poll(client);
     if let Some(outage) = client.outage() {
         output::error(&format!("the load ended early: {outage}"));
     }
     let interrupted = interrupt.graceful.is_triggered();
     let totals = meter.totals();
-    let report = BenchReport::new(&client, &plan, &totals, &monitor, interrupted);
+    let report = BenchReport::new(client, plan, &totals, &monitor, interrupted);
     Ok((report, totals))
 }
 

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::chain::ChainHead;
+use super::test_runs::TestRunChanges;
 use super::{Command, Outcome, keys};
 use crate::auth::WatermarkKey;
 use crate::host::store::{Batch, Column, Reader, StoreError, encode, load, prefix_end};
@@ -87,12 +88,19 @@ pub struct Applier<'a> {
     batch: Batch,
     /// The records of this batch, which `reader` does not show yet.
     pub(super) pending: BTreeMap<RecordId, Record>,
+    test_runs: TestRunChanges,
 }
 
 impl<'a> Applier<'a> {
     /// Starts a batch. `state` must be the current state of `reader`.
     pub fn new(reader: &'a dyn Reader, state: LedgerState) -> Self {
-        Self { reader, state, batch: Batch::default(), pending: BTreeMap::new() }
+        Self {
+            reader,
+            state,
+            batch: Batch::default(),
+            pending: BTreeMap::new(),
+            test_runs: TestRunChanges::default(),
+        }
     }
 
     /// Applies one command to the batch.
@@ -112,6 +120,9 @@ impl<'a> Applier<'a> {
         match command {
             Command::Put { record } => self.put(record),
             Command::Restore { record } => self.restore(record),
+            Command::EndTestRun { run } => {
+                self.test_runs.end(self.reader, self.state.generation, run)
+            }
             Command::Assign { name, instance, min_id, exclusive } => {
                 let mut others = self.state.assigned.iter().filter(|(id, _)| **id != instance);
                 let taken = exclusive && others.any(|(_, other)| other.name == name);
@@ -143,12 +154,16 @@ impl<'a> Applier<'a> {
 
     /// Returns the batch to write and the new state, which the batch also saves.
     pub fn finish(mut self) -> Result<(Batch, LedgerState), StoreError> {
+        self.test_runs.flush(self.reader, self.state.generation, &mut self.batch)?;
         self.state.save(&mut self.batch)?;
         Ok((self.batch, self.state))
     }
 
     pub(super) fn put(&mut self, record: Record) -> Result<Outcome, StoreError> {
         let generation = self.state.generation;
+        if let Some(run) = record.test_run.clone() {
+            return self.test_runs.put(self.reader, generation, run, record);
+        }
         if let Some(record) = self.get(&record.id)? {
             return Ok(Outcome::Put { record, replayed: true });
         }

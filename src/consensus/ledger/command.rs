@@ -19,6 +19,9 @@ pub enum Command {
     /// Add a record from a backup, unless that would change whom a copy traces to.
     #[display("restore {}", record.id)]
     Restore { record: Record },
+    /// Delete all test records of a run.
+    #[display("end the test run {run}")]
+    EndTestRun { run: RecordId },
     /// Assign a Raft id to a node instance (a data directory), unless it has one.
     #[display("assign a Raft id to {name}")]
     Assign {
@@ -72,6 +75,10 @@ pub enum Outcome {
         /// The record's id in the ledger. Meaningless after a conflict.
         id: RecordId,
         status: RestoreStatus,
+    },
+    TestRunEnded {
+        /// The number of deleted records.
+        records: u64,
     },
     Assigned {
         raft_id: RaftId,

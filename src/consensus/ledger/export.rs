@@ -3,7 +3,7 @@
 //!
 //! The format is JSON lines: a header with the ledger's state, one line for each record in the
 //! order of the chain, and a trailer with the number of records and a CRC-32 of all lines before
-//! it.
+//! it. Only a snapshot also has test records, after the others. The trailer does not count them.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use super::apply::{LedgerState, put_record};
 use super::chain::{ChainHead, head_at};
 use super::keys;
 use super::query::scan_chain;
+use super::test_runs::{self, TestRunChanges};
 use crate::host::store::{
     Batch, Column, Durability, Reader, Store, StoreError, decode, encode, load,
 };
@@ -56,7 +57,7 @@ pub(super) struct ExportTrailer {
 pub fn export(view: &dyn Reader, sink: Sink<'_>) -> Result<(), StoreError> {
     let state = LedgerState::load(view)?;
     let header = ExportHeader { format: FORMAT, state };
-    write_stream(view, &header.state, &header, &[], sink)
+    write_stream(view, &header.state, &header, &[], true, sink)
 }
 
 /// Writes `header`, the records of the chain, the records in `tail`, and the trailer.
@@ -65,6 +66,7 @@ pub(super) fn write_stream(
     state: &LedgerState,
     header: &impl Serialize,
     tail: &[Record],
+    with_test_records: bool,
     sink: Sink<'_>,
 ) -> Result<(), StoreError> {
     let (generation, expected) = (state.generation, state.head);
@@ -87,6 +89,12 @@ pub(super) fn write_stream(
     })?;
     for record in tail {
         stopped = stopped || !write(&encode("a record", record)?);
+    }
+    if with_test_records && !stopped {
+        test_runs::scan(view, generation, &mut |_, json| {
+            stopped = !write(json);
+            if stopped { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
     }
     if stopped {
         return Ok(());
@@ -162,6 +170,7 @@ pub struct Importer {
     head: ChainHead,
     batch: Batch,
     batch_bytes: usize,
+    test_runs: TestRunChanges,
 }
 
 impl Importer {
@@ -193,6 +202,7 @@ impl Importer {
             head: ChainHead::default(),
             batch: Batch::default(),
             batch_bytes: 0,
+            test_runs: TestRunChanges::default(),
         })
     }
 
@@ -230,11 +240,16 @@ impl Importer {
             return Ok(());
         } else {
             let json = line.trim_ascii_end().to_vec();
-            let record = decode("a record", &json)?;
-            self.head = put_record(&mut self.batch, self.generation, self.head, &record, json);
+            let record: Record = decode("a record", &json)?;
+            if let Some(run) = record.test_run.clone() {
+                self.test_runs.put(&*self.store, self.generation, run, record)?;
+            } else {
+                self.head = put_record(&mut self.batch, self.generation, self.head, &record, json);
+            }
             self.batch_bytes += line.len();
             if self.batch_bytes >= CHUNK_BYTES {
                 self.batch_bytes = 0;
+                self.test_runs.flush(&*self.store, self.generation, &mut self.batch)?;
                 self.store.write(std::mem::take(&mut self.batch), Durability::Buffered)?;
             }
         }
@@ -246,7 +261,7 @@ impl Importer {
     ///
     /// # Errors
     /// The stream was truncated or corrupt, or the store failed.
-    pub fn finish(self) -> Result<StagedLedger, StoreError> {
+    pub fn finish(mut self) -> Result<StagedLedger, StoreError> {
         let (Some(mut state), Some(trailer)) = (self.header, self.trailer) else {
             return Err(StoreError::corrupt("a snapshot", "it is truncated"));
         };
@@ -256,6 +271,7 @@ impl Importer {
             return Err(StoreError::corrupt("a snapshot", "its checksum or its chain is wrong"));
         }
         state.generation = self.generation;
+        self.test_runs.flush(&*self.store, self.generation, &mut self.batch)?;
         self.store.write(self.batch, Durability::Buffered)?;
         Ok(StagedLedger { state })
     }

@@ -11,6 +11,7 @@ pub(crate) mod listing;
 pub mod query;
 pub mod restore;
 pub mod salvage;
+mod test_runs;
 
 pub use self::command::{Command, Outcome, RestoreStatus};
 
@@ -26,6 +27,10 @@ pub(crate) mod keys {
     use super::{Digest, KeyId, PdqHash, Record, RecordId, WatermarkId};
     use crate::record::Recipient;
 
+    /// Test records, by run and id: see [`super::test_runs`].
+    pub const TEST_RECORD: u8 = b'T';
+    /// The number of records of each test run.
+    pub const TEST_RUN: u8 = b'U';
     const RECORD: u8 = b'r';
     const DIGEST: u8 = b'd';
     /// Hash chain links, by sequence number.

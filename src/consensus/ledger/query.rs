@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use super::apply::{LedgerState, range_end};
 use super::chain::{self, ChainHead};
-use super::keys;
+use super::{keys, test_runs};
 use crate::auth::WatermarkKey;
 use crate::host::store::{Column, Reader, Store, StoreError, decode, load, try_scan};
 use crate::ident::{NodeName, RaftId, RecordId};
-use crate::record::{Digest, KeyId, PdqHash, Record, WatermarkId};
+use crate::record::{Digest, KeyId, PdqHash, Record, RecordKey, WatermarkId};
 
 /// One page of records, and the total record count.
 pub type Page = (Vec<Record>, u64);
@@ -82,6 +82,36 @@ impl Ledger {
     /// The store failed.
     pub fn head(&self) -> Result<ChainHead, StoreError> {
         Ok(LedgerState::load(&*self.store)?.head)
+    }
+
+    /// Returns the real record or the test record with this key.
+    ///
+    /// # Errors
+    /// The store failed, or a record is corrupt.
+    pub fn by_key(&self, key: &RecordKey) -> Result<Option<Record>, StoreError> {
+        let Some(run) = &key.test_run else { return self.get(&key.id) };
+        self.read(|view, state| test_runs::get(view, state.generation, run, &key.id))
+    }
+
+    /// Returns up to `limit` records of a test run after the id `after`, ordered by id.
+    ///
+    /// # Errors
+    /// The store failed, or a record is corrupt.
+    pub fn test_records(
+        &self,
+        run: &RecordId,
+        after: Option<&RecordId>,
+        limit: usize,
+    ) -> Result<Vec<Record>, StoreError> {
+        self.read(|view, state| test_runs::page(view, state.generation, run, after, limit))
+    }
+
+    /// Returns the number of records of each test run.
+    ///
+    /// # Errors
+    /// The store failed, or its data is corrupt.
+    pub fn test_runs(&self) -> Result<BTreeMap<RecordId, u64>, StoreError> {
+        self.read(|view, state| test_runs::counts(view, state.generation))
     }
 
     /// Returns the cluster's data format version, which every member supports.

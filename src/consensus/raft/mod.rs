@@ -165,8 +165,10 @@ impl Consensus {
         let me = ctx.me;
         let (log, head, (rollback, start_batch)) = {
             let (own_rt, store, writer) = (rt.clone(), Arc::clone(store), ctx.writer.clone());
+            let metrics = Arc::clone(metrics);
             rt.blocking(move || {
                 discard_unfinished(&*store)?;
+                state_machine::count_test_records(Arc::clone(&store), &metrics)?;
                 let head = Ledger::new(Arc::clone(&store)).head()?;
                 let rollback = rollback::RollbackGuard::open(me, &*store)?;
                 let log = log_store::LogStore::open(own_rt, store, writer)?;

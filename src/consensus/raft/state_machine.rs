@@ -18,6 +18,7 @@ use crate::clock::{self, Instant};
 use crate::consensus::ledger::apply::{Applier, LedgerState};
 use crate::consensus::ledger::chain::ChainHead;
 use crate::consensus::ledger::export::{Importer, StagedLedger, discard, export};
+use crate::consensus::ledger::query::Ledger;
 use crate::consensus::ledger::{Outcome, RestoreStatus};
 use crate::host::rt::RaftRt;
 use crate::host::store::{Batch, Column, Durability, Reader, Store, StoreError, load};
@@ -181,11 +182,15 @@ fn apply_entries(
             EntryPayload::Normal(command) => applier.apply(command)?,
             EntryPayload::Blank | EntryPayload::Membership(_) => Outcome::Empty,
         };
-        records += u64::from(matches!(
-            outcome,
+        match &outcome {
+            Outcome::Put { record, replayed: false } if record.test_run.is_some() => {
+                metrics.test_records.inc()
+            }
             Outcome::Put { replayed: false, .. }
-                | Outcome::Restored { status: RestoreStatus::Added, .. }
-        ));
+            | Outcome::Restored { status: RestoreStatus::Added, .. } => records += 1,
+            Outcome::TestRunEnded { records } => metrics.test_records.sub(*records as i64),
+            _ => {}
+        }
         position.applied = Some(log_id);
         #[cfg(sim)]
         if responder.is_some() {
@@ -208,6 +213,16 @@ fn apply_entries(
     store.write(batch, Durability::Buffered)?;
     metrics.ledger_records_total.inc_by(records);
     Ok(state.head)
+}
+
+/// Sets the gauge of test records from the store. Applying entries then keeps it up to date.
+pub(super) fn count_test_records(
+    store: Arc<dyn Store>,
+    metrics: &Metrics,
+) -> Result<(), StoreError> {
+    let records: u64 = Ledger::new(store).test_runs()?.values().sum();
+    metrics.test_records.set(records as i64);
+    Ok(())
 }
 
 /// Stages a streamed snapshot in the store, without replacing the current ledger.
@@ -288,10 +303,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
         };
         let head = imported.head();
+        let metrics = Arc::clone(&self.metrics);
         let install = move || -> Result<(), StoreError> {
             let mut batch = imported.install(&*store)?;
             position.save(&mut batch)?;
-            store.write(batch, Durability::Synced)
+            store.write(batch, Durability::Synced)?;
+            count_test_records(store, &metrics)
         };
         self.rt.blocking(install).await?;
         self.set_head(head);

@@ -25,7 +25,7 @@ use crate::host::store::StoreError;
 use crate::ident::{RecordId, Term};
 use crate::observe::events::{EventBus, EventKind};
 use crate::observe::metrics::Metrics;
-use crate::record::Record;
+use crate::record::{Record, RecordKey};
 
 /// How many entries are moved before they are deleted from the journal together.
 const BATCH_SIZE: usize = 256;
@@ -146,7 +146,7 @@ impl Drain {
     async fn drain_batch(&self) -> Result<u64, DrainError> {
         // Check for a quorum first. Without one, every entry would wait for its own timeout.
         self.sink.barrier().await?;
-        let records = self.journal.page(None, BATCH_SIZE);
+        let records = self.journal.next_to_drain(BATCH_SIZE);
         self.journal.commit_watermark_key(|key| self.sink.add_watermark_key(key)).await?;
         let entries: Vec<DrainedEntry> = stream::iter(records)
             .map(|record| self.submit(record))
@@ -161,7 +161,8 @@ impl Drain {
             None => entries,
         };
         let count = entries.len() as u64;
-        self.journal.remove(entries.into_iter().map(|entry| entry.id).collect()).await?;
+        let key = |entry: DrainedEntry| RecordKey { test_run: entry.record.test_run, id: entry.id };
+        self.journal.remove(entries.into_iter().map(key).collect()).await?;
         self.metrics.journal_drained_total.inc_by(count);
         Ok(count)
     }
@@ -211,7 +212,7 @@ fn renamed(record: Record) -> Record {
 /// Returns `entries` if the ledger holds all of these records.
 fn verify(ledger: &Ledger, entries: Vec<DrainedEntry>) -> Result<Vec<DrainedEntry>, DrainError> {
     for DrainedEntry { id, record } in &entries {
-        if !ledger.get(&record.id)?.is_some_and(|stored| stored.is_same_embed(record)) {
+        if !ledger.by_key(&record.key())?.is_some_and(|stored| stored.is_same_embed(record)) {
             return Err(DrainError::Missing { id: id.clone() });
         }
     }
@@ -409,7 +410,7 @@ mod tests {
         assert!(matches!(rejected, Err(JournalError::Full { records: 2, .. })), "{rejected:?}");
         let again = journal.append(record("a", "a")).await.unwrap();
         assert!(again.replayed, "a full journal still finds its entries");
-        journal.remove(vec!["a".parse().unwrap(), "absent".parse().unwrap()]).await.unwrap();
+        journal.remove(["a", "absent"].map(|id| record(id, "").key()).into()).await.unwrap();
         assert_eq!(journal.size().records, 1);
         journal.append(record("c", "c")).await.unwrap();
         let narrow = JournalSize { records: 100, bytes: journal.size().bytes };
@@ -437,6 +438,17 @@ mod tests {
         for filter in filters() {
             assert_pages(&filter, |after, limit| known.list(&filter, after, limit));
         }
+    }
+
+    #[tokio::test]
+    async fn test_records_cannot_fill_the_journal() {
+        let capacity = JournalSize { records: 2, bytes: 1 << 20 };
+        let journal = open(&Arc::default(), Some(capacity));
+        let test_record = |id| Record { test_run: "run".parse().ok(), ..record(id, id) };
+        journal.append(test_record("a")).await.unwrap();
+        assert!(matches!(journal.append(test_record("b")).await, Err(JournalError::Full { .. })));
+        assert_eq!(journal.by_stego_digest(&test_record("a").stego_sha256), None);
+        assert!(!journal.append(record("a", "real")).await.unwrap().replayed);
     }
 
     #[tokio::test]

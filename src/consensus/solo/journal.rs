@@ -24,7 +24,7 @@ use crate::host::store::{
 use crate::ident::RecordId;
 use crate::limits::{JOURNAL_BYTES_MAX, JOURNAL_RECORDS_MAX};
 use crate::observe::metrics::Metrics;
-use crate::record::{Digest, Durability, Record};
+use crate::record::{Digest, Durability, Record, RecordKey};
 
 /// Why the journal did not accept a record or could not be read.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -89,7 +89,7 @@ struct JournalInner {
 
 #[derive(Default)]
 struct JournalIndex {
-    by_id: BTreeMap<RecordId, JournalEntry>,
+    by_id: BTreeMap<RecordKey, JournalEntry>,
     size: JournalSize,
     closed: bool,
 }
@@ -102,7 +102,8 @@ struct JournalEntry {
     synced: bool,
 }
 
-/// Keys in [`Column::Journal`] begin with this byte. The record's id follows.
+/// Keys in [`Column::Journal`] begin with this byte. The record's id follows, or `RUN/ID` for a
+/// test record.
 const RECORDS: &[u8] = b"r";
 const RECORDS_END: &[u8] = b"s";
 /// The entry of [`Column::Journal`] with this node's watermark key. [`Column::Meta`] has a copy
@@ -119,8 +120,9 @@ fn read_watermark_key(store: &dyn Reader) -> Result<Option<WatermarkKey>, StoreE
     load(store, Column::Journal, WATERMARK_KEY, KEY_DESCRIPTION)
 }
 
-fn key(id: &RecordId) -> Vec<u8> {
-    [RECORDS, id.as_str().as_bytes()].concat()
+fn key(RecordKey { test_run, id }: &RecordKey) -> Vec<u8> {
+    let run = test_run.as_ref().map_or(String::new(), |run| format!("{run}/"));
+    [RECORDS, run.as_bytes(), id.as_str().as_bytes()].concat()
 }
 
 impl Journal {
@@ -239,7 +241,7 @@ impl Journal {
     ///
     /// # Cancel safety
     /// If this is cancelled, the entries may stay in memory, and must be removed again.
-    pub(super) async fn remove(&self, ids: Vec<RecordId>) -> Result<(), JournalError> {
+    pub(super) async fn remove(&self, ids: Vec<RecordKey>) -> Result<(), JournalError> {
         let mut batch = Batch::default();
         ids.iter().for_each(|id| batch.delete(Column::Journal, key(id)));
         self.writer.write_and_wait(batch).await?;
@@ -257,15 +259,32 @@ impl Journal {
         *self.inner.size.borrow()
     }
 
+    /// Returns the number of acknowledged entries, without test records.
+    pub fn real_records(&self) -> u64 {
+        self.inner.entries().synced_after(None).count() as u64
+    }
+
     /// Returns a channel that reports every change of [`Journal::size`].
     pub fn watch_size(&self) -> watch::Receiver<JournalSize> {
         self.inner.size.subscribe()
     }
 
-    /// Returns the entry with this id.
-    pub fn get(&self, id: &RecordId) -> Option<Record> {
+    /// Returns up to `limit` entries to drain: real records first, and then test records.
+    pub(super) fn next_to_drain(&self, limit: usize) -> Vec<Record> {
         let entries = self.inner.entries();
-        entries.by_id.get(id).filter(|entry| entry.synced).map(|entry| entry.record.clone())
+        let synced = entries.by_id.values().filter(|entry| entry.synced);
+        synced.take(limit).map(|entry| entry.record.clone()).collect()
+    }
+
+    /// Returns the real record with this id.
+    pub fn get(&self, id: &RecordId) -> Option<Record> {
+        self.by_key(&id.clone().into())
+    }
+
+    /// Returns the real record or the test record with this key.
+    pub fn by_key(&self, key: &RecordKey) -> Option<Record> {
+        let entries = self.inner.entries();
+        entries.by_id.get(key).filter(|entry| entry.synced).map(|entry| entry.record.clone())
     }
 
     /// Returns the first entry (by id) of the image with this digest.
@@ -276,7 +295,7 @@ impl Journal {
         entries.synced_after(None).find(is_wanted).cloned()
     }
 
-    /// Returns up to `limit` entries with ids greater than `after`, in order of id.
+    /// Returns up to `limit` real records with ids greater than `after`, in order of id.
     pub fn page(&self, after: Option<&RecordId>, limit: usize) -> Vec<Record> {
         self.inner.entries().synced_after(after).take(limit).cloned().collect()
     }
@@ -314,18 +333,21 @@ pub fn salvage(
 }
 
 impl JournalIndex {
+    /// Returns the real records on stable storage with ids greater than `after`.
     fn synced_after(&self, after: Option<&RecordId>) -> impl Iterator<Item = &Record> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let range = self.by_id.range::<RecordId, _>((from, Bound::Unbounded));
+        let from =
+            after.map_or(Bound::Unbounded, |id| Bound::Excluded(RecordKey::from(id.clone())));
+        let range = self.by_id.range::<RecordKey, _>((from, Bound::Unbounded));
+        let range = range.take_while(|(key, _)| key.test_run.is_none());
         range.filter(|(_, entry)| entry.synced).map(|(_, entry)| &entry.record)
     }
 
     fn insert(&mut self, record: Record, bytes: u64, synced: bool) {
         self.size = JournalSize { records: self.size.records + 1, bytes: self.size.bytes + bytes };
-        self.by_id.insert(record.id.clone(), JournalEntry { record, bytes, synced });
+        self.by_id.insert(record.key(), JournalEntry { record, bytes, synced });
     }
 
-    fn remove(&mut self, id: &RecordId) {
+    fn remove(&mut self, id: &RecordKey) {
         if let Some(JournalEntry { bytes, .. }) = self.by_id.remove(id) {
             self.size.records -= 1;
             self.size.bytes -= bytes;
@@ -359,7 +381,11 @@ impl JournalInner {
             if entries.closed {
                 return Err(JournalError::Closed);
             }
-            if records >= self.capacity.records || bytes + entry_bytes > self.capacity.bytes {
+            // Test records leave half of the capacity to real records.
+            let divisor = if record.test_run.is_some() { 2 } else { 1 };
+            if records >= self.capacity.records / divisor
+                || bytes + entry_bytes > self.capacity.bytes / divisor
+            {
                 return Err(JournalError::Full { records, bytes });
             }
             entries.insert(record.clone(), entry_bytes, false);
@@ -377,7 +403,7 @@ impl JournalInner {
         // Check the journal first: an entry leaves it only after the ledger has the record.
         let existing = {
             let entries = self.entries();
-            entries.by_id.get(&record.id).map(|entry| (entry.record.clone(), entry.synced))
+            entries.by_id.get(&record.key()).map(|entry| (entry.record.clone(), entry.synced))
         };
         let replayed = existing.is_some();
         let mut batch = Batch::default();
@@ -389,18 +415,18 @@ impl JournalInner {
             // after that write and fails if it fails.
             Some((record, false)) => record,
             None => {
-                if let Some(record) = self.ledger.get(&record.id)? {
+                if let Some(record) = self.ledger.by_key(&record.key())? {
                     let durability = Durability::Quorum;
                     return Ok((Receipt { record, replayed: true, durability }, None));
                 }
-                let (key, json) = (key(&record.id), encode("a journal entry", &record)?);
+                let (key, json) = (key(&record.key()), encode("a journal entry", &record)?);
                 self.add(&record, (key.len() + json.len()) as u64)?;
                 batch.put(Column::Journal, key, json);
                 record
             }
         };
         let (sender, written) = oneshot::channel();
-        let (inner, id) = (Arc::clone(&self), record.id.clone());
+        let (inner, id) = (Arc::clone(&self), record.key());
         let done = move |result: Result<(), StoreError>| {
             inner.update(|entries| match entries.by_id.get_mut(&id) {
                 Some(entry) if result.is_ok() => entry.synced = true,

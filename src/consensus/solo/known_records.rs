@@ -170,7 +170,7 @@ impl KnownRecords {
     /// The store failed, or a record is corrupt.
     pub fn count(&self) -> Result<u64, StoreError> {
         let mut only_pending = 0;
-        for record in self.pending().filter(|record| record.test_run.is_none()) {
+        for record in self.pending() {
             only_pending += u64::from(self.ledger.get(&record.id)?.is_none());
         }
         Ok(self.ledger.head()?.records + only_pending)

@@ -18,6 +18,7 @@ use crate::consensus::ledger::{Command, Outcome};
 use crate::consensus::peer::link::Lane;
 use crate::consensus::solo::{Journal, LedgerSink, SinkError, SinkFuture, SoloMode};
 use crate::host::store::Store;
+use crate::ident::RecordId;
 use crate::limits::{READ_TIMEOUT, SUBMIT_TIMEOUT};
 use crate::record::{Durability, Record};
 
@@ -51,6 +52,10 @@ pub trait LedgerAccess: Send + Sync + 'static {
     /// in this node's journal. Cancel-safe.
     fn barrier(&self) -> LedgerFuture<'_, ()>;
 
+    /// Deletes the records of a test run on all nodes, and returns their number. They may be
+    /// deleted even if this future is dropped.
+    fn end_test_run(&self, run: RecordId) -> LedgerFuture<'_, u64>;
+
     /// Returns the local replica; `None` until the node joins a cluster or begins solo mode.
     fn ledger(&self) -> Option<Ledger>;
 
@@ -72,7 +77,7 @@ impl FallbackLedger {
         if self.solo.is_on() {
             return self.put_local(record, min).await;
         }
-        let pending = self.journal.get(&record.id);
+        let pending = self.journal.by_key(&record.key());
         let was_pending = pending.is_some();
         let record = pending.unwrap_or(record);
         let submit = async {
@@ -154,6 +159,14 @@ impl LedgerAccess for FallbackLedger {
 
     fn barrier(&self) -> LedgerFuture<'_, ()> {
         Box::pin(Self::barrier(self))
+    }
+
+    fn end_test_run(&self, run: RecordId) -> LedgerFuture<'_, u64> {
+        Box::pin(async move {
+            // Wait for this node's journal, whose records would begin the run again.
+            Self::barrier(self).await?;
+            self.submitter.end_test_run(run).await
+        })
     }
 
     fn ledger(&self) -> Option<Ledger> {

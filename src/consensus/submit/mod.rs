@@ -28,11 +28,12 @@ use crate::consensus::raft::{Consensus, ConsensusCell};
 use crate::consensus::solo::JournalError;
 pub use crate::consensus::solo::Receipt;
 use crate::consensus::view::LeaderView;
-use crate::ident::{NodeName, Term, counted};
+use crate::ident::{NodeName, RecordId, Term, counted};
 use crate::limits::{READ_TIMEOUT, SUBMIT_TIMEOUT};
 use crate::observe::metrics::Metrics;
 use crate::record::Record;
 
+const END_TEST_RUN: &str = "/service/end-test-run";
 const READ_INDEX: &str = "/service/read-index";
 const PROPOSE: &str = "/service/propose";
 
@@ -147,6 +148,14 @@ impl Submitter {
         }
     }
 
+    /// Deletes the records of a test run, and returns their number.
+    ///
+    /// # Errors
+    /// See [`SubmitError`].
+    pub async fn end_test_run(&self, run: RecordId) -> Result<u64, SubmitError> {
+        self.retry(SUBMIT_TIMEOUT, false, |leader| leader.end_test_run(run.clone())).await
+    }
+
     /// Checks once whether the leader has a quorum. Returns false if no leader is known, or after
     /// `timeout`. Cancel-safe.
     pub async fn probe_quorum(&self, timeout: Duration) -> bool {
@@ -249,6 +258,11 @@ impl Submitter {
             let index = local_leader(&this.cell)?.read_index(READ_TIMEOUT);
             while_healthy(&this.health, index).await?.map_err(to_rejection)
         });
+        let this = self.clone();
+        routes.json(END_TEST_RUN, Access::Members, move |_, run| async move {
+            let ended = local_leader(&this.cell)?.end_test_run(run);
+            while_healthy(&this.health, ended).await?.map_err(to_rejection)
+        });
     }
 }
 
@@ -270,6 +284,18 @@ impl LeaderHandle {
             Self::Local(consensus) => consensus.read_index().await?,
             Self::Remote(link) => link.call(READ_INDEX, &(), timeout).await?,
         })
+    }
+
+    /// Deletes the records of a test run, without retries. Returns their number.
+    async fn end_test_run(self, run: RecordId) -> Result<u64, AttemptError> {
+        match self {
+            Self::Local(consensus) => match consensus.propose(Command::EndTestRun { run }).await? {
+                Outcome::TestRunEnded { records } => Ok(records),
+                // Unreachable: the command has no other outcome.
+                _ => Err(AttemptError::Stopped),
+            },
+            Self::Remote(link) => Ok(link.call(END_TEST_RUN, &run, SUBMIT_TIMEOUT).await?),
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::EmbedRequest;
 use super::transport::RawRequest;
-use crate::api::codec::{Consistency, IDEMPOTENCY_KEY, OutputFormat};
+use crate::api::codec::{Consistency, IDEMPOTENCY_KEY, OutputFormat, TEST_RUN};
 use crate::api::filter::RecordFilter;
 use crate::api::percent_encode;
 use crate::clock;
@@ -13,13 +13,26 @@ pub(super) fn json(value: &impl serde::Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("request bodies are plain data")
 }
 
-/// Builds a request that stores record `id` without an image.
-pub(super) fn commit(id: &RecordId) -> RawRequest {
-    RawRequest::post("/api/commit", "application/json", b"{}".to_vec())
-        .header(IDEMPOTENCY_KEY, id.as_str())
+/// Adds the headers that identify the record of a write.
+fn identified(mut request: RawRequest, run: Option<&RecordId>, id: &RecordId) -> RawRequest {
+    request.headers.extend(run.map(|run| (TEST_RUN, run.to_string())));
+    request.header(IDEMPOTENCY_KEY, id.as_str())
 }
 
-pub(super) fn embed_form(id: &RecordId, request: &EmbedRequest<'_>) -> RawRequest {
+pub(super) fn test_run_path(run: &RecordId) -> String {
+    format!("/api/test-runs/{}", percent_encode(run.as_str()))
+}
+
+/// Builds a request that stores record `id` without an image.
+pub(super) fn commit(run: Option<&RecordId>, id: &RecordId) -> RawRequest {
+    identified(RawRequest::post("/api/commit", "application/json", b"{}".to_vec()), run, id)
+}
+
+pub(super) fn embed_form(
+    run: Option<&RecordId>,
+    id: &RecordId,
+    request: &EmbedRequest<'_>,
+) -> RawRequest {
     // Send the options first, so that a streaming server has them before the files.
     let mut form = MultipartForm::new()
         .text("method", request.method)
@@ -32,15 +45,16 @@ pub(super) fn embed_form(id: &RecordId, request: &EmbedRequest<'_>) -> RawReques
         form = form.file("cover", cover);
     }
     let form = form.named_file("file", request.name.unwrap_or_default(), request.secret);
-    form.post("/api/embed").header(IDEMPOTENCY_KEY, id.as_str())
+    identified(form.post("/api/embed"), run, id)
 }
 
 pub(super) fn image_form(path: &str, image: &[u8], passphrase: Option<&str>) -> RawRequest {
     MultipartForm::new().text("passphrase", passphrase).file("file", image).post(path)
 }
 
-pub(super) fn record(id: &RecordId) -> RawRequest {
-    RawRequest::get(format!("/api/records/{}", percent_encode(id.as_str())))
+pub(super) fn record(run: Option<&RecordId>, id: &RecordId) -> RawRequest {
+    let base = run.map_or_else(|| "/api".to_owned(), test_run_path);
+    RawRequest::get(format!("{base}/records/{}", percent_encode(id.as_str())))
 }
 
 /// Builds a request for up to `limit` matching records that follow the record `after`.

@@ -12,6 +12,7 @@ mod resolver;
 mod retry;
 mod servers;
 mod stop;
+mod test_run;
 mod tls;
 mod token;
 mod transport;
@@ -25,6 +26,7 @@ use ureq::Agent;
 pub use error::{ClientError, RetryError};
 pub use servers::{AdminRelay, ParseServerError, Server, Servers};
 pub use stop::{Interrupt, StopGuard, StopSignal};
+pub use test_run::TestRun;
 pub use token::{InvalidToken, Token};
 
 use crate::api::cluster::{ClusterStatus, NodeReport, NodeStatus, Role};
@@ -139,6 +141,8 @@ pub struct Client {
     on_slow: Option<SlowRequestHook>,
     /// See [`Client::outage`].
     outage: Arc<OnceLock<ClientError>>,
+    /// See [`Client::with_test_run`].
+    test_run: Option<RecordId>,
 }
 
 impl Client {
@@ -146,7 +150,16 @@ impl Client {
     pub fn new(servers: Servers, policy: RetryPolicy, stop: StopSignal) -> Self {
         let states = Arc::new(Mutex::new(vec![ServerState::default(); servers.len()]));
         let agent = transport::agent(policy.connect_timeout, &servers, &stop);
-        Self { agent, servers, policy, stop, states, on_slow: None, outage: Arc::default() }
+        Self {
+            agent,
+            servers,
+            policy,
+            stop,
+            states,
+            on_slow: None,
+            outage: Arc::default(),
+            test_run: None,
+        }
     }
 
     /// Sets [`RetryPolicy::attempt_timeout`].
@@ -184,7 +197,8 @@ impl Client {
         id: &RecordId,
         request: &EmbedRequest<'_>,
     ) -> RetryResult<EmbedResponse> {
-        let raw = embed_form(id, request).header("accept", "application/json");
+        let raw =
+            embed_form(self.test_run.as_ref(), id, request).header("accept", "application/json");
         self.send(first, &raw, RawResponse::json)
     }
 
@@ -195,7 +209,7 @@ impl Client {
         id: &RecordId,
         request: &EmbedRequest<'_>,
     ) -> RetryResult<Vec<u8>> {
-        let raw = embed_form(id, request).header("accept", "image/*");
+        let raw = embed_form(self.test_run.as_ref(), id, request).header("accept", "image/*");
         self.send(first, &raw, |response| Ok(response.body))
     }
 
@@ -269,7 +283,8 @@ impl Client {
 
     /// Stores a record without an image: the smallest possible write.
     pub fn commit(&self, first: usize, id: &RecordId) -> RetryResult<Record> {
-        let response: Response<Record> = self.send(first, &commit(id), RawResponse::json)?;
+        let response: Response<Record> =
+            self.send(first, &commit(self.test_run.as_ref(), id), RawResponse::json)?;
         Ok(Response { durability: Some(response.value.durability), ..response })
     }
 
@@ -280,17 +295,17 @@ impl Client {
         id: &RecordId,
         timeout: Duration,
     ) -> ClientResult<Record> {
-        self.send_once(server, &commit(id), timeout)
+        self.send_once(server, &commit(self.test_run.as_ref(), id), timeout)
     }
 
     /// Reads one record linearizably.
     pub fn record(&self, first: usize, id: &RecordId) -> RetryResult<RecordView> {
-        self.send(first, &record(id), RawResponse::json)
+        self.send(first, &record(self.test_run.as_ref(), id), RawResponse::json)
     }
 
     /// Reads one record from the first server that responds, even without a quorum.
     pub fn stale_record(&self, first: usize, id: &RecordId) -> RetryResult<RecordView> {
-        let request = RawRequest::get(record(id).path + "?consistency=stale");
+        let request = RawRequest::get(record(None, id).path + "?consistency=stale");
         self.send(first, &request, RawResponse::json)
     }
 
@@ -306,21 +321,9 @@ impl Client {
         self.send(first, &page(filter, after, limit, consistency), RawResponse::json)
     }
 
-    /// Reads one page of the ledger from `server` only.
-    pub fn records_from(
-        &self,
-        server: &Server,
-        after: Option<&RecordId>,
-        limit: usize,
-        consistency: Consistency,
-    ) -> ClientResult<RecordsResponse> {
-        let request = page(&RecordFilter::default(), after, limit, consistency);
-        self.send_once(server, &request, self.policy.attempt_timeout)
-    }
-
     /// Reads one record from `server` only, without retries.
     pub fn record_from(&self, server: &Server, id: &RecordId) -> ClientResult<RecordView> {
-        self.send_once(server, &record(id), self.policy.attempt_timeout)
+        self.send_once(server, &record(self.test_run.as_ref(), id), self.policy.attempt_timeout)
     }
 
     /// Returns the cluster's status as `server` sees it.

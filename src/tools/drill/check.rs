@@ -1,14 +1,13 @@
-//! Reads the whole ledger from every node, and checks that it has every acknowledged record exactly
-//! once.
+//! Reads the drill's records from every node, and checks that it has every acknowledged record
+//! exactly once.
 
 use std::collections::HashMap;
 
 use super::history::AckedWrite;
-use crate::api::codec::{Consistency, RecordsResponse};
+use crate::api::codec::TestRecordsResponse;
 use crate::ident::RecordId;
-use crate::limits::RECORDS_PAGE_MAX;
 use crate::record::Digest;
-use crate::tools::client::{Client, Server};
+use crate::tools::client::{Client, Server, TestRun};
 
 /// How many examples of each kind the report lists. The rest are only counted.
 const EXAMPLES_MAX: u64 = 5;
@@ -101,40 +100,33 @@ fn index(ledger: &LedgerDump) -> HashMap<&RecordId, (Digest, u32)> {
     index
 }
 
-/// Reads each node's local copy of the ledger. A linearizable read first ensures that the copy is
-/// up to date.
+/// Reads each node's local copy of `run`. The reads are linearizable, so each copy is up to date.
 ///
 /// # Errors
 /// A node cannot be read.
-pub(super) fn read_all(client: &Client) -> Result<Vec<LedgerDump>, String> {
-    // A read barrier waits until solo mode records have reached the ledger. Finish the barrier on
-    // all nodes first, so that every dump includes those records.
-    client.servers().iter().try_for_each(|server| read_barrier(client, server))?;
-    client.servers().iter().map(|server| read(client, server)).collect()
-}
-
-fn read_barrier(client: &Client, server: &Server) -> Result<(), String> {
-    page(client, server, None, 1, Consistency::Linearizable).map(drop)
+pub(super) fn read_all(client: &Client, run: &TestRun) -> Result<Vec<LedgerDump>, String> {
+    // A read waits until the node's solo mode records have reached the ledger. Read from all nodes
+    // first, so that every dump includes those records.
+    client.servers().iter().try_for_each(|server| page(client, server, run, None).map(drop))?;
+    client.servers().iter().map(|server| read(client, server, run)).collect()
 }
 
 fn page(
     client: &Client,
     server: &Server,
+    run: &TestRun,
     after: Option<&RecordId>,
-    limit: usize,
-    consistency: Consistency,
-) -> Result<RecordsResponse, String> {
-    let read = || client.records_from(server, after, limit, consistency);
+) -> Result<TestRecordsResponse, String> {
+    let read = || client.test_records(server, run, after);
     // Retry once, because a pooled connection may be stale after the node's restart.
     read().or_else(|_| read()).map_err(|error| error.to_string())
 }
 
-fn read(client: &Client, server: &Server) -> Result<LedgerDump, String> {
-    read_barrier(client, server)?;
+fn read(client: &Client, server: &Server, run: &TestRun) -> Result<LedgerDump, String> {
     let mut entries = Vec::new();
     let mut after = None;
     loop {
-        let response = page(client, server, after.as_ref(), RECORDS_PAGE_MAX, Consistency::Stale)?;
+        let response = page(client, server, run, after.as_ref())?;
         let records = response.records.into_iter().map(|view| view.record);
         entries.extend(records.map(|record| (record.id, record.stego_sha256)));
         match response.next {

@@ -59,7 +59,7 @@ impl<'a> Drill<'a> {
         history: &'a History,
         leaders: &'a LeaderHistory,
     ) -> Self {
-        let client = target.client(&interrupt.forced);
+        let client = target.client(&interrupt.forced).with_test_run(&plan.test_run);
         Self {
             target,
             events: EventSubscriber::open(client.servers()),

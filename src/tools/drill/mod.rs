@@ -95,7 +95,7 @@ pub fn run(
 ) -> Result<DrillRun> {
     target.check_supported(&plan.faults)?;
     let is_silent = plan.faults.iter().any(|kind| kind.is_silent());
-    let mut load_client = target.client(&interrupt.forced);
+    let mut load_client = target.client(&interrupt.forced).with_test_run(&plan.test_run);
     if is_silent {
         load_client = load_client.with_attempt_timeout(SILENT_FAULT_TIMEOUT);
     }
@@ -120,7 +120,8 @@ pub fn run(
 
     (hooks.progress)("reading the ledger back from every node");
     let healed = drill.heal_all();
-    let read = healed.and_then(|()| check::read_all(&drill.client).map_err(DrillError::Ledger));
+    let read = healed
+        .and_then(|()| check::read_all(&drill.client, &plan.test_run).map_err(DrillError::Ledger));
     let operations = history.operations();
     (hooks.progress)("checking the history");
     let (verdict, ledgers) = match read {

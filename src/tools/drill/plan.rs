@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::faults::FaultKind;
 use super::timeline::TIMES;
+use crate::tools::client::TestRun;
 
 /// The count metrics that an SLO can use. [`TIMES`] lists the duration metrics.
 const COUNTS: [&str; 8] =
@@ -30,6 +31,9 @@ type Comparator = fn(f64, f64) -> bool;
 /// The faults, workload and timeouts of a drill.
 #[derive(Debug, Clone, Serialize)]
 pub struct DrillPlan {
+    /// The run for all records of the drill. The caller renews and ends it.
+    #[serde(skip)]
+    pub test_run: TestRun,
     pub iterations: u32,
     /// The faults to inject. Each pass over this list uses a seeded random order. Duplicates are
     /// allowed.
@@ -62,6 +66,7 @@ pub struct DrillPlan {
 impl Default for DrillPlan {
     fn default() -> Self {
         Self {
+            test_run: TestRun::generate(),
             iterations: 5,
             faults: vec![FaultKind::Crash],
             clients: 4,

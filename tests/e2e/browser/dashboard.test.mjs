@@ -422,6 +422,9 @@ describe("three nodes", () => {
     await withPage(cluster.url("n3"), {}, async (page) => {
       await textIs(page, "#banner", /^All 3 nodes healthy/);
       await show(page, "load");
+      const total = async () => (await (await fetch(`${cluster.url("n1")}/api/records?limit=1`)).json()).total;
+      const before = await total();
+      const ended = page.waitForResponse("**/api/test-runs/*/end");
       await page.selectOption("#bench-mode", "commit");
       await page.fill("#bench-clients", "2");
       await page.fill("#bench-amount", "3");
@@ -431,6 +434,8 @@ describe("three nodes", () => {
       await textIs(page, "#bench-state", /^done$/);
       assert.match(await page.textContent("#bench-details"), /ok, 0 failed.*Latencyp50/);
       assert.ok((await page.$$("#chart-nodes .u-series")).length >= 4, "a line for each node");
+      assert.ok((await (await ended).json()).deleted > 0, "the test records are deleted");
+      assert.equal(await total(), before);
 
       // Cancel a second load test, of which all requests fail.
       await page.route("**/api/commit", (route) => route.abort());

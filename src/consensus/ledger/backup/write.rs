@@ -54,7 +54,7 @@ impl Ledger {
                 header.watermark_keys = WatermarkKey::seal_all(&keys, secret);
             }
             header.sha256 = header.digest();
-            write_stream(view, &state, &header, &tail, sink)
+            write_stream(view, &state, &header, &tail, false, sink)
         })
     }
 }

@@ -1,5 +1,6 @@
 // Sends test load from this page to all nodes in turn, and draws the results live. The load ends
-// when the page is closed.
+// when the page is closed. Its records are test records: the page deletes them at the end, and the
+// cluster does so if the page was closed.
 
 import { request, newId, showError } from "./api.js";
 import { TimeChart } from "./charts.js";
@@ -11,6 +12,7 @@ import { millis, number, rate } from "./format.js";
 
 const NODE_COLORS = ["--c1", "--c2", "--c3", "--c4", "--c5", "--c6", "--c7"];
 const TICK_MS = 250;
+const END_TIMEOUT_MS = 2000;
 const SECRET = new Blob([new Uint8Array(1024).map((_, i) => (i * 73) % 251)]);
 
 const form = byId("bench-form");
@@ -20,10 +22,12 @@ let load = null;
 
 // ---- Requests ----
 
+const writeHeaders = () => ({ "Idempotency-Key": newId(), "X-Test-Run": load.id });
+
 function embed(node, signal) {
   const body = new FormData();
   body.set("file", SECRET);
-  return request("/api/embed", { node, signal, method: "POST", body, headers: { Accept: "image/png", "Idempotency-Key": newId() } });
+  return request("/api/embed", { node, signal, method: "POST", body, headers: { Accept: "image/png", ...writeHeaders() } });
 }
 
 function extract(node, signal, image) {
@@ -33,7 +37,7 @@ function extract(node, signal, image) {
 }
 
 const WORKLOADS = {
-  commit: (node, signal) => request("/api/commit", { node, signal, method: "POST", headers: { "Idempotency-Key": newId() } }),
+  commit: (node, signal) => request("/api/commit", { node, signal, method: "POST", headers: writeHeaders() }),
   embed,
   extract: (node, signal) => extract(node, signal, load.image),
   roundtrip: async (node, signal) => extract(node, signal, await (await embed(node, signal)).blob()),
@@ -66,7 +70,7 @@ async function client(run, first) {
 class Run {
   constructor(plan) {
     const controller = new AbortController();
-    Object.assign(this, { plan, signal: controller.signal, cancel: () => controller.abort(), started: performance.now() });
+    Object.assign(this, { id: newId(), plan, signal: controller.signal, cancel: () => controller.abort(), started: performance.now() });
     Object.assign(this, { ok: 0, failed: 0, lastError: null, times: [], recent: [], perNode: {}, last: performance.now(), gap: 0, elections: 0 });
   }
 
@@ -150,6 +154,8 @@ async function start(submit) {
   } catch (error) {
     showError(message, "start the load", error);
   }
+  // Ignore errors: the run then expires.
+  await request(`/api/test-runs/${run.id}/end`, { method: "POST", signal: AbortSignal.timeout(END_TIMEOUT_MS) }).catch(() => {});
   load = null;
   showState(run.signal.aborted ? "cancelled" : "done");
   announce(`The load is ${run.signal.aborted ? "cancelled" : "done"}`);

@@ -16,11 +16,13 @@ use crate::limits::{TOKEN_BYTES_MAX, TOKEN_BYTES_MIN, TOKENS_MAX};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Read the ledger and the cluster's state.
+    /// See the cluster's status, events and metrics, but no record.
+    Monitor,
+    /// Read records and trace images.
     Read,
     /// Embed and extract.
     Embed,
-    /// Inject faults, change the membership, and generate load.
+    /// Inject faults, change the membership, and make backups.
     Admin,
 }
 
@@ -47,7 +49,7 @@ pub enum TokensError {
     Empty,
     #[error("line {line}: write ROLE NAME TOKEN, with spaces between")]
     Malformed { line: usize },
-    #[error("line {line}: the role must be read, embed or admin")]
+    #[error("line {line}: the role must be monitor, read, embed or admin")]
     UnknownRole { line: usize },
     #[error(
         "line {line}: a token has {TOKEN_BYTES_MIN} to {TOKEN_BYTES_MAX} letters, digits and \
@@ -94,6 +96,7 @@ impl FromStr for TokenTable {
                 return Err(TokensError::Malformed { line });
             };
             let role = match role {
+                "monitor" => Role::Monitor,
                 "read" => Role::Read,
                 "embed" => Role::Embed,
                 "admin" => Role::Admin,

@@ -80,12 +80,19 @@ pub fn run(args: &BackupArgs) -> Result<exit::Code> {
     // Write to a temporary file, and rename it only after verification.
     let mut temporary = files::temp_sibling(&args.out, 0o600).with_context(context)?;
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
+    // Without tokens, only a member on this host sends its ledger. But a stale backup of a named
+    // node must not come from another one.
+    let may_skip = !args.stale || args.servers.servers.is_none();
+    let should_try_next = |error: &ClientError| match error {
+        ClientError::Rejected { status: 401 | 403, .. } => may_skip,
+        error => error.is_retryable(),
+    };
     let mut copied = Err(ClientError::Stopped);
     for server in client.servers().iter() {
         temporary.as_file_mut().set_len(0).with_context(context)?;
         temporary.rewind().with_context(context)?;
         copied = client.ledger(server, consistency, &mut temporary).map(|bytes| (server, bytes));
-        if !copied.as_ref().is_err_and(ClientError::is_retryable) {
+        if !copied.as_ref().is_err_and(should_try_next) {
             break;
         }
     }

@@ -106,8 +106,8 @@ pub struct ServeArgs {
     /// client port. Use this only for drills in a trusted network
     #[arg(long)]
     remote_admin: bool,
-    /// Require client tokens. The file has one ROLE NAME TOKEN per line, where ROLE is read, embed
-    /// or admin. It is reloaded when it changes
+    /// Require client tokens. The file has one ROLE NAME TOKEN per line, where ROLE is monitor,
+    /// read, embed or admin. It is reloaded when it changes
     #[arg(long, value_name = "FILE")]
     tokens: Option<String>,
     /// Enable TLS on both ports, with ca.pem, node.pem and node.key from this directory (see

@@ -54,9 +54,9 @@ use crate::service::Service;
 )]
 struct ApiDoc;
 
-const TOKEN: &str = "A token from the file given with `--tokens`. Without such a file, `/admin` \
-    takes the token in `admin.token` in the node's data directory. `x-role` is the role that a \
-    route needs: `read`, `embed` or `admin`. Each role includes the previous ones.";
+const TOKEN: &str = "A token from the file given with `--tokens`. Without such a file, admin routes \
+    take the token in `admin.token` in the node's data directory. `x-role` is the role that a route \
+    needs: `monitor`, `read`, `embed` or `admin`. Each role includes the previous ones.";
 const BUSY: &str = "How many milliseconds a large job would now wait for a codec thread. Also sent \
     with JSON. A client that knows several nodes can choose the least busy one.";
 

@@ -191,28 +191,6 @@ fn operation_ids_are_unique() {
     }
 }
 
-#[tokio::test]
-async fn every_route_needs_a_token_unless_it_is_public() {
-    const PUBLIC: [&str; 6] =
-        ["/", "/page/main.js", "/openapi.json", "/healthz", "/readyz", "/leaderz"];
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("tokens");
-    std::fs::write(&file, "embed alice alice-token-0123456789").unwrap();
-    let access = AccessControl::open(Some(&file), dir.path(), Default::default()).unwrap();
-    let routes = router_with_access(&PauseGate::default(), access, true);
-    for (target, operations) in described() {
-        for (method, operation) in &operations {
-            let is_rejected = status_of(&routes, method, &target).await == StatusCode::UNAUTHORIZED;
-            assert_eq!(is_rejected, !PUBLIC.contains(&target.as_str()), "{method} {target}");
-            assert_eq!(is_rejected, operation.get("security").is_some(), "{method} {target}");
-        }
-    }
-    let token = [("authorization", "Bearer alice-token-0123456789")];
-    let response = send_from(&routes, "post", "/api/commit", &token, routes.client).await;
-    let body = response.into_body().collect().await.unwrap().to_bytes();
-    assert_eq!(serde_json::from_slice::<Record>(&body).unwrap().by, "alice".parse().ok());
-}
-
 #[test]
 fn every_reference_in_the_description_resolves() {
     fn check(value: &Value, root: &Value) {
@@ -288,6 +266,8 @@ async fn admin_routes_are_local_only() {
         let response =
             send_from(&routes, "post", "/admin/restore", &[], client.parse().unwrap()).await;
         assert_eq!(response.status(), expected, "{client}");
+        let backup = send_from(&routes, "get", "/api/ledger", &[], client.parse().unwrap()).await;
+        assert_eq!(backup.status(), expected, "{client}");
     }
 }
 
@@ -380,45 +360,57 @@ async fn only_pages_of_members_may_read_responses() {
     assert_eq!(response.status(), 403, "credentials of a foreign page");
 }
 
+/// The roles in ascending order, and the routes that each one adds. The first row is public.
+const ROLES: [(&str, &str); 5] = [
+    ("", "/ /page/main.js /openapi.json /healthz /readyz /leaderz"),
+    ("monitor", "/metrics /cluster/status /cluster/node /cluster/events"),
+    (
+        "read",
+        "/api/records /api/records/some-record /api/trace /api/capacity /api/cover /api/dataset/0 \
+         /api/keys /api/test-runs/some-run/records /api/test-runs/some-run/records/some-record",
+    ),
+    (
+        "embed",
+        "/api/embed /api/extract /api/mark /api/compare /api/commit /api/test-runs/some-run/end",
+    ),
+    (
+        "admin",
+        "/api/ledger /admin/records /admin/mark-keys /admin/rotate-key /admin/forget /admin/fail \
+         /admin/restore /admin/form /admin/members /admin/transfer-leader",
+    ),
+];
+
 #[tokio::test]
 async fn with_tokens_each_route_needs_its_role() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("tokens");
-    let token = |role: &str| format!("{role}-token-0123456789");
-    let line = |role: &&str| format!("{role} {role} {}\n", token(role));
-    std::fs::write(&file, ["read", "embed", "admin"].iter().map(line).collect::<String>()).unwrap();
+    let line = |(role, _): &(&str, &str)| format!("{role} {role} {role}-token-0123456789\n");
+    std::fs::write(&file, ROLES[1..].iter().map(line).collect::<String>()).unwrap();
     let access = AccessControl::open(Some(&file), dir.path(), Default::default()).unwrap();
     let own = std::fs::read_to_string(access.local_token_path()).unwrap();
     let routes = router_with_access(&PauseGate::default(), access, true);
-    let local = "127.0.0.1:9".parse().unwrap();
-    for (method, target, needs) in [
-        ("get", "/healthz", None),
-        ("get", "/", None),
-        ("get", "/openapi.json", None),
-        ("get", "/cluster/status", Some(0)),
-        ("get", "/metrics", Some(0)),
-        ("post", "/api/commit", Some(1)),
-        ("post", "/admin/restore", Some(2)),
-    ] {
-        let roles = [None, Some("read"), Some("embed"), Some("admin"), Some("nobody")];
-        for (has, role) in roles.into_iter().enumerate() {
-            let bearer = role.map(|role| format!("Bearer {}", token(role)));
-            let headers: Vec<_> = bearer.iter().map(|token| ("authorization", &**token)).collect();
-            let status =
-                send_from(&routes, method, target, &headers, local).await.status().as_u16();
-            let rejected = match needs {
-                None => None,
-                Some(_) if has == 0 || role == Some("nobody") => Some(401),
-                Some(needs) if has - 1 < needs => Some(403),
-                Some(_) => None,
-            };
-            match rejected {
-                Some(expected) => assert_eq!(status, expected, "{method} {target} {role:?}"),
-                None => {
-                    assert!(![401, 403].contains(&status), "{method} {target} {role:?}: {status}")
-                }
+    let local = routes.client;
+    let status_as = async |role: &str, method: &str, target: &str| {
+        let bearer = format!("Bearer {role}-token-0123456789");
+        let headers = Vec::from_iter((!role.is_empty()).then_some(("authorization", &*bearer)));
+        send_from(&routes, method, target, &headers, local).await.status().as_u16()
+    };
+    for (target, operations) in described() {
+        let needs = ROLES.iter().position(|(_, paths)| paths.split(' ').any(|path| path == target));
+        let needs = needs.unwrap_or_else(|| panic!("add {target} to ROLES"));
+        for (method, operation) in &operations {
+            assert_eq!(operation["x-role"].as_str().unwrap_or(""), ROLES[needs].0, "{target}");
+            assert_eq!(operation.get("security").is_some(), needs > 0, "{target}");
+            for (has, (role, _)) in ROLES.into_iter().enumerate() {
+                let status = status_as(role, method, &target).await;
+                let expected = (has < needs).then_some(if has == 0 { 401 } else { 403 });
+                let rejection = [401, 403].contains(&status).then_some(status);
+                assert_eq!(rejection, expected, "{method} {target} as {role}");
             }
         }
+    }
+    for target in ["/api/ledger/", "//api//ledger", "/api/%6cedger", "/cluster/../api/ledger"] {
+        assert!([403, 404].contains(&status_as("embed", "get", target).await), "{target}");
     }
     let own = format!("Bearer {}", own.trim());
     let headers = [("authorization", &*own)];
@@ -659,6 +651,33 @@ async fn mark_returns_an_image_or_json() {
     pixels.write_to(&mut tiny, image::ImageFormat::Png).unwrap();
     let tiny = fixture.form("/api/mark", &[], &[("file", tiny.get_ref()), ("for", b"a")]).await;
     assert_eq!((tiny.problem().0, &*tiny.problem().1), (422, "image_too_small"));
+}
+
+#[tokio::test]
+async fn only_a_backup_has_thumbnails_and_monitoring_has_no_record() {
+    let fixture = Fixture::new();
+    let image = fixture.get("/api/cover").await.body;
+    let fields: &[Field<'_>] = &[("file", &image), ("for", b"anna b"), ("title", b"plan b")];
+    let headers = [("idempotency-key", "some-record"), ("accept", "application/json")];
+    let marked = fixture.form("/api/mark", &headers, fields).await;
+    let copy = BASE64_STANDARD.decode(marked.json()["image_b64"].as_str().unwrap()).unwrap();
+    let traced = fixture.request("POST", "/api/trace", &[], &copy).await;
+    let mut responses = vec![("/api/mark".to_owned(), marked), ("/api/trace".to_owned(), traced)];
+    // The event stream never ends.
+    for (target, _) in described().into_iter().filter(|(target, _)| target != "/cluster/events") {
+        responses.push((target.clone(), fixture.get(&target).await));
+    }
+    let routes_with = |text: &str| -> Vec<&str> {
+        let has_text =
+            |(_, it): &&(_, TestResponse)| String::from_utf8_lossy(&it.body).contains(text);
+        responses.iter().filter(has_text).map(|(target, _)| target.as_str()).collect()
+    };
+    let thumbnail = fixture.node.ledger.records().remove(0).mark.unwrap().thumbnail;
+    assert_eq!(routes_with(&thumbnail), ["/api/ledger"]);
+    for text in ["anna b", "plan b", "some-record"] {
+        let routes = routes_with(text);
+        assert!(routes.len() >= 5 && routes.iter().all(|it| it.starts_with("/api/")), "{routes:?}");
+    }
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use tokio::sync::broadcast::{self, Receiver};
 use utoipa::ToSchema;
 
 use crate::clock;
-use crate::ident::{NodeName, RecordId, Term};
+use crate::ident::{NodeName, Term};
 use crate::limits::{EVENTS_HISTORY_MAX, EVENTS_MAX};
 
 /// A change in the cluster or on one node. `/cluster/events` shows the variant's name as `kind`.
@@ -82,11 +82,9 @@ pub enum EventKind {
         records: u64,
     },
     /// Two different embeds were acknowledged with the same id. The one that committed later got a
-    /// new id.
+    /// new id. Only the node's log has the ids, because the `monitor` role may see events.
     RecordConflict {
         node: NodeName,
-        id: RecordId,
-        kept_as: RecordId,
     },
     Fault {
         node: NodeName,

@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::support::{Client, Cluster, command};
 
+const MONITOR: &str = "monitor-token-7d20c1f3";
 const READ: &str = "read-token-5f1c9a7e";
 const EMBED: &str = "embed-token-b2d8e0c4";
 const ADMIN: &str = "admin-token-93a6f1d5";
@@ -45,7 +46,7 @@ fn run(cluster: &Cluster, args: &[&str], token: Option<&str>) -> Output {
 fn roles_are_enforced_and_the_token_file_is_reloaded() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("tokens");
-    let all = [("read", READ), ("embed", EMBED), ("admin", ADMIN)];
+    let all = [("read", READ), ("embed", EMBED), ("admin", ADMIN), ("monitor", MONITOR)];
     write(&file, &all);
     let tokens = format!("tokens={}", file.display());
     let mut cluster = Cluster::configured(3, &[&tokens, "log.filter=stegcluster=debug"]);
@@ -62,6 +63,7 @@ fn roles_are_enforced_and_the_token_file_is_reloaded() {
     for (client, expected) in [
         (&anonymous, [200, 401, 401, 401]),
         (&reader.with_token("no-such-token-0123456789"), [200, 401, 401, 401]),
+        (&reader.with_token(MONITOR), [200, 403, 403, 403]),
         (&reader, [200, 200, 403, 403]),
         (&reader.with_token(EMBED), [200, 200, 200, 403]),
         (&reader.with_token(ADMIN), [200, 200, 200, 200]),
@@ -80,8 +82,6 @@ fn roles_are_enforced_and_the_token_file_is_reloaded() {
     fs::write(&token_file, format!("{READ}\n")).unwrap();
     let from_file = format!("--token-file={}", token_file.display());
     let listed = run(&cluster, &["records", "list", "--json", &from_file], None);
-    assert!(listed.status.success(), "{listed:?}");
-    let listed = run(&cluster, &["status"], Some(READ));
     assert!(listed.status.success(), "{listed:?}");
     let rejected = run(&cluster, &["records", "list"], None);
     let stderr = String::from_utf8_lossy(&rejected.stderr).into_owned();
@@ -120,6 +120,29 @@ fn roles_are_enforced_and_the_token_file_is_reloaded() {
 }
 
 #[test]
+fn monitor_sees_the_status_and_only_admin_makes_backups() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("tokens");
+    write(&file, &[("monitor", MONITOR), ("embed", EMBED), ("admin", ADMIN)]);
+    let mut cluster = Cluster::configured(1, &[&format!("tokens={}", file.display())]);
+    cluster.nodes[0].client = cluster.nodes[0].client.with_token(MONITOR);
+    cluster.start(0);
+    cluster.wait_healthy();
+    let out = format!("--out={}", dir.path().join("backup").display());
+    for (args, token, is_allowed) in [
+        (&["status"][..], MONITOR, true),
+        (&["members", "list"], MONITOR, true),
+        (&["records", "list"], MONITOR, false),
+        (&["backup", &out], EMBED, false),
+        (&["backup", &out], ADMIN, true),
+    ] {
+        let output = run(&cluster, args, Some(token));
+        let is_rejected = String::from_utf8_lossy(&output.stderr).contains("has the role");
+        assert_eq!((output.status.success(), is_rejected), (is_allowed, !is_allowed), "{output:?}");
+    }
+}
+
+#[test]
 fn failed_auth_is_rate_limited_without_locking_out_known_clients() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("tokens");
@@ -150,6 +173,6 @@ fn node_does_not_start_with_an_invalid_token_file() {
     cluster.start(0);
     assert_eq!(cluster.wait_exit(0), Some(2));
     let log = cluster.nodes[0].log();
-    assert!(log.contains("line 2: the role must be read, embed or admin"), "{log}");
+    assert!(log.contains("line 2: the role must be monitor, read, embed or admin"), "{log}");
     assert!(!log.contains(ADMIN), "{log}");
 }

@@ -188,9 +188,7 @@ impl Drain {
                 );
                 self.metrics.journal_conflicts_total.inc();
                 let node = self.events.reporter().clone();
-                let change =
-                    EventKind::RecordConflict { node, id: id.clone(), kept_as: other.id.clone() };
-                self.events.emit(Term(0), change);
+                self.events.emit(Term(0), EventKind::RecordConflict { node });
                 return Ok(DrainedEntry { id, record: other });
             }
         }
@@ -530,11 +528,8 @@ mod tests {
         );
         assert!(records[1].id.as_str().starts_with("key.conflict-"), "{records:?}");
         assert_eq!(Record { id: lost.id.clone(), ..records[1].clone() }, lost);
-        let EventKind::RecordConflict { kept_as, .. } = events.recv().await.unwrap().event.change
-        else {
-            panic!("another event");
-        };
-        assert_eq!(kept_as, records[1].id);
+        let change = events.recv().await.unwrap().event.change;
+        assert!(matches!(change, EventKind::RecordConflict { .. }), "{change:?}");
         assert_eq!(two.metrics.journal_conflicts_total.get(), 1);
         assert_eq!(one.metrics.journal_conflicts_total.get(), 0);
     }

@@ -354,6 +354,8 @@ impl Client {
     /// Streams the whole ledger of `server` to `sink`. Returns the number of bytes written. There
     /// is no timeout once the response has begun.
     ///
+    /// This is an admin request. It uses the node's admin token if `server` runs on this host.
+    ///
     /// # Errors
     /// The request fails, the connection breaks, or `sink` cannot be written.
     pub fn ledger(
@@ -363,8 +365,20 @@ impl Client {
         sink: &mut dyn std::io::Write,
     ) -> ClientResult<u64> {
         let path = format!("/api/ledger?consistency={consistency}");
-        let mut body =
-            transport::stream(&self.agent, server.url(), &path, self.policy.attempt_timeout)?;
+        let timeout = self.policy.attempt_timeout;
+        let open = |server: &Server, token| {
+            transport::stream(&self.agent, server.url(), &path, token, timeout)
+        };
+        let mut body = match open(server, None) {
+            Err(error @ ClientError::Rejected { status: 401 | 403, .. }) => {
+                let node = self.status(server, timeout).ok().and_then(|status| status.node);
+                let relay =
+                    self.servers.relays.iter().find(|relay| Some(&relay.node) == node.as_ref());
+                let relay = relay.ok_or(error)?;
+                open(&relay.server, Some(&relay.token))?
+            }
+            result => result?,
+        };
         std::io::copy(&mut body, sink).map_err(|error| ClientError::NoResponse {
             server: server.to_string(),
             cause: format!("truncated body: {}", transport::describe(&error)),

@@ -11,7 +11,7 @@ use super::resolver::{CachedResolver, DnsMiddleware};
 use super::servers::Servers;
 use super::stop::StopSignal;
 use super::tls::{HandshakeConnector, UntrustedServer, tls_config};
-use super::{ClientError, ClientResult};
+use super::{ClientError, ClientResult, Token};
 use crate::api::codec::{BUSY_MS, DURABILITY};
 use crate::auth::tls_errors;
 use crate::host::net::dial::DialError;
@@ -129,14 +129,18 @@ pub(crate) fn send(
 }
 
 /// Sends a GET, and returns the body of the response as a stream. Only the response's head must
-/// arrive within `timeout`.
+/// arrive within `timeout`. `token` overrides the agent's token.
 pub(crate) fn stream(
     agent: &Agent,
     server: &str,
     path: &str,
+    token: Option<&Token>,
     timeout: Duration,
-) -> ClientResult<impl io::Read> {
-    let request = agent.get(format!("{server}{path}"));
+) -> ClientResult<impl io::Read + use<>> {
+    let mut request = agent.get(format!("{server}{path}"));
+    if let Some(token) = token {
+        request = request.header("authorization", token.bearer());
+    }
     let request = request.config().timeout_recv_response(Some(timeout)).build();
     Ok(check_status(server, request.call())?.into_body().into_reader())
 }

@@ -557,10 +557,10 @@ test("copies are listed by recipient and image, also without crypto.subtle", asy
 });
 
 test("a node with tokens requires one, and each token allows its role", async () => {
-  const [reader, embedder] = ["r".repeat(43), "e".repeat(43)];
+  const [monitor, embedder] = ["m".repeat(43), "e".repeat(43)];
   const dir = await mkdtemp(path.join(tmpdir(), "stegcluster-tokens-"));
   const file = path.join(dir, "tokens");
-  await writeFile(file, `read viewer ${reader}\nembed worker ${embedder}\n`, { mode: 0o600 });
+  await writeFile(file, `monitor viewer ${monitor}\nembed worker ${embedder}\n`, { mode: 0o600 });
   const cluster = await Cluster.start(1, { flags: ["--tokens", file] });
   try {
     await until("the node to listen", async () => (await fetch(`${cluster.url("n1")}/healthz`)).ok);
@@ -569,9 +569,11 @@ test("a node with tokens requires one, and each token allows its role", async ()
       await textIs(page, "#token-why", /requires an access token/);
       await page.click("#token-cancel");
       await page.click("#enter-token");
-      await page.fill("#token-input", reader);
+      await page.fill("#token-input", monitor);
       await page.keyboard.press("Enter");
       await textIs(page, "#tile-leader", /^n1$/);
+      await show(page, "records");
+      await textIs(page, "#records-message", /has the role monitor/);
       await show(page, "embed");
       await page.setInputFiles("#embed-secret input", text("letter.txt"));
       await page.click("#embed-form button[type=submit]");

@@ -116,7 +116,7 @@ export function describe(change) {
     case "journal_drained":
       return as("solo", "good", `${plural(change.records, "record")} of ${node} drained into the ledger`, node);
     case "record_conflict":
-      return as("solo", "bad", `Two embeds under one id ${change.id}: the other is stored as ${change.kept_as}`, change.id);
+      return as("solo", "bad", `Two embeds under one id: both are stored, and the log of ${node} has their ids`, node);
     case "fault":
       return as("fault", "bad", `Fault injected at ${node}: ${change.action}`, `${node} ${change.action}`);
     case "restored":

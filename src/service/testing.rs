@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use super::admin::{AdminHandle, AdminJob};
 use super::{RequestStats, Service, ServiceDeps};
 use crate::api::cluster::ClusterStatus;
-use crate::auth::Keyring;
+use crate::auth::{ClusterSecret, Keyring};
 use crate::consensus::ledger::apply::{Applier, LedgerState};
 use crate::consensus::ledger::query::Ledger;
 use crate::consensus::ledger::{Command, Outcome};
@@ -155,7 +155,7 @@ impl TestService {
             events: EventBus::new(node),
             traffic: TrafficCounters::default(),
             info: super::NodeSettings::default(),
-            secret: Keyring::default(),
+            secret: Keyring::configured(ClusterSecret::from_bytes(&[b's'; 64]).unwrap()),
             ca: None,
         });
         Self { service, ledger, status, _operations: operations, rt, pool }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
+use stegcluster::api::cluster::NodeMode;
 use stegcluster::limits::TEST_RUN_IDLE_MAX;
 
 use crate::support::{Client, Cluster, Process, TIMEOUT, commit_all, poll};
@@ -50,6 +51,7 @@ fn records_of_a_run_are_invisible_and_survive_solo_mode_restarts_and_snapshots()
     assert!(marked.status == 400 && marked.text().contains("X-Test-Run"), "{marked:?}");
 
     cluster.kill(1);
+    cluster.wait("solo mode", |it| it.own_status(0).filter(|own| own.mode == NodeMode::Solo));
     for (run, id) in [("one", "solo"), ("two", "solo"), ("two", "id-0000"), ("two", "only")] {
         let record = commit(&client, run, id);
         assert!(record["durability"] == "local" && record["replayed"] == false, "{record}");

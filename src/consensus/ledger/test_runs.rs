@@ -191,7 +191,11 @@ mod tests {
     fn dump(store: &dyn Store) -> Vec<Vec<u8>> {
         let mut entries = Vec::new();
         let mut add = |key: &[u8], value: &[u8]| {
-            entries.push([&key[keys::generation(0).len()..], value].concat());
+            let key = [keys::generation(0).as_slice(), &key[size_of::<u32>()..]].concat();
+            // The copy of the state differs between nodes.
+            if key != keys::state_copy(0) {
+                entries.push([key.as_slice(), value].concat());
+            }
             ControlFlow::Continue(())
         };
         store.scan(Column::Ledger, &[], &[u8::MAX], &mut add).unwrap();

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use anyhow::ensure;
 
 use super::discovery::STATUS_TIMEOUT;
+use super::files::EscapedPath as _;
 use super::files::is_stdio;
 use super::health::address;
 use super::servers::{TargetArgs, in_test_run, interrupt, ready_for_faults};
@@ -154,7 +155,7 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
     };
     if !report.is_safe() || report.summary.unfinished.is_some() {
         match artifacts::save(&args.evidence, &outcome, &mut target) {
-            Ok(dir) => output::eprint(&format!("the evidence is in {}", dir.display())),
+            Ok(dir) => output::eprint(&format!("the evidence is in {}", dir.escaped())),
             Err(error) => {
                 output::error(&format!("the evidence could not be saved: {error}"));
                 keep_nodes(&mut target);
@@ -173,7 +174,7 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
 fn keep_nodes(target: &mut DrillTarget) {
     if let DrillTarget::Local(fleet) = target {
         fleet.keep_dir();
-        let dir = fleet.dir().display();
+        let dir = fleet.dir().escaped();
         output::eprint(&format!("the nodes' logs and data are in {dir}"));
     }
 }

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 
+use super::files::EscapedPath as _;
 use super::servers::{AuthArgs, ServersArgs};
 use super::{exit, output, process, term};
 use crate::api::cluster::ClusterStatus;
 use crate::consensus::view::Member;
 use crate::host::datadir::default_copy_path;
-use crate::ident::NodeName;
+use crate::ident::{NodeName, counted};
 use crate::node::recover::SurvivingNode;
 use crate::node::salvage::{SalvageReport, salvage};
 use crate::tools::client::{Client, RetryPolicy, Server, StopSignal};
@@ -90,16 +91,16 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
     let node = survivor.identity.node.clone();
     let recovered = survivor.recover(&backup)?;
     output::print(&format!(
-        "{}{node} is the only member of cluster {}, with {} records; start it as before\n",
+        "{}{node} is the only member of cluster {}, with {}; start it as before\n",
         describe_copy(&recovered.backup),
         recovered.cluster,
-        recovered.summary.records
+        counted(recovered.summary.records, "record")
     ));
     Ok(exit::OK)
 }
 
 fn describe_copy(backup: &Path) -> String {
-    format!("copied to {}; delete the copy when you no longer need it\n", backup.display())
+    format!("copied to {}; delete the copy when you no longer need it\n", backup.escaped())
 }
 
 fn describe_salvage(report: &SalvageReport) -> String {
@@ -146,14 +147,14 @@ fn describe(dir: &Path, survivor: &SurvivingNode) -> String {
     let (log, applied) = (survey.last_log, survey.applied);
     format!(
         "{}: {} of cluster {cluster}, term {}\n\
-         its log ends with entry {} of term {}; its ledger has {} records, up to entry {}\n\
+         its log ends with entry {} of term {}; its ledger has {}, up to entry {}\n\
          members by its log: {}\n",
-        dir.display(),
+        dir.escaped(),
         identity.node,
         survey.term,
         log.index,
         log.term,
-        survey.records,
+        counted(survey.records, "record"),
         applied.index,
         members.join(", ")
     )
@@ -228,7 +229,7 @@ fn check_safety(survivor: &SurvivingNode, peers: &PeerStatuses) -> anyhow::Resul
 
 fn plan(backup: &Path, survivor: &SurvivingNode) -> String {
     let (node, unapplied) = (&survivor.identity.node, survivor.summary.unapplied);
-    let mut steps = vec![format!("- copy the directory to {}", backup.display())];
+    let mut steps = vec![format!("- copy the directory to {}", backup.escaped())];
     if unapplied > 0 {
         steps.push(format!(
             "- apply the last {unapplied} entries of the log to the ledger, \

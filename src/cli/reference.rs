@@ -13,6 +13,7 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Inline, Roff, bold, italic, roman};
 
+use super::files::EscapedPath as _;
 use super::{Cli, exit, output};
 use crate::config::raw::SETTINGS;
 use crate::host::datadir;
@@ -52,7 +53,7 @@ pub fn generate(args: &GenerateArgs) -> anyhow::Result<exit::Code> {
     for (name, bytes) in files()? {
         let file = args.dir.join(name);
         let dir = file.parent().unwrap_or(&args.dir);
-        std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.escaped()))?;
         output::write(&file, bytes)?;
     }
     Ok(exit::OK)

@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use rustix::process::{Resource, getrlimit};
 
+use super::files::EscapedPath as _;
 use super::files::is_stdio;
 use super::servers::{OUTAGE_TIMEOUT, TargetArgs, in_test_run, interrupt};
 use super::{exit, output, process};
@@ -149,7 +150,7 @@ impl BenchArgs {
         let all = [&self.json, &self.plot];
         for path in all.into_iter().flatten().filter(|path| !is_stdio(path)) {
             let opened = std::fs::File::options().append(true).create(true).open(path);
-            opened.with_context(|| format!("cannot write {}", path.display()))?;
+            opened.with_context(|| format!("cannot write {}", path.escaped()))?;
         }
         Ok(())
     }

@@ -169,7 +169,8 @@ fn print_notes(
             file.as_deref().unwrap_or("that secret"),
         ));
     }
-    for other in others.iter().filter(|other| !other.status.responds) {
+    // The peers may not have noticed yet that a member is down.
+    for other in others.iter().filter(|other| other.server.is_none() || !other.status.responds) {
         output::eprint(&format!(
             "warning: {} does not respond; if its journal has records from solo mode, the backup \
              lacks them",

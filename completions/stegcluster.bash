@@ -121,6 +121,9 @@ _stegcluster() {
             stegcluster__subcmd__records,export)
                 cmd="stegcluster__subcmd__records__subcmd__export"
                 ;;
+            stegcluster__subcmd__records,forget)
+                cmd="stegcluster__subcmd__records__subcmd__forget"
+                ;;
             stegcluster__subcmd__records,get)
                 cmd="stegcluster__subcmd__records__subcmd__get"
                 ;;
@@ -1056,7 +1059,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__records)
-            opts="-h --servers --token-file --ca --help list get export"
+            opts="-h --servers --token-file --ca --help list get export forget"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1109,6 +1112,36 @@ _stegcluster() {
                     return 0
                     ;;
                 --after)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --token-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --ca)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        stegcluster__subcmd__records__subcmd__forget)
+            opts="-h --for --json --servers --token-file --ca --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --for)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

@@ -125,6 +125,8 @@ pub const DNS_ADDRESSES_MAX: usize = 16;
 
 /// Timeout for committing a record, including retries (HTTP 503).
 pub const SUBMIT_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long an erasure waits for a member to rewrite its files.
+pub const SCRUB_TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout for a linearizable read to obtain the read index and apply the log up to it (HTTP 503).
 pub const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of linearizable reads per ReadIndex round. The rest wait for the next round.

@@ -4,6 +4,7 @@
 pub mod analysis;
 pub mod cluster;
 pub mod codec;
+pub mod erasure;
 pub mod filter;
 pub mod keys;
 pub mod problem;

@@ -14,6 +14,7 @@ pub mod exit;
 mod extract;
 mod failover_drill;
 mod files;
+mod forget;
 mod health;
 mod healthcheck;
 mod keys;

@@ -9,7 +9,7 @@ use itertools::Itertools as _;
 
 use super::files::EscapedPath as _;
 use super::servers::ServersArgs;
-use super::{exit, files, output};
+use super::{exit, files, forget, output};
 use crate::api::codec::{Consistency, RecordView};
 use crate::api::filter::{RecordFilter, Since};
 use crate::ident::{RecordId, counted};
@@ -17,7 +17,7 @@ use crate::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX};
 use crate::record::{Digest, Erasure, Recipient, Record, Title, Watermark};
 use crate::tools::client::Client;
 
-/// List, show or export the records in the ledger
+/// List, show or export the records in the ledger, or erase a name
 #[derive(Debug, clap::Args)]
 #[command(
     mut_args(|arg| arg.global(true)),
@@ -81,6 +81,7 @@ enum RecordsCommand {
         #[command(flatten)]
         scan: ScanArgs,
     },
+    Forget(forget::ForgetArgs),
 }
 
 /// The filters, start position and read consistency of a scan.
@@ -122,21 +123,21 @@ const NO_EXACT_MATCH: &str = "no record matches; --image finds only an original 
 /// # Errors
 /// No server responded, or the file could not be written.
 pub fn run(args: RecordsArgs) -> anyhow::Result<exit::Code> {
-    let (client, _) = args.servers.client(Duration::from_secs(30))?;
+    let connect = || args.servers.client(Duration::from_secs(30)).map(|(client, _)| client);
     match args.action {
         RecordsCommand::List { limit, all, scan, json } => {
-            list(&client, &scan, if all { usize::MAX } else { limit }, json)?;
+            list(&connect()?, &scan, if all { usize::MAX } else { limit }, json)?;
         }
         RecordsCommand::Get { id, stale, json } => {
             let read = if stale { Client::stale_record } else { Client::record };
-            output::emit(json, &[read(&client, 0, &id)?.value], |[record]| details(record))?;
+            output::emit(json, &[read(&connect()?, 0, &id)?.value], |[record]| details(record))?;
         }
         RecordsCommand::Export { out, force, scan } => {
             let filter = scan.filter()?;
             let written = if files::is_stdio(&out) {
-                export(&client, &scan, &filter, io::stdout().lock())
+                export(&connect()?, &scan, &filter, io::stdout().lock())
             } else {
-                export(&client, &scan, &filter, files::create(&out, force)?)
+                export(&connect()?, &scan, &filter, files::create(&out, force)?)
             };
             if matches!(written, Ok(0)) && filter.image.is_some() {
                 output::progress(NO_EXACT_MATCH);
@@ -153,6 +154,7 @@ pub fn run(args: RecordsArgs) -> anyhow::Result<exit::Code> {
                 Err(error) => return Err(error),
             }
         }
+        RecordsCommand::Forget(forget) => return forget::run(&args.servers, forget),
     }
     Ok(exit::OK)
 }

@@ -9,6 +9,7 @@ use crate::api::cluster::{
     AdminResponse, FailRequest, FormClusterRequest, MembersRequest, RestoreRequest,
     RestoreResponse, TransferRequest, WatermarkKeysRequest,
 };
+use crate::api::erasure::{ForgetRequest, ForgetResponse};
 use crate::ident::TokenName;
 use crate::limits::{RECORDS_PAGE_MAX, RESTORE_BYTES_MAX};
 use crate::record::Record;
@@ -65,6 +66,21 @@ pub async fn watermark_keys(admin: AdminRequest, upload: Upload) -> HttpResult {
     let node = admin.service.deps().node.clone();
     let done = "the watermark keys are in the ledger".to_owned();
     Ok(reply::ok(&AdminResponse { node, done, transfer: None }))
+}
+
+/// Erases a recipient's name.
+///
+/// Erases the name, and every title that contains it, from the ledger. Then waits until each member
+/// has rewritten its files. Check `complete` in the response. Safe to repeat.
+#[utoipa::path(
+    post, path = "/admin/forget", tag = "Admin", request_body = ForgetRequest,
+    responses(
+        (status = 200, description = "What was erased.", body = ForgetResponse),
+        (status = 500),
+    ),
+)]
+pub async fn forget(admin: AdminRequest, request: ForgetRequest) -> HttpResult {
+    Ok(reply::ok(&admin.service.forget(request.recipient, admin.by).await?))
 }
 
 /// Injects a fault into a node.

@@ -171,9 +171,9 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
             | SubmitError::Draining { .. }
             | SubmitError::Journal(JournalError::Closed),
         )
-        | ServiceError::Admin(AdminError::Unavailable(_) | AdminError::Stopped) => {
-            (S::SERVICE_UNAVAILABLE, Code::NotReady)
-        }
+        | ServiceError::Admin(
+            AdminError::Unavailable(_) | AdminError::Unconfirmed(_) | AdminError::Stopped,
+        ) => (S::SERVICE_UNAVAILABLE, Code::NotReady),
         ServiceError::Submit(SubmitError::Journal(JournalError::Full { .. })) => {
             (S::SERVICE_UNAVAILABLE, Code::JournalFull)
         }

@@ -44,7 +44,7 @@ use crate::service::Service;
         images::capacity, images::compare, images::commit, images::cover, images::dataset,
         records::page, records::record, records::export, events::events,
         cluster::status, cluster::node, cluster::healthz, cluster::readyz, cluster::leaderz,
-        cluster::metrics, admin::fail, admin::restore, admin::form, admin::members,
+        cluster::metrics, admin::fail, admin::restore, admin::form, admin::forget, admin::members,
         admin::transfer_leader, admin::records, admin::watermark_keys,
         keys::list, keys::rotate,
         dashboard::index, dashboard::file, openapi,

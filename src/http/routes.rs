@@ -101,6 +101,7 @@ fn admin_routes() -> Vec<Route> {
     };
     vec![
         route("admin", post("fail").and(json()).then(admin::fail)),
+        route("admin", post("forget").and(json()).then(admin::forget)),
         route("admin", post("form").and(json()).then(admin::form)),
         route("admin", post("mark-keys").and(upload()).then(admin::watermark_keys)),
         route("admin", post("members").and(json()).then(admin::members)),

@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::Replica;
 use super::restart::{RestartRequest, reexec_after};
+use super::scrub::Scrubber;
 use crate::api::cluster::{
     Direction, FailRequest, FaultAction, FormClusterRequest, MembersAction, MembersRequest,
 };
@@ -69,6 +70,7 @@ enum FaultScope {
 #[derive(Clone)]
 pub struct AdminExecutor {
     replica: Replica,
+    pub scrubber: Scrubber,
     pause: PauseGate,
     restart: RestartRequest,
     /// One channel per [`FaultScope`]. Sending on it cancels the expiry timers of that scope's
@@ -162,7 +164,7 @@ async fn run_as_leader(replica: &Replica, consensus: &Consensus, op: &AdminOp) -
             consensus.promote(node).await?;
             Ok(format!("{node} is a voter").into())
         }
-        AdminOp::Fail(_) | AdminOp::Restore(_) | AdminOp::Form(_) => {
+        AdminOp::Fail(_) | AdminOp::Restore(_) | AdminOp::Form(_) | AdminOp::ConfirmErasure(_) => {
             Err(AdminError::Rejected("this request is not for the leader".to_owned()))
         }
     }
@@ -224,7 +226,8 @@ impl From<MembersError> for AdminError {
 impl AdminExecutor {
     /// Creates an executor with no active faults.
     pub fn new(replica: Replica, pause: PauseGate, restart: RestartRequest) -> Self {
-        Self { replica, pause, restart, superseded: Default::default() }
+        let scrubber = Scrubber::new(replica.clone());
+        Self { replica, scrubber, pause, restart, superseded: Default::default() }
     }
 
     async fn execute(&self, AdminJob { operation: op, by, reply }: AdminJob) {
@@ -246,6 +249,9 @@ impl AdminExecutor {
             }
             (AdminOp::Members(_), None) => run_on_leader(replica, &op, MEMBERS_TIMEOUT).await,
             (AdminOp::Form(request), None) => form(replica, request).await,
+            (AdminOp::ConfirmErasure(step), None) => {
+                self.scrubber.confirm(*step).await.map(|()| "confirmed".to_owned().into())
+            }
         };
         let started = result.is_ok() && other.is_none();
         // Sending fails if the operator has disconnected. The operation still takes effect.

@@ -10,6 +10,7 @@ mod replica;
 pub mod restart;
 mod runtimes;
 pub mod salvage;
+mod scrub;
 mod security;
 pub mod signals;
 mod solo;
@@ -296,6 +297,7 @@ impl Node {
         replica.rt.spawn_until_stop("status", publisher.clone().publish());
 
         let executor = admin::AdminExecutor::new(replica.clone(), pause.clone(), restart.clone());
+        executor.scrubber.start(&mut routes);
         replica.rt.spawn_until_stop("operations", admin::run(executor, operations));
         watch_free_space(replica.disk.clone(), &config.data_dir, replica.rt.token().clone())
             .map_err(NodeError::Runtime)?;

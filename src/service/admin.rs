@@ -1,5 +1,7 @@
 //! Admin operations, and the channel that carries them to `node`.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
@@ -18,6 +20,18 @@ pub enum AdminOp {
     TransferLeader(TransferRequest),
     Members(MembersRequest),
     Form(FormClusterRequest),
+    /// Waits until every member has completed the step.
+    ConfirmErasure(ErasureStep),
+}
+
+/// What an erasure needs from each member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ErasureStep {
+    /// Before the erasure: its solo journal is empty.
+    Drain,
+    /// After the erasure: its files have no erased names.
+    Scrub,
 }
 
 impl AdminOp {
@@ -26,7 +40,10 @@ impl AdminOp {
         match self {
             Self::Fail(request) => request.node.as_ref(),
             Self::Restore(request) => request.node.as_ref(),
-            Self::TransferLeader(_) | Self::Members(_) | Self::Form(_) => None,
+            Self::TransferLeader(_)
+            | Self::Members(_)
+            | Self::Form(_)
+            | Self::ConfirmErasure(_) => None,
         }
     }
 }
@@ -57,6 +74,9 @@ pub enum AdminError {
     /// The operation is valid but temporarily impossible.
     #[error("{0}")]
     Unavailable(String),
+    /// These members did not complete an [`ErasureStep`], for these reasons.
+    #[error("not every member has confirmed the erasure")]
+    Unconfirmed(BTreeMap<NodeName, String>),
     #[error("this node is not the leader")]
     NotLeader,
     #[error("this node is busy with other admin requests; try again")]

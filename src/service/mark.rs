@@ -245,6 +245,32 @@ mod tests {
         image: &Bytes,
         recipient: &str,
     ) -> Result<MarkResult> {
+        mark_as(fixture, None, id, image, recipient).await
+    }
+
+    #[tokio::test]
+    async fn idempotency_keys_are_scoped_to_their_token() {
+        let fixture = TestService::new();
+        let image = Bytes::from_static(stego::default_cover());
+        let mut files = Vec::new();
+        for token in [Some("office"), Some("intern"), None] {
+            let first = mark_as(&fixture, token, "order-1", &image, "anna").await.unwrap();
+            assert_eq!(first.receipt.record.by.as_ref().map(TokenName::as_str), token);
+            let retry = mark_as(&fixture, token, "order-1", &image, "anna").await.unwrap();
+            assert!(retry.receipt.replayed && retry.file == first.file);
+            assert!(!files.contains(&first.file), "{token:?} got the copy of another token");
+            files.push(first.file);
+        }
+        assert_eq!(fixture.ledger.records().len(), 3);
+    }
+
+    async fn mark_as(
+        fixture: &TestService,
+        token: Option<&str>,
+        id: &str,
+        image: &Bytes,
+        recipient: &str,
+    ) -> Result<MarkResult> {
         let request = MarkRequest {
             id: Some(id.parse().unwrap()),
             image: image.clone(),
@@ -252,7 +278,7 @@ mod tests {
             title: None,
             min_durability: Durability::Local,
             as_json: false,
-            by: None,
+            by: token.map(|name| name.parse().unwrap()),
         };
         let permit = fixture.service.admit(WorkKind::Codec, 0).await.unwrap();
         fixture.service.mark(request, permit).await

@@ -10,6 +10,7 @@ mod backup;
 mod cost;
 mod covers;
 mod embed;
+mod erasure;
 mod error;
 mod extract;
 mod keys;
@@ -107,6 +108,8 @@ pub struct Service {
 struct ServiceState {
     deps: ServiceDeps,
     default_cover_sha256: Digest,
+    /// Held while a name is being erased.
+    erasing: tokio::sync::Mutex<()>,
     admission: Arc<AdmissionController>,
     page_permits: Arc<Semaphore>,
     /// Enlarged copies of the default cover and their digests. The key is the number of doublings.
@@ -128,6 +131,7 @@ impl Service {
             digests: quick_cache::sync::Cache::new(DIGESTS_MAX),
             codec: Arc::new(Codec::new(deps.covers.clone())),
             watermarks: Arc::default(),
+            erasing: tokio::sync::Mutex::default(),
             deps,
         };
         Self { inner: Arc::new(inner) }

@@ -20,6 +20,7 @@ mod disks;
 #[cfg(target_os = "linux")]
 mod dns;
 mod drills;
+mod erasure;
 mod events;
 mod failover;
 mod full_disk;
@@ -28,6 +29,7 @@ mod guide;
 mod hostile;
 mod leader_stability;
 mod leader_transfer;
+mod life_cycle;
 #[cfg(target_os = "linux")]
 mod netns;
 #[cfg(target_os = "linux")]

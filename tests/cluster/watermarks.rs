@@ -17,7 +17,7 @@ pub fn run(cluster: &Cluster, args: &[&str]) -> (Option<i32>, String) {
     (status.code(), String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned())
 }
 
-fn mark(client: &Client, recipient: &str) -> Vec<u8> {
+pub fn mark(client: &Client, recipient: &str) -> Vec<u8> {
     let image = stegcluster::stego::default_cover();
     let fields: [(&str, &[u8]); 2] = [("file", image), ("for", recipient.as_bytes())];
     let reply = client.form("/api/mark", &[("accept", "*/*")], &fields).unwrap();
@@ -31,7 +31,7 @@ fn mark(client: &Client, recipient: &str) -> Vec<u8> {
 }
 
 /// Crops a PNG to the central 75 % of its width and height.
-fn crop(png: &[u8]) -> Vec<u8> {
+pub fn crop(png: &[u8]) -> Vec<u8> {
     let mut reader = png::Decoder::new(Cursor::new(png)).read_info().unwrap();
     let mut samples = vec![0; reader.output_buffer_size().unwrap()];
     let frame = reader.next_frame(&mut samples).unwrap();
@@ -49,7 +49,7 @@ fn crop(png: &[u8]) -> Vec<u8> {
     file
 }
 
-fn trace(client: &Client, image: &[u8], query: &str) -> TraceResponse {
+pub fn trace(client: &Client, image: &[u8], query: &str) -> TraceResponse {
     client.post(&format!("/api/trace{query}"), &[], image).unwrap().ok()
 }
 

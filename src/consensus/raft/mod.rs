@@ -16,6 +16,7 @@ mod options;
 mod peer_check;
 mod pipeline;
 mod progress;
+mod purge;
 mod reads;
 pub mod recover;
 mod rollback;

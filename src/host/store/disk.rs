@@ -256,6 +256,10 @@ impl<S: Store> Store for WatchedStore<S> {
     fn view(&self, read: &mut dyn FnMut(&dyn Reader) -> Result<()>) -> Result<()> {
         self.inner.view(&mut |view| read(&VerifyingReader { inner: view, disk: &self.disk }))
     }
+
+    fn compact(&self) -> Result<bool> {
+        self.disk.track(self.inner.compact())
+    }
 }
 
 #[cfg(test)]

@@ -227,6 +227,16 @@ pub trait Store: Reader + Send + Sync + 'static {
     /// # Errors
     /// Returns the error from `read`.
     fn view(&self, read: &mut dyn FnMut(&dyn Reader) -> Result<()>) -> Result<()>;
+
+    /// Rewrites the store's files without the values that were deleted or overwritten before this
+    /// call. Returns false if a running [`Self::view`] still needs them. A store without files has
+    /// nothing to do.
+    ///
+    /// # Errors
+    /// The disk failed.
+    fn compact(&self) -> Result<bool> {
+        Ok(true)
+    }
 }
 
 /// Returns `value` as JSON. `what` names it in the error.
@@ -345,6 +355,31 @@ mod tests {
         drop(store);
         let store = RocksStore::open(dir.path()).unwrap();
         assert_eq!(keys(&store, b"a", b"z"), [b"c"]);
+    }
+
+    #[test]
+    fn compaction_removes_deleted_values_once_no_view_needs_them() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("store");
+        let store = RocksStore::open(&path).unwrap();
+        let has_value = || {
+            let files = std::fs::read_dir(&path).unwrap();
+            let mut files = files.map(|file| std::fs::read(file.unwrap().path()).unwrap());
+            files.any(|bytes| bytes.windows(100).any(|window| window == [b'v'; 100]))
+        };
+        put(&store, "in a table", Durability::Synced);
+        assert!(store.compact().unwrap());
+        std::fs::write(path.join(wal::TORN_FILE), [b'v'; 100]).unwrap();
+        put(&store, "in the write-ahead log", Durability::Synced);
+        let delete = &mut |_: &dyn Reader| {
+            let mut batch = Batch::default();
+            batch.delete_range(Column::Log, *b"a", *b"z");
+            store.write(batch, Durability::Buffered)?;
+            assert!(!store.compact()? && has_value());
+            Ok(())
+        };
+        store.view(delete).unwrap();
+        assert!(store.compact().unwrap() && !has_value());
     }
 
     fn put(store: &dyn Store, key: &str, durability: Durability) {

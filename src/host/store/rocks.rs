@@ -17,18 +17,22 @@
 //! (`avoid_flush_during_recovery` is off). After a failed fsync, the kernel's cache may contain
 //! bytes that are not on the disk, so a readable log is not necessarily durable.
 
+use std::fs::File;
 use std::ops::ControlFlow;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use rocksdb::properties::MIN_LOG_NUMBER_TO_KEEP;
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBRecoveryMode, Direction,
-    IteratorMode, Options, ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions,
+    BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
+    CompactOptions, DB, DBRecoveryMode, Direction, IteratorMode, Options, ReadOptions,
+    SnapshotWithThreadMode, WriteBatch, WriteOptions,
 };
 
 use super::durable_seq::{self, SeqFile};
 use super::{Batch, Column, Durability, Reader, Result, Store, StoreError, Visitor, WriteOp, wal};
+use crate::host::rt::sleep_blocking;
 
 /// Size of the block cache, which all columns share. It can be small, because records are small and
 /// are mostly read soon after they were written.
@@ -182,6 +186,23 @@ impl RocksStore {
         self.db.cf_handle(column.name()).expect("every column was opened with the store")
     }
 
+    /// Lists the database's files with this extension, except empty ones.
+    fn files(&self, extension: &str) -> Result<Vec<PathBuf>> {
+        let mut files = Vec::new();
+        for entry in self.db.path().read_dir().map_err(|error| self.io_error(&error))? {
+            let path = entry.map_err(|error| self.io_error(&error))?.path();
+            let is_empty = path.metadata().is_ok_and(|file| file.len() == 0);
+            if path.extension().is_some_and(|found| found == extension) && !is_empty {
+                files.push(path);
+            }
+        }
+        Ok(files)
+    }
+
+    fn io_error(&self, error: &std::io::Error) -> StoreError {
+        StoreError::Io(format!("{}: {error}", self.db.path().display()))
+    }
+
     fn scan_with(
         &self,
         mut options: ReadOptions,
@@ -257,12 +278,60 @@ impl Store for RocksStore {
     fn view(&self, read: &mut dyn FnMut(&dyn Reader) -> Result<()>) -> Result<()> {
         read(&RocksSnapshot { store: self, snapshot: self.db.snapshot() })
     }
+
+    fn compact(&self) -> Result<bool> {
+        let now = self.db.latest_sequence_number();
+        let has_no_older_view = || {
+            // The property is 0 if there is no snapshot.
+            let oldest = self.db.property_int_value("rocksdb.oldest-snapshot-sequence")?;
+            Ok(oldest.is_some_and(|oldest| oldest == 0 || oldest >= now))
+        };
+        if !wait_for_readers(has_no_older_view)? {
+            return Ok(false);
+        }
+        let mut old_files = self.files("log")?;
+        for column in Column::ALL {
+            self.db.flush_cf(self.column(column))?;
+        }
+        old_files.extend(self.files("sst")?);
+        let mut options = CompactOptions::default();
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        for column in Column::ALL {
+            self.db.compact_range_cf_opt(
+                self.column(column),
+                None::<&[u8]>,
+                None::<&[u8]>,
+                &options,
+            );
+        }
+        // The binding returns no errors from a compaction, so check its effect.
+        if !wait_for_readers(|| Ok(!old_files.iter().any(|file| file.exists())))? {
+            return Ok(false);
+        }
+        let torn = self.db.path().join(wal::TORN_FILE);
+        if torn.exists() {
+            std::fs::remove_file(torn).map_err(|error| self.io_error(&error))?;
+        }
+        // Make the deletions durable.
+        File::open(self.db.path()).and_then(|dir| dir.sync_all()).map_err(|e| self.io_error(&e))?;
+        Ok(true)
+    }
+}
+
+/// Polls `is_done` for about a second, which is enough for any read but an export.
+fn wait_for_readers(is_done: impl Fn() -> Result<bool>) -> Result<bool> {
+    for _ in 0..100 {
+        if is_done()? {
+            return Ok(true);
+        }
+        sleep_blocking(Duration::from_millis(10));
+    }
+    Ok(false)
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::path::PathBuf;
 
     use super::*;
 

@@ -10,6 +10,7 @@ use crate::api::cluster::{
     RestoreResponse, TransferRequest, WatermarkKeysRequest,
 };
 use crate::api::codec::Consistency;
+use crate::api::erasure::{ForgetRequest, ForgetResponse};
 use crate::api::keys::{KeysResponse, RotateKeyRequest};
 use crate::clock;
 use crate::ident::NodeName;
@@ -44,6 +45,11 @@ impl Client {
     /// whole change.
     pub fn members(&self, request: &MembersRequest) -> ClientResult<AdminResponse> {
         self.admin(None, "/admin/members", json(request))
+    }
+
+    /// Erases a name through any member. `RetryPolicy::attempt_timeout` must cover the scrub.
+    pub fn forget(&self, request: &ForgetRequest) -> ClientResult<ForgetResponse> {
+        self.admin(None, "/admin/forget", json(request))
     }
 
     /// Bootstraps a cluster without waiting for missing nodes, through any configured node.

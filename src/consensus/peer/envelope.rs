@@ -277,17 +277,24 @@ mod tests {
 
     #[test]
     fn wire_format_is_negotiated_per_peer() {
-        let n1 = LocalPeer::with_format("n1".parse().unwrap(), 3);
-        assert_eq!([None, Some(2), Some(3), Some(9)].map(|t| n1.format_for(t)), [2, 2, 3, 3]);
-        n1.require_format(3);
-        assert_eq!([None, Some(2), Some(3)].map(|theirs| n1.format_for(theirs)), [3, 3, 3]);
-        let old = LocalPeer::with_format("n1".parse().unwrap(), 2);
-        assert_eq!(old.format_for(Some(3)), 2);
+        const OLD: u32 = FORMAT_OLDEST;
+        let n1 = LocalPeer::with_format("n1".parse().unwrap(), NEXT);
+        assert_eq!(
+            [None, Some(OLD), Some(NEXT), Some(99)].map(|t| n1.format_for(t)),
+            [OLD, OLD, NEXT, NEXT]
+        );
+        n1.require_format(NEXT);
+        assert_eq!(
+            [None, Some(OLD), Some(NEXT)].map(|theirs| n1.format_for(theirs)),
+            [NEXT, NEXT, NEXT]
+        );
+        let old = LocalPeer::with_format("n1".parse().unwrap(), OLD);
+        assert_eq!(old.format_for(Some(NEXT)), OLD);
         let mut headers = HeaderMap::new();
         old.announce(&mut headers);
-        assert_eq!(newest_format(&headers), 2);
+        assert_eq!(newest_format(&headers), OLD);
         n1.announce(&mut headers);
-        assert_eq!(newest_format(&headers), 3);
+        assert_eq!(newest_format(&headers), NEXT);
     }
 
     #[test]

@@ -22,6 +22,19 @@ pub fn millis(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1e3
 }
 
+/// Parses a duration such as `1500ms` or `1h 30m`.
+///
+/// # Errors
+/// The text is not a duration, or has a number with more than nine digits. `humantime` panics if
+/// the parts add up to 2^64 seconds.
+pub fn parse_duration(text: &str) -> Result<Duration, humantime::DurationError> {
+    let mut numbers = text.split(char::is_alphabetic);
+    if text.len() > 64 || numbers.any(|it| it.bytes().filter(u8::is_ascii_digit).count() > 9) {
+        return Err(humantime::DurationError::NumberOverflow);
+    }
+    humantime::parse_duration(text)
+}
+
 #[cfg(not(sim))]
 mod imp {
     use std::time::{SystemTime, UNIX_EPOCH};

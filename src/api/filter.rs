@@ -10,9 +10,6 @@ use time::format_description::well_known::Rfc3339;
 use crate::clock;
 use crate::record::{Digest, Recipient, Record, TIME_MS_MAX};
 
-/// Longest text of a duration. `humantime` panics on some longer ones that add up to 2^64 seconds.
-const DURATION_BYTES_MAX: usize = 16;
-
 /// Conditions that a record must all meet. The default selects every record except test records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RecordFilter {
@@ -64,9 +61,8 @@ impl FromStr for Since {
         let parse = |text: &str| OffsetDateTime::parse(text, &Rfc3339);
         let time_ms = match parse(text).or_else(|_| parse(&format!("{text}T00:00:00Z"))) {
             Ok(time) => time.unix_timestamp_nanos() / 1_000_000,
-            Err(_) if text.len() > DURATION_BYTES_MAX => return Err(SinceError),
             Err(_) => {
-                let age = humantime::parse_duration(text).map_err(|_| SinceError)?;
+                let age = clock::parse_duration(text).map_err(|_| SinceError)?;
                 i128::from(clock::unix_ms()).saturating_sub_unsigned(age.as_millis())
             }
         };

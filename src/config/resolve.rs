@@ -12,6 +12,7 @@ use super::nodes::{NodeEntry, Topology, resolve_topology};
 use super::raw::{ConfigError, Layer, key, scalar};
 use super::source::{Result, Source, SourcedValue};
 use super::{ServeConfig, SnapshotConfig, TimingPreset};
+use crate::clock;
 use crate::ident::NodeName;
 use crate::limits;
 use crate::observe::log::check_filter;
@@ -264,7 +265,7 @@ fn parse_solo_after(text: &str) -> Result<Option<Duration>, String> {
     if text == "never" {
         return Ok(None);
     }
-    match humantime::parse_duration(text) {
+    match clock::parse_duration(text) {
         Ok(time) if time.is_zero() => Err("must be positive, or never".to_owned()),
         Ok(time) => Ok(Some(time)),
         Err(_) => Err(format!("{text:?} is not a duration, such as 5s or 1500ms, or never")),

@@ -16,6 +16,7 @@ use super::files::EscapedPath as _;
 use super::files::is_stdio;
 use super::servers::{OUTAGE_TIMEOUT, TargetArgs, in_test_run, interrupt};
 use super::{exit, output, process};
+use crate::clock;
 use crate::record::Method;
 use crate::tools::client::{Client, Interrupt, RetryPolicy, StopSignal, TestRun};
 use crate::tools::drill::DrillTarget;
@@ -73,7 +74,7 @@ pub struct BenchArgs {
     #[arg(long, value_name = "TIME", value_parser = nonzero_duration)]
     duration: Option<Duration>,
     /// Warm-up time, such as 2s; excluded from the results
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, default_value = "0s")]
+    #[arg(long, value_name = "TIME", value_parser = clock::parse_duration, default_value = "0s")]
     warm_up: Duration,
     /// Request type: embed, extract, roundtrip or commit, or a mix such as embed=70,extract=30
     #[arg(long, value_name = "MODE", default_value_t = RequestMix::from(LoadMode::Embed))]
@@ -119,7 +120,7 @@ fn parse_rate(text: &str) -> Result<f64, String> {
 }
 
 fn nonzero_duration(text: &str) -> Result<Duration, String> {
-    let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let time = clock::parse_duration(text).map_err(|error| error.to_string())?;
     if time.is_zero() { Err("must be longer than 0 s".to_owned()) } else { Ok(time) }
 }
 

@@ -260,6 +260,7 @@ fn details(RecordView { record, time }: &RecordView) -> String {
     fields.extend(record.by.as_ref().map(|token| ("token", token.to_string())));
     if let Some(mark) = &record.mark {
         fields.extend([("for", recipient(mark).into()), ("title", title(mark).into())]);
+        fields.push(("watermark", mark.id.to_string()));
         fields.push(("key", mark.key.to_string()));
     } else if record.has_image() {
         fields.push(("secret", counted(record.secret_bytes, "byte")));
@@ -270,8 +271,10 @@ fn details(RecordView { record, time }: &RecordView) -> String {
         fields.push(("result", file(record.stego_bytes, record.stego_sha256)));
     }
     if let Some(Erasure { recipients, titles }) = &record.erasure {
-        fields.extend(recipients.iter().map(|id| ("erased", format!("the recipient of {id}"))));
-        fields.extend(titles.iter().map(|id| ("erased", format!("the title of {id}"))));
+        fields.extend(
+            recipients.iter().map(|id| ("erased", format!("the recipient of watermark {id}"))),
+        );
+        fields.extend(titles.iter().map(|id| ("erased", format!("the title of watermark {id}"))));
     }
     fields.iter().map(|(name, value)| format!("{name:<10}{value}\n")).join("")
 }
@@ -285,7 +288,10 @@ mod tests {
     #[test]
     fn erased_names_and_erasures_are_shown() {
         let erased = mark_record("a", "anna").redacted();
-        let erasure = Some(Erasure { recipients: vec![erased.id.clone()], titles: Vec::new() });
+        let erasure = Some(Erasure {
+            recipients: vec![erased.mark.as_ref().unwrap().id],
+            titles: Vec::new(),
+        });
         let erasure = Record { method: Method::Erasure, erasure, ..record("e", "") };
         let views = [erasure, mark_record("b", "bob"), erased].map(RecordView::from);
         let expected = "\
@@ -295,7 +301,10 @@ b   1970-01-01T00:00:00.001Z  n1    mark     bob       b.jpg
 a   1970-01-01T00:00:00.001Z  n1    mark     (erased)  -
 ";
         assert_eq!(table(&views), expected);
-        assert!(details(&views[0]).ends_with("erasure\nerased    the recipient of a\n"));
+        assert!(
+            details(&views[0])
+                .ends_with("erasure\nerased    the recipient of watermark ca978112ca1bbdca\n")
+        );
         assert!(details(&views[2]).contains("for       (erased)\n"));
     }
 }

@@ -89,6 +89,10 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
     })?;
     bar.finish_and_clear();
     output::emit(args.json, &upload.total, |total| summary(&header, total))?;
+    if upload.erased_names > 0 {
+        let records = counted(upload.erased_names, "record");
+        output::eprint(&format!("the backup erases the recipient of {records}"));
+    }
     for (id, new) in &upload.total.renamed {
         output::eprint(&format!("record {id} has the id {new} in this ledger"));
     }
@@ -131,28 +135,19 @@ struct RecordUpload {
     /// The unsent records, as JSON lines.
     page: Vec<u8>,
     page_records: usize,
-    /// True if an unsent record has a watermark.
-    page_has_marks: bool,
+    /// The number of recipients that the erasure records list.
+    erased_names: usize,
     total: RestoreResponse,
 }
 
 impl RecordUpload {
-    fn push(&mut self, client: &Client, mut record: Record) -> Result<()> {
-        if let Some(erasure) = &mut record.erasure {
-            // The ids refer to the backup's records. In this ledger they may belong to others.
-            if self.page_has_marks {
-                self.flush(client)?;
-            }
-            let RestoreResponse { renamed, conflicts, .. } = &self.total;
-            for ids in [&mut erasure.recipients, &mut erasure.titles] {
-                let kept = ids.iter().filter(|id| !conflicts.contains(id));
-                *ids = kept.map(|id| renamed.get(id).unwrap_or(id).clone()).collect();
-            }
+    fn push(&mut self, client: &Client, record: Record) -> Result<()> {
+        if let Some(erasure) = &record.erasure {
+            self.erased_names += erasure.recipients.len();
         }
         serde_json::to_writer(&mut self.page, &record)?;
         self.page.push(b'\n');
         self.page_records += 1;
-        self.page_has_marks |= record.mark.is_some();
         // A valid record is far smaller than the other half.
         if self.page_records == RECORDS_PAGE_MAX || self.page.len() > RESTORE_BYTES_MAX / 2 {
             self.flush(client)?;
@@ -162,7 +157,7 @@ impl RecordUpload {
 
     fn flush(&mut self, client: &Client) -> Result<()> {
         let response = client.restore_records(std::mem::take(&mut self.page))?;
-        (self.page_records, self.page_has_marks) = (0, false);
+        self.page_records = 0;
         self.total.added += response.added;
         self.total.present += response.present;
         self.total.conflicts.extend(response.conflicts);

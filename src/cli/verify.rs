@@ -1,8 +1,7 @@
 //! `stegcluster verify`: verifies the integrity of backups.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::fs::File;
-use std::hash::BuildHasher as _;
 use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
@@ -12,8 +11,8 @@ use super::files::EscapedPath as _;
 use super::{exit, files, output};
 use crate::auth::{ClusterSecret, WatermarkKey};
 use crate::consensus::ledger::backup::{self, BackupHeader, BackupSummary};
-use crate::ident::{RecordId, counted};
-use crate::record::{Digest, Record};
+use crate::ident::counted;
+use crate::record::{Digest, Record, WatermarkId};
 
 /// Verify that a backup is unchanged and can be restored
 ///
@@ -106,19 +105,18 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Vec<String>> {
 #[derive(Default)]
 struct LaterRecords {
     count: u64,
-    /// Hashes of the ids of those with a watermark.
-    marks: HashSet<u64>,
+    /// Their watermarks.
+    marks: BTreeSet<WatermarkId>,
     /// The earlier records that they erase.
-    erased: BTreeSet<RecordId>,
+    erased: BTreeSet<WatermarkId>,
 }
 
 impl LaterRecords {
     fn add(&mut self, record: Record) {
         self.count += 1;
-        let hasher = self.marks.hasher().clone();
-        self.marks.extend(record.mark.map(|_| hasher.hash_one(&record.id)));
+        self.marks.extend(record.mark.map(|mark| mark.id));
         let ids = record.erasure.into_iter().flat_map(|it| [it.recipients, it.titles]).flatten();
-        self.erased.extend(ids.filter(|id| !self.marks.contains(&hasher.hash_one(id))));
+        self.erased.extend(ids.filter(|id| !self.marks.contains(id)));
     }
 }
 

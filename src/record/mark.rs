@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 
 use super::{Digest, Recipient, Title};
 use crate::clock;
-use crate::ident::{RecordId, display_as_json};
+use crate::ident::display_as_json;
 
 /// Defines a 64-bit id that is written as 16 hex digits.
 macro_rules! hex_id {
@@ -156,9 +156,14 @@ impl Watermark {
         self.commitments.is_some_and(|commitments| commitments.title.is_erased())
     }
 
+    /// Returns true if the recipient or the title was erased.
+    pub fn has_erased_field(&self) -> bool {
+        self.recipient.is_none() || self.is_title_erased()
+    }
+
     /// Returns the recipient's name for a message, or a note that it was erased.
     pub fn display_recipient(&self) -> &str {
-        self.recipient.as_ref().map_or("a recipient whose name was erased", Recipient::as_str)
+        self.recipient.as_ref().map_or("an erased recipient", Recipient::as_str)
     }
 
     /// Returns true if each erasable field has either its salt or its hash, as its state requires.
@@ -170,16 +175,17 @@ impl Watermark {
     }
 }
 
-/// The fields that one erasure removed from earlier records.
+/// The fields that one erasure removed from earlier records. It lists them by watermark id, because
+/// a record id may change in a restore, and another ledger may use it for another person.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Erasure {
-    /// The records whose recipient was erased.
-    pub recipients: Vec<RecordId>,
-    /// The records whose title was erased.
-    pub titles: Vec<RecordId>,
+    /// The copies whose recipient was erased.
+    pub recipients: Vec<WatermarkId>,
+    /// The copies whose title was erased.
+    pub titles: Vec<WatermarkId>,
 }
 
 impl Erasure {
     /// The most ids in each list. A larger erasure takes several records.
-    pub const IDS_MAX: usize = 16;
+    pub const IDS_MAX: usize = 64;
 }

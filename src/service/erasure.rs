@@ -101,7 +101,7 @@ impl NameScan {
                 let Some(mark) = mark else { continue };
                 let is_recipient = mark.recipient.map(|name| name.folded() == folded);
                 if is_recipient == Some(true) {
-                    erasure.recipients.push(id.clone());
+                    erasure.recipients.push(mark.id);
                 }
                 // In this recipient's own records, the name also counts within a word.
                 let has_name = |title: &str| {
@@ -109,7 +109,7 @@ impl NameScan {
                         || is_recipient == Some(true) && title.to_lowercase().contains(&folded)
                 };
                 if mark.title.is_some_and(|title| has_name(title.as_str())) {
-                    erasure.titles.push(id.clone());
+                    erasure.titles.push(mark.id);
                 }
                 // Include records that were erased before, so that a rerun reports them too.
                 if is_recipient != Some(false)
@@ -135,12 +135,12 @@ mod tests {
     #[tokio::test]
     async fn erases_all_spellings_and_titles_of_one_name_only() {
         let fixture = TestService::new();
-        for (number, name) in (0..60).zip(["anna", "Anna", "annabel"].iter().cycle()) {
+        for (number, name) in (0..240).zip(["anna", "Anna", "annabel"].iter().cycle()) {
             fixture.ledger.insert(mark_record(&format!("r{number}"), name)).await;
         }
         fixture.ledger.insert(mark_record("photo.anna", "bob")).await;
         fixture.ledger.insert(mark_record("order-anna", "anna")).await;
-        for expected in [(41, 2), (0, 0)] {
+        for expected in [(161, 2), (0, 0)] {
             let found = fixture.service.erase("ANNA".parse().unwrap(), &None).await.unwrap();
             assert_eq!((found.recipients, found.titles), expected);
             assert_eq!(found.ids_with_name, ["order-anna".parse().unwrap()]);
@@ -148,8 +148,8 @@ mod tests {
         let records = fixture.ledger.records();
         assert!(records.iter().all(|record| record.validate().is_ok()));
         let marks = || records.iter().filter_map(|record| record.mark.as_ref());
-        assert_eq!(marks().filter(|mark| mark.recipient.is_some()).count(), 21);
-        assert_eq!(marks().filter(|mark| mark.title.is_some()).count(), 60);
+        assert_eq!(marks().filter(|mark| mark.recipient.is_some()).count(), 81);
+        assert_eq!(marks().filter(|mark| mark.title.is_some()).count(), 240);
         assert_eq!(records.iter().filter(|record| record.erasure.is_some()).count(), 3);
     }
 }

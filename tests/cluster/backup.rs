@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use stegcluster::api::cluster::{NodeMode, RestoreResponse};
 use stegcluster::api::codec::{MatchKind, TraceResponse};
 use stegcluster::api::keys::KeysResponse;
-use stegcluster::record::{Digest, Erasure, Method, Record};
+use stegcluster::record::{Digest, Method, Record};
 
 use crate::support::{Client, Cluster, TIMEOUT};
 use crate::watermarks::run;
@@ -128,8 +128,7 @@ fn restored_erasure_spares_another_record_with_the_same_id() {
     let client = &cluster.nodes[0].client;
     let anna = mark(client, "order-1", "anna");
     let head = import(client, []).head.to_string();
-    let erasure = Some(Erasure { recipients: vec![blank("order-1").id], titles: Vec::new() });
-    import(client, [Record { method: Method::Erasure, erasure, ..blank("erasure") }]);
+    check(&cluster, &["records", "forget", "--for=anna"], 0, "recipients 1");
     check(&cluster, &["backup", "--out", &file], 0, "cluster.secret on n1 (fingerprint");
     fs::copy(cluster.nodes[0].data_dir.join("cluster.secret"), &secret).unwrap();
     drop(cluster);

@@ -55,7 +55,7 @@ fn name_leaves_every_disk_even_of_a_node_that_was_down() {
     cluster.wait("n3 scrubs by itself", |it| files_with(it.dir(), NAME).is_empty().then_some(()));
     expect(&cluster, 0, FORGET);
     assert!(cluster.nodes.iter().all(|node| !files_with(&node.data_dir, "Bystander").is_empty()));
-    assert!(run(&cluster, &["trace", &leak]).1.contains("name was erased"));
+    assert!(run(&cluster, &["trace", &leak]).1.contains("an erased recipient"));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use super::{Command, Outcome, keys};
 use crate::auth::WatermarkKey;
 use crate::host::store::{Batch, Column, Reader, StoreError, encode, load, prefix_end};
 use crate::ident::{InstanceUuid, NodeName, RaftId, RecordId};
-use crate::record::{Durability, Record, Watermark};
+use crate::record::{Durability, Record, Watermark, WatermarkId};
 
 /// The ledger's metadata, stored under one key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -186,10 +186,23 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// Erases one field of each of these records, and the index entries derived from it.
-    fn erase(&mut self, ids: &[RecordId], field: fn(&mut Watermark)) -> Result<(), StoreError> {
+    /// Erases one field in the records of these watermarks, and the index entries derived from it.
+    fn erase(
+        &mut self,
+        watermarks: &[WatermarkId],
+        field: fn(&mut Watermark),
+    ) -> Result<(), StoreError> {
         let generation = self.state.generation;
-        for id in ids {
+        let is_listed =
+            |it: &&Record| it.mark.as_ref().is_some_and(|it| watermarks.contains(&it.id));
+        let mut ids: BTreeSet<_> =
+            self.pending.values().filter(is_listed).map(|it| it.id.clone()).collect();
+        for watermark in watermarks {
+            let prefix = keys::watermark_prefix(generation, *watermark);
+            let stored = super::query::indexed(self.reader, generation, &prefix, usize::MAX)?;
+            ids.extend(stored.into_iter().map(|record| record.id));
+        }
+        for id in &ids {
             let Some(mut record) = self.get(id)? else { continue };
             let before = keys::indexes(generation, &record);
             record.mark.iter_mut().for_each(field);

@@ -78,7 +78,7 @@ pub(crate) mod keys {
         }
         let used = record.mark.iter().map(|mark| key_uses(generation, mark.key));
         let erased = record.erasure.iter().flat_map(|it| it.recipients.iter().chain(&it.titles));
-        for prefix in used.chain(erased.map(|erased| tombstones(generation, erased))) {
+        for prefix in used.chain(erased.map(|erased| tombstones(generation, *erased))) {
             keys.push([&prefix, id.as_str().as_bytes()].concat());
         }
         keys
@@ -122,9 +122,8 @@ pub(crate) mod keys {
     }
 
     /// Returns the common prefix of the index keys for erasure records that list `erased`.
-    pub fn tombstones(generation: u32, erased: &RecordId) -> Vec<u8> {
-        let erased = erased.as_str().as_bytes();
-        [self::generation(generation).as_slice(), &[TOMBSTONE], erased, &[0]].concat()
+    pub fn tombstones(generation: u32, erased: WatermarkId) -> Vec<u8> {
+        [self::generation(generation).as_slice(), &[TOMBSTONE], &erased.0.to_be_bytes()].concat()
     }
 
     /// Returns the key whose value is the id of the last solo mode record with this watermark.

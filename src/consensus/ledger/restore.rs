@@ -135,20 +135,15 @@ impl RestoreTarget<'_> {
 
     /// Applies the erasures that list `record`. They exist if corruption destroyed the record.
     fn repeat_erasures(&self, record: &mut Record) -> Result<(), StoreError> {
-        let Record { id, time_ms, mark: Some(mark), .. } = record else { return Ok(()) };
-        let prefix = keys::tombstones(self.generation, id);
+        let Some(mark) = &mut record.mark else { return Ok(()) };
+        let prefix = keys::tombstones(self.generation, mark.id);
         let stored = indexed(self.reader, self.generation, &prefix, usize::MAX)?;
-        for other in stored.iter().chain(self.pending.values()) {
-            // An erasure that is older than the record refers to an earlier use of the id.
-            if let Some(erasure) = &other.erasure
-                && other.time_ms >= *time_ms
-            {
-                if erasure.recipients.contains(id) {
-                    mark.erase_recipient();
-                }
-                if erasure.titles.contains(id) {
-                    mark.erase_title();
-                }
+        for erasure in stored.iter().chain(self.pending.values()).flat_map(|it| &it.erasure) {
+            if erasure.recipients.contains(&mark.id) {
+                mark.erase_recipient();
+            }
+            if erasure.titles.contains(&mark.id) {
+                mark.erase_title();
             }
         }
         Ok(())
@@ -172,9 +167,9 @@ pub(super) mod tests {
     use crate::host::store::MemoryStore;
     use crate::record::{Durability, Erasure, Method};
 
-    /// Returns a record that erases the recipient and the title of the record `id`.
+    /// Returns a record that erases the recipient and the title of `mark_record(id, _)`.
     pub(crate) fn erasure_of(id: &str) -> Record {
-        let ids = vec![id.parse().unwrap()];
+        let ids = vec![mark_record(id, "-").mark.unwrap().id];
         let erasure = Some(Erasure { recipients: ids.clone(), titles: ids });
         Record { method: Method::Erasure, erasure, ..record("erasure", "") }
     }
@@ -224,6 +219,17 @@ pub(super) mod tests {
         let bob = Record { id: anna.id.clone(), ..mark_record("b", "bob") };
         for ledger in restored(&[(&anna, Added), (&bob, Added), (&bob, Present)]) {
             assert_eq!([&anna, &bob].map(|it| traced(&ledger, it).unwrap()), ["anna", "bob"]);
+        }
+    }
+
+    #[test]
+    fn erasure_of_a_lost_record_spares_another_record_with_its_id() {
+        let (bob, erasure) =
+            (Record { id: "a".parse().unwrap(), ..mark_record("b", "bob") }, erasure_of("a"));
+        for order in [[&bob, &erasure], [&erasure, &bob]] {
+            for ledger in restored(&order.map(|record| (record, Added))) {
+                assert_eq!(traced(&ledger, &bob).unwrap(), "bob");
+            }
         }
     }
 

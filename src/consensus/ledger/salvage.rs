@@ -18,7 +18,7 @@ use crate::host::store::{
     CarvedEntry, Column, Durability, Result, Store, StoreError, decode, encode,
 };
 use crate::ident::RecordId;
-use crate::record::{Digest, KeyId, Record, Watermark};
+use crate::record::{Digest, KeyId, Record, WatermarkId};
 
 /// The number of records in one write to the new store.
 const BATCH_RECORDS: usize = 1024;
@@ -82,8 +82,8 @@ pub struct LedgerSalvage {
     has_head: bool,
     /// The commands without records, by log index.
     commands: BTreeMap<u64, Command>,
-    erased_recipients: BTreeSet<RecordId>,
-    erased_titles: BTreeSet<RecordId>,
+    erased_recipients: BTreeSet<WatermarkId>,
+    erased_titles: BTreeSet<WatermarkId>,
 }
 
 impl LedgerSalvage {
@@ -321,11 +321,13 @@ impl LedgerSalvage {
                 continue;
             }
             // Do not rely on the erasure record: without its link, it may come before this one.
-            if self.erased_recipients.contains(id) {
-                record.mark.iter_mut().for_each(Watermark::erase_recipient);
-            }
-            if self.erased_titles.contains(id) {
-                record.mark.iter_mut().for_each(Watermark::erase_title);
+            if let Some(mark) = &mut record.mark {
+                if self.erased_recipients.contains(&mark.id) {
+                    mark.erase_recipient();
+                }
+                if self.erased_titles.contains(&mark.id) {
+                    mark.erase_title();
+                }
             }
             return Ok(Some(record));
         }
@@ -367,8 +369,8 @@ mod tests {
     use crate::auth::WatermarkKey;
     use crate::consensus::ledger::apply::tests::{apply_all, mark_record, record};
     use crate::consensus::ledger::query::get;
+    use crate::consensus::ledger::restore::tests::erasure_of;
     use crate::host::store::{Batch, MemoryStore, Reader as _};
-    use crate::record::Erasure;
 
     fn id(text: &str) -> RecordId {
         text.parse().unwrap()
@@ -461,7 +463,7 @@ mod tests {
     #[test]
     fn erased_name_stays_erased() {
         let copy = Record { time_ms: 9, ..mark_record("a", "anna") };
-        let erasure = Some(Erasure { recipients: vec![id("a")], titles: vec![id("a")] });
+        let erasure = erasure_of("a").erasure;
         let log = [put(copy.clone()), put(Record { erasure, ..record("e", "e") })];
         let (before, after) = (ledger(&log[..1]), ledger(&log));
         for (stores, lost) in [

@@ -9,7 +9,7 @@ mod read;
 mod tests;
 mod write;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ pub use self::read::{BackupError, BackupSummary, read};
 pub use self::write::BackupInput;
 use super::chain::ChainHead;
 use crate::ident::RecordId;
-use crate::record::{Digest, KeyId, Record};
+use crate::record::{Digest, KeyId, Record, WatermarkId};
 
 /// The first line of a backup.
 #[derive(Debug, Serialize, Deserialize)]
@@ -57,16 +57,16 @@ impl BackupHeader {
 /// erasures, so only this check exposes a name that a forger has removed.
 #[derive(Default)]
 struct UnlistedErasures {
-    recipients: BTreeSet<RecordId>,
-    titles: BTreeSet<RecordId>,
+    recipients: BTreeMap<WatermarkId, RecordId>,
+    titles: BTreeMap<WatermarkId, RecordId>,
 }
 
 impl UnlistedErasures {
     /// Processes the next record of the chain.
     fn visit(&mut self, record: &Record) {
         if let Some(mark) = &record.mark {
-            self.recipients.extend(mark.recipient.is_none().then(|| record.id.clone()));
-            self.titles.extend(mark.is_title_erased().then(|| record.id.clone()));
+            self.recipients.extend(mark.recipient.is_none().then(|| (mark.id, record.id.clone())));
+            self.titles.extend(mark.is_title_erased().then(|| (mark.id, record.id.clone())));
         }
         if let Some(erasure) = &record.erasure {
             erasure.recipients.iter().for_each(|id| _ = self.recipients.remove(id));
@@ -75,6 +75,6 @@ impl UnlistedErasures {
     }
 
     fn first(&self) -> Option<&RecordId> {
-        self.recipients.first().or(self.titles.first())
+        self.recipients.values().chain(self.titles.values()).next()
     }
 }

@@ -105,9 +105,9 @@ fn erased_name_needs_an_erasure_record() {
     let forged = body(&backup(&anna, &[])).replace(&json(&anna[0]), &json(&anna[0].redacted()));
     assert!(matches!(verify(with_trailer(forged)), Err(BackupError::Stripped { .. })));
     assert_eq!(verify(backup(&[copy("a"), erasure_of("a")], &[])).unwrap().0.len(), 2);
-    let orphans: Vec<_> = (0..20).map(|id| copy(&id.to_string()).redacted()).collect();
+    let orphans: Vec<_> = (0..70).map(|id| copy(&id.to_string()).redacted()).collect();
     let (records, committed) = verify(backup(&orphans, &[])).unwrap();
-    assert!(committed == 20 && records[20].erasure.is_some());
+    assert!(committed == 70 && records[70].erasure.is_some());
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Writes a backup. Begin with [`Ledger::backup`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use super::{BackupHeader, BackupState, UnlistedErasures};
@@ -92,8 +92,8 @@ fn missing_erasures(
         Ok(ControlFlow::Continue(()))
     })?;
     tail.iter().for_each(|record| unlisted.visit(record));
-    let take = |ids: &mut BTreeSet<_>| {
-        std::iter::from_fn(|| ids.pop_first()).take(Erasure::IDS_MAX).collect()
+    let take = |ids: &mut BTreeMap<_, _>| {
+        std::iter::from_fn(|| ids.pop_first()).map(|(id, _)| id).take(Erasure::IDS_MAX).collect()
     };
     let mut records = Vec::new();
     while unlisted.first().is_some() {

@@ -100,6 +100,7 @@ export function recordDetails(record) {
     ["Created", new Date(record.time_ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" })],
     ["For", recipient(record)],
     ["Title", record.mark?.title],
+    ["Watermark", record.mark && code(record.mark.id)],
     ["Recipient erased in", record.erasure?.recipients.join(", ") || null],
     ["Title erased in", record.erasure?.titles.join(", ") || null],
     ["By", record.node],

@@ -46,7 +46,7 @@ async function trace() {
   }
 }
 
-const ERASED = "a recipient whose name was erased";
+const ERASED = "an erased recipient";
 const ADVICE = "Try the largest and least changed version that you can get: a watermark needs about a quarter of the image, not too small and not redrawn.";
 
 /** Returns the result as a heading and an explanation. */

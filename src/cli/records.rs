@@ -242,7 +242,7 @@ fn table(records: &[RecordView]) -> String {
 }
 
 fn recipient(mark: &Watermark) -> &str {
-    mark.recipient.as_ref().map_or("(erased)", Recipient::as_str)
+    mark.recipient.as_ref().map_or(Recipient::ERASED, Recipient::as_str)
 }
 
 fn title(mark: &Watermark) -> &str {

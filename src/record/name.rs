@@ -20,6 +20,8 @@ const NAME_BYTES_MAX: usize = 200;
 pub enum NameError {
     #[error("a name needs 1 to {NAME_BYTES_MAX} bytes")]
     Length,
+    #[error("listings show this text for an erased recipient; choose another name")]
+    Reserved,
     #[error("the name has the invisible or control character U+{:04X}; remove it", u32::from(*.0))]
     Invisible(char),
 }
@@ -43,7 +45,7 @@ impl FromStr for Recipient {
     type Err = NameError;
 
     fn from_str(text: &str) -> Result<Self, NameError> {
-        parse(text).map(Self)
+        if text.trim() == Self::ERASED { Err(NameError::Reserved) } else { parse(text).map(Self) }
     }
 }
 
@@ -65,6 +67,9 @@ fn parse(text: &str) -> Result<String, NameError> {
 }
 
 impl Recipient {
+    /// What listings show for an erased recipient.
+    pub const ERASED: &str = "(erased)";
+
     /// Returns the form in which names are compared: lower case, NFKC (Unicode Standard Annex 15),
     /// and one space between words.
     pub fn folded(&self) -> String {
@@ -74,17 +79,26 @@ impl Recipient {
     /// Returns true if `text` has this name as whole words, ignoring case and punctuation. For
     /// example, `photo.anna_b.jpg` has `Anna B.`, and `savanna.jpg` does not have `anna`.
     pub fn occurs_in(&self, text: &str) -> bool {
-        fn words(text: &str) -> Vec<&str> {
-            text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()).collect()
-        }
         let (name, text) = (fold(&self.0), fold(text));
         let name = words(&name);
         !name.is_empty() && words(&text).windows(name.len()).any(|window| window == name)
     }
+
+    /// Returns true if `text` contains any word of this name, even within another word. Ignores
+    /// initials and other words of one or two bytes.
+    pub fn partly_occurs_in(&self, text: &str) -> bool {
+        let text = fold(text);
+        words(&fold(&self.0)).iter().any(|word| word.len() > 2 && text.contains(word))
+    }
+}
+
+fn words(text: &str) -> Vec<&str> {
+    text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()).collect()
 }
 
 fn fold(text: &str) -> String {
-    text.nfkc().collect::<String>().to_lowercase()
+    // The detour through upper case also equates ß with ss, and final with medial sigma.
+    text.nfkc().flat_map(char::to_uppercase).flat_map(char::to_lowercase).collect()
 }
 
 impl Title {
@@ -150,13 +164,16 @@ mod tests {
     #[test]
     fn spellings_of_one_name_compare_equal() {
         assert_eq!(recipient("ZOE\u{308}\u{a0} B").folded(), recipient("zoë b").folded());
+        assert_eq!(recipient("STRAUSS IŞIK").folded(), recipient("Strauß Işık").folded());
         assert_ne!(recipient("zoe b").folded(), recipient("zoë b").folded());
     }
 
     #[test]
-    fn a_name_occurs_only_as_whole_words() {
+    fn names_are_found_in_titles() {
         assert!(recipient("Anna B.").occurs_in("photo.anna_b.jpg"));
         assert!(!recipient("anna").occurs_in("savanna.jpg"));
+        assert!(recipient("Mary J. Major").partly_occurs_in("DrMajor.jpg"));
+        assert!(!recipient("Mary J. Major").partly_occurs_in("photo.jpg"));
         assert!(!recipient("?").occurs_in("what?.jpg"));
     }
 }

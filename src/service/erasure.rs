@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use percent_encoding::percent_decode_str;
+
 use super::admin::{AdminError, AdminOp, ErasureStep};
 use super::{Result, Service, ServiceError};
 use crate::api::erasure::ForgetResponse;
@@ -103,10 +105,11 @@ impl NameScan {
                 if is_recipient == Some(true) {
                     erasure.recipients.push(mark.id);
                 }
-                // In this recipient's own records, the name also counts within a word.
+                // In this recipient's own records, a part of the name is enough.
                 let has_name = |title: &str| {
+                    let title = &percent_decode_str(title).decode_utf8_lossy();
                     self.name.occurs_in(title)
-                        || is_recipient == Some(true) && title.to_lowercase().contains(&folded)
+                        || is_recipient == Some(true) && self.name.partly_occurs_in(title)
                 };
                 if mark.title.is_some_and(|title| has_name(title.as_str())) {
                     erasure.titles.push(mark.id);

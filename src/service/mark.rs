@@ -150,6 +150,7 @@ impl Service {
             mark: Some(output.mark),
             ..Record::blank(id, self.deps().node.clone())
         };
+        self.reject_erased(&record).await?;
         let receipt = self.put(record, min_durability).await?;
         if receipt.record.mark.as_ref().is_some_and(|mark| mark.id == mark_id) {
             return Ok(MarkResult { receipt, file: output.file, warnings, memory: output.memory });
@@ -159,6 +160,21 @@ impl Service {
         let WatermarkOutput { file, memory, .. } =
             self.repeat_copy(&receipt.record, input, &permit).await?;
         Ok(MarkResult { receipt, file, warnings, memory })
+    }
+
+    /// Rejects a retry of an erased record before it writes the name to the Raft log again.
+    async fn reject_erased(&self, record: &Record) -> Result<()> {
+        let retry = record.clone();
+        let earlier = self.read(Consistency::Stale, move |ledger| match ledger.get(&retry.id)? {
+            Some(other) if other.by != retry.by => ledger.get(&retry.scoped_to_token().id),
+            own => Ok(own),
+        });
+        match earlier.await? {
+            Some(Record { id, mark: Some(mark), .. }) if mark.has_erased_field() => {
+                Err(ServiceError::IdempotencyConflict { id })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Reproduces the file of `record`, with its watermark id and key, if `input` is a retry of the

@@ -59,6 +59,18 @@ fn name_leaves_every_disk_even_of_a_node_that_was_down() {
 }
 
 #[test]
+fn retry_does_not_bring_the_name_back() {
+    let cluster = Cluster::formed(1, &[]);
+    let image = stegcluster::stego::default_cover();
+    let fields = [("file", image), ("for", NAME.as_bytes()), ("title", b"ForQuillfeather2.jpg")];
+    let client = &cluster.nodes[0].client;
+    let mark = || client.form("/api/mark", &[("idempotency-key", "k")], &fields).unwrap().status;
+    assert_eq!(mark(), 200);
+    expect(&cluster, 0, FORGET);
+    assert_eq!((mark(), files_with(cluster.dir(), NAME)), (409, Vec::new()));
+}
+
+#[test]
 fn old_copy_of_the_data_is_reported() {
     let cluster = Cluster::formed(1, &[]);
     let copy = cluster.nodes[0].data_dir.with_extension("before-recover-1");

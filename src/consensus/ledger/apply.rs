@@ -23,7 +23,7 @@ pub struct LedgerState {
     pub generation: u32,
     /// The head of the hash chain.
     pub head: ChainHead,
-    /// The number of erasure records. A node scrubs its files whenever this changes.
+    /// Counts erasures, and retries of erased records. A node scrubs its files whenever this changes.
     #[serde(default)]
     pub erasures: u64,
     /// The latest `time_ms` of a restored record with an image. Later records were made here.
@@ -164,8 +164,12 @@ impl<'a> Applier<'a> {
         if let Some(run) = record.test_run.clone() {
             return self.test_runs.put(self.reader, generation, run, record);
         }
-        if let Some(record) = self.get(&record.id)? {
-            return Ok(Outcome::Put { record, replayed: true });
+        if let Some(stored) = self.get(&record.id)? {
+            // A retry that raced with the erasure has put the name back into the log.
+            let is_erased = stored.mark.as_ref().is_some_and(Watermark::has_erased_field);
+            self.state.erasures +=
+                u64::from(is_erased && record.mark.is_some() && record.by == stored.by);
+            return Ok(Outcome::Put { record: stored, replayed: true });
         }
         if let Some(erasure) = &record.erasure {
             self.erase(&erasure.recipients, Watermark::erase_recipient)?;

@@ -5,7 +5,7 @@ use std::io::{BufReader, Seek as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 
 use super::discovery::{Cluster, STATUS_TIMEOUT};
 use super::files::EscapedPath as _;
@@ -66,6 +66,13 @@ pub fn run(args: &BackupArgs) -> Result<exit::Code> {
     let (client, stop) = connect(cluster.servers().with_relays(cluster.relays()), ATTEMPT_TIMEOUT)?;
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     let mut members = survey(&cluster, &client);
+    let is_out = |secret: &String| {
+        let [secret, out] = [Path::new(secret), &args.out].map(|path| path.canonicalize().ok());
+        out.is_some() && out == secret
+    };
+    if members.iter().flat_map(|member| &member.secret_file).any(is_out) {
+        bail!("{} is the cluster's secret; choose another --out", args.out.escaped());
+    }
     if !args.stale {
         require_quorum(client.servers(), &stop)?;
         let deadline = clock::now() + DRAIN_TIMEOUT;

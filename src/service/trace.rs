@@ -54,6 +54,14 @@ impl Service {
                     traced.records.push(record.into());
                     return Ok(traced);
                 }
+                // It can also claim an original, which has no watermark.
+                Ok(traced)
+                    if key.is_some()
+                        && traced.matched == MatchKind::Similar
+                        && traced.records.iter().any(|it| it.record.cover_sha256 == sha256) =>
+                {
+                    return Ok(traced);
+                }
                 // A file that cannot be decoded has no readable watermark.
                 Ok(_) | Err(ServiceError::Image(_) | ServiceError::Watermark(_)) => {}
                 Err(error) => return Err(error),

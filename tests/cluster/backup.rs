@@ -155,6 +155,27 @@ fn restored_erasure_spares_another_record_with_the_same_id() {
 }
 
 #[test]
+fn forged_record_does_not_turn_the_original_into_a_copy() {
+    let cluster = Cluster::formed(1, &[]);
+    let client = &cluster.nodes[0].client;
+    crate::watermarks::mark(client, "anna");
+    let backup = String::from_utf8(client.get("/api/ledger").unwrap().body).unwrap();
+    let mut forged: Record = serde_json::from_str(backup.lines().nth(1).unwrap()).unwrap();
+    (forged.id, forged.stego_sha256) = (blank("forged").id, forged.cover_sha256);
+    forged.mark.as_mut().unwrap().id.0 ^= 1;
+    assert_eq!(import(client, [forged]).added, 1);
+    let traced = crate::watermarks::trace(client, stegcluster::stego::default_cover(), "");
+    assert_eq!(traced.matched, stegcluster::api::codec::MatchKind::Similar);
+}
+
+#[test]
+fn backup_does_not_overwrite_the_secret() {
+    let cluster = Cluster::formed(1, &[]);
+    let secret = cluster.nodes[0].data_dir.join("cluster.secret").display().to_string();
+    check(&cluster, &["backup", "--force", "--out", &secret], 1, "is the cluster's secret");
+}
+
+#[test]
 fn missing_or_different_secrets_are_reported_with_certificates() {
     let (dir, [file, secret]) = paths();
     let mut cluster = Cluster::configured(3, &[]);

@@ -15,7 +15,7 @@ use crate::consensus::view::Member;
 use crate::host::datadir::default_copy_path;
 use crate::ident::{NodeName, counted};
 use crate::node::recover::SurvivingNode;
-use crate::node::salvage::{SalvageReport, salvage};
+use crate::node::salvage::{SalvageOutcome, SalvageReport, salvage};
 use crate::tools::client::{Client, RetryPolicy, Server, StopSignal};
 
 /// Create a new cluster from one surviving node after permanent quorum loss
@@ -68,8 +68,16 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
     let dir = &args.data_dir;
     let backup = args.backup.clone().unwrap_or_else(|| default_copy_path(dir));
     if args.accept_corruption {
-        let report = salvage(dir, &backup, args.id.as_ref())?;
-        output::print(&format!("{}{}", describe_copy(&backup), describe_salvage(&report)));
+        let report = match salvage(dir, &backup, args.id.as_ref())? {
+            SalvageOutcome::Ledger(report) => describe_salvage(&report),
+            SalvageOutcome::Journal { records, has_key } => format!(
+                "solo-mode records: {records} kept; lost ones cannot be counted\n\
+                 watermark keys: {} kept\n\
+                 this node belongs to no cluster yet; start it as before\n",
+                u8::from(has_key)
+            ),
+        };
+        output::print(&format!("{}{report}", describe_copy(&backup)));
         return Ok(exit::OK);
     }
     let survivor = SurvivingNode::open(dir)?;

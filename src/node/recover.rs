@@ -41,7 +41,7 @@ pub struct RecoveryReport {
 pub enum RecoverError {
     #[error("{} is not a data directory: it has no {}", .0.display(), datadir::IDENTITY_FILE)]
     NotDataDir(PathBuf),
-    #[error("{node} belongs to no cluster yet: there is nothing to recover")]
+    #[error("{node} belongs to no cluster yet; if its data is corrupt, use --accept-corruption")]
     NoCluster { node: String },
     #[error("the log of {node} does not list it as a member: it was removed, or never joined")]
     NotMember { node: String },

@@ -249,13 +249,12 @@ impl Replica {
     /// See [`NodeError`].
     pub async fn run(&self, stop: &CancellationToken) -> Result<(), NodeError> {
         let bootstrap = self.bootstrap();
-        let membership = self.rt.spawn("bootstrap", async move { bootstrap.run().await });
-        let membership = tokio::select! {
-            () = stop.cancelled() => return Ok(()),
-            formed = membership => {
-                formed.map_err(|error| NodeError::Failed(error.to_string()))??
-            }
-        };
+        // Cancelling is as safe as a crash: each step is stored atomically.
+        let bootstrap =
+            stop.clone().run_until_cancelled_owned(async move { bootstrap.run().await });
+        let formed = self.rt.spawn("bootstrap", bootstrap).await;
+        let formed = formed.map_err(|error| NodeError::Failed(error.to_string()))?;
+        let Some(membership) = formed.transpose()? else { return Ok(()) };
         let started = self.start_consensus(membership).await;
         let (consensus, stuck, removed) = started.map_err(|error| match error {
             // Treat a disk error at startup like one at run time.

@@ -26,6 +26,15 @@ use crate::record::Record;
 
 /// The result of [`salvage`].
 #[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SalvageOutcome {
+    /// The node is the only member of a new cluster.
+    Ledger(SalvageReport),
+    /// The node was never a member, so it had only a solo journal.
+    Journal { records: u64, has_key: bool },
+}
+
+/// What was salvaged from a member.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SalvageReport {
     pub node: NodeName,
     pub cluster: ClusterUuid,
@@ -47,15 +56,12 @@ pub fn salvage(
     path: &Path,
     backup: &Path,
     name: Option<&NodeName>,
-) -> Result<SalvageReport, RecoverError> {
+) -> Result<SalvageOutcome, RecoverError> {
     if ![IDENTITY_FILE, DURABLE_SEQ_FILE].iter().any(|file| path.join(file).exists()) {
         return Err(RecoverError::NotDataDir(path.to_owned()));
     }
     check_owner(path)?;
     let dir = CorruptDir::open(path)?;
-    if let Some(Identity { node, cluster_uuid: None, .. }) = &dir.identity {
-        return Err(RecoverError::NoCluster { node: node.to_string() });
-    }
     let failed = |cause: StoreError| match cause.is_corruption() {
         true => RecoverError::Unrecoverable { dir: path.to_owned(), cause },
         false => NodeError::Store { dir: path.to_owned(), cause }.into(),
@@ -65,6 +71,13 @@ pub fn salvage(
 
     // Read the copy, in which unreadable sectors are zeros.
     let old_store = backup.join(STORE_DIR);
+    if let Some(identity @ Identity { cluster_uuid: None, .. }) = dir.identity.clone() {
+        let outcome = rebuild_journal(&old_store, &dir.create_new_store()?).map_err(failed)?;
+        let datadir = dir.into_data_dir(identity);
+        datadir.install_new_store()?;
+        super::open_store(&datadir, Disk::default())?;
+        return Ok(outcome);
+    }
     let spool = tempfile::tempfile_in(path).map_err(|error| StoreError::Io(error.to_string()));
     let mut ledger = LedgerSalvage::new(spool.map_err(failed)?);
     let mut raft = RaftSalvage::default();
@@ -105,7 +118,17 @@ pub fn salvage(
     inspect(&*store).and_then(|_| export(&*store, &mut |_| true)).map_err(failed)?;
     let journal_records = Some(journal_records).filter(|it| *it > 0 || raft.members().len() > 1);
     let node = me.name;
-    Ok(SalvageReport { node, cluster, ledger, has_last_write, journal_records, lost_secret })
+    let report =
+        SalvageReport { node, cluster, ledger, has_last_write, journal_records, lost_secret };
+    Ok(SalvageOutcome::Ledger(report))
+}
+
+/// Creates a store in `new` with only the intact journal entries of `old`.
+fn rebuild_journal(old: &Path, new: &Path) -> Result<SalvageOutcome, StoreError> {
+    let store = open(new, OpenMode::Create)?;
+    let (records, _) = solo::salvage(&carve_journal(old)?, &*store)?;
+    let has_key = store.get(Column::Journal, solo::WATERMARK_KEY)?.is_some();
+    Ok(SalvageOutcome::Journal { records, has_key })
 }
 
 /// Returns this node as a voter. Each of the sources may be lost.

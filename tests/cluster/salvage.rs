@@ -254,3 +254,26 @@ fn empty_nodes_join_a_salvaged_member() {
     cluster.wait_healthy();
     cluster.assert_replicated(&acknowledged);
 }
+
+#[test]
+fn journal_from_before_the_bootstrap_is_salvaged() {
+    use crate::watermarks::{crop, mark, trace};
+    let mut cluster = Cluster::configured(3, &["solo_after=2100ms"]);
+    let client = cluster.nodes[0].client.clone();
+    cluster.start(0);
+    cluster.wait("solo mode", |_| client.commit("victim").ok().filter(|it| it.status == 200));
+    let copy = mark(&client, "anna");
+    assert_eq!(cluster.terminate(0), Some(0));
+    assert!(!cluster.nodes[0].log().contains("did not finish in time"));
+    let wal = crate::disks::newest_wal(&cluster.nodes[0].data_dir);
+    let mut bytes = fs::read(&wal).unwrap();
+    let at = bytes.windows(6).position(|it| it == b"victim").unwrap();
+    bytes[at] ^= 1;
+    fs::write(wal, bytes).unwrap();
+
+    let report = recover(&cluster, &[]);
+    assert!(report.contains("records: 1 kept") && report.contains("keys: 1 kept"), "{report}");
+    (0..3).for_each(|index| cluster.start(index));
+    cluster.wait("the journal is drained", |it| (it.caught_up(1).len() == 1).then_some(()));
+    assert!(trace(&cluster.nodes[1].client, &crop(&copy), "").mark.is_some());
+}

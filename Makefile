@@ -103,6 +103,7 @@ overload: $(STEGCLUSTER) ## Send 3 nodes 10 times the load they can handle, for 
 
 sim: setup ## Test simulated clusters only; STEGCLUSTER_SIM_SEED=7 replays run 7
 	$(SIM)
+	@$(RESTORE_BINARY)
 
 sim-soak: setup ## Simulate clusters with new seeds until stopped, or for SOAK_MINUTES
 	STEGCLUSTER_SIM_MINUTES=$(or $(SOAK_MINUTES),5000000) \

@@ -35,6 +35,13 @@ def free_ports(count):
     raise SystemExit("no free ports")
 
 
+def cpu_s(pid):
+    """Returns the user and system time of a process."""
+    with open(f"/proc/{pid}/stat") as file:
+        fields = file.read().rsplit(")", 1)[1].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
 def fetch(url, data=None, headers=None, timeout=REQUEST_TIMEOUT_S):
     """Returns the status and the body. Raises OSError if there is no response."""
     request = urllib.request.Request(url, data=data, headers=headers or {})

@@ -2,7 +2,8 @@
 """Compares two builds. They take turns, each run on a new cluster of three nodes.
 
 Prints the medians of requests per second, of the nodes' CPU time per request, and of the failover
-time. Each build runs its own `bench` and `failover-drill`. Needs Linux.
+time. Each build runs its own `bench` and `failover-drill`. Those write test records, which skip the
+hash chain and the indexes, so the workload `ledger` commits real records with wrk. Needs Linux.
 
     benches/system/paired.py old/stegcluster new/stegcluster
     benches/system/paired.py old/stegcluster new/stegcluster --only commit,guide --rounds 5
@@ -16,7 +17,8 @@ import statistics
 import subprocess
 import tempfile
 
-from nodes import Cluster, fetch
+from nodes import Cluster, cpu_s, fetch
+from throughput import COMMIT, wrk
 
 ASSETS = pathlib.Path(__file__).resolve().parents[2] / "assets"
 DATASET_IMAGES = 20
@@ -41,11 +43,7 @@ def report(binary, arguments, directory):
 
 def cpu_ms(cluster):
     """Returns the user and system time of all nodes."""
-    ticks = 0
-    for node in cluster.nodes:
-        fields = pathlib.Path(f"/proc/{node.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-        ticks += int(fields[11]) + int(fields[12])
-    return 1000 * ticks / os.sysconf("SC_CLK_TCK")
+    return 1000 * sum(cpu_s(node.process.pid) for node in cluster.nodes)
 
 
 def download_dataset(node, directory):
@@ -71,6 +69,11 @@ def measure(binary, workload, directory):
         if workload == "guide":
             download_dataset(leader, directory / "dataset")
         before_ms = cpu_ms(cluster)
+        if workload == "ledger":
+            load = wrk(directory, [node.http_port for node in cluster.nodes], 20, 5, COMMIT)
+            if load["failed"]:
+                raise SystemExit(f"{binary}: {load['failed']} commits failed")
+            return {"requests/s": load["rate"], "CPU ms/request": (cpu_ms(cluster) - before_ms) / load["requests"]}
         bench = report(binary, ["bench", "--servers", cluster.servers(), *WORKLOADS[workload]], directory)
         return {"requests/s": bench["throughput_rps"], "CPU ms/request": (cpu_ms(cluster) - before_ms) / bench["ok"]}
     finally:
@@ -80,7 +83,7 @@ def measure(binary, workload, directory):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("binaries", nargs=2, type=os.path.abspath, metavar="BINARY")
-    parser.add_argument("--only", default=",".join(["failover", *WORKLOADS]), help="default: %(default)s")
+    parser.add_argument("--only", default=",".join(["failover", "ledger", *WORKLOADS]), help="default: %(default)s")
     parser.add_argument("--rounds", type=int, default=3)
     args = parser.parse_args()
     print("| workload | unit | old | new | ratio |\n|---|---|---|---|---|")

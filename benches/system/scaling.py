@@ -18,7 +18,7 @@ import subprocess
 import tempfile
 import time
 
-from nodes import Cluster
+from nodes import Cluster, cpu_s
 
 # With this short period, a node that has used its share pauses for at most ten milliseconds.
 PERIOD_US = 10_000
@@ -49,12 +49,6 @@ class Group:
                 return os.rmdir(self.path)
             except OSError:
                 time.sleep(0.02)
-
-
-def cpu_s(pid):
-    with open(f"/proc/{pid}/stat") as file:
-        fields = file.read().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def measure(args, size):

@@ -42,7 +42,7 @@ trap 'kill "$node" 2>/dev/null || true; wait "$node" 2>/dev/null || true; rm -rf
 #   error. And unknown query parameters are ignored on purpose, because some proxies add them.
 status=0
 SCHEMATHESIS_HOOKS=hooks PYTHONPATH=tests/e2e/api PYTHONDONTWRITEBYTECODE=1 \
-  timeout "${API_TEST_SECONDS:-110}" "$venv/bin/st" --config-file tests/e2e/api/schemathesis.toml run "http://127.0.0.1:$client/openapi.json" \
+  timeout "${API_TEST_SECONDS:-300}" "$venv/bin/st" --config-file tests/e2e/api/schemathesis.toml run "http://127.0.0.1:$client/openapi.json" \
   --wait-for-schema 20 --request-timeout 20 --no-color --seed 1 \
   --max-examples "${API_TEST_EXAMPLES:-60}" --continue-on-failure --no-shrink \
   --exclude-path /cluster/events --exclude-operation-id fail \

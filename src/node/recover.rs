@@ -9,15 +9,17 @@
 //! harm. Running the recovery again completes it.
 
 use std::io;
+use std::ops::ControlFlow;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::NodeError;
 use crate::consensus::bootstrap;
+use crate::consensus::ledger::export::export;
 use crate::consensus::raft::recover::{RaftSummary, inspect, rewrite};
 use crate::consensus::view::Member;
 use crate::host::datadir::{self, DataDir, Identity, copy};
-use crate::host::store::{Durability, Store, StoreError};
+use crate::host::store::{Column, Durability, Store, StoreError};
 use crate::ident::ClusterUuid;
 
 /// The locked data directory of a stopped node, and its contents.
@@ -72,10 +74,10 @@ impl<E: Into<NodeError>> From<E> for RecoverError {
 }
 
 impl SurvivingNode {
-    /// Locks the directory and reads its state. Changes nothing.
+    /// Locks the directory and verifies its store. Changes nothing.
     ///
     /// # Errors
-    /// A node is using the directory, or there is nothing to recover in it.
+    /// A node is using the directory, it is corrupt, or there is nothing to recover in it.
     pub fn open(path: &Path) -> Result<Self, RecoverError> {
         check_owner(path)?;
         let identity = DataDir::peek(path)?;
@@ -84,7 +86,7 @@ impl SurvivingNode {
         if identity.cluster_uuid.is_none() {
             return Err(RecoverError::NoCluster { node: identity.node.to_string() });
         }
-        let summary = open(&datadir.store(), OpenMode::Read).and_then(|store| inspect(&*store));
+        let summary = open(&datadir.store(), OpenMode::Read).and_then(|store| verify(&*store));
         let summary = summary.map_err(|cause| store_error(&datadir, cause))?;
         let survivor = Self { datadir, identity, summary };
         survivor.me()?;
@@ -121,6 +123,16 @@ impl SurvivingNode {
         let summary = inspect(&*opened).map_err(failed)?;
         Ok(RecoveryReport { cluster, backup: backup.to_owned(), summary })
     }
+}
+
+/// Checks every entry and the hash chain, and returns Raft's state. RocksDB finds a corrupt block
+/// only when it is read.
+pub(super) fn verify(store: &dyn Store) -> Result<RaftSummary, StoreError> {
+    for column in Column::ALL {
+        store.scan(column, &[], &[u8::MAX], &mut |_, _| ControlFlow::Continue(()))?;
+    }
+    export(store, &mut |_| true)?;
+    inspect(store)
 }
 
 /// Fails if `path` belongs to another user, whose node could not read the files that we write.

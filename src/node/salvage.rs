@@ -7,14 +7,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::NodeError;
-use super::recover::{OpenMode, RecoverError, check_owner, open};
+use super::recover::{OpenMode, RecoverError, check_owner, open, verify};
 use crate::auth::SecretText;
 use crate::clock;
 use crate::consensus::bootstrap::{self, Founder};
-use crate::consensus::ledger::export::export;
 use crate::consensus::ledger::query::Ledger;
 use crate::consensus::ledger::salvage::{LedgerReport, LedgerSalvage, ledger_record};
-use crate::consensus::raft::recover::{RaftSalvage, inspect};
+use crate::consensus::raft::recover::RaftSalvage;
 use crate::consensus::solo;
 use crate::consensus::view::Member;
 use crate::host::datadir::{
@@ -115,7 +114,7 @@ pub fn salvage(
     // Open the directory as a starting node does, and verify every record.
     let datadir = DataDir::open(path, &me.name)?;
     let store = super::open_store(&datadir, Disk::default())?;
-    inspect(&*store).and_then(|_| export(&*store, &mut |_| true)).map_err(failed)?;
+    verify(&*store).map_err(failed)?;
     let journal_records = Some(journal_records).filter(|it| *it > 0 || raft.members().len() > 1);
     let node = me.name;
     let report =

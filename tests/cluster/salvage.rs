@@ -277,3 +277,32 @@ fn journal_from_before_the_bootstrap_is_salvaged() {
     cluster.wait("the journal is drained", |it| (it.caught_up(1).len() == 1).then_some(()));
     assert!(trace(&cluster.nodes[1].client, &crop(&copy), "").mark.is_some());
 }
+
+#[test]
+fn recovery_from_a_lost_majority_rejects_any_corrupt_table() {
+    let mut cluster = Cluster::formed(3, &["solo_after=2100ms"]);
+    let (client, dir) = (cluster.nodes[0].client.clone(), cluster.nodes[0].data_dir.clone());
+    commit_all(&[&client], "victim", 1);
+    cluster.caught_up(0);
+    (1..3).for_each(|index| cluster.kill(index));
+    cluster.wait("solo mode", |_| client.commit("victim").ok().filter(|it| it.status == 200));
+    // A restart moves the entries into tables.
+    cluster.kill(0);
+    cluster.start(0);
+    cluster.wait("the node runs", |it| it.own_status(0));
+    cluster.kill(0);
+    let tables = crate::erasure::files_with(&dir, r#""id":"victim"#);
+    assert!(tables.len() >= 3, "the log, the ledger and the journal: {tables:?}");
+    for table in tables {
+        let intact = fs::read(&table).unwrap();
+        let mut bytes = intact.clone();
+        bytes[intact.windows(6).position(|it| it == b"victim").unwrap()] ^= 1;
+        fs::write(&table, bytes).unwrap();
+        let mut command = command(&[]);
+        command.args(["recover", "--majority-is-lost", "--data-dir"]).arg(&dir);
+        let output = command.output().unwrap();
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && text.contains("--accept-corruption"), "{text}");
+        fs::write(table, intact).unwrap();
+    }
+}

@@ -90,8 +90,8 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
     bar.finish_and_clear();
     output::emit(args.json, &upload.total, |total| summary(&header, total))?;
     if upload.erased_names > 0 {
-        let records = counted(upload.erased_names, "record");
-        output::eprint(&format!("the backup erases the recipient of {records}"));
+        let names = counted(upload.erased_names, "name");
+        output::eprint(&format!("the backup records the erasure of {names}"));
     }
     for (id, new) in &upload.total.renamed {
         output::eprint(&format!("record {id} has the id {new} in this ledger"));

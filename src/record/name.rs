@@ -98,7 +98,9 @@ fn words(text: &str) -> Vec<&str> {
 
 fn fold(text: &str) -> String {
     // The detour through upper case also equates ß with ss, and final with medial sigma.
-    text.nfkc().flat_map(char::to_uppercase).flat_map(char::to_lowercase).collect()
+    // As in Unicode's case folding, the dotless ı stays a letter of its own.
+    let fold_case = |part: &str| part.to_uppercase().chars().flat_map(char::to_lowercase).collect();
+    text.nfkc().collect::<String>().split('ı').map(fold_case).collect::<Vec<String>>().join("ı")
 }
 
 impl Title {
@@ -164,7 +166,8 @@ mod tests {
     #[test]
     fn spellings_of_one_name_compare_equal() {
         assert_eq!(recipient("ZOE\u{308}\u{a0} B").folded(), recipient("zoë b").folded());
-        assert_eq!(recipient("STRAUSS IŞIK").folded(), recipient("Strauß Işık").folded());
+        assert_eq!(recipient("STRAUSS").folded(), recipient("Strauß").folded());
+        assert_ne!(recipient("Sila").folded(), recipient("Sıla").folded());
         assert_ne!(recipient("zoe b").folded(), recipient("zoë b").folded());
     }
 

@@ -64,5 +64,9 @@ pub fn member(id: u64, name: &str) -> Member {
 /// Starts `n1` as the only member of a cluster, and returns it once it leads.
 #[cfg(not(sim))]
 pub async fn single_node() -> Consensus {
-    start_leader(Arc::new(crate::host::store::MemoryStore::default()), &[member(1, "n1")]).await
+    let store = Arc::new(crate::host::store::MemoryStore::default());
+    let consensus = start_leader(store, &[member(1, "n1")]).await;
+    // Raft rejects membership changes until the leader's first entry is committed.
+    consensus.wait_applied(1).await.unwrap();
+    consensus
 }

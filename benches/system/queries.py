@@ -4,7 +4,8 @@
 Two single nodes get mark records through POST /admin/records. The records are variants of a real
 one, without its thumbnail and perceptual hash. Each query alternates between the nodes, and must
 return the same number of records on both. The script prints the median times, and fails if the large
-ledger takes more than three times as long.
+ledger takes more than three times as long while its files are in the page cache. It also prints the
+times after those files are evicted, which depend on the disk.
 
     benches/system/queries.py --stegcluster target/release/stegcluster
 """
@@ -15,6 +16,7 @@ import datetime
 import hashlib
 import http.client
 import json
+import os
 import pathlib
 import random
 import statistics
@@ -115,6 +117,17 @@ def query_ms(connection, query, count):
     return elapsed * 1000
 
 
+def set_page_cache(node, is_cached):
+    """Loads the node's tables into the kernel's page cache, or evicts them."""
+    for path in pathlib.Path(node.data_dir).glob("store/*.sst"):
+        # A compaction may delete the file meanwhile.
+        with contextlib.suppress(FileNotFoundError), path.open("rb", buffering=0) as file:
+            while is_cached and file.read(1 << 20):
+                pass
+            if not is_cached:
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--stegcluster", default="target/release/stegcluster")
@@ -131,16 +144,21 @@ def main():
             node = cluster.wait_healthy()
             seed(node, template(node, args.stegcluster, directory), size)
             connections.append(http.client.HTTPConnection("127.0.0.1", node.http_port, timeout=60))
+        set_page_cache(node, True)
         for _ in range(args.rounds):
             for pair in zip(*map(queries, sizes)):
                 for side, (name, query, count) in enumerate(pair):
-                    times.setdefault((name, count), ([], []))[side].append(query_ms(connections[side], query, count))
-    print(f"| query | results | {SMALL:,} records | {args.records:,} records | ratio |\n|---|---|---|---|---|")
+                    times.setdefault((name, count), ([], [], []))[side].append(query_ms(connections[side], query, count))
+        for _ in range(args.rounds):
+            set_page_cache(node, False)
+            for name, query, count in queries(args.records):
+                times[name, count][2].append(query_ms(connections[1], query, count))
+    print(f"| query | results | {SMALL:,} records | {args.records:,} records | ratio | evicted |\n|---|---|---|---|---|---|")
     worst = 0
     for (name, count), samples in times.items():
-        small, large = map(statistics.median, samples)
+        small, large, evicted = map(statistics.median, samples)
         worst = max(worst, large / small)
-        print(f"| {name} | {count} | {small:.2f} ms | {large:.2f} ms | {large / small:.1f} |")
+        print(f"| {name} | {count} | {small:.2f} ms | {large:.2f} ms | {large / small:.1f} | {evicted:.2f} ms |")
     print(f"worst ratio {worst:.1f}, target {RATIO_MAX}")
     sys.exit(0 if worst <= RATIO_MAX else 1)
 

@@ -9,14 +9,7 @@ use stegcluster::api::keys::KeysResponse;
 use stegcluster::record::{Digest, Method, Record};
 
 use crate::support::{Client, Cluster, TIMEOUT};
-use crate::watermarks::run;
-
-/// Runs a command against the first node, and checks its exit code and a part of its output.
-#[track_caller]
-fn check(cluster: &Cluster, args: &[&str], code: i32, expected: &str) {
-    let (actual, text) = run(cluster, args);
-    assert!(actual == Some(code) && text.contains(expected), "exit code {actual:?}: {text}");
-}
+use crate::watermarks::{expect_output, run};
 
 /// Returns a copy with a changed digest, so that only its watermark identifies it.
 fn mark(client: &Client, id: &str, recipient: &str) -> Vec<u8> {
@@ -65,7 +58,7 @@ fn rotation_reaches_every_node_and_old_copies_keep_their_recipient() {
         let record: Value = client.get(&format!("/api/records/{}", node.name)).unwrap().ok();
         assert_eq!(record["mark"]["key"], json!(keys[0].id));
     }
-    check(&cluster, &["keys", "list"], 0, "retired");
+    expect_output(&cluster, &["keys", "list"], 0, "retired");
     // A forged record claims the leaked file itself.
     let forged = Record { method: Method::Lsb, stego_sha256: Digest::sha256(&old), ..blank("x") };
     assert_eq!(import(client, [forged]).added, 1);
@@ -80,21 +73,21 @@ fn backup_saves_the_own_journal_and_fails_for_another() {
     cluster.nodes[0].client.fail(r#"{"action":"isolate"}"#);
     cluster.wait("solo mode", |it| it.own_status(0).filter(|own| own.mode == NodeMode::Solo));
     let copy = mark(&cluster.nodes[0].client, "solo", "anna");
-    check(&cluster, &["backup", "--out", &file], 1, "1 record from the journal of n1");
+    expect_output(&cluster, &["backup", "--out", &file], 1, "1 record from the journal of n1");
     assert!(!fs::exists(&file).unwrap() && fs::exists(format!("{file}.incomplete")).unwrap());
     cluster.kill(2);
-    check(&cluster, &["backup", "--stale", "--out", &file], 0, "n3 does not respond");
+    expect_output(&cluster, &["backup", "--stale", "--out", &file], 0, "n3 does not respond");
     drop(cluster);
 
     let cluster = Cluster::formed(1, &[]);
-    check(&cluster, &["restore", &file], 1, "--secret-file");
+    expect_output(&cluster, &["restore", &file], 1, "--secret-file");
     assert!(cluster.caught_up(0).is_empty());
-    check(&cluster, &["restore", &file, "--partial"], 1, "1 added");
-    check(&cluster, &["restore", &file, "--secret-file", &secret], 0, "as in the backup");
+    expect_output(&cluster, &["restore", &file, "--partial"], 1, "1 added");
+    expect_output(&cluster, &["restore", &file, "--secret-file", &secret], 0, "as in the backup");
     assert_eq!(recipient(&cluster.nodes[0].client, &copy).unwrap(), "anna");
     // The file that an operator would keep is no longer the node's secret.
     fs::copy(&secret, cluster.nodes[0].data_dir.join("cluster.secret")).unwrap();
-    check(&cluster, &["backup", "--force", "--out", &file], 1, "put the file back");
+    expect_output(&cluster, &["backup", "--force", "--out", &file], 1, "put the file back");
 }
 
 #[test]
@@ -103,7 +96,7 @@ fn resumed_restore_through_a_follower_keeps_the_head_across_a_failover() {
     let records: Vec<_> = (0..4000).rev().map(|id| blank(&id.to_string())).collect();
     let cluster = Cluster::formed(1, &[]);
     records.chunks(1000).for_each(|page| drop(import(&cluster.nodes[0].client, page.to_vec())));
-    check(&cluster, &["backup", "--out", &file], 0, "4000 records");
+    expect_output(&cluster, &["backup", "--out", &file], 0, "4000 records");
     drop(cluster);
 
     let cluster = Cluster::formed(3, &[]);
@@ -113,7 +106,7 @@ fn resumed_restore_through_a_follower_keeps_the_head_across_a_failover() {
     assert_eq!(follower.post("/admin/records", &[], &invalid).unwrap().status, 400);
     import(follower, records[..700].to_vec());
     std::thread::scope(|scope| {
-        scope.spawn(|| check(&cluster, &["restore", &file], 0, "as in the backup"));
+        scope.spawn(|| expect_output(&cluster, &["restore", &file], 0, "as in the backup"));
         let path = format!("/api/records/{}", records[700].id);
         cluster
             .wait("the restore runs", |_| follower.get(&path).ok().filter(|it| it.status == 200));
@@ -128,8 +121,8 @@ fn restored_erasure_spares_another_record_with_the_same_id() {
     let client = &cluster.nodes[0].client;
     let anna = mark(client, "order-1", "anna");
     let head = import(client, []).head.to_string();
-    check(&cluster, &["records", "forget", "--for=anna"], 0, "recipients 1");
-    check(&cluster, &["backup", "--out", &file], 0, "cluster.secret on n1 (fingerprint");
+    expect_output(&cluster, &["records", "forget", "--for=anna"], 0, "recipients 1");
+    expect_output(&cluster, &["backup", "--out", &file], 0, "cluster.secret on n1 (fingerprint");
     fs::copy(cluster.nodes[0].data_dir.join("cluster.secret"), &secret).unwrap();
     drop(cluster);
 
@@ -149,7 +142,7 @@ fn restored_erasure_spares_another_record_with_the_same_id() {
     let client = &cluster.nodes[0].client;
     let bob = mark(client, "order-1", "bob");
     for expected in ["the ledger was not empty", "0 added, 2 already there"] {
-        check(&cluster, &["restore", &file, "--secret-file", &secret], 0, expected);
+        expect_output(&cluster, &["restore", &file, "--secret-file", &secret], 0, expected);
     }
     assert_eq!([&anna, &bob].map(|copy| recipient(client, copy)), [None, Some("bob".into())]);
 }
@@ -172,7 +165,7 @@ fn forged_record_does_not_turn_the_original_into_a_copy() {
 fn backup_does_not_overwrite_the_secret() {
     let cluster = Cluster::formed(1, &[]);
     let secret = cluster.nodes[0].data_dir.join("cluster.secret").display().to_string();
-    check(&cluster, &["backup", "--force", "--out", &secret], 1, "is the cluster's secret");
+    expect_output(&cluster, &["backup", "--force", "--out", &secret], 1, "is the cluster's secret");
 }
 
 #[test]
@@ -199,7 +192,7 @@ fn missing_or_different_secrets_are_reported_with_certificates() {
         let warns = |it: &Cluster| run(it, &[command, &ca]).1.contains("on n2; none on n1, n3");
         cluster.wait("the command warns", |it| warns(it).then_some(()));
     }
-    check(&cluster, &["backup", &ca, "--out", &file], 1, "different secrets");
-    check(&cluster, &["keys", "rotate", &ca], 0, "active");
-    check(&cluster, &["backup", &ca, "--out", &file], 1, "no secret to seal");
+    expect_output(&cluster, &["backup", &ca, "--out", &file], 1, "different secrets");
+    expect_output(&cluster, &["keys", "rotate", &ca], 0, "active");
+    expect_output(&cluster, &["backup", &ca, "--out", &file], 1, "no secret to seal");
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::support::Cluster;
-use crate::watermarks::{mark, run};
+use crate::watermarks::{expect, mark, run};
 
 /// Returns the files below `dir` that contain `text`.
 pub fn files_with(dir: &Path, text: &str) -> Vec<PathBuf> {
@@ -20,14 +20,6 @@ pub fn files_with(dir: &Path, text: &str) -> Vec<PathBuf> {
         }
     }
     found
-}
-
-/// Runs a command, asserts its exit code, and returns its output.
-#[track_caller]
-pub fn expect(cluster: &Cluster, code: i32, args: &[&str]) -> String {
-    let (found, text) = run(cluster, args);
-    assert_eq!(found, Some(code), "{args:?}: {text}");
-    text
 }
 
 const NAME: &str = "Quillfeather";

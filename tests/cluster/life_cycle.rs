@@ -11,9 +11,9 @@ use rand::{RngExt as _, SeedableRng as _};
 use stegcluster::api::cluster::NodeMode;
 use stegcluster::api::codec::MatchKind;
 
-use crate::erasure::{expect, files_with};
+use crate::erasure::files_with;
 use crate::support::{Cluster, command};
-use crate::watermarks::{crop, mark, trace};
+use crate::watermarks::{crop, expect, mark, trace};
 
 const NAMES: [&str; 4] = ["Annabelle", "Bartholomew", "Clementine", "Dashiell"];
 const TOTAL_LOSSES: usize = 3;

@@ -6,15 +6,7 @@ use stegcluster::api::codec::{MarkResponse, RecordView};
 use stegcluster::stego::default_cover;
 
 use crate::support::{Cluster, form};
-use crate::watermarks::run;
-
-/// Runs a command, and checks its exit code and a part of its output. Returns the output.
-#[track_caller]
-fn expect(cluster: &Cluster, args: &[&str], code: i32, part: &str) -> String {
-    let (found, text) = run(cluster, args);
-    assert!(found == Some(code) && text.contains(part), "{args:?}: {found:?}: {text}");
-    text
-}
+use crate::watermarks::{expect_output, run};
 
 fn write_image(cluster: &Cluster, name: &str) -> String {
     let path = cluster.dir().join(name);
@@ -26,10 +18,10 @@ fn write_image(cluster: &Cluster, name: &str) -> String {
 fn copies_are_listed_by_recipient_image_and_time() {
     let cluster = Cluster::formed(1, &[]);
     let photo = write_image(&cluster, "photo.png");
-    expect(&cluster, &["records", "list", "--image", &photo], 0, "stegcluster trace");
-    expect(&cluster, &["mark", &photo, "--for=Zoë & Co"], 0, "");
+    expect_output(&cluster, &["records", "list", "--image", &photo], 0, "stegcluster trace");
+    expect_output(&cluster, &["mark", &photo, "--for=Zoë & Co"], 0, "");
     cluster.wait("the status", |it| run(it, &["status"]).1.contains(": 1 record,").then_some(()));
-    expect(&cluster, &["mark", &photo, "--for=bob", "--title=Launch"], 0, "");
+    expect_output(&cluster, &["mark", &photo, "--for=bob", "--title=Launch"], 0, "");
     // The newest record has the smallest id.
     let fields = [("file", "in/upload.png", default_cover()), ("for", "", b"Bob")];
     let (media_type, body) = form::multipart(&fields);
@@ -47,7 +39,7 @@ fn copies_are_listed_by_recipient_image_and_time() {
         (&["--since=2999-01-01T00:00:00+01:00"], ""),
         (&["--after=0", "--since=2020-01-01"], "Launch photo.png"),
     ] {
-        let output = |command: &[&str]| expect(&cluster, &[command, flags].concat(), 0, "");
+        let output = |command: &[&str]| expect_output(&cluster, &[command, flags].concat(), 0, "");
         let listed: Vec<RecordView> =
             serde_json::from_str(&output(&["records", "list", "--json"])).unwrap();
         let lines = listed.iter().map(|view| serde_json::to_string(view).unwrap() + "\n");
@@ -55,9 +47,16 @@ fn copies_are_listed_by_recipient_image_and_time() {
         let title = |view: RecordView| view.record.mark.unwrap().title.unwrap().to_string();
         assert_eq!(listed.into_iter().map(title).collect::<Vec<_>>().join(" "), expected);
     }
-    expect(&cluster, &["records", "list", "--limit=1"], 0, "Bob  upload.png\nthere are more");
-    assert!(!expect(&cluster, &["records", "list", "--limit=3"], 0, "Launch").contains("more"));
-    expect(&cluster, &["records", "get", "0"], 0, "for       Bob\ntitle     upload.png\n");
+    expect_output(
+        &cluster,
+        &["records", "list", "--limit=1"],
+        0,
+        "Bob  upload.png\nthere are more",
+    );
+    assert!(
+        !expect_output(&cluster, &["records", "list", "--limit=3"], 0, "Launch").contains("more")
+    );
+    expect_output(&cluster, &["records", "get", "0"], 0, "for       Bob\ntitle     upload.png\n");
 }
 
 #[test]
@@ -68,7 +67,7 @@ fn reads_without_a_quorum_name_the_stale_flag_and_work_with_it() {
     cluster.nodes[2].freeze();
     let commit = |it: &Cluster| it.nodes[0].client.commit("solo").ok();
     cluster.wait("a write in solo mode", |it| commit(it).filter(|reply| reply.status == 200));
-    expect(&cluster, &["mark", &photo, "--for=anna"], 0, "");
+    expect_output(&cluster, &["mark", &photo, "--for=anna"], 0, "");
     let (cluster, copy) = (&cluster, photo.replace("photo.png", "photo.anna.png"));
     let commands = [
         (&["trace", &copy, &copy, &copy][..], "made for anna"),
@@ -80,10 +79,10 @@ fn reads_without_a_quorum_name_the_stale_flag_and_work_with_it() {
         for (args, answer) in commands {
             scope.spawn(move || {
                 let started = stegcluster::clock::now();
-                let text = expect(cluster, args, 1, "--stale");
+                let text = expect_output(cluster, args, 1, "--stale");
                 assert!(started.elapsed() < Duration::from_secs(15), "{args:?}");
                 assert!(!text.contains("consistency="), "{text}");
-                expect(cluster, &[args, &["--stale"]].concat(), 0, answer);
+                expect_output(cluster, &[args, &["--stale"]].concat(), 0, answer);
             });
         }
     });
@@ -97,15 +96,15 @@ fn trace_fails_on_an_empty_ledger_and_on_a_watermark_without_a_record() {
     {
         let old = Cluster::formed(1, &[]);
         let photo = write_image(&old, "photo.png");
-        expect(&old, &["mark", &photo, "--for=anna"], 0, "");
-        expect(&old, &["backup", "--out", &backup], 0, "");
-        expect(&old, &["mark", &photo, "--for=bob", "--out", &out], 0, "");
+        expect_output(&old, &["mark", &photo, "--for=anna"], 0, "");
+        expect_output(&old, &["backup", "--out", &backup], 0, "");
+        expect_output(&old, &["mark", &photo, "--for=bob", "--out", &out], 0, "");
         std::fs::copy(old.nodes[0].data_dir.join("cluster.secret"), &secret).unwrap();
     }
     let new = Cluster::formed(1, &[]);
-    expect(&new, &["trace", &copy], 1, "the ledger is empty");
-    expect(&new, &["restore", &backup, "--secret-file", &secret], 0, "");
-    expect(&new, &["trace", &copy], 1, "the ledger has no record of it");
+    expect_output(&new, &["trace", &copy], 1, "the ledger is empty");
+    expect_output(&new, &["restore", &backup, "--secret-file", &secret], 0, "");
+    expect_output(&new, &["trace", &copy], 1, "the ledger has no record of it");
 }
 
 #[test]
@@ -121,8 +120,8 @@ fn file_names_cannot_control_the_terminal() {
         (&["records", "list"], 0),
         (&["records", "list", "--image", &missing], 1),
     ] {
-        expect(&cluster, args, code, r"a\u{202e}\u{a}\u{1b}[8m.");
+        expect_output(&cluster, args, code, r"a\u{202e}\u{a}\u{1b}[8m.");
     }
-    let json = expect(&cluster, &["trace", "--json", &copy], 0, r"\u202e");
+    let json = expect_output(&cluster, &["trace", "--json", &copy], 0, r"\u202e");
     assert_eq!(serde_json::from_str::<serde_json::Value>(&json).unwrap()["file"], copy);
 }

@@ -17,6 +17,22 @@ pub fn run(cluster: &Cluster, args: &[&str]) -> (Option<i32>, String) {
     (status.code(), String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned())
 }
 
+/// Runs a command, asserts its exit code, and returns its output.
+#[track_caller]
+pub fn expect(cluster: &Cluster, code: i32, args: &[&str]) -> String {
+    let (found, text) = run(cluster, args);
+    assert_eq!(found, Some(code), "{args:?}: {text}");
+    text
+}
+
+/// Like [`expect`], and also asserts that the output contains `part`.
+#[track_caller]
+pub fn expect_output(cluster: &Cluster, args: &[&str], code: i32, part: &str) -> String {
+    let text = expect(cluster, code, args);
+    assert!(text.contains(part), "{args:?}: {text}");
+    text
+}
+
 pub fn mark(client: &Client, recipient: &str) -> Vec<u8> {
     let image = stegcluster::stego::default_cover();
     let fields: [(&str, &[u8]); 2] = [("file", image), ("for", recipient.as_bytes())];

@@ -52,7 +52,7 @@ $(TARGET_DIR)/release/stegcluster:
 	$(MAKE) build
 
 # The tests in tests/cluster that `make test` runs. `make test-slow` runs all others.
-MAIN_CLUSTER_TESTS := bootstrap:: failover:: leader_transfer:: single_node:: solo::both_sides stego:: test_runs::records tokens:: watermarks::
+MAIN_CLUSTER_TESTS := bootstrap:: failover:: image_files:: leader_transfer:: single_node:: solo::both_sides stego:: test_runs::records tokens:: watermarks::
 
 test: setup ## Run the everyday tests: units, commands, real clusters, 50 simulated clusters
 	@./tests/python.sh $(TARGET_DIR)/tmp/reader tests/it/reader.txt || echo 'docs/read_stego.py will not be tested'

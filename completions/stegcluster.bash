@@ -799,7 +799,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__mark)
-            opts="-o -f -h --servers --token-file --ca --for --for-file --title --out --force --json --help"
+            opts="-o -r -f -h --servers --token-file --ca --for --for-file --title --out --recursive --format --background --keep-metadata --force --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -835,6 +835,18 @@ _stegcluster() {
                     ;;
                 -o)
                     COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --format)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --background)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --keep-metadata)
+                    COMPREPLY=($(compgen -W "true false" -- "${cur}"))
                     return 0
                     ;;
                 *)

@@ -64,8 +64,8 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tls-ce
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tls-key -d 'This node\'s key, instead of node.key in --tls-dir' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l secret-file -d 'File with a shared secret of at least 16 bytes, for peer authentication without certificates' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l codec-threads -d 'Number of image processing threads [default: one per core]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l memory-mib -d 'Memory budget in MiB; requests queue when it is exhausted [default: a quarter of the host\'s memory, between 512 and 2048]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l cover-cache-mib -d 'Cover cache size in MiB, taken from --memory-mib; 0 disables it [default: 256, at most a quarter of --memory-mib]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l memory-mib -d 'Memory budget in MiB; requests queue when it is exhausted [default: a quarter of the host\'s memory, between 512 and 4096]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l cover-cache-mib -d 'Cover cache size in MiB, taken from --memory-mib; 0 disables it [default: 512, at most a quarter of --memory-mib]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log-format -d 'Log format: text or json [default: text]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log -d 'Log level, such as info, or per-module levels [default: info]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l set -d 'Set any cluster.yaml key, such as timings.probe_misses=4' -r
@@ -257,6 +257,11 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l for -d 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l for-file -d 'A file with a recipient on each line' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l title -d 'Name of the image in the ledger [default: its file name]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s o -l out -d 'The directory for the copies [default: the image\'s directory]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l format -d 'Format of the copies: jpeg, png, webp, or auto (a JPEG stays a JPEG, other lossy images become JPEG or WebP, lossless ones PNG)' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l background -d 'Fill transparent areas: white or black' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l keep-metadata -d 'true also keeps the GPS position; false keeps only colour profile and orientation. Previews are always removed' -r -f -a "true\t''
+false\t''"
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s r -l recursive -d 'Also mark the images in subdirectories; --out gets the same subdirectories'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s f -l force -d 'Overwrite existing files'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l json -d 'Print a line of JSON for each copy'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s h -l help -d 'Print help (see more with \'--help\')'

@@ -24,22 +24,36 @@ pub const TARGET_BYTES_MAX: usize = 4 * 1024;
 /// Maximum number of query parameters (HTTP 400).
 pub const QUERY_PARAMETERS_MAX: usize = 16;
 
-/// Maximum size of a request body on the client port (HTTP 413).
-pub const BODY_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// Maximum size of a request body on the client port (HTTP 413). The best JPEGs of a camera with 100
+/// megapixels have up to 80 MB.
+pub const BODY_BYTES_MAX: u64 = 128 * 1024 * 1024;
 /// Maximum size of a form field other than a file (HTTP 400).
 pub const FIELD_BYTES_MAX: usize = 4 * 1024;
 /// Maximum size of a multipart header, including any preamble (HTTP 400). Checked once per chunk,
 /// so slightly larger headers may pass.
 pub const PART_HEAD_BYTES_MAX: u64 = 16 * 1024;
 /// Maximum number of pixels in a cover, checked before decoding (HTTP 413).
-pub const COVER_PIXELS_MAX: u64 = 64 * 1024 * 1024;
+pub const COVER_PIXELS_MAX: u64 = 256 * 1024 * 1024;
 /// Maximum number of scans in a JPEG (HTTP 415). Even a tiny scan can cost a pass over the whole
 /// image. Progressive files have about ten.
 pub const JPEG_SCANS_MAX: usize = 64;
 /// Maximum memory that an image decoder may allocate (HTTP 413).
-pub const DECODE_BYTES_MAX: u64 = 768 * 1024 * 1024;
+pub const DECODE_BYTES_MAX: u64 = 2048 * 1024 * 1024;
+/// Maximum width and height of an image (HTTP 413). Decoders and filters buffer whole rows.
+pub const IMAGE_SIDE_PIXELS_MAX: u32 = 256 * 1024;
+/// Maximum size of a colour profile, and of the EXIF or XMP data, in an image other than a PNG. A
+/// larger profile is an error (HTTP 415). Larger EXIF or XMP data is ignored.
+pub const IMAGE_METADATA_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Memory for a decoder's process, in addition to what its file and its image need.
+pub const DECODER_BASE_BYTES: u64 = 24 * 1024 * 1024;
+/// CPU time for a decoder's process, in addition to what its pixels need.
+pub const DECODER_BASE_CPU_S: u64 = 5;
+/// A decoder's process gets one more second of CPU time for this many pixels.
+pub const DECODER_PIXELS_PER_CPU_S: u64 = 250_000;
+/// A decoder's process is killed after this multiple of its CPU time has passed on the clock.
+pub const DECODER_TIMEOUT_FACTOR: u64 = 4;
 /// Maximum size of a secret, compressed or not (HTTP 413). Guards against decompression bombs.
-pub const SECRET_BYTES_MAX: u64 = BODY_BYTES_MAX;
+pub const SECRET_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Maximum length of a passphrase (HTTP 400).
 pub const PASSPHRASE_BYTES_MAX: usize = 1024;
 

@@ -2,12 +2,13 @@
 
 use std::str::FromStr;
 
+use serde::de::IntoDeserializer as _;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::analysis::StegoQuality;
 use crate::ident::{NodeName, RecordId, display_as_json};
-use crate::record::{Digest, Durability, Method, Record, TIME_MS_MAX, WatermarkId};
+use crate::record::{Digest, Durability, Method, Recipient, Record, TIME_MS_MAX, WatermarkId};
 
 /// The request header with a client-chosen record id, which makes retries idempotent.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
@@ -127,9 +128,8 @@ pub struct EmbedResponse {
     pub secret_size_bytes: u64,
     /// The format of the stego image.
     pub format: Format,
-    /// A warning, or the reason why the stego image has a different format than the cover.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub note: Option<String>,
+    /// Risks of detection, and how the stego image differs from the cover in format or content.
+    pub warnings: Vec<String>,
     /// Size of the stego image.
     pub payload_size_bytes: u64,
     /// The stego image in standard base64.
@@ -204,24 +204,128 @@ pub struct EndTestRunResponse {
     pub deleted: u64,
 }
 
+/// The requested format of a watermarked copy.
+/// - `auto`: A JPEG stays a JPEG. Other lossy images become a JPEG or WebP of at most twice their
+///   size, and lossless images a PNG.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum CopyFormat {
+    #[default]
+    Auto,
+    #[serde(alias = "jpg")]
+    Jpeg,
+    Png,
+    WebP,
+}
+
+/// The colour behind the transparent pixels of an image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Background {
+    White,
+    Black,
+}
+
+impl FromStr for CopyFormat {
+    type Err = serde::de::value::Error;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::deserialize(text.into_deserializer())
+    }
+}
+
+impl FromStr for Background {
+    type Err = serde::de::value::Error;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::deserialize(text.into_deserializer())
+    }
+}
+
+/// A simulated change of a watermarked copy.
+/// - `none`: The copy as a viewer shows it.
+/// - `upload`: Scaled to 1,080 pixels on the long side, and saved as a JPEG of quality 70.
+/// - `brightness`: Made 5 % brighter or darker, whichever clips more pixels, and saved as a JPEG of
+///   quality 90.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Attack {
+    None,
+    Upload,
+    Brightness,
+}
+
+/// How well the watermark can be read after one attack.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct RobustnessCheck {
+    pub attack: Attack,
+    /// Present for a transparent image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub background: Option<Background>,
+    /// The correlation with the watermark, in standard deviations of the noise.
+    #[schema(minimum = 0)]
+    pub score: f32,
+    /// True if the score is at least 10, which is enough to trace the copy.
+    pub detected: bool,
+}
+
+/// The verdict on a watermarked copy.
+/// - `strong`: The watermark survived every check.
+/// - `weak`: The watermark is readable, but it failed a check, or the image is small. A warning
+///   says why.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Robustness {
+    Strong,
+    Weak,
+}
+
+display_as_json!(CopyFormat);
+display_as_json!(Background);
+display_as_json!(Robustness);
+
 /// JSON response to `POST /api/mark`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct MarkResponse {
     pub record: RecordView,
     /// Whether a quorum or only one node acknowledged the record.
     pub durability: Durability,
     /// True if the ledger already had the record.
     pub replayed: bool,
-    /// `image/jpeg` or `image/png`.
-    #[schema(pattern = "^image/(jpeg|png)$")]
+    /// `image/jpeg`, `image/png` or `image/webp`.
+    #[schema(pattern = "^image/(jpeg|png|webp)$")]
     pub media_type: String,
-    /// Conditions that may weaken the watermark.
+    pub robustness: Robustness,
+    /// The measurements behind `robustness`. If the first copy of an image passes them by a wide
+    /// margin, further copies repeat its results.
+    pub checks: Vec<RobustnessCheck>,
+    /// Why the watermark is weak, and what the copy lacks.
     pub warnings: Vec<String>,
     /// The watermarked image in standard base64.
     // The server adds this field after it has serialized the others.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schema(required, content_encoding = "base64")]
     pub image_b64: String,
+}
+
+/// Returns the default name of a watermarked copy: `photo.press.jpg` for `photo.jpg` and `press`.
+/// In the recipient's name, characters that file systems or shells may not accept become `_`.
+pub fn copy_name(file_name: &str, recipient: &Recipient, media_type: &str) -> String {
+    const RECIPIENT_CHARS_MAX: usize = 48;
+    let name = file_name.rsplit(['/', '\\']).next().unwrap_or_default();
+    let (stem, extension) = name.rsplit_once('.').unwrap_or((name, ""));
+    let is_jpeg = ["jpg", "jpeg", "jpe", "jfif"].contains(&extension.to_ascii_lowercase().as_str());
+    let extension = match media_type {
+        "image/jpeg" if is_jpeg => extension,
+        "image/jpeg" => "jpg",
+        "image/webp" => "webp",
+        _ => "png",
+    };
+    let safe = |c: char| if c.is_alphanumeric() || "-_.@+".contains(c) { c } else { '_' };
+    let recipient: String =
+        recipient.as_str().chars().take(RECIPIENT_CHARS_MAX).map(safe).collect();
+    format!("{stem}.{recipient}.{extension}")
 }
 
 /// How a trace matched an image.
@@ -245,8 +349,8 @@ pub struct TraceResponse {
     pub sha256: Digest,
     #[serde(rename = "match")]
     pub matched: MatchKind,
-    /// The matching records, best first. Only `similar` can return several. Empty if a detected
-    /// watermark has no record in this ledger.
+    /// The matching records, best first. After a `mark`, a second record is that of this exact
+    /// file. Empty if a detected watermark has no record in this ledger.
     pub records: Vec<RecordView>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mark: Option<WatermarkId>,
@@ -259,6 +363,8 @@ pub struct TraceResponse {
     pub view: Option<TraceGeometry>,
     /// True if nothing matched, and the ledger has no records at all.
     pub ledger_empty: bool,
+    /// Parts of the file that were not searched, such as corrupt data or further frames.
+    pub warnings: Vec<String>,
 }
 
 /// The geometric transform from a watermarked copy to the traced image.
@@ -270,8 +376,7 @@ pub struct TraceGeometry {
     /// The linear scale factor: 0.5 means half the width and height.
     #[schema(minimum = 0)]
     pub scale: f64,
-    /// Clockwise rotation of the stored pixels, -180 to 180. Includes any Exif orientation that an
-    /// editor applied when it saved the image.
+    /// Clockwise rotation, -180 to 180, between both images as a viewer shows them.
     pub degrees: f64,
     /// True if the image was flipped horizontally before the rotation.
     pub mirrored: bool,
@@ -279,8 +384,8 @@ pub struct TraceGeometry {
     #[schema(minimum = 0)]
     pub aspect: f64,
     /// The positions of the traced image's corners in the watermarked copy, clockwise from the top
-    /// left as displayed. Each is `[x, y]` in the copy's pixels, ignoring its Exif orientation. A
-    /// corner may lie outside the copy, as in a screenshot. Absent if unknown.
+    /// left as displayed. Each is `[x, y]` in pixels of the upright copy. A corner may lie outside
+    /// the copy, as in a screenshot. Absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<(f64, f64)>>, min_items = 4, max_items = 4)]
     pub corners: Option<[[f64; 2]; 4]>,

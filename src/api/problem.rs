@@ -20,6 +20,7 @@ pub enum Code {
     IdempotencyConflict,
     CoverTooSmall,
     ImageTooSmall,
+    CannotMark,
     TooLarge,
     NotAnImage,
     NoPayload,

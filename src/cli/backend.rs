@@ -56,8 +56,8 @@ pub enum Backend {
 pub struct EmbedOutput {
     pub image: Vec<u8>,
     pub method: Method,
-    /// A warning for the user, such as the reason for a fallback from JPEG to PNG.
-    pub note: Option<String>,
+    /// Messages for the user, such as the reason for a fallback from JPEG to PNG.
+    pub warnings: Vec<String>,
     /// Describes the record's id and durability for the user.
     pub record_note: String,
     pub quality: Option<StegoQuality>,
@@ -93,7 +93,7 @@ impl Backend {
         Ok(EmbedOutput {
             image,
             method: response.method,
-            note: response.note,
+            warnings: response.warnings,
             record_note: match response.durability {
                 Durability::Quorum => {
                     let status = client.status(server, STATUS_TIMEOUT);
@@ -205,7 +205,7 @@ fn embed_offline(codec: &Codec, id: &RecordId, request: &EmbedRequest<'_>) -> Re
     };
     let embedded = codec.embed(&params)?;
     let image = Vec::from(embedded.file);
-    let note = embedded.note.map(|note| note.to_string());
+    let warnings: Vec<String> = embedded.warnings.iter().map(ToString::to_string).collect();
     let payload_bits = request.secret.len() as u64 * 8;
     let report = || steganalysis::compare(cover, &image, payload_bits);
     let quality = request.report.then(report).transpose()?;
@@ -215,11 +215,11 @@ fn embed_offline(codec: &Codec, id: &RecordId, request: &EmbedRequest<'_>) -> Re
         "cover_info": embedded.cover_info,
         "secret_size_bytes": request.secret.len(),
         "format": Format::for_method(embedded.method),
-        "note": note,
+        "warnings": warnings,
         "payload_size_bytes": image.len(),
         "sha256": Digest::sha256(&image),
         "quality": quality,
     });
     let record_note = "offline, so not recorded".to_owned();
-    Ok(EmbedOutput { image, method: embedded.method, note, record_note, quality, json })
+    Ok(EmbedOutput { image, method: embedded.method, warnings, record_note, quality, json })
 }

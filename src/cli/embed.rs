@@ -80,7 +80,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     process::disable_core_dumps();
     let secrets = expand(&args.secrets)?;
     let cover = args.cover.as_deref().map(read).transpose()?;
-    let format = args.format.unwrap_or(format_from_path(&args.out));
+    let format = output_format(&args)?;
     let is_jpeg = cover.as_deref().is_some_and(is_jpeg);
     let encrypted = args.passphrase_file.is_some();
     let method = stego::method_for(is_jpeg, args.method, args.bits, format, encrypted);
@@ -131,14 +131,21 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     Ok(code)
 }
 
-/// Infers the output format from the file extension.
-fn format_from_path(out: &Path) -> OutputFormat {
-    let extension = out.extension().unwrap_or_default().to_string_lossy().to_lowercase();
-    match &*extension {
-        "png" => OutputFormat::Png,
-        "jpg" | "jpeg" => OutputFormat::Jpeg,
-        _ => OutputFormat::Auto,
+/// Returns `--format`, or else the format that the extension of `--out` names. Rejects an extension
+/// that would misstate the file's format.
+fn output_format(args: &EmbedArgs) -> Result<OutputFormat> {
+    let (out, requested) = (&args.out, args.format.unwrap_or_default());
+    if out.is_dir() || !files::has_image_extension(out) {
+        return Ok(requested);
     }
+    let named = match files::extension(out).as_str() {
+        "png" => OutputFormat::Png,
+        "jpg" | "jpeg" | "jpe" | "jfif" => OutputFormat::Jpeg,
+        _ => anyhow::bail!("cannot write {}: a stego image is a .png or a .jpg", out.escaped()),
+    };
+    let agrees = requested == OutputFormat::Auto || requested == named;
+    anyhow::ensure!(agrees, "--format {requested} does not match the name {}", out.escaped());
+    Ok(named)
 }
 
 fn print_result(
@@ -162,8 +169,8 @@ fn print_result(
         text += &report(quality);
     }
     output::print_summary(target, &text);
-    if let Some(note) = &embedded.note {
-        output::error(&format!("{}: {note}", target.escaped()));
+    for warning in &embedded.warnings {
+        output::warn(target, warning);
     }
     Ok(())
 }

@@ -131,6 +131,12 @@ pub fn codes(command: &str) -> &'static [CodeDoc] {
             (FAILED, "nothing was changed, or the disk failed"),
             USAGE_ERROR,
         ],
+        "mark" => &[
+            (OK, "every image was marked for every recipient, perhaps with warnings"),
+            (FAILED, "an image could not be read, marked or written, or there was none"),
+            USAGE_ERROR,
+            NO_SERVER,
+        ],
         "trace" => &[
             (OK, "every image belongs to a record"),
             (FAILED, "an image belongs to no record, or could not be read"),

@@ -11,6 +11,8 @@ use anyhow::{Context as _, Result};
 use tempfile::NamedTempFile;
 use zeroize::Zeroizing;
 
+use crate::imaging::ImageError;
+use crate::imaging::format::{SNIFF_BYTES, sniff};
 use crate::record::escape_invisible;
 
 /// The file name that stands for standard input or output.
@@ -39,13 +41,37 @@ pub fn base_name(file: &Path) -> Cow<'_, str> {
     name.map_or("stdin".into(), |name| name.to_string_lossy())
 }
 
-/// The extensions that select images when listing a directory.
-const IMAGE_EXTENSIONS: [&str; 5] = ["bmp", "jpeg", "jpg", "png", "webp"];
+/// Extensions that claim that a file is an image.
+const IMAGE_EXTENSIONS: [&str; 21] = [
+    "avif", "bmp", "dds", "gif", "heic", "heif", "jfif", "jp2", "jpe", "jpeg", "jpg", "jxl", "pcx",
+    "pdf", "png", "psd", "svg", "tga", "tif", "tiff", "webp",
+];
 
-/// Returns true if `path` has an image extension, ignoring case.
+/// Returns the extension in lower case, or an empty string.
+pub fn extension(path: &Path) -> String {
+    path.extension().unwrap_or_default().to_string_lossy().to_lowercase()
+}
+
+/// Returns true if `path` has the extension of an image format.
+pub fn has_image_extension(path: &Path) -> bool {
+    IMAGE_EXTENSIONS.contains(&extension(path).as_str())
+}
+
+/// Returns true if the file's content is an image, even one that we cannot decode. So that they are
+/// reported, unreadable files count too, and corrupt ones with the extension of an image.
 pub fn is_image(path: &Path) -> bool {
-    let extension = path.extension().unwrap_or_default().to_string_lossy().to_lowercase();
-    IMAGE_EXTENSIONS.contains(&extension.as_str())
+    // Reading a pipe or a device could block.
+    if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
+        return false;
+    }
+    let mut start = Vec::new();
+    let read =
+        fs::File::open(path).and_then(|it| it.take(SNIFF_BYTES as u64).read_to_end(&mut start));
+    let is_unknown = matches!(sniff(&start), Err(ImageError::NotAnImage { .. }));
+    // macOS stores the attributes of `a.jpg` in `._a.jpg` (AppleDouble; RFC 1740).
+    read.is_err()
+        || !is_unknown
+        || has_image_extension(path) && !start.starts_with(b"\0\x05\x16\x07")
 }
 
 /// Expands the glob patterns (`*`, `?`, `[...]`) in `args`. Existing paths are taken literally.
@@ -75,24 +101,16 @@ pub fn expand(args: &[PathBuf]) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Returns the files in `dir` that match `filter`, sorted by name. Does not follow symlinks to
-/// directories, which could form a cycle.
+/// Returns the entries of `dir`, sorted by name.
 ///
 /// # Errors
-/// A directory cannot be read.
-pub fn list(dir: &Path, recursive: bool, filter: fn(&Path) -> bool) -> Result<Vec<PathBuf>> {
-    let unreadable = |cause| ReadError { path: dir.to_owned(), cause };
-    let mut files = Vec::new();
-    for entry in dir.read_dir().map_err(unreadable)? {
-        let path = entry.map_err(unreadable)?.path();
-        if recursive && path.is_dir() && !path.is_symlink() {
-            files.extend(list(&path, recursive, filter)?);
-        } else if !path.is_dir() && filter(&path) {
-            files.push(path);
-        }
-    }
-    files.sort();
-    Ok(files)
+/// The directory cannot be read.
+pub fn list(dir: &Path) -> Result<Vec<PathBuf>> {
+    let paths = dir.read_dir().and_then(|entries| entries.map(|it| Ok(it?.path())).collect());
+    let mut paths: Vec<PathBuf> =
+        paths.map_err(|cause| ReadError { path: dir.to_owned(), cause })?;
+    paths.sort();
+    Ok(paths)
 }
 
 /// An I/O error, with the path that could not be read.

@@ -4,6 +4,7 @@
 mod analyze;
 mod backend;
 mod backup;
+mod batch;
 mod bench;
 mod capacity;
 mod certs;
@@ -40,6 +41,8 @@ mod verify;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+
+use crate::imaging::subprocess;
 
 /// A fault-tolerant service for image watermarking and steganography
 ///
@@ -112,6 +115,13 @@ fn version() -> String {
 
 /// Parses the command line and runs the subcommand.
 pub fn run() -> ExitCode {
+    if let Some(code) = subprocess::run_if_child() {
+        return code;
+    }
+    match subprocess::own_executable() {
+        Ok(executable) => subprocess::enable(executable),
+        Err(error) => output::error(&format!("image decoders will not be isolated: {error}")),
+    }
     if cfg!(sim) {
         output::error(&"this build has a simulated network and disk; rebuild with `cargo build`");
         return ExitCode::FAILURE;

@@ -3,8 +3,10 @@
 use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use anyhow::Context as _;
+use indicatif::{ProgressBar, ProgressStyle};
 use itertools::Itertools as _;
 use serde::Serialize;
 
@@ -12,6 +14,21 @@ use super::exit;
 use super::files::{self, EscapedPath as _};
 use crate::observe::log::escape_controls;
 use crate::record::is_invisible;
+
+/// The bar that [`progress_bar`] created. Other output is printed above it.
+static PROGRESS_BAR: OnceLock<ProgressBar> = OnceLock::new();
+
+/// Shows a progress bar of `length` steps, if stderr is a terminal. A process has only one.
+pub fn progress_bar(length: usize) -> &'static ProgressBar {
+    let style = ProgressStyle::with_template("{bar:30} {pos}/{len} {wide_msg}");
+    let style = style.expect("the template is valid");
+    PROGRESS_BAR.get_or_init(|| ProgressBar::new(length as u64).with_style(style))
+}
+
+/// Calls `write` while the progress bar is hidden. Ignores its error.
+fn above_progress_bar(write: impl Fn() -> std::io::Result<()>) {
+    let _ = PROGRESS_BAR.get().map_or_else(&write, |bar| bar.suspend(&write));
+}
 
 /// Escapes invisible and control characters except newlines, tabs and colour codes, so that text
 /// from a server can neither control the terminal nor reorder a line. JSON keeps its value.
@@ -30,7 +47,7 @@ pub fn sanitize(text: &str) -> String {
 
 /// Prints to standard output. Ignores errors: the reader may have closed the pipe, as `head` does.
 pub fn print(text: &str) {
-    let _ = std::io::stdout().lock().write_all(sanitize(text).as_bytes());
+    above_progress_bar(|| std::io::stdout().lock().write_all(sanitize(text).as_bytes()));
 }
 
 /// Prints a message about the output file `result`. If `result` is stdout, uses [`progress`] to
@@ -42,7 +59,17 @@ pub fn print_summary(result: &Path, text: &str) {
 /// Prints `stegcluster: {message}` to stderr.
 pub fn error(message: &dyn Display) {
     let message = sanitize(&escape_controls(&message.to_string(), "\n\t", false));
-    let _ = writeln!(std::io::stderr().lock(), "stegcluster: {message}");
+    above_progress_bar(|| writeln!(std::io::stderr().lock(), "stegcluster: {message}"));
+}
+
+/// Prints a warning about the file at `path` to stderr.
+pub fn warn(path: &Path, warning: &str) {
+    error(&format!("{}: {warning}", path.escaped()));
+}
+
+/// Formats a count with its noun, such as `1 copy` or `2 copies`.
+pub fn count(count: usize, singular: &str, plural: &str) -> String {
+    format!("{count} {}", if count == 1 { singular } else { plural })
 }
 
 /// Prints `message` to standard error, and returns `code` as exit code.
@@ -155,7 +182,7 @@ pub fn progress(text: &str) {
 
 /// Prints a line to stderr.
 pub fn eprint(text: &str) {
-    let _ = writeln!(std::io::stderr().lock(), "{}", sanitize(text));
+    above_progress_bar(|| writeln!(std::io::stderr().lock(), "{}", sanitize(text)));
 }
 
 #[cfg(test)]

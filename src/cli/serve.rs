@@ -130,10 +130,10 @@ pub struct ServeArgs {
     #[arg(long, value_name = "NUMBER")]
     codec_threads: Option<String>,
     /// Memory budget in MiB; requests queue when it is exhausted [default: a quarter of the host's
-    /// memory, between 512 and 2048]
+    /// memory, between 512 and 4096]
     #[arg(long, value_name = "MIB")]
     memory_mib: Option<String>,
-    /// Cover cache size in MiB, taken from --memory-mib; 0 disables it [default: 256, at most a
+    /// Cover cache size in MiB, taken from --memory-mib; 0 disables it [default: 512, at most a
     /// quarter of --memory-mib]
     #[arg(long, value_name = "MIB")]
     cover_cache_mib: Option<String>,

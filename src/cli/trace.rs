@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use itertools::Itertools as _;
 use serde::Serialize;
 
-use super::backend::report_error;
-use super::files::{EscapedPath as _, expand, is_image, list, read};
+use super::batch::Batch;
+use super::files::{EscapedPath as _, read};
 use super::servers::ServersArgs;
 use super::{exit, output};
 use crate::api::codec::{Consistency, MatchKind, RecordView, TraceGeometry, TraceResponse};
@@ -15,6 +15,9 @@ use crate::api::codec::{Consistency, MatchKind, RecordView, TraceGeometry, Trace
 ///
 /// Tries an exact match first, then the watermark that `stegcluster mark` embeds. If both fail,
 /// lists the records of similar images. Similarity is not evidence of origin.
+///
+/// Reads JPEG, PNG, WebP, HEIC, AVIF, JPEG XL, TIFF, GIF and BMP. In a directory, it recognises
+/// images by their content, and names the files that it skips.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster trace leaked.png
@@ -44,46 +47,31 @@ struct TraceOutput<'a> {
     response: &'a TraceResponse,
 }
 
-/// Traces each image.
+/// Traces each image. A failure does not stop the rest.
 ///
 /// # Errors
-/// A pattern matches nothing, or a directory cannot be read.
+/// A pattern matches nothing.
 pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
-    let mut images = Vec::new();
-    for path in expand(&args.files)? {
-        if path.is_dir() {
-            let before = images.len();
-            images.extend(list(&path, args.recursive, is_image)?);
-            anyhow::ensure!(images.len() > before, "{} has no images", path.escaped());
-        } else {
-            images.push(path);
-        }
-    }
+    let mut batch = Batch::new(&args.files, args.recursive)?;
     let client = args.servers.image_client()?;
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
-    let mut code = exit::OK;
-    for path in images {
-        let file = path.escaped();
-        let traced = read(&path).and_then(|image| Ok(client.trace(0, &image, consistency)?));
-        let response = match traced {
-            Ok(response) => response.value,
-            Err(error) => {
-                code = report_error(&file, &error);
-                continue;
-            }
-        };
+    let (mut traced, mut untraced) = (0, 0);
+    batch.run(|_, image| {
+        let path = &image.path;
+        let response = client.trace(0, &read(path)?, consistency)?.value;
         output::print(&if args.json {
             let file = &path.to_string_lossy();
             serde_json::to_string(&TraceOutput { file, response: &response })? + "\n"
         } else {
-            format!("{file}: {}\n", summary(&response))
+            format!("{}: {}\n", path.escaped(), summary(&response))
         });
+        response.warnings.iter().for_each(|warning| output::warn(path, warning));
         let is_match = matches!(response.matched, MatchKind::Exact | MatchKind::Mark);
-        if !is_match || response.records.is_empty() {
-            code = code.max(exit::FAILED);
-        }
-    }
-    Ok(code)
+        *(if is_match && !response.records.is_empty() { &mut traced } else { &mut untraced }) += 1;
+        Ok(())
+    });
+    let code = batch.finish(&format!("{traced} traced, {untraced} not traced"), args.json);
+    Ok(code.max(if untraced > 0 { exit::FAILED } else { exit::OK }))
 }
 
 fn summary(response: &TraceResponse) -> String {
@@ -94,7 +82,11 @@ fn summary(response: &TraceResponse) -> String {
             let changes = response.view.as_ref().map_or_else(String::new, changes);
             let odds = odds(response.chance.unwrap_or(1.0));
             let claim = response.records.get(1).map_or_else(String::new, |other| {
-                format!("\n  another record claims this exact file: {}", describe(other))
+                let intro = match other.record.mark {
+                    Some(_) => "another record claims this exact file:",
+                    None => "this exact file was",
+                };
+                format!("\n  {intro} {}", describe(other))
             });
             format!("{first}; {changes}by chance: {odds}{claim}")
         }

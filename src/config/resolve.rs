@@ -21,12 +21,11 @@ const ID_DEFAULT: &str = "n1";
 const CLUSTER_DEFAULT: &str = "stegcluster";
 /// `{id}` stands for the node's name, so that nodes on one machine have different directories.
 const DATA_DIR_DEFAULT: &str = "./data/{id}";
-/// Bounds on the default `memory_mib`. The lower bound fits a 12 MP photo with any method. Only
-/// unusually large images need more than the upper bound.
-const DEFAULT_MEMORY_MIB: RangeInclusive<u64> = 512..=2048;
-/// The default cover cache size, capped at a quarter of `memory_mib`. Holds about 30 photos of
-/// 1920x1080, at 9 MB each.
-const COVER_CACHE_MIB_DEFAULT: u64 = 256;
+/// Bounds on the default `memory_mib`. The lower bound fits a 12 MP photo with any method. The
+/// upper bound fits a JPEG of 200 MP.
+const DEFAULT_MEMORY_MIB: RangeInclusive<u64> = 512..=4096;
+/// The default cover cache size, capped at a quarter of `memory_mib`. Holds a JPEG of 100 MP.
+const COVER_CACHE_MIB_DEFAULT: u64 = 512;
 /// At least this much of the node's memory must be left for requests.
 const REQUESTS_MIB_MIN: u64 = 64;
 const LOG_FILTER_DEFAULT: &str = "info";

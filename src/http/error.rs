@@ -163,6 +163,9 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
         ServiceError::Watermark(WatermarkError::TooSmall { .. }) => {
             (S::UNPROCESSABLE_ENTITY, Code::ImageTooSmall)
         }
+        ServiceError::Watermark(
+            WatermarkError::Unreadable { .. } | WatermarkError::TransparentJpeg,
+        ) => (S::UNPROCESSABLE_ENTITY, Code::CannotMark),
         ServiceError::Panicked => (S::INTERNAL_SERVER_ERROR, Code::Internal),
         ServiceError::Stopping
         | ServiceError::Submit(
@@ -201,10 +204,14 @@ fn classify_store(error: &StoreError) -> (StatusCode, Code) {
 fn classify_image(error: &ImageError) -> (StatusCode, Code) {
     use StatusCode as S;
     match error {
-        ImageError::NotAnImage { .. } => (S::UNSUPPORTED_MEDIA_TYPE, Code::NotAnImage),
-        ImageError::TooManyPixels { .. } | ImageError::TooLarge { .. } => {
-            (S::PAYLOAD_TOO_LARGE, Code::TooLarge)
-        }
+        ImageError::NotAnImage { .. }
+        | ImageError::Unsupported { .. }
+        | ImageError::Corrupt { .. } => (S::UNSUPPORTED_MEDIA_TYPE, Code::NotAnImage),
+        ImageError::TooManyPixels { .. }
+        | ImageError::SideTooLong { .. }
+        | ImageError::TooLarge { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
+        ImageError::Encoding { .. } => (S::UNPROCESSABLE_ENTITY, Code::CannotMark),
+        ImageError::DecoderUnavailable { .. } => (S::SERVICE_UNAVAILABLE, Code::Busy),
     }
 }
 

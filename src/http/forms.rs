@@ -8,7 +8,7 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 
-use crate::api::codec::OutputFormat;
+use crate::api::codec::{Background, CopyFormat, OutputFormat};
 use crate::record::{Method, Recipient, Title};
 
 /// The fields that a form accepts.
@@ -37,7 +37,7 @@ pub struct Binary(String);
 pub struct EmbedForm {
     /// The secret. The file's name is embedded with it.
     file: Binary,
-    /// PNG, JPEG, WebP or BMP. If absent, the default cover is used, and enlarged as needed.
+    /// An image in any format that `mark` reads. If absent, the default cover is used, and enlarged as needed.
     cover: Option<Binary>,
     /// Encrypts the secret. Without a passphrase, the secret is not encrypted.
     #[schema(max_length = 1024)]
@@ -45,7 +45,7 @@ pub struct EmbedForm {
     #[schema(schema_with = method_schema)]
     method: Option<Method>,
     /// `auto` returns a JPEG for a JPEG cover, otherwise a PNG. An unencrypted secret that exceeds
-    /// the JPEG's capacity falls back to PNG, with a `note`. `jpeg` requires a JPEG cover and the
+    /// the JPEG's capacity falls back to PNG, with a warning. `jpeg` requires a JPEG cover and the
     /// `jpeg` method.
     #[schema(default = OutputFormat::default, nullable = false)]
     format: Option<OutputFormat>,
@@ -73,14 +73,23 @@ pub struct ExtractForm {
 
 #[derive(ToSchema)]
 pub struct MarkForm {
-    /// The image: PNG, JPEG, WebP or BMP, at least 256 pixels on the long side. Below 512 pixels
-    /// the watermark is weak.
+    /// The image: JPEG, PNG, WebP, HEIC, AVIF, JPEG XL, TIFF, GIF or BMP, at least 256 pixels on
+    /// the long side. Below 512 pixels the watermark is weak.
     file: Binary,
     /// The recipient of this copy, as one line. The ledger stores this name.
     r#for: Recipient,
     /// Names the image in the ledger. Default: the file's name, without its directory.
     #[schema(nullable = false)]
     title: Option<Title>,
+    #[schema(default = CopyFormat::default, nullable = false)]
+    format: Option<CopyFormat>,
+    /// Fills transparent areas. By default they stay transparent.
+    #[schema(nullable = false)]
+    background: Option<Background>,
+    /// By default a copy keeps colour profile, orientation, credit, caption and camera settings.
+    /// True also keeps the GPS position. False keeps only colour profile and orientation. Previews
+    /// are always removed.
+    keep_metadata: Option<bool>,
 }
 
 #[derive(ToSchema)]
@@ -91,7 +100,7 @@ pub struct TraceForm {
 
 #[derive(ToSchema)]
 pub struct CapacityForm {
-    /// PNG, JPEG, WebP or BMP.
+    /// An image in any format that `mark` reads.
     cover: Binary,
     #[schema(schema_with = method_schema)]
     method: Option<Method>,

@@ -1,7 +1,10 @@
 //! Handlers for embed, extract, mark, trace, capacity, compare and commit, and for the built-in
 //! images.
 
+use std::fmt::Display;
+
 use http::{HeaderMap, StatusCode};
+use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -17,7 +20,7 @@ use super::reply::Response;
 use super::{HttpResult, reply};
 use crate::api::codec::{
     CapacityResponse, EmbedResponse, ExtractResponse, Format, MarkResponse, OutputFormat,
-    RecordView, TraceResponse,
+    RecordView, Robustness, TraceResponse, copy_name,
 };
 use crate::api::percent_encode;
 use crate::clock;
@@ -31,7 +34,7 @@ use crate::service::{
     WorkKind,
 };
 use crate::stego::{Passphrase, StegoImage, sniff_mime};
-use crate::watermark::copy_name;
+use crate::watermark::CopyOptions;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -78,6 +81,14 @@ fn record_headers(response: &mut Response, service: &Service, receipt: &Receipt)
     reply::header(response, "x-replayed", receipt.replayed);
 }
 
+fn warning_header(response: &mut Response, warnings: &[impl Display]) {
+    if !warnings.is_empty() {
+        // Headers are ASCII.
+        let text = warnings.iter().join("; ").replace(|c: char| !(' '..='~').contains(&c), "?");
+        reply::header(response, "x-warning", text);
+    }
+}
+
 /// Embeds a file in an image and commits its record to the ledger.
 ///
 /// Any node can process the request; only the record goes to the leader. A request may queue for up
@@ -106,7 +117,7 @@ fn record_headers(response: &mut Response, service: &Service, receipt: &Receipt)
                 ("x-lsb-per-channel" = u8, description = "Low bits used in each sample, 1 to 4."),
                 ("x-method" = Method, description = "The method."),
                 ("x-capacity-bytes" = u64, description = "The capacity of the cover."),
-                ("x-note" = String, description = "The note of the JSON response."),
+                ("x-warning" = String, description = "The warnings, joined by semicolons."),
             )),
         (status = 409),
     ),
@@ -148,7 +159,7 @@ pub async fn embed(
         return Ok(image_response(&service, embedded));
     }
     let Receipt { record, replayed, durability } = embedded.receipt;
-    let StegoImage { file, note, cover_info, .. } = embedded.stego;
+    let StegoImage { file, warnings, cover_info, .. } = embedded.stego;
     let body = EmbedResponse {
         request_id: record.id,
         node: service.deps().node.clone(),
@@ -156,7 +167,7 @@ pub async fn embed(
         cover_info,
         secret_size_bytes: record.secret_bytes,
         format: Format::for_method(record.method),
-        note: note.map(|note| note.to_string()),
+        warnings: warnings.iter().map(ToString::to_string).collect(),
         payload_size_bytes: record.stego_bytes,
         stego_image_b64: None,
         durability,
@@ -170,12 +181,10 @@ pub async fn embed(
 
 fn image_response(service: &Service, embedded: EmbedResult) -> Response {
     let EmbedResult { receipt, stego, memory, .. } = embedded;
-    let StegoImage { file, note, cover_info, .. } = stego;
+    let StegoImage { file, warnings, cover_info, .. } = stego;
     let media_type = Format::for_method(receipt.record.method).media_type();
     let mut response = reply::bytes(StatusCode::OK, media_type, reply::with_guard(file, memory));
-    if let Some(note) = note {
-        reply::header(&mut response, "x-note", note);
-    }
+    warning_header(&mut response, &warnings);
     record_headers(&mut response, service, &receipt);
     reply::header(&mut response, "x-secret-size-bytes", receipt.record.secret_bytes);
     reply::header(&mut response, "x-cover-width", cover_info.width);
@@ -242,20 +251,25 @@ pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpRe
 /// `no_quorum` the outcome is unknown: retry with the same `Idempotency-Key`.
 ///
 /// Responds once the record is on disk: on a quorum, or on this node if the durability is `local`.
-/// A JPEG keeps its format, quality and metadata. All other formats become PNG.
+/// The node checks the watermark first, and responds with 422 `cannot_mark` if it is unreadable. A
+/// JPEG keeps its format and quality.
 #[utoipa::path(
     post, path = "/api/mark", tag = "Images", params(WriteOptions),
     request_body(content = inline(MarkForm), content_type = "multipart/form-data"),
     responses(
         (status = 200, description = "The copy. JSON has fields instead of headers.",
-            content((MarkResponse), (Binary = "image/png"), (Binary = "image/jpeg")),
+            content(
+                (MarkResponse), (Binary = "image/png"), (Binary = "image/jpeg"),
+                (Binary = "image/webp"),
+            ),
             headers(
                 ("x-request-id" = RecordId, description = "The record's id."),
                 ("x-node" = NodeName, description = "The node that did the work."),
                 ("x-durability" = Durability, description = "The durability of the record."),
                 ("x-stego-sha256" = Digest, description = "SHA-256 of the image."),
                 ("x-replayed" = bool, description = "True if the ledger already had this id."),
-                ("x-warning" = String, description = "Conditions that weaken the watermark."),
+                ("x-robustness" = Robustness, description = "The result of the checks."),
+                ("x-warning" = String, description = "The warnings, joined by semicolons."),
                 ("content-disposition" = String, description = "A file name like `photo.press.jpg`."),
             )),
         (status = 409), (status = 422),
@@ -277,8 +291,14 @@ pub async fn mark(
     let image = fields.required("file")?;
     let recipient = fields.parsed("for")?.ok_or_else(missing)?;
     let title = fields.parsed("title")?.or_else(|| Title::from_file_name(file_name.as_ref()?));
-    let request = MarkRequest { id, image, recipient, title, min_durability, as_json, by };
-    let MarkResult { receipt, file, warnings, memory } = service.mark(request, permit).await?;
+    let options = CopyOptions {
+        format: fields.parsed("format")?.unwrap_or_default(),
+        background: fields.parsed("background")?,
+        metadata: MetadataPolicy::from_keep(fields.parsed("keep_metadata")?),
+    };
+    let request = MarkRequest { id, image, recipient, title, options, min_durability, as_json, by };
+    let MarkResult { receipt, file, robustness, checks, warnings, memory } =
+        service.mark(request, permit).await?;
     let media_type = sniff_mime(&file);
     if as_json {
         let body = MarkResponse {
@@ -286,6 +306,8 @@ pub async fn mark(
             durability: receipt.durability,
             replayed: receipt.replayed,
             media_type: media_type.to_owned(),
+            robustness,
+            checks,
             warnings,
             image_b64: String::new(),
         };
@@ -294,11 +316,8 @@ pub async fn mark(
     }
     let mut response = reply::bytes(StatusCode::OK, media_type, reply::with_guard(file, memory));
     record_headers(&mut response, &service, &receipt);
-    if !warnings.is_empty() {
-        // Headers are ASCII.
-        let text = warnings.join("; ").replace(|c: char| !(' '..='~').contains(&c), "?");
-        reply::header(&mut response, "x-warning", text);
-    }
+    reply::header(&mut response, "x-robustness", robustness);
+    warning_header(&mut response, &warnings);
     if let Some((name, recipient)) =
         file_name.zip(receipt.record.mark.and_then(|mark| mark.recipient))
     {

@@ -21,8 +21,8 @@ const MAX_AGE_S: &str = "600";
 /// Response headers that a page may read, besides the CORS-safelisted ones.
 const EXPOSED_HEADERS: &str = "content-disposition, location, retry-after, www-authenticate, \
      x-busy-ms, x-capacity-bytes, x-changed-samples, x-cover-channels, x-cover-height, x-cover-width, \
-     x-durability, x-lsb-per-channel, x-method, x-node, x-note, x-psnr-db, x-recovered-mime, \
-     x-replayed, x-request-id, x-secret-size-bytes, x-stego-sha256, x-warning";
+     x-durability, x-lsb-per-channel, x-method, x-node, x-psnr-db, x-recovered-mime, \
+     x-replayed, x-request-id, x-robustness, x-secret-size-bytes, x-stego-sha256, x-warning";
 
 /// Where a request comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]

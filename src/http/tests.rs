@@ -739,7 +739,7 @@ async fn a_jpeg_cover_gives_a_jpeg() {
     let fields: &[Field<'_>] = &[("file", &large), ("cover", &photo), ("passphrase", b"open")];
     let json = fixture.form("/api/embed", &[], &fields[..2]).await.json();
     assert_eq!((&json["format"], &json["method"]), (&"png".into(), &"lsb".into()));
-    assert!(json["note"].as_str().unwrap().starts_with("the result is a PNG"), "{json}");
+    assert!(json["warnings"][0].as_str().unwrap().starts_with("the result is a PNG"), "{json}");
     let (status, code, error) = fixture.form("/api/embed", &[], fields).await.problem();
     assert_eq!((status, &*code), (413, "cover_too_small"));
     assert!(error.contains("reveals that it was changed"), "{error}");

@@ -3,6 +3,8 @@
 //! The basis is constant and all sums have a fixed order, so every CPU gets the same result.
 //! The functions are always inlined, so that they use the vector instructions of their caller.
 
+use wide::f32x8;
+
 /// Samples or DCT coefficients, indexed `[vertical][horizontal]`.
 pub(crate) type Block = [[f32; 8]; 8];
 
@@ -61,13 +63,16 @@ const fn basis(transposed: bool) -> Block {
     basis
 }
 
+/// Uses explicit vectors, because the compiler's own choice is up to ten times as slow.
 #[inline(always)]
 fn matmul(a: &Block, b: &Block) -> Block {
     let mut result = [[0.0; 8]; 8];
-    for (sums, factors) in result.iter_mut().zip(a) {
-        for (factor, row) in factors.iter().zip(b) {
-            sums.iter_mut().zip(row).for_each(|(sum, value)| *sum += factor * value);
+    for row in 0..8 {
+        let mut sums = f32x8::ZERO;
+        for column in 0..8 {
+            sums += f32x8::splat(a[row][column]) * f32x8::from_array(b[column]);
         }
+        result[row] = sums.to_array();
     }
     result
 }

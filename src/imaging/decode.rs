@@ -1,24 +1,31 @@
-//! Decodes an image into samples. Size limits are checked on the header, before decoding.
+//! Decodes an image into samples. Begin with `ImageFile`. Size limits are checked on the header,
+//! before decoding.
 //!
-//! Decoding preserves bit depth and channels, except that it expands palettes to RGB and depths
-//! below 8 bits to 8 bits.
+//! Decoding preserves grey and RGB samples, and their colour profile. It expands palettes to RGB,
+//! and depths to 8 or 16 bits. It converts CMYK and HDR colours to sRGB.
+//!
+//! PNG and JPEG are decoded in this process. All other formats go through [`subprocess`].
 
-use std::borrow::Cow;
 use std::io::Cursor;
 
-use image::metadata::Orientation;
-use image::{ColorType, DynamicImage, ImageDecoder, ImageFormat, ImageReader};
+pub use image::metadata::Orientation;
+use itertools::Itertools as _;
 
-use super::ImageError;
-use super::jpeg::segments;
-use super::metadata::AncillaryChunks;
+use super::codecs::{self, Header, Metadata};
+use super::format::{FileFormat, sniff};
+use super::jpeg::{self, Jpeg, segments};
+use super::loss::Loss;
+use super::metadata::{AncillaryChunks, container_losses};
+use super::raster::swaps_axes;
+pub(crate) use super::raster::{Image, Shape, apply_orientation, to_8_bit};
+use super::{ImageError, subprocess};
 use crate::limits;
 use crate::record::Digest;
 
 /// A cover file and its digest.
 #[derive(Debug, Clone, Copy)]
 pub struct CoverFile<'a> {
-    /// A whole PNG, JPEG, WebP or BMP file.
+    /// A whole image file.
     pub bytes: &'a [u8],
     /// SHA-256 of `bytes`. This is not checked: a wrong digest may select another cover from the
     /// cache.
@@ -40,9 +47,21 @@ pub fn is_jpeg(file: &[u8]) -> bool {
 /// Image properties for estimating the CPU time and memory of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ImageInfo {
+    /// The file's format. `None` if the properties come from the cover cache.
+    pub format: Option<FileFormat>,
+    /// Width in pixels, before the orientation is applied.
+    pub width: u32,
+    /// Height in pixels, before the orientation is applied.
+    pub height: u32,
     pub pixels: u64,
     /// Size of the decoded samples.
     pub raster_bytes: u64,
+    /// Peak memory for decoding the image upright, including the result but not the file.
+    pub decoding_bytes: u64,
+    /// Memory for the DCT coefficients. `None` unless the file is a JPEG with a luma component.
+    pub coefficient_bytes: Option<u64>,
+    /// Size of the file. 0 if the properties come from the cover cache.
+    pub file_bytes: u64,
     /// Number of colour samples.
     pub carriers: u64,
     /// True if the decoder works row by row and needs no second copy of the image.
@@ -58,109 +77,50 @@ impl ImageInfo {
     /// Describes an image that is neither cached nor a JPEG.
     pub(crate) fn new(shape: &Shape, is_streaming: bool) -> Self {
         let raster_bytes = shape.pixels() * shape.pixel_bytes() as u64;
-        let (pixels, carriers) = (shape.pixels(), shape.carriers());
-        let (pixels_cached, is_jpeg, dct_cached) = (false, false, false);
-        Self { pixels, raster_bytes, carriers, is_streaming, pixels_cached, is_jpeg, dct_cached }
+        Self {
+            format: None,
+            width: shape.width,
+            height: shape.height,
+            pixels: shape.pixels(),
+            raster_bytes,
+            decoding_bytes: raster_bytes * if is_streaming { 1 } else { 3 },
+            coefficient_bytes: None,
+            file_bytes: 0,
+            carriers: shape.carriers(),
+            is_streaming,
+            pixels_cached: false,
+            is_jpeg: false,
+            dct_cached: false,
+        }
     }
 }
 
-/// Parses the header of `image`, without decoding any pixels.
+/// Parses the header of `image`, without decoding any pixels. May wait for a child process.
 ///
 /// # Errors
 /// If the header is not valid.
 pub fn probe(image: &[u8]) -> Result<ImageInfo, ImageError> {
     let source = ImageFile::open(image)?;
     let info = ImageInfo::new(&source.shape(), source.is_streaming());
-    Ok(ImageInfo { is_jpeg: is_jpeg(image), ..info })
+    let (format, decoding_bytes) = (Some(source.format()), source.decoding_bytes());
+    let (coefficient_bytes, file_bytes) = (jpeg::coefficient_bytes(image), image.len() as u64);
+    let is_jpeg = is_jpeg(image);
+    Ok(ImageInfo { format, decoding_bytes, coefficient_bytes, file_bytes, is_jpeg, ..info })
 }
 
-/// The size and sample format of an image.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Shape {
-    /// Width in pixels; never 0.
-    pub width: u32,
-    /// Height in pixels; never 0.
-    pub height: u32,
-    /// Colour channels: 1 (grey) or 3.
-    pub colours: u8,
-    pub alpha: bool,
-    /// Bytes per sample: 1 or 2.
-    pub sample_bytes: u8,
-}
-
-impl Shape {
-    /// Returns the size of one pixel, including alpha.
-    pub fn pixel_bytes(&self) -> usize {
-        usize::from(self.colours + u8::from(self.alpha)) * usize::from(self.sample_bytes)
-    }
-
-    /// Returns `width * height`.
-    pub fn pixels(&self) -> u64 {
-        u64::from(self.width) * u64::from(self.height)
-    }
-
-    /// Returns the size of one row of the raster.
-    pub fn row_bytes(&self) -> usize {
-        self.width as usize * self.pixel_bytes()
-    }
-
-    /// Returns the number of colour samples. Each of them can carry payload bits.
-    pub fn carriers(&self) -> u64 {
-        self.pixels() * u64::from(self.colours)
-    }
-
-    /// Returns how many rows, from the top, contain the first `count` colour samples.
-    pub fn rows_for_carriers(&self, count: usize) -> u32 {
-        let per_row = u64::from(self.width) * u64::from(self.colours);
-        u32::try_from((count as u64).div_ceil(per_row)).unwrap_or(u32::MAX)
-    }
-
-    /// Returns the size of the raster, or an error if the image exceeds the limits.
-    fn raster_bytes(&self) -> Result<usize, ImageError> {
-        let pixels = u64::from(self.width) * u64::from(self.height);
-        if pixels == 0 {
-            return Err(not_an_image("it has no pixels"));
-        }
-        if pixels > limits::COVER_PIXELS_MAX {
-            return Err(ImageError::TooManyPixels { pixels, max: limits::COVER_PIXELS_MAX });
-        }
-        usize::try_from(pixels)
-            .ok()
-            .and_then(|pixels| pixels.checked_mul(self.pixel_bytes()))
-            .ok_or(too_large())
-    }
-}
-
-/// A decoded image.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Image {
-    pub shape: Shape,
-    /// Samples in PNG's order: rows from the top, pixels from the left, channels interleaved,
-    /// 16-bit samples big-endian.
-    pub raster: Vec<u8>,
-}
-
-impl Image {
-    /// Returns the samples of row `index`. Row 0 is the top row.
-    pub fn row(&self, index: usize) -> &[u8] {
-        let row_bytes = self.shape.row_bytes();
-        &self.raster[index * row_bytes..(index + 1) * row_bytes]
-    }
-}
-
-/// Returns the raster with 8-bit samples. Truncates 16-bit samples to their high byte.
-pub(crate) fn to_8_bit(image: &Image) -> Cow<'_, [u8]> {
-    match image.shape.sample_bytes {
-        1 => Cow::Borrowed(&image.raster),
-        _ => Cow::Owned(image.raster.iter().step_by(2).copied().collect()),
-    }
+/// Returns the memory limit of the child process that [`probe`] waits for, or `None` if it needs
+/// none.
+pub fn probe_bytes(image: &[u8]) -> Option<u64> {
+    let format = sniff(image).ok().filter(|_| subprocess::is_enabled())?;
+    let is_in_process = matches!(format, FileFormat::Png | FileFormat::Jpeg);
+    (!is_in_process).then(|| subprocess::header_memory_bytes(image))
 }
 
 /// An undecoded image file whose header is valid and within the size limits.
 pub(crate) struct ImageFile<'a> {
     file: &'a [u8],
-    shape: Shape,
-    orientation: Orientation,
+    format: FileFormat,
+    header: Header,
     decoder: Decoder<'a>,
 }
 
@@ -168,26 +128,35 @@ enum Decoder<'a> {
     /// Uses the `png` crate directly instead of `image`: 16-bit samples need no byte swapping, text
     /// and colour profiles are not inflated, and the end of the file is checked.
     Png(Box<png::Reader<Cursor<&'a [u8]>>>),
-    Other(Box<dyn ImageDecoder + 'a>),
+    InProcess,
+    Subprocess,
 }
 
 impl<'a> ImageFile<'a> {
-    /// Parses the header, without allocating the raster.
+    /// Parses the header, without allocating the raster. May wait for a child process.
     ///
     /// # Errors
     /// If the format is unsupported, the header is invalid, or the image exceeds the limits.
-    pub fn open(bytes: &'a [u8]) -> Result<Self, ImageError> {
-        match image::guess_format(bytes) {
-            Ok(ImageFormat::Png) => Self::open_png(bytes),
-            Ok(format @ (ImageFormat::Jpeg | ImageFormat::WebP | ImageFormat::Bmp)) => {
-                Self::open_other(bytes, format)
+    pub fn open(file: &'a [u8]) -> Result<Self, ImageError> {
+        let format = sniff(file)?;
+        let (header, decoder) = match format {
+            FileFormat::Png => Self::open_png(file)?,
+            FileFormat::Jpeg if !segments::is_within_scan_limit(file) => {
+                return Err(not_an_image(&format!("more than {} scans", limits::JPEG_SCANS_MAX)));
             }
-            Ok(format) => Err(not_an_image(&format!("{format:?} is not supported"))),
-            Err(_) => Err(not_an_image("unknown file signature")),
+            _ if format == FileFormat::Jpeg || !subprocess::is_enabled() => {
+                (codecs::read_header(format, file)?, Decoder::InProcess)
+            }
+            _ => (subprocess::read_header(format, file)?, Decoder::Subprocess),
+        };
+        header.shape.raster_bytes()?;
+        if header.working_bytes > limits::DECODE_BYTES_MAX {
+            return Err(too_large());
         }
+        Ok(Self { file, format, header, decoder })
     }
 
-    fn open_png(bytes: &'a [u8]) -> Result<Self, ImageError> {
+    fn open_png(bytes: &'a [u8]) -> Result<(Header, Decoder<'a>), ImageError> {
         let budget = usize::try_from(limits::DECODE_BYTES_MAX).unwrap_or(usize::MAX);
         let limits = png::Limits { bytes: budget };
         let mut decoder = png::Decoder::new_with_limits(Cursor::new(bytes), limits);
@@ -213,90 +182,102 @@ impl<'a> ImageFile<'a> {
             png::ColorType::Indexed => return Err(not_an_image("its palette is missing")),
         };
         let sample_bytes = if depth == png::BitDepth::Sixteen { 2 } else { 1 };
-        let exif = reader.info().exif_metadata.as_deref();
-        let orientation = exif.and_then(Orientation::from_exif_chunk);
-        Ok(Self {
-            file: bytes,
-            shape: Shape { colours, alpha, sample_bytes, ..worst_case },
-            orientation: orientation.unwrap_or(Orientation::NoTransforms),
-            decoder: Decoder::Png(Box::new(reader)),
-        })
+        let shape = Shape { colours, alpha, sample_bytes, ..worst_case };
+        // The inflater keeps several rows. The crate and `ancillary` both copy metadata.
+        let working_bytes = 12 * shape.row_bytes() as u64 + 3 * png_metadata_bytes(bytes);
+        let mut header = Header::new(shape, working_bytes);
+        let info = reader.info();
+        header.orient_by_exif(info.exif_metadata.as_deref());
+        // Without a frame control chunk, the image that we decode is not part of the animation.
+        let extra = u32::from(info.frame_control.is_none());
+        let frames = info.animation_control.map_or(1, |all| all.num_frames.saturating_add(extra));
+        header.note(Loss::Frames, frames > 1);
+        Ok((header, Decoder::Png(Box::new(reader))))
     }
 
-    fn open_other(bytes: &'a [u8], format: ImageFormat) -> Result<Self, ImageError> {
-        if format == ImageFormat::Jpeg && !segments::is_within_scan_limit(bytes) {
-            return Err(not_an_image(&format!("more than {} scans", limits::JPEG_SCANS_MAX)));
-        }
-        let mut reader = ImageReader::with_format(Cursor::new(bytes), format);
-        let mut budget = image::Limits::no_limits();
-        budget.max_alloc = Some(limits::DECODE_BYTES_MAX);
-        reader.limits(budget);
-        let mut decoder = reader.into_decoder().map_err(from_image)?;
-        let (width, height) = decoder.dimensions();
-        let (colours, alpha, sample_bytes) = match decoder.color_type() {
-            ColorType::L8 => (1, false, 1),
-            ColorType::La8 => (1, true, 1),
-            ColorType::Rgb8 => (3, false, 1),
-            ColorType::Rgba8 => (3, true, 1),
-            ColorType::L16 => (1, false, 2),
-            ColorType::La16 => (1, true, 2),
-            ColorType::Rgb16 => (3, false, 2),
-            ColorType::Rgba16 => (3, true, 2),
-            other => return Err(not_an_image(&format!("{other:?} samples are not supported"))),
+    /// Returns the format, as recognised by content.
+    pub fn format(&self) -> FileFormat {
+        self.format
+    }
+
+    /// Returns the transform that turns the result of [`Self::decode`] upright. HEIC and AVIF take
+    /// it from the container and ignore EXIF. JPEG XL has none, because its decoder applies it.
+    pub fn orientation(&self) -> Orientation {
+        Orientation::from_exif(self.header.orientation).unwrap_or(Orientation::NoTransforms)
+    }
+
+    /// Returns true if the file's compression has discarded detail.
+    pub fn is_lossy(&self) -> bool {
+        self.header.is_lossy
+    }
+
+    /// Returns what the decoded image lacks, as far as the header tells.
+    pub fn losses(&self) -> Vec<Loss> {
+        self.header.losses.clone()
+    }
+
+    /// Returns what a new file with the decoded image lacks. Reads the whole file.
+    pub fn conversion_losses(&self) -> Vec<Loss> {
+        let has_stray_data = self.format == FileFormat::Jpeg
+            && Jpeg::read(self.file, limits::COVER_PIXELS_MAX).is_ok_and(|it| it.has_stray_data());
+        let losses = self.losses().into_iter().chain(container_losses(self.file));
+        losses.chain(has_stray_data.then_some(Loss::StrayData)).unique().collect()
+    }
+
+    /// Returns the peak memory of [`Self::ancillary`] and [`Self::decode_upright`] in bytes, for
+    /// this process and its child together. Includes the result, but not the caller's file.
+    pub fn decoding_bytes(&self) -> u64 {
+        /// Covers the tables and buffers whose size does not depend on the image.
+        const FIXED_BYTES: u64 = 2 * 1024 * 1024;
+        let raster = self.header.raster_bytes();
+        let decoding = match self.decoder {
+            Decoder::Subprocess => raster + subprocess::memory_bytes(self.file, &self.header),
+            Decoder::Png(_) | Decoder::InProcess => raster + self.header.working_bytes * 9 / 8,
         };
-        let shape = Shape { width, height, colours, alpha, sample_bytes };
-        shape.raster_bytes()?;
-        // Ignore an unreadable orientation tag.
-        let orientation = decoder.orientation().unwrap_or(Orientation::NoTransforms);
-        let decoder = Decoder::Other(Box::new(decoder));
-        Ok(Self { file: bytes, shape, orientation, decoder })
+        let rotating = if self.orientation() == Orientation::NoTransforms { 0 } else { 2 * raster };
+        decoding.max(rotating) + 3 * self.header.metadata.bytes() + FIXED_BYTES
     }
 
     /// Returns the shape of the image that [`Self::decode_upright`] returns.
     pub fn upright_shape(&self) -> Shape {
-        if swaps_axes(self.orientation) {
-            Shape { width: self.shape.height, height: self.shape.width, ..self.shape }
+        let shape = self.shape();
+        if swaps_axes(self.orientation()) {
+            Shape { width: shape.height, height: shape.width, ..shape }
         } else {
-            self.shape
+            shape
         }
-    }
-
-    /// Maps each displayed corner to its corner in the stored image, according to the EXIF
-    /// orientation. Corners are numbered 0 to 3, clockwise from the top left.
-    pub fn upright_corners(&self) -> [usize; 4] {
-        let shape = Shape { width: 2, height: 2, colours: 1, alpha: false, sample_bytes: 1 };
-        let numbers = Image { shape, raster: vec![0, 1, 3, 2] };
-        let shown = apply_orientation(numbers, self.orientation).raster;
-        [0, 1, 3, 2].map(|i| shown[i].into())
     }
 
     /// Returns the shape of the image that [`Self::decode`] returns.
     pub fn shape(&self) -> Shape {
-        self.shape
+        self.header.shape
     }
 
     /// Returns true if decoding needs no more memory than the decoded image.
     pub fn is_streaming(&self) -> bool {
-        matches!(self.decoder, Decoder::Png(_)) && self.orientation == Orientation::NoTransforms
+        matches!(self.decoder, Decoder::Png(_)) && self.orientation() == Orientation::NoTransforms
     }
 
     /// Returns the file's colour information and metadata as PNG chunks. They are adjusted for the
     /// upright image that [`Self::decode_upright`] returns.
     pub fn ancillary(&mut self) -> AncillaryChunks {
-        match &mut self.decoder {
-            Decoder::Png(_) => AncillaryChunks::from_png(self.file, swaps_axes(self.orientation)),
-            // Skip unreadable metadata: the samples do not depend on it.
-            Decoder::Other(decoder) => AncillaryChunks::from_parts(
-                self.shape.colours == 1,
-                decoder.icc_profile().ok().flatten(),
-                decoder.exif_metadata().ok().flatten(),
-                decoder.xmp_metadata().ok().flatten(),
-            ),
+        if self.format == FileFormat::Png {
+            return AncillaryChunks::from_png(self.file, swaps_axes(self.orientation()));
         }
+        if self.format == FileFormat::Jpeg {
+            return AncillaryChunks::from_jpeg(self.file, self.shape().colours == 1);
+        }
+        let Metadata { icc_profile, exif, xmp } = self.header.metadata.clone();
+        let is_grey = self.shape().colours == 1;
+        let tiff = (self.format == FileFormat::Tiff).then_some(self.file);
+        tiff.and_then(|it| {
+            AncillaryChunks::from_tiff(it, is_grey, icc_profile.clone(), xmp.clone())
+        })
+        .unwrap_or_else(|| AncillaryChunks::from_parts(is_grey, icc_profile, exif, xmp))
     }
 
     /// Returns a streaming reader for a non-interlaced PNG, and `Err(self)` for any other file.
-    fn into_rows(self) -> Result<png::Reader<Cursor<&'a [u8]>>, Self> {
+    fn into_rows(self) -> Result<png::Reader<Cursor<&'a [u8]>>, Box<Self>> {
         match self.decoder {
             // Animations are excluded: their first frame may be smaller than the canvas.
             Decoder::Png(reader)
@@ -304,31 +285,35 @@ impl<'a> ImageFile<'a> {
             {
                 Ok(*reader)
             }
-            decoder => Err(Self { decoder, ..self }),
+            decoder => Err(Box::new(Self { decoder, ..self })),
         }
     }
 
-    /// Decodes the samples as stored. Ignores the EXIF orientation, so that adding such a tag does
+    /// Decodes the samples as stored. Ignores the orientation, so that adding such a tag does
     /// not break extraction.
     ///
     /// # Errors
     /// If the image data is corrupt or exceeds the memory limit.
     pub fn decode(self) -> Result<Image, ImageError> {
-        let shape = self.shape;
+        let shape = self.shape();
         let raster = match self.decoder {
             Decoder::Png(reader) => decode_png(*reader, shape)?,
-            Decoder::Other(decoder) => decode_other(decoder, shape)?,
+            Decoder::InProcess => codecs::decode(self.format, self.file)?,
+            Decoder::Subprocess => subprocess::decode(self.format, self.file, &self.header)?,
         };
+        if raster.len() != shape.raster_bytes()? {
+            return Err(ImageError::corrupt(self.format, "its samples do not match its header"));
+        }
         Ok(Image { shape, raster })
     }
 
-    /// Like [`Self::decode`], but applies the EXIF orientation. Covers need this, because a stego
+    /// Like [`Self::decode`], but applies the orientation. Covers need this, because a stego
     /// PNG has no orientation tag.
     ///
     /// # Errors
     /// The image data is corrupt or exceeds the memory limit.
     pub fn decode_upright(self) -> Result<Image, ImageError> {
-        let orientation = self.orientation;
+        let orientation = self.orientation();
         Ok(apply_orientation(self.decode()?, orientation))
     }
 }
@@ -344,63 +329,17 @@ fn decode_png(mut reader: png::Reader<Cursor<&[u8]>>, shape: Shape) -> Result<Ve
     Ok(raster)
 }
 
-fn decode_other(decoder: Box<dyn ImageDecoder + '_>, shape: Shape) -> Result<Vec<u8>, ImageError> {
-    let image = DynamicImage::from_decoder(decoder).map_err(from_image)?;
-    let mut raster = image.into_bytes();
-    if raster.len() != shape.raster_bytes()? {
-        return Err(not_an_image("its samples do not match its header"));
-    }
-    if shape.sample_bytes == 2 {
-        for sample in raster.chunks_exact_mut(2) {
-            let value = u16::from_ne_bytes([sample[0], sample[1]]);
-            sample.copy_from_slice(&value.to_be_bytes());
+/// Returns the size of a PNG without its image data.
+fn png_metadata_bytes(file: &[u8]) -> u64 {
+    let (mut rest, mut total) = (file.get(8..).unwrap_or_default(), 0);
+    while let Some((size, after)) = rest.split_first_chunk() {
+        let size = (u32::from_be_bytes(*size) as usize).saturating_add(12).min(rest.len());
+        if !after.starts_with(b"IDAT") && !after.starts_with(b"fdAT") {
+            total += size as u64;
         }
+        rest = &rest[size..];
     }
-    Ok(raster)
-}
-
-fn swaps_axes(orientation: Orientation) -> bool {
-    matches!(
-        orientation,
-        Orientation::Rotate90
-            | Orientation::Rotate270
-            | Orientation::Rotate90FlipH
-            | Orientation::Rotate270FlipH
-    )
-}
-
-fn apply_orientation(image: Image, orientation: Orientation) -> Image {
-    if orientation == Orientation::NoTransforms {
-        return image;
-    }
-    let from = image.shape;
-    let to = if swaps_axes(orientation) {
-        Shape { width: from.height, height: from.width, ..from }
-    } else {
-        from
-    };
-    let (from_width, from_height) = (from.width as usize, from.height as usize);
-    let (right, bottom) = (from_width - 1, from_height - 1);
-    let size = from.pixel_bytes();
-    let mut raster = Vec::with_capacity(image.raster.len());
-    for y in 0..to.height as usize {
-        for x in 0..to.width as usize {
-            // Map (x, y) back to its source pixel.
-            let (from_x, from_y) = match orientation {
-                Orientation::NoTransforms => (x, y),
-                Orientation::FlipHorizontal => (right - x, y),
-                Orientation::FlipVertical => (x, bottom - y),
-                Orientation::Rotate180 => (right - x, bottom - y),
-                Orientation::Rotate90 => (y, bottom - x),
-                Orientation::Rotate270 => (right - y, x),
-                Orientation::Rotate90FlipH => (y, x),
-                Orientation::Rotate270FlipH => (right - y, bottom - x),
-            };
-            let offset = (from_y * from_width + from_x) * size;
-            raster.extend_from_slice(&image.raster[offset..offset + size]);
-        }
-    }
-    Image { shape: to, raster }
+    total
 }
 
 /// Creates an [`ImageError::NotAnImage`].
@@ -418,13 +357,6 @@ fn from_png(error: png::DecodingError) -> ImageError {
         png::DecodingError::IoError(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
             not_an_image("it is truncated")
         }
-        other => ImageError::NotAnImage { cause: other.to_string() },
-    }
-}
-
-fn from_image(error: image::ImageError) -> ImageError {
-    match error {
-        image::ImageError::Limits(_) => too_large(),
         other => ImageError::NotAnImage { cause: other.to_string() },
     }
 }
@@ -454,7 +386,7 @@ impl<'a> RowReader<'a> {
         let shape = source.shape();
         let mode = match source.into_rows() {
             Ok(reader) => ReadMode::Streaming(Box::new(reader)),
-            Err(source) => ReadMode::Buffered(Some(Box::new(source))),
+            Err(source) => ReadMode::Buffered(Some(source)),
         };
         Ok(Self { shape, mode, raster: Vec::new() })
     }
@@ -500,23 +432,14 @@ impl<'a> RowReader<'a> {
 
 #[cfg(test)]
 mod tests {
+    use image::DynamicImage;
+
     use super::*;
 
     #[test]
-    fn corners_follow_exif_orientation() {
-        // EXIF data with a single entry: orientation 6, a rotation by 90 degrees.
-        let exif = b"II*\0\x08\0\0\0\x01\0\x12\x01\x03\0\x01\0\0\0\x06\0\0\0\0\0\0\0".to_vec();
-        let mut file = Vec::new();
-        let mut encoder = image::codecs::jpeg::JpegEncoder::new(&mut file);
-        image::ImageEncoder::set_exif_metadata(&mut encoder, exif).unwrap();
-        encoder.encode(&[0; 6 * 4 * 3], 6, 4, image::ExtendedColorType::Rgb8).unwrap();
-        assert_eq!(ImageFile::open(&file).unwrap().upright_corners(), [3, 0, 1, 2]);
-    }
-
-    #[test]
     fn orientations_match_the_image_crate() {
-        let (width, height) = (5, 3);
-        let raster: Vec<u8> = (0..45).collect();
+        let (width, height) = (131, 70);
+        let raster = crate::imaging::testing::noise(1, 131 * 70 * 3);
         for tag in 1..=8 {
             let orientation = Orientation::from_exif(tag).unwrap();
             let mut theirs = DynamicImage::ImageRgb8(

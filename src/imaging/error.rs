@@ -1,15 +1,74 @@
 //! Image decoding errors.
 
+use serde::{Deserialize, Serialize};
+
+use super::format::FileFormat;
+use super::jpeg::JpegError;
+
 /// An error from decoding an image. Each message suggests a fix.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ImageError {
-    /// The file is corrupt or has an unsupported format.
-    #[error("this is not a readable image ({cause}); send a complete PNG, JPEG, WebP or BMP file")]
+    /// The content has no known signature, or it is an invalid PNG.
+    #[error(
+        "this is not a readable image ({cause}); send a complete PNG, JPEG, WebP, BMP, GIF, TIFF, \
+         AVIF, HEIC or JPEG XL file"
+    )]
     NotAnImage { cause: String },
+    /// The format is known, but we cannot read it, or cannot read this variant of it.
+    #[error("cannot read this {format} file ({cause}); convert it with `{command}`")]
+    Unsupported { format: String, cause: String, command: String },
+    /// The file is truncated, or its data is invalid.
+    #[error(
+        "the {format} file is corrupt ({cause}); get an intact copy, or recover what is left with \
+         `{}`",
+        format.command()
+    )]
+    Corrupt { format: FileFormat, cause: String },
     /// The dimensions in the header exceed the limit.
     #[error("the image has {pixels} pixels, more than the {max} allowed; scale it down")]
     TooManyPixels { pixels: u64, max: u64 },
+    /// The width or the height exceeds the limit.
+    #[error("a side of the image has {pixels} pixels, more than the {max} allowed; scale it down")]
+    SideTooLong { pixels: u32, max: u32 },
     /// The decoder would need more memory than the limit.
     #[error("decoding the image takes more than the {max_bytes} bytes allowed; scale it down")]
     TooLarge { max_bytes: u64 },
+    /// A lossy output format cannot store this image.
+    #[error("the image cannot be saved as {format}, because {cause}; use --format png")]
+    Encoding { format: String, cause: String },
+    /// The decoder's process did not start, or was stopped from outside. The file may be valid.
+    #[error("the image decoder could not run ({cause}); try again")]
+    DecoderUnavailable { cause: String },
+}
+
+impl From<JpegError> for ImageError {
+    fn from(error: JpegError) -> Self {
+        Self::from_jpeg(FileFormat::Jpeg, error)
+    }
+}
+
+impl ImageError {
+    /// Converts the error of a JPEG stream, which is part of a file in `format`.
+    pub(crate) fn from_jpeg(format: FileFormat, error: JpegError) -> Self {
+        match error {
+            JpegError::Unsupported(cause) => Self::unsupported(format, cause),
+            JpegError::Corrupt(cause) => Self::corrupt(format, cause),
+            JpegError::Truncated => Self::corrupt(format, "image data is missing"),
+            JpegError::TooLarge { pixels, pixels_max } if format == FileFormat::Jpeg => {
+                Self::TooManyPixels { pixels, max: pixels_max }
+            }
+            other => Self::corrupt(format, other),
+        }
+    }
+
+    /// Creates an [`ImageError::Corrupt`].
+    pub(crate) fn corrupt(format: FileFormat, cause: impl ToString) -> Self {
+        Self::Corrupt { format, cause: cause.to_string() }
+    }
+
+    /// Creates an [`ImageError::Unsupported`] for a variant of a format that we read.
+    pub(crate) fn unsupported(format: FileFormat, cause: impl ToString) -> Self {
+        let (cause, command) = (cause.to_string(), format.command().to_owned());
+        Self::Unsupported { format: format.to_string(), cause, command }
+    }
 }

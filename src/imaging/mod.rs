@@ -1,18 +1,28 @@
 //! Reads and writes image files. `stego`, `watermark` and `steganalysis` build on this module; it
 //! depends on none of them.
 //!
-//! Begin with [`decode`], which turns a file into samples. `png` writes samples, and `jpeg` reads
-//! and writes DCT coefficients.
+//! Begin with [`decode`], which turns a file into samples. It recognises the file with
+//! [`mod@format`], and runs the libraries in `codecs`, most of them in a [`subprocess`]. `png`
+//! writes samples, and `jpeg` reads and writes DCT coefficients.
 
 pub mod cache;
+mod codecs;
+mod colour;
 pub(crate) mod dct;
 pub mod decode;
 mod error;
+pub mod format;
 pub(crate) mod jpeg;
 pub(crate) mod jpeg_artifacts;
+pub mod loss;
+pub(crate) mod lossy;
+pub(crate) mod luma;
 pub mod metadata;
 pub mod pdq;
 pub(crate) mod png;
+mod raster;
+pub(crate) mod simd;
+pub mod subprocess;
 pub mod synthetic;
 
 pub use self::error::ImageError;

@@ -155,7 +155,7 @@ fn median(mut values: Vec<f32>) -> f32 {
 const SIDE_MIN: usize = 1024;
 
 /// Hashes row-major 8-bit samples with 1 to 4 interleaved channels.
-pub(crate) fn hash_samples(width: usize, height: usize, samples: &[u8]) -> DihedralHashes {
+fn hash_samples(width: usize, height: usize, samples: &[u8]) -> DihedralHashes {
     let channels = samples.len() / (width * height);
     let step = (width.min(height) / SIDE_MIN).max(1);
     let to_luma = |pixel: &[u8]| match pixel {

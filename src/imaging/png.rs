@@ -28,6 +28,17 @@ pub(crate) fn encode_with<'a>(
     })
 }
 
+/// Like [`encode_with`], for an image whose pixels repeat a few values. Row filters would only
+/// multiply those.
+pub(crate) fn encode_graphic<'a>(
+    image: &Image,
+    chunks: impl IntoIterator<Item = Chunk<'a>>,
+) -> Bytes {
+    write(image.shape, Filter::NoFilter, Compression::Balanced, chunks, |writer| {
+        writer.write_image_data(&image.raster)
+    })
+}
+
 /// Chooses the compression level. The fast level finds no repeated patterns, which costs little in
 /// photos but multiplies the size of screenshots and charts. In those, most pixels equal their left
 /// neighbour.

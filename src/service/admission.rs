@@ -13,11 +13,11 @@ use tokio::sync::oneshot;
 
 use super::{Result, ServiceError};
 use crate::clock::{self, Instant};
-use crate::limits::{BODY_BYTES_MAX, BODY_GROW_TIMEOUT, SMALL_BODY_BYTES_MAX};
+use crate::limits::{BODY_GROW_TIMEOUT, SECRET_BYTES_MAX, SMALL_BODY_BYTES_MAX};
 
 /// Returns the part of `memory_bytes` to set aside for request bodies. The pool gets the rest.
 pub fn body_share(memory_bytes: u64) -> u64 {
-    (memory_bytes / 4).max(BODY_BYTES_MAX.min(memory_bytes / 2))
+    (memory_bytes / 4).max(SECRET_BYTES_MAX.min(memory_bytes / 2))
 }
 
 /// The kind of work that a request needs, which selects its queue.

@@ -11,12 +11,20 @@
 use crate::imaging::decode::ImageInfo;
 use crate::pool::JobCost;
 use crate::record::Method;
+use crate::watermark::CopyOptions;
 
 /// Fixed overhead of every job: digests, keys and the ledger record.
 const BASE_WORK: u64 = 20_000;
 /// Memory and work for watermark detection, excluding the image's decoding.
 const SEARCH_BYTES: u64 = 64 << 20;
 const SEARCH_PIXELS: u64 = 10_000_000;
+/// Memory for calibrating a watermark, which uses at most 1800x1800 pixels.
+const PLANNING_BYTES_MAX: u64 = 17 * 1800 * 1800;
+/// Memory and work for checking a watermark, which uses at most 1024x1024 pixels.
+const CHECK_BYTES_MAX: u64 = 16 << 20;
+const CHECK_PIXELS: u64 = 2_000_000;
+/// The work of reading a header in a child process.
+pub(super) const PROBE_WORK: u64 = 100_000;
 
 /// Estimates an embed of `secret_bytes` by `method`, which uses `bits` low bits of each sample.
 pub(super) fn embed(
@@ -33,7 +41,7 @@ pub(super) fn embed(
     let raster = cover.raster_bytes;
     // The `*_work` values are per pixel, in sixteenths of a `JobCost::work` unit.
     let (decoding, decoding_work) =
-        if cover.pixels_cached { (0, 0) } else { (decoding_bytes(cover), 16) };
+        if cover.pixels_cached { (0, 0) } else { (cover.decoding_bytes, 16) };
     // An unencrypted payload that fits in the top 1/64 of the image is cheap: the raster is not
     // copied, and the remaining rows come compressed from the cache. The PNG encoder's memory is
     // still counted, in case of a cache miss.
@@ -59,10 +67,11 @@ pub(super) fn embed(
 fn jpeg_embed(cover: &ImageInfo, secret_bytes: u64, encrypted: bool, report: bool) -> JobCost {
     let (pixels, raster) = (cover.pixels, cover.raster_bytes);
     // Coefficients take two bytes each. Computing their embedding costs takes four per sample.
-    let reading = if cover.dct_cached { 0 } else { 3 * raster + 5 * pixels };
+    let reading = if cover.dct_cached { 0 } else { 3 * raster + 5 * pixels + 2 * cover.file_bytes };
     // Add memory for the new coefficients, the trellis, and the output file (at most `raster`
-    // bytes).
-    let bytes = reading + 4 * pixels + 2 * raster + secret_bytes + key_bytes(encrypted);
+    // bytes, or the cover with its metadata).
+    let output = (2 * raster).max(3 * cover.file_bytes);
+    let bytes = reading + 4 * pixels + output + secret_bytes + key_bytes(encrypted);
     let reporting = if report { 6 * raster } else { 0 };
     let work = pixels * if cover.dct_cached { 1 } else { 2 } + pixels * if report { 8 } else { 0 };
     let jpeg = JobCost { bytes: bytes + reporting, work: BASE_WORK + work };
@@ -77,34 +86,51 @@ fn jpeg_embed(cover: &ImageInfo, secret_bytes: u64, encrypted: bool, report: boo
 
 /// Estimates the cost of computing the safe capacity and checking for JPEG artifacts.
 pub(super) fn capacity(image: &ImageInfo) -> JobCost {
-    JobCost { bytes: decoding_bytes(image), work: BASE_WORK + image.pixels / 2 }
+    JobCost { bytes: image.decoding_bytes, work: BASE_WORK + image.pixels / 2 }
 }
 
 /// Estimates an extraction that reads the whole image.
 pub(super) fn extract(image: &ImageInfo, encrypted: bool) -> JobCost {
     JobCost {
-        bytes: decoding_bytes(image) + 5 * image.carriers + key_bytes(encrypted),
+        bytes: image.decoding_bytes + 5 * image.carriers + key_bytes(encrypted),
         work: BASE_WORK + image.pixels,
     }
 }
 
-/// Estimates the cost of watermarking. `is_cached` is true if the prepared cover is cached.
-///
-/// Measured with 12 megapixels: the first copy of a cover takes 17 bytes per pixel, whether it is a
-/// JPEG or a PNG.
-pub(super) fn mark(cover: &ImageInfo, is_cached: bool) -> JobCost {
-    let (bytes, work) = if is_cached { (12, 1) } else { (24, 4) };
-    // With alpha or 16-bit samples, PNG encoding can exceed the per-pixel estimate.
-    let rasters = if is_cached { 1 } else { 2 };
-    let png_bytes = rasters * cover.raster_bytes + encoding_bytes(cover.raster_bytes);
-    JobCost { bytes: png_bytes.max(cover.pixels * bytes), work: BASE_WORK + cover.pixels * work }
+/// Estimates the cost of watermarking, with the check of the copy. `is_cached` is true if the
+/// prepared image is cached. The job has phases, and needs the memory of the largest.
+pub(super) fn mark(image: &ImageInfo, options: &CopyOptions, is_cached: bool) -> JobCost {
+    let (pixels, raster, file) = (image.pixels, image.raster_bytes, image.file_bytes);
+    // The pattern and the mask are interpolated to the image's width, for either orientation.
+    let rows = 3000 * u64::from(image.width.max(image.height));
+    let planning = 2 * pixels + (2 * pixels).max(PLANNING_BYTES_MAX.min(17 * pixels));
+    let (host, decoding, copying, work) = match image.coefficient_bytes {
+        // The check decodes the copy's luma coefficients and samples.
+        Some(coefficients) if options.keeps_jpeg() => {
+            (coefficients + file, coefficients + 4 * file, 2 * file + 3 * pixels, 1)
+        }
+        _ => {
+            let encoding = raster + encoding_bytes(raster).max(10 * pixels);
+            (raster + file, image.decoding_bytes.max(2 * raster), encoding, 4)
+        }
+    };
+    // The mask of a graphic has 2 bytes per pixel.
+    let copying = copying + 2 * pixels + CHECK_BYTES_MAX.min(16 * pixels);
+    let bytes = if is_cached { copying } else { decoding.max(host + planning.max(copying)) };
+    let work = BASE_WORK + pixels * work + if is_cached { 0 } else { 2 * pixels + CHECK_PIXELS };
+    JobCost { bytes: bytes + rows, work }
 }
 
 /// Estimates watermark detection with `keys` keys. The image is downscaled first, so most of the
 /// work is independent of its size.
 pub(super) fn trace(image: &ImageInfo, keys: u64) -> JobCost {
+    let decoding = match image.coefficient_bytes {
+        // Only the luma is decoded.
+        Some(_) => 3 * image.pixels + 3 * image.file_bytes + 256 * u64::from(image.width),
+        None => image.decoding_bytes.max(image.raster_bytes + image.pixels),
+    };
     JobCost {
-        bytes: decoding_bytes(image) + image.pixels + SEARCH_BYTES,
+        bytes: decoding.max(2 * image.pixels + SEARCH_BYTES),
         work: BASE_WORK + image.pixels + SEARCH_PIXELS * keys,
     }
 }
@@ -114,19 +140,13 @@ pub(super) fn trace(image: &ImageInfo, keys: u64) -> JobCost {
 pub(super) fn compare(cover: &ImageInfo, image: &ImageInfo) -> JobCost {
     let pixels = cover.pixels + image.pixels;
     let map_bytes = image.pixels + encoding_bytes(image.pixels);
-    let bytes = decoding_bytes(cover) + decoding_bytes(image) + map_bytes;
+    let bytes = cover.decoding_bytes + image.decoding_bytes + map_bytes;
     JobCost { bytes, work: BASE_WORK + pixels }
 }
 
 /// Returns the memory for key derivation (Argon2id uses 19 MiB).
 fn key_bytes(encrypted: bool) -> u64 {
     if encrypted { 20 << 20 } else { 0 }
-}
-
-/// Returns the memory for decoding an image. Some decoders also hold coefficients of two bytes per
-/// sample, or a second copy of the samples while they rotate the image.
-fn decoding_bytes(image: &ImageInfo) -> u64 {
-    image.raster_bytes * if image.is_streaming { 1 } else { 3 }
 }
 
 /// Returns the memory for encoding a PNG, excluding its raster. For incompressible data, the `png`
@@ -150,18 +170,11 @@ pub(super) fn with_response(cost: JobCost, cover: &ImageInfo, as_json: bool) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::imaging::decode::Shape;
 
     fn photo(is_cached: bool) -> ImageInfo {
-        let pixels = 2_000_000;
-        ImageInfo {
-            pixels,
-            raster_bytes: pixels * 3,
-            carriers: pixels * 3,
-            is_streaming: true,
-            pixels_cached: is_cached,
-            is_jpeg: false,
-            dct_cached: false,
-        }
+        let shape = Shape { colours: 3, ..Shape::grey(2000, 1000) };
+        ImageInfo { pixels_cached: is_cached, ..ImageInfo::new(&shape, true) }
     }
 
     #[test]
@@ -179,19 +192,13 @@ mod tests {
 
     #[test]
     fn nothing_overflows() {
-        let huge = ImageInfo {
-            pixels: 1 << 26,
-            raster_bytes: 1 << 29,
-            carriers: 3 << 26,
-            is_streaming: false,
-            pixels_cached: false,
-            is_jpeg: true,
-            dct_cached: false,
-        };
+        let shape =
+            Shape { width: 1 << 14, height: 1 << 14, colours: 3, alpha: true, sample_bytes: 2 };
+        let huge = ImageInfo { is_jpeg: true, ..ImageInfo::new(&shape, false) };
         for method in [Method::Lsb, Method::Spread, Method::Adaptive, Method::Jpeg] {
             let estimate = embed(&huge, 64 << 20, method, 4, true, true);
-            assert!(estimate.bytes < 1 << 34, "{estimate:?}");
+            assert!(estimate.bytes < 1 << 36, "{estimate:?}");
         }
-        assert!(extract(&huge, true).bytes < 1 << 33);
+        assert!(extract(&huge, true).bytes < 1 << 35);
     }
 }

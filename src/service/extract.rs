@@ -62,17 +62,17 @@ impl Service {
         image: Bytes,
         permit: Permit,
     ) -> Result<(Option<ChangeMap>, Reservation)> {
+        let after = self.probe(&image).await?;
         let cover = match cover {
             Some(cover) => cover,
             None => {
                 let (default, other) = (self.deps().default_cover.clone(), image.clone());
                 let probe = move || stego::doublings_between(&default, &other);
-                let doublings =
-                    self.offload_if_large(image.len(), probe).await?.unwrap_or_default();
+                let doublings = self.blocking(probe).await?.unwrap_or_default();
                 self.default_cover(doublings, permit.timeout()).await?.0
             }
         };
-        let (before, after) = (self.probe(&cover).await?, self.probe(&image).await?);
+        let before = self.probe(&cover).await?;
         let cost = cost::compare(&before, &after);
         let compare = move |memory| Ok((steganalysis::changes(&cover, &image)?, memory));
         self.run_job(cost, permit.timeout(), compare).await?

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::{Permit, Result, Service, ServiceError, cost};
-use crate::api::codec::Consistency;
+use crate::api::codec::{Consistency, Robustness, RobustnessCheck};
 use crate::auth::WatermarkKey;
 use crate::clock;
 use crate::consensus::submit::{Receipt, SubmitError};
@@ -16,7 +16,9 @@ use crate::pool::Reservation;
 use crate::record::{
     Commitments, Digest, Durability, Method, Recipient, Record, Title, Watermark, WatermarkId,
 };
-use crate::watermark::{Detector, Embedder, HostImage, Key, WatermarkError};
+use crate::watermark::{
+    CopyOptions, Detector, Embedder, HostImage, Key, MarkedCopy, WatermarkError,
+};
 
 /// A request to watermark an image.
 pub struct MarkRequest {
@@ -25,6 +27,7 @@ pub struct MarkRequest {
     pub image: Bytes,
     pub recipient: Recipient,
     pub title: Option<Title>,
+    pub options: CopyOptions,
     /// The weakest durability that the client accepts.
     pub min_durability: Durability,
     /// True if the response is JSON, which needs extra memory for base64.
@@ -37,9 +40,11 @@ pub struct MarkRequest {
 #[derive(Debug)]
 pub struct MarkResult {
     pub receipt: Receipt,
-    /// A JPEG if the client sent one, else a PNG.
+    /// A JPEG, PNG or WebP file.
     pub file: Bytes,
-    /// Conditions that may weaken the watermark.
+    pub robustness: Robustness,
+    pub checks: Vec<RobustnessCheck>,
+    /// Why the watermark is weak, and what the copy lacks.
     pub warnings: Vec<String>,
     /// The memory reserved for the response.
     pub memory: Reservation,
@@ -93,16 +98,16 @@ struct WatermarkInput {
     mark_id: WatermarkId,
     recipient: Recipient,
     title: Option<Title>,
+    options: CopyOptions,
     as_json: bool,
 }
 
 /// One watermarked copy and its metadata.
 struct WatermarkOutput {
-    file: Bytes,
+    copy: MarkedCopy,
     sha256: Digest,
     mark: Watermark,
     pdq: Option<crate::record::PdqHash>,
-    is_small: bool,
     memory: Reservation,
 }
 
@@ -115,7 +120,8 @@ impl Service {
     /// A codec or pool error means that no record was committed. After a ledger error the outcome
     /// is unknown, and a retry with the same id is safe.
     pub async fn mark(&self, request: MarkRequest, permit: Permit) -> Result<MarkResult> {
-        let MarkRequest { id, image, recipient, title, min_durability, as_json, by } = request;
+        let MarkRequest { id, image, recipient, title, options, min_durability, as_json, by } =
+            request;
         let id = id.unwrap_or_else(|| clock::uuid_v7().into());
         let (cover_bytes, cover_sha256) = (image.len() as u64, self.digest(&image).await);
         let key = self.active_watermark_key(min_durability).await?;
@@ -123,26 +129,19 @@ impl Service {
             .read(Consistency::Stale, move |ledger| ledger.by_stego_digest(&cover_sha256))
             .await?;
         let (sha256, mark_id) = (cover_sha256, WatermarkId::generate());
-        let input = WatermarkInput { image, sha256, mark_id, recipient, title, as_json };
+        let input = WatermarkInput { image, sha256, mark_id, recipient, title, options, as_json };
         let output = self.make_copy(input.clone(), key, &permit).await?;
-        let mut warnings = Vec::new();
-        if output.is_small {
-            warnings.push(format!(
-                "{}x{} pixels give a weak watermark; use at least 512 pixels on the long side",
-                output.mark.width, output.mark.height
-            ));
-        }
-        if let Some(mark) = existing.and_then(|record| record.mark) {
+        let is_copy = existing.and_then(|record| record.mark).map(|mark| {
             let recipient = mark.display_recipient();
-            warnings.push(format!(
+            format!(
                 "this image is the copy for {recipient}, and may be traced to either record; mark \
                  the original instead"
-            ));
-        }
+            )
+        });
         let record = Record {
             method: Method::Mark,
             cover_bytes,
-            stego_bytes: output.file.len() as u64,
+            stego_bytes: output.copy.file.len() as u64,
             cover_sha256,
             stego_sha256: output.sha256,
             by,
@@ -152,14 +151,17 @@ impl Service {
         };
         self.reject_erased(&record).await?;
         let receipt = self.put(record, min_durability).await?;
-        if receipt.record.mark.as_ref().is_some_and(|mark| mark.id == mark_id) {
-            return Ok(MarkResult { receipt, file: output.file, warnings, memory: output.memory });
+        let (mut copy, mut memory) = (output.copy, output.memory);
+        if receipt.record.mark.as_ref().is_none_or(|mark| mark.id != mark_id) {
+            // The id has an earlier record. The new copy has none, and must not leave the node.
+            drop((copy, memory));
+            WatermarkOutput { copy, memory, .. } =
+                self.repeat_copy(&receipt.record, input, &permit).await?;
         }
-        // The id has an earlier record. The new copy has none, and must not leave the node.
-        drop((output.file, output.memory));
-        let WatermarkOutput { file, memory, .. } =
-            self.repeat_copy(&receipt.record, input, &permit).await?;
-        Ok(MarkResult { receipt, file, warnings, memory })
+        let MarkedCopy { file, robustness, checks, warnings } = copy;
+        let warnings =
+            is_copy.into_iter().chain(warnings.iter().map(ToString::to_string)).collect();
+        Ok(MarkResult { receipt, file, robustness, checks, warnings, memory })
     }
 
     /// Rejects a retry of an erased record before it writes the name to the Raft log again.
@@ -205,44 +207,60 @@ impl Service {
         key: WatermarkKey,
         permit: &Permit,
     ) -> Result<WatermarkOutput> {
-        let WatermarkInput { image, sha256, mark_id, recipient, title, as_json } = input;
-        let codec = self.inner.watermarks.get(&key);
-        let covers = self.deps().covers.clone();
-        // Cache the prepared cover per watermark key, because the watermark's strength depends on
-        // the key.
-        let cache_key = Digest::sha256_parts([&sha256.0, key.as_bytes()]);
-        let info = self.probe(&image).await?;
-        let cost = cost::mark(&info, covers.peek::<HostImage>(cache_key).is_some());
-        let cost = cost::with_response(cost, &info, as_json);
-        let job = move |mut memory: Reservation| {
-            let embedder = codec.embedder(&key);
-            let cover = covers.get_or_load(cache_key, || HostImage::open(&image, embedder))?;
-            let file = cover.embed(embedder, mark_id)?;
-            drop(image);
-            memory.shrink(cost::response_bytes(file.len() as u64, as_json));
-            let (width, height) = (cover.width, cover.height);
-            let thumbnail = STANDARD.encode(&cover.thumbnail);
-            Ok::<_, WatermarkError>(WatermarkOutput {
-                sha256: Digest::sha256(&file),
-                file,
-                mark: Watermark {
-                    id: mark_id,
-                    recipient: Some(recipient),
-                    title,
-                    key: key.id(),
-                    width,
-                    height,
-                    thumbnail,
-                    commitments: Some(Commitments::generate()),
-                },
-                pdq: cover.pdq,
-                is_small: cover.is_small(),
-                memory,
-            })
+        // The watermark's strength depends on the key and on the output format.
+        let CopyOptions { format, background, metadata } = input.options;
+        let variant = [format as u8, background.map_or(0, |it| 1 + it as u8), metadata as u8];
+        let cache_key = Digest::sha256_parts([&input.sha256.0[..], key.as_bytes(), &variant]);
+        let info = self.probe(&input.image).await?;
+        let mut is_cached = self.deps().covers.peek::<HostImage>(cache_key).is_some();
+        loop {
+            let cost = cost::mark(&info, &input.options, is_cached);
+            let cost = cost::with_response(cost, &info, input.as_json);
+            let (codec, covers) = (self.inner.watermarks.get(&key), self.deps().covers.clone());
+            let (input, key) = (input.clone(), key.clone());
+            let job = move |memory: Reservation| {
+                let embedder = codec.embedder(&key);
+                // If the image was evicted meanwhile, this job has too little memory to load it.
+                let load = || match is_cached {
+                    true => Err(None),
+                    false => HostImage::open(&input.image, input.options, embedder).map_err(Some),
+                };
+                let host = covers.get_or_load(cache_key, load)?;
+                let copy = host.embed(embedder, input.mark_id).map_err(Some)?;
+                Ok::<_, Option<WatermarkError>>(input.into_output(&host, &key, copy, memory))
+            };
+            let output = self.run_job(cost, permit.timeout(), job).await;
+            self.update_cache_metrics();
+            match output? {
+                Ok(output) => return Ok(output),
+                Err(Some(error)) => return Err(error.into()),
+                Err(None) => is_cached = false,
+            }
+        }
+    }
+}
+
+impl WatermarkInput {
+    /// Describes `copy` for its record, and releases the memory that the response does not need.
+    fn into_output(
+        self,
+        host: &HostImage,
+        key: &WatermarkKey,
+        copy: MarkedCopy,
+        mut memory: Reservation,
+    ) -> WatermarkOutput {
+        memory.shrink(cost::response_bytes(copy.file.len() as u64, self.as_json));
+        let mark = Watermark {
+            id: self.mark_id,
+            recipient: Some(self.recipient),
+            title: self.title,
+            key: key.id(),
+            width: host.width,
+            height: host.height,
+            thumbnail: STANDARD.encode(&host.thumbnail),
+            commitments: Some(Commitments::generate()),
         };
-        let output = self.run_job(cost, permit.timeout(), job).await;
-        self.update_cache_metrics();
-        Ok(output??)
+        WatermarkOutput { sha256: Digest::sha256(&copy.file), copy, mark, pdq: host.pdq, memory }
     }
 }
 
@@ -292,6 +310,7 @@ mod tests {
             image: image.clone(),
             recipient: recipient.parse().unwrap(),
             title: None,
+            options: CopyOptions::default(),
             min_durability: Durability::Local,
             as_json: false,
             by: token.map(|name| name.parse().unwrap()),

@@ -209,8 +209,15 @@ impl Service {
 
     /// Parses an image's header, for cost estimation.
     async fn probe(&self, image: &Bytes) -> Result<ImageInfo> {
+        let (file_bytes, child_bytes) = (image.len(), decode::probe_bytes(image));
         let image = image.clone();
-        Ok(self.offload_if_large(image.len(), move || decode::probe(&image)).await?)
+        let probe = move || decode::probe(&image);
+        // A child process counts against the memory limit.
+        let Some(bytes) = child_bytes else {
+            return Ok(self.offload_if_large(file_bytes, probe).await?);
+        };
+        let cost = JobCost { bytes, work: cost::PROBE_WORK };
+        Ok(self.run_job(cost, self.deps().queue_timeout, move |_| probe()).await??)
     }
 
     /// Returns the default cover's capacity with each method, without enlargement.

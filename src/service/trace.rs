@@ -11,6 +11,7 @@ use super::{Permit, Result, Service, ServiceError, cost};
 use crate::api::codec::{Consistency, MatchKind, RecordView, TraceGeometry, TraceResponse};
 use crate::auth::WatermarkKey;
 use crate::consensus::solo::KnownRecords;
+use crate::imaging::ImageError;
 use crate::pool::Reservation;
 use crate::record::{Digest, KeyId, Record, Watermark, WatermarkId};
 use crate::watermark::{Detection, SuspectImage, Thumbnail};
@@ -44,7 +45,11 @@ impl Service {
         };
         let (committed, exact) = (ledger.committed().clone(), record.clone());
         // A forged backup can claim the digest of a leaked file, so the watermark decides.
-        if self.blocking(move || committed.may_be_restored(&exact)).await? {
+        let may_be_forged = self.blocking(move || committed.may_be_restored(&exact)).await?;
+        // The cover of a stego image may have been a watermarked copy.
+        let may_have_recipient = record.mark.is_none()
+            && !self.read(Consistency::Stale, KnownRecords::keys_in_use).await?.is_empty();
+        if may_be_forged || may_have_recipient {
             let key = record.mark.as_ref().map(|mark| mark.key);
             let is_other = |view: &RecordView| view.record.id != record.id;
             match self.detect(image, sha256, ledger, key, permit).await {
@@ -61,6 +66,9 @@ impl Service {
                         && traced.records.iter().any(|it| it.record.cover_sha256 == sha256) =>
                 {
                     return Ok(traced);
+                }
+                Err(error @ ServiceError::Image(ImageError::DecoderUnavailable { .. })) => {
+                    return Err(error);
                 }
                 // A file that cannot be decoded has no readable watermark.
                 Ok(_) | Err(ServiceError::Image(_) | ServiceError::Watermark(_)) => {}
@@ -93,7 +101,8 @@ impl Service {
                 likely.extend(similar.into_iter().filter_map(|record| Some(record.mark?.key)));
             }
             keys.sort_by_cached_key(|key| !likely.contains(&key.id()));
-            search(&suspect, sha256, &codecs, &keys, &ledger)
+            let warnings = suspect.warnings.iter().map(ToString::to_string).collect();
+            Ok(TraceResponse { warnings, ..search(&suspect, sha256, &codecs, &keys, &ledger)? })
         };
         self.run_job(cost, permit.timeout(), search).await?
     }
@@ -108,6 +117,7 @@ fn response(sha256: Digest, matched: MatchKind, records: Vec<RecordView>) -> Tra
         chance: None,
         view: None,
         ledger_empty: false,
+        warnings: Vec::new(),
     }
 }
 
@@ -118,7 +128,7 @@ fn search(
     keys: &[WatermarkKey],
     ledger: &KnownRecords,
 ) -> Result<TraceResponse> {
-    let image = suspect.image()?;
+    let image = suspect.image();
     for key in keys {
         let mut failed = None;
         // Load the ledger's watermark ids lazily. The detector needs them only if it cannot decode
@@ -146,8 +156,7 @@ fn search(
             let thumbnail = bytes.and_then(|bytes| Thumbnail::from_bytes(&bytes));
             let located =
                 thumbnail.and_then(|thumbnail| thumbnail.locate(&image, &detection.geometry));
-            let corners = located.map(|located| suspect.corners.map(|i| located.corners[i]));
-            geometry(mark, &detection, corners)
+            geometry(mark, &detection, located.map(|located| located.corners))
         });
         let records = record.into_iter().map(RecordView::from).collect();
         let (mark, chance) = (Some(id), Some(detection.p_value));

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::method::adaptive::{self, CostMap};
 use crate::imaging::cache::{Cacheable, CoverCache};
 use crate::imaging::decode::{CoverFile, Image, ImageFile, Shape};
+use crate::imaging::loss::Loss;
 use crate::imaging::metadata::{AncillaryChunks, MetadataPolicy};
 use crate::imaging::png::{self, DeflatedTail};
 use crate::imaging::{ImageError, jpeg_artifacts, pdq};
@@ -19,6 +20,8 @@ pub(crate) struct PixelCover {
     pub image: Image,
     /// The perceptual hash. `None` if the cover has too little detail to be recognised.
     pub pdq: Option<PdqHash>,
+    /// What a stego PNG lacks, compared with the cover's file.
+    pub losses: Vec<Loss>,
     sha256: Digest,
     ancillary: AncillaryChunks,
     was_jpeg: OnceLock<bool>,
@@ -31,10 +34,10 @@ impl PixelCover {
     /// If the image cannot be decoded.
     pub fn open(cover: &CoverFile<'_>) -> Result<Self, ImageError> {
         let mut source = ImageFile::open(cover.bytes)?;
-        let ancillary = source.ancillary();
+        let (ancillary, losses) = (source.ancillary(), source.conversion_losses());
         let image = source.decode_upright()?;
         let pdq = pdq::hash_image(&image).hash();
-        Ok(Self { image, pdq, sha256: cover.sha256, ancillary, was_jpeg: OnceLock::new() })
+        Ok(Self { image, pdq, losses, sha256: cover.sha256, ancillary, was_jpeg: OnceLock::new() })
     }
 
     /// Returns the HILL cost of each colour sample.

@@ -275,7 +275,7 @@ mod tests {
     fn secret_too_large_for_any_cover_gets_no_suggestion() {
         let cover = shape(10, 10);
         let plan = plan(Method::Spread, 1, true);
-        let secret = limits::SECRET_BYTES_MAX as usize;
+        let secret = limits::COVER_PIXELS_MAX as usize;
         let result = Capacity::new(&cover, &plan).check(secret, &cover, &plan);
         let Err(StegoError::CoverTooSmall { fits, larger, .. }) = result else {
             panic!("{result:?}");

@@ -6,7 +6,6 @@ use super::capacity::{Capacity, EmbedPlan};
 use super::error::Result;
 use crate::imaging::decode::{Image, ImageFile};
 use crate::imaging::png;
-use crate::limits::COVER_PIXELS_MAX;
 use crate::record::Method;
 
 /// The enlargement and method with which a secret fits into the default cover.
@@ -18,15 +17,17 @@ pub struct CoverFit {
     pub bits: u8,
 }
 
+/// The largest enlargement of the default cover. It holds the largest secret.
+const ENLARGED_PIXELS_MAX: u64 = 64 << 20;
 /// The `(method, bits, max pixels)` to try in order, if a request has no passphrase, method or
 /// bits. A maximum of 0 forbids enlarging.
 const PLAIN_CHOICES: [(Method, u8, u64); 3] =
-    [(Method::Lsb, 1, 0), (Method::Lsb, 2, 16 << 20), (Method::Lsb, 4, COVER_PIXELS_MAX)];
+    [(Method::Lsb, 1, 0), (Method::Lsb, 2, 16 << 20), (Method::Lsb, 4, ENLARGED_PIXELS_MAX)];
 /// Like [`PLAIN_CHOICES`], but for secrets with a passphrase.
 const ENCRYPTED_CHOICES: [(Method, u8, u64); 3] = [
     (Method::Adaptive, 1, 8 << 20),
     (Method::Lsb, 2, 16 << 20),
-    (Method::Lsb, 4, COVER_PIXELS_MAX),
+    (Method::Lsb, 4, ENLARGED_PIXELS_MAX),
 ];
 
 /// Chooses the enlargement, method and bits for a secret and its file name. If even the largest
@@ -43,7 +44,7 @@ pub fn fit(
     encrypted: bool,
 ) -> Result<CoverFit> {
     let default = EmbedPlan::new(method, bits, encrypted)?;
-    let explicit = [(default.method, default.bits.get(), COVER_PIXELS_MAX)];
+    let explicit = [(default.method, default.bits.get(), ENLARGED_PIXELS_MAX)];
     let choices = match (method, bits, encrypted) {
         (None, None, false) => &PLAIN_CHOICES[..],
         (None, None, true) => &ENCRYPTED_CHOICES,

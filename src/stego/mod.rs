@@ -62,9 +62,9 @@ use self::payload::keys::MasterKey;
 use crate::api::codec::{CapacityResponse, CoverInfo, MethodCapacity, OutputFormat};
 use crate::imaging::cache::CoverCache;
 use crate::imaging::decode::{CoverFile, ImageFile, ImageInfo, RowReader, Shape, is_jpeg};
-use crate::imaging::jpeg::segments;
 use crate::imaging::jpeg_artifacts;
-use crate::imaging::metadata::MetadataPolicy;
+use crate::imaging::loss::Loss;
+use crate::imaging::metadata::{self, MetadataPolicy};
 use crate::limits;
 use crate::record::{Method, PdqHash};
 
@@ -103,7 +103,7 @@ pub struct StegoImage {
     pub file: Bytes,
     /// The method that was used.
     pub method: Method,
-    pub note: Option<EmbedNote>,
+    pub warnings: Vec<EmbedWarning>,
     /// The cover's dimensions, and its capacity with this method and bit count.
     pub cover_info: CoverInfo,
     /// The cover's perceptual hash. `None` if the cover has too little detail to be recognised.
@@ -112,7 +112,7 @@ pub struct StegoImage {
 
 /// A warning for the user about a successful embed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum EmbedNote {
+pub enum EmbedWarning {
     /// The result is a PNG, because the secret does not fit into the JPEG.
     JpegTooSmall { available_bytes: u64 },
     /// The result is a PNG, because the coefficients of this JPEG cannot be changed.
@@ -121,11 +121,14 @@ pub enum EmbedNote {
     AboveSafeSize { packed_bytes: u64, safe_bytes: u64 },
     /// Pixel changes are easy to detect, because the cover was decoded from a JPEG.
     DecodedJpeg,
+    /// The result lacks a part of the cover.
+    Loss(Loss),
 }
 
-impl fmt::Display for EmbedNote {
+impl fmt::Display for EmbedWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Loss(loss) => loss.fmt(f),
             Self::JpegTooSmall { available_bytes } => write!(
                 f,
                 "the result is a PNG, because the JPEG holds only {available_bytes} bytes"
@@ -179,15 +182,17 @@ impl Codec {
         if encrypted || params.method.is_some() || params.format != OutputFormat::Auto {
             return self.embed_in_jpeg(params, &plan);
         }
-        let note = match self.embed_in_jpeg(params, &plan) {
+        let warning = match self.embed_in_jpeg(params, &plan) {
             Err(StegoError::CoverTooSmall { available_bytes, .. }) => {
-                EmbedNote::JpegTooSmall { available_bytes }
+                EmbedWarning::JpegTooSmall { available_bytes }
             }
-            Err(StegoError::UnsuitableJpeg { cause }) => EmbedNote::JpegUnsuitable { cause },
+            Err(StegoError::UnsuitableJpeg { cause }) => EmbedWarning::JpegUnsuitable { cause },
             result => return result,
         };
         let plan = EmbedPlan::new(None, None, encrypted)?;
-        Ok(StegoImage { note: Some(note), ..self.embed_in_pixels(params, &plan)? })
+        let mut stego = self.embed_in_pixels(params, &plan)?;
+        stego.warnings.insert(0, warning);
+        Ok(stego)
     }
 
     fn embed_in_jpeg(&self, params: &EmbedParams<'_>, plan: &EmbedPlan) -> Result<StegoImage> {
@@ -195,17 +200,21 @@ impl Codec {
         let CoverFile { bytes, sha256 } = params.cover;
         let cover = self.cache.get_or_load(sha256, || JpegCover::open(bytes))?;
         let stego = cover.embed(&JpegParams { secret, name, passphrase, seed, is_common })?;
-        let file = match params.metadata {
-            MetadataPolicy::Drop => segments::strip_metadata(&stego.file),
-            MetadataPolicy::Auto | MetadataPolicy::Keep => stego.file,
+        let (file, mut losses) = match params.metadata {
+            MetadataPolicy::Drop => metadata::filter_jpeg(&stego.file, MetadataPolicy::Drop),
+            MetadataPolicy::Auto | MetadataPolicy::Keep => {
+                metadata::repair_after_embed(bytes, stego.file)
+            }
         };
+        losses.extend(cover.has_stray_data().then_some(Loss::StrayData));
         let (packed_bytes, safe_bytes) = (stego.packed_bytes, cover.safe_bytes);
         let is_unsafe = plan.encrypted && packed_bytes > safe_bytes;
+        let above_safe_size = EmbedWarning::AboveSafeSize { packed_bytes, safe_bytes };
         let shape = cover.shape;
         Ok(StegoImage {
             file: file.into(),
             method: plan.method,
-            note: is_unsafe.then_some(EmbedNote::AboveSafeSize { packed_bytes, safe_bytes }),
+            warnings: warnings(is_unsafe.then_some(above_safe_size), &losses),
             cover_info: cover_info(&shape, plan, &Capacity::new(&shape, plan)),
             pdq: cover.pdq(),
         })
@@ -253,7 +262,7 @@ impl Codec {
         Ok(StegoImage {
             file,
             method: plan.method,
-            note: is_detectable.then_some(EmbedNote::DecodedJpeg),
+            warnings: warnings(is_detectable.then_some(EmbedWarning::DecodedJpeg), &cover.losses),
             cover_info: cover_info(&shape, plan, &capacity),
             pdq: cover.pdq,
         })
@@ -311,7 +320,7 @@ pub fn default_method(encrypted: bool) -> Method {
 }
 
 /// Selects the method for an embed. Without a passphrase, `jpeg` may later fall back to PNG output:
-/// see [`EmbedNote`].
+/// see [`EmbedWarning`].
 ///
 /// # Errors
 /// If the cover or the method conflicts with `format`.
@@ -406,6 +415,10 @@ pub fn safe_capacity(
 /// `assets/SOURCES.md` names its origin.
 pub fn default_cover() -> &'static [u8] {
     include_bytes!("../../assets/astronaut.png")
+}
+
+fn warnings(risk: Option<EmbedWarning>, losses: &[Loss]) -> Vec<EmbedWarning> {
+    risk.into_iter().chain(losses.iter().cloned().map(EmbedWarning::Loss)).collect()
 }
 
 fn cover_info(shape: &Shape, plan: &EmbedPlan, capacity: &Capacity) -> CoverInfo {

@@ -562,7 +562,7 @@ fn other_formats_serve_as_covers() {
         assert_eq!(extract(&stego.png, None), Ok(b"secret".to_vec()), "{format:?}");
         assert_only_low_bits_changed(&decode(&cover), &decode(&stego.png), 2);
     }
-    for invalid in [b"GIF89a".as_slice(), b"", b"hello", b"\x89PNG\r\n\x1a\n"] {
+    for invalid in [b"".as_slice(), b"hello", b"\x89PNG\r\n\x1a\n"] {
         let result = embed(&params(invalid, b"", 1));
         assert!(
             matches!(result, Err(StegoError::Image(ImageError::NotAnImage { .. }))),
@@ -1226,12 +1226,16 @@ mod jpeg {
                 expected,
                 "{case}"
             );
-            let Ok(StegoImage { file, method, note, cover_info, .. }) = stego else { continue };
+            let Ok(StegoImage { file, method, warnings, cover_info, .. }) = stego else { continue };
             assert_eq!(sniff_mime(&file), Format::for_method(method).media_type(), "{case}");
             assert_eq!(codec.extract(&file, passphrase).unwrap().bytes, b"secret", "{case}");
             assert_eq!((cover_info.width, cover_info.height), (256, 256));
             let is_detectable = encrypted && method != Method::Jpeg;
-            assert_eq!(note, is_detectable.then_some(EmbedNote::DecodedJpeg), "{case}");
+            assert_eq!(
+                warnings,
+                Vec::from_iter(is_detectable.then_some(EmbedWarning::DecodedJpeg)),
+                "{case}"
+            );
         }
         for (method, format) in [(None, Jpeg), (Some(Method::Jpeg), Auto)] {
             let request = EmbedParams { method, format, ..params(default_cover(), b"secret") };
@@ -1245,7 +1249,10 @@ mod jpeg {
         let secret = noise(1, 2000);
         let stego = codec.embed(&params(&photo, &secret)).unwrap();
         assert_eq!(stego.method, Method::Lsb);
-        assert!(matches!(stego.note, Some(EmbedNote::JpegTooSmall { available_bytes: 100..400 })));
+        assert!(matches!(
+            stego.warnings[..],
+            [EmbedWarning::JpegTooSmall { available_bytes: 100..400 }]
+        ));
         assert_eq!(codec.extract(&stego.file, None).unwrap().bytes, secret);
 
         let passphrase = Passphrase::new("open".into()).unwrap();
@@ -1261,10 +1268,17 @@ mod jpeg {
         assert!((300..400).contains(&width) && (300..400).contains(&height), "{width}x{height}");
 
         let full = EmbedParams { secret: &secret[..available_bytes as usize], ..request };
-        let note = codec.embed(&full).unwrap().note;
+        let warnings = codec.embed(&full).unwrap().warnings;
         assert!(
-            matches!(note, Some(EmbedNote::AboveSafeSize { packed_bytes, .. }) if packed_bytes > 100)
+            matches!(warnings[..], [EmbedWarning::AboveSafeSize { packed_bytes, .. }] if packed_bytes > 100)
         );
+    }
+
+    #[test]
+    fn cover_that_loses_frames_gets_a_warning() {
+        let cover = include_bytes!("../imaging/codecs/testdata/frames.webp");
+        let warnings = codec().embed(&params(cover, b"x")).unwrap().warnings;
+        assert_eq!(warnings, [EmbedWarning::Loss(Loss::Frames)]);
     }
 
     #[test]
@@ -1275,7 +1289,10 @@ mod jpeg {
         for (cover, was_jpeg) in [(&decoded[..], true), (default_cover(), false)] {
             let request = EmbedParams { passphrase: Some(&passphrase), ..params(cover, b"secret") };
             let stego = codec().embed(&request).unwrap();
-            assert_eq!(stego.note, was_jpeg.then_some(EmbedNote::DecodedJpeg));
+            assert_eq!(
+                stego.warnings,
+                Vec::from_iter(was_jpeg.then_some(EmbedWarning::DecodedJpeg))
+            );
             assert_eq!(safe_capacity(cover, None, None, true).unwrap().was_jpeg, was_jpeg);
         }
     }
@@ -1338,12 +1355,18 @@ mod jpeg {
     #[test]
     fn corrupt_jpegs_are_rejected_or_round_trip() {
         let photo = photo(64);
-        for end in (0..photo.len()).step_by(97) {
+        // The end marker may be missing.
+        for end in (0..photo.len() - 2).step_by(97) {
             hostile::read_all(&photo[..end]).into_iter().for_each(drop);
             let cover = &photo[..end];
             let stego = codec().embed(&params(cover, b""));
             assert!(
-                matches!(stego, Err(StegoError::Image(ImageError::NotAnImage { .. }))),
+                matches!(
+                    stego,
+                    Err(StegoError::Image(
+                        ImageError::NotAnImage { .. } | ImageError::Corrupt { .. }
+                    ))
+                ),
                 "{end}: {stego:?}"
             );
         }
@@ -1483,6 +1506,9 @@ mod suite {
                 result,
                 Ok(())
                     | Err(StegoError::Image(ImageError::NotAnImage { .. })
+                        | StegoError::Image(ImageError::Corrupt { .. })
+                        | StegoError::Image(ImageError::Unsupported { .. })
+                        | StegoError::Image(ImageError::SideTooLong { .. })
                         | StegoError::Image(ImageError::TooManyPixels { .. })
                         | StegoError::Image(ImageError::TooLarge { .. })
                         | StegoError::CoverTooSmall { .. }

@@ -12,7 +12,7 @@ use rustfft::num_complex::Complex32;
 
 use super::ecc::CODE_BITS;
 use super::pattern::{Carrier, Frequency, K_MAX, PERIOD, Pattern};
-use super::plane::vectorised;
+use crate::imaging::simd::vectorised;
 
 /// Number of radial frequency bands. Each has its own gain and noise estimate, because JPEG and
 /// blur attenuate high frequencies most.

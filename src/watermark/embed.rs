@@ -1,29 +1,32 @@
 //! Embeds the watermark: adds the pattern, weighted by a perceptual mask.
 //!
-//! [`Embedder::prepare`] runs once per image. It simulates attacks on a trial watermark to find the
-//! lowest strength that survives. [`Embedder::signal`] then runs once per copy. The output is
-//! identical on all CPUs.
+//! [`Embedder::prepare`] runs once per image. For a photo, it simulates attacks on a trial
+//! watermark to find the lowest strength that survives. [`Embedder::signal`] then runs once per
+//! copy. The output is identical on all CPUs.
 
 use std::sync::Arc;
 
 use rustfft::num_complex::Complex32;
 use rustfft::{Fft, FftPlannerScalar};
 
-use super::align::Aligner;
+use super::align::{Aligner, Shift, Symbols};
 use super::attack::simulate_jpeg;
-use super::ecc::PolarCode;
+use super::ecc::{PolarCode, correlation};
 use super::fold::{FoldedSpectrum, prefilter};
+use super::graphic::{self, GraphicMask, GraphicStrength, is_graphic};
 use super::pattern::{Carrier, K_MAX, PERIOD, Pattern, SIDE, amplitude};
-use super::plane::{HighPass, LerpTaps, Plane, UpsampledPlane, upsample, vectorised};
+use super::plane::{LerpTaps, Plane, UpsampledPlane, upsample};
 use super::{ImageView, Key, WatermarkError};
+use crate::imaging::decode::{Image, Orientation};
+use crate::imaging::simd::{round_to_i32, vectorised};
 
 /// Minimum long side in pixels. The short side needs a quarter of this.
 const LONG_SIDE_MIN: usize = 256;
 /// Maximum aspect ratio. From about 455:1, [`super::Detector`] would downscale the short side below
 /// its minimum.
 const ASPECT_RATIO_MAX: usize = 400;
-/// The watermark is less robust if the image's long side has fewer pixels than this.
-const LONG_SIDE_ROBUST: usize = 512;
+/// Mask and strength are computed for at most this many pixels, squared. This bounds their cost.
+const PLANNING_SIDE_MAX: f64 = 1800.0;
 /// Resolution of the synthesised pattern, in samples per pattern unit.
 const OVERSAMPLING: usize = 4;
 const TILE: usize = PERIOD * OVERSAMPLING;
@@ -34,6 +37,8 @@ const TRIAL_DB: f64 = 48.0;
 const TARGET_SCORE: f32 = 9.0;
 const WEAKEST_DB: f64 = 50.0;
 const STRONGEST_DB: f64 = 42.0;
+/// The gain of the mask in the textured areas of a graphic. A typical photo gets about as much.
+const GRAPHIC_GAIN: f32 = 0.35;
 
 /// Embeds watermarks with one key. Create it once and reuse it.
 pub struct Embedder {
@@ -47,19 +52,41 @@ pub struct Embedder {
 }
 
 /// The perceptual mask and gain for one image, reusable for any number of copies.
-pub struct WatermarkPlan {
+pub(super) struct WatermarkPlan {
     width: usize,
     height: usize,
     /// The perceptual mask: the relative distortion that each pixel tolerates.
     mask: UpsampledPlane,
+    /// `None` for a photo.
+    graphic: Option<GraphicMask>,
+    /// How viewers transform the stored pixels. The pattern is upright after that.
+    orientation: Orientation,
     units_per_pixel: f64,
     gain: f32,
 }
 
+/// Adjusts the strength of a [`WatermarkPlan`].
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct Strength {
+    /// Multiplies the signal, to make up for lossy encoding.
+    pub boost: f32,
+    /// Ignored for a photo.
+    pub graphic: GraphicStrength,
+}
+
+impl Default for Strength {
+    fn default() -> Self {
+        Self { boost: 1.0, graphic: graphic::STRENGTHS[0] }
+    }
+}
+
 /// The additive watermark signal of one copy, in grey levels per pixel.
-pub struct WatermarkSignal<'a> {
+pub(super) struct WatermarkSignal<'a> {
     plan: &'a WatermarkPlan,
+    strength: Strength,
     tile: UpsampledPlane,
+    /// A buffer for one row of the mask.
+    mask_row: Vec<f32>,
 }
 
 impl Embedder {
@@ -75,32 +102,66 @@ impl Embedder {
         Self { pattern, code: PolarCode::new(), fft, unit_fft, aligner, scale }
     }
 
-    /// Computes the perceptual mask and the embedding strength for `image`.
+    /// Computes the perceptual mask and the embedding strength for `image`, as it is stored.
     ///
     /// # Errors
     /// [`WatermarkError::TooSmall`] if the image is too small or too narrow.
-    pub fn prepare(&self, image: &ImageView) -> Result<WatermarkPlan, WatermarkError> {
+    pub(super) fn prepare(
+        &self,
+        image: &ImageView,
+        orientation: Orientation,
+    ) -> Result<WatermarkPlan, WatermarkError> {
         let (width, height) = (image.width, image.height);
         let (long, short) = (width.max(height), width.min(height));
         if long < LONG_SIDE_MIN || short < (LONG_SIDE_MIN / 4).max(long / ASPECT_RATIO_MAX) {
             return Err(WatermarkError::TooSmall { width, height });
         }
-        let units_per_pixel = SIDE / ((width * height) as f64).sqrt();
-        let luma = Plane::from_image(image, 1.0);
-        let mask = perceptual_mask(&luma, units_per_pixel);
-        let mut plan = WatermarkPlan { width, height, mask, units_per_pixel, gain: 0.0 };
-        let tile = plan.repeat_tile(&self.tile(0));
-        plan.set_strength(&luma, &tile, TRIAL_DB);
-        let score = self.trial_score(&plan, luma.clone(), &tile);
-        // Extrapolate to the PSNR that gives `TARGET_SCORE`. The score falls by about 0.8 per dB.
-        let strength_db = TRIAL_DB + f64::from(score - TARGET_SCORE) / 0.8;
-        plan.set_strength(&luma, &tile, strength_db.clamp(STRONGEST_DB, WEAKEST_DB));
-        Ok(plan)
+        let side = ((width * height) as f64).sqrt();
+        let (units_per_pixel, factor) = (SIDE / side, (side / PLANNING_SIDE_MAX).ceil());
+        let luma = Plane::from_image(image, factor);
+        let (mask, mask_factor) = perceptual_mask(&luma, units_per_pixel * factor);
+        let (gain, graphic) = if is_graphic(image) {
+            drop(luma);
+            (GRAPHIC_GAIN, Some(GraphicMask::new(image, units_per_pixel)))
+        } else {
+            let trial = WatermarkPlan {
+                width: luma.width,
+                height: luma.height,
+                mask: upsample(&mask, [luma.width, luma.height], mask_factor),
+                graphic: None,
+                orientation: Orientation::NoTransforms,
+                units_per_pixel: units_per_pixel * factor,
+                gain: 1.0,
+            };
+            (self.calibrate(&trial, luma), None)
+        };
+        let mask = upsample(&mask, [width, height], mask_factor * factor);
+        Ok(WatermarkPlan { width, height, mask, graphic, orientation, units_per_pixel, gain })
     }
 
     /// Returns the watermark signal that encodes `id`.
-    pub fn signal<'a>(&self, plan: &'a WatermarkPlan, id: u64) -> WatermarkSignal<'a> {
-        WatermarkSignal { plan, tile: plan.repeat_tile(&self.tile(id)) }
+    pub(super) fn signal<'a>(
+        &self,
+        plan: &'a WatermarkPlan,
+        strength: Strength,
+        id: u64,
+    ) -> WatermarkSignal<'a> {
+        let tile = plan.repeat_tile(self.tile(id));
+        WatermarkSignal { plan, strength, tile, mask_row: vec![0.0; plan.width] }
+    }
+
+    /// Correlates an upright, uncropped image with the code word of `id`, like the detector. The
+    /// result is in standard deviations of the noise.
+    pub(super) fn score(&self, luma: &Plane, units_per_pixel: f64, id: u64) -> f32 {
+        let (symbols, shift) = self.align(luma, units_per_pixel);
+        correlation(&self.code.encode(id), &symbols.llr(&self.pattern, shift.offset)) as f32
+    }
+
+    fn align(&self, luma: &Plane, units_per_pixel: f64) -> (Symbols, Shift) {
+        let folded = FoldedSpectrum::new(&prefilter(luma), [units_per_pixel; 2], &self.unit_fft);
+        let symbols = folded.symbols(&self.pattern, [[1, 0], [0, 1]]);
+        let shift = self.aligner.shift(&self.pattern, &symbols);
+        (symbols, shift)
     }
 
     /// Synthesises one period of the pattern for `id` with a 2D inverse FFT.
@@ -150,146 +211,175 @@ impl Embedder {
         tile
     }
 
-    /// Simulates two attacks, downscaling and cropping, each followed by JPEG compression. Returns
-    /// the lower of the two pilot correlations.
-    fn trial_score(&self, plan: &WatermarkPlan, mut luma: Plane, tile: &UpsampledPlane) -> f32 {
-        let mut delta = vec![0i16; luma.width];
-        for y in 0..luma.height {
-            plan.delta_row(tile, y, &mut delta);
-            let row = luma.row_mut(y);
-            vectorised(|| {
-                let pixels = row.iter_mut().zip(&delta);
-                pixels.for_each(|(v, &c)| *v = (*v + f32::from(c)).clamp(0.0, 255.0));
-            });
-        }
+    /// Returns the lowest gain that survives two attacks: downscaling and cropping, each followed
+    /// by JPEG compression. `plan` must have a gain of 1.
+    fn calibrate(&self, plan: &WatermarkPlan, mut luma: Plane) -> f32 {
         let (width, height) = (luma.width, luma.height);
+        let mut signal = self.signal(plan, Strength::default(), 0);
+        let mut delta = vec![0.0; width];
+        // Sampling every 7th row is accurate enough for the PSNR.
+        let mut sample = Vec::new();
+        for y in (3..height).step_by(7) {
+            signal.row(y, &mut delta);
+            sample.extend(delta.iter().zip(luma.row(y)).map(|(&delta, &luma)| (delta, luma)));
+        }
+        let gain = gain_for_psnr(&sample, TRIAL_DB);
+        for y in 0..height {
+            signal.row(y, &mut delta);
+            let pixels = luma.row_mut(y).iter_mut().zip(&delta);
+            vectorised(|| pixels.for_each(|(v, delta)| *v = add_rounded(*v, gain * delta)));
+        }
         let factor = (width.max(height) as f64 / 800.0).max(1.0);
         let small = simulate_jpeg(luma.downscale(factor), 60.0);
-        let crop = luma.crop(width / 4, height / 4, width / 2, height / 2);
-        let crop = simulate_jpeg(crop, 70.0);
-        let score = |plane: &Plane, units_per_pixel: f64| {
-            let folded =
-                FoldedSpectrum::new(&prefilter(plane), [units_per_pixel; 2], &self.unit_fft);
-            let symbols = folded.symbols(&self.pattern, [[1, 0], [0, 1]]);
-            self.aligner.shift(&self.pattern, &symbols).score
-        };
-        score(&small, plan.units_per_pixel * factor).min(score(&crop, plan.units_per_pixel))
+        let crop = simulate_jpeg(luma.crop(width / 4, height / 4, width / 2, height / 2), 70.0);
+        drop(luma);
+        let score = |plane, factor: f64| self.align(plane, plan.units_per_pixel * factor).1.score;
+        let score = score(&small, factor).min(score(&crop, 1.0));
+        // Extrapolate to the PSNR that gives `TARGET_SCORE`. The score falls by about 0.8 per dB.
+        let strength_db = TRIAL_DB + f64::from(score - TARGET_SCORE) / 0.8;
+        gain_for_psnr(&sample, strength_db.clamp(STRONGEST_DB, WEAKEST_DB))
     }
 }
 
 impl WatermarkPlan {
-    /// Returns true if the image is too small for full robustness.
-    pub fn is_small(&self) -> bool {
-        self.width.max(self.height) < LONG_SIDE_ROBUST
+    /// Returns true if the image is a slide, chart, drawing or screenshot.
+    pub fn is_graphic(&self) -> bool {
+        self.graphic.is_some()
     }
 
-    /// Tiles the image with one period of the pattern.
-    fn repeat_tile(&self, tile: &Plane) -> UpsampledPlane {
+    /// Returns the heap memory in bytes.
+    pub fn bytes(&self) -> usize {
+        self.mask.bytes() + self.graphic.as_ref().map_or(0, GraphicMask::bytes)
+    }
+
+    /// Tiles the stored image with one period of the pattern.
+    fn repeat_tile(&self, tile: Plane) -> UpsampledPlane {
+        let (is_transposed, flips_x, flips_y) = match self.orientation {
+            Orientation::NoTransforms => (false, false, false),
+            Orientation::FlipHorizontal => (false, true, false),
+            Orientation::FlipVertical => (false, false, true),
+            Orientation::Rotate180 => (false, true, true),
+            Orientation::Rotate90FlipH => (true, false, false),
+            Orientation::Rotate270 => (true, true, false),
+            Orientation::Rotate90 => (true, false, true),
+            Orientation::Rotate270FlipH => (true, true, true),
+        };
+        let tile = if is_transposed { tile.transposed() } else { tile };
         let step = self.units_per_pixel * OVERSAMPLING as f64;
-        let steps = |length| LerpTaps::repeated(TILE, length, step);
-        UpsampledPlane::new(tile, &steps(self.width), steps(self.height))
-    }
-
-    /// Computes row `y` of the signal, rounded to whole grey levels.
-    fn delta_row(&self, tile: &UpsampledPlane, y: usize, delta: &mut [i16]) {
-        vectorised(|| self.map_row(tile, y, delta, round_fast));
-    }
-
-    #[inline(always)]
-    fn map_row<T>(
-        &self,
-        tile: &UpsampledPlane,
-        y: usize,
-        delta: &mut [T],
-        round: impl Fn(f32) -> T,
-    ) {
-        let (mask_a, mask_b, mask_weight) = self.mask.row(y);
-        let (tile_a, tile_b, tile_weight) = tile.row(y);
-        let mask = mask_a.iter().zip(mask_b);
-        let tile = tile_a.iter().zip(tile_b);
-        for ((out, (ma, mb)), (ta, tb)) in delta.iter_mut().zip(mask).zip(tile) {
-            let mask = ma + mask_weight * (mb - ma);
-            *out = round(self.gain * mask * (ta + tile_weight * (tb - ta)));
-        }
-    }
-
-    /// Calibrates the gain to a PSNR of `strength_db`, after rounding and clipping.
-    fn set_strength(&mut self, luma: &Plane, tile: &UpsampledPlane, strength_db: f64) {
-        let target_mse = 255.0f64.powi(2) / 10f64.powf(strength_db / 10.0);
-        let mut delta = vec![0i16; luma.width];
-        self.gain = 0.25;
-        for _ in 0..4 {
-            let (mut sum, mut count) = (0u64, 0usize);
-            // Sampling every 7th row is accurate enough.
-            for y in (3..luma.height).step_by(7) {
-                self.delta_row(tile, y, &mut delta);
-                sum += vectorised(|| {
-                    let pixels = delta.iter().zip(luma.row(y));
-                    pixels.map(|(&c, &v)| squared_error(c, v)).sum::<u32>()
-                }) as u64;
-                count += luma.width;
-            }
-            let mse = (sum as f64 / count.max(1) as f64).max(1e-3);
-            self.gain *= (target_mse / mse).sqrt() as f32;
-        }
+        let taps = |length, flips| LerpTaps::repeated(TILE, length, step).reversed_if(flips);
+        UpsampledPlane::new(&tile, &taps(self.width, flips_x), taps(self.height, flips_y))
     }
 }
 
 impl WatermarkSignal<'_> {
-    /// Returns the watermarked samples, in the layout of `image`. The plan must have been prepared
-    /// for the same image.
-    pub fn apply(&self, image: &ImageView) -> Vec<u8> {
-        let mut samples = image.samples.to_vec();
-        let mut delta = vec![0i16; image.width];
-        for (y, row) in samples.chunks_exact_mut(image.width * image.channels).enumerate() {
-            self.plan.delta_row(&self.tile, y, &mut delta);
-            vectorised(|| match image.channels {
-                1 => add::<1, 1>(row, &delta),
-                2 => add::<2, 1>(row, &delta),
-                3 => add::<3, 3>(row, &delta),
-                _ => add::<4, 3>(row, &delta),
-            });
+    /// Writes row `y` of the signal to `delta`, in unrounded grey levels.
+    pub fn row(&mut self, y: usize, delta: &mut [f32]) {
+        let Self { plan, strength, tile, mask_row } = self;
+        plan.mask.write_row(y, plan.gain, mask_row);
+        if let Some(graphic) = &plan.graphic {
+            tile.write_row(y, 1.0, delta);
+            return graphic.shape_row(y, strength.graphic, (mask_row, strength.boost), delta);
         }
-        samples
+        tile.write_row(y, strength.boost, delta);
+        vectorised(|| delta.iter_mut().zip(mask_row).for_each(|(delta, mask)| *delta *= *mask));
     }
 
-    /// Writes row `y` of the signal to `delta`, in unrounded grey levels, for JPEG and 16-bit
-    /// images.
-    pub fn row(&self, y: usize, delta: &mut [f32]) {
-        vectorised(|| self.plan.map_row(&self.tile, y, delta, |value| value));
+    /// Adds the signal to the colour channels of the image that the plan was prepared for. `white`
+    /// is the largest sample value in use.
+    pub fn apply(&mut self, image: &Image, white: u16) -> Image {
+        let shape = image.shape;
+        let mut raster = image.raster.clone();
+        let mut delta = vec![0.0; shape.width as usize];
+        for (y, row) in raster.chunks_exact_mut(shape.row_bytes()).enumerate() {
+            self.row(y, &mut delta);
+            if shape.alpha {
+                compensate_alpha(row, image, &mut delta);
+            }
+            vectorised(
+                #[inline(always)]
+                || match (shape.sample_bytes, shape.pixel_bytes()) {
+                    (1, 1) => add::<1, 1>(row, &delta),
+                    (1, 2) => add::<2, 1>(row, &delta),
+                    (1, 3) => add::<3, 3>(row, &delta),
+                    (1, _) => add::<4, 3>(row, &delta),
+                    _ => add_16_bit(row, image, &delta, white),
+                },
+            );
+        }
+        Image { shape, raster }
     }
 }
 
-/// Rounds to the nearest whole number. Works only for values below 2^22.
-#[inline(always)]
-fn round_fast(value: f32) -> i16 {
-    const SHIFT: f32 = 12_582_912.0;
-    ((value + SHIFT).to_bits() as i32 - SHIFT.to_bits() as i32) as i16
-}
-
-/// Returns the squared pixel error after clipping.
-#[inline(always)]
-fn squared_error(delta: i16, luma: f32) -> u32 {
-    let luma = round_fast(luma);
-    let delta = i32::from((luma + delta).clamp(0, 255) - luma);
-    (delta * delta) as u32
+/// Amplifies the signal in translucent pixels, of which a viewer shows only a part. Removes it from
+/// uniform invisible areas, where it would only enlarge the file.
+fn compensate_alpha(row: &[u8], image: &Image, delta: &mut [f32]) {
+    let pixel_bytes = image.shape.pixel_bytes();
+    let alpha_at = pixel_bytes - usize::from(image.shape.sample_bytes);
+    let mut left = &row[..pixel_bytes];
+    for (pixel, delta) in row.chunks_exact(pixel_bytes).zip(delta) {
+        match pixel[alpha_at] {
+            0 if pixel[..alpha_at] == left[..alpha_at] => *delta = 0.0,
+            0 | u8::MAX => {}
+            alpha => *delta *= 255.0 / f32::from(alpha.max(85)),
+        }
+        left = pixel;
+    }
 }
 
 /// Adds `delta` to the colour channels of each pixel, leaving alpha unchanged.
 #[inline(always)]
-fn add<const CHANNELS: usize, const COLOURS: usize>(row: &mut [u8], delta: &[i16]) {
+fn add<const CHANNELS: usize, const COLOURS: usize>(row: &mut [u8], delta: &[f32]) {
     for (pixel, &delta) in row.as_chunks_mut::<CHANNELS>().0.iter_mut().zip(delta) {
         for sample in &mut pixel[..COLOURS] {
-            *sample = (i16::from(*sample) + delta).clamp(0, 255) as u8;
+            *sample = (i32::from(*sample) + round_to_i32(delta)).clamp(0, 255) as u8;
         }
     }
 }
 
+fn add_16_bit(row: &mut [u8], image: &Image, delta: &[f32], white: u16) {
+    for (pixel, delta) in row.chunks_exact_mut(image.shape.pixel_bytes()).zip(delta) {
+        let delta = round_to_i32(delta * f32::from(white) / 255.0);
+        for sample in &mut pixel.as_chunks_mut::<2>().0[..image.shape.colours.into()] {
+            let value = i32::from(u16::from_be_bytes(*sample)) + delta;
+            *sample = (value.clamp(0, white.into()) as u16).to_be_bytes();
+        }
+    }
+}
+
+/// Adds `delta` as an 8-bit image would: rounded and clipped.
+#[inline(always)]
+fn add_rounded(luma: f32, delta: f32) -> f32 {
+    (luma + round_to_i32(delta) as f32).clamp(0.0, 255.0)
+}
+
+/// Returns the gain that gives a PSNR of `psnr_db`, after rounding and clipping. `sample` has pairs
+/// of the signal and the luma.
+fn gain_for_psnr(sample: &[(f32, f32)], psnr_db: f64) -> f32 {
+    let target_mse = 255.0f64.powi(2) / 10f64.powf(psnr_db / 10.0);
+    (0..4).fold(0.25, |gain, _| {
+        let error = |&(delta, luma): &(f32, f32)| add_rounded(luma, gain * delta) - luma;
+        let square = |pair| i64::from(round_to_i32(error(pair))).pow(2);
+        let sum = vectorised(|| sample.iter().map(square).sum::<i64>());
+        let mse = (sum as f64 / sample.len().max(1) as f64).max(1e-3);
+        gain * (target_mse / mse).sqrt() as f32
+    })
+}
+
 /// Returns the distortion that each pixel tolerates: about the square root of the local contrast.
-fn perceptual_mask(luma: &Plane, units_per_pixel: f64) -> UpsampledPlane {
-    let detail = HighPass::new(luma, 5.0 / units_per_pixel);
-    let mut mask = detail.contrast;
+/// Also returns the factor by which this mask is smaller than `luma`.
+fn perceptual_mask(luma: &Plane, units_per_pixel: f64) -> (Plane, f64) {
+    let sigma = 5.0 / units_per_pixel;
+    // Blur a smaller image: this is faster and makes no visible difference.
+    let factor = sigma.floor().max(1.0);
+    let blur = luma.downscale(factor).blurred(sigma / factor);
+    let blur = upsample(&blur, [luma.width, luma.height], factor);
+    let mut detail = Plane::new(luma.width, luma.height);
+    for (y, row) in luma.rows().enumerate() {
+        let out = detail.row_mut(y);
+        blur.write_row(y, 1.0, out);
+        vectorised(|| out.iter_mut().zip(row).for_each(|(out, v)| *out = v - *out));
+    }
+    let mut mask = detail.local_rms(sigma, factor);
     mask.values.iter_mut().for_each(|v| *v = (v.min(40.0) + 2.0).sqrt());
-    let mask = mask.blurred(4.0 / units_per_pixel / detail.factor);
-    upsample(&mask, luma, detail.factor)
+    (mask.blurred(4.0 / units_per_pixel / factor), factor)
 }

@@ -8,12 +8,70 @@ use rustfft::num_complex::Complex32;
 
 use super::align::Symbols;
 use super::pattern::{Frequency, PERIOD, Pattern};
-use super::plane::{HighPass, Plane, upsample, vectorised};
+use super::plane::{Plane, upsample};
+use crate::imaging::simd::vectorised;
 
-/// Suppresses the image content with a high-pass filter and local contrast normalisation.
+/// The bilateral filter's Gaussian weights, with a standard deviation of 2 pixels, for the
+/// distances -4 to -1 and 1 to 4.
+const WEIGHTS: [f32; 8] = [0.135, 0.325, 0.607, 0.882, 0.882, 0.607, 0.325, 0.135];
+/// The distances of [`WEIGHTS`], plus 4.
+const TAPS: [usize; 8] = [0, 1, 2, 3, 5, 6, 7, 8];
+/// The bilateral filter ignores neighbours that differ by this many grey levels.
+const EDGE_LEVELS: f32 = 40.0;
+
+/// Returns the image minus a separable bilateral filter of it (Pham and van Vliet, 2005). Unlike a
+/// linear high-pass filter, this leaves little of sharp edges, such as those of text.
+fn bilateral_residual(luma: &Plane) -> Plane {
+    let (width, height) = (luma.width, luma.height);
+    let mut smooth = Plane::new(width, height);
+    let mut padded = vec![0.0; width + 8];
+    for (y, row) in luma.rows().enumerate() {
+        padded[..4].fill(row[0]);
+        padded[4..4 + width].copy_from_slice(row);
+        padded[4 + width..].fill(row[width - 1]);
+        bilateral_row(row, TAPS.map(|tap| &padded[tap..]), smooth.row_mut(y));
+    }
+    let mut residual = Plane::new(width, height);
+    for y in 0..height {
+        let neighbours = TAPS.map(|tap| smooth.row((y + tap).saturating_sub(4).min(height - 1)));
+        let out = residual.row_mut(y);
+        bilateral_row(smooth.row(y), neighbours, out);
+        vectorised(|| out.iter_mut().zip(luma.row(y)).for_each(|(out, v)| *out = v - *out));
+    }
+    residual
+}
+
+/// Averages each sample of `centre` with its neighbours. The range kernel is Tukey's biweight.
+fn bilateral_row(centre: &[f32], neighbours: [&[f32]; 8], out: &mut [f32]) {
+    vectorised(
+        #[inline(always)]
+        || {
+            let length = out.len();
+            let ([a, b, c, d, e, f, g, h], centre) = (neighbours, &centre[..length]);
+            let (a, b, c, d) = (&a[..length], &b[..length], &c[..length], &d[..length]);
+            let (e, f, g, h) = (&e[..length], &f[..length], &g[..length], &h[..length]);
+            for x in 0..length {
+                let (mut sum, mut total) = (0.0, 1.0);
+                let values = [a[x], b[x], c[x], d[x], e[x], f[x], g[x], h[x]];
+                for i in 0..8 {
+                    let difference = values[i] - centre[x];
+                    let likeness =
+                        1.0 - difference * difference * (1.0 / (EDGE_LEVELS * EDGE_LEVELS));
+                    let likeness = if likeness > 0.0 { likeness } else { 0.0 };
+                    let weight = WEIGHTS[i] * likeness * likeness;
+                    sum += weight * difference;
+                    total += weight;
+                }
+                out[x] = centre[x] + sum / total;
+            }
+        },
+    );
+}
+
+/// Suppresses the image content with a bilateral filter and local contrast normalisation.
 pub(super) fn prefilter(luma: &Plane) -> Plane {
-    let HighPass { mut detail, contrast, factor } = HighPass::new(luma, 2.0);
-    let contrast = upsample(&contrast, luma, factor);
+    let mut detail = bilateral_residual(luma);
+    let contrast = upsample(&detail.local_rms(2.0, 2.0), [luma.width, luma.height], 2.0);
     for y in 0..luma.height {
         let (a, b, weight) = contrast.row(y);
         vectorised(|| {

@@ -4,8 +4,8 @@
 //! screenshots. Detection needs the key, but not the original image or its size. Anyone with the
 //! key can also remove or forge a watermark.
 //!
-//! [`Embedder`] and [`Detector`] work on pixels. [`HostImage`] and [`SuspectImage`] connect them to
-//! image files.
+//! [`Embedder`] and [`Detector`] work on the luma. [`HostImage`] and [`SuspectImage`] connect them
+//! to image files. Begin with [`HostImage::open`].
 //!
 //! # Terms
 //! - The *pattern* is a periodic sum of weak sinusoids, the *carriers* (`pattern.rs`).
@@ -17,26 +17,29 @@
 //! # Example
 //! ```
 //! use stegcluster::record::WatermarkId;
-//! use stegcluster::watermark::{Detector, Embedder, HostImage, Key, SuspectImage};
+//! use stegcluster::watermark::{CopyOptions, Detector, Embedder, HostImage, Key, SuspectImage};
 //!
 //! let key = Key::new([7; 32]); // A real key must be random.
 //! let embedder = Embedder::new(&key);
 //! let original = std::fs::read("assets/astronaut.png")?;
-//! let copy = HostImage::open(&original, &embedder)?.embed(&embedder, WatermarkId(42))?;
+//! let host = HostImage::open(&original, CopyOptions::default(), &embedder)?;
+//! let copy = host.embed(&embedder, WatermarkId(42))?;
 //!
-//! let leak = SuspectImage::open(&copy)?;
-//! let detection = Detector::new(&key).detect(&leak.image()?, []);
+//! let leak = SuspectImage::open(&copy.file)?;
+//! let detection = Detector::new(&key).detect(&leak.image(), []);
 //! assert_eq!(detection.map(|detection| detection.id), Some(42));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
 mod align;
 mod attack;
+mod check;
 mod detect;
 mod ecc;
 mod embed;
-mod file;
 mod fold;
+mod graphic;
+mod host;
 mod known_ids;
 mod locate;
 mod log_polar;
@@ -44,18 +47,22 @@ mod pattern;
 mod plane;
 mod search;
 mod spectrum;
+mod suspect;
 #[cfg(test)]
 mod tests;
+mod warning;
 
 pub use detect::{Detection, Detector, Geometry};
-pub use embed::{Embedder, WatermarkPlan, WatermarkSignal};
-pub use file::{HostImage, SuspectImage, copy_name};
+pub use embed::Embedder;
+pub use host::{CopyOptions, HostImage, MarkedCopy};
 pub use locate::{SourceRegion, Thumbnail};
+pub use suspect::SuspectImage;
+pub use warning::{Remedy, Warning};
 
 use zeroize::{Zeroize, ZeroizeOnDrop};
 
 use crate::imaging::ImageError;
-use crate::imaging::decode::not_an_image;
+use crate::imaging::decode::Image;
 
 /// The secret from which the pattern is derived. It must be random, not a passphrase.
 #[derive(Clone, Zeroize, ZeroizeOnDrop)]
@@ -84,42 +91,30 @@ pub enum WatermarkError {
          pixels on the long side and 64 on the short one, and at most 400 times as long as wide"
     )]
     TooSmall { width: usize, height: usize },
+    /// The check of the copy failed.
+    #[error("the watermark cannot be read from the copy, so none was made; {remedy}")]
+    Unreadable { remedy: Remedy },
+    #[error("a JPEG cannot be transparent; add --background white, or use --format webp")]
+    TransparentJpeg,
 }
 
-/// A borrowed image with interleaved 8-bit samples, in row-major order without padding.
+/// A borrowed 8-bit grey image, in row-major order without padding.
 #[derive(Debug, Clone, Copy)]
 pub struct ImageView<'a> {
     width: usize,
     height: usize,
-    /// 1 grey, 2 grey and alpha, 3 RGB, 4 RGB and alpha.
-    channels: usize,
     samples: &'a [u8],
 }
 
 impl<'a> ImageView<'a> {
-    /// Wraps grey, grey-alpha, RGB or RGBA samples. The channel count is inferred from the length.
-    ///
-    /// # Errors
-    /// `samples` does not hold exactly 1 to 4 samples per pixel.
-    pub fn new(width: usize, height: usize, samples: &'a [u8]) -> Result<Self, ImageError> {
-        let pixels = width.saturating_mul(height);
-        let channels = samples.len().checked_div(pixels).unwrap_or(0);
-        if !(1..=4).contains(&channels) || channels * pixels != samples.len() {
-            return Err(not_an_image("its samples do not match its size"));
-        }
-        Ok(Self { width, height, channels, samples })
+    /// Wraps an image that has one byte per pixel.
+    fn from_grey(image: &'a Image) -> Self {
+        assert_eq!(image.shape.pixel_bytes(), 1, "the image must be 8-bit grey");
+        let (width, height) = (image.shape.width as usize, image.shape.height as usize);
+        Self { width, height, samples: &image.raster }
     }
 
-    fn luma_row(&self, y: usize, out: &mut [f32]) {
-        let length = self.width * self.channels;
-        let row = &self.samples[y * length..(y + 1) * length];
-        let rgb =
-            |p: &[u8]| 0.299 * f32::from(p[0]) + 0.587 * f32::from(p[1]) + 0.114 * f32::from(p[2]);
-        plane::vectorised(|| match self.channels {
-            1 => out.iter_mut().zip(row).for_each(|(o, &v)| *o = f32::from(v)),
-            2 => out.iter_mut().zip(row.as_chunks::<2>().0).for_each(|(o, p)| *o = f32::from(p[0])),
-            3 => out.iter_mut().zip(row.as_chunks::<3>().0).for_each(|(o, p)| *o = rgb(p)),
-            _ => out.iter_mut().zip(row.as_chunks::<4>().0).for_each(|(o, p)| *o = rgb(p)),
-        });
+    fn row(&self, y: usize) -> &'a [u8] {
+        &self.samples[y * self.width..(y + 1) * self.width]
     }
 }

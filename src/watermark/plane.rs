@@ -3,18 +3,13 @@
 //! Sums run in a fixed order, so that results are identical on all CPUs.
 
 use super::ImageView;
+use crate::imaging::simd::vectorised;
 
 #[derive(Debug, Clone)]
 pub(super) struct Plane {
     pub width: usize,
     pub height: usize,
     pub values: Vec<f32>,
-}
-
-/// Runs `work` with this CPU's SIMD features enabled. Only code inlined into `work` benefits.
-#[inline(always)]
-pub(super) fn vectorised<T>(work: impl FnOnce() -> T) -> T {
-    pulp::Arch::new().dispatch(work)
 }
 
 impl Plane {
@@ -36,7 +31,21 @@ impl Plane {
 
     /// Returns the luma of `image`, downscaled by `factor` (at least 1).
     pub fn from_image(image: &ImageView, factor: f64) -> Self {
-        Self::downscale_rows(image.width, image.height, factor, |y, row| image.luma_row(y, row))
+        Self::from_clipped_image(image, [0, u8::MAX], factor)
+    }
+
+    /// Like [`Self::from_image`], but first limits the samples to the range from `low` to `high`.
+    pub fn from_clipped_image(image: &ImageView, [low, high]: [u8; 2], factor: f64) -> Self {
+        Self::downscale_rows(image.width, image.height, factor, |y, row| {
+            let pixels = row.iter_mut().zip(image.row(y));
+            vectorised(|| pixels.for_each(|(out, &v)| *out = v.max(low).min(high).into()));
+        })
+    }
+
+    /// Swaps rows and columns.
+    pub fn transposed(&self) -> Self {
+        let values = (0..self.width).flat_map(|x| self.rows().map(move |row| row[x])).collect();
+        Self { width: self.height, height: self.width, values }
     }
 
     /// Downscales by `factor` with a box filter.
@@ -110,6 +119,17 @@ impl Plane {
             }
         }
         out
+    }
+
+    /// Returns the local root mean square, downscaled by `factor`. `sigma` is the standard
+    /// deviation of the Gaussian window, in pixels of this plane.
+    pub fn local_rms(&self, sigma: f64, factor: f64) -> Self {
+        let squares = Self::downscale_rows(self.width, self.height, factor, |y, squares| {
+            vectorised(|| squares.iter_mut().zip(self.row(y)).for_each(|(out, v)| *out = v * v));
+        });
+        let mut rms = squares.blurred(sigma / factor);
+        rms.values.iter_mut().for_each(|v| *v = v.sqrt());
+        rms
     }
 
     /// Applies a Gaussian blur with replicated borders.
@@ -201,6 +221,18 @@ impl UpsampledPlane {
         Self { columns, y_taps: y_taps.0 }
     }
 
+    /// Returns the heap memory in bytes.
+    pub fn bytes(&self) -> usize {
+        size_of_val(self.columns.values.as_slice()) + size_of_val(self.y_taps.as_slice())
+    }
+
+    /// Writes row `y`, multiplied by `gain`, to `out`.
+    pub fn write_row(&self, y: usize, gain: f32, out: &mut [f32]) {
+        let (a, b, weight) = self.row(y);
+        let pixels = out.iter_mut().zip(a.iter().zip(b));
+        vectorised(|| pixels.for_each(|(out, (a, b))| *out = gain * (a + weight * (b - a))));
+    }
+
     /// Returns the two coarse rows around row `y`, and the weight of the second.
     #[inline(always)]
     pub fn row(&self, y: usize) -> (&[f32], &[f32], f32) {
@@ -233,42 +265,18 @@ impl LerpTaps {
         });
         Self(taps.collect())
     }
-}
 
-/// Upsamples a plane that was downscaled by `factor` to the size of `target`.
-pub(super) fn upsample(means: &Plane, target: &Plane, factor: f64) -> UpsampledPlane {
-    let x_taps = LerpTaps::stretched(means.width, target.width, factor);
-    UpsampledPlane::new(means, &x_taps, LerpTaps::stretched(means.height, target.height, factor))
-}
-
-/// An image minus its Gaussian blur, with the local contrast.
-pub(super) struct HighPass {
-    pub detail: Plane,
-    /// The local standard deviation, downscaled by `factor`.
-    pub contrast: Plane,
-    pub factor: f64,
-}
-
-impl HighPass {
-    /// Filters `image`. `sigma` is the standard deviation of the Gaussian blur, in pixels.
-    pub fn new(image: &Plane, sigma: f64) -> Self {
-        // Blur a smaller image: this is faster and makes no visible difference.
-        let factor = sigma.floor().max(1.0);
-        let sigma = sigma / factor;
-        let blur = upsample(&image.downscale(factor).blurred(sigma), image, factor);
-        let mut detail = Plane::new(image.width, image.height);
-        let squares = Plane::downscale_rows(image.width, image.height, factor, |y, squares| {
-            let (a, b, weight) = blur.row(y);
-            let rows = squares.iter_mut().zip(detail.row_mut(y)).zip(image.row(y));
-            vectorised(|| {
-                for (((square, detail), v), (a, b)) in rows.zip(a.iter().zip(b)) {
-                    *detail = v - (a + weight * (b - a));
-                    *square = *detail * *detail;
-                }
-            });
-        });
-        let mut contrast = squares.blurred(sigma);
-        contrast.values.iter_mut().for_each(|v| *v = v.sqrt());
-        Self { detail, contrast, factor }
+    /// Reverses the order of the output pixels if `is_reversed` is true.
+    pub fn reversed_if(mut self, is_reversed: bool) -> Self {
+        if is_reversed {
+            self.0.reverse();
+        }
+        self
     }
+}
+
+/// Upsamples a plane that was downscaled by `factor` to `[width, height]`.
+pub(super) fn upsample(means: &Plane, [width, height]: [usize; 2], factor: f64) -> UpsampledPlane {
+    let x_taps = LerpTaps::stretched(means.width, width, factor);
+    UpsampledPlane::new(means, &x_taps, LerpTaps::stretched(means.height, height, factor))
 }

@@ -6,7 +6,8 @@ use realfft::RealFftPlanner;
 use rustfft::FftPlanner;
 use rustfft::num_complex::Complex32;
 
-use super::plane::{Plane, vectorised};
+use super::plane::Plane;
+use crate::imaging::simd::vectorised;
 
 /// A 2 × 2 matrix from pixel coordinates to pattern coordinates. Both have their origin at the
 /// image's centre.

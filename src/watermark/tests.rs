@@ -3,6 +3,7 @@
 use rand::RngExt;
 
 use super::*;
+use crate::imaging::decode::{Orientation, Shape};
 use crate::imaging::testing::{noise, rng};
 
 const ID: u64 = 0x00c0_ffee_1234_5678;
@@ -28,15 +29,25 @@ fn key() -> Key {
     Key::new([7; 32])
 }
 
-fn marked(width: usize, height: usize) -> Vec<u8> {
-    let samples = texture(width, height);
-    let image = ImageView::new(width, height, &samples).unwrap();
+fn view(width: usize, height: usize, samples: &[u8]) -> ImageView<'_> {
+    ImageView { width, height, samples }
+}
+
+/// Adds the watermark for the luma `grey` to `image`.
+fn apply(grey: &[u8], image: &Image) -> Vec<u8> {
+    let luma = view(image.shape.width as usize, image.shape.height as usize, grey);
     let embedder = Embedder::new(&key());
-    embedder.signal(&embedder.prepare(&image).unwrap(), ID).apply(&image)
+    let plan = embedder.prepare(&luma, Orientation::NoTransforms).unwrap();
+    embedder.signal(&plan, embed::Strength::default(), ID).apply(image, 255).raster
+}
+
+fn marked(width: usize, height: usize) -> Vec<u8> {
+    let (shape, raster) = (Shape::grey(width as u32, height as u32), texture(width, height));
+    apply(&raster.clone(), &Image { shape, raster })
 }
 
 fn detect(width: usize, height: usize, samples: &[u8]) -> Option<Detection> {
-    Detector::new(&key()).detect(&ImageView::new(width, height, samples).unwrap(), [])
+    Detector::new(&key()).detect(&view(width, height, samples), [])
 }
 
 fn crop(samples: &[u8], width: usize, [x, y, w, h]: [usize; 4]) -> Vec<u8> {
@@ -54,7 +65,7 @@ fn id_round_trips() {
 #[test]
 fn wrong_key_detects_nothing() {
     let samples = marked(800, 600);
-    let image = ImageView::new(800, 600, &samples).unwrap();
+    let image = view(800, 600, &samples);
     assert_eq!(Detector::new(&Key::new([8; 32])).detect(&image, [ID]), None);
 }
 
@@ -77,11 +88,11 @@ fn survives_mirroring_and_rotation() {
 #[test]
 fn crop_is_detected_and_located() {
     let samples = marked(1000, 800);
-    let thumbnail = Thumbnail::new(&ImageView::new(1000, 800, &texture(1000, 800)).unwrap());
+    let thumbnail = Thumbnail::new(&view(1000, 800, &texture(1000, 800)));
     let thumbnail = Thumbnail::from_bytes(&thumbnail.to_bytes()).unwrap();
     assert!(thumbnail.to_bytes().len() < 600);
     let crop = crop(&samples, 1000, [330, 210, 600, 450]);
-    let image = ImageView::new(600, 450, &crop).unwrap();
+    let image = view(600, 450, &crop);
     let detection = Detector::new(&key()).detect(&image, []).unwrap();
     assert_eq!(detection.id, ID);
     assert!((detection.geometry.area_ratio() - 0.3375).abs() < 0.01);
@@ -96,16 +107,16 @@ fn crop_is_detected_and_located() {
 fn colour_channels_change_equally_and_alpha_is_unchanged() {
     let grey = texture(640, 480);
     let rgba: Vec<u8> = grey.iter().flat_map(|&v| [v, v / 2 + 60, 200 - v / 2, v]).collect();
-    let image = ImageView::new(640, 480, &rgba).unwrap();
-    let embedder = Embedder::new(&key());
-    let out = embedder.signal(&embedder.prepare(&image).unwrap(), ID).apply(&image);
+    let shape = Shape { colours: 3, alpha: true, ..Shape::grey(640, 480) };
+    let out = apply(&grey, &Image { shape, raster: rgba.clone() });
     assert_ne!(out, rgba);
     for (a, b) in rgba.chunks_exact(4).zip(out.chunks_exact(4)) {
         let change: Vec<i32> =
             a.iter().zip(b).map(|(&a, &b)| i32::from(b) - i32::from(a)).collect();
         assert!(change[0] == change[1] && change[1] == change[2] && change[3] == 0);
     }
-    assert_eq!(detect(640, 480, &out).unwrap().id, ID);
+    let red: Vec<u8> = out.into_iter().step_by(4).collect();
+    assert_eq!(detect(640, 480, &red).unwrap().id, ID);
 }
 
 #[test]
@@ -119,7 +130,7 @@ fn unmarked_images_give_no_false_positives() {
 #[test]
 fn search_skips_scales_without_visible_carriers() {
     let samples = texture(64, 64);
-    let image = ImageView::new(64, 64, &samples).unwrap();
+    let image = view(64, 64, &samples);
     let residual = fold::prefilter(&plane::Plane::from_image(&image, 1.0));
     let spectrum = spectrum::Spectrum::new(&residual);
     let log_polar = log_polar::LogPolarCorrelator::new(&pattern::Pattern::new(&key()));
@@ -135,13 +146,10 @@ fn small_and_narrow_images_are_rejected() {
     let embedder = Embedder::new(&key());
     for (width, height) in [(250, 250), (300, 63), (64, 26_000)] {
         let samples = vec![0; width * height];
-        let image = ImageView::new(width, height, &samples).unwrap();
-        let error = embedder.prepare(&image).err();
+        let image = view(width, height, &samples);
+        let error = embedder.prepare(&image, Orientation::NoTransforms).err();
         assert_eq!(error, Some(WatermarkError::TooSmall { width, height }));
     }
-    let samples = texture(250, 250);
-    assert!(ImageView::new(250, 250, &samples[1..]).is_err());
-    assert!(ImageView::new(0, 0, &[]).is_err());
 }
 
 /// Returns the LLRs of a code word, with noise of this standard deviation.
@@ -170,4 +178,273 @@ fn known_id_is_found_where_decoding_fails() {
     assert_eq!(known_ids::best_match(&code, &[&llr], others.clone()), None);
     let (id, p_value, _) = known_ids::best_match(&code, &[&llr], others.chain([ID])).unwrap();
     assert!(id == ID && p_value < 1e-8);
+}
+
+/// Tests with whole image files.
+mod files {
+    use image::codecs::jpeg::JpegEncoder;
+    use image::{DynamicImage, GrayImage, ImageEncoder as _, ImageFormat, Luma, RgbImage};
+
+    use super::*;
+    use crate::api::codec::{Attack, Background, CopyFormat, Robustness};
+    use crate::imaging::decode::ImageFile;
+    use crate::imaging::format::FileFormat;
+    use crate::imaging::jpeg::Jpeg;
+    use crate::imaging::loss::Loss;
+    use crate::imaging::lossy::{LossyEncoder, LossyFormat};
+    use crate::imaging::metadata::MetadataPolicy;
+    use crate::imaging::testing::PHOTO;
+    use crate::record::WatermarkId;
+
+    fn load(file: &[u8]) -> DynamicImage {
+        image::load_from_memory(file).unwrap()
+    }
+
+    fn png(image: impl Into<DynamicImage>) -> Vec<u8> {
+        let mut file = std::io::Cursor::new(Vec::new());
+        image.into().write_to(&mut file, ImageFormat::Png).unwrap();
+        file.into_inner()
+    }
+
+    fn jpeg(image: &DynamicImage, quality: u8, exif: &[u8]) -> Vec<u8> {
+        let mut file = Vec::new();
+        let mut encoder = JpegEncoder::new_with_quality(&mut file, quality);
+        encoder.set_exif_metadata(exif.to_vec()).unwrap();
+        image.to_rgb8().write_with_encoder(encoder).unwrap();
+        file
+    }
+
+    fn mark_with(file: &[u8], options: CopyOptions) -> Result<MarkedCopy, WatermarkError> {
+        let embedder = Embedder::new(&key());
+        HostImage::open(file, options, &embedder)?.embed(&embedder, WatermarkId(ID))
+    }
+
+    fn mark(file: &[u8]) -> MarkedCopy {
+        mark_with(file, CopyOptions::default()).unwrap()
+    }
+
+    fn trace(file: &[u8]) -> Option<Detection> {
+        let detection =
+            Detector::new(&key()).detect(&SuspectImage::open(file).unwrap().image(), [ID]);
+        detection.filter(|detection| detection.id == ID)
+    }
+
+    fn psnr_db(a: &DynamicImage, b: &DynamicImage) -> f64 {
+        let (a, b) = (a.to_luma8(), b.to_luma8());
+        let squares = a.iter().zip(b.iter()).map(|(a, b)| f64::from(a.abs_diff(*b)).powi(2));
+        10.0 * (255.0 * 255.0 * a.len() as f64 / squares.sum::<f64>()).log10()
+    }
+
+    /// Returns true in rows of random glyphs, which have strokes of `stroke` pixels. They cover the
+    /// top left of an image.
+    fn text(stroke: u32) -> impl Fn(u32, u32) -> bool {
+        let bits = noise(2, 1 << 12);
+        move |x, y| {
+            let (column, row) = (x / stroke, y / stroke);
+            let glyph = bits[(row / 10 * 64 + column / 5) as usize % bits.len()];
+            let is_bar = row % 10 % 3 == 0 && glyph >> (row % 10 / 3) & 1 == 1;
+            let is_stem = column % 5 % 3 == 0 && glyph >> (4 + column % 5) & 1 == 1;
+            let is_inside = (60..700).contains(&x) && (40..300).contains(&y);
+            is_inside && column % 5 < 4 && row % 10 < 7 && (is_bar || is_stem)
+        }
+    }
+
+    fn slide(background: u8, ink: u8) -> GrayImage {
+        let is_ink = text(5);
+        GrayImage::from_fn(1000, 600, |x, y| Luma([if is_ink(x, y) { ink } else { background }]))
+    }
+
+    fn line_art(is_ink: impl Fn(u32, u32) -> bool) -> Vec<u8> {
+        let pixel = |x, y| image::Rgba([0, 0, 0, if is_ink(x, y) { 255 } else { 0 }]);
+        png(image::RgbaImage::from_fn(800, 400, pixel))
+    }
+
+    #[test]
+    fn jpeg_keeps_its_quantisation_and_gets_no_warning() {
+        for quality in [60, 75, 95] {
+            let file = jpeg(&load(PHOTO), quality, &[]);
+            let copy = mark(&file);
+            assert_eq!((copy.robustness, &copy.warnings[..]), (Robustness::Strong, &[][..]));
+            let steps = |file| Jpeg::read(file, 1 << 20).unwrap().luma().steps;
+            assert_eq!(steps(&file), steps(&copy.file));
+            assert!(trace(&copy.file).is_some());
+            // Low qualities have coarse quantisation steps, which limits the PSNR.
+            assert!(psnr_db(&load(&file), &load(&copy.file)) > 36.0, "quality {quality}");
+        }
+    }
+
+    #[test]
+    fn coarse_jpeg_is_rejected_with_a_remedy_that_works() {
+        let file = jpeg(&load(PHOTO), 3, &[]);
+        let error = mark_with(&file, CopyOptions::default()).unwrap_err();
+        assert_eq!(error, WatermarkError::Unreadable { remedy: Remedy::Lossless });
+        let options = CopyOptions { format: CopyFormat::Png, ..CopyOptions::default() };
+        assert!(trace(&mark_with(&file, options).unwrap().file).is_some());
+    }
+
+    #[test]
+    fn upright_leak_is_not_reported_as_rotated() {
+        let photo = load(PHOTO).crop_imm(0, 0, 512, 390);
+        for tag in 1..=8 {
+            let exif =
+                [b"II*\0\x08\0\0\0\x01\0\x12\x01\x03\0\x01\0\0\0", &[tag][..], &[0; 7]].concat();
+            let copy = mark(&jpeg(&photo, 90, &exif));
+            let orientation = Orientation::from_exif(tag).unwrap();
+            assert_eq!(ImageFile::open(&copy.file).unwrap().orientation(), orientation);
+            let mut upright = load(&copy.file);
+            upright.apply_orientation(orientation);
+            for leak in [png(upright), copy.file.to_vec()] {
+                let geometry = trace(&leak).unwrap().geometry;
+                assert!(geometry.degrees().abs() < 0.1 && !geometry.is_mirrored(), "{tag}");
+            }
+        }
+    }
+
+    #[test]
+    fn unmarked_rendition_is_removed_in_every_output_format() {
+        let preview = jpeg(&load(PHOTO).thumbnail(200, 200), 50, &[]);
+        let file =
+            [jpeg(&load(PHOTO), 90, &[]), b"\0\0\0\x10ftypmp42\0\0\0\0".to_vec(), preview.clone()];
+        for format in [CopyFormat::Auto, CopyFormat::Png, CopyFormat::WebP] {
+            let options = CopyOptions { format, background: None, metadata: MetadataPolicy::Keep };
+            let copy = mark_with(&file.concat(), options).unwrap();
+            assert_eq!(memchr::memmem::find(&copy.file, &preview[preview.len() - 64..]), None);
+            assert!(copy.warnings.contains(&Warning::Loss(Loss::Video)), "{format}");
+        }
+    }
+
+    #[test]
+    fn corrupt_jpeg_is_not_marked_but_its_intact_part_is_traced() {
+        let original = jpeg(&load(PHOTO), 90, &[]);
+        let error = mark_with(&original[..original.len() * 3 / 4], CopyOptions::default());
+        assert!(matches!(error, Err(WatermarkError::Image(ImageError::Corrupt { .. }))));
+        let copy = mark(&original[..original.len() - 2]);
+        assert_eq!(copy.file, mark(&original).file, "only the end marker was missing");
+        let cut = &copy.file[..copy.file.len() * 3 / 4];
+        assert!(trace(cut).is_some());
+        assert!(matches!(
+            SuspectImage::open(cut).unwrap().warnings[..],
+            [Warning::PartlySearched(_)]
+        ));
+        let (start, end) = original.split_at(original.len() - 2);
+        let stray = mark(&[start, b"unused", end].concat());
+        assert_eq!(stray.warnings, [Warning::Loss(Loss::StrayData)]);
+    }
+
+    #[test]
+    fn strength_of_16_bit_images_follows_the_range_in_use() {
+        for scale in [16, 257] {
+            let grey = load(PHOTO).to_luma8();
+            let samples: Vec<u16> = grey.iter().map(|&v| u16::from(v) * scale).collect();
+            let image = image::ImageBuffer::<Luma<u16>, _>::from_raw(512, 512, samples).unwrap();
+            let copy = mark(&png(image.clone()));
+            let marked = load(&copy.file).into_luma16();
+            let changes = image.iter().zip(marked.iter()).map(|(a, b)| f64::from(a.abs_diff(*b)));
+            let mean_levels = changes.sum::<f64>() / image.len() as f64 / f64::from(scale);
+            assert!((0.3..2.0).contains(&mean_levels), "{scale}: {mean_levels}");
+            assert!(trace(&copy.file).is_some());
+        }
+    }
+
+    #[test]
+    fn slides_survive_a_change_of_brightness_and_flat_areas_look_unchanged() {
+        for (background, ink) in [(255, 0), (248, 60), (0, 255), (60, 255)] {
+            let original = slide(background, ink);
+            let copy = mark(&png(original.clone()));
+            assert_eq!(copy.robustness, Robustness::Strong, "{background}: {:?}", copy.checks);
+            let marked = load(&copy.file);
+            for levels in [13, -13] {
+                let leak = jpeg(&marked.brighten(levels), 90, &[]);
+                assert!(trace(&leak).is_some(), "{background}, {levels}");
+            }
+            let flat = marked.crop_imm(0, 320, 1000, 280).into_luma8();
+            let largest = flat.iter().map(|v| v.abs_diff(background)).max();
+            assert!(largest <= Some(3), "{background}: {largest:?}");
+        }
+    }
+
+    #[test]
+    fn blank_page_gets_a_greyer_background_and_warnings() {
+        let blank = png(RgbImage::from_pixel(800, 600, image::Rgb([255; 3])));
+        let copy = mark(&blank);
+        let [Warning::BackgroundChanged, Warning::Growth { is_png: true, .. }] = copy.warnings[..]
+        else {
+            panic!("{:?}", copy.warnings);
+        };
+        assert!(trace(&png(load(&copy.file).brighten(13))).is_some());
+    }
+
+    #[test]
+    fn line_art_is_traced_on_white_and_keeps_its_alpha() {
+        let original = line_art(text(3));
+        let copy = mark(&original);
+        assert!(copy.warnings.contains(&Warning::UnmarkedAlpha));
+        let marked = load(&copy.file).into_luma_alpha8();
+        let original = load(&original).into_luma_alpha8();
+        assert!(marked.pixels().zip(original.pixels()).all(|(a, b)| a[1] == b[1]));
+        let on_white = |x, y| Luma([marked[(x, y)][0] | !marked[(x, y)][1]]);
+        assert!(trace(&jpeg(&GrayImage::from_fn(800, 400, on_white).into(), 90, &[])).is_some());
+    }
+
+    #[test]
+    fn sparse_line_art_needs_a_background() {
+        let file = line_art(|x, y| x < 30 && y == 9);
+        let remedy = Remedy::Background(Background::White);
+        let error = mark_with(&file, CopyOptions::default()).unwrap_err();
+        assert_eq!(error, WatermarkError::Unreadable { remedy });
+        let options = CopyOptions { format: CopyFormat::Jpeg, ..CopyOptions::default() };
+        assert_eq!(mark_with(&file, options), Err(WatermarkError::TransparentJpeg));
+        let options = CopyOptions { background: Some(Background::White), ..options };
+        assert!(trace(&mark_with(&file, options).unwrap().file).is_some());
+    }
+
+    #[test]
+    fn copy_that_an_upload_would_ruin_is_weak() {
+        let tile = load(PHOTO).into_luma8();
+        let banner = GrayImage::from_fn(9000, 100, |x, y| tile[(x % 512, y + x / 512 * 20)]);
+        let copy = mark(&png(banner));
+        let weak =
+            Warning::Weak { attack: Attack::Upload, background: None, remedy: Remedy::Split };
+        assert_eq!((copy.robustness, copy.warnings), (Robustness::Weak, vec![weak]));
+    }
+
+    #[test]
+    fn lossy_webp_stays_lossy_within_twice_its_size() {
+        let image = ImageFile::open(PHOTO).unwrap().decode().unwrap();
+        for quality in [50, 80] {
+            let encoder = LossyEncoder { format: LossyFormat::WebP, quality };
+            let file = encoder.encode(&image, &Default::default()).unwrap();
+            let copy = mark(&file);
+            let output = ImageFile::open(&copy.file).unwrap();
+            assert!(output.format() == FileFormat::WebP && output.is_lossy());
+            assert!(copy.file.len() <= 2 * file.len() && copy.warnings.is_empty(), "{quality}");
+            assert!(trace(&copy.file).is_some());
+        }
+    }
+
+    #[test]
+    fn grey_image_with_a_profile_is_never_saved_as_webp() {
+        let mut file = Vec::new();
+        let mut encoder = image::codecs::png::PngEncoder::new(&mut file);
+        let profile = moxcms::ColorProfile::new_gray_with_gamma(1.0).encode().unwrap();
+        encoder.set_icc_profile(profile).unwrap();
+        load(PHOTO).into_luma8().write_with_encoder(encoder).unwrap();
+        let result =
+            mark_with(&file, CopyOptions { format: CopyFormat::WebP, ..CopyOptions::default() });
+        assert!(matches!(result, Err(WatermarkError::Image(ImageError::Encoding { .. }))));
+    }
+
+    #[test]
+    fn photos_are_not_graphics() {
+        let is_graphic =
+            |file: &[u8]| graphic::is_graphic(&SuspectImage::open(file).unwrap().image());
+        assert!(!is_graphic(PHOTO) && !is_graphic(include_bytes!("../../assets/dandelions.jpg")));
+        assert!(is_graphic(&jpeg(&slide(255, 0).into(), 85, &[])));
+    }
+
+    #[test]
+    fn unreadable_file_is_an_image_error() {
+        let error = mark_with(b"no image", CopyOptions::default());
+        assert!(matches!(error, Err(WatermarkError::Image(ImageError::NotAnImage { .. }))));
+    }
 }

@@ -27,6 +27,7 @@ mod full_disk;
 #[cfg(target_os = "linux")]
 mod guide;
 mod hostile;
+mod image_files;
 mod leader_stability;
 mod leader_transfer;
 mod life_cycle;

@@ -29,8 +29,8 @@ fn read_all(paths: &[PathBuf], filter: fn(&Path) -> bool) -> anyhow::Result<Vec<
     let mut inputs = Vec::new();
     for path in paths {
         if path.is_dir() {
-            let mut entries = files::list(path, false, filter)?;
-            entries.retain(|file| file.is_file());
+            let mut entries = files::list(path)?;
+            entries.retain(|file| file.is_file() && filter(file));
             anyhow::ensure!(!entries.is_empty(), "no usable file in directory {}", path.escaped());
             inputs.extend(entries);
         } else {

@@ -111,7 +111,8 @@ fn last_bytes(data: &[u8], position: usize) -> u64 {
     u64::from_be_bytes(bytes)
 }
 
-/// Decodes `mcus` into `coefficients`, which has one vector per component.
+/// Decodes `mcus` into `coefficients`, which has one vector per component. Discards the blocks
+/// of a component whose vector is empty; that works for all but progressive AC scans.
 ///
 /// In a sequential scan, calls `luma_codes` with each luma block's index and the bit range of its
 /// AC codes within the interval.
@@ -126,9 +127,11 @@ pub(super) fn decode_interval(
 ) -> Result<(), JpegError> {
     let mut dc = [0_i16; 4];
     let mut eob_run = 0;
+    let mut discarded = [0; 64];
     frame.for_each_block(scan, mcus, |i, pos| {
         let component = &scan.components[i];
-        let block = &mut coefficients[component.index].as_chunks_mut::<64>().0[pos];
+        let blocks = coefficients[component.index].as_chunks_mut::<64>().0;
+        let block = blocks.get_mut(pos).unwrap_or(&mut discarded);
         match scan.kind {
             ScanKind::Sequential => {
                 let difference = bits.take_symbol(&mut tables[component.dc_table])?.value;

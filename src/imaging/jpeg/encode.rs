@@ -4,11 +4,11 @@ use std::convert::Infallible;
 use std::ops::Range;
 
 use super::decode::word_at;
-use super::file::has_ff;
 use super::frame::{
     FrameHeader, RestartInterval, Scan, ScanKind, ZIGZAG, magnitude_mask, pop_lowest_bit,
 };
 use super::huffman::{CodeTable, SymbolCounts};
+use crate::imaging::simd::vectorised;
 
 /// The longest end-of-band run (see [`EobRun`]) that the format allows.
 const EOB_RUN_MAX: u32 = 0x7FFF;
@@ -161,6 +161,13 @@ fn put_bytes(out: &mut Vec<u8>, bytes: u64) {
     }
 }
 
+/// Returns true if one of the 8 bytes is 0xFF.
+#[inline(always)]
+fn has_ff(bytes: u64) -> bool {
+    const ONES: u64 = 0x0101_0101_0101_0101;
+    (!bytes).wrapping_sub(ONES) & bytes & (ONES << 7) != 0
+}
+
 fn put_byte(out: &mut Vec<u8>, byte: u8) {
     out.push(byte);
     if byte == 0xFF {
@@ -198,9 +205,14 @@ pub(super) fn write_interval(
     tables: &[CodeTable],
     writer: &mut ScanWriter,
 ) {
-    let mut encoder = EntropyEncoder::new(tables, writer);
-    encode_interval(frame, scan, mcus, blocks, &mut encoder);
-    encoder.finish(scan);
+    vectorised(
+        #[inline(always)]
+        || {
+            let mut encoder = EntropyEncoder::new(tables, writer);
+            encode_interval(frame, scan, mcus, blocks, &mut encoder);
+            encoder.finish(scan);
+        },
+    );
 }
 
 /// A luma block whose AC coefficients changed.
@@ -251,26 +263,31 @@ pub(super) fn encode_interval(
         return encode_band(scan, mcus, blocks.component(component.index), sink);
     }
     let mut last_dc = [0_i16; 4];
-    let Ok(()) = frame.for_each_block(scan, mcus, |i, pos| {
-        let component = &scan.components[i];
-        let block = blocks.get(component.index, pos);
-        let dc = block[0] >> scan.low_bit;
-        if scan.kind == ScanKind::DcRefine {
-            sink.bits(dc as u64 & 1, 1);
-            return Ok::<(), Infallible>(());
-        }
-        sink.use_table(component.dc_table);
-        let (bits, size) = coefficient_bits(dc.wrapping_sub(last_dc[i]), 0);
-        sink.symbol(size as u8, bits, size);
-        last_dc[i] = dc;
-        if scan.kind == ScanKind::Sequential {
-            sink.use_table(component.ac_table);
-            encode_ac(block, sink);
-        }
-        let is_luma = component.index == 0 && pos < blocks.luma.len();
-        sink.end_block(if is_luma { pos..pos + 1 } else { 0..0 });
-        Ok(())
-    });
+    let Ok(()) = frame.for_each_block(
+        scan,
+        mcus,
+        #[inline(always)]
+        |i, pos| {
+            let component = &scan.components[i];
+            let block = blocks.get(component.index, pos);
+            let dc = block[0] >> scan.low_bit;
+            if scan.kind == ScanKind::DcRefine {
+                sink.bits(dc as u64 & 1, 1);
+                return Ok::<(), Infallible>(());
+            }
+            sink.use_table(component.dc_table);
+            let (bits, size) = coefficient_bits(dc.wrapping_sub(last_dc[i]), 0);
+            sink.symbol(size as u8, bits, size);
+            last_dc[i] = dc;
+            if scan.kind == ScanKind::Sequential {
+                sink.use_table(component.ac_table);
+                encode_ac(block, sink);
+            }
+            let is_luma = component.index == 0 && pos < blocks.luma.len();
+            sink.end_block(if is_luma { pos..pos + 1 } else { 0..0 });
+            Ok(())
+        },
+    );
 }
 
 /// Returns the additional bits and the size category of `value`, after dropping `low_bit` bits.

@@ -14,6 +14,21 @@ const _: () = assert!(JPEG_SCANS_MAX <= 64, "`Parser::table_uses` has one bit fo
 /// Limits the number of Huffman tables, so that they always fit into one DHT segment.
 const TABLES_MAX: usize = 200;
 
+/// Limits the number of restart intervals, beyond one per 8x8 block, and so their memory.
+const EXTRA_INTERVALS_MAX: usize = 1 << 16;
+
+/// How much of a file to decode.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum ReadMode {
+    /// All components. Corrupt data is an error.
+    #[default]
+    Strict,
+    /// Only the luma coefficients. Corrupt data is skipped. The result cannot be encoded again.
+    Luma,
+    /// Only the segments up to the first scan header.
+    Header,
+}
+
 /// A part of the file that may change with the luma coefficients. All other bytes are copied.
 pub(super) enum Section {
     /// A DHT segment, without its marker.
@@ -35,6 +50,20 @@ pub(super) struct TableEntry {
     pub counts: SymbolCounts,
 }
 
+impl TableEntry {
+    /// Returns a table with a code for each symbol of a sequential scan, or `None` if this is one.
+    pub fn completed(&self) -> Option<HuffmanTable> {
+        let is_valid = |symbol: &u8| match self.id >> 4 {
+            0 => *symbol <= 11,
+            _ => matches!(symbol & 15, 1..=10) || matches!(symbol, 0x00 | 0xF0),
+        };
+        let mut counts = self.counts;
+        (0..=255).filter(is_valid).for_each(|symbol| counts[usize::from(symbol)] += 1);
+        let is_complete = (0..=255).filter(is_valid).all(|it| self.table.symbols.contains(&it));
+        (!is_complete).then(|| HuffmanTable::optimal(&counts))
+    }
+}
+
 /// The structure and quantised DCT coefficients of a JPEG file.
 pub(super) struct ParsedFile {
     pub frame: FrameHeader,
@@ -49,6 +78,12 @@ pub(super) struct ParsedFile {
     /// Whether a JFIF or Adobe marker declares the first component to be luma. `None` if the file
     /// has neither marker.
     pub declares_luma: Option<bool>,
+    /// If the file ends without an EOI marker: the offset at which that belongs.
+    pub missing_eoi: Option<usize>,
+    /// True if a restart interval has unused data, which usually means that it is corrupt.
+    pub has_stray_data: bool,
+    /// The first error that [`ReadMode::Luma`] skipped.
+    pub skipped_error: Option<JpegError>,
 }
 
 impl ParsedFile {
@@ -56,14 +91,18 @@ impl ParsedFile {
     ///
     /// # Errors
     /// The file is not a JPEG, is corrupt or unsupported, or exceeds `pixels_max`.
-    pub fn read(bytes: &[u8], pixels_max: u64) -> Result<ParsedFile, JpegError> {
-        if !bytes.starts_with(&[0xFF, 0xD8]) {
-            return Err(JpegError::NotJpeg);
-        }
-        let low_bits = vec![[None; 64]; 4];
-        let mut parser = Parser { bytes, position: 2, pixels_max, low_bits, ..Parser::default() };
-        while parser.read_segment()? {}
-        parser.finish()
+    pub fn read(bytes: &[u8], pixels_max: u64, mode: ReadMode) -> Result<ParsedFile, JpegError> {
+        Parser::run(bytes, pixels_max, mode)?.finish()
+    }
+
+    /// Parses the segments up to the first scan, and returns the frame header.
+    ///
+    /// # Errors
+    /// As for [`Self::read`], or the first component is not full-resolution luma.
+    pub fn read_luma_header(bytes: &[u8]) -> Result<FrameHeader, JpegError> {
+        let parser = Parser::run(bytes, u64::MAX, ReadMode::Header)?;
+        let frame = parser.frame.ok_or(JpegError::Truncated)?;
+        frame.check_luma(parser.declares_luma).map(|()| frame)
     }
 }
 
@@ -72,6 +111,11 @@ struct Parser<'a> {
     bytes: &'a [u8],
     position: usize,
     pixels_max: u64,
+    mode: ReadMode,
+    has_eoi: bool,
+    has_stray_data: bool,
+    skipped_error: Option<JpegError>,
+    intervals: usize,
     frame: Option<FrameHeader>,
     tables: Vec<TableEntry>,
     decoding: Vec<DecodingTable>,
@@ -93,7 +137,33 @@ struct Parser<'a> {
     unstuffed: Vec<u8>,
 }
 
-impl Parser<'_> {
+impl<'a> Parser<'a> {
+    /// Parses the segments of `bytes`.
+    fn run(bytes: &'a [u8], pixels_max: u64, mode: ReadMode) -> Result<Self, JpegError> {
+        if !bytes.starts_with(&[0xFF, 0xD8]) {
+            return Err(JpegError::NotJpeg);
+        }
+        let low_bits = vec![[None; 64]; 4];
+        let mut parser = Self { bytes, position: 2, pixels_max, mode, low_bits, ..Self::default() };
+        loop {
+            match parser.read_segment() {
+                Ok(true) => {}
+                Ok(false) => return Ok(parser),
+                Err(error) if parser.coefficients.is_empty() => return Err(error),
+                Err(error) => return parser.skip_or_fail(error).map(|()| parser),
+            }
+        }
+    }
+
+    /// Remembers `error` in [`ReadMode::Luma`], and returns it otherwise.
+    fn skip_or_fail(&mut self, error: JpegError) -> Result<(), JpegError> {
+        if self.mode != ReadMode::Luma {
+            return Err(error);
+        }
+        self.skipped_error.get_or_insert(error);
+        Ok(())
+    }
+
     /// Moves past the next marker and its segment.
     fn advance(&mut self) -> Result<Segment, JpegError> {
         let segment = next_segment(self.bytes, self.position).ok_or(JpegError::Truncated)?;
@@ -101,11 +171,15 @@ impl Parser<'_> {
         Ok(segment)
     }
 
-    /// Parses one marker segment. Returns false at EOI.
+    /// Parses one marker segment. Returns false at the end of the image.
     fn read_segment(&mut self) -> Result<bool, JpegError> {
-        let Segment { kind: marker, bytes } = self.advance()?;
+        // Without EOI, `finish` decides whether the image is complete.
+        let Ok(Segment { kind: marker, bytes }) = self.advance() else { return Ok(false) };
         match marker {
-            0xD9 => return Ok(false),
+            0xD9 => {
+                self.has_eoi = true;
+                return Ok(false);
+            }
             0xD8 => return Err(JpegError::Corrupt("a second image begins inside the first")),
             0x01 | 0xD0..=0xD7 => return Ok(true),
             0xC3 => return Err(JpegError::Unsupported("lossless")),
@@ -124,7 +198,10 @@ impl Parser<'_> {
                 self.frame = Some(FrameHeader::read(body, marker == 0xC2, self.pixels_max)?)
             }
             0xC4 => self.read_huffman_tables(start, body)?,
-            0xDA => self.read_scan(body)?,
+            0xDA => {
+                self.read_scan(body)?;
+                return Ok(self.mode != ReadMode::Header);
+            }
             0xDB => self.read_quant_tables(body)?,
             0xDD => match *body {
                 [high, low] => self.restart_interval = u16::from_be_bytes([high, low]).into(),
@@ -181,7 +258,9 @@ impl Parser<'_> {
             body = &rest[length..];
         }
         let tables = first..self.tables.len();
-        self.sections.push(Section::Tables { bytes: start..self.position, tables });
+        if !tables.is_empty() {
+            self.sections.push(Section::Tables { bytes: start..self.position, tables });
+        }
         Ok(())
     }
 
@@ -191,19 +270,10 @@ impl Parser<'_> {
             return Err(JpegError::Unsupported("too many scans"));
         }
         let frame = self.frame.take().ok_or(JpegError::Corrupt("a scan precedes the frame"))?;
-        if self.coefficients.is_empty() {
-            self.coefficients = (0..frame.components.len())
-                .map(|index| vec![0; frame.blocks_with_padding(index) * 64])
-                .collect();
-            if !frame.progressive {
-                self.luma_codes = vec![0..0; frame.blocks_with_padding(0)];
-            }
-        }
-        let mut scan = self.read_scan_header(header, &frame)?;
-        self.decode_scan(&frame, &mut scan)?;
-        self.sections.push(Section::Scan(scan));
+        let scan = self.read_scan_header(header, &frame);
+        let result = scan.and_then(|scan| self.decode_scan(&frame, scan));
         self.frame = Some(frame);
-        Ok(())
+        result
     }
 
     fn read_scan_header(&mut self, header: &[u8], frame: &FrameHeader) -> Result<Scan, JpegError> {
@@ -251,7 +321,7 @@ impl Parser<'_> {
                     return Ok(usize::MAX);
                 }
                 let table = self.current_tables.get(usize::from(id)).copied().flatten();
-                let table = table.ok_or(JpegError::Corrupt("a Huffman table is missing"))?;
+                let table = table.ok_or(JpegError::Unsupported("a Huffman table is missing"))?;
                 self.table_uses[table] |= 1 << (self.scans - 1);
                 Ok(table)
             };
@@ -265,39 +335,94 @@ impl Parser<'_> {
         Ok(Scan { kind, components, band, low_bit, restart_interval, zero_padding, intervals })
     }
 
-    fn decode_scan(&mut self, frame: &FrameHeader, scan: &mut Scan) -> Result<(), JpegError> {
-        let mcus = frame.mcu_count(scan);
-        if scan.restart_interval == 0 {
-            scan.restart_interval = mcus;
+    fn decode_scan(&mut self, frame: &FrameHeader, mut scan: Scan) -> Result<(), JpegError> {
+        let is_strict = self.mode == ReadMode::Strict;
+        if self.mode == ReadMode::Header || !is_strict && scan.luma().is_none() {
+            return Ok(());
         }
-        for (restarts, interval) in frame.intervals(scan).enumerate() {
-            if restarts > 0 && self.advance()?.kind != 0xD0 + ((restarts - 1) % 8) as u8 {
-                return Err(JpegError::Corrupt("a restart marker is missing"));
+        if self.coefficients.is_empty() {
+            let blocks = |i| if is_strict || i == 0 { frame.blocks_with_padding(i) } else { 0 };
+            self.coefficients =
+                (0..frame.components.len()).map(|index| vec![0; blocks(index) * 64]).collect();
+            if is_strict && !frame.progressive {
+                self.luma_codes = vec![0..0; blocks(0)];
             }
-            let data = unstuff(&self.bytes[self.position..], &mut self.unstuffed)?;
-            let mut bits = BitReader::new(&self.unstuffed);
-            let (tables, coefficients) = (&mut self.decoding, &mut self.coefficients);
-            let (luma_codes, base) = (&mut self.luma_codes, self.position * 8);
-            let record_codes = |pos: usize, codes: Range<usize>| {
-                luma_codes[pos] = base + codes.start..base + codes.end;
-            };
-            decode_interval(frame, scan, interval, &mut bits, tables, coefficients, record_codes)?;
-            let (used, zero_padding) = bits.finish()?;
-            scan.zero_padding |= zero_padding;
-            // Exclude trailing bytes from the interval, so that they are copied unchanged.
-            let rest = &self.unstuffed[used.div_ceil(8)..];
-            let rest = rest.len() + rest.iter().filter(|&&byte| byte == 0xFF).count();
-            let end = self.position + data - rest;
-            scan.intervals.push(RestartInterval { bytes: self.position..end, bits: used });
-            self.position = end;
         }
+        if scan.restart_interval == 0 {
+            scan.restart_interval = frame.mcu_count(&scan);
+        }
+        for (restarts, mcus) in frame.intervals(&scan).enumerate() {
+            if restarts > 0 {
+                let marker = next_segment(self.bytes, self.position).ok_or(JpegError::Truncated)?;
+                if marker.kind != 0xD0 + ((restarts - 1) % 8) as u8 {
+                    self.skip_or_fail(JpegError::Corrupt("a restart marker is missing"))?;
+                    // Skip intervals until the marker's number matches.
+                    match marker.kind {
+                        0xD0..=0xD7 => continue,
+                        _ => break,
+                    }
+                }
+                self.position = marker.bytes.end;
+            }
+            match self.decode_interval(frame, &mut scan, mcus) {
+                Ok(interval) if is_strict => scan.intervals.push(interval),
+                Ok(_) => {}
+                Err(error) => self.skip_or_fail(error)?,
+            }
+            self.intervals += usize::from(is_strict);
+            if self.intervals > frame.blocks_with_padding(0) + EXTRA_INTERVALS_MAX {
+                return Err(JpegError::Unsupported("too many restart markers"));
+            }
+        }
+        self.sections.push(Section::Scan(scan));
         Ok(())
     }
 
+    /// Decodes the entropy-coded data at the current position.
+    fn decode_interval(
+        &mut self,
+        frame: &FrameHeader,
+        scan: &mut Scan,
+        mcus: Range<usize>,
+    ) -> Result<RestartInterval, JpegError> {
+        let start = self.position;
+        let data_end = start + unstuff(&self.bytes[start..], &mut self.unstuffed);
+        self.position = data_end;
+        let mut bits = BitReader::new(&self.unstuffed);
+        let (tables, coefficients) = (&mut self.decoding, &mut self.coefficients);
+        let record_codes = |pos: usize, codes: Range<usize>| {
+            if let Some(range) = self.luma_codes.get_mut(pos) {
+                *range = start * 8 + codes.start..start * 8 + codes.end;
+            }
+        };
+        let decoded =
+            decode_interval(frame, scan, mcus, &mut bits, tables, coefficients, record_codes);
+        let is_file_end = data_end + 1 >= self.bytes.len();
+        let (used, zero_padding) = decoded
+            .and_then(|()| bits.finish())
+            .map_err(|error| if is_file_end { JpegError::Truncated } else { error })?;
+        scan.zero_padding |= zero_padding;
+        // Exclude trailing bytes from the interval, so that they are copied unchanged.
+        let rest = &self.unstuffed[used.div_ceil(8)..];
+        self.has_stray_data |= rest.iter().any(|&byte| byte != 0 && byte != 0xFF);
+        let rest = rest.len() + rest.iter().filter(|&&byte| byte == 0xFF).count();
+        Ok(RestartInterval { bytes: start..data_end - rest, bits: used })
+    }
+
     fn finish(mut self) -> Result<ParsedFile, JpegError> {
-        let frame = self.frame.ok_or(JpegError::Corrupt("the file has no image"))?;
-        // Require every bit of every luma coefficient. Otherwise a change by 1 could not be stored.
-        if self.low_bits[0].iter().any(|&missing| missing != Some(0)) {
+        let no_image = JpegError::Corrupt("the file has no image");
+        let frame =
+            self.frame.take().ok_or(if self.has_eoi { no_image } else { JpegError::Truncated })?;
+        let is_complete = |bits: &[Option<u32>; 64]| bits.iter().all(|&missing| missing == Some(0));
+        let components = &self.low_bits[..frame.components.len()];
+        let has_all_dc = components.iter().all(|bits| bits[0].is_some());
+        if !has_all_dc || !self.has_eoi && !components.iter().all(is_complete) {
+            self.skip_or_fail(JpegError::Truncated)?;
+        } else if self.mode == ReadMode::Strict && !is_complete(&components[0]) {
+            // A change by 1 could not be stored.
+            return Err(JpegError::Unsupported("its scans omit bits of the luma"));
+        }
+        if self.coefficients.is_empty() {
             return Err(JpegError::Truncated);
         }
         for section in &self.sections {
@@ -323,39 +448,26 @@ impl Parser<'_> {
             luma_codes: self.luma_codes,
             luma_steps: self.luma_steps.ok_or(JpegError::Truncated)?,
             declares_luma: self.declares_luma,
+            missing_eoi: (!self.has_eoi).then_some(self.position),
+            has_stray_data: self.has_stray_data,
+            skipped_error: self.skipped_error,
         })
     }
 }
 
-/// Copies the entropy-coded data up to the next marker into `unstuffed`, without stuffed zero
-/// bytes. Returns the number of input bytes consumed.
-pub(super) fn unstuff(data: &[u8], unstuffed: &mut Vec<u8>) -> Result<usize, JpegError> {
+/// Copies the entropy-coded data up to the next marker or the end of the file into `unstuffed`,
+/// without stuffed zero bytes. Returns the number of input bytes consumed.
+pub(super) fn unstuff(data: &[u8], unstuffed: &mut Vec<u8>) -> usize {
     unstuffed.clear();
     let mut position = 0;
     loop {
-        while let Some(next) = data[position..].first_chunk::<8>()
-            && !has_ff(u64::from_ne_bytes(*next))
-        {
-            unstuffed.extend_from_slice(next);
-            position += 8;
+        let rest = &data[position..];
+        let length = memchr::memchr(0xFF, rest).unwrap_or(rest.len());
+        if rest.get(length + 1) != Some(&0) {
+            unstuffed.extend_from_slice(&rest[..length]);
+            return position + length;
         }
-        match data[position..] {
-            [0xFF, 0, ..] => {
-                unstuffed.push(0xFF);
-                position += 2;
-            }
-            [0xFF, _, ..] => return Ok(position),
-            [0xFF] | [] => return Err(JpegError::Truncated),
-            [byte, ..] => {
-                unstuffed.push(byte);
-                position += 1;
-            }
-        }
+        unstuffed.extend_from_slice(&rest[..=length]);
+        position += length + 2;
     }
-}
-
-/// Returns true if one of the 8 bytes is 0xFF.
-pub(super) fn has_ff(bytes: u64) -> bool {
-    const ONES: u64 = 0x0101_0101_0101_0101;
-    (!bytes).wrapping_sub(ONES) & bytes & (ONES << 7) != 0
 }

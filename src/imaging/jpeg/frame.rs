@@ -236,7 +236,10 @@ impl FrameHeader {
         mut visit: impl FnMut(usize, usize) -> Result<(), E>,
     ) -> Result<(), E> {
         if scan.components.len() == 1 {
-            return mcus.into_iter().try_for_each(|pos| visit(0, pos));
+            for pos in mcus {
+                visit(0, pos)?;
+            }
+            return Ok(());
         }
         for mcu in mcus {
             let (mcu_x, mcu_y) = (mcu % self.mcus_wide, mcu / self.mcus_wide);

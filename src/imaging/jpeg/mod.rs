@@ -19,9 +19,10 @@ use encode::{
     Blocks, ChangedBlock, ScanWriter, SymbolCounter, encode_ac, encode_interval, patch_interval,
     write_interval,
 };
-use file::{ParsedFile, Section, TableEntry, unstuff};
+use file::{ParsedFile, ReadMode, Section, TableEntry, unstuff};
 use frame::Scan;
 use huffman::{CodeTable, HuffmanTable, SymbolCounts};
+pub use samples::{coefficient_bytes, decode_luma};
 
 /// An error from reading or writing DCT coefficients.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -68,18 +69,42 @@ pub struct Jpeg {
 }
 
 impl Jpeg {
-    /// Parses a baseline, extended sequential or progressive JPEG.
+    /// Parses a baseline, extended sequential or progressive JPEG. Adds a missing EOI marker.
     ///
     /// # Errors
     /// If the file is corrupt, uses another coding process, or has more than `pixels_max` pixels.
     pub fn read(bytes: &[u8], pixels_max: u64) -> Result<Jpeg, JpegError> {
-        let mut file = ParsedFile::read(bytes, pixels_max)?;
+        let mut file = ParsedFile::read(bytes, pixels_max, ReadMode::Strict)?;
         let component = &file.frame.components[0];
         let (blocks_wide, blocks_high) = (component.blocks_wide, component.blocks_high);
         let padding = file.coefficients[0].split_off(blocks_wide * blocks_high * 64);
         let values = std::mem::replace(&mut file.coefficients[0], padding);
         let luma = DctPlane { blocks_wide, blocks_high, values, steps: file.luma_steps };
-        Ok(Jpeg { bytes: bytes.to_vec(), file, luma })
+        let bytes = match file.missing_eoi {
+            Some(end) => [&bytes[..end], &[0xFF, 0xD9]].concat(),
+            None => bytes.to_vec(),
+        };
+        Ok(Jpeg { bytes, file, luma })
+    }
+
+    /// Returns true if the scans have unused data. Decoding succeeds, but a part of the image is
+    /// usually corrupt.
+    pub fn has_stray_data(&self) -> bool {
+        self.file.has_stray_data
+    }
+
+    /// Returns the heap memory of this value, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        let planes = self.file.coefficients.iter().chain([&self.luma.values]);
+        let intervals = self.file.sections.iter().map(|section| match section {
+            Section::Scan(scan) => size_of_val(scan.intervals.as_slice()),
+            Section::Tables { .. } => 0,
+        });
+        self.bytes.len()
+            + planes.map(|plane| plane.capacity() * size_of::<i16>()).sum::<usize>()
+            + intervals.sum::<usize>()
+            + size_of_val(self.file.luma_codes.as_slice())
+            + size_of_val(self.file.tables.as_slice())
     }
 
     /// Returns the stored width in pixels.
@@ -140,22 +165,19 @@ impl Jpeg {
     }
 
     /// Returns the file with all luma coefficients replaced, including DC. `luma` has the layout of
-    /// [`DctPlane::values`]. Out-of-range values are clamped.
-    ///
-    /// Recomputes optimised Huffman tables, and tables that lack a needed code.
-    pub fn rewrite(&self, mut luma: Vec<i16>) -> Vec<u8> {
+    /// [`DctPlane::values`], and values from -1023 to 1023.
+    pub fn rewrite(&self, luma: &[i16]) -> Vec<u8> {
         assert_eq!(luma.len(), self.luma.values.len(), "the number of coefficients differs");
-        let mut padding = self.file.coefficients[0].clone();
-        for block in luma.as_chunks_mut::<64>().0.iter_mut().chain(padding.as_chunks_mut().0) {
-            let dc = block[0].clamp(-COEFFICIENT_MAX - 1, COEFFICIENT_MAX);
-            *block = block.map(|value| value.clamp(-COEFFICIENT_MAX, COEFFICIENT_MAX));
-            block[0] = dc;
-        }
-        // First try without adding Huffman codes: most tables already have a code for every symbol.
-        let blocks = self.blocks(&luma, &padding);
-        let writer = self.encode(&blocks, &self.new_tables(&blocks, false));
-        if writer.uncodable.is_empty() {
-            return writer.bytes;
+        let clamp = |value: &i16| *value.clamp(&-COEFFICIENT_MAX, &COEFFICIENT_MAX);
+        let padding: Vec<i16> = self.file.coefficients[0].iter().map(clamp).collect();
+        let blocks = self.blocks(luma, &padding);
+        // Tables with a code for every symbol save the pass that counts the symbols.
+        if !self.file.frame.progressive {
+            let tables: Vec<_> = self.file.tables.iter().map(TableEntry::completed).collect();
+            let writer = self.encode(&blocks, &tables);
+            if writer.uncodable.is_empty() {
+                return writer.bytes;
+            }
         }
         self.encode(&blocks, &self.new_tables(&blocks, true)).bytes
     }
@@ -287,8 +309,7 @@ impl Jpeg {
             if !changed.is_empty() {
                 writer.bytes.extend_from_slice(&self.bytes[copied..interval.bytes.start]);
                 copied = interval.bytes.end;
-                unstuff(&self.bytes[interval.bytes.start..], &mut unstuffed)
-                    .expect("the file was read before");
+                unstuff(&self.bytes[interval.bytes.start..], &mut unstuffed);
                 patch_interval(scan, interval, &unstuffed, changed, &codes, &mut writer);
             }
         }

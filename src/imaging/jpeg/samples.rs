@@ -2,51 +2,80 @@
 //!
 //! All sums have a fixed order, so the results do not depend on the CPU.
 
-use super::{Jpeg, JpegError};
+use super::file::{ParsedFile, ReadMode};
+use super::frame::FrameHeader;
+use super::{COEFFICIENT_MAX, Jpeg, JpegError};
 use crate::imaging::dct::{decode_block, forward_dct};
+use crate::imaging::decode::{Image, Shape};
+use crate::imaging::simd::{round_to_i32, vectorised};
 
-/// Rounds to the nearest integer. Requires a magnitude below 2^22.
-#[inline(always)]
-fn round_to_i32(value: f32) -> i32 {
-    const SHIFT: f32 = 12_582_912.0;
-    (value + SHIFT).to_bits() as i32 - SHIFT.to_bits() as i32
+/// Returns the memory that [`Jpeg::read`] needs for the coefficients, in bytes. Parses only the
+/// headers. Returns `None` unless the file is a JPEG with full-resolution luma that we can read.
+pub fn coefficient_bytes(file: &[u8]) -> Option<u64> {
+    let frame = ParsedFile::read_luma_header(file).ok()?;
+    let blocks: usize = (0..frame.components.len()).map(|i| frame.blocks_with_padding(i)).sum();
+    // Each luma block also has the position of its codes.
+    Some((blocks * size_of::<[i16; 64]>() + frame.blocks_with_padding(0) * 16) as u64)
+}
+
+/// Decodes only the luma, as an 8-bit grey image, with 3 bytes of memory per pixel. Skips corrupt
+/// data, which leaves grey blocks, and then also returns the first such error.
+///
+/// # Errors
+/// The headers are invalid, or the first component is not full-resolution luma.
+pub fn decode_luma(file: &[u8], pixels_max: u64) -> Result<(Image, Option<JpegError>), JpegError> {
+    let file = ParsedFile::read(file, pixels_max, ReadMode::Luma)?;
+    file.frame.check_luma(file.declares_luma)?;
+    Ok((luma_image(&file.frame, &file.coefficients[0], &file.luma_steps), file.skipped_error))
+}
+
+fn luma_image(frame: &FrameHeader, coefficients: &[i16], steps: &[u16; 64]) -> Image {
+    let (width, height) = (usize::from(frame.width), usize::from(frame.height));
+    let blocks_wide = frame.components[0].blocks_wide;
+    let steps = steps.map(f32::from);
+    let mut raster = vec![0; width * height];
+    // 8 rows of the image, padding included.
+    let mut band = vec![[0; 8]; 8 * blocks_wide];
+    let blocks = coefficients.as_chunks::<64>().0.chunks_exact(blocks_wide);
+    for (blocks, rows) in blocks.zip(raster.chunks_mut(8 * width)) {
+        vectorised(
+            #[inline(always)]
+            || {
+                for (x, block) in blocks.iter().enumerate() {
+                    let (decoded, mut samples) = (decode_block(block, &steps), [[0; 8]; 8]);
+                    let pairs = samples.as_flattened_mut().iter_mut().zip(decoded.as_flattened());
+                    for (sample, &value) in pairs {
+                        *sample = round_to_i32((value + 128.0).clamp(0.0, 255.0)) as u8;
+                    }
+                    for (y, row) in samples.into_iter().enumerate() {
+                        band[y * blocks_wide + x] = row;
+                    }
+                }
+            },
+        );
+        for (row, decoded) in rows.chunks_exact_mut(width).zip(band.chunks_exact(blocks_wide)) {
+            row.copy_from_slice(&decoded.as_flattened()[..width]);
+        }
+    }
+    Image { shape: Shape::grey(frame.width.into(), frame.height.into()), raster }
 }
 
 impl Jpeg {
-    /// Returns `width * height` luma samples in row-major order.
+    /// Returns the luma as an 8-bit grey image.
     ///
     /// # Errors
     /// [`JpegError::Unsupported`] unless the first component is full-resolution luma.
-    pub fn luma_samples(&self) -> Result<Vec<u8>, JpegError> {
+    pub fn luma_image(&self) -> Result<Image, JpegError> {
         self.file.frame.check_luma(self.file.declares_luma)?;
-        let (width, height) = (usize::from(self.width()), usize::from(self.height()));
-        let blocks_wide = self.luma.blocks_wide;
-        let steps = self.luma.steps.map(f32::from);
-        let mut samples = vec![0; width * height];
-        // 8 rows of the image, padding included.
-        let mut band = vec![[0; 8]; 8 * blocks_wide];
-        let blocks = self.luma.values.as_chunks::<64>().0.chunks_exact(blocks_wide);
-        for (blocks, rows) in blocks.zip(samples.chunks_mut(8 * width)) {
-            for (x, block) in blocks.iter().enumerate() {
-                let decoded = decode_block(block, &steps);
-                for (y, row) in decoded.into_iter().enumerate() {
-                    band[y * blocks_wide + x] =
-                        row.map(|value| round_to_i32((value + 128.0).clamp(0.0, 255.0)) as u8);
-                }
-            }
-            for (row, decoded) in rows.chunks_exact_mut(width).zip(band.chunks_exact(blocks_wide)) {
-                row.copy_from_slice(&decoded.as_flattened()[..width]);
-            }
-        }
-        Ok(samples)
+        Ok(luma_image(&self.file.frame, &self.luma.values, &self.luma.steps))
     }
 
     /// Adds a delta to each luma sample and returns the new file. `change` receives a row index and
-    /// a zeroed row, and fills in the deltas in grey levels. Quantisation may round small deltas
+    /// a row, and overwrites it with the deltas in grey levels. Quantisation may round small deltas
     /// away.
     ///
     /// # Errors
-    /// See [`Self::luma_samples`].
+    /// See [`Self::luma_image`].
     pub fn with_changes(
         &self,
         mut change: impl FnMut(usize, &mut [f32]),
@@ -55,15 +84,14 @@ impl Jpeg {
         let (width, height) = (usize::from(self.width()), usize::from(self.height()));
         let blocks_wide = self.luma.blocks_wide;
         let factors = self.luma.steps.map(|step| 1.0 / f32::from(step));
-        let mut luma = self.luma.values.clone();
+        let mut luma = Vec::with_capacity(self.luma.values.len());
         let mut band = vec![[0.0; 8]; 8 * blocks_wide];
-        let blocks = luma.as_chunks_mut::<64>().0.chunks_exact_mut(blocks_wide);
+        let blocks = self.luma.values.as_chunks::<64>().0.chunks_exact(blocks_wide);
         for (blocks, first_row) in blocks.zip((0..height).step_by(8)) {
             for y in 0..8 {
                 let (above, row) = band.split_at_mut(y * blocks_wide);
                 let row = row[..blocks_wide].as_flattened_mut();
                 if first_row + y < height {
-                    row.fill(0.0);
                     change(first_row + y, &mut row[..width]);
                     // Replicate the last delta into the padding, to avoid an edge in the block.
                     let last = row[width - 1];
@@ -72,16 +100,26 @@ impl Jpeg {
                     row.copy_from_slice(above[(y - 1) * blocks_wide..].as_flattened());
                 }
             }
-            for (x, block) in blocks.iter_mut().enumerate() {
-                let changes = std::array::from_fn(|y| band[y * blocks_wide + x]);
-                let changes = forward_dct(&changes);
-                let changes = changes.as_flattened().iter().zip(&factors);
-                for (value, (change, factor)) in block.iter_mut().zip(changes) {
-                    let change = round_to_i32((change * factor).clamp(-2047.0, 2047.0));
-                    *value = value.saturating_add(change as i16);
-                }
-            }
+            vectorised(
+                #[inline(always)]
+                || {
+                    for (x, old) in blocks.iter().enumerate() {
+                        let mut changes = [[0.0; 8]; 8];
+                        for (y, row) in changes.iter_mut().enumerate() {
+                            *row = band[y * blocks_wide + x];
+                        }
+                        let (changes, mut block) = (forward_dct(&changes), *old);
+                        let changes = changes.as_flattened().iter().zip(&factors);
+                        for (value, (change, factor)) in block.iter_mut().zip(changes) {
+                            let max = i32::from(COEFFICIENT_MAX);
+                            let sum = round_to_i32(change * factor).wrapping_add((*value).into());
+                            *value = sum.clamp(-max, max) as i16;
+                        }
+                        luma.extend_from_slice(&block);
+                    }
+                },
+            );
         }
-        Ok(self.rewrite(luma))
+        Ok(self.rewrite(&luma))
     }
 }

@@ -1,32 +1,17 @@
-//! Splits a JPEG into marker segments, enforces the scan limit, and strips metadata.
+//! Splits a JPEG into marker segments, and enforces the scan limit.
 //!
 //! A progressive JPEG may have any number of scans (ITU-T T.81, B.2.1). An empty scan takes only a
 //! few bytes, but costs the decoder a pass over the whole image.
 
 use std::ops::Range;
 
-use image::metadata::Orientation;
-
 use crate::limits::JPEG_SCANS_MAX;
 
 const MARKER: u8 = 0xff;
 /// Start of scan.
-const SOS: u8 = 0xda;
+pub(crate) const SOS: u8 = 0xda;
 /// End of the image.
-const EOI: u8 = 0xd9;
-/// JFIF.
-const APP0: u8 = 0xe0;
-/// EXIF and XMP.
-const APP1: u8 = 0xe1;
-/// Colour profiles.
-const APP2: u8 = 0xe2;
-/// Adobe's colour transforms.
-const APP14: u8 = 0xee;
-const APP15: u8 = 0xef;
-const COMMENT: u8 = 0xfe;
-
-/// The size of a JFIF segment's content, without the thumbnail that may follow.
-const JFIF_BYTES: usize = 14;
+pub(crate) const EOI: u8 = 0xd9;
 
 /// A marker of a JPEG, with its segment if it has one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,6 +22,13 @@ pub(crate) struct Segment {
     pub bytes: Range<usize>,
 }
 
+impl Segment {
+    /// Returns the bytes after the length field. They are empty if `file` ends within the segment.
+    pub fn content<'a>(&self, file: &'a [u8]) -> &'a [u8] {
+        file.get(self.bytes.start + 4..self.bytes.end).unwrap_or_default()
+    }
+}
+
 /// Returns false if the file has more than [`JPEG_SCANS_MAX`] scans. Ignores all other errors: the
 /// decoder reports them.
 pub(crate) fn is_within_scan_limit(file: &[u8]) -> bool {
@@ -44,7 +36,7 @@ pub(crate) fn is_within_scan_limit(file: &[u8]) -> bool {
 }
 
 /// Iterates over the segments after SOI, up to EOI or the first parse error.
-fn segments(file: &[u8]) -> impl Iterator<Item = Segment> {
+pub(crate) fn segments(file: &[u8]) -> impl Iterator<Item = Segment> {
     std::iter::successors(next_segment(file, 2), |last| match last.kind {
         EOI => None,
         _ => next_segment(file, last.bytes.end),
@@ -53,9 +45,10 @@ fn segments(file: &[u8]) -> impl Iterator<Item = Segment> {
 
 /// Returns the first marker at or after the offset `from` (ITU-T T.81, B.1.1), or `None` if the
 /// file ends before it. Skips entropy-coded data, stuffed bytes and fill bytes.
-pub(super) fn next_segment(file: &[u8], from: usize) -> Option<Segment> {
-    let is_marker = |pair: &[u8]| pair[0] == MARKER && !matches!(pair[1], 0x00 | MARKER);
-    let start = from + file.get(from..)?.windows(2).position(is_marker)?;
+pub(crate) fn next_segment(file: &[u8], from: usize) -> Option<Segment> {
+    let rest = file.get(from..)?;
+    let is_marker = |at: &usize| !matches!(rest.get(at + 1), None | Some(&(0x00 | MARKER)));
+    let start = from + memchr::memchr_iter(MARKER, rest).find(is_marker)?;
     let kind = file[start + 1];
     // TEM, RSTn, SOI and EOI have no length field.
     let length = match kind {
@@ -63,54 +56,6 @@ pub(super) fn next_segment(file: &[u8], from: usize) -> Option<Segment> {
         _ => usize::from(u16::from_be_bytes(*file[start + 2..].first_chunk()?)),
     };
     Some(Segment { kind, bytes: start..start + 2 + length })
-}
-
-/// Returns the JPEG without comments, camera data, thumbnails and data after EOI. Preserves colour
-/// information and orientation.
-pub(crate) fn strip_metadata(file: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(file.len());
-    let mut copied = 0;
-    for Segment { kind, bytes } in segments(file) {
-        if kind == EOI {
-            out.extend_from_slice(&file[copied..bytes.end]);
-            return out;
-        }
-        let content = file.get(bytes.start + 4..bytes.end).unwrap_or_default();
-        let keep = match kind {
-            APP0 => content.starts_with(b"JFIF\0") && content.len() <= JFIF_BYTES,
-            APP2 => content.starts_with(b"ICC_PROFILE\0"),
-            APP14 => content.starts_with(b"Adobe"),
-            APP1..=APP15 | COMMENT => false,
-            _ => true,
-        };
-        if !keep {
-            out.extend_from_slice(&file[copied..bytes.start]);
-            copied = bytes.end.min(file.len());
-            if kind == APP0 && content.starts_with(b"JFIF\0") {
-                // The last two bytes are the width and height of the thumbnail.
-                out.extend_from_slice(b"\xff\xe0\0\x10");
-                out.extend_from_slice(&content[..JFIF_BYTES - 2]);
-                out.extend_from_slice(&[0, 0]);
-            }
-            if let Some(exif) = content.strip_prefix(b"Exif\0\0")
-                && let Some(orientation) = Orientation::from_exif_chunk(exif)
-                && orientation != Orientation::NoTransforms
-            {
-                out.extend_from_slice(&orientation_segment(orientation));
-            }
-        }
-    }
-    out.extend_from_slice(&file[copied..]);
-    out
-}
-
-/// Returns an EXIF segment with an orientation and nothing else.
-fn orientation_segment(orientation: Orientation) -> Vec<u8> {
-    // An APP1 header, then a big-endian TIFF with one SHORT entry: orientation (tag 0x112).
-    let mut segment =
-        b"\xff\xe1\0\x22Exif\0\0MM\0*\0\0\0\x08\0\x01\x01\x12\0\x03\0\0\0\x01".to_vec();
-    segment.extend_from_slice(&[0, orientation.to_exif(), 0, 0, 0, 0, 0, 0]);
-    segment
 }
 
 #[cfg(test)]
@@ -147,38 +92,6 @@ mod tests {
         let file = jpeg(JPEG_SCANS_MAX);
         for end in 0..file.len() {
             assert!(is_within_scan_limit(&file[..end]));
-        }
-    }
-
-    #[test]
-    fn stripping_metadata_preserves_orientation() {
-        let segment = |kind: u8, content: &[u8]| {
-            let length = (content.len() as u16 + 2).to_be_bytes();
-            [&[0xff, kind], &length[..], content].concat()
-        };
-        let rotated = orientation_segment(Orientation::Rotate90);
-        let camera = [&rotated[4..], b"made in Paris"].concat();
-        let jfif = segment(APP0, b"JFIF\0\x01\x02\x01\0\x48\0\x48\0\0");
-        let thumbnail = segment(APP0, b"JFIF\0\x01\x02\x01\0\x48\0\x48\x01\x01rgb");
-        let icc = segment(APP2, b"ICC_PROFILE\0colours");
-        let samples =
-            [segment(SOS, b"\x01\x01\0\0\x3f\0"), b"\x12\xff\0\xff\xd9".to_vec()].concat();
-        let start = b"\xff\xd8".to_vec();
-        let file = [
-            start.clone(),
-            thumbnail,
-            segment(APP1, &camera),
-            icc.clone(),
-            segment(COMMENT, b"JFIF\0 in a comment"),
-            samples.clone(),
-            b"a film".to_vec(),
-        ]
-        .concat();
-        let expected = [start, jfif, rotated, icc, samples].concat();
-        assert_eq!(strip_metadata(&file), expected);
-        assert_eq!(strip_metadata(&expected), expected);
-        for end in 0..file.len() {
-            assert!(strip_metadata(&file[..end]).len() <= end.max(40));
         }
     }
 

@@ -154,8 +154,8 @@ fn rewritten_coefficients_round_trip() {
         let jpeg = read(bytes);
         let mut luma = perturb(&jpeg, seed);
         luma.iter_mut().step_by(64).for_each(|dc| *dc = -*dc);
-        (luma[0], luma[64]) = (1023, -1024);
-        let written = jpeg.rewrite(luma.clone());
+        (luma[0], luma[64]) = (1023, -1023);
+        let written = jpeg.rewrite(&luma);
         let reread = read(&written);
         assert!(reread.luma.values == luma);
         assert!(reread.file.coefficients == jpeg.file.coefficients);
@@ -164,12 +164,11 @@ fn rewritten_coefficients_round_trip() {
 }
 
 #[test]
-fn rewritten_values_out_of_range_are_clamped() {
-    let jpeg = read(FILES[0]);
-    let mut luma = jpeg.luma.values.clone();
-    (luma[0], luma[1], luma[64], luma[65]) = (i16::MAX, i16::MAX, i16::MIN, i16::MIN);
-    let reread = read(&jpeg.rewrite(luma)).luma.values;
-    assert_eq!((reread[0], reread[1], reread[64], reread[65]), (1023, 1023, -1024, -1023));
+fn changes_out_of_range_are_clamped() {
+    for change in [1e5_f32, -1e5] {
+        let written = read(FILES[0]).with_changes(|_, row| row.fill(change)).unwrap();
+        assert_eq!(f32::from(read(&written).luma.values[0]), 1023.0 * change.signum());
+    }
 }
 
 /// Returns an all-zero JPEG with three scans. They share Huffman tables that only code symbol 0.
@@ -193,7 +192,7 @@ fn three_scans(chroma_sampling: u8) -> Vec<u8> {
 fn scans_that_share_a_new_table_are_reencoded() {
     let jpeg = read(&three_scans(0x11));
     let luma: Vec<i16> = (0..64).collect();
-    let reread = read(&jpeg.rewrite(luma.clone()));
+    let reread = read(&jpeg.rewrite(&luma));
     assert!(reread.luma.values == luma);
     assert!(reread.file.coefficients == jpeg.file.coefficients);
 }
@@ -205,7 +204,7 @@ fn luma_samples_match_the_image_crate() {
     image.write_to(&mut bytes, image::ImageFormat::Jpeg).unwrap();
     let bytes = bytes.into_inner();
     let decoded = image::load_from_memory(&bytes).unwrap().into_luma8().into_raw();
-    let samples = read(&bytes).luma_samples().unwrap();
+    let samples = read(&bytes).luma_image().unwrap().raster;
     assert_eq!(samples.len(), decoded.len());
     assert!(samples.iter().zip(&decoded).all(|(a, b)| a.abs_diff(*b) <= 1));
 }
@@ -218,11 +217,11 @@ fn luma_deltas_are_applied() {
         jpeg.luma.steps = [1; 64];
         let delta = |x: usize, y: usize| (x * 2 + y) as f32 - 30.0;
         let written = jpeg.with_changes(|y, row| {
-            row.iter_mut().enumerate().for_each(|(x, change)| *change += delta(x, y));
+            row.iter_mut().enumerate().for_each(|(x, change)| *change = delta(x, y));
         });
         let mut reread = read(&written.unwrap());
         reread.luma.steps = [1; 64];
-        let (old, new) = (jpeg.luma_samples().unwrap(), reread.luma_samples().unwrap());
+        let (old, new) = (jpeg.luma_image().unwrap().raster, reread.luma_image().unwrap().raster);
         for (i, (old, new)) in old.into_iter().zip(new).enumerate() {
             let expected = (f32::from(old) + delta(i % 17, i / 17)).clamp(0.0, 255.0);
             assert!((f32::from(new) - expected).abs() < 3.0);
@@ -235,12 +234,12 @@ fn files_without_full_resolution_luma_are_rejected() {
     let assert_unsupported = |bytes: &[u8]| {
         let jpeg = read(bytes);
         assert!(matches!(jpeg.with_changes(|_, _| ()), Err(JpegError::Unsupported(_))));
-        assert!(matches!(jpeg.luma_samples(), Err(JpegError::Unsupported(_))));
+        assert!(matches!(jpeg.luma_image(), Err(JpegError::Unsupported(_))));
     };
     assert_unsupported(FILES[3]);
     // Chroma has twice the resolution.
     assert_unsupported(&three_scans(0x21));
-    assert!(read(&three_scans(0x11)).luma_samples().is_ok());
+    assert!(read(&three_scans(0x11)).luma_image().is_ok());
     let bytes = encode_with_image_crate(16, 16);
     let find = |marker: [u8; 2]| bytes.windows(2).position(|two| two == marker).unwrap();
     let (frame, scan) = (find([0xFF, 0xC0]), find([0xFF, 0xDA]));
@@ -297,10 +296,27 @@ fn too_many_scans_are_rejected() {
 #[test]
 fn truncated_files_are_rejected() {
     for bytes in FILES {
-        for length in 2..bytes.len() {
-            assert_eq!(Jpeg::read(&bytes[..length], 1000).err(), Some(JpegError::Truncated));
+        let complete = bytes.len() - 2;
+        for length in 2..complete {
+            let error = Jpeg::read(&bytes[..length], 1000).err();
+            assert_eq!(error, Some(JpegError::Truncated), "{length} of {complete}");
         }
+        assert_eq!(read(&bytes[..complete]).write(&[]).unwrap(), bytes, "EOI is added");
     }
+}
+
+#[test]
+fn luma_decoder_skips_a_corrupt_restart_interval() {
+    for bytes in &FILES[..3] {
+        assert_eq!(decode_luma(bytes, 1000), Ok((read(bytes).luma_image().unwrap(), None)));
+    }
+    let bytes: &[u8] = include_bytes!("testdata/optimised_restarts.jpg");
+    let marker = bytes.windows(2).position(|two| two == [0xFF, 0xD0]).unwrap();
+    let corrupt = [&bytes[..marker - 3], &bytes[marker..]].concat();
+    assert!(Jpeg::read(&corrupt, 1000).is_err());
+    let (luma, error) = decode_luma(&corrupt, 1000).unwrap();
+    assert!(error.is_some());
+    assert_eq!(luma.raster.last(), read(bytes).luma_image().unwrap().raster.last());
 }
 
 #[test]
@@ -318,13 +334,16 @@ fn corrupt_files_never_panic() {
                 _ => bytes.insert(pos, [0, 0xFF, 0xD0, 0xDA][random.random_range(0..4)]),
             }
         }
+        drop((coefficient_bytes(&bytes), decode_luma(&bytes, 1 << 16)));
         if let Ok(jpeg) = Jpeg::read(&bytes, 1 << 16) {
             readable += 1;
             let luma = perturb(&jpeg, 1);
             if let Ok(written) = write(&jpeg, &luma) {
                 assert!(read(&written).luma.values == luma);
             }
-            read(&jpeg.rewrite(luma));
+            if let Ok(changed) = jpeg.with_changes(|_, row| row.fill(3.0)) {
+                read(&changed);
+            }
         }
     }
     assert!(readable > 100);

@@ -12,11 +12,10 @@ use zeroize::Zeroizing;
 
 use super::adaptive::{self, CostMap, MODES, SearchEffort, WET_COST};
 use super::lsb::BitsPerSample;
-use crate::imaging::ImageError;
 use crate::imaging::cache::Cacheable;
 use crate::imaging::decode::{ImageFile, Shape};
 use crate::imaging::jpeg::{Jpeg, JpegError};
-use crate::imaging::pdq::hash_samples;
+use crate::imaging::pdq::hash_image;
 use crate::limits;
 use crate::record::{Method, PdqHash};
 use crate::stego::capacity::{Capacity, EmbedPlan};
@@ -97,6 +96,11 @@ impl JpegCover {
         Ok(Self { jpeg, file_bytes: file.len(), shape, lsbs, safe_bytes, costs, pdq })
     }
 
+    /// See [`Jpeg::has_stray_data`].
+    pub fn has_stray_data(&self) -> bool {
+        self.jpeg.has_stray_data()
+    }
+
     /// Returns the cost of changing each carrier. The costs are computed at the first call.
     fn costs(&self) -> &[u16] {
         self.costs.get_or_init(|| adaptive::coefficient_costs(self.jpeg.luma()))
@@ -104,12 +108,7 @@ impl JpegCover {
 
     /// Returns the perceptual hash, or `None` if the cover is too flat or has no luma component.
     pub fn pdq(&self) -> Option<PdqHash> {
-        let compute = || {
-            let samples = self.jpeg.luma_samples().ok()?;
-            let (width, height) = (self.jpeg.width().into(), self.jpeg.height().into());
-            hash_samples(width, height, &samples).hash()
-        };
-        *self.pdq.get_or_init(compute)
+        *self.pdq.get_or_init(|| hash_image(&self.jpeg.luma_image().ok()?).hash())
     }
 
     /// Embeds a secret in a copy of the cover.
@@ -218,14 +217,9 @@ fn read(file: &[u8]) -> Result<Jpeg> {
 
 fn from_jpeg_error(error: JpegError) -> StegoError {
     match error {
-        JpegError::TooLarge { pixels, pixels_max } => {
-            StegoError::Image(ImageError::TooManyPixels { pixels, max: pixels_max })
-        }
         JpegError::Unsupported(cause) => unsuitable(cause),
         JpegError::Uncodable { .. } => uncodable(),
-        JpegError::NotJpeg | JpegError::Truncated | JpegError::Corrupt(_) => {
-            StegoError::Image(ImageError::NotAnImage { cause: error.to_string() })
-        }
+        other => StegoError::Image(other.into()),
     }
 }
 
@@ -400,7 +394,7 @@ mod tests {
         for (i, value) in values.iter_mut().enumerate().filter(|(i, _)| i % 64 != 0) {
             *value = if i % 2 == 0 { VALUE_MAX } else { -VALUE_MAX };
         }
-        let cover = JpegCover::open(&cover.jpeg.rewrite(values)).unwrap();
+        let cover = JpegCover::open(&cover.jpeg.rewrite(&values)).unwrap();
         let result = read(&cover.embed(&params(&noise(7, 500))).unwrap().file).unwrap();
         let before = &cover.jpeg.luma().values;
         let changed = result.luma().values.iter().zip(before).filter(|(a, b)| a != b);

@@ -31,13 +31,13 @@ pub use token::{InvalidToken, Token};
 
 use crate::api::cluster::{ClusterStatus, NodeReport, NodeStatus, Role};
 use crate::api::codec::{
-    CapacityResponse, Consistency, EmbedResponse, ExtractResponse, IDEMPOTENCY_KEY, MarkResponse,
-    OutputFormat, RecordView, RecordsResponse, TraceResponse,
+    Background, CapacityResponse, Consistency, CopyFormat, EmbedResponse, ExtractResponse,
+    IDEMPOTENCY_KEY, MarkResponse, OutputFormat, RecordView, RecordsResponse, TraceResponse,
 };
 use crate::api::filter::RecordFilter;
 use crate::clock::{self, Instant};
 use crate::ident::{RecordId, Term};
-use crate::record::{Durability, Method, Record, Title};
+use crate::record::{Durability, Method, Recipient, Record, Title};
 use bodies::{MultipartForm, commit, embed_form, image_form, page, record};
 use retry::{ServerState, backoff, jittered, next_attempt, pick_of_two, retry_delay};
 use transport::{RawRequest, RawResponse};
@@ -124,6 +124,19 @@ pub struct EmbedRequest<'a> {
     pub keep_metadata: Option<bool>,
     /// Requests [`EmbedResponse::quality`]. Not supported by [`Client::embed_image`].
     pub report: bool,
+}
+
+/// The parameters of a request for a watermarked copy.
+#[derive(Clone, Copy)]
+pub struct MarkRequest<'a> {
+    /// The file of the original.
+    pub image: &'a [u8],
+    pub recipient: &'a Recipient,
+    pub title: Option<&'a Title>,
+    pub format: CopyFormat,
+    pub background: Option<Background>,
+    /// True also keeps the GPS position. False keeps only colour profile and orientation.
+    pub keep_metadata: Option<bool>,
 }
 
 /// A blocking API client. Clones share their connection pool and per-server state.
@@ -259,13 +272,16 @@ impl Client {
         &self,
         first: usize,
         id: &RecordId,
-        image: &[u8],
-        recipient: &str,
-        title: Option<&Title>,
+        request: &MarkRequest<'_>,
     ) -> RetryResult<MarkResponse> {
-        let form = MultipartForm::new().text("for", Some(recipient)).text("title", title);
-        // A file name would become the default title.
-        let form = form.named_file("file", "", image);
+        let form = MultipartForm::new()
+            .text("for", Some(request.recipient))
+            .text("title", request.title)
+            .text("format", Some(request.format))
+            .text("background", request.background)
+            .text("keep_metadata", request.keep_metadata)
+            // A file name would become the default title.
+            .named_file("file", "", request.image);
         let request = form.post("/api/mark").header(IDEMPOTENCY_KEY, id.as_str());
         self.send(first, &request.header("accept", "application/json"), RawResponse::json)
     }

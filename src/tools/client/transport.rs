@@ -18,8 +18,8 @@ use crate::host::net::dial::DialError;
 use crate::limits::BODY_BYTES_MAX;
 use crate::record::Durability;
 
-/// Maximum response size: twice the request limit, to allow for base64 overhead.
-const RESPONSE_BYTES_MAX: u64 = 2 * BODY_BYTES_MAX;
+/// Maximum response size: a PNG in base64 can be many times as large as the JPEG in its request.
+const RESPONSE_BYTES_MAX: u64 = 16 * BODY_BYTES_MAX;
 /// Idle connection limit, per server and in total. Up to 1000 drill clients share one pool.
 const IDLE_CONNECTIONS_MAX: usize = 1024;
 /// Size of a connection's read buffer and of its write buffer. They are small, because a load test

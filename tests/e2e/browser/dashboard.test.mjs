@@ -1,8 +1,9 @@
 // The dashboard in a real browser, against real nodes. `make browser-test` runs it.
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { createHash, randomBytes } from "node:crypto";
-import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -142,7 +143,7 @@ describe("three nodes", () => {
       // A secret that is too large for the JPEG goes into a PNG, and the page says why.
       await page.setInputFiles("#embed-secret input", text("noise.bin", randomBytes(COVER.length)));
       await page.click("#embed-form button[type=submit]");
-      await textIs(page, "#embed-note", /^The result is a PNG, because /);
+      await textIs(page, "#embed-warnings", /The result is a PNG, because /);
       assert.match(await page.getAttribute("#embed-download", "download"), /\.png$/);
     });
   });
@@ -191,10 +192,12 @@ describe("three nodes", () => {
       const { width, height } = await page.$eval("#trace-outline rect", (all) => ({ width: all.width.baseVal.value, height: all.height.baseVal.value }));
       assert.ok(Math.abs(x / width - 0.2) < 0.03 && Math.abs(y / height - 0.1) < 0.03, `${x}, ${y} of ${width} x ${height}`);
       await assertAccessible(page, "a traced image");
-      // The outline must show the traced image upright.
+      // The outline must keep the copy upright, so the top left corner of the leak is at the bottom.
       await leak(true);
-      await textIs(page, "#trace-details", /rotated by 90° to the right/);
-      assert.equal(await page.getAttribute("#trace-outline g", "transform"), "rotate(90)");
+      await textIs(page, "#trace-details", /rotated by 90° to the right(?!, as)/);
+      const [left, bottom] = (await page.getAttribute("#trace-outline polygon", "points")).split(",").map(Number);
+      assert.ok(Math.abs(left / width - 0.2) < 0.03 && Math.abs(bottom / height - 0.9) < 0.03, `${left}, ${bottom} of ${width} x ${height}`);
+      assert.equal(await page.locator("#trace-outline > rect:not([transform])").count(), 1);
 
       await page.setInputFiles("#trace-image input", { name: "copy.jpg", mimeType: "image/jpeg", buffer: copy });
       await textIs(page, "#trace-details", /this is the exact file/);
@@ -219,7 +222,7 @@ describe("three nodes", () => {
       await page.selectOption("#embed-bits", "4");
       await page.click("#embed-form button[type=submit]");
       await page.waitForSelector("#embed-result:not([hidden]) #embed-details dd");
-      assert.ok(await page.isVisible("#shown-before"), "the default cover is shown");
+      await page.waitForSelector("#shown-before");
       const [download] = await Promise.all([page.waitForEvent("download"), page.click("#embed-download")]);
       await show(page, "extract");
       await page.setInputFiles("#extract-image input", await download.path());
@@ -553,6 +556,143 @@ test("copies are listed by recipient and image, also without crypto.subtle", asy
     await page.fill("#records-for", "");
     await page.fill("#records-search", "launch");
     await listed("bob <b>Launch");
+  });
+});
+
+describe("batches and formats", () => {
+  let cluster;
+
+  before(async () => {
+    cluster = await Cluster.start(1);
+    await cluster.healthy("n1");
+  });
+
+  after(() => cluster.stop());
+
+  const total = async () => (await (await fetch(`${cluster.url("n1")}/api/records?limit=1`)).json()).total;
+
+  async function mark(page, summary) {
+    await page.click("#mark-form button[type=submit]");
+    await page.waitForSelector("#mark-form:not([inert])");
+    assert.match(await page.textContent("#mark-summary"), summary);
+  }
+
+  async function download(page, locator) {
+    const [file] = await Promise.all([page.waitForEvent("download"), locator.click()]);
+    return file.path();
+  }
+
+  test("a bad file is listed, and the ZIP holds all other copies", async () => {
+    await withPage(cluster.url("n1"), {}, async (page) => {
+      page.setDefaultTimeout(90_000);
+      await show(page, "mark");
+      const before = await total();
+      await page.setInputFiles("#mark-image input", [{ ...png, name: "Grün:1.png" }, text("notes.jpg"), { name: "grün\\1.dat", mimeType: "application/octet-stream", buffer: PNG_COVER }]);
+      await page.fill("#mark-names", "a/b, 李");
+      await mark(page, /^Marked 4 of 6 copies\. 2 failed\./);
+      assert.equal(await page.locator("#mark-failures li").count(), 1);
+      await textIs(page, "#mark-failures", /^Could not mark notes\.jpg for a\/b and 李\. n1 reports/);
+      assert.equal(await page.locator("#mark-copies .pill", { hasText: /^(strong|weak) watermark$/ }).count(), 4);
+      await assertAccessible(page, "a batch");
+
+      await mark(page, /^Marked 4 of 6 copies/);
+      assert.equal(await total(), before + 4, "a second press makes no records");
+
+      const names = await page.$$eval("#mark-copies a", (links) => links.map((link) => link.download));
+      assert.deepEqual(names, ["Grün_1.a_b.png", "Grün_1.李.png", "grün_1.a_b-2.png", "grün_1.李-2.png"]);
+      // Python checks each entry's CRC-32 while it extracts.
+      const dir = path.join(cluster.dir, "unzipped");
+      execFileSync("python3", ["-X", "utf8", "-m", "zipfile", "-e", await download(page, page.locator("#mark-zip")), dir]);
+      assert.deepEqual((await readdir(dir)).sort(), [...names].sort());
+      for (const [i, name] of names.entries()) {
+        const single = await readFile(await download(page, page.locator("#mark-copies a").nth(i)));
+        assert.ok(single.equals(await readFile(path.join(dir, name))), name);
+      }
+    });
+  });
+
+  test("a dropped batch stops if the cluster is unreachable or rejects the token", async () => {
+    await withPage(cluster.url("n1"), {}, async (page) => {
+      await show(page, "mark");
+      await page.$eval("#mark-image", (zone) => {
+        const dataTransfer = new DataTransfer();
+        for (const name of ["a.png", "b.png"]) dataTransfer.items.add(new File(["x"], name));
+        zone.dispatchEvent(new DragEvent("drop", { dataTransfer, bubbles: true, cancelable: true }));
+      });
+      await textIs(page, "#mark-image", /2 files, 2 bytes/);
+      await page.fill("#mark-names", "anna");
+      const ids = [];
+      await page.route("**/api/mark", (route) => {
+        ids.push(route.request().headers()["idempotency-key"]);
+        return ids.length === 1 ? route.abort() : route.fulfill({ status: 403, json: { error: "wrong role", code: "forbidden" } });
+      });
+      for (const reason of [/connection failed/, /Wrong role/]) {
+        await mark(page, /^Marked 0 of 2 copies\. Stopped with 2 left/);
+        await textIs(page, "#mark-message", reason);
+      }
+      assert.deepEqual(ids, [ids[0], ids[0]]);
+    });
+  });
+
+  test("the options reach the node, and a change makes a new record", async () => {
+    await withPage(cluster.url("n1"), {}, async (page) => {
+      await show(page, "mark");
+      await page.evaluate(() => {
+        const send = fetch;
+        globalThis.fetch = (url, init) => {
+          if (url.endsWith("/api/mark")) globalThis.fields = [...init.body].filter(([name]) => name !== "file").join(" ");
+          return send(url, init);
+        };
+      });
+      const before = await total();
+      await page.setInputFiles("#mark-image input", png);
+      await page.fill("#mark-names", "anna");
+      await mark(page, /^Marked 1 of 1 copy\./);
+      assert.equal(await page.evaluate(() => fields), "for,anna");
+      assert.ok(await page.isHidden("#mark-zip"));
+      await page.selectOption("#mark-format", "webp");
+      await page.selectOption("#mark-background", "white");
+      await page.check("[name=keep_metadata]");
+      await mark(page, /^Marked 1 of 1 copy\./);
+      assert.equal(await page.evaluate(() => fields), "for,anna format,webp background,white keep_metadata,true");
+      assert.equal(await page.getAttribute("#mark-copies a", "download"), "photo.anna.webp");
+      assert.equal(await total(), before + 2);
+    });
+  });
+
+  test("warnings are shown, also if the browser cannot show the original", async () => {
+    const form = new FormData();
+    form.set("file", new Blob([PNG_COVER]));
+    form.set("for", "anna");
+    const marked = await (await fetch(`${cluster.url("n1")}/api/mark`, { method: "POST", body: form, headers: { Accept: "application/json" } })).json();
+    const { record } = marked;
+    const traced = { match: "mark", sha256: "0".repeat(64), records: [record, { ...record, mark: undefined, method: "lsb" }], warnings: ["only one frame was searched"] };
+    const heic = { name: "phone.heic", mimeType: "image/heic", buffer: SECRET };
+    await withPage(cluster.url("n1"), {}, async (page) => {
+      await page.route("**/api/mark", (route) => route.fulfill({ json: { ...marked, robustness: "weak", warnings: ["the watermark is weak"] } }));
+      await page.route("**/api/trace*", (route) => route.fulfill({ json: traced }));
+      assert.equal(await page.locator("input[accept]").count(), 0);
+      await show(page, "mark");
+      await page.setInputFiles("#mark-image input", heic);
+      await page.fill("#mark-names", "anna");
+      await mark(page, /^Marked 1 of 1 copy\. 1 has a weak watermark\. 1 has a warning\.$/);
+      await textIs(page, "#mark-copies", /weak watermark.*The watermark is weak\./);
+      await page.waitForSelector("#mark-no-original");
+      assert.ok((await page.isHidden("#mark-flip")) && (await page.isHidden("#mark-image img")) && (await page.isVisible("#mark-after")));
+
+      await show(page, "trace");
+      await page.setInputFiles("#trace-image input", heic);
+      await textIs(page, "#trace-warnings", /^Only one frame was searched\.$/);
+      await textIs(page, "#trace-similar", /^This exact file: Created with the method lsb/);
+    });
+  });
+
+  test("no ZIP is written beyond the format's limits", async () => {
+    await withPage(cluster.url("n1"), {}, async (page) => {
+      const zip = (count, size) => page.evaluate(async ([count, size]) => (await import("./page/zip.js")).zip(Array(count).fill({ name: "a", blob: { size } })), [count, size]);
+      await assert.rejects(zip(65_535, 0), /fewer than 65,535 files/);
+      await assert.rejects(zip(2, 2 ** 31 - 50), /less than 4 GiB/);
+    });
   });
 });
 

@@ -1,9 +1,9 @@
 #!/bin/sh
 # Runs the dashboard's tests in a real browser: tests/e2e/browser/run.sh BINARY
 #
-# Needs Node 18 or newer with npm, nginx, and Chromium (or CHROMIUM=/path/to/it). The first run also needs
-# the network, to download the two packages in package-lock.json. If something is missing, the tests
-# are skipped with a warning. With BROWSER_TESTS=required, they fail instead.
+# Needs Node 18 or newer with npm, nginx, Python 3, and Chromium (or CHROMIUM=/path/to/it). The first
+# run also needs the network, to download the two packages in package-lock.json. If something is
+# missing, the tests are skipped with a warning. With BROWSER_TESTS=required, they fail instead.
 set -eu
 
 binary=$(cd "$(dirname "$1")" && pwd)/$(basename "$1")
@@ -36,6 +36,7 @@ done
 
 PATH=$PATH:/usr/sbin
 have nginx || skip 'There is no nginx (Debian: apt-get install nginx).'
+have python3 || skip 'There is no python3 (Debian: apt-get install python3).'
 
 # npm ci writes this file last.
 if [ ! node_modules/.package-lock.json -nt package-lock.json ]; then

@@ -36,7 +36,7 @@ const ADVICE = {
   not_ready: "The node has no leader yet. Try again in a second, or check the Cluster view.",
   no_quorum: "A majority of the nodes must reach each other. The Cluster view shows which are missing.",
   faulted: "Restore the node under Load and drill, or use another node.",
-  not_an_image: "Choose a PNG, JPEG, WebP or BMP file.",
+  not_an_image: "Choose a PNG, JPEG, WebP, GIF, TIFF, BMP, AVIF, HEIC or JPEG XL file.",
   no_payload: "Check the passphrase, and use the original file. A copy that was scaled, cropped or saved again has lost the embedded file.",
   too_large: "Choose a smaller file.",
   bad_request: "",
@@ -89,6 +89,9 @@ function showText(box, kind, text) {
 }
 
 export const showBusy = (box, text) => showText(box, "busy", text);
+
+/** Returns a paragraph for each warning of a response. */
+export const warningNotes = (warnings) => warnings.map((warning) => h("p", { class: "message warn" }, sentence(warning)));
 
 /** Shows in `box` what is missing in a form, and focuses the input for it. */
 export function showMissing(box, text, input) {

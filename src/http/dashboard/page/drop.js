@@ -1,12 +1,13 @@
 // A drop zone: a file input that also accepts files dropped or pasted on it.
 
 import { setText } from "./dom.js";
-import { IMAGE_TYPES, showBlob } from "./image.js";
-import { bytes } from "./format.js";
+import { showImage } from "./image.js";
+import { bytes, plural } from "./format.js";
 
 /**
  * @param {HTMLElement} zone a `label.drop` with an `input[type=file]`, `.drop-name` and perhaps `img`.
- * @param {(file: File|null) => void} changed
+ *   The zone takes several files if the input has the attribute `multiple`.
+ * @param {() => void} changed
  */
 export function dropZone(zone, changed) {
   const input = zone.querySelector("input");
@@ -15,15 +16,15 @@ export function dropZone(zone, changed) {
   const empty = name.textContent;
 
   const show = () => {
-    const file = input.files[0] ?? null;
-    setText(name, file ? `${file.name}, ${bytes(file.size)}` : empty);
-    zone.classList.toggle("filled", file !== null);
+    const files = [...input.files];
+    const size = files.reduce((sum, file) => sum + file.size, 0);
+    setText(name, files.length ? `${files.length > 1 ? plural(files.length, "file") : files[0].name}, ${bytes(size)}` : empty);
+    zone.classList.toggle("filled", files.length > 0);
     if (preview) {
-      const shown = file !== null && IMAGE_TYPES.includes(file.type);
-      showBlob(preview, shown ? file : null);
-      preview.hidden = !shown;
+      preview.hidden = true;
+      showImage(preview, files[0], (isShown) => (preview.hidden = !isShown));
     }
-    changed(file);
+    changed();
   };
   // Sends the same events as a browser does when the user chooses a file, so that the form notices
   // dropped and pasted files too.
@@ -31,10 +32,10 @@ export function dropZone(zone, changed) {
     if (!files.length) return;
     const isDirectory = [...items].some((item) => item.webkitGetAsEntry()?.isDirectory);
     const transfer = new DataTransfer();
-    if (files.length === 1 && !isDirectory) transfer.items.add(files[0]);
+    if ((input.multiple || files.length === 1) && !isDirectory) for (const file of files) transfer.items.add(file);
     input.files = transfer.files;
     for (const kind of ["input", "change"]) input.dispatchEvent(new Event(kind, { bubbles: true }));
-    if (!input.files.length) setText(name, "Drop one file here, not several or a directory");
+    if (!input.files.length) setText(name, input.multiple ? "Drop the files here, not their directory" : "Drop one file here, not several or a directory");
   };
 
   input.addEventListener("change", show);
@@ -52,6 +53,9 @@ export function dropZone(zone, changed) {
   return {
     get file() {
       return input.files[0] ?? null;
+    },
+    get files() {
+      return [...input.files];
     },
     clear() {
       input.value = "";

@@ -1,12 +1,12 @@
 // The Embed view: embeds a file in a cover image. Shows the capacity before the upload, and the
 // stego image, the cover and their differences afterwards.
 
-import { requestJson, request, newId, showBusy, showMissing, showError } from "./api.js";
+import { requestJson, request, newId, showBusy, showMissing, showError, warningNotes } from "./api.js";
 import { byId, code, setDetails, h, setAttr, setText, withLocked } from "./dom.js";
 import { dropZone } from "./drop.js";
-import { drawChanges, fromBase64, showBlob } from "./image.js";
+import { drawChanges, fromBase64, showBlob, showImage } from "./image.js";
 import { onShown } from "./router.js";
-import { bytes, number, plural, sentence } from "./format.js";
+import { bytes, number, plural } from "./format.js";
 
 const BUILT_IN = 50;
 const OFFERED = 6;
@@ -187,15 +187,15 @@ async function show(body, original, elapsed_ms) {
   const grown = !original && capacities[String(isEncrypted())]?.width !== cover_info.width;
   const own = original ?? (grown ? null : await request("/api/cover").then((response) => response.blob()).catch(() => null));
   showBlob(byId("shown-after"), stego);
-  showBlob(byId("shown-before"), own);
-  byId("shown-before").hidden = own === null;
-  byId("no-before").hidden = own !== null;
+  showImage(byId("shown-before"), own, (isShown) => {
+    byId("shown-before").hidden = !isShown;
+    byId("no-before").hidden = isShown;
+    setText(byId("no-before"), own ? "this browser cannot show it" : "the node’s default cover");
+  });
   const link = byId("embed-download");
   showBlob(link, stego);
   link.setAttribute("download", `${body.request_id}.${body.format === "jpeg" ? "jpg" : "png"}`);
-  const note = byId("embed-note");
-  setText(note, body.note ? sentence(body.note) : "");
-  note.hidden = !body.note;
+  byId("embed-warnings").replaceChildren(...warningNotes(body.warnings));
   result.hidden = false;
   byId("embed-empty").hidden = true;
   const { changed, psnr } = (await difference(original, own, stego)) ?? {};

@@ -45,7 +45,8 @@ export async function drawChanges(canvas, map, cover) {
       if (value > peak[cell]) peak[cell] = value;
     }
   }
-  const background = cover ? await pixels(cover, columns) : null;
+  // The node reads formats that the browser cannot decode.
+  const background = cover ? await pixels(cover, columns).catch(() => null) : null;
   paint(canvas, { columns, rows, peak: changed < peak.length * SPARSE_FRACTION ? dilate(peak, columns, rows) : peak, background });
   return changed;
 }
@@ -107,4 +108,15 @@ export function showBlob(element, blob) {
   const attribute = element instanceof HTMLImageElement ? "src" : "href";
   if (url) element.setAttribute(attribute, url);
   else element.removeAttribute(attribute);
+}
+
+/**
+ * Shows a user's file in an image element, and calls `loaded(false)` if the browser cannot decode it.
+ */
+export function showImage(element, blob, loaded) {
+  element.onload = () => loaded(true);
+  element.onerror = () => loaded(false);
+  // Browsers detect raster formats by content. Remove other types, because an SVG can contain code.
+  showBlob(element, blob && !IMAGE_TYPES.includes(blob.type) ? new Blob([blob], { type: "application/octet-stream" }) : blob);
+  if (!blob) loaded(false);
 }

@@ -1,10 +1,10 @@
 // The Trace view: shows the recipient of a leaked image, how the image was transformed, and which
 // part of the watermarked copy it covers.
 
-import { requestJson, showBusy, showError } from "./api.js";
+import { requestJson, showBusy, showError, warningNotes } from "./api.js";
 import { byId, code, setDetails, h, setAttr, setText, svg } from "./dom.js";
 import { dropZone } from "./drop.js";
-import { IMAGE_TYPES, showBlob } from "./image.js";
+import { showImage } from "./image.js";
 import { recordDetails, recordLine } from "./records.js";
 import { mustReadStale } from "./state.js";
 import { number } from "./format.js";
@@ -59,7 +59,7 @@ function verdictOn(match, record, isEmpty) {
   return [["Not found"], `No record matches by hash, watermark or similarity. ${ADVICE}`];
 }
 
-function show({ match, records, mark, chance, view, sha256, ledger_empty }, isStale) {
+function show({ match, records, mark, chance, view, sha256, ledger_empty, warnings }, isStale) {
   const isFound = match === "exact" || match === "mark";
   const record = isFound ? records[0] : null;
   let [title, more] = verdictOn(match, record, ledger_empty);
@@ -68,6 +68,7 @@ function show({ match, records, mark, chance, view, sha256, ledger_empty }, isSt
   verdict.replaceChildren(...title);
   verdict.className = `verdict ${record ? "good" : "warn"}`;
   setText(byId("trace-more"), more);
+  byId("trace-warnings").replaceChildren(...warningNotes(warnings));
   setDetails(byId("trace-details"), [
     ["Changes", match === "exact" ? "none, this is the exact file" : view ? changes(view) : null],
     ["By chance", chance === undefined ? null : odds(chance)],
@@ -75,7 +76,9 @@ function show({ match, records, mark, chance, view, sha256, ledger_empty }, isSt
     ["Watermark", mark && !record ? code(mark) : null],
     ["SHA-256", code(sha256, 16)],
   ]);
-  byId("trace-similar").replaceChildren(...(isFound ? [] : records.map(similarItem)));
+  // After a watermark's record, a second record belongs to this exact file.
+  const others = match === "mark" ? records.slice(1).map((own) => recordItem(own, "This exact file: ")) : isFound ? [] : records.map((similar) => recordItem(similar));
+  byId("trace-similar").replaceChildren(...others);
   byId("trace-part").hidden = !view?.corners;
   if (view?.corners) drawPart(record.mark, view.corners, upload.file);
   byId("trace-empty").hidden = true;
@@ -83,10 +86,10 @@ function show({ match, records, mark, chance, view, sha256, ledger_empty }, isSt
   verdict.focus();
 }
 
-function similarItem(record) {
+function recordItem(record, prefix = "") {
   const created = new Date(record.time_ms).toLocaleDateString("en-GB", { dateStyle: "medium" });
   const what = record.mark ? `The copy for ${record.mark.for ?? ERASED}` : `Created with the method ${record.method}`;
-  return h("li", {}, recordLine(what, created, record));
+  return h("li", {}, recordLine(prefix + what, created, record));
 }
 
 /** Describes how the marked image was changed. */
@@ -98,7 +101,7 @@ function changes({ part, scale, degrees, mirrored, aspect }) {
     Math.abs(scale - 1) > 0.02 && `scaled to ${percent(scale)}`,
     Math.abs(aspect - 1) > 0.015 && `stretched to ${percent(aspect)} of its width`,
     mirrored && "mirrored",
-    rotated > 0 && `rotated by ${rotated}° ${degrees < 0 ? "to the left" : "to the right"}${rotated % 90 ? "" : ", as programs often do with photos from phones"}`,
+    rotated > 0 && `rotated by ${rotated}° ${degrees < 0 ? "to the left" : "to the right"}`,
   ];
   return edits.filter(Boolean).join(", ") || "neither cropped, scaled nor rotated";
 }
@@ -113,7 +116,7 @@ function drawPart({ width, height }, corners, file) {
   const [[left, top], [right, rightTop], , [bottomLeft, bottom]] = corners;
   const matrix = [right - left, rightTop - top, bottomLeft - left, bottom - top, left, top];
   const traced = svg("image", { width: 1, height: 1, preserveAspectRatio: "none", transform: `matrix(${matrix})` });
-  showBlob(traced, IMAGE_TYPES.includes(file.type) ? file : null);
+  showImage(traced, file, (isShown) => isShown || traced.remove());
   const range = (axis, length) => {
     const ends = corners.map((corner) => corner[axis]);
     const margin = length * MARGIN_MAX;
@@ -121,20 +124,9 @@ function drawPart({ width, height }, corners, file) {
     return [first, Math.min(length + margin, Math.max(length, ...ends)) + length * 0.01 - first];
   };
   const [[x, wide], [y, high]] = [range(0, width), range(1, height)];
-  // Phones store many photos sideways, so rotate the drawing until the traced image is upright.
-  const quarters = (Math.round(Math.atan2(bottomLeft - left, bottom - top) / (Math.PI / 2)) + 4) % 4;
-  const box = [[x, y, wide, high], [-y - high, x, high, wide], [-x - wide, -y - high, wide, high], [y, -x - wide, high, wide]][quarters];
   const outline = byId("trace-outline");
-  setAttr(outline, "viewBox", box.join(" "));
-  outline.replaceChildren(
-    svg(
-      "g",
-      { transform: `rotate(${quarters * 90})` },
-      traced,
-      svg("rect", { width, height }),
-      svg("polygon", { points: corners }),
-    ),
-  );
+  setAttr(outline, "viewBox", `${x} ${y} ${wide} ${high}`);
+  outline.replaceChildren(traced, svg("rect", { width, height }), svg("polygon", { points: corners }));
 }
 
 export function startTrace() {

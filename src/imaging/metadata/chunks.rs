@@ -1,4 +1,4 @@
-//! Selects which of a cover's metadata is copied into an output PNG.
+//! Holds an image's metadata as PNG chunks.
 //!
 //! Chunks are copied without inflating them. Only `pHYs` and `eXIf` are adjusted when the image is
 //! rotated.
@@ -8,6 +8,8 @@ use std::io::Write;
 use flate2::Compression;
 use flate2::write::ZlibEncoder;
 use image::metadata::Orientation;
+
+use super::policy::MetadataPolicy;
 
 /// The first bytes of every PNG.
 pub(crate) const SIGNATURE: [u8; 8] = *b"\x89PNG\r\n\x1a\n";
@@ -27,36 +29,13 @@ const COLOUR: [(&[u8; 4], Option<usize>); 8] = [
 /// Chunks that can reveal where an image comes from: text, camera data and time.
 const IDENTIFYING: [&[u8; 4]; 5] = [b"eXIf", b"tEXt", b"zTXt", b"iTXt", b"tIME"];
 
-/// Whether a stego image keeps the texts, camera data and dates of its cover.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum MetadataPolicy {
-    /// A JPEG keeps everything, so that it looks untouched. A PNG keeps nothing.
-    #[default]
-    Auto,
-    /// Removes everything that could reveal where the image comes from.
-    Drop,
-    /// Preserves the metadata in both formats.
-    Keep,
-}
-
-impl MetadataPolicy {
-    /// Converts a client's optional choice to keep or drop metadata.
-    pub fn from_keep(keep: Option<bool>) -> Self {
-        match keep {
-            None => Self::Auto,
-            Some(false) => Self::Drop,
-            Some(true) => Self::Keep,
-        }
-    }
-}
-
 /// The ancillary PNG chunks of a cover.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct AncillaryChunks {
     /// Encoded [`COLOUR`] chunks, which are always copied.
-    colour: Vec<u8>,
+    pub(super) colour: Vec<u8>,
     /// Encoded [`IDENTIFYING`] chunks, which are copied only on request.
-    identifying: Vec<u8>,
+    pub(super) identifying: Vec<u8>,
 }
 
 impl AncillaryChunks {
@@ -100,25 +79,13 @@ impl AncillaryChunks {
         let mut chunks = Self::default();
         if let Some(profile) = icc_profile.filter(|profile| matches_colour_space(profile, is_grey))
         {
-            write(*b"iCCP", &mut chunks.colour, |out| {
-                // The `png` crate's profile name, a null separator, and compression method 0.
-                out.extend_from_slice(b"_\0\0");
-                let mut encoder = ZlibEncoder::new(out, Compression::default());
-                encoder
-                    .write_all(&profile)
-                    .and_then(|()| encoder.finish())
-                    .expect("writing to a Vec cannot fail");
-            });
+            write_profile(&profile, &mut chunks.colour);
         }
         if let Some(exif) = exif {
             write(*b"eXIf", &mut chunks.identifying, |out| push_exif(&exif, out));
         }
         if let Some(xmp) = xmp.filter(|xmp| std::str::from_utf8(xmp).is_ok()) {
-            write(*b"iTXt", &mut chunks.identifying, |out| {
-                // The keyword, then: not compressed, no language, no translation.
-                out.extend_from_slice(b"XML:com.adobe.xmp\0\0\0\0\0");
-                out.extend_from_slice(&xmp);
-            });
+            write_xmp(&xmp, &mut chunks.identifying);
         }
         chunks
     }
@@ -140,9 +107,31 @@ impl AncillaryChunks {
 
 /// Returns true if the ICC profile's colour space (ICC.1, section 7.2.6) matches the decoded
 /// samples. A CMYK profile never matches, because CMYK is decoded to RGB.
-fn matches_colour_space(profile: &[u8], is_grey: bool) -> bool {
+pub(super) fn matches_colour_space(profile: &[u8], is_grey: bool) -> bool {
     let space = if is_grey { b"GRAY" } else { b"RGB " };
     profile.get(16..20) == Some(space)
+}
+
+/// Appends an `iCCP` chunk.
+pub(super) fn write_profile(profile: &[u8], out: &mut Vec<u8>) {
+    write(*b"iCCP", out, |out| {
+        // The `png` crate's profile name, a null separator, and compression method 0.
+        out.extend_from_slice(b"_\0\0");
+        let mut encoder = ZlibEncoder::new(out, Compression::default());
+        encoder
+            .write_all(profile)
+            .and_then(|()| encoder.finish())
+            .expect("writing to a Vec cannot fail");
+    });
+}
+
+/// Appends an `iTXt` chunk with an XMP packet.
+pub(super) fn write_xmp(packet: &[u8], out: &mut Vec<u8>) {
+    write(*b"iTXt", out, |out| {
+        // The keyword, then: not compressed, no language, no translation.
+        out.extend_from_slice(b"XML:com.adobe.xmp\0\0\0\0\0");
+        out.extend_from_slice(packet);
+    });
 }
 
 /// Appends a chunk's data, adjusted for the upright image.
@@ -187,13 +176,13 @@ pub(crate) struct Chunk<'a> {
 }
 
 /// Iterates over PNG chunks until the first parse error. Skips `IDAT` and chunks with a bad CRC.
-struct ChunkIter<'a> {
+pub(super) struct ChunkIter<'a> {
     rest: &'a [u8],
     after_idat: bool,
 }
 
 impl<'a> ChunkIter<'a> {
-    fn new(chunks: &'a [u8]) -> Self {
+    pub fn new(chunks: &'a [u8]) -> Self {
         Self { rest: chunks, after_idat: false }
     }
 }

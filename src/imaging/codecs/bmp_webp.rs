@@ -1,0 +1,84 @@
+//! Decodes BMP and WebP with the `image` crate.
+
+use std::io::Cursor;
+
+use image::codecs::bmp::BmpDecoder;
+use image::codecs::webp::WebPDecoder;
+use image::{ImageDecoder, ImageResult};
+
+use super::{Header, Metadata};
+use crate::imaging::ImageError;
+use crate::imaging::format::FileFormat;
+use crate::imaging::loss::Loss;
+use crate::imaging::raster::Shape;
+
+pub(super) fn read_header(format: FileFormat, file: &[u8]) -> Result<Header, ImageError> {
+    let mut decoder = open(format, file).map_err(|error| convert(format, error))?;
+    let ((width, height), colour) = (decoder.dimensions(), decoder.color_type());
+    let colours = if colour.has_color() { 3 } else { 1 };
+    let shape = Shape { width, height, colours, alpha: colour.has_alpha(), sample_bytes: 1 };
+    shape.raster_bytes()?;
+    let mut header = Header::new(shape, 2 * shape.row_bytes() as u64);
+    // Skip unreadable metadata: the samples do not depend on it.
+    let exif = decoder.exif_metadata().ok().flatten();
+    // Some writers keep the prefix that EXIF data has in a JPEG.
+    let exif = exif.map(|exif| exif.strip_prefix(b"Exif\0\0").unwrap_or(&exif).to_vec());
+    header.orient_by_exif(exif.as_deref());
+    let icc_profile = decoder.icc_profile().ok().flatten();
+    header.metadata = Metadata { icc_profile, exif, xmp: decoder.xmp_metadata().ok().flatten() };
+    if format == FileFormat::WebP {
+        let mut webp = image_webp::WebPDecoder::new(Cursor::new(file))
+            .map_err(|error| ImageError::corrupt(format, error))?;
+        header.is_lossy = webp.is_lossy();
+        header.note(Loss::Frames, webp.num_frames() > 1);
+        // An animation needs a canvas and a frame in addition.
+        let pixel_bytes = if webp.is_animated() { 15 } else { 7 };
+        header.working_bytes += shape.pixels() * pixel_bytes + 2 * file.len() as u64;
+    } else if bmp_lacks_palette(file) == Some(true) {
+        return Err(ImageError::corrupt(format, "its pixels overlap its palette"));
+    } else {
+        header.metadata.icc_profile = bmp_profile(file).map(<[u8]>::to_vec);
+    }
+    Ok(header)
+}
+
+pub(super) fn decode(format: FileFormat, file: &[u8]) -> Result<Vec<u8>, ImageError> {
+    let decoder = open(format, file).map_err(|error| convert(format, error))?;
+    let mut raster = vec![0; decoder.total_bytes() as usize];
+    decoder.read_image_boxed(&mut raster).map_err(|error| convert(format, error))?;
+    Ok(raster)
+}
+
+fn open(format: FileFormat, file: &[u8]) -> ImageResult<Box<dyn ImageDecoder + '_>> {
+    Ok(match format {
+        FileFormat::WebP => Box::new(WebPDecoder::new(Cursor::new(file))?),
+        _ => Box::new(BmpDecoder::new(Cursor::new(file))?),
+    })
+}
+
+/// Returns true if a BMP needs a palette, but its pixels begin right after the info header.
+fn bmp_lacks_palette(file: &[u8]) -> Option<bool> {
+    let (info_bytes, bits) = (bmp_field(file, 14)?, bmp_field(file, 28)? & 0xffff);
+    Some(info_bytes >= 40 && bits <= 8 && bmp_field(file, 10)? <= 14 + info_bytes)
+}
+
+fn bmp_field(bytes: &[u8], offset: usize) -> Option<usize> {
+    Some(u32::from_le_bytes(*bytes.get(offset..)?.first_chunk()?) as usize)
+}
+
+/// Returns the colour profile that a `BITMAPV5HEADER` points to.
+fn bmp_profile(file: &[u8]) -> Option<&[u8]> {
+    let info = file.get(14..)?;
+    let field = |offset| bmp_field(info, offset);
+    if field(0)? != 124 || info.get(56..60)? != b"DEBM" {
+        return None;
+    }
+    info.get(field(112)?..)?.get(..field(116)?)
+}
+
+fn convert(format: FileFormat, error: image::ImageError) -> ImageError {
+    match error {
+        image::ImageError::Unsupported(error) => ImageError::unsupported(format, error),
+        other => ImageError::corrupt(format, other),
+    }
+}

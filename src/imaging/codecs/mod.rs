@@ -1,0 +1,122 @@
+//! Adapts the decoding libraries to one interface: [`read_header`] and [`decode`].
+//!
+//! Each adapter has two such functions, which share no state, so that they can run in different
+//! processes. An adapter rejects every variant that it would decode wrongly. To compare the
+//! adapters with independent decoders, run `benches/system/decoders.py`.
+
+mod bmp_webp;
+mod gif;
+mod heif;
+mod jpeg;
+mod jxl;
+#[cfg(test)]
+mod tests;
+mod tiff;
+mod video_frame;
+
+use image::metadata::Orientation;
+use serde::{Deserialize, Serialize};
+
+use super::ImageError;
+use super::format::FileFormat;
+use super::loss::Loss;
+use super::raster::Shape;
+use crate::limits::IMAGE_METADATA_BYTES_MAX;
+
+/// What is known about an image before its samples are decoded.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Header {
+    /// The shape of the raster that [`decode`] returns.
+    pub shape: Shape,
+    /// The transform that turns the raster upright, as an EXIF value from 1 to 8.
+    pub orientation: u8,
+    pub is_lossy: bool,
+    pub losses: Vec<Loss>,
+    /// The peak memory of [`decode`], in addition to the file and the raster.
+    pub working_bytes: u64,
+    #[serde(skip)]
+    pub metadata: Metadata,
+}
+
+impl Header {
+    /// Describes an upright, lossless image without metadata.
+    pub fn new(shape: Shape, working_bytes: u64) -> Self {
+        let (losses, metadata) = (Vec::new(), Metadata::default());
+        Self { shape, orientation: 1, is_lossy: false, losses, working_bytes, metadata }
+    }
+
+    /// Returns the size of the raster, without checking the limits.
+    pub fn raster_bytes(&self) -> u64 {
+        self.shape.pixels().saturating_mul(self.shape.pixel_bytes() as u64)
+    }
+
+    /// Adds `loss` if it applies.
+    pub fn note(&mut self, loss: Loss, applies: bool) {
+        self.losses.extend(applies.then_some(loss));
+    }
+
+    /// Takes the orientation from EXIF data. Ignores a missing or invalid tag.
+    pub fn orient_by_exif(&mut self, exif: Option<&[u8]>) {
+        self.orientation =
+            exif.and_then(Orientation::from_exif_chunk).map_or(1, Orientation::to_exif);
+    }
+}
+
+/// The metadata of an image.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Metadata {
+    /// Describes the decoded samples. `None` means sRGB.
+    pub icc_profile: Option<Vec<u8>>,
+    /// Begins with the TIFF header.
+    pub exif: Option<Vec<u8>>,
+    pub xmp: Option<Vec<u8>>,
+}
+
+impl Metadata {
+    /// Returns the total size.
+    pub fn bytes(&self) -> u64 {
+        let parts = [&self.icc_profile, &self.exif, &self.xmp];
+        parts.into_iter().flatten().map(|part| part.len() as u64).sum()
+    }
+}
+
+/// Parses the header and the metadata of a file that is not a PNG.
+///
+/// # Errors
+/// If the header is corrupt, or describes a variant that we cannot decode.
+pub(super) fn read_header(format: FileFormat, file: &[u8]) -> Result<Header, ImageError> {
+    let mut header = match format {
+        FileFormat::Png => unreachable!("`ImageFile` decodes PNG itself"),
+        FileFormat::Jpeg => jpeg::read_header(file),
+        FileFormat::Bmp | FileFormat::WebP => bmp_webp::read_header(format, file),
+        FileFormat::Gif => gif::read_header(file),
+        FileFormat::Tiff => tiff::read_header(file),
+        FileFormat::Avif | FileFormat::Heic => heif::read_header(format, file),
+        FileFormat::JpegXl => jxl::read_header(file),
+    }?;
+    let Metadata { icc_profile, exif, xmp } = &mut header.metadata;
+    let is_too_large = |part: &mut Vec<u8>| part.len() > IMAGE_METADATA_BYTES_MAX;
+    if icc_profile.take_if(is_too_large).is_some() {
+        return Err(ImageError::unsupported(format, "its colour profile is too large"));
+    }
+    exif.take_if(is_too_large);
+    xmp.take_if(is_too_large);
+    Ok(header)
+}
+
+/// Returns the samples of the first frame, in the format of `Image::raster`. The caller must first
+/// check the result of [`read_header`] against the limits.
+///
+/// # Errors
+/// If the data is corrupt, or uses a feature that we cannot decode.
+pub(super) fn decode(format: FileFormat, file: &[u8]) -> Result<Vec<u8>, ImageError> {
+    match format {
+        FileFormat::Png => unreachable!("`ImageFile` decodes PNG itself"),
+        FileFormat::Jpeg => jpeg::decode(file),
+        FileFormat::Bmp | FileFormat::WebP => bmp_webp::decode(format, file),
+        FileFormat::Gif => gif::decode(file),
+        FileFormat::Tiff => tiff::decode(file),
+        FileFormat::Avif | FileFormat::Heic => heif::decode(format, file),
+        FileFormat::JpegXl => jxl::decode(file),
+    }
+}

@@ -1,0 +1,180 @@
+//! Tests of all formats but PNG, through `ImageFile`. `testdata/make.py` writes the files.
+
+use crate::imaging::ImageError;
+use crate::imaging::decode::{Image, ImageFile, Orientation, to_8_bit};
+use crate::imaging::format::FileFormat::{self, Avif, Gif, Heic, Jpeg, JpegXl, Png, Tiff, WebP};
+use crate::imaging::loss::Loss;
+use crate::imaging::metadata::MetadataPolicy;
+
+/// The colours of every test image: top left, top right, bottom left, bottom right.
+const QUADRANTS: [[u8; 3]; 4] = [[200, 40, 40], [40, 180, 60], [50, 60, 200], [220, 220, 220]];
+
+macro_rules! testdata {
+    ($name:literal) => {
+        &include_bytes!(concat!("testdata/", $name))[..]
+    };
+}
+
+/// Readable files, each with its format, whether it is lossy, and its losses.
+const FILES: &[(&[u8], FileFormat, bool, &[Loss])] = &[
+    (include_bytes!("testdata/turned.heic"), Heic, true, &[]),
+    (include_bytes!("testdata/alpha.heic"), Heic, true, &[]),
+    (include_bytes!("testdata/frames.heic"), Heic, true, &[Loss::Frames]),
+    (include_bytes!("testdata/turned.avif"), Avif, true, &[]),
+    (include_bytes!("testdata/grid.avif"), Avif, true, &[]),
+    (include_bytes!("testdata/p3_alpha.avif"), Avif, true, &[]),
+    (include_bytes!("testdata/turned.jxl"), JpegXl, true, &[]),
+    (include_bytes!("testdata/alpha.jxl"), JpegXl, false, &[]),
+    (include_bytes!("testdata/frames.gif"), Gif, false, &[Loss::Frames]),
+    (include_bytes!("testdata/frames.png"), Png, false, &[Loss::Frames]),
+    (include_bytes!("testdata/frames.webp"), WebP, false, &[Loss::Frames]),
+    (include_bytes!("testdata/frames.tif"), Tiff, false, &[Loss::Frames]),
+    (include_bytes!("testdata/turned.tif"), Tiff, false, &[]),
+    (include_bytes!("testdata/palette.tif"), Tiff, false, &[]),
+    (include_bytes!("testdata/planar_tiles.tif"), Tiff, false, &[]),
+    (include_bytes!("testdata/premultiplied.tif"), Tiff, false, &[]),
+    (include_bytes!("testdata/jpeg.tif"), Tiff, true, &[]),
+    (include_bytes!("testdata/cmyk.tif"), Tiff, false, &[Loss::Cmyk]),
+    (include_bytes!("testdata/cmyk.jpg"), Jpeg, true, &[Loss::Cmyk]),
+    (include_bytes!("testdata/separate_scans.jpg"), Jpeg, true, &[]),
+];
+
+fn decode(file: &[u8]) -> Result<Image, ImageError> {
+    ImageFile::open(file)?.decode_upright()
+}
+
+/// Returns the 8-bit samples at the centre of a quadrant.
+fn centre(image: &Image, quadrant: u32) -> Vec<u8> {
+    let shape = image.shape;
+    let x = shape.width * (1 + quadrant % 2 * 2) / 4;
+    let y = shape.height * (1 + quadrant / 2 * 2) / 4;
+    let channels = usize::from(shape.colours + u8::from(shape.alpha));
+    to_8_bit(image)[(y * shape.width + x) as usize * channels..][..channels].to_vec()
+}
+
+/// Returns the content of the ancillary PNG chunk of this kind.
+fn chunk(file: &[u8], kind: &[u8; 4]) -> Option<Vec<u8>> {
+    let ancillary = ImageFile::open(file).unwrap().ancillary();
+    let found = ancillary.chunks(MetadataPolicy::Keep).find(|chunk| chunk.kind == *kind);
+    found.map(|chunk| chunk.content.to_vec())
+}
+
+#[test]
+fn every_format_decodes_upright_in_the_right_colours() {
+    for (index, &(file, format, is_lossy, losses)) in FILES.iter().enumerate() {
+        let source = ImageFile::open(file).unwrap();
+        let found = (source.format(), source.is_lossy(), source.losses());
+        assert_eq!(found, (format, is_lossy, losses.to_vec()), "file {index}");
+        let (shape, decoding_bytes) = (source.upright_shape(), source.decoding_bytes());
+        let image = source.decode_upright().unwrap();
+        assert_eq!(image.shape, shape);
+        assert!(decoding_bytes > image.raster.len() as u64);
+        for (quadrant, [red, green, blue]) in (0..).zip(QUADRANTS) {
+            let pixel = centre(&image, quadrant);
+            let expected = [red, green, blue, if format == WebP { 255 } else { 128 }];
+            let is_close = pixel.iter().zip(expected).all(|(a, b)| a.abs_diff(b) <= 5);
+            assert!(is_close, "file {index}, quadrant {quadrant}: {pixel:?}");
+        }
+    }
+}
+
+#[test]
+fn deep_samples_and_alpha_are_kept() {
+    for (file, alpha, sample_bytes) in [
+        (testdata!("grid.avif"), false, 2),
+        (testdata!("p3_alpha.avif"), true, 1),
+        (testdata!("alpha.heic"), true, 1),
+        (testdata!("alpha.jxl"), true, 1),
+        (testdata!("planar_tiles.tif"), true, 2),
+    ] {
+        let shape = decode(file).unwrap().shape;
+        assert_eq!((shape.alpha, shape.sample_bytes), (alpha, sample_bytes));
+    }
+}
+
+#[test]
+fn credit_is_kept_without_a_second_rotation() {
+    let files = [testdata!("turned.heic"), testdata!("turned.avif"), testdata!("turned.jxl")];
+    for file in files.into_iter().chain([testdata!("turned.tif")]) {
+        let exif = chunk(file, b"eXIf").unwrap();
+        assert!(exif.windows(11).any(|text| text == b"Anna Artist"));
+        let orientation = Orientation::from_exif_chunk(&exif);
+        assert!(matches!(orientation, None | Some(Orientation::NoTransforms)));
+    }
+}
+
+#[test]
+fn tiff_keeps_iptc_credit_camera_settings_and_resolution() {
+    let file = testdata!("credit.tif");
+    let (kept, losses) = ImageFile::open(file).unwrap().ancillary().filtered(MetadataPolicy::Auto);
+    let contents: Vec<&[u8]> = kept.chunks(MetadataPolicy::Keep).map(|it| it.content).collect();
+    for text in ["Iris Iptc", "Long Lens"] {
+        assert!(memchr::memmem::find(&contents.concat(), text.as_bytes()).is_some(), "{text}");
+    }
+    assert_eq!(losses, [Loss::Gps]);
+    // 204 and 98 pixels per inch.
+    assert_eq!(chunk(file, b"pHYs").unwrap(), [0, 0, 0x1f, 0x5f, 0, 0, 0x0f, 0x12, 1]);
+}
+
+#[test]
+fn lossless_jpeg_xl_keeps_its_own_profile() {
+    let content = chunk(testdata!("profile.jxl"), b"iCCP").unwrap();
+    let mut profile = Vec::new();
+    let mut decoder = flate2::read::ZlibDecoder::new(&content[3..]);
+    std::io::Read::read_to_end(&mut decoder, &mut profile).unwrap();
+    assert!(memchr::memmem::find(&profile, b"lcms").is_some(), "the profile's creator");
+}
+
+#[test]
+fn only_colour_codes_other_than_srgb_become_a_profile() {
+    assert!(chunk(testdata!("p3_alpha.avif"), b"iCCP").is_some());
+    for file in [testdata!("grid.avif"), testdata!("alpha.heic"), testdata!("alpha.jxl")] {
+        assert_eq!(chunk(file, b"iCCP"), None);
+    }
+}
+
+#[test]
+fn hdr_is_tone_mapped_and_reported() {
+    let file = testdata!("pq.avif");
+    assert_eq!(ImageFile::open(file).unwrap().losses(), [Loss::Hdr]);
+    assert_eq!(chunk(file, b"iCCP"), None);
+    // The PQ code 220 is about 2,800 cd/m², which must be nearly white.
+    assert!(centre(&decode(file).unwrap(), 3).iter().all(|level| (248..255).contains(level)));
+}
+
+#[test]
+fn truncated_files_fail_or_keep_their_pixels() {
+    for (index, (file, ..)) in FILES.iter().enumerate() {
+        let whole = decode(file).unwrap();
+        for end in (0..file.len()).step_by(23) {
+            assert!(decode(&file[..end]).ok().is_none_or(|part| part == whole), "{index}: {end}");
+        }
+    }
+}
+
+#[test]
+fn jpeg_with_missing_data_is_corrupt() {
+    let file = testdata!("separate_scans.jpg");
+    let cut = [&file[..file.len() - 12], b"\xff\xd9"].concat();
+    assert!(matches!(decode(&cut), Err(ImageError::Corrupt { format: Jpeg, .. })));
+}
+
+#[test]
+fn unreadable_variants_name_a_command() {
+    for (file, name) in [
+        (testdata!("arithmetic.jpg"), "JPEG"),
+        (testdata!("float.tif"), "TIFF"),
+        (testdata!("raw.tif"), "camera RAW"),
+    ] {
+        let error = decode(file).unwrap_err();
+        assert!(matches!(&error, ImageError::Unsupported { format, .. } if format == name));
+        assert!(error.to_string().contains("convert it with `"), "{error}");
+    }
+}
+
+#[test]
+fn thin_images_are_rejected() {
+    let mut file = b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR\x01\0\0\0\0\0\0\x01\x08\x02\0\0\0".to_vec();
+    file.extend(crc32fast::hash(&file[12..]).to_be_bytes());
+    assert_eq!(decode(&file), Err(ImageError::SideTooLong { pixels: 1 << 24, max: 262_144 }));
+}

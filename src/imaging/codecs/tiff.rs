@@ -1,0 +1,488 @@
+//! Decodes the first page of a TIFF. Begin with [`Page`].
+//!
+//! The `tiff` crate parses the tags and decompresses strips and tiles. It rejects palettes and
+//! mishandles extra samples. So [`Source`] presents every file as grey with extra channels, and
+//! this module interprets the samples (TIFF 6.0).
+
+use std::io::{self, Cursor, Read, Seek, SeekFrom};
+
+use tiff::TiffError;
+use tiff::decoder::{ChunkType, Decoder, Limits};
+use tiff::tags::{IfdPointer, Tag};
+
+use super::{Header, jpeg};
+use crate::imaging::ImageError;
+use crate::imaging::colour::{self, YuvMatrix};
+use crate::imaging::format::{CAMERA_RAW, FileFormat};
+use crate::imaging::loss::Loss;
+use crate::imaging::raster::Shape;
+
+const FORMAT: FileFormat = FileFormat::Tiff;
+
+const TAG_SUB_IFDS: u16 = 330;
+const TAG_INK_SET: u16 = 332;
+const TAG_YCBCR_COEFFICIENTS: u16 = 529;
+const TAG_REFERENCE_BLACK_WHITE: u16 = 532;
+const TAG_XMP: u16 = 700;
+const TAG_ICC_PROFILE: u16 = 34675;
+const TAG_DNG_VERSION: u16 = 50706;
+/// The text tags that become EXIF data: description, make, model, date, artist and copyright.
+const TEXT_TAGS: [u16; 6] = [270, 271, 272, 306, 315, 33432];
+
+const COMPRESSION_JPEG: u64 = 7;
+/// The photometric interpretations of sensor data: colour filter array and linear RAW.
+const PHOTOMETRIC_RAW: [u16; 2] = [32803, 34892];
+/// The most directories that are searched for pages. A chain of directories may be a loop.
+const DIRECTORIES_MAX: usize = 64;
+
+pub(super) fn read_header(file: &[u8]) -> Result<Header, ImageError> {
+    let mut page = Page::open(file)?;
+    let (width, height) = page.decoder.chunk_dimensions();
+    let mut working_bytes = page.chunk_bytes()? as u64;
+    if page.is_jpeg {
+        // The coefficients and the samples of one chunk, and copies of its data.
+        let padded = (u64::from(width) + 31) * (u64::from(height.min(page.chunk_rows())) + 31);
+        working_bytes += padded * 3 * page.samples as u64 + 3 * file.len() as u64;
+    }
+    let mut header = Header::new(page.shape, working_bytes + file.len() as u64 / 4);
+    header.is_lossy = page.is_jpeg;
+    header.orientation =
+        page.number(Tag::Orientation).and_then(|tag| u8::try_from(tag).ok()).unwrap_or(1);
+    header.note(Loss::Frames, page.has_more_pages());
+    header.metadata.icc_profile = page.bytes(TAG_ICC_PROFILE);
+    header.metadata.xmp = page.bytes(TAG_XMP);
+    header.metadata.exif = page.exif();
+    if page.model == Model::Cmyk {
+        header.losses.push(Loss::Cmyk);
+        let profile = header.metadata.icc_profile.take();
+        header.working_bytes +=
+            page.shape.pixels() + colour::cmyk_working_bytes(profile.as_deref());
+    }
+    Ok(header)
+}
+
+pub(super) fn decode(file: &[u8]) -> Result<Vec<u8>, ImageError> {
+    let mut page = Page::open(file)?;
+    let shape = page.shape;
+    let profile = page.bytes(TAG_ICC_PROFILE);
+    if page.is_jpeg {
+        page.check_jpeg_chunks(file)?;
+    }
+    let mut raster = page.read_samples()?;
+    let pixels = raster.chunks_exact_mut(shape.pixel_bytes());
+    match &page.model {
+        Model::Grey | Model::Rgb | Model::Palette(_) => {}
+        Model::InvertedGrey => {
+            let greys = pixels.flat_map(|pixel| &mut pixel[..shape.sample_bytes.into()]);
+            greys.for_each(|byte| *byte = !*byte);
+        }
+        Model::YCbCr => pixels.for_each(|pixel| {
+            let value = |index: usize, zero: f32| (f32::from(pixel[index]) - zero) / 255.0;
+            let rgb = YuvMatrix::BT_601.to_rgb(value(0, 0.0), value(1, 128.0), value(2, 128.0));
+            (0..3).for_each(|index| colour::store(pixel, index, 1, rgb[index]));
+        }),
+        Model::Cmyk => {
+            if page.is_premultiplied {
+                colour::unpremultiply(&mut raster, Shape { colours: 4, ..shape });
+            }
+            colour::cmyk_to_srgb(&mut raster, shape.alpha, profile.as_deref())
+                .map_err(|error| unsupported(format!("CMYK profile: {error}")))?;
+            return Ok(raster);
+        }
+    }
+    if page.is_premultiplied {
+        colour::unpremultiply(&mut raster, shape);
+    }
+    Ok(raster)
+}
+
+/// The meaning of the colour samples.
+#[derive(PartialEq, Eq)]
+enum Model {
+    Grey,
+    InvertedGrey,
+    Rgb,
+    Palette(Vec<[u8; 3]>),
+    Cmyk,
+    YCbCr,
+}
+
+impl Model {
+    /// Returns the number of colour samples in a stored pixel.
+    fn samples(&self) -> usize {
+        match self {
+            Self::Grey | Self::InvertedGrey | Self::Palette(_) => 1,
+            Self::Rgb | Self::YCbCr => 3,
+            Self::Cmyk => 4,
+        }
+    }
+}
+
+/// The first image of a file. A chunk is a strip or a tile.
+struct Page<'a> {
+    decoder: Decoder<Source<'a>>,
+    shape: Shape,
+    model: Model,
+    /// The number of samples in a stored pixel, including extra samples.
+    samples: usize,
+    /// Bits per stored sample: 1, 2, 4, 8 or 16.
+    bits: usize,
+    /// The index of the alpha sample in a stored pixel.
+    alpha_index: Option<usize>,
+    is_premultiplied: bool,
+    /// True if each chunk holds only one sample of its pixels.
+    is_planar: bool,
+    is_jpeg: bool,
+}
+
+impl<'a> Page<'a> {
+    fn open(file: &'a [u8]) -> Result<Self, ImageError> {
+        let (source, photometric) =
+            Source::new(file).ok_or_else(|| corrupt("its first directory is incomplete"))?;
+        let decoder = Decoder::new(source).map_err(convert)?;
+        // `ImageFile` checks the memory that we need, and the child's limits enforce it.
+        let mut limits = Limits::default();
+        limits.intermediate_buffer_size = usize::MAX;
+        let mut decoder = decoder.with_limits(limits);
+        let (width, height) = decoder.dimensions().map_err(convert)?;
+        let mut page = Self {
+            decoder,
+            shape: Shape { width, height, colours: 3, alpha: false, sample_bytes: 1 },
+            model: Model::Grey,
+            samples: 1,
+            bits: 1,
+            alpha_index: None,
+            is_premultiplied: false,
+            is_planar: false,
+            is_jpeg: false,
+        };
+        if PHOTOMETRIC_RAW.contains(&photometric) || page.is_camera_raw() {
+            return Err(CAMERA_RAW.into());
+        }
+        if page.number(Tag::NewSubfileType).is_some_and(|flags| flags & 1 != 0)
+            && page.decoder.more_images()
+        {
+            return Err(unsupported("its first image is a thumbnail"));
+        }
+        page.shape.raster_bytes()?;
+        page.read_sample_format(photometric)?;
+        Ok(page)
+    }
+
+    fn read_sample_format(&mut self, photometric: u16) -> Result<(), ImageError> {
+        self.samples = self.number(Tag::SamplesPerPixel).unwrap_or(1) as usize;
+        self.bits = self.number(Tag::BitsPerSample).unwrap_or(1) as usize;
+        self.is_planar = self.number(Tag::PlanarConfiguration) == Some(2);
+        self.is_jpeg = self.number(Tag::Compression) == Some(COMPRESSION_JPEG);
+        if self.number(Tag::SampleFormat).is_some_and(|format| format != 1) {
+            return Err(unsupported("signed or floating-point samples"));
+        }
+        if !matches!(self.bits, 1 | 2 | 4 | 8 | 16) || self.is_jpeg && self.bits != 8 {
+            return Err(unsupported(format!("{} bits per sample", self.bits)));
+        }
+        self.model = match photometric {
+            0 => Model::InvertedGrey,
+            1 => Model::Grey,
+            2 => Model::Rgb,
+            3 => Model::Palette(self.palette().ok_or_else(|| corrupt("its palette is invalid"))?),
+            5 if self
+                .number(Tag::from_u16_exhaustive(TAG_INK_SET))
+                .is_none_or(|inks| inks == 1) =>
+            {
+                Model::Cmyk
+            }
+            6 if self.has_plain_ycbcr() => Model::YCbCr,
+            6 => return Err(unsupported("this kind of YCbCr")),
+            8..=10 => return Err(unsupported("Lab colours")),
+            _ => return Err(unsupported(format!("photometric interpretation {photometric}"))),
+        };
+        let colours = self.model.samples();
+        let mut extras = self.numbers(Tag::ExtraSamples);
+        if self.samples < colours + extras.len() {
+            return Err(corrupt("samples are missing"));
+        }
+        // Viewers take an undeclared fourth sample of RGB as alpha.
+        if extras.is_empty() && self.model == Model::Rgb && self.samples == 4 {
+            extras.push(2);
+        }
+        let alpha = extras.iter().position(|kind| matches!(kind, 1 | 2));
+        self.alpha_index = alpha.map(|index| self.samples - extras.len() + index);
+        self.is_premultiplied = alpha.is_some_and(|index| extras[index] == 1);
+        self.shape.alpha = alpha.is_some();
+        self.shape.colours =
+            if matches!(self.model, Model::Grey | Model::InvertedGrey) { 1 } else { 3 };
+        let keeps_depth = matches!(self.model, Model::Grey | Model::InvertedGrey | Model::Rgb);
+        self.shape.sample_bytes = if self.bits == 16 && keeps_depth { 2 } else { 1 };
+        Ok(())
+    }
+
+    /// Returns the values of an integer tag. A missing or invalid tag has none.
+    fn numbers(&mut self, tag: Tag) -> Vec<u64> {
+        self.decoder.find_tag_unsigned_vec(tag).ok().flatten().unwrap_or_default()
+    }
+
+    fn number(&mut self, tag: Tag) -> Option<u64> {
+        self.numbers(tag).first().copied()
+    }
+
+    /// Returns the raw value of a tag. Numbers are in native byte order.
+    fn bytes(&mut self, tag: u16) -> Option<Vec<u8>> {
+        let mut value = tiff::tags::ValueBuffer::empty(tiff::tags::Type::BYTE);
+        self.decoder.image_ifd().find_tag_buf(Tag::from_u16_exhaustive(tag), &mut value).ok()??;
+        Some(value.as_bytes().to_vec())
+    }
+
+    fn palette(&mut self) -> Option<Vec<[u8; 3]>> {
+        let (map, count) = (self.numbers(Tag::ColorMap), 1 << self.bits);
+        // Some writers store 8-bit values instead of 16-bit values.
+        let shift = if map.iter().all(|&value| value < 256) { 0 } else { 8 };
+        let entry = |index| [0, 1, 2].map(|colour| (map[colour * count + index] >> shift) as u8);
+        (map.len() == 3 * count).then(|| (0..count).map(entry).collect())
+    }
+
+    /// Returns true for 8-bit YCbCr as JPEG defines it. Only JPEG chunks may be subsampled.
+    fn has_plain_ycbcr(&mut self) -> bool {
+        if self.is_jpeg && !self.is_planar {
+            return true;
+        }
+        let mut is_default = |tag: u16, defaults: &[f64]| {
+            let bytes = self.bytes(tag).unwrap_or_default();
+            let numbers = bytes.as_chunks().0.as_chunks::<2>().0.iter();
+            let ratios = numbers.map(|pair| pair.map(|part| f64::from(u32::from_ne_bytes(part))));
+            ratios.zip(defaults).all(|([top, bottom], value)| (top / bottom - value).abs() < 0.002)
+        };
+        let is_plain = is_default(TAG_YCBCR_COEFFICIENTS, &[0.299, 0.587, 0.114])
+            && is_default(TAG_REFERENCE_BLACK_WHITE, &[0.0, 255.0, 128.0, 255.0, 128.0, 255.0]);
+        is_plain && self.bits == 8 && self.numbers(Tag::ChromaSubsampling) == [1, 1]
+    }
+
+    /// Returns the directories that follow the first one.
+    fn later_directories(&mut self) -> Vec<tiff::Directory> {
+        let first = self.decoder.image_ifd().directory().next();
+        let mut read = |pointer: Option<IfdPointer>| self.decoder.read_directory(pointer?).ok();
+        std::iter::successors(read(first), |last| read(last.next())).take(DIRECTORIES_MAX).collect()
+    }
+
+    fn number_in(&mut self, directory: &tiff::Directory, tag: Tag) -> u32 {
+        let value = self.decoder.read_directory_tags(directory).find_tag_unsigned(tag);
+        value.ok().flatten().unwrap_or(0)
+    }
+
+    /// Returns true if a later image is neither a thumbnail nor a mask.
+    fn has_more_pages(&mut self) -> bool {
+        let directories = self.later_directories();
+        directories.iter().any(|directory| self.number_in(directory, Tag::NewSubfileType) & 5 == 0)
+    }
+
+    /// Returns true if the first image is only a preview of sensor data.
+    fn is_camera_raw(&mut self) -> bool {
+        let mut directories = self.later_directories();
+        let children = self.numbers(Tag::from_u16_exhaustive(TAG_SUB_IFDS));
+        let is_preview = self.number(Tag::NewSubfileType).is_some_and(|flags| flags & 1 != 0);
+        for &offset in children.iter().take(DIRECTORIES_MAX) {
+            directories.extend(self.decoder.read_directory(IfdPointer(offset)));
+        }
+        is_preview && !children.is_empty()
+            || self.bytes(TAG_DNG_VERSION).is_some()
+            || directories.iter().any(|directory| {
+                let photometric = self.number_in(directory, Tag::PhotometricInterpretation);
+                PHOTOMETRIC_RAW.map(u32::from).contains(&photometric)
+            })
+    }
+
+    /// Returns the text tags as big-endian EXIF data. Only a BigTIFF needs this: the tags of other
+    /// files already have the structure of EXIF.
+    fn exif(&mut self) -> Option<Vec<u8>> {
+        let texts = TEXT_TAGS.into_iter().filter_map(|tag| Some((tag, self.bytes(tag)?)));
+        let texts: Vec<_> = texts.filter(|(_, text)| (1..=0xffff).contains(&text.len())).collect();
+        let mut exif = [b"MM\0*\0\0\0\x08\0", &[texts.len() as u8][..]].concat();
+        let (mut values, start) = (Vec::new(), exif.len() + 12 * texts.len() + 4);
+        for (tag, text) in &texts {
+            let mut field = [0; 4];
+            if let Some(inline) = field.get_mut(..text.len()) {
+                inline.copy_from_slice(text);
+            } else {
+                field = ((start + values.len()) as u32).to_be_bytes();
+                values.extend(text);
+                values.resize(values.len().next_multiple_of(2), 0);
+            }
+            let count = (text.len() as u32).to_be_bytes();
+            // Type 2 is ASCII.
+            exif.extend([&tag.to_be_bytes()[..], &[0, 2], &count, &field].concat());
+        }
+        (!texts.is_empty()).then(|| [exif, vec![0; 4], values].concat())
+    }
+
+    /// Returns the number of rows in a full chunk.
+    fn chunk_rows(&self) -> u32 {
+        let rows = self.decoder.chunk_dimensions().1;
+        match self.decoder.get_chunk_type() {
+            ChunkType::Strip => rows.min(self.shape.height),
+            ChunkType::Tile => rows,
+        }
+    }
+
+    /// Returns the number of samples that a chunk holds for each pixel.
+    fn chunk_samples(&self) -> usize {
+        if self.is_planar { 1 } else { self.samples }
+    }
+
+    /// Returns the size of a full chunk after decompression.
+    fn chunk_bytes(&self) -> Result<usize, ImageError> {
+        let (width, height) = (self.decoder.chunk_dimensions().0, self.chunk_rows());
+        Shape { width, height, ..self.shape }.raster_bytes()?;
+        Ok((width as usize * self.chunk_samples() * self.bits).div_ceil(8) * height as usize)
+    }
+
+    /// Rejects corrupt JPEG chunks, which the library would fill with grey.
+    fn check_jpeg_chunks(&mut self, file: &[u8]) -> Result<(), ImageError> {
+        let (offsets, sizes) = match self.decoder.get_chunk_type() {
+            ChunkType::Strip => (Tag::StripOffsets, Tag::StripByteCounts),
+            ChunkType::Tile => (Tag::TileOffsets, Tag::TileByteCounts),
+        };
+        let tables = self.bytes(Tag::JPEGTables.to_u16()).unwrap_or_default();
+        let tables = tables.strip_suffix(b"\xff\xd9").unwrap_or(b"\xff\xd8");
+        let width = self.decoder.chunk_dimensions().0;
+        let pixels_max = u64::from(width) * (u64::from(self.chunk_rows()) + 31);
+        for (offset, size) in self.numbers(offsets).into_iter().zip(self.numbers(sizes)) {
+            let chunk = file.get(offset as usize..).and_then(|rest| rest.get(2..size as usize));
+            let stream = [tables, chunk.ok_or_else(|| corrupt("it is truncated"))?].concat();
+            if jpeg::check(FORMAT, &stream, pixels_max)?.0 != width {
+                return Err(unsupported("its JPEG data has another width"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the interleaved colour and alpha samples at the output's depth. Expands a palette.
+    fn read_samples(&mut self) -> Result<Vec<u8>, ImageError> {
+        let colours = if self.model == Model::Cmyk { 4 } else { self.shape.colours };
+        let canvas = Shape { colours, ..self.shape };
+        let mut raster = vec![0; canvas.raster_bytes()?];
+        let mut chunk = vec![0; self.chunk_bytes()?];
+        let is_reversed = self.number(Tag::FillOrder) == Some(2) && !self.is_jpeg;
+        self.decoder.inner().reverses_bits = is_reversed;
+        let (chunk_width, chunk_rows) = (self.decoder.chunk_dimensions().0, self.chunk_rows());
+        let across = canvas.width.div_ceil(chunk_width);
+        let per_plane = across * canvas.height.div_ceil(chunk_rows);
+        let planes = (self.samples / self.chunk_samples()) as u32;
+        for index in 0..per_plane.saturating_mul(planes) {
+            self.decoder.read_chunk_bytes(index, &mut chunk).map_err(convert)?;
+            let (plane, position) = ((index / per_plane) as usize, index % per_plane);
+            let (left, top) = (position % across * chunk_width, position / across * chunk_rows);
+            let width = chunk_width.min(canvas.width - left) as usize;
+            let stored = chunk.chunks_exact((width * self.chunk_samples() * self.bits).div_ceil(8));
+            let rows =
+                raster[top as usize * canvas.row_bytes()..].chunks_exact_mut(canvas.row_bytes());
+            for (row, stored) in rows.zip(stored).take(chunk_rows as usize) {
+                let row = &mut row[left as usize * canvas.pixel_bytes()..];
+                self.unpack_row(stored, plane, &mut row[..width * canvas.pixel_bytes()], canvas);
+            }
+        }
+        Ok(raster)
+    }
+
+    /// Copies one row of a chunk into the raster. `plane` is the index of the chunk's first sample.
+    fn unpack_row(&self, stored: &[u8], plane: usize, row: &mut [u8], canvas: Shape) {
+        let (count, bits, size) =
+            (self.chunk_samples(), self.bits, usize::from(canvas.sample_bytes));
+        let max = ((1_u32 << bits) - 1) as u16;
+        let code_at = |index: usize| match bits {
+            16 => u16::from_ne_bytes([stored[2 * index], stored[2 * index + 1]]),
+            _ => u16::from(stored[index * bits / 8] >> (8 - bits - index * bits % 8)) & max,
+        };
+        let scale = u16::MAX / max;
+        for offset in 0..count {
+            let is_alpha = self.alpha_index == Some(plane + offset);
+            let channel = match plane + offset {
+                _ if is_alpha => usize::from(canvas.colours),
+                sample if sample < self.model.samples() => sample,
+                _ => continue,
+            };
+            for (x, pixel) in row.chunks_exact_mut(canvas.pixel_bytes()).enumerate() {
+                let code = code_at(x * count + offset);
+                match &self.model {
+                    Model::Palette(palette) if !is_alpha => {
+                        pixel[..3].copy_from_slice(&palette[usize::from(code)])
+                    }
+                    _ if size == 1 => pixel[channel] = ((code * scale) >> 8) as u8,
+                    _ => pixel[2 * channel..][..2].copy_from_slice(&code.to_be_bytes()),
+                }
+            }
+        }
+    }
+}
+
+/// Reads a file as if its first image had the photometric interpretation BlackIsZero.
+struct Source<'a> {
+    file: Cursor<&'a [u8]>,
+    /// The offset of the tag's value, and the bytes that replace it.
+    patch: (u64, [u8; 2]),
+    /// True while we read chunks whose bytes begin with the lowest bit.
+    reverses_bits: bool,
+}
+
+impl<'a> Source<'a> {
+    /// Also returns the real photometric interpretation. Returns `None` if the file has none.
+    fn new(file: &'a [u8]) -> Option<(Self, u16)> {
+        let is_big_endian = file.starts_with(b"MM");
+        let number = |offset: usize, size: usize| {
+            let bytes = file.get(offset..)?.get(..size)?.iter();
+            let push = |value: usize, &byte: &u8| value << 8 | usize::from(byte);
+            Some(if is_big_endian { bytes.fold(0, push) } else { bytes.rfold(0, push) })
+        };
+        // BigTIFF has version 43, and wider offsets and counts.
+        let (word, count_bytes) = if number(2, 2)? == 43 { (8, 8) } else { (4, 2) };
+        let directory = number(word, word)?;
+        let count = number(directory, count_bytes)?.min(0xffff);
+        let mut entries = (0..count).map(|index| directory + count_bytes + index * (4 + 2 * word));
+        let entry = entries.find(|&entry| number(entry, 2) == Some(262))?;
+        // Type 4 is LONG. We need the low half of the value.
+        let is_long = number(entry + 2, 2)? == 4;
+        let offset = entry + 4 + word + if is_long && is_big_endian { 2 } else { 0 };
+        let patch = (offset as u64, if is_big_endian { [0, 1] } else { [1, 0] });
+        let source = Self { file: Cursor::new(file), patch, reverses_bits: false };
+        Some((source, number(offset, 2)? as u16))
+    }
+}
+
+impl Read for Source<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let start = self.file.position();
+        let count = self.file.read(buffer)?;
+        for (offset, byte) in (self.patch.0..).zip(self.patch.1) {
+            if let Some(index) = offset.checked_sub(start).filter(|&index| index < count as u64) {
+                buffer[index as usize] = byte;
+            }
+        }
+        if self.reverses_bits {
+            buffer[..count].iter_mut().for_each(|byte| *byte = byte.reverse_bits());
+        }
+        Ok(count)
+    }
+}
+
+impl Seek for Source<'_> {
+    fn seek(&mut self, position: SeekFrom) -> io::Result<u64> {
+        self.file.seek(position)
+    }
+}
+
+fn convert(error: TiffError) -> ImageError {
+    match error {
+        TiffError::UnsupportedError(cause) => unsupported(cause),
+        TiffError::IoError(cause) if cause.kind() == io::ErrorKind::UnexpectedEof => {
+            corrupt("image data is missing")
+        }
+        TiffError::LimitsExceeded | TiffError::IntSizeError => unsupported(error),
+        other => corrupt(other),
+    }
+}
+
+fn corrupt(cause: impl ToString) -> ImageError {
+    ImageError::corrupt(FORMAT, cause)
+}
+
+fn unsupported(cause: impl ToString) -> ImageError {
+    ImageError::unsupported(FORMAT, cause)
+}

@@ -1,0 +1,28 @@
+//! Selects which of an input's metadata is copied into an output image.
+//!
+//! A watermarked copy gets only allow-listed metadata, so that it contains no unmarked rendition of
+//! the image. Each container is parsed and written anew; nothing unknown is copied.
+//!
+//! Begin with `jpeg`, which filters a JPEG, and `convert`, which filters the metadata of decoded
+//! pixels. `exif`, `xmp`, `iptc` and `icc` hold the allow-lists, and `policy` decides what is text.
+//! `attachments` finds gain maps, videos and C2PA manifests.
+
+mod attachments;
+mod chunks;
+mod convert;
+mod exif;
+mod icc;
+mod iptc;
+mod jpeg;
+mod policy;
+mod xmp;
+
+pub(crate) use self::attachments::{container_losses, repair_after_embed};
+pub(crate) use self::chunks::{AncillaryChunks, Chunk};
+#[cfg(test)]
+pub(crate) use self::chunks::{SIGNATURE, write};
+pub(crate) use self::jpeg::filter_jpeg;
+pub use self::policy::MetadataPolicy;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,56 @@
+//! Checks a watermarked copy: measures how well its id can be read as a viewer shows it, and after
+//! the changes that most copies go through.
+
+use super::attack::simulate;
+use super::pattern::SIDE;
+use super::{Embedder, ImageView};
+use crate::api::codec::{Attack, Background, RobustnessCheck};
+use crate::imaging::decode::Image;
+use crate::imaging::luma::{contrasting_background, luma};
+
+/// The lowest score that counts as detected. [`super::Detector`] needs 8.2 to find an id among a
+/// million; the rest is a margin for estimating the position.
+const DETECTED_SCORE: f32 = 10.0;
+/// An image is invisible on a background if its mean deviation from that is less than this share
+/// of its deviation from the other background.
+const VISIBLE_SHARE: f64 = 0.25;
+
+/// Returns the result of each attack on the upright `image`, which should carry `id`. The first
+/// result is that of the unchanged image, on the background that shows it best.
+pub(super) fn check(embedder: &Embedder, image: &Image, id: u64) -> Vec<RobustnessCheck> {
+    let run = |luma: &Image, background, attack| {
+        let view = ImageView::from_grey(luma);
+        let (plane, factor) = simulate(&view, attack);
+        let units_per_pixel = SIDE / (luma.shape.pixels() as f64).sqrt() * factor;
+        let score = (embedder.score(&plane, units_per_pixel, id).max(0.0) * 10.0).round() / 10.0;
+        RobustnessCheck { attack, background, score, detected: score >= DETECTED_SCORE }
+    };
+    let all = [Attack::None, Attack::Upload, Attack::Brightness];
+    if image.shape.pixel_bytes() == 1 {
+        return all.map(|attack| run(image, None, attack)).to_vec();
+    }
+    let background = contrasting_background(image);
+    let shown = luma(image, background);
+    let mut checks = all.map(|attack| run(&shown, background, attack)).to_vec();
+    if let Some(best) = background {
+        let other = if best == Background::White { Background::Black } else { Background::White };
+        let best_deviation = deviation(&shown, best);
+        drop(shown);
+        let shown = luma(image, Some(other));
+        // Black lines on black show nothing that could leak.
+        if deviation(&shown, other) >= VISIBLE_SHARE * best_deviation {
+            let attacks = [Attack::None, Attack::Upload];
+            checks.extend(attacks.map(|attack| run(&shown, Some(other), attack)));
+        }
+    }
+    checks
+}
+
+/// Returns the lowest score.
+pub(super) fn lowest_score(checks: &[RobustnessCheck]) -> f32 {
+    checks.iter().map(|check| check.score).fold(f32::INFINITY, f32::min)
+}
+
+fn deviation(luma: &Image, background: Background) -> f64 {
+    luma.raster.iter().map(|&v| u64::from(v.abs_diff(background.level()))).sum::<u64>() as f64
+}

@@ -1,0 +1,54 @@
+//! Decodes an image of unknown origin for tracing.
+
+use super::{ImageView, Warning};
+use crate::imaging::ImageError;
+use crate::imaging::decode::{Image, ImageFile, apply_orientation};
+use crate::imaging::jpeg;
+use crate::imaging::loss::Loss;
+use crate::imaging::luma::{contrasting_background, luma};
+use crate::imaging::pdq::{DihedralHashes, hash_image};
+use crate::limits::COVER_PIXELS_MAX;
+
+/// The luma of an image as a viewer shows it: upright, and over a contrasting background.
+pub struct SuspectImage {
+    luma: Image,
+    pub pdq: DihedralHashes,
+    /// The parts of the file that were left out.
+    pub warnings: Vec<Warning>,
+}
+
+impl SuspectImage {
+    /// Decodes an image file. Of a corrupt JPEG, decodes the parts that are intact.
+    ///
+    /// # Errors
+    /// The image cannot be decoded.
+    pub fn open(file: &[u8]) -> Result<Self, ImageError> {
+        let (image, warnings) = decode_for_detection(file)?;
+        let luma = match image.shape.pixel_bytes() {
+            1 => image,
+            _ => luma(&image, contrasting_background(&image)),
+        };
+        Ok(Self { pdq: hash_image(&luma), luma, warnings })
+    }
+
+    /// Returns the samples for the detector.
+    pub fn image(&self) -> ImageView<'_> {
+        ImageView::from_grey(&self.luma)
+    }
+}
+
+/// Returns the upright image, or only its luma if the file stores that separately.
+///
+/// # Errors
+/// The image cannot be decoded.
+pub(super) fn decode_for_detection(file: &[u8]) -> Result<(Image, Vec<Warning>), ImageError> {
+    let source = ImageFile::open(file)?;
+    if jpeg::coefficient_bytes(file).is_some() {
+        let (luma, error) = jpeg::decode_luma(file, COVER_PIXELS_MAX)?;
+        let warnings = error.map(|error| Warning::PartlySearched(error.to_string()));
+        return Ok((apply_orientation(luma, source.orientation()), Vec::from_iter(warnings)));
+    }
+    let frames = source.losses().into_iter().filter(|loss| *loss == Loss::Frames);
+    let warnings = frames.map(Warning::Loss).collect();
+    Ok((source.decode_upright()?, warnings))
+}

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use rustfft::num_complex::Complex32;
 use rustfft::{Fft, FftPlannerScalar};
 
-use super::align::{Aligner, Shift, Symbols};
+use super::align::Aligner;
 use super::attack::simulate_jpeg;
 use super::ecc::{PolarCode, correlation};
 use super::fold::{FoldedSpectrum, prefilter};
@@ -35,6 +35,9 @@ const TILE: usize = PERIOD * OVERSAMPLING;
 const TRIAL_DB: f64 = 48.0;
 /// The pilot score (`Shift::score`) that must remain after the simulated attacks.
 const TARGET_SCORE: f32 = 9.0;
+/// The code word has three times as many carriers as the pilots, so its score is about 1.7 times
+/// theirs. A ratio below this one means that the pilots overstate the watermark.
+const WORD_TO_PILOTS_MIN: f32 = 1.3;
 const WEAKEST_DB: f64 = 50.0;
 const STRONGEST_DB: f64 = 42.0;
 /// The gain of the mask in the textured areas of a graphic. A typical photo gets about as much.
@@ -153,15 +156,16 @@ impl Embedder {
     /// Correlates an upright, uncropped image with the code word of `id`, like the detector. The
     /// result is in standard deviations of the noise.
     pub(super) fn score(&self, luma: &Plane, units_per_pixel: f64, id: u64) -> f32 {
-        let (symbols, shift) = self.align(luma, units_per_pixel);
-        correlation(&self.code.encode(id), &symbols.llr(&self.pattern, shift.offset)) as f32
+        self.scores(luma, units_per_pixel, id)[1]
     }
 
-    fn align(&self, luma: &Plane, units_per_pixel: f64) -> (Symbols, Shift) {
+    /// Returns the correlations with the pilots and with the code word of `id`.
+    fn scores(&self, luma: &Plane, units_per_pixel: f64, id: u64) -> [f32; 2] {
         let folded = FoldedSpectrum::new(&prefilter(luma), [units_per_pixel; 2], &self.unit_fft);
         let symbols = folded.symbols(&self.pattern, [[1, 0], [0, 1]]);
         let shift = self.aligner.shift(&self.pattern, &symbols);
-        (symbols, shift)
+        let llr = symbols.llr(&self.pattern, shift.offset);
+        [shift.score, correlation(&self.code.encode(id), &llr) as f32]
     }
 
     /// Synthesises one period of the pattern for `id` with a 2D inverse FFT.
@@ -233,7 +237,11 @@ impl Embedder {
         let small = simulate_jpeg(luma.downscale(factor), 60.0);
         let crop = simulate_jpeg(luma.crop(width / 4, height / 4, width / 2, height / 2), 70.0);
         drop(luma);
-        let score = |plane, factor: f64| self.align(plane, plan.units_per_pixel * factor).1.score;
+        let score = |plane, factor: f64| {
+            let [pilots, word] = self.scores(plane, plan.units_per_pixel * factor, 0);
+            // An earlier watermark adds to the pilots, but interferes with the code word.
+            pilots.min(word / WORD_TO_PILOTS_MIN)
+        };
         let score = score(&small, factor).min(score(&crop, 1.0));
         // Extrapolate to the PSNR that gives `TARGET_SCORE`. The score falls by about 0.8 per dB.
         let strength_db = TRIAL_DB + f64::from(score - TARGET_SCORE) / 0.8;

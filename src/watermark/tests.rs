@@ -435,6 +435,19 @@ mod files {
     }
 
     #[test]
+    fn earlier_watermark_does_not_weaken_the_next() {
+        for byte in 0..8 {
+            let embedder = Embedder::new(&Key::new([byte; 32]));
+            let mark = |file: &[u8], id| {
+                let host = HostImage::open(file, CopyOptions::default(), &embedder).unwrap();
+                host.embed(&embedder, WatermarkId(id)).unwrap()
+            };
+            let checks = mark(&mark(PHOTO, 1).file, 2).checks;
+            assert!(checks[0].score > 12.0, "key {byte}: {checks:?}");
+        }
+    }
+
+    #[test]
     fn photos_are_not_graphics() {
         let is_graphic =
             |file: &[u8]| graphic::is_graphic(&SuspectImage::open(file).unwrap().image());

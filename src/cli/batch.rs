@@ -12,7 +12,7 @@ use crate::tools::client::{ClientError, RetryError};
 /// The images of one command.
 pub struct Batch {
     images: Vec<BatchImage>,
-    /// The number of files in directories that are not images.
+    /// The number of directory entries that were left out on purpose.
     skipped: usize,
     /// The number of images and directories with an error.
     failed: usize,
@@ -24,7 +24,6 @@ pub struct Batch {
 }
 
 /// One input of a [`Batch`].
-#[derive(Clone)]
 pub struct BatchImage {
     pub path: PathBuf,
     /// The directory argument in which the image was found.
@@ -121,7 +120,7 @@ impl Batch {
     }
 
     /// Prints the summary, which begins with `results`, and returns the exit code for the errors.
-    /// With `json`, the summary goes to standard error.
+    /// With `json`, the summary goes to standard error, and only if that is a terminal.
     pub fn finish(self, results: &str, json: bool) -> exit::Code {
         if self.has_summary {
             let counts =

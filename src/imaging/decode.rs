@@ -47,8 +47,6 @@ pub fn is_jpeg(file: &[u8]) -> bool {
 /// Image properties for estimating the CPU time and memory of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ImageInfo {
-    /// The file's format. `None` if the properties come from the cover cache.
-    pub format: Option<FileFormat>,
     /// Width in pixels, before the orientation is applied.
     pub width: u32,
     /// Height in pixels, before the orientation is applied.
@@ -64,8 +62,6 @@ pub struct ImageInfo {
     pub file_bytes: u64,
     /// Number of colour samples.
     pub carriers: u64,
-    /// True if the decoder works row by row and needs no second copy of the image.
-    pub is_streaming: bool,
     /// True if the cover cache holds the pixels of this image.
     pub pixels_cached: bool,
     pub is_jpeg: bool,
@@ -74,11 +70,11 @@ pub struct ImageInfo {
 }
 
 impl ImageInfo {
-    /// Describes an image that is neither cached nor a JPEG.
+    /// Describes an image that is neither cached nor a JPEG. `is_streaming` is true if its decoder
+    /// needs no second copy of the samples.
     pub(crate) fn new(shape: &Shape, is_streaming: bool) -> Self {
         let raster_bytes = shape.pixels() * shape.pixel_bytes() as u64;
         Self {
-            format: None,
             width: shape.width,
             height: shape.height,
             pixels: shape.pixels(),
@@ -87,7 +83,6 @@ impl ImageInfo {
             coefficient_bytes: None,
             file_bytes: 0,
             carriers: shape.carriers(),
-            is_streaming,
             pixels_cached: false,
             is_jpeg: false,
             dct_cached: false,
@@ -101,11 +96,13 @@ impl ImageInfo {
 /// If the header is not valid.
 pub fn probe(image: &[u8]) -> Result<ImageInfo, ImageError> {
     let source = ImageFile::open(image)?;
-    let info = ImageInfo::new(&source.shape(), source.is_streaming());
-    let (format, decoding_bytes) = (Some(source.format()), source.decoding_bytes());
-    let (coefficient_bytes, file_bytes) = (jpeg::coefficient_bytes(image), image.len() as u64);
-    let is_jpeg = is_jpeg(image);
-    Ok(ImageInfo { format, decoding_bytes, coefficient_bytes, file_bytes, is_jpeg, ..info })
+    Ok(ImageInfo {
+        decoding_bytes: source.decoding_bytes(),
+        coefficient_bytes: jpeg::coefficient_bytes(image),
+        file_bytes: image.len() as u64,
+        is_jpeg: is_jpeg(image),
+        ..ImageInfo::new(&source.shape(), false)
+    })
 }
 
 /// Returns the memory limit of the child process that [`probe`] waits for, or `None` if it needs
@@ -251,11 +248,6 @@ impl<'a> ImageFile<'a> {
     /// Returns the shape of the image that [`Self::decode`] returns.
     pub fn shape(&self) -> Shape {
         self.header.shape
-    }
-
-    /// Returns true if decoding needs no more memory than the decoded image.
-    pub fn is_streaming(&self) -> bool {
-        matches!(self.decoder, Decoder::Png(_)) && self.orientation() == Orientation::NoTransforms
     }
 
     /// Returns the file's colour information and metadata as PNG chunks. They are adjusted for the

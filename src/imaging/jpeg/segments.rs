@@ -8,10 +8,24 @@ use std::ops::Range;
 use crate::limits::JPEG_SCANS_MAX;
 
 const MARKER: u8 = 0xff;
+// Markers (ITU-T T.81, table B.1).
 /// Start of scan.
 pub(crate) const SOS: u8 = 0xda;
 /// End of the image.
 pub(crate) const EOI: u8 = 0xd9;
+pub(crate) const DHT: u8 = 0xc4;
+pub(crate) const SOI: u8 = 0xd8;
+pub(crate) const DQT: u8 = 0xdb;
+pub(crate) const DNL: u8 = 0xdc;
+pub(crate) const DRI: u8 = 0xdd;
+pub(crate) const APP0: u8 = 0xe0;
+pub(crate) const APP1: u8 = 0xe1;
+pub(crate) const APP2: u8 = 0xe2;
+/// JUMBF boxes (ISO 19566-5).
+pub(crate) const APP11: u8 = 0xeb;
+pub(crate) const APP13: u8 = 0xed;
+pub(crate) const APP14: u8 = 0xee;
+pub(crate) const COMMENT: u8 = 0xfe;
 
 /// A marker of a JPEG, with its segment if it has one.
 #[derive(Debug, Clone, PartialEq, Eq)]

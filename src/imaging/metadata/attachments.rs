@@ -9,14 +9,9 @@ use memchr::memmem;
 use super::chunks::{ChunkIter, SIGNATURE};
 use super::exif::Tiff;
 use super::policy::{be32, contains_any};
-use crate::imaging::jpeg::segments::{EOI, SOS, Segment, segments};
+use crate::imaging::jpeg::segments::{APP1, APP2, APP11, EOI, SOI, SOS, Segment, segments};
 use crate::imaging::loss::Loss;
 
-const APP1: u8 = 0xe1;
-const APP2: u8 = 0xe2;
-/// JUMBF boxes (ISO 19566-5).
-const APP11: u8 = 0xeb;
-const SOI: u8 = 0xd8;
 /// The MPF tag that lists the images (CIPA DC-007, 5.2.3.3).
 const MP_ENTRY: u16 = 0xb002;
 const MP_ENTRY_BYTES: usize = 16;
@@ -118,7 +113,7 @@ impl<'a> MpIndex<'a> {
         let is_mpf = |s: &Segment| s.kind == APP2 && s.content(file).starts_with(b"MPF\0");
         let segment = header(file).find(is_mpf)?;
         let tiff = Tiff::new(&segment.content(file)[4..])?;
-        let entry = tiff.entries(4).find(|entry| entry.tag == MP_ENTRY)?;
+        let entry = tiff.find(4, MP_ENTRY)?;
         let size = entry.value?.len() / MP_ENTRY_BYTES * MP_ENTRY_BYTES;
         let entries = entry.offset..entry.offset + size;
         Some(Self { tiff, base: segment.bytes.start + 8, entries })

@@ -11,7 +11,7 @@ use flate2::read::DeflateDecoder;
 use super::chunks::{
     AncillaryChunks, Chunk, ChunkIter, matches_colour_space, write, write_profile, write_xmp,
 };
-use super::exif::{Exif, Tiff};
+use super::exif::{Exif, TIFF_IPTC, TIFF_PHOTOSHOP, Tiff};
 use super::icc::{PROFILE_BYTES_MAX, filter_profile};
 use super::iptc::Iptc;
 use super::jpeg::{Metadata, RawMetadata, frame_header, write_image};
@@ -98,13 +98,11 @@ impl AncillaryChunks {
         icc_profile: Option<Vec<u8>>,
         xmp: Option<Vec<u8>>,
     ) -> Option<Self> {
-        /// The tags with IPTC datasets and with Photoshop resources.
-        const IPTC_TAGS: [u16; 2] = [33723, 34377];
         let tiff = Tiff::new(file).filter(|tiff| tiff.number(2, 2) == Some(42))?;
         let (mut filter, mut metadata) = (Filter::new(MetadataPolicy::Keep), Metadata::default());
         metadata.exif.read(file, &mut filter);
-        let value = |tag| tiff.entries(4).find(|entry| entry.tag == tag)?.value;
-        if let Some(datasets) = IPTC_TAGS.into_iter().find_map(value) {
+        let value = |tag| tiff.find(4, tag)?.value;
+        if let Some(datasets) = [TIFF_IPTC, TIFF_PHOTOSHOP].into_iter().find_map(value) {
             metadata.iptc.read(datasets, &mut filter);
         }
         let mut chunks = Self::from_parts(is_grey, icc_profile, metadata.exif.to_bytes(), xmp);

@@ -20,6 +20,11 @@ const INTEROP_INDEX: u16 = 0x0001;
 const PIXEL_WIDTH: u16 = 0xa002;
 const PIXEL_HEIGHT: u16 = 0xa003;
 
+/// The tags with an XMP packet, with IPTC datasets, and with Photoshop resources.
+pub(super) const TIFF_XMP: u16 = 0x02bc;
+pub(super) const TIFF_IPTC: u16 = 0x83bb;
+pub(super) const TIFF_PHOTOSHOP: u16 = 0x8649;
+
 /// Field types (TIFF 6.0, section 2).
 const ASCII: u16 = 2;
 const LONG: u16 = 4;
@@ -58,6 +63,11 @@ impl<'a> Tiff<'a> {
         let bytes = self.bytes.get(at..)?.get(..size)?.iter();
         let push = |sum: usize, byte: &u8| sum << 8 | usize::from(*byte);
         Some(if self.is_big_endian { bytes.fold(0, push) } else { bytes.rfold(0, push) })
+    }
+
+    /// Returns the first entry with this tag. See [`Self::entries`] for `pointer`.
+    pub fn find(self, pointer: usize, tag: u16) -> Option<Entry<'a>> {
+        self.entries(pointer).find(|entry| entry.tag == tag)
     }
 
     /// Iterates over the IFD whose offset is stored at `pointer`. IFD0's pointer is at 4.
@@ -171,9 +181,7 @@ impl Exif {
         if self.fields.is_empty() {
             self.is_big_endian = tiff.is_big_endian;
         }
-        let find = |pointer: usize, tag: u16| {
-            tiff.entries(pointer).find(|entry| entry.tag == tag).map(|entry| entry.offset)
-        };
+        let find = |pointer: usize, tag: u16| tiff.find(pointer, tag).map(|entry| entry.offset);
         let (exif, gps) = (find(4, EXIF_POINTER), find(4, GPS_POINTER));
         if gps.is_some_and(|pointer| has_position(tiff, pointer)) {
             filter.report(Loss::Gps);

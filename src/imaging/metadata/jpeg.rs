@@ -1,26 +1,16 @@
 //! Rebuilds a JPEG from the segments that a decoder needs and the allow-listed metadata.
 
 use super::attachments::container_losses;
-use super::exif::{Exif, Tiff};
+use super::exif::{Exif, TIFF_IPTC, TIFF_XMP, Tiff};
 use super::icc::{PART_BYTES_MAX, filter_profile};
 use super::iptc::Iptc;
 use super::policy::{Filter, MetadataPolicy, be32, trim_nulls};
 use super::xmp::{PACKET_BYTES_MAX, Xmp};
-use crate::imaging::jpeg::segments::{EOI, SOS, Segment, next_segment};
+use crate::imaging::jpeg::segments::{
+    APP0, APP1, APP2, APP13, APP14, COMMENT, DHT, DNL, DQT, DRI, EOI, SOI, SOS, Segment,
+    next_segment,
+};
 use crate::imaging::loss::Loss;
-
-/// Markers (ITU-T T.81, table B.1).
-const DHT: u8 = 0xc4;
-const SOI: u8 = 0xd8;
-const DQT: u8 = 0xdb;
-const DNL: u8 = 0xdc;
-const DRI: u8 = 0xdd;
-const APP0: u8 = 0xe0;
-const APP1: u8 = 0xe1;
-const APP2: u8 = 0xe2;
-const APP13: u8 = 0xed;
-const APP14: u8 = 0xee;
-const COMMENT: u8 = 0xfe;
 
 /// The identifiers at the start of application segments.
 const JFIF: &[u8] = b"JFIF\0";
@@ -29,10 +19,6 @@ const XMP: &[u8] = b"http://ns.adobe.com/xap/1.0/\0";
 const EXTENDED_XMP: &[u8] = b"http://ns.adobe.com/xmp/extension/\0";
 const ICC: &[u8] = b"ICC_PROFILE\0";
 const PHOTOSHOP: &[u8] = b"Photoshop 3.0\0";
-
-/// TIFF tags.
-const TIFF_XMP: u16 = 0x02bc;
-const TIFF_IPTC: u16 = 0x83bb;
 
 /// Maximum number of EXIF blocks, of XMP packets, and of comments that are read.
 const REPEATS_MAX: usize = 16;
@@ -144,7 +130,7 @@ impl<'a> RawMetadata<'a> {
         }
         // Some programs store XMP and IPTC in TIFF tags instead.
         let tiff = raw.exif.first().and_then(|exif| Tiff::new(exif));
-        let tag = |tag: u16| tiff?.entries(4).find(|entry| entry.tag == tag)?.value;
+        let tag = |tag: u16| tiff?.find(4, tag)?.value;
         raw.xmp.extend(tag(TIFF_XMP).filter(|_| raw.xmp.is_empty()));
         raw.photoshop.extend(tag(TIFF_IPTC).filter(|_| raw.photoshop.is_empty()));
         raw

@@ -15,7 +15,7 @@ use crate::record::{Digest, Recipient, Record, TIME_MS_MAX};
 pub struct RecordFilter {
     /// The whole name, compared by [`Recipient::folded`].
     pub recipient: Option<Recipient>,
-    /// The SHA-256 of the original, or of the image that was made from it.
+    /// The SHA-256 of the original, of the image that was made from it, or of a parent's original.
     pub image: Option<Digest>,
     pub since: Option<Since>,
 }
@@ -25,10 +25,9 @@ impl RecordFilter {
     pub fn matches(&self, record: &Record) -> bool {
         let recipient = record.mark.as_ref().and_then(|mark| mark.recipient.as_ref());
         let is_for = |name: &Recipient| recipient.map(Recipient::folded) == Some(name.folded());
-        let images = [record.cover_sha256, record.stego_sha256];
         record.test_run.is_none()
             && self.since.is_none_or(|since| record.time_ms >= since.time_ms)
-            && self.image.is_none_or(|image| record.has_image() && images.contains(&image))
+            && self.image.is_none_or(|image| record.images().any(|it| it == image))
             && self.recipient.as_ref().is_none_or(is_for)
     }
 }

@@ -14,7 +14,7 @@ use crate::api::codec::{Consistency, RecordView};
 use crate::api::filter::{RecordFilter, Since};
 use crate::ident::{RecordId, counted};
 use crate::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX};
-use crate::record::{Digest, Erasure, Recipient, Record, Title, Watermark};
+use crate::record::{Digest, Erasure, Parent, Recipient, Record, Title, Watermark};
 use crate::tools::client::Client;
 
 /// List, show or export the records in the ledger, or erase a name
@@ -262,6 +262,9 @@ fn details(RecordView { record, time }: &RecordView) -> String {
         fields.extend([("for", recipient(mark).into()), ("title", title(mark).into())]);
         fields.push(("watermark", mark.id.to_string()));
         fields.push(("key", mark.key.to_string()));
+        fields.extend(mark.parents.iter().map(|Parent { id, image, .. }| {
+            ("parent", format!("the copy with watermark {id}, of the original {image}"))
+        }));
     } else if record.has_image() {
         fields.push(("secret", counted(record.secret_bytes, "byte")));
     }
@@ -282,8 +285,15 @@ fn details(RecordView { record, time }: &RecordView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::ledger::apply::tests::{mark_record, record};
+    use crate::consensus::ledger::apply::tests::{child_record, mark_record, record};
     use crate::record::Method;
+
+    #[test]
+    fn parent_is_shown() {
+        let child = child_record("b", "bob", &mark_record("a", "anna"));
+        let text = details(&child.into());
+        assert!(text.contains("parent    the copy with watermark ca978112ca1bbdca, of"), "{text}");
+    }
 
     #[test]
     fn erased_names_and_erasures_are_shown() {

@@ -34,7 +34,8 @@ pub struct PageQuery {
     #[serde(rename = "for")]
     #[param(value_type = Option<Recipient>)]
     recipient: Option<String>,
-    /// Only the records whose original or resulting file has this SHA-256.
+    /// Only the records whose original or resulting file has this SHA-256. For an original, also
+    /// the copies that were made from its copies.
     #[param(value_type = Option<Digest>)]
     image: Option<String>,
     /// Only the records since a date (`2026-03-01`, in UTC), since an RFC 3339 time, or within a

@@ -87,6 +87,11 @@ pub struct Watermark {
     /// Height of the watermarked image, in pixels.
     #[schema(minimum = 1)]
     pub height: u32,
+    /// The earlier copies that the image already contained when it was marked. Absent if there are
+    /// none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 8)]
+    pub parents: Vec<Parent>,
     /// A thumbnail in base64. A trace uses it to locate a crop within the image. Empty in responses.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schema(ignore)]
@@ -95,6 +100,24 @@ pub struct Watermark {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(ignore, value_type = Option<Object>)]
     pub commitments: Option<Commitments>,
+}
+
+/// An earlier copy from which a copy was made. It holds no name, so an erasure does not change it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Parent {
+    /// The parent's watermark.
+    pub id: WatermarkId,
+    /// The parent's `cover_sha256`.
+    pub image: Digest,
+    /// The corners of the parent's image within this image, clockwise from the parent's top left.
+    /// Each is `[x, y]` in hundredths of a pixel.
+    #[schema(value_type = Vec<(i32, i32)>, min_items = 4, max_items = 4)]
+    pub corners: [[i32; 2]; 4],
+}
+
+impl Parent {
+    /// The most parents of one copy.
+    pub const COUNT_MAX: usize = 8;
 }
 
 /// The commitments to a watermark's erasable fields.

@@ -12,7 +12,7 @@ use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use utoipa::ToSchema;
 
-pub use self::mark::{Commitments, Erasure, KeyId, Watermark, WatermarkId};
+pub use self::mark::{Commitments, Erasure, KeyId, Parent, Watermark, WatermarkId};
 pub use self::name::{NameError, Recipient, Title, escape_invisible, is_invisible};
 use crate::clock;
 use crate::ident::{NodeName, RecordId, TokenName, display_as_json};
@@ -260,6 +260,18 @@ impl Record {
         !matches!(self.method, Method::None | Method::Erasure)
     }
 
+    /// Returns the earlier copies from which this copy was made. Empty if it has no watermark.
+    pub fn parents(&self) -> &[Parent] {
+        self.mark.as_ref().map_or(&[], |mark| &mark.parents)
+    }
+
+    /// Returns the digests by which a listing finds this record: its original, its result, and the
+    /// originals of its parents. Empty if it has no image.
+    pub fn images(&self) -> impl Iterator<Item = Digest> {
+        let own = [self.cover_sha256, self.stego_sha256].into_iter().filter(|_| self.has_image());
+        own.chain(self.parents().iter().map(|parent| parent.image))
+    }
+
     /// Returns the record with its recipient and title erased. The hash chain covers this form.
     #[must_use]
     pub fn redacted(&self) -> Self {
@@ -288,6 +300,8 @@ impl Record {
         if let Some(mark) = &self.mark {
             require(mark.width > 0 && mark.height > 0, "its image has no pixels")?;
             require(mark.thumbnail.len() <= THUMBNAIL_BYTES_MAX, "its thumbnail is too large")?;
+            require(mark.parents.len() <= Parent::COUNT_MAX, "it has too many parents")?;
+            require(mark.parents.iter().all(|it| it.id != mark.id), "it is its own parent")?;
             let cause = "its commitments are missing or wrong; only a backup has them";
             require(mark.has_valid_commitments(), cause)?;
         }

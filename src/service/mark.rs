@@ -257,6 +257,7 @@ impl WatermarkInput {
             key: key.id(),
             width: host.width,
             height: host.height,
+            parents: Vec::new(),
             thumbnail: STANDARD.encode(&host.thumbnail),
             commitments: Some(Commitments::generate()),
         };

@@ -268,7 +268,7 @@ pub(super) fn range_end(prefix: &[u8]) -> Vec<u8> {
 pub(crate) mod tests {
     use super::*;
     use crate::host::store::{Durability as Sync, MemoryStore, Store};
-    use crate::record::{Commitments, Digest, KeyId, Method};
+    use crate::record::{Commitments, Digest, KeyId, Method, Parent};
     use uuid::Uuid;
 
     pub(crate) fn record(id: &str, content: &str) -> Record {
@@ -293,10 +293,40 @@ pub(crate) mod tests {
             key: KeyId(1),
             width: 8,
             height: 8,
+            parents: Vec::new(),
             thumbnail: "AAAA".into(),
             commitments: Some(Commitments::generate()),
         };
         Record { method: Method::Mark, mark: Some(mark), ..record(id, id) }
+    }
+
+    /// Returns the record of a copy that was made from the file of `parent`.
+    pub(crate) fn child_record(id: &str, recipient: &str, parent: &Record) -> Record {
+        let mut child = Record { cover_sha256: parent.stego_sha256, ..mark_record(id, recipient) };
+        child.mark.as_mut().unwrap().parents.push(Parent {
+            id: parent.mark.as_ref().unwrap().id,
+            image: parent.cover_sha256,
+            corners: [[0, 0], [800, 0], [800, 800], [0, 800]],
+        });
+        child
+    }
+
+    #[test]
+    fn parents_are_validated_and_covered_by_the_chain() {
+        let parent = mark_record("a", "anna");
+        assert!(!serde_json::to_string(&parent).unwrap().contains("parents"));
+        let child = child_record("b", "bob", &parent);
+        assert_eq!((child.validate(), child.redacted().parents()), (Ok(()), child.parents()));
+        let edited = |edit: fn(&mut Watermark)| {
+            let mut edited = child.clone();
+            edited.mark.iter_mut().for_each(edit);
+            edited
+        };
+        let head = |record: &Record| ChainHead::default().next(record);
+        assert_ne!(head(&edited(|mark| mark.parents[0].corners[0][0] = 1)), head(&child));
+        assert!(edited(|mark| mark.parents[0].id = mark.id).validate().is_err());
+        let many = edited(|mark| mark.parents = mark.parents.repeat(Parent::COUNT_MAX + 1));
+        assert!(many.validate().is_err());
     }
 
     #[test]

@@ -2,7 +2,8 @@
 //!
 //! A record has one index entry for each combination of recipient and image that selects it. So
 //! every query is one range scan, and reads only the records that it returns. A record without an
-//! image has one entry, an embed has three, and a watermarked copy has six.
+//! image has one entry, an embed has three, and a watermarked copy has six, plus two for each
+//! parent.
 
 use std::ops::ControlFlow;
 
@@ -58,7 +59,7 @@ pub(crate) mod tests {
     use itertools::{Itertools as _, iproduct};
 
     use super::super::Command;
-    use super::super::apply::tests::{apply_all, mark_record, record};
+    use super::super::apply::tests::{apply_all, child_record, mark_record, record};
     use super::*;
     use crate::host::store::{Batch, Durability, MemoryStore};
     use crate::record::Digest;
@@ -133,6 +134,21 @@ pub(crate) mod tests {
             ledger.store.write(batch, Durability::Synced).unwrap();
             assert_pages(&filter, |after, limit| ledger.list(&filter, after, limit));
         }
+    }
+
+    #[test]
+    fn original_selects_its_copies_and_their_children() {
+        let parent = Record { cover_sha256: Digest::sha256(b"a"), ..mark_record("p", "anna") };
+        let child = child_record("c", "bob", &parent);
+        let grandchild = child_record("g", "carl", &child);
+        let store = MemoryStore::default();
+        apply_all(&store, [parent, child, grandchild].map(|record| Command::Put { record }).into());
+        let ledger = Ledger::new(Arc::new(store));
+        let ids = |recipient| {
+            let records = ledger.list(&filter(recipient, Some("a"), None), None, 10).unwrap();
+            records.iter().map(|record| record.id.as_str()).join(" ")
+        };
+        assert_eq!([ids(None), ids(Some("bob"))], ["p c", "c"]);
     }
 
     #[test]

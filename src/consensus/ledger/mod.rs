@@ -70,8 +70,7 @@ pub(crate) mod keys {
         keys.extend(record.pdq.map(|hash| pdq(generation, &hash, id)));
         keys.extend(record.mark.as_ref().map(|mark| watermark(generation, mark.id, id)));
         let recipient = record.mark.as_ref().and_then(|mark| mark.recipient.as_ref());
-        let images = [None, Some(record.cover_sha256), Some(record.stego_sha256)];
-        for image in images.into_iter().filter(|image| image.is_none() || record.has_image()) {
+        for image in std::iter::once(None).chain(record.images().map(Some)) {
             let entry = |recipient| listing_entry(&listing(generation, recipient, image), record);
             keys.push(entry(None));
             keys.extend(recipient.is_some().then(|| entry(recipient)));

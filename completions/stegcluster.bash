@@ -1445,7 +1445,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__trace)
-            opts="-r -h --servers --token-file --ca --recursive --stale --json --help"
+            opts="-r -f -h --servers --token-file --ca --original --recursive --report --force --stale --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1460,6 +1460,14 @@ _stegcluster() {
                     return 0
                     ;;
                 --ca)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --original)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --report)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

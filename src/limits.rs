@@ -32,6 +32,8 @@ pub const FIELD_BYTES_MAX: usize = 4 * 1024;
 /// Maximum size of a multipart header, including any preamble (HTTP 400). Checked once per chunk,
 /// so slightly larger headers may pass.
 pub const PART_HEAD_BYTES_MAX: u64 = 16 * 1024;
+/// Maximum number of originals in one trace request (HTTP 400).
+pub const TRACE_ORIGINALS_MAX: usize = 16;
 /// Maximum number of pixels in a cover, checked before decoding (HTTP 413).
 pub const COVER_PIXELS_MAX: u64 = 256 * 1024 * 1024;
 /// Maximum number of scans in a JPEG (HTTP 415). Even a tiny scan can cost a pass over the whole

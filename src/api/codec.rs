@@ -1,4 +1,4 @@
-//! Requests and responses for embed, extract, mark, trace, capacity and records.
+//! Requests and responses for embed, extract, mark, capacity and records.
 
 use std::str::FromStr;
 
@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 
 use super::analysis::StegoQuality;
 use crate::ident::{NodeName, RecordId, display_as_json};
-use crate::record::{Digest, Durability, Method, Recipient, Record, TIME_MS_MAX, WatermarkId};
+use crate::record::{Digest, Durability, Method, Recipient, Record, TIME_MS_MAX};
 
 /// The request header with a client-chosen record id, which makes retries idempotent.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
@@ -326,69 +326,6 @@ pub fn copy_name(file_name: &str, recipient: &Recipient, media_type: &str) -> St
     let recipient: String =
         recipient.as_str().chars().take(RECIPIENT_CHARS_MAX).map(safe).collect();
     format!("{stem}.{recipient}.{extension}")
-}
-
-/// How a trace matched an image.
-/// - `exact`: The file is byte-identical to a recorded one.
-/// - `mark`: The image carries a watermark of this cluster.
-/// - `similar`: No watermark was detected, but the perceptual hash is close to that of recorded
-///   images. This is not proof of origin.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum MatchKind {
-    Exact,
-    Mark,
-    Similar,
-    None,
-}
-
-/// Response to `POST /api/trace`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct TraceResponse {
-    /// SHA-256 of the image that was sent.
-    pub sha256: Digest,
-    #[serde(rename = "match")]
-    pub matched: MatchKind,
-    /// The matching records, best first. After a `mark`, a second record is that of this exact
-    /// file. Empty if a detected watermark has no record in this ledger.
-    pub records: Vec<RecordView>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mark: Option<WatermarkId>,
-    /// The false-positive probability of the watermark detection.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 0, maximum = 1)]
-    pub chance: Option<f64>,
-    /// How the copy was transformed. Requires a detected watermark and its record.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub view: Option<TraceGeometry>,
-    /// True if nothing matched, and the ledger has no records at all.
-    pub ledger_empty: bool,
-    /// Parts of the file that were not searched, such as corrupt data or further frames.
-    pub warnings: Vec<String>,
-}
-
-/// The geometric transform from a watermarked copy to the traced image.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct TraceGeometry {
-    /// The fraction of the copy's area that remains, 0 to 1.
-    #[schema(minimum = 0, maximum = 1)]
-    pub part: f64,
-    /// The linear scale factor: 0.5 means half the width and height.
-    #[schema(minimum = 0)]
-    pub scale: f64,
-    /// Clockwise rotation, -180 to 180, between both images as a viewer shows them.
-    pub degrees: f64,
-    /// True if the image was flipped horizontally before the rotation.
-    pub mirrored: bool,
-    /// The horizontal scale divided by the vertical scale.
-    #[schema(minimum = 0)]
-    pub aspect: f64,
-    /// The positions of the traced image's corners in the watermarked copy, clockwise from the top
-    /// left as displayed. Each is `[x, y]` in pixels of the upright copy. A corner may lie outside
-    /// the copy, as in a screenshot. Absent if unknown.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Vec<(f64, f64)>>, min_items = 4, max_items = 4)]
-    pub corners: Option<[[f64; 2]; 4]>,
 }
 
 /// Response to `GET /api/records`.

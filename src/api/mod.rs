@@ -8,6 +8,7 @@ pub mod erasure;
 pub mod filter;
 pub mod keys;
 pub mod problem;
+pub mod trace;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 

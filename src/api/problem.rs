@@ -21,6 +21,7 @@ pub enum Code {
     CoverTooSmall,
     ImageTooSmall,
     CannotMark,
+    UnknownOriginal,
     TooLarge,
     NotAnImage,
     NoPayload,

@@ -138,8 +138,8 @@ pub fn codes(command: &str) -> &'static [CodeDoc] {
             NO_SERVER,
         ],
         "trace" => &[
-            (OK, "every image belongs to a record"),
-            (FAILED, "an image belongs to no record, or could not be read"),
+            (OK, "every image is proved to come from a record"),
+            (FAILED, "an image has only a lead or no match, or a file could not be used"),
             USAGE_ERROR,
             NO_SERVER,
         ],

@@ -166,6 +166,7 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
         ServiceError::Watermark(
             WatermarkError::Unreadable { .. } | WatermarkError::TransparentJpeg,
         ) => (S::UNPROCESSABLE_ENTITY, Code::CannotMark),
+        ServiceError::UnknownOriginal { .. } => (S::UNPROCESSABLE_ENTITY, Code::UnknownOriginal),
         ServiceError::Panicked => (S::INTERNAL_SERVER_ERROR, Code::Internal),
         ServiceError::Stopping
         | ServiceError::Submit(
@@ -354,6 +355,7 @@ mod tests {
             (WatermarkError::TooSmall { width: 1, height: 1 }.into(), 422, false),
             (WatermarkError::Image(ImageError::TooLarge { max_bytes: 1 }).into(), 413, false),
             (ServiceError::IdempotencyConflict { id: id.clone() }, 409, false),
+            (ServiceError::UnknownOriginal { sha256: Default::default() }, 422, false),
             (ServiceError::RecordNotFound { id }, 404, false),
             (ServiceError::NoSuchImage { index: "50".into(), count: 50 }, 404, false),
             (SubmitError::NotReady.into(), 503, true),

@@ -96,6 +96,10 @@ pub struct MarkForm {
 pub struct TraceForm {
     /// The image.
     file: Binary,
+    /// The unchanged file from which the copies were made. It makes the search much more sensitive.
+    /// Repeat the field for several candidates. An unknown one gets a warning.
+    #[schema(max_items = 16)]
+    original: Option<Vec<Binary>>,
 }
 
 #[derive(ToSchema)]

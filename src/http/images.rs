@@ -20,9 +20,10 @@ use super::reply::Response;
 use super::{HttpResult, reply};
 use crate::api::codec::{
     CapacityResponse, EmbedResponse, ExtractResponse, Format, MarkResponse, OutputFormat,
-    RecordView, Robustness, TraceResponse, copy_name,
+    RecordView, Robustness, copy_name,
 };
 use crate::api::percent_encode;
+use crate::api::trace::TraceResponse;
 use crate::clock;
 use crate::consensus::submit::Receipt;
 use crate::ident::{NodeName, RecordId};
@@ -31,7 +32,7 @@ use crate::limits::BODY_BYTES_MAX;
 use crate::record::{Digest, Durability, Method, Title};
 use crate::service::{
     EmbedRequest, EmbedResult, ExtractResult, MarkRequest, MarkResult, Service, ServiceError,
-    WorkKind,
+    TraceRequest, WorkKind,
 };
 use crate::stego::{Passphrase, StegoImage, sniff_mime};
 use crate::watermark::CopyOptions;
@@ -327,30 +328,41 @@ pub async fn mark(
     Ok(response)
 }
 
-/// Finds the recipient of an image.
+/// Finds the recipients of an image.
 ///
-/// Searches for the exact file, then for a watermark, and then for similar images. A watermark
-/// survives scaling, cropping, rotation, recompression and screenshots. Similarity is not proof of
-/// origin. The search is linearizable by default. With `consistency=stale` it reads only this
-/// node's records, and also works in solo mode.
+/// Locates recorded images in the file, and scores all their copies. `records` holds exactly those
+/// who are named. `leads` holds what is not proved, with the next step. A watermark survives
+/// scaling, cropping, rotation, recompression and screenshots.
+///
+/// Add the original to trace a small, photographed or attacked leak:
+/// `curl -F file=@leaked.png -F original=@photo.jpg http://127.0.0.1:8081/api/trace`. The node
+/// responds with 422 `unknown_original` if no copy was marked from any of the originals.
+///
+/// The search is linearizable by default. With `consistency=stale` it reads only this node's
+/// records, and also works in solo mode.
 #[utoipa::path(
     post, path = "/api/trace", tag = "Images", params(ReadQuery),
     request_body(content(
         (inline(TraceForm) = "multipart/form-data"),
         (Binary = "image/png"), (Binary = "image/jpeg"), (Binary = "application/octet-stream"),
     )),
-    responses((status = 200, description = "The records that were found.", body = TraceResponse)),
+    responses(
+        (status = 200, description = "The verdict, with its evidence.", body = TraceResponse),
+        (status = 422),
+    ),
 )]
 pub async fn trace(service: Service, query: ReadQuery, upload: Upload) -> HttpResult {
-    let (image, permit) = if upload.boundary().is_some() {
+    let (image, originals, permit) = if upload.boundary().is_some() {
         let known = forms::field_names::<TraceForm>();
         let (mut fields, permit) = filters::read_form(service.clone(), upload, known).await?;
-        (fields.required("file")?, permit)
+        (fields.required("file")?, fields.files("original")?, permit)
     } else {
         let mut permit = filters::admit(&service, &upload, WorkKind::Codec).await?;
-        (multipart::read_body(&upload, Some(&mut permit), BODY_BYTES_MAX).await?, permit)
+        let image = multipart::read_body(&upload, Some(&mut permit), BODY_BYTES_MAX).await?;
+        (image, Vec::new(), permit)
     };
-    Ok(reply::ok(&service.trace(image, query.consistency, permit).await?))
+    let request = TraceRequest { image, originals, consistency: query.consistency };
+    Ok(reply::ok(&service.trace(request, permit).await?))
 }
 
 /// Returns the capacity of the default cover.

@@ -1,7 +1,6 @@
 //! Reads uploads: the fields of a multipart form (RFC 7578), or a plain body. Limits are checked
 //! while the data arrive, because the declared lengths may be wrong. Begin with [`Fields::read`].
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
@@ -13,7 +12,9 @@ use tokio::time::Instant;
 
 use super::body::{Upload, UploadError};
 use super::error::HttpError;
-use crate::limits::{BODY_BYTES_MAX, BODY_READ_TIMEOUT, FIELD_BYTES_MAX, PART_HEAD_BYTES_MAX};
+use crate::limits::{
+    BODY_BYTES_MAX, BODY_READ_TIMEOUT, FIELD_BYTES_MAX, PART_HEAD_BYTES_MAX, TRACE_ORIGINALS_MAX,
+};
 use crate::service::{Permit, ServiceError};
 
 /// Memory to reserve at first for a body without a declared length, in bytes.
@@ -69,9 +70,12 @@ impl<'a> MeteredReader<'a> {
 }
 
 /// Fields that hold a file. All others are short texts.
-const FILE_FIELDS: [&str; 2] = ["file", "cover"];
+const FILE_FIELDS: [&str; 3] = ["file", "cover", REPEATED_FIELD];
+/// The only field that may occur several times.
+const REPEATED_FIELD: &str = "original";
 
 struct Field {
+    name: String,
     bytes: Bytes,
     /// The file name that the client sent. Browsers send an empty one if no file was chosen.
     file_name: Option<String>,
@@ -79,14 +83,14 @@ struct Field {
 
 /// The fields of a form. Does not implement `Debug`, which would leak secrets.
 #[derive(Default)]
-pub struct Fields(BTreeMap<String, Field>);
+pub struct Fields(Vec<Field>);
 
 impl Fields {
     /// Reads a form whose parts are separated by `boundary`. `permit` reserves the memory, and
     /// `known` lists the allowed fields, which also limits their number.
     ///
     /// # Errors
-    /// A field is unknown, given twice, or too long. Or the body is too large, too slow, or not a
+    /// A field is unknown, given too often, or too long. Or the body is too large, too slow, or not a
     /// form, or there is not enough memory for it.
     pub async fn read(
         upload: &Upload,
@@ -104,7 +108,17 @@ impl Fields {
     /// Returns the file name that the client sent with a field. Call this before the methods below,
     /// which remove the field.
     pub fn file_name(&self, name: &str) -> Option<String> {
-        self.0.get(name)?.file_name.clone()
+        self.0.iter().find(|field| field.name == name)?.file_name.clone()
+    }
+
+    fn count(&self, name: &str) -> usize {
+        self.0.iter().filter(|field| field.name == name).count()
+    }
+
+    /// Removes the first field with this name.
+    fn take(&mut self, name: &str) -> Option<Field> {
+        let index = self.0.iter().position(|field| field.name == name)?;
+        Some(self.0.remove(index))
     }
 
     /// Returns the content of an optional file.
@@ -112,11 +126,19 @@ impl Fields {
     /// # Errors
     /// The file has a name but is empty.
     pub fn file(&mut self, name: &str) -> Result<Option<Bytes>, HttpError> {
-        let Some(field) = self.0.remove(name) else { return Ok(None) };
+        let Some(field) = self.take(name) else { return Ok(None) };
         if field.bytes.is_empty() && field.file_name.is_some_and(|name| !name.is_empty()) {
             return Err(HttpError::BadRequest(format!("the file in the field `{name}` is empty")));
         }
         Ok(Some(field.bytes).filter(|bytes| !bytes.is_empty()))
+    }
+
+    /// Takes all files of a repeated field, in the order of the form.
+    ///
+    /// # Errors
+    /// A file has a name but is empty.
+    pub fn files(&mut self, name: &str) -> Result<Vec<Bytes>, HttpError> {
+        (0..self.count(name)).filter_map(|_| self.file(name).transpose()).collect()
     }
 
     /// Takes a required field.
@@ -124,7 +146,7 @@ impl Fields {
     /// # Errors
     /// The field is missing.
     pub fn required(&mut self, name: &str) -> Result<Bytes, HttpError> {
-        let bytes = self.0.remove(name).map(|field| field.bytes);
+        let bytes = self.take(name).map(|field| field.bytes);
         bytes.ok_or_else(|| HttpError::BadRequest(format!("the field `{name}` is missing")))
     }
 
@@ -133,7 +155,7 @@ impl Fields {
     /// # Errors
     /// The field is not valid UTF-8.
     pub fn text(&mut self, name: &str) -> Result<Option<String>, HttpError> {
-        let Some(Field { bytes, .. }) = self.0.remove(name) else { return Ok(None) };
+        let Some(Field { bytes, .. }) = self.take(name) else { return Ok(None) };
         String::from_utf8(bytes.into())
             .map(Some)
             .map_err(|_| HttpError::BadRequest(format!("the field `{name}` is not valid UTF-8")))
@@ -166,9 +188,17 @@ impl MeteredReader<'_> {
                 )));
             };
             let file_name = part.file_name().map(str::to_owned);
-            let field = Field { bytes: self.part(part, name).await?, file_name };
-            if fields.0.insert((*name).to_owned(), field).is_some() {
+            let bytes = self.part(part, name).await?;
+            fields.0.push(Field { name: (*name).to_owned(), bytes, file_name });
+            let count = fields.count(name);
+            if *name != REPEATED_FIELD && count > 1 {
                 return Err(HttpError::BadRequest(format!("the field `{name}` was given twice")));
+            }
+            if count > TRACE_ORIGINALS_MAX {
+                return Err(HttpError::BadRequest(format!(
+                    "the field `{name}` was given more than {TRACE_ORIGINALS_MAX} times; send the \
+                     files in several requests"
+                )));
             }
         }
     }
@@ -279,11 +309,11 @@ mod tests {
 
     impl std::fmt::Debug for Fields {
         fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-            f.debug_set().entries(self.0.keys()).finish()
+            f.debug_set().entries(self.0.iter().map(|field| &field.name)).finish()
         }
     }
 
-    const KNOWN: &[&str] = &["file", "passphrase", "bits"];
+    const KNOWN: &[&str] = &["file", "passphrase", "bits", "original"];
 
     /// Reads a form whose body arrives in `chunks`.
     async fn read(chunks: Vec<Bytes>) -> Result<Fields, HttpError> {
@@ -344,6 +374,15 @@ mod tests {
     async fn duplicate_field_is_rejected() {
         let message = rejection(read_parts(&[("file", "abc"), ("file", "abc")]).await);
         assert!(message.contains("`file` was given twice"), "{message}");
+    }
+
+    #[tokio::test]
+    async fn original_may_be_repeated_up_to_its_limit() {
+        let parts = [("original", "a"), ("file", "f"), ("original", ""), ("original", "b")];
+        assert_eq!(read_parts(&parts).await.unwrap().files("original").unwrap(), ["a", "b"]);
+        let parts = [("original", "a"); TRACE_ORIGINALS_MAX + 1];
+        assert!(read_parts(&parts[1..]).await.is_ok());
+        assert!(rejection(read_parts(&parts).await).contains("more than 16 times"));
     }
 
     #[tokio::test]

@@ -158,7 +158,7 @@ fn shared_responses() -> Value {
         (413, &[TooLarge, CoverTooSmall], "an input exceeds a limit, the memory or the capacity"),
         (414, &[TooLarge], &long),
         (415, &[NotAnImage], "the file is not a readable image"),
-        (422, &[NoPayload, ImageTooSmall], "no readable payload, or too small for a watermark"),
+        (422, &[NoPayload, ImageTooSmall, CannotMark, UnknownOriginal], "the image is unsuitable"),
         (429, &[Busy], "too many streams, connections or wrong tokens came from this client"),
         (500, &[Internal], "a bug, or a disk that cannot be read"),
         (503, &[Busy, NotReady, NoQuorum, JournalFull, NotLeader, Faulted], "retry later"),

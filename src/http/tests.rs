@@ -642,6 +642,13 @@ async fn mark_returns_an_image_or_json() {
     );
 
     let small = fixture.get("/api/dataset/0").await.body;
+    let fields: &[Field<'_>] = &[("file", &copy.body), ("original", &small), ("original", image)];
+    let traced = fixture.form("/api/trace", &[], fields).await.json();
+    assert_eq!(traced["records"][0]["id"], "m1");
+    assert_eq!(traced["warnings"].as_array().unwrap().len(), 1, "one original is unknown");
+    let unknown = fixture.form("/api/trace", &[], &fields[..2]).await.problem();
+    assert_eq!((unknown.0, &*unknown.1), (422, "unknown_original"));
+
     let nobody = fixture.form("/api/mark", &[], &[("file", image)]).await.problem();
     assert_eq!((nobody.0, nobody.2.contains("`for`")), (400, true));
     let two_lines = fixture.form("/api/mark", &[], &[("file", image), ("for", b"a\nb")]).await;

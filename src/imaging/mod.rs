@@ -20,6 +20,7 @@ pub(crate) mod luma;
 pub mod metadata;
 pub mod pdq;
 pub(crate) mod png;
+pub(crate) mod preview;
 mod raster;
 pub(crate) mod simd;
 pub mod subprocess;

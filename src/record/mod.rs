@@ -343,6 +343,25 @@ impl Record {
     }
 }
 
+/// The length and last hash of the ledger's hash chain.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ChainHead {
+    /// How many records the chain has.
+    pub records: u64,
+    /// All zeros for an empty ledger.
+    pub hash: Digest,
+}
+
+impl ChainHead {
+    /// Returns the head after one more record. Hashes the JSON of [`Record::redacted`], so an
+    /// erasure changes no head.
+    #[must_use]
+    pub fn next(&self, record: &Record) -> Self {
+        let json = serde_json::to_vec(&record.redacted()).expect("a record is plain data");
+        Self { records: self.records + 1, hash: Digest::sha256_parts([&self.hash.0[..], &json]) }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

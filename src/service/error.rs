@@ -8,7 +8,7 @@ use crate::consensus::submit::SubmitError;
 use crate::host::store::StoreError;
 use crate::ident::RecordId;
 use crate::imaging::ImageError;
-use crate::record::{InvalidRecord, KeyId};
+use crate::record::{Digest, InvalidRecord, KeyId};
 use crate::stego::StegoError;
 use crate::watermark::WatermarkError;
 
@@ -54,6 +54,12 @@ pub enum ServiceError {
     WatermarkKey(#[from] WatermarkKeyError),
     #[error("there is no watermark key {id}; see `stegcluster keys list`")]
     UnknownKey { id: KeyId },
+    /// The ledger knows none of a trace's originals. `sha256` is that of the first.
+    #[error(
+        "no copy was marked from this original (SHA-256 {sha256}); send the unchanged file that \
+         was marked, or trace without an original"
+    )]
+    UnknownOriginal { sha256: Digest },
     #[error("there is no record {id}")]
     RecordNotFound { id: RecordId },
     #[error("there are {count} built-in images, numbered from 0; there is no {index}")]

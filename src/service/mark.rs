@@ -268,10 +268,10 @@ impl WatermarkInput {
 #[cfg(test)]
 #[cfg(not(sim))]
 mod tests {
-    use super::super::WorkKind;
     use super::super::testing::TestService;
+    use super::super::{TraceRequest, WorkKind};
     use super::*;
-    use crate::api::codec::MatchKind;
+    use crate::api::trace::MatchKind;
     use crate::stego;
 
     async fn mark(
@@ -345,7 +345,8 @@ mod tests {
         let trace = async |image: &Bytes| {
             let permit = fixture.service.admit(WorkKind::Codec, 0).await.unwrap();
             let consistency = Consistency::Linearizable;
-            fixture.service.trace(image.clone(), consistency, permit).await.unwrap()
+            let request = TraceRequest { image: image.clone(), originals: Vec::new(), consistency };
+            fixture.service.trace(request, permit).await.unwrap()
         };
         assert_eq!(trace(&legal.file).await.matched, MatchKind::Exact);
         // Change the file's digest, but not its pixels.

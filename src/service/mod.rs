@@ -40,6 +40,7 @@ pub use self::extract::ExtractResult;
 pub use self::listing::ListRequest;
 pub use self::mark::{MarkRequest, MarkResult};
 pub use self::stats::{NodeSettings, RequestStats};
+pub use self::trace::TraceRequest;
 
 use self::admin::{AdminHandle, AdminOp, AdminOutcome};
 use self::admission::AdmissionController;

@@ -7,7 +7,8 @@ use tokio::sync::Semaphore;
 
 use super::testing::{MemoryLedger, TestService};
 use super::{EmbedRequest, Permit, Service, ServiceError, WorkKind};
-use crate::api::codec::{Consistency, MatchKind, OutputFormat};
+use crate::api::codec::{Consistency, OutputFormat};
+use crate::api::trace::MatchKind;
 use crate::consensus::submit::SubmitError;
 use crate::imaging::ImageError;
 use crate::imaging::metadata::MetadataPolicy;
@@ -38,6 +39,10 @@ fn request(id: Option<&str>, secret: &'static [u8]) -> EmbedRequest {
     }
 }
 
+fn blind(image: Bytes) -> super::TraceRequest {
+    super::TraceRequest { image, originals: Vec::new(), consistency: Consistency::Linearizable }
+}
+
 #[tokio::test]
 async fn embed_is_recorded_and_can_be_extracted() {
     let fixture = TestService::new();
@@ -58,7 +63,7 @@ async fn embed_is_recorded_and_can_be_extracted() {
     assert!(matches!(wrong, Err(ServiceError::Stego(StegoError::NoPayload))));
 
     let permit = admit(service).await;
-    let traced = service.trace(png, Consistency::Linearizable, permit).await.unwrap();
+    let traced = service.trace(blind(png), permit).await.unwrap();
     assert_eq!(
         (traced.matched, traced.records),
         (MatchKind::Exact, vec![embedded.receipt.record.into()])
@@ -116,7 +121,7 @@ async fn empty_image_matches_no_record() {
     let service = &fixture.service;
     service.commit(None, Durability::Local, None, None).await.unwrap();
     let permit = admit(service).await;
-    let traced = service.trace(Bytes::new(), Consistency::Linearizable, permit).await;
+    let traced = service.trace(blind(Bytes::new()), permit).await;
     assert!(matches!(traced, Err(ServiceError::Image(ImageError::NotAnImage { .. }))));
 }
 

@@ -8,12 +8,17 @@ use bytes::Bytes;
 
 use super::mark::WatermarkCodecs;
 use super::{Permit, Result, Service, ServiceError, cost};
-use crate::api::codec::{Consistency, MatchKind, RecordView, TraceGeometry, TraceResponse};
+use crate::api::codec::{Consistency, RecordView};
+use crate::api::filter::RecordFilter;
+use crate::api::trace::{
+    CopyScore, DetectionMode, Lead, LeadKind, MatchKind, TraceGeometry, TraceResponse, TracedImage,
+};
 use crate::auth::WatermarkKey;
 use crate::consensus::solo::KnownRecords;
 use crate::imaging::ImageError;
+use crate::limits::RECORDS_PAGE_MAX;
 use crate::pool::Reservation;
-use crate::record::{Digest, KeyId, Record, Watermark, WatermarkId};
+use crate::record::{ChainHead, Digest, KeyId, Record, Watermark, WatermarkId};
 use crate::watermark::{Detection, SuspectImage, Thumbnail};
 
 /// Maximum number of records in a `similar` match.
@@ -22,22 +27,52 @@ const SIMILAR_MAX: usize = 10;
 /// The corners of a quadrilateral, as `[x, y]`.
 type Quad = [[f64; 2]; 4];
 
+/// A request to trace an image.
+pub struct TraceRequest {
+    pub image: Bytes,
+    /// Files from which copies may have been made.
+    pub originals: Vec<Bytes>,
+    pub consistency: Consistency,
+}
+
 impl Service {
     /// Searches for the exact file, then for a watermark, and then for similar images.
     ///
     /// # Errors
-    /// The read barrier or the store failed, or the image cannot be decoded.
-    pub async fn trace(
+    /// The read barrier or the store failed, or the image cannot be decoded, or no original is
+    /// known.
+    pub async fn trace(&self, request: TraceRequest, permit: Permit) -> Result<TraceResponse> {
+        let TraceRequest { image, originals, consistency } = request;
+        let ledger = self.ledger_view(consistency).await?;
+        let mut unknown = Vec::new();
+        for original in &originals {
+            let (sha256, ledger) = (self.digest(original).await, ledger.clone());
+            let filter = RecordFilter { image: Some(sha256), ..RecordFilter::default() };
+            let records = self.blocking(move || ledger.list(&filter, None, RECORDS_PAGE_MAX));
+            if !records.await?.iter().any(|it| it.mark.is_some() && it.cover_sha256 == sha256) {
+                unknown.push(ServiceError::UnknownOriginal { sha256 });
+            }
+        }
+        if let Some(first) = unknown.first().filter(|_| unknown.len() == originals.len()) {
+            return Err(first.clone());
+        }
+        let committed = ledger.committed().clone();
+        let head = self.blocking(move || committed.head()).await?;
+        let mut traced = self.find(image, ledger, permit).await?;
+        traced.warnings.extend(unknown.iter().map(ToString::to_string));
+        Ok(TraceResponse { head, ..traced })
+    }
+
+    async fn find(
         &self,
         image: Bytes,
-        consistency: Consistency,
+        ledger: KnownRecords,
         permit: Permit,
     ) -> Result<TraceResponse> {
         // Records without an image have the digest of an empty file. An empty request must not
         // match them.
         let is_empty = image.is_empty();
         let sha256 = self.digest(&image).await;
-        let ledger = self.ledger_view(consistency).await?;
         let exact = ledger.clone();
         let exact = self.blocking(move || exact.by_stego_digest(&sha256)).await?;
         let Some(record) = exact.filter(|_| !is_empty) else {
@@ -56,14 +91,14 @@ impl Service {
                 Ok(mut traced)
                     if traced.matched == MatchKind::Mark && traced.records.iter().any(is_other) =>
                 {
-                    traced.records.push(record.into());
+                    traced.file_record = Some(record.into());
                     return Ok(traced);
                 }
                 // It can also claim an original, which has no watermark.
                 Ok(traced)
                     if key.is_some()
                         && traced.matched == MatchKind::Similar
-                        && traced.records.iter().any(|it| it.record.cover_sha256 == sha256) =>
+                        && traced.leads.iter().any(|lead| lead.kind == LeadKind::Original) =>
                 {
                     return Ok(traced);
                 }
@@ -113,9 +148,12 @@ fn response(sha256: Digest, matched: MatchKind, records: Vec<RecordView>) -> Tra
         sha256,
         matched,
         records,
-        mark: None,
         chance: None,
-        view: None,
+        leads: Vec::new(),
+        images: Vec::new(),
+        file_record: None,
+        size: None,
+        head: ChainHead::default(),
         ledger_empty: false,
         warnings: Vec::new(),
     }
@@ -150,28 +188,60 @@ fn search(
         // The thief of a retired key must not be able to forge the id of a newer copy.
         let has_key = |record: &Record| record.mark.as_ref().is_some_and(|it| it.key == key.id());
         let record = ledger.by_watermark(id)?.filter(has_key);
-        let mark = record.as_ref().and_then(|record| record.mark.as_ref());
-        let view = mark.map(|mark| {
-            let bytes = STANDARD.decode(&mark.thumbnail).ok();
-            let thumbnail = bytes.and_then(|bytes| Thumbnail::from_bytes(&bytes));
-            let located =
-                thumbnail.and_then(|thumbnail| thumbnail.locate(&image, &detection.geometry));
-            geometry(mark, &detection, located.map(|located| located.corners))
-        });
-        let records = record.into_iter().map(RecordView::from).collect();
-        let (mark, chance) = (Some(id), Some(detection.p_value));
-        return Ok(TraceResponse {
-            mark,
-            chance,
-            view,
-            ..response(sha256, MatchKind::Mark, records)
-        });
+        let Some((mark, record)) = record.and_then(|it| Some((it.mark.clone()?, it))) else {
+            let message =
+                "the watermark is one of this cluster, but the ledger has no record of it";
+            let (kind, message) = (LeadKind::Unrecorded, message.to_owned());
+            let leads = vec![Lead { kind, mark: Some(id), record: None, message }];
+            return Ok(TraceResponse { leads, ..response(sha256, MatchKind::Lead, Vec::new()) });
+        };
+        let bytes = STANDARD.decode(&mark.thumbnail).ok();
+        let thumbnail = bytes.and_then(|bytes| Thumbnail::from_bytes(&bytes));
+        let located = thumbnail.and_then(|it| it.locate(&image, &detection.geometry));
+        let view = geometry(&mark, &detection, located.map(|located| located.corners));
+        let images = vec![traced_image(&record, mark, view, detection.p_value)];
+        let traced = response(sha256, MatchKind::Mark, vec![record.into()]);
+        return Ok(TraceResponse { chance: Some(detection.p_value), images, ..traced });
     }
     let similar = ledger.similar(&|known| suspect.pdq.distance(known), SIMILAR_MAX)?;
     let matched = if similar.is_empty() { MatchKind::None } else { MatchKind::Similar };
     let ledger_empty = similar.is_empty() && ledger.count()? == 0;
-    let records = similar.into_iter().map(RecordView::from).collect();
-    Ok(TraceResponse { ledger_empty, ..response(sha256, matched, records) })
+    let lead = |record: Record| {
+        let (kind, message) = match record.cover_sha256 == sha256 {
+            true => (LeadKind::Original, "this file is the original"),
+            false => (LeadKind::Similar, "no watermark was found, but a recorded image is similar"),
+        };
+        Lead { kind, mark: None, record: Some(record.into()), message: message.to_owned() }
+    };
+    let leads = similar.into_iter().map(lead).collect();
+    Ok(TraceResponse { ledger_empty, leads, ..response(sha256, matched, Vec::new()) })
+}
+
+/// Describes a detection. This detector measures no outline, similarity or fingerprint.
+fn traced_image(record: &Record, mark: Watermark, view: TraceGeometry, chance: f64) -> TracedImage {
+    let score = CopyScore {
+        record: record.id.clone(),
+        recipient: mark.recipient,
+        fingerprint: 0.0,
+        pattern: 0.0,
+        named: true,
+        chance: Some(chance),
+        chance_if_forged: None,
+    };
+    TracedImage {
+        original_sha256: record.cover_sha256,
+        title: mark.title,
+        width: mark.width,
+        height: mark.height,
+        detection: DetectionMode::Blind,
+        view,
+        outline: Quad::default(),
+        similarity: 0.0,
+        copies: 1,
+        threshold: 0.0,
+        confirmation_threshold: 0.0,
+        scores: vec![score],
+    }
 }
 
 fn geometry(mark: &Watermark, detection: &Detection, corners: Option<Quad>) -> TraceGeometry {

@@ -80,6 +80,8 @@ pub enum SeriesStyle {
     /// A line, with the area below it lightly filled.
     Area,
     Dots,
+    /// Larger dots, for a few points that must stand out.
+    LargeDots,
 }
 
 /// A labelled event or limit.
@@ -293,7 +295,9 @@ impl Series {
             if self.style == SeriesStyle::Area {
                 chart.draw_series(AreaSeries::new(run.clone(), 0.0, self.colour.mix(0.16)))?;
             }
-            if self.style == SeriesStyle::Dots || run.len() == 1 {
+            if self.style == SeriesStyle::LargeDots {
+                chart.draw_series(run.map(|at| Circle::new(at, 26, self.colour.filled())))?;
+            } else if self.style == SeriesStyle::Dots || run.len() == 1 {
                 chart.draw_series(run.map(|at| Circle::new(at, 12, self.colour.filled())))?;
             } else {
                 chart.draw_series(LineSeries::new(run, line))?;

@@ -4,8 +4,8 @@ use std::fs;
 
 use serde_json::{Value, json};
 use stegcluster::api::cluster::{NodeMode, RestoreResponse};
-use stegcluster::api::codec::{MatchKind, TraceResponse};
 use stegcluster::api::keys::KeysResponse;
+use stegcluster::api::trace::{MatchKind, TraceResponse};
 use stegcluster::record::{Digest, Method, Record};
 
 use crate::support::{Client, Cluster, TIMEOUT};
@@ -158,7 +158,7 @@ fn forged_record_does_not_turn_the_original_into_a_copy() {
     forged.mark.as_mut().unwrap().id.0 ^= 1;
     assert_eq!(import(client, [forged]).added, 1);
     let traced = crate::watermarks::trace(client, stegcluster::stego::default_cover(), "");
-    assert_eq!(traced.matched, stegcluster::api::codec::MatchKind::Similar);
+    assert_eq!(traced.matched, MatchKind::Similar);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::io::Cursor;
 
 use image::{ImageFormat, RgbImage};
 use stegcluster::api::codec::{MarkResponse, Robustness};
+use stegcluster::limits::TRACE_ORIGINALS_MAX;
 use stegcluster::stego::default_cover;
 
 use crate::support::Cluster;
@@ -131,6 +132,39 @@ fn secret_in_a_marked_copy_does_not_hide_the_recipient() {
     expect(&space.cluster, 0, &embed(&stego));
     let output = expect_output(&space.cluster, &["trace", &stego], 0, "the copy made for anna");
     assert!(output.contains("this exact file was made by n1 with jpeg"), "{output}");
+}
+
+#[test]
+fn originals_are_checked_against_the_ledger_and_sent_in_batches() {
+    let space = Workspace::new(&[]);
+    let run = |args: &[&str], code, part| expect_output(&space.cluster, args, code, part);
+    // Bytes after the end of a JPEG change its digest, but not its pixels.
+    let jpeg = photo(ImageFormat::Jpeg);
+    for number in 0..=TRACE_ORIGINALS_MAX {
+        space.write(&format!("in/{number}.jpg"), &[&jpeg[..], &vec![0; number]].concat());
+    }
+    let [dir, out, original, copy] =
+        ["in", "out", "in/9.jpg", "out/9.anna.jpg"].map(|it| space.path(it));
+    fs::create_dir(&out).unwrap();
+    run(&["mark", &dir, "--for=anna", "--out", &out], 0, "");
+    let leak = space.write("leak.jpg", &[fs::read(&copy).unwrap(), b"changed".to_vec()].concat());
+    let unknown = space.write("in/unknown.png", default_cover());
+
+    run(&["trace", &leak, "--original", &original], 0, "the copy made for anna");
+    let output = run(&["trace", &leak, "--original", &dir], 0, "the copy made for anna");
+    assert!(output.contains("skipped 1 file"), "{output}");
+    run(&["trace", &leak, "--original", &unknown], 1, "no copy was marked from this file");
+    run(&["trace", &leak, "--original", &copy], 1, "is a marked copy");
+    run(&["trace", &leak, "--original", &out], 1, "no copy was marked from any file");
+
+    let report = space.path("report.html");
+    let args = ["trace", &leak, "--original", &original, "--report", &report];
+    run(&args, 0, "report.html");
+    let page = fs::read_to_string(&report).unwrap();
+    assert!(page.contains("anna") && page.matches("data:image/jpeg").count() == 2);
+    run(&args, 1, "--force overwrites it");
+    run(&["trace", &leak, &copy, "--report", &report], 2, "exactly one image");
+    run(&["trace", &report, "--report", &report, "--force"], 1, "is an input");
 }
 
 #[cfg(target_os = "linux")]

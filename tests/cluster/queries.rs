@@ -104,7 +104,7 @@ fn trace_fails_on_an_empty_ledger_and_on_a_watermark_without_a_record() {
     let new = Cluster::formed(1, &[]);
     expect_output(&new, &["trace", &copy], 1, "the ledger is empty");
     expect_output(&new, &["restore", &backup, "--secret-file", &secret], 0, "");
-    expect_output(&new, &["trace", &copy], 1, "the ledger has no record of it");
+    expect_output(&new, &["trace", &copy], 1, "lead, not proof");
 }
 
 #[test]

@@ -275,7 +275,7 @@ fn journal_from_before_the_bootstrap_is_salvaged() {
     assert!(report.contains("records: 1 kept") && report.contains("keys: 1 kept"), "{report}");
     (0..3).for_each(|index| cluster.start(index));
     cluster.wait("the journal is drained", |it| (it.caught_up(1).len() == 1).then_some(()));
-    assert!(trace(&cluster.nodes[1].client, &crop(&copy), "").mark.is_some());
+    assert!(trace(&cluster.nodes[1].client, &crop(&copy), "").is_traced());
 }
 
 #[test]

@@ -2,10 +2,9 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use stegcluster::api::codec::{
-    EmbedResponse, ExtractResponse, MatchKind, RecordView, TraceResponse,
-};
+use stegcluster::api::codec::{EmbedResponse, ExtractResponse, RecordView};
 use stegcluster::api::problem::{Code, Problem};
+use stegcluster::api::trace::{MatchKind, TraceResponse};
 use stegcluster::record::Durability;
 
 use crate::support::{Client, Cluster, Reply};

@@ -3,7 +3,7 @@
 use std::io::Cursor;
 use std::process::{Output, Stdio};
 
-use stegcluster::api::codec::{MatchKind, TraceResponse};
+use stegcluster::api::trace::{MatchKind, TraceResponse};
 
 use crate::support::{Client, Cluster, command};
 
@@ -91,7 +91,7 @@ fn cropped_copy_is_traced_on_every_node_even_without_a_quorum() {
     for (copy, recipient) in copies.iter().zip(["press", "legal"]) {
         let response = trace(&last, &crop(copy), "");
         assert_match(&response, MatchKind::Mark, recipient);
-        let view = response.view.expect("a watermark match reports its geometry");
+        let view = response.images[0].view;
         assert!((view.part - 0.5625).abs() < 0.05 && (view.scale - 1.0).abs() < 0.02, "{view:?}");
     }
     let original = stegcluster::stego::default_cover();

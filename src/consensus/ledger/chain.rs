@@ -1,31 +1,13 @@
 //! The ledger's hash chain: `hash[n] = SHA-256(hash[n-1] || record[n])`, in commit order. The last
 //! hash, the head, changes if any record is modified, removed or reordered.
 
-use serde::{Deserialize, Serialize};
-
 use super::keys;
 use crate::host::store::{Column, Reader, StoreError};
 use crate::ident::RecordId;
-use crate::record::{Digest, Record};
-
-/// The length and last hash of the hash chain.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChainHead {
-    /// How many records the chain has.
-    pub records: u64,
-    /// All zeros for an empty ledger.
-    pub hash: Digest,
-}
+pub use crate::record::ChainHead;
+use crate::record::Digest;
 
 impl ChainHead {
-    /// Returns the head after one more record. Hashes the JSON of [`Record::redacted`], so an
-    /// erasure changes no head.
-    #[must_use]
-    pub fn next(&self, record: &Record) -> Self {
-        let json = serde_json::to_vec(&record.redacted()).expect("a record is plain data");
-        Self { records: self.records + 1, hash: Digest::sha256_parts([&self.hash.0[..], &json]) }
-    }
-
     /// Encodes this head as a stored link: the hash, a space, and the id of the last record.
     pub(super) fn to_link(self, id: &RecordId) -> Vec<u8> {
         format!("{} {id}", self.hash).into_bytes()

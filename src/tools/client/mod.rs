@@ -32,9 +32,10 @@ pub use token::{InvalidToken, Token};
 use crate::api::cluster::{ClusterStatus, NodeReport, NodeStatus, Role};
 use crate::api::codec::{
     Background, CapacityResponse, Consistency, CopyFormat, EmbedResponse, ExtractResponse,
-    IDEMPOTENCY_KEY, MarkResponse, OutputFormat, RecordView, RecordsResponse, TraceResponse,
+    IDEMPOTENCY_KEY, MarkResponse, OutputFormat, RecordView, RecordsResponse,
 };
 use crate::api::filter::RecordFilter;
+use crate::api::trace::TraceResponse;
 use crate::clock::{self, Instant};
 use crate::ident::{RecordId, Term};
 use crate::record::{Durability, Method, Recipient, Record, Title};
@@ -286,15 +287,18 @@ impl Client {
         self.send(first, &request.header("accept", "application/json"), RawResponse::json)
     }
 
-    /// Searches for the record of an image.
+    /// Searches for the recipients of an image. `originals` are the files that it may show.
     pub fn trace(
         &self,
         first: usize,
         image: &[u8],
+        originals: &[Vec<u8>],
         consistency: Consistency,
     ) -> RetryResult<TraceResponse> {
         let path = format!("/api/trace?consistency={consistency}");
-        self.send(first, &image_form(&path, image, None), RawResponse::json)
+        let form = MultipartForm::new().file("file", image);
+        let form = originals.iter().fold(form, |form, original| form.file("original", original));
+        self.send(first, &form.post(&path), RawResponse::json)
     }
 
     /// Stores a record without an image: the smallest possible write.

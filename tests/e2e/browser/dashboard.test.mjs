@@ -186,24 +186,33 @@ describe("three nodes", () => {
       await show(page, "trace");
       await leak(false);
       await textIs(page, "#trace-verdict", /^This is the copy for legal$/);
-      assert.match(await page.textContent("#trace-details"), /cropped to 5\d %.*less than 1 in/);
+      assert.match(await page.textContent("#trace-result"), /less than 1 in.*cropped to 5\d %/s);
+      await textIs(page, ".traced tbody tr", /^legalnamed/);
       // The outline must show where the part was cut out.
-      const [x, y] = (await page.getAttribute("#trace-outline polygon", "points")).split(",").map(Number);
-      const { width, height } = await page.$eval("#trace-outline rect", (all) => ({ width: all.width.baseVal.value, height: all.height.baseVal.value }));
+      const [x, y] = (await page.getAttribute(".traced polygon", "points")).split(",").map(Number);
+      const { width, height } = await page.$eval(".traced rect", (all) => ({ width: all.width.baseVal.value, height: all.height.baseVal.value }));
       assert.ok(Math.abs(x / width - 0.2) < 0.03 && Math.abs(y / height - 0.1) < 0.03, `${x}, ${y} of ${width} x ${height}`);
       await assertAccessible(page, "a traced image");
       // The outline must keep the copy upright, so the top left corner of the leak is at the bottom.
       await leak(true);
-      await textIs(page, "#trace-details", /rotated by 90° to the right(?!, as)/);
-      const [left, bottom] = (await page.getAttribute("#trace-outline polygon", "points")).split(",").map(Number);
+      await textIs(page, ".traced dl", /rotated by 90° to the right(?!, as)/);
+      const [left, bottom] = (await page.getAttribute(".traced polygon", "points")).split(",").map(Number);
       assert.ok(Math.abs(left / width - 0.2) < 0.03 && Math.abs(bottom / height - 0.9) < 0.03, `${left}, ${bottom} of ${width} x ${height}`);
-      assert.equal(await page.locator("#trace-outline > rect:not([transform])").count(), 1);
+      assert.equal(await page.locator(".traced svg > rect:not([transform])").count(), 1);
+
+      await page.setInputFiles("#trace-original input", { name: "white.bmp", mimeType: "image/bmp", buffer: bmp(300) });
+      await textIs(page, "#trace-message", /No copy was marked from this original/);
+      await page.setInputFiles("#trace-original input", jpeg);
+      await page.waitForSelector("#trace-result");
+      await textIs(page, "#trace-verdict", /^This is the copy for legal$/);
+      await page.click("#trace-original-clear");
+      await page.waitForSelector("#trace-original:not(.filled)");
 
       await page.setInputFiles("#trace-image input", { name: "copy.jpg", mimeType: "image/jpeg", buffer: copy });
       await textIs(page, "#trace-details", /this is the exact file/);
       await page.setInputFiles("#trace-image input", jpeg);
-      await textIs(page, "#trace-verdict", /^Only similar to a known image$/);
-      await textIs(page, "#trace-similar", /The copy for legal/);
+      await textIs(page, "#trace-verdict", /^This is the original, not a copy$/);
+      await textIs(page, "#trace-leads", /Not a copy.*photo\.jpg/);
       await page.setInputFiles("#trace-image input", { name: "white.bmp", mimeType: "image/bmp", buffer: bmp(300) });
       await textIs(page, "#trace-verdict", /^Not found$/);
       await page.setInputFiles("#trace-image input", text("notes.txt"));
@@ -666,7 +675,7 @@ describe("batches and formats", () => {
     form.set("for", "anna");
     const marked = await (await fetch(`${cluster.url("n1")}/api/mark`, { method: "POST", body: form, headers: { Accept: "application/json" } })).json();
     const { record } = marked;
-    const traced = { match: "mark", sha256: "0".repeat(64), records: [record, { ...record, mark: undefined, method: "lsb" }], warnings: ["only one frame was searched"] };
+    const traced = { match: "mark", sha256: "0".repeat(64), records: [record], leads: [], images: [], file_record: { ...record, mark: undefined, method: "lsb" }, warnings: ["only one frame was searched"] };
     const heic = { name: "phone.heic", mimeType: "image/heic", buffer: SECRET };
     await withPage(cluster.url("n1"), {}, async (page) => {
       await page.route("**/api/mark", (route) => route.fulfill({ json: { ...marked, robustness: "weak", warnings: ["the watermark is weak"] } }));
@@ -683,7 +692,37 @@ describe("batches and formats", () => {
       await show(page, "trace");
       await page.setInputFiles("#trace-image input", heic);
       await textIs(page, "#trace-warnings", /^Only one frame was searched\.$/);
-      await textIs(page, "#trace-similar", /^This exact file: Created with the method lsb/);
+      await textIs(page, "#trace-records", /^This exact file: Created with the method lsb/);
+    });
+  });
+
+  test("a trace shows every name, and labels what is not proved", async () => {
+    const copy = (name, parents) => ({ id: name, time_ms: 0, node: "n1", method: "mark", mark: { id: `${name}-mark`, for: name, title: "photo.png", parents } });
+    const score = (name, fingerprint, more) => ({ record: name, for: name, fingerprint, pattern: 2 * fingerprint, named: fingerprint > 4, ...more });
+    const view = { part: 1, scale: 0.5, degrees: 0, mirrored: false, aspect: 1 };
+    const scores = [score("anna", 21), score("<b>bob", 4.5, { chance_if_forged: 1e-4 }), score("carl", 0.3)];
+    const image = { title: "photo.png", detection: "blind", view, similarity: 0.97, copies: 3, threshold: 6.5, confirmation_threshold: 3.7, scores };
+    const forgery = { kind: "forgery", record: copy("dora"), message: "the watermark is in the wrong image" };
+    const nothing = { sha256: "0".repeat(64), records: [], leads: [forgery], images: [], warnings: [] };
+    const responses = [
+      { ...nothing, match: "mark", chance: 1e-12, records: [copy("anna"), copy("<b>bob", [{ id: "anna-mark" }])], images: [image] },
+      { ...nothing, match: "forgery" },
+    ];
+    await withPage(cluster.url("n1"), { width: 400 }, async (page) => {
+      await page.route("**/api/trace*", (route) => route.fulfill({ json: responses.shift() }));
+      await show(page, "trace");
+      await page.setInputFiles("#trace-image input", png);
+      await textIs(page, "#trace-verdict", /^This comes from the copies for anna and <b>bob$/);
+      await textIs(page, "#trace-records", /The copy for anna, marked again for <b>bob/);
+      await textIs(page, "#trace-warnings", /forged, the chance for <b>bob is less than 1 in 10,000\. Add the original/);
+      await textIs(page, ".traced tbody", /^annanamed21\.042\.0.*carlnot named0\.30\.6$/);
+      await assertAccessible(page, "a chain with a lead");
+      assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+
+      await page.setInputFiles("#trace-original input", png);
+      await textIs(page, "#trace-verdict", /^Probably a forgery$/);
+      await textIs(page, "#trace-leads", /^Probable forgery.*No evidence against the recipient/);
+      assert.equal(await page.locator(".traced, #trace-records li").count(), 0);
     });
   });
 

@@ -1,0 +1,406 @@
+//! Turns the result of a trace into one printable web page, without scripts or external resources.
+//! Begin with [`Report::html`]. Names, titles and messages are untrusted: all text passes [`escape`].
+
+use std::collections::BTreeMap;
+use std::time::{Duration, UNIX_EPOCH};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use itertools::Itertools as _;
+
+use super::text::{changes, odds, percent, recipient};
+use crate::api::codec::RecordView;
+use crate::api::trace::{CopyScore, DetectionMode, MatchKind, TraceResponse, TracedImage};
+use crate::cli::output;
+use crate::clock;
+use crate::ident::counted;
+use crate::imaging::preview::Preview;
+use crate::record::{Digest, Recipient, TIME_MS_MAX, escape_invisible};
+use crate::tools::plot::{Axis, Figure, Panel, Series, SeriesStyle, colours};
+
+const LEAK_SIDE_PIXELS_MAX: u32 = 1600;
+/// An original has no watermark, so the page shows it no larger than necessary.
+const ORIGINAL_SIDE_PIXELS_MAX: u32 = 800;
+/// Up to this many copies, the plot has their recipients on its axis. Otherwise it has their ranks.
+const AXIS_NAMES_MAX: usize = 8;
+/// The characters that all names on the axis share.
+const AXIS_CHARS_MAX: usize = 104;
+/// The table lists this many of the best scores, and every named copy.
+const TABLE_SCORES: usize = 10;
+
+const POLICY: &str = "default-src 'none'; img-src data:; style-src 'unsafe-inline'";
+
+const LIMITS: [&str; 6] = [
+    "A match proves that the image was made from that copy. It does not prove who leaked it.",
+    "Anybody who has the recipient's copy, or a post of it, can pass it on.",
+    "Whoever has the cluster's watermark key can forge any recipient's copy.",
+    "The probabilities cover only coincidence. They are not the probability of innocence.",
+    "A lead is not proof. A recipient who is not named is not cleared either: edits can remove a \
+     watermark.",
+    "This page is not signed. To check it, trace the file with the SHA-256 above again.",
+];
+
+/// The evidence for one traced file.
+pub struct Report<'a> {
+    /// The name of the traced file.
+    pub name: &'a str,
+    pub file: &'a [u8],
+    /// The originals that the user passed, by their digest.
+    pub originals: &'a BTreeMap<Digest, Vec<u8>>,
+    pub response: &'a TraceResponse,
+    /// The lines from [`super::text::summary`].
+    pub summary: &'a [String],
+    /// True if the ledger was read without a quorum check.
+    pub is_stale: bool,
+}
+
+impl Report<'_> {
+    /// Returns the page. An image that cannot be decoded is replaced by a note.
+    pub fn html(&self) -> String {
+        let response = self.response;
+        let mut body = vec![self.header(), element("h2", "The traced file"), self.figures()];
+        for (number, image) in (1..).zip(&response.images) {
+            body.push(image_section(number, image));
+        }
+        if response.is_traced() {
+            body.push(element("h2", "Records"));
+            body.extend(response.records.iter().map(record_table));
+        }
+        if !response.warnings.is_empty() {
+            body.extend([element("h2", "Warnings"), list(&response.warnings)]);
+        }
+        body.extend([element("h2", "This trace"), self.provenance()]);
+        body.extend([element("h2", "Limits"), list(&LIMITS)]);
+        format!(
+            "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
+             <meta http-equiv=\"Content-Security-Policy\" content=\"{POLICY}\">\n\
+             <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
+             {}\n<style>\n{}</style>\n{}\n</html>\n",
+            element("title", &format!("Trace of {}", self.name)),
+            include_str!("report.css"),
+            body.join("\n"),
+        )
+    }
+
+    /// Returns the verdict, with the summary of the names and leads.
+    fn header(&self) -> String {
+        let response = self.response;
+        let copies = response.records.iter().filter(|view| view.record.mark.is_some());
+        let names = copies.map(recipient).collect_vec();
+        let verdict = match (response.is_traced(), &names[..], response.matched) {
+            (true, [], _) => "Made by this cluster, without a recipient".to_owned(),
+            (true, [name], _) => format!("Made from the copy for {name}"),
+            (true, [first @ .., last], _) => {
+                format!("Made from the copies for {} and {last}", first.join(", "))
+            }
+            (false, _, MatchKind::Forgery) => "Nobody is named: probable forgery".to_owned(),
+            (false, _, MatchKind::Lead) => "Nobody is named: a lead, not proof".to_owned(),
+            (false, ..) => "Nobody is named".to_owned(),
+        };
+        let line = |line: &String| match line.strip_prefix("  ") {
+            Some(detail) => format!("<p class=\"detail\">{}</p>", escape(detail)),
+            None => element("p", line),
+        };
+        format!(
+            "<header class=\"{}\"><p class=\"quiet\">Trace of {}</p>{}{}</header>",
+            if response.is_traced() { "traced" } else { "untraced" },
+            escape(self.name),
+            element("h1", &verdict),
+            self.summary.iter().map(line).join("\n"),
+        )
+    }
+
+    /// Returns the traced file with the outline of each image, and beside it the originals.
+    fn figures(&self) -> String {
+        let images = &self.response.images;
+        let outlines = |size: [u32; 2]| {
+            let outline = |(number, image): (usize, &TracedImage)| {
+                let label = (images.len() > 1).then(|| label(number, &image.outline, size));
+                polygon(&image.outline) + &label.unwrap_or_default()
+            };
+            (1..).zip(images).map(outline).join("")
+        };
+        let note = if images.is_empty() { "" } else { ". An outline shows where an image lies." };
+        let caption = format!("{}{note}", self.name);
+        let mut figures = vec![figure(self.file, LEAK_SIDE_PIXELS_MAX, &caption, outlines)];
+        for (number, image) in (1..).zip(images) {
+            let Some(original) = self.originals.get(&image.original_sha256) else { continue };
+            let corners = image.view.corners;
+            let overlay = |[width, height]: [u32; 2]| {
+                let Some(corners) = corners else { return String::new() };
+                let outside = format!("M0,0H{width}V{height}H0Z M{}Z", points(&corners));
+                format!("<path d=\"{outside}\"/>{}", polygon(&corners))
+            };
+            let note = corners.map_or("", |_| " Parts outside the traced file are pale.");
+            let caption = format!("The original of image {number}.{note}");
+            figures.push(figure(original, ORIGINAL_SIDE_PIXELS_MAX, &caption, overlay));
+        }
+        format!("<div class=\"figures\">{}</div>", figures.join("\n"))
+    }
+
+    fn provenance(&self) -> String {
+        let TraceResponse { sha256, head, size, .. } = self.response;
+        let size = size.map_or_else(String::new, |[x, y]| format!(", {x} × {y} pixels"));
+        let now = UNIX_EPOCH + Duration::from_millis(clock::unix_ms().min(TIME_MS_MAX));
+        let stale = if self.is_stale { "; a stale read, so records may be missing" } else { "" };
+        let rows = [
+            ("File", format!("{}, {}{size}", self.name, counted(self.file.len(), "byte"))),
+            ("File's SHA-256", sha256.to_string()),
+            ("Ledger", format!("{}{stale}", counted(head.records, "record"))),
+            ("Head of its hash chain", head.hash.to_string()),
+            ("Date", humantime::format_rfc3339_seconds(now).to_string()),
+            ("Written by", format!("stegcluster {}", env!("CARGO_PKG_VERSION"))),
+        ];
+        facts(None, &rows)
+    }
+}
+
+/// Returns an image with a caption. `overlay` gets its upright size, and returns SVG in its pixels.
+fn figure(
+    file: &[u8],
+    side_pixels_max: u32,
+    caption: &str,
+    overlay: impl FnOnce([u32; 2]) -> String,
+) -> String {
+    let content = match Preview::new(file, side_pixels_max) {
+        Ok(Preview { jpeg, source_size: [width, height] }) => format!(
+            "<svg viewBox=\"0 0 {width} {height}\" role=\"img\" aria-label=\"{}\">\
+             <svg width=\"{width}\" height=\"{height}\">\
+             <image width=\"{width}\" height=\"{height}\" preserveAspectRatio=\"none\" \
+             href=\"data:image/jpeg;base64,{}\"/>{}</svg></svg>",
+            escape(caption),
+            STANDARD.encode(jpeg),
+            overlay([width, height]),
+        ),
+        Err(error) => element("p", &format!("This image cannot be shown: {error}")),
+    };
+    format!("<figure>{content}{}</figure>", element("figcaption", caption))
+}
+
+fn points(corners: &[[f64; 2]; 4]) -> String {
+    corners.iter().map(|[x, y]| format!("{x:.1},{y:.1}")).join(" ")
+}
+
+/// Returns an outline that is visible on light and on dark pixels.
+fn polygon(corners: &[[f64; 2]; 4]) -> String {
+    let points = points(corners);
+    format!("<polygon class=\"halo\" points=\"{points}\"/><polygon points=\"{points}\"/>")
+}
+
+/// Returns the number of an image, in the middle of its visible part.
+fn label(number: usize, corners: &[[f64; 2]; 4], size: [u32; 2]) -> String {
+    let [x, y] = [0, 1].map(|axis| {
+        corners.iter().map(|corner| corner[axis].clamp(0.0, size[axis].into()) / 4.0).sum::<f64>()
+    });
+    let font_size = f64::from(size[0].max(size[1])) / 16.0;
+    format!("<text x=\"{x:.1}\" y=\"{y:.1}\" font-size=\"{font_size:.1}\">{number}</text>")
+}
+
+fn image_section(number: usize, image: &TracedImage) -> String {
+    let title = image.title.as_ref().map_or_else(String::new, |title| format!(": {title}"));
+    let detection = match image.detection {
+        DetectionMode::Blind => "blind: without the original",
+        DetectionMode::Informed => "informed: the original was aligned and subtracted",
+    };
+    let unchanged = || "neither cropped, scaled nor rotated".to_owned();
+    let rows = [
+        ("Original", format!("{} × {} pixels", image.width, image.height)),
+        ("Original's SHA-256", image.original_sha256.to_string()),
+        ("Detection", detection.to_owned()),
+        ("Changes", changes(&image.view).unwrap_or_else(unchanged)),
+        ("Similarity", format!("{} of the visible part matches", percent(image.similarity))),
+    ];
+    let explanation = format!(
+        "Each copy has its own fingerprint and its own periodic pattern. Scores are in standard \
+         deviations of the noise, so an uninvolved copy scores near 0. A fingerprint score of {:.1} \
+         names a copy. If the pattern points at the same copy, {:.1} is enough.",
+        image.threshold, image.confirmation_threshold
+    );
+    format!(
+        "{}{}<figure>{}{}</figure>{}",
+        element("h2", &format!("Image {number}{title}")),
+        facts(None, &rows),
+        plot(image).svg(),
+        element("figcaption", &explanation),
+        score_table(&image.scores),
+    )
+}
+
+fn score_name(score: &CopyScore) -> &str {
+    score.recipient.as_ref().map_or(Recipient::ERASED, Recipient::as_str)
+}
+
+/// Plots the fingerprint scores. Ranks are on a logarithmic axis, which keeps the best ones apart.
+fn plot(image: &TracedImage) -> Figure {
+    let count = image.scores.len();
+    let has_names = count <= AXIS_NAMES_MAX;
+    let (x, first_x, ends) = if has_names {
+        let chars_max = AXIS_CHARS_MAX / count.max(2);
+        let shorten = |name: &str| match name.char_indices().nth(chars_max) {
+            Some((end, _)) => format!("{}…", &name[..end]),
+            None => name.to_owned(),
+        };
+        let names = image.scores.iter().map(|score| shorten(score_name(score))).collect();
+        (Axis::categorical("Recipient", names), 0.0, [-0.6, count.max(1) as f64 - 0.4])
+    } else {
+        (Axis::logarithmic("Copies by rank, best first"), 1.0, [1.0, count as f64])
+    };
+    let dots = |name: &str, named: bool, colour| {
+        let scores = image.scores.iter().enumerate().filter(|(_, score)| score.named == named);
+        let points = scores.map(|(index, it)| (first_x + index as f64, it.fingerprint.into()));
+        let style = if named || has_names { SeriesStyle::LargeDots } else { SeriesStyle::Dots };
+        Series { name: name.to_owned(), colour, style, points: points.collect() }
+    };
+    // The thresholds are series, because the labels of two close annotations would overlap.
+    let level = |name: &str, level: f32, colour| Series {
+        name: format!("{name}: {level:.1}"),
+        colour,
+        style: SeriesStyle::Line,
+        points: ends.map(|x| (x, level.into())).into(),
+    };
+    let mut panel = Panel::new(Axis { min: Some(-3.0), ..Axis::from_zero("Fingerprint score") });
+    panel.series = vec![
+        level("threshold", image.threshold, colours::INK),
+        level("threshold with the pattern", image.confirmation_threshold, colours::ORANGE),
+        dots("not named", false, colours::BLUE),
+        dots("named", true, colours::RED),
+    ];
+    let scored = output::count(image.copies as usize, "copy", "copies");
+    let is_cut = image.copies > count as u64;
+    let shown = if is_cut { format!(", the best {count} shown") } else { String::new() };
+    Figure {
+        title: "Scores of all recipients".to_owned(),
+        subtitle: format!("{scored} scored{shown}, {} named", image.named().count()),
+        footer: String::new(),
+        x,
+        panels: vec![panel],
+    }
+}
+
+fn score_table(scores: &[CopyScore]) -> String {
+    const HEADER: [&str; 7] = [
+        "Rank",
+        "Recipient",
+        "Fingerprint",
+        "Pattern",
+        "Named",
+        "By chance",
+        "If the pattern was forged",
+    ];
+    let row = |(rank, score): (usize, &CopyScore)| {
+        let cells = [
+            rank.to_string(),
+            score_name(score).to_owned(),
+            format!("{:.1}", score.fingerprint),
+            format!("{:.1}", score.pattern),
+            if score.named { "yes" } else { "no" }.to_owned(),
+            score.chance.map(odds).unwrap_or_default(),
+            score.chance_if_forged.map(odds).unwrap_or_default(),
+        ];
+        let class = if score.named { " class=\"named\"" } else { "" };
+        format!("<tr{class}>{}</tr>", cells.map(|cell| element("td", &cell)).concat())
+    };
+    let listed = (1..).zip(scores).filter(|(rank, score)| *rank <= TABLE_SCORES || score.named);
+    format!(
+        "<table><caption>The best scores</caption><thead><tr>{}</tr></thead>{}</table>",
+        HEADER.map(|name| element("th", name)).concat(),
+        listed.map(row).join("\n"),
+    )
+}
+
+fn record_table(view: &RecordView) -> String {
+    let record = &view.record;
+    let token = record.by.as_ref().map_or_else(String::new, |by| format!(" with the token {by}"));
+    let mut rows = vec![
+        ("Record", record.id.to_string()),
+        ("Created", format!("{} on {}{token}", view.time, record.node)),
+    ];
+    if let Some(mark) = &record.mark {
+        rows.extend(mark.title.as_ref().map(|title| ("Title", title.to_string())));
+        rows.push(("Watermark", format!("{}, made with the key {}", mark.id, mark.key)));
+        let parents = mark.parents.iter().map(|it| format!("the copy with watermark {}", it.id));
+        rows.extend(parents.map(|parent| ("Marked again from", parent)));
+    }
+    rows.push(("Original's SHA-256", record.cover_sha256.to_string()));
+    rows.push(("Result's SHA-256", record.stego_sha256.to_string()));
+    let caption = match record.mark {
+        Some(_) => format!("The copy for {}", recipient(view)),
+        None => format!("An image made with {}", record.method),
+    };
+    facts(Some(&caption), &rows)
+}
+
+/// Returns a table with a name and a value in each row.
+fn facts(caption: Option<&str>, rows: &[(&str, String)]) -> String {
+    let row = |(name, value): &(&str, String)| {
+        format!("<tr><th scope=\"row\">{}</th>{}</tr>", escape(name), element("td", value))
+    };
+    let caption = caption.map(|caption| element("caption", caption)).unwrap_or_default();
+    format!("<table>{caption}{}</table>", rows.iter().map(row).join("\n"))
+}
+
+fn list(items: &[impl AsRef<str>]) -> String {
+    format!("<ul>{}</ul>", items.iter().map(|item| element("li", item.as_ref())).join("\n"))
+}
+
+fn element(tag: &'static str, text: &str) -> String {
+    format!("<{tag}>{}</{tag}>", escape(text))
+}
+
+/// Escapes text for an element or for an attribute in double quotes. Shows invisible characters,
+/// which could reorder a line.
+fn escape(text: &str) -> String {
+    let text = escape_invisible(text).replace('&', "&amp;");
+    text.replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{copy, lead, naming};
+    use super::super::text::summary;
+    use super::*;
+    use crate::api::trace::LeadKind;
+    use crate::imaging::testing::PHOTO;
+
+    fn html(name: &str, file: &[u8], response: &TraceResponse) -> String {
+        let originals = &BTreeMap::from([(Digest::sha256(b"a"), PHOTO.to_vec())]);
+        let summary = &summary(response, true);
+        Report { name, file, originals, response, summary, is_stale: false }.html()
+    }
+
+    #[test]
+    fn untrusted_text_is_escaped_everywhere() {
+        const HOSTILE: &str = "\"><script>&";
+        let mut record = copy("anna", "a");
+        let mark = record.mark.as_mut().unwrap();
+        (mark.recipient, mark.title) = (HOSTILE.parse().ok(), HOSTILE.parse().ok());
+        let mut response = naming(&[&[&record]]);
+        response.leads = lead(LeadKind::Forgery, &record).leads;
+        response.leads[0].message = HOSTILE.into();
+        response.warnings.push(HOSTILE.into());
+        let page = html(&format!("{HOSTILE}\u{202e}"), PHOTO, &response);
+        assert!(!page.contains("<script") && !page.contains('\u{202e}'));
+        assert!(page.contains("<h1>Made from the copy for &quot;&gt;&lt;script&gt;&amp;</h1>"));
+        let links = page.split("href=").skip(1).collect_vec();
+        assert!(links.len() == 2 && links.iter().all(|link| link.starts_with("\"data:image/")));
+    }
+
+    #[test]
+    fn forgery_names_nobody_and_a_corrupt_file_gets_a_note() {
+        let page = html("leak.png", b"corrupt", &lead(LeadKind::Forgery, &copy("anna", "a")));
+        assert!(page.contains("<h1>Nobody is named: probable forgery</h1>"), "{page}");
+        assert!(page.contains("cannot be shown") && !page.contains("<h2>Records"), "{page}");
+    }
+
+    #[test]
+    fn plot_shows_every_score_and_the_table_only_the_best() {
+        let mut image = naming(&[&[&copy("anna", "a")]]).images.remove(0);
+        let other = CopyScore { named: false, fingerprint: -1.0, ..image.scores[0].clone() };
+        image.scores.resize(1000, other);
+        let legend_dots = 4;
+        assert_eq!(plot(&image).svg().matches("<circle").count(), 1000 + legend_dots);
+        assert_eq!(score_table(&image.scores).matches("<tr").count(), 1 + TABLE_SCORES);
+        image.scores.clear();
+        assert!(plot(&image).svg().contains("threshold: 6.5"));
+    }
+}

@@ -1,0 +1,276 @@
+//! Words the result of a trace, for the terminal and for the report. It says what is proved, and
+//! labels everything else. Begin with [`summary`].
+
+use itertools::Itertools as _;
+
+use crate::api::codec::RecordView;
+use crate::api::trace::{
+    CopyScore, DetectionMode, Lead, LeadKind, MatchKind, TraceGeometry, TraceResponse, TracedImage,
+};
+
+/// Smaller probabilities are shown as this one.
+const CHANCE_MIN: f64 = 1e-9;
+
+/// The named copies of one image in the file, and the copies that were made from them.
+struct Finding<'a> {
+    image: Option<&'a TracedImage>,
+    copies: Vec<&'a RecordView>,
+}
+
+/// Returns the result as lines. A line that begins with spaces belongs to the one before it.
+/// `has_originals` is true if the user passed originals.
+pub fn summary(response: &TraceResponse, has_originals: bool) -> Vec<String> {
+    let findings = findings(response);
+    let mut lines = Vec::new();
+    if findings.len() > 1 {
+        lines.push(format!("shows {} marked images", findings.len()));
+    }
+    lines.extend(findings.iter().flat_map(|finding| finding.lines(response)));
+    lines.extend(response.leads.iter().flat_map(lead_lines));
+    if lines.is_empty() {
+        let line = match (response.ledger_empty, has_originals) {
+            (true, _) => {
+                "the ledger is empty; check --servers and the node's --data-dir, or restore a backup"
+            }
+            (false, false) => "no marked image found; pass --original, or crop to the image",
+            (false, true) => "no marked image found; crop to the image, or try a better version",
+        };
+        lines.push(line.to_owned());
+    }
+    lines.extend(response.file_record.iter().map(|view| match view.record.mark {
+        Some(_) => format!("not proof: another record claims this exact file: {}", describe(view)),
+        None => format!("this exact file was {}", describe(view)),
+    }));
+    lines
+}
+
+/// Groups the named records. A copy that was marked again stays with its parent.
+fn findings(response: &TraceResponse) -> Vec<Finding<'_>> {
+    let mut findings: Vec<Finding<'_>> = Vec::new();
+    for view in response.records.iter().filter(|_| response.is_traced()) {
+        let names_it = |image: &&TracedImage| image.named().any(|it| it.record == view.record.id);
+        let image = response.images.iter().find(names_it);
+        let has_parent = |it: &Finding<'_>| it.copies.iter().any(|copy| is_parent(copy, view));
+        let has_image = |it: &Finding<'_>| image.is_some() && it.image == image;
+        match findings.iter().position(has_parent).or(findings.iter().position(has_image)) {
+            Some(index) => {
+                findings[index].image = findings[index].image.or(image);
+                findings[index].copies.push(view);
+            }
+            None => findings.push(Finding { image, copies: vec![view] }),
+        }
+    }
+    findings
+}
+
+fn is_parent(parent: &RecordView, child: &RecordView) -> bool {
+    let id = parent.record.mark.as_ref().map(|mark| mark.id);
+    child.record.parents().iter().any(|it| Some(it.id) == id)
+}
+
+impl Finding<'_> {
+    fn lines(&self, response: &TraceResponse) -> Vec<String> {
+        let is_file = |view: &&RecordView| {
+            response.matched == MatchKind::Exact && view.record.stego_sha256 == response.sha256
+        };
+        let file = self.copies.iter().copied().find(is_file);
+        if let (Some(file), 1) = (file, self.copies.len()) {
+            return vec![format!("{}; unchanged", describe(file))];
+        }
+        let is_ours =
+            |score: &&CopyScore| self.copies.iter().any(|it| it.record.id == score.record);
+        let scores = || response.images.iter().flat_map(TracedImage::named).filter(is_ours);
+        let chance = scores().filter_map(|score| score.chance).reduce(f64::max).or(response.chance);
+
+        let is_chain = self.copies.windows(2).all(|pair| is_parent(pair[0], pair[1]));
+        let mut copies = self.copies.iter().map(|view| self.describe(view, is_chain));
+        let subject =
+            if is_chain { copies.join(", ") } else { "the image combines several copies".into() };
+        let facts = [
+            Some(subject),
+            file.map(|file| format!("this exact file is the copy for {}", recipient(file))),
+            self.image.and_then(|image| changes(&image.view)),
+            chance.map(|chance| format!("by chance: {}", odds(chance))),
+        ];
+        let mut lines = vec![facts.into_iter().flatten().join("; ")];
+        // The line of a chain has used up `copies`.
+        lines.extend(copies.map(|copy| format!("  {copy}")));
+
+        let is_informed = self.image.is_some_and(|it| it.detection == DetectionMode::Informed);
+        let advice = if is_informed { "" } else { "; pass --original for stronger evidence" };
+        for view in &self.copies {
+            let own = scores().filter(|score| score.record == view.record.id);
+            let chance = own.filter_map(|score| score.chance_if_forged).reduce(f64::min);
+            if let Some(chance) = chance.filter(|it| *it > CHANCE_MIN && !is_file(view)) {
+                let (name, odds) = (recipient(view), odds(chance));
+                lines.push(format!("  for {name}, if the pattern was forged: {odds}{advice}"));
+            }
+        }
+        lines
+    }
+
+    /// Describes one of the copies. In a chain, its parent is the copy before it.
+    fn describe(&self, view: &RecordView, is_chain: bool) -> String {
+        match self.copies.iter().find(|parent| is_parent(parent, view)) {
+            None => describe(view),
+            Some(_) if is_chain => format!("marked again for {} {}", recipient(view), origin(view)),
+            Some(parent) => format!(
+                "the copy for {}, marked again for {} {}",
+                recipient(parent),
+                recipient(view),
+                origin(view)
+            ),
+        }
+    }
+}
+
+/// Returns a lead with its label, and below it what it refers to.
+fn lead_lines(lead: &Lead) -> Vec<String> {
+    let label = match lead.kind {
+        LeadKind::Unconfirmed | LeadKind::Unrecorded | LeadKind::Similar => "lead, not proof",
+        LeadKind::Forgery => "probable forgery",
+        LeadKind::Original => "not a copy",
+    };
+    let subject = match (lead.kind, &lead.record) {
+        (LeadKind::Unconfirmed, Some(view)) => Some(format!("unconfirmed: {}", describe(view))),
+        (LeadKind::Forgery, Some(view)) => Some(format!(
+            "no evidence against the recipient: the misused watermark is from {}",
+            describe(view)
+        )),
+        // The record stands only for its image. Its recipient has nothing to do with the file.
+        (_, Some(RecordView { record, .. })) => {
+            let title = record.mark.as_ref().and_then(|mark| mark.title.as_ref());
+            let title = title.map_or_else(String::new, |title| format!("{title}, "));
+            Some(format!("image: {title}as in record {}", record.id))
+        }
+        (_, None) => lead.mark.map(|id| format!("watermark {id}")),
+    };
+    let subject = subject.map(|subject| format!("  {subject}"));
+    [format!("{label}: {}", lead.message)].into_iter().chain(subject).collect()
+}
+
+/// Returns the recipient of a copy, or `nobody` for a record without a watermark.
+pub fn recipient(view: &RecordView) -> &str {
+    view.record.mark.as_ref().map_or("nobody", |mark| mark.display_recipient())
+}
+
+/// Describes a record by its recipient or method, its date and its id.
+fn describe(view: &RecordView) -> String {
+    match view.record.mark {
+        Some(_) => format!("the copy made for {} {}", recipient(view), origin(view)),
+        None => {
+            format!("made by {} with {} {}", view.record.node, view.record.method, origin(view))
+        }
+    }
+}
+
+fn origin(view: &RecordView) -> String {
+    format!("on {} (record {})", view.time.split('T').next().unwrap_or_default(), view.record.id)
+}
+
+/// Formats a share of 0 to 1, such as `40 %`.
+pub fn percent(share: f64) -> String {
+    format!("{:.0} %", share * 100.0)
+}
+
+/// Lists the detected geometric transforms. Returns `None` if there are none.
+pub fn changes(view: &TraceGeometry) -> Option<String> {
+    let is_changed = |factor: f64, tolerance: f64| (factor - 1.0).abs() > tolerance;
+    let mut changes = Vec::new();
+    if view.part < 0.97 {
+        changes.push(format!("cropped to {}", percent(view.part)));
+    }
+    if is_changed(view.scale, 0.02) {
+        changes.push(format!("scaled to {}", percent(view.scale)));
+    }
+    if is_changed(view.aspect, 0.015) {
+        changes.push(format!("stretched to {} of its width", percent(view.aspect)));
+    }
+    if view.mirrored {
+        changes.push("mirrored".to_owned());
+    }
+    if view.degrees.abs() > 0.5 {
+        changes.push(format!("rotated by {:.0}°", view.degrees));
+    }
+    (!changes.is_empty()).then(|| changes.join(", "))
+}
+
+/// Formats an upper bound on a probability, such as `less than 1 in 1,000,000,000`.
+pub fn odds(chance: f64) -> String {
+    let zeros = (-chance.max(CHANCE_MIN).log10() + 1e-6).floor().max(0.0) as usize;
+    format!("less than 1 in 1{}{}", "0".repeat(zeros % 3), ",000".repeat(zeros / 3))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{UNCHANGED, copy, lead, naming};
+    use super::*;
+    use crate::consensus::ledger::apply::tests::child_record;
+
+    /// Returns the summary without its dates, and with the smallest odds shortened to `tiny`.
+    fn text(response: &TraceResponse) -> String {
+        let text = summary(response, false).join("\n");
+        text.replace(" on 1970-01-01", "").replace(&odds(0.0), "tiny")
+    }
+
+    #[test]
+    fn chain_is_one_line_in_order() {
+        let anna = copy("anna", "a");
+        let bob = child_record("bob", "bob", &anna);
+        let chain = "the copy made for anna (record anna), marked again for bob (record bob); ";
+        assert_eq!(text(&naming(&[&[&anna, &bob]])), format!("{chain}by chance: tiny"));
+        let mut exact = naming(&[&[&anna], &[&bob]]);
+        (exact.matched, exact.sha256) = (MatchKind::Exact, bob.stego_sha256);
+        let expected = format!("{chain}this exact file is the copy for bob; by chance: tiny");
+        assert_eq!(text(&exact), expected);
+        exact.records.remove(0);
+        assert_eq!(text(&exact), "the copy made for bob (record bob); unchanged");
+    }
+
+    #[test]
+    fn collusion_and_collage_name_everybody() {
+        let [anna, bob, carl] = [copy("anna", "a"), copy("bob", "a"), copy("carl", "c")];
+        let mut response = naming(&[&[&anna, &bob], &[&carl]]);
+        response.images[1].view.scale = 0.5;
+        response.images[1].scores[0].chance_if_forged = Some(1e-4);
+        let expected = "shows 2 marked images
+the image combines several copies; by chance: tiny
+  the copy made for anna (record anna)
+  the copy made for bob (record bob)
+the copy made for carl (record carl); scaled to 50 %; by chance: tiny
+  for carl, if the pattern was forged: less than 1 in 10,000; pass --original for stronger evidence";
+        assert_eq!(text(&response), expected);
+    }
+
+    #[test]
+    fn leads_are_labelled_and_accuse_nobody() {
+        let record = crate::consensus::ledger::apply::tests::mark_record("r1", "anna");
+        let text = |kind| text(&lead(kind, &record));
+        assert!(text(LeadKind::Unconfirmed).starts_with("lead, not proof: MESSAGE\n  unconfirmed"));
+        assert!(text(LeadKind::Forgery).starts_with("probable forgery: MESSAGE\n  no evidence"));
+        let similar = "lead, not proof: MESSAGE\n  image: r1.jpg, as in record r1";
+        assert_eq!(text(LeadKind::Similar), similar);
+    }
+
+    #[test]
+    fn no_match_gives_the_next_step() {
+        assert!(text(&naming(&[])).ends_with("pass --original, or crop to the image"));
+        assert!(!summary(&naming(&[]), true)[0].contains("--original"));
+    }
+
+    #[test]
+    fn odds_are_round_numbers() {
+        assert_eq!(odds(1e-30), "less than 1 in 1,000,000,000");
+        assert_eq!(odds(3e-9), "less than 1 in 100,000,000");
+        assert_eq!(odds(0.001), "less than 1 in 1,000");
+    }
+
+    #[test]
+    fn only_significant_changes_are_listed() {
+        assert_eq!(changes(&UNCHANGED), None);
+        let view = TraceGeometry { part: 0.4, scale: 0.5, ..UNCHANGED };
+        assert_eq!(changes(&view).unwrap(), "cropped to 40 %, scaled to 50 %");
+        let view = TraceGeometry { degrees: -90.2, mirrored: true, ..UNCHANGED };
+        assert_eq!(changes(&view).unwrap(), "mirrored, rotated by -90°");
+    }
+}

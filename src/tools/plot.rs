@@ -245,8 +245,9 @@ impl Figure {
         draw_text(area, (0, line), HPos::Left, &bold(54, INK), &panel.y.label)?;
         let (mut right, legend) = (area.dim_in_pixel().0 as i32, regular(49, INK));
         for series in panel.series.iter().rev() {
-            draw_text(area, (right, line), HPos::Right, &legend, &series.name)?;
+            // The width is only an estimate, so anchor the name at its dot.
             right -= area.estimate_text_size(&series.name, &legend)?.0 as i32 + 36;
+            draw_text(area, (right + 36, line), HPos::Left, &legend, &series.name)?;
             area.draw(&Circle::new((right, line), 15, series.colour.filled()))?;
             right -= 80;
         }

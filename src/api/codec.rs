@@ -263,7 +263,8 @@ pub struct RobustnessCheck {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub background: Option<Background>,
-    /// The correlation with the watermark, in standard deviations of the noise.
+    /// The correlation with the periodic pattern or with the fingerprint, whichever is lower, in
+    /// standard deviations of the noise.
     #[schema(minimum = 0)]
     pub score: f32,
     /// True if the score is at least 10, which is enough to trace the copy.

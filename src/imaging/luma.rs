@@ -10,6 +10,11 @@ const RANGE_BITS_MIN: u32 = 8;
 const RANGE_BITS_MAX: u32 = 14;
 
 impl Background {
+    /// Returns the other background.
+    pub fn opposite(self) -> Self {
+        if self == Self::White { Self::Black } else { Self::White }
+    }
+
     /// Returns the grey level, 0 to 255.
     pub(crate) fn level(self) -> u8 {
         match self {

@@ -62,8 +62,14 @@ impl DihedralHashes {
     /// Returns the smallest Hamming distance to `known` over all orientations, or `None` if the
     /// images do not match.
     pub fn distance(&self, known: &PdqHash) -> Option<u32> {
-        let nearest = self.orientations.iter().map(|own| hamming_distance(own, known)).min()?;
-        (nearest <= DISTANCE_MAX && self.quality >= QUALITY_MIN).then_some(nearest)
+        self.nearest(known).map(|(distance, _)| distance)
+    }
+
+    /// Like [`Self::distance`], but also returns the index of the orientation.
+    pub fn nearest(&self, known: &PdqHash) -> Option<(u32, usize)> {
+        let distances = self.orientations.iter().map(|own| hamming_distance(own, known));
+        let nearest = distances.zip(0..).min()?;
+        (nearest.0 <= DISTANCE_MAX && self.quality >= QUALITY_MIN).then_some(nearest)
     }
 }
 

@@ -16,8 +16,10 @@ use crate::watermark::CopyOptions;
 /// Fixed overhead of every job: digests, keys and the ledger record.
 const BASE_WORK: u64 = 20_000;
 /// Memory and work for watermark detection, excluding the image's decoding.
-const SEARCH_BYTES: u64 = 64 << 20;
+const SEARCH_BYTES: u64 = 88 << 20;
 const SEARCH_PIXELS: u64 = 10_000_000;
+/// The most pixels that are kept of one original.
+const ORIGINAL_PIXELS_MAX: u64 = 1750 * 1750;
 /// Memory for calibrating a watermark, which uses at most 1800x1800 pixels.
 const PLANNING_BYTES_MAX: u64 = 17 * 1800 * 1800;
 /// Memory and work for checking a watermark, which uses at most 1024x1024 pixels.
@@ -101,8 +103,8 @@ pub(super) fn extract(image: &ImageInfo, encrypted: bool) -> JobCost {
 /// prepared image is cached. The job has phases, and needs the memory of the largest.
 pub(super) fn mark(image: &ImageInfo, options: &CopyOptions, is_cached: bool) -> JobCost {
     let (pixels, raster, file) = (image.pixels, image.raster_bytes, image.file_bytes);
-    // The pattern and the mask are interpolated to the image's width, for either orientation.
-    let rows = 3000 * u64::from(image.width.max(image.height));
+    // The two layers and the mask are interpolated to the image's width, for either orientation.
+    let rows = 4700 * u64::from(image.width.max(image.height));
     let planning = 2 * pixels + (2 * pixels).max(PLANNING_BYTES_MAX.min(17 * pixels));
     let (host, decoding, copying, work) = match image.coefficient_bytes {
         // The check decodes the copy's luma coefficients and samples.
@@ -121,17 +123,23 @@ pub(super) fn mark(image: &ImageInfo, options: &CopyOptions, is_cached: bool) ->
     JobCost { bytes: bytes + rows, work }
 }
 
-/// Estimates watermark detection with `keys` keys. The image is downscaled first, so most of the
-/// work is independent of its size.
-pub(super) fn trace(image: &ImageInfo, keys: u64) -> JobCost {
-    let decoding = match image.coefficient_bytes {
+/// Estimates a trace with `keys` keys. The images are downscaled first, so most of the work is
+/// independent of their size. The `originals` are decoded one by one, before the image.
+pub(super) fn trace(image: &ImageInfo, originals: &[ImageInfo], keys: u64) -> JobCost {
+    let decoding = |image: &ImageInfo| match image.coefficient_bytes {
         // Only the luma is decoded.
         Some(_) => 3 * image.pixels + 3 * image.file_bytes + 256 * u64::from(image.width),
         None => image.decoding_bytes.max(image.raster_bytes + image.pixels),
     };
+    // A transparent original is kept on two backgrounds.
+    let kept = |it: &ImageInfo| it.pixels.min(ORIGINAL_PIXELS_MAX) * if it.is_jpeg { 1 } else { 2 };
+    let phases = originals.iter().map(|original| decoding(original) + 4 * ORIGINAL_PIXELS_MAX);
+    let bytes = phases.fold(decoding(image).max(2 * image.pixels + SEARCH_BYTES), u64::max);
+    let (count, pixels) =
+        (originals.len() as u64, originals.iter().map(|it| it.pixels).sum::<u64>());
     JobCost {
-        bytes: decoding.max(2 * image.pixels + SEARCH_BYTES),
-        work: BASE_WORK + image.pixels + SEARCH_PIXELS * keys,
+        bytes: bytes + originals.iter().map(kept).sum::<u64>(),
+        work: BASE_WORK + image.pixels + pixels + SEARCH_PIXELS * (keys + count),
     }
 }
 

@@ -11,13 +11,15 @@ use crate::api::codec::{Consistency, Robustness, RobustnessCheck};
 use crate::auth::WatermarkKey;
 use crate::clock;
 use crate::consensus::submit::{Receipt, SubmitError};
+use crate::host::store::StoreError;
 use crate::ident::{RecordId, TokenName};
 use crate::pool::Reservation;
 use crate::record::{
-    Commitments, Digest, Durability, Method, Recipient, Record, Title, Watermark, WatermarkId,
+    Commitments, Digest, Durability, Method, Parent, Recipient, Record, Title, Watermark,
+    WatermarkId,
 };
 use crate::watermark::{
-    CopyOptions, Detector, Embedder, HostImage, Key, MarkedCopy, WatermarkError,
+    CopyIndex as _, CopyOptions, Detector, Embedder, HostImage, Key, MarkedCopy, WatermarkError,
 };
 
 /// A request to watermark an image.
@@ -63,7 +65,7 @@ pub(super) struct WatermarkCodecs {
 #[derive(Default)]
 pub(super) struct WatermarkCodec {
     embedder: OnceLock<Embedder>,
-    detector: OnceLock<Detector>,
+    detector: OnceLock<Arc<Detector>>,
 }
 
 impl WatermarkCodecs {
@@ -85,8 +87,8 @@ impl WatermarkCodec {
     }
 
     /// Returns the detector, building it on first use. `key` must be the same in every call.
-    pub fn detector(&self, key: &WatermarkKey) -> &Detector {
-        self.detector.get_or_init(|| Detector::new(&Key::new(*key.as_bytes())))
+    pub fn detector(&self, key: &WatermarkKey) -> Arc<Detector> {
+        Arc::clone(self.detector.get_or_init(|| Detector::new(&Key::new(*key.as_bytes())).into()))
     }
 }
 
@@ -125,19 +127,10 @@ impl Service {
         let id = id.unwrap_or_else(|| clock::uuid_v7().into());
         let (cover_bytes, cover_sha256) = (image.len() as u64, self.digest(&image).await);
         let key = self.active_watermark_key(min_durability).await?;
-        let existing = self
-            .read(Consistency::Stale, move |ledger| ledger.by_stego_digest(&cover_sha256))
-            .await?;
+        let (parents, parent_warnings) = self.find_parents(&image, cover_sha256, &permit).await?;
         let (sha256, mark_id) = (cover_sha256, WatermarkId::generate());
         let input = WatermarkInput { image, sha256, mark_id, recipient, title, options, as_json };
         let output = self.make_copy(input.clone(), key, &permit).await?;
-        let is_copy = existing.and_then(|record| record.mark).map(|mark| {
-            let recipient = mark.display_recipient();
-            format!(
-                "this image is the copy for {recipient}, and may be traced to either record; mark \
-                 the original instead"
-            )
-        });
         let record = Record {
             method: Method::Mark,
             cover_bytes,
@@ -146,7 +139,7 @@ impl Service {
             stego_sha256: output.sha256,
             by,
             pdq: output.pdq,
-            mark: Some(output.mark),
+            mark: Some(Watermark { parents, ..output.mark }),
             ..Record::blank(id, self.deps().node.clone())
         };
         self.reject_erased(&record).await?;
@@ -160,8 +153,49 @@ impl Service {
         }
         let MarkedCopy { file, robustness, checks, warnings } = copy;
         let warnings =
-            is_copy.into_iter().chain(warnings.iter().map(ToString::to_string)).collect();
+            parent_warnings.into_iter().chain(warnings.iter().map(ToString::to_string)).collect();
         Ok(MarkResult { receipt, file, robustness, checks, warnings, memory })
+    }
+
+    /// Returns the copies that `image` already contains, and a warning for each.
+    async fn find_parents(
+        &self,
+        image: &Bytes,
+        sha256: Digest,
+        permit: &Permit,
+    ) -> Result<(Vec<Parent>, Vec<String>)> {
+        let index = self.copy_index(self.ledger_view(Consistency::Stale).await?).await?;
+        let (ledger, image) = (index.ledger.clone(), image.clone());
+        let lookup =
+            move || Ok::<_, StoreError>((index.copy_of(sha256)?, index.has_copies()?, index));
+        let parents = match self.blocking(lookup).await? {
+            // Only the first copy of a file needs a search.
+            (Some(sibling), ..) => sibling.parents().to_vec(),
+            (None, false, _) => Vec::new(),
+            (None, true, index) => {
+                let cost = cost::trace(&self.probe(&image).await?, &[], index.keys() as u64);
+                let search = move |_: Reservation| index.parents_in(&image, sha256);
+                match self.run_job(cost, permit.timeout(), search).await {
+                    Err(error @ ServiceError::MemoryLimit { .. }) => {
+                        let warning =
+                            format!("the image was not searched for an earlier watermark: {error}");
+                        return Ok((Vec::new(), vec![warning]));
+                    }
+                    result => result??,
+                }
+            }
+        };
+        let ids: Vec<WatermarkId> = parents.iter().map(|parent| parent.id).collect();
+        let load = move || ids.into_iter().map(|id| ledger.by_watermark(id)).collect();
+        let records: Result<Vec<Option<Record>>, StoreError> = self.blocking(load).await;
+        let warnings = records?.into_iter().filter_map(|record| record?.mark).map(|mark| {
+            let recipient = mark.display_recipient();
+            format!(
+                "this image was made from the copy for {recipient}, so a leak of the new copy \
+                 names both; mark the original to avoid that"
+            )
+        });
+        Ok((parents, warnings.collect()))
     }
 
     /// Rejects a retry of an erased record before it writes the name to the Raft log again.
@@ -258,7 +292,7 @@ impl WatermarkInput {
             width: host.width,
             height: host.height,
             parents: Vec::new(),
-            thumbnail: STANDARD.encode(&host.thumbnail),
+            thumbnail: STANDARD.encode(host.thumbnail.to_bytes()),
             commitments: Some(Commitments::generate()),
         };
         WatermarkOutput { sha256: Digest::sha256(&copy.file), copy, mark, pdq: host.pdq, memory }

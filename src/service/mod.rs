@@ -7,6 +7,7 @@
 pub mod admin;
 mod admission;
 mod backup;
+mod copies;
 mod cost;
 mod covers;
 mod embed;

@@ -1,31 +1,30 @@
-//! Traces an image to its record, even after cropping or other edits.
+//! Traces a file to the copies from which it was made. Begin with [`Service::trace`].
 
-use std::sync::Arc;
-
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use itertools::Itertools as _;
 
-use super::mark::WatermarkCodecs;
+use super::copies::{FAMILY_MAX, LedgerCopies};
 use super::{Permit, Result, Service, ServiceError, cost};
-use crate::api::codec::{Consistency, RecordView};
-use crate::api::filter::RecordFilter;
+use crate::api::codec::Consistency;
 use crate::api::trace::{
     CopyScore, DetectionMode, Lead, LeadKind, MatchKind, TraceGeometry, TraceResponse, TracedImage,
 };
-use crate::auth::WatermarkKey;
 use crate::consensus::solo::KnownRecords;
 use crate::imaging::ImageError;
-use crate::limits::RECORDS_PAGE_MAX;
 use crate::pool::Reservation;
-use crate::record::{ChainHead, Digest, KeyId, Record, Watermark, WatermarkId};
-use crate::watermark::{Detection, SuspectImage, Thumbnail};
+use crate::record::{ChainHead, Digest, Record, WatermarkId};
+use crate::watermark::{
+    self, CopyIndex as _, Effort, Findings, Geometry, LocatedImage, Original, Outcome, Query,
+    Stray, SuspectImage,
+};
 
-/// Maximum number of records in a `similar` match.
+/// The most similar images that a response lists.
 const SIMILAR_MAX: usize = 10;
-
-/// The corners of a quadrilateral, as `[x, y]`.
-type Quad = [[f64; 2]; 4];
+/// The most scores that a response lists for one image.
+const SCORES_MAX: usize = 1000;
+/// A fingerprint with a lower score than this looks absent, not weak.
+const NOISE_SCORE_MAX: f32 = 3.0;
+const IS_ORIGINAL: &str = "this file is the original";
 
 /// A request to trace an image.
 pub struct TraceRequest {
@@ -35,119 +34,121 @@ pub struct TraceRequest {
     pub consistency: Consistency,
 }
 
+/// A file and its SHA-256.
+type HashedFile = (Bytes, Digest);
+
 impl Service {
-    /// Searches for the exact file, then for a watermark, and then for similar images.
+    /// Looks up the exact file, and searches the image for watermarks.
     ///
     /// # Errors
-    /// The read barrier or the store failed, or the image cannot be decoded, or no original is
-    /// known.
+    /// The read barrier or the store failed, or an image cannot be decoded, or no original is known.
     pub async fn trace(&self, request: TraceRequest, permit: Permit) -> Result<TraceResponse> {
         let TraceRequest { image, originals, consistency } = request;
-        let ledger = self.ledger_view(consistency).await?;
-        let mut unknown = Vec::new();
-        for original in &originals {
-            let (sha256, ledger) = (self.digest(original).await, ledger.clone());
-            let filter = RecordFilter { image: Some(sha256), ..RecordFilter::default() };
-            let records = self.blocking(move || ledger.list(&filter, None, RECORDS_PAGE_MAX));
-            if !records.await?.iter().any(|it| it.mark.is_some() && it.cover_sha256 == sha256) {
-                unknown.push(ServiceError::UnknownOriginal { sha256 });
+        let sha256 = self.digest(&image).await;
+        let mut hashed = Vec::new();
+        for original in originals {
+            hashed.push((original.clone(), self.digest(&original).await));
+        }
+        let index = self.copy_index(self.ledger_view(consistency).await?).await?;
+        // Records without an image have the digest of an empty file. An empty request must not
+        // match them.
+        let digest = (!image.is_empty()).then_some(sha256);
+        let (index, lookup) = self
+            .blocking(move || Lookup::new(&index, digest, hashed).map(|lookup| (index, lookup)))
+            .await?;
+        let Lookup { head, exact, is_trusted, originals, unknown } = lookup;
+        let searched = if exact.is_some() && index.keys() == 0 {
+            Ok(response(sha256))
+        } else {
+            let id = exact.as_ref().and_then(|record| Some(record.mark.as_ref()?.id));
+            self.search((image, sha256), originals, id, index, permit).await
+        };
+        let mut traced = match (exact, searched) {
+            (None, searched) => searched?,
+            (Some(record), Ok(traced)) => with_exact_record(traced, record, is_trusted),
+            (_, Err(error @ ServiceError::Image(ImageError::DecoderUnavailable { .. }))) => {
+                return Err(error);
             }
-        }
-        if let Some(first) = unknown.first().filter(|_| unknown.len() == originals.len()) {
-            return Err(first.clone());
-        }
-        let committed = ledger.committed().clone();
-        let head = self.blocking(move || committed.head()).await?;
-        let mut traced = self.find(image, ledger, permit).await?;
+            // A file that cannot be decoded has no readable watermark.
+            (Some(record), Err(ServiceError::Image(_))) => {
+                with_exact_record(response(sha256), record, is_trusted)
+            }
+            (Some(record), Err(error @ ServiceError::MemoryLimit { .. })) if is_trusted => {
+                let warnings = vec![format!("the file was not searched for watermarks: {error}")];
+                with_exact_record(TraceResponse { warnings, ..response(sha256) }, record, true)
+            }
+            (_, Err(error)) => return Err(error),
+        };
         traced.warnings.extend(unknown.iter().map(ToString::to_string));
         Ok(TraceResponse { head, ..traced })
     }
 
-    async fn find(
+    /// Searches the image on a codec thread. `exact` is the watermark of the record of this file.
+    async fn search(
         &self,
-        image: Bytes,
-        ledger: KnownRecords,
+        (image, sha256): HashedFile,
+        originals: Vec<HashedFile>,
+        exact: Option<WatermarkId>,
+        index: LedgerCopies,
         permit: Permit,
     ) -> Result<TraceResponse> {
-        // Records without an image have the digest of an empty file. An empty request must not
-        // match them.
-        let is_empty = image.is_empty();
-        let sha256 = self.digest(&image).await;
-        let exact = ledger.clone();
-        let exact = self.blocking(move || exact.by_stego_digest(&sha256)).await?;
-        let Some(record) = exact.filter(|_| !is_empty) else {
-            return self.detect(image, sha256, ledger, None, permit).await;
-        };
-        let (committed, exact) = (ledger.committed().clone(), record.clone());
-        // A forged backup can claim the digest of a leaked file, so the watermark decides.
-        let may_be_forged = self.blocking(move || committed.may_be_restored(&exact)).await?;
-        // The cover of a stego image may have been a watermarked copy.
-        let may_have_recipient = record.mark.is_none()
-            && !self.read(Consistency::Stale, KnownRecords::keys_in_use).await?.is_empty();
-        if may_be_forged || may_have_recipient {
-            let key = record.mark.as_ref().map(|mark| mark.key);
-            let is_other = |view: &RecordView| view.record.id != record.id;
-            match self.detect(image, sha256, ledger, key, permit).await {
-                Ok(mut traced)
-                    if traced.matched == MatchKind::Mark && traced.records.iter().any(is_other) =>
-                {
-                    traced.file_record = Some(record.into());
-                    return Ok(traced);
-                }
-                // It can also claim an original, which has no watermark.
-                Ok(traced)
-                    if key.is_some()
-                        && traced.matched == MatchKind::Similar
-                        && traced.leads.iter().any(|lead| lead.kind == LeadKind::Original) =>
-                {
-                    return Ok(traced);
-                }
-                Err(error @ ServiceError::Image(ImageError::DecoderUnavailable { .. })) => {
-                    return Err(error);
-                }
-                // A file that cannot be decoded has no readable watermark.
-                Ok(_) | Err(ServiceError::Image(_) | ServiceError::Watermark(_)) => {}
-                Err(error) => return Err(error),
-            }
+        let mut infos = Vec::new();
+        for (original, _) in &originals {
+            infos.push(self.probe(original).await?);
         }
-        Ok(response(sha256, MatchKind::Exact, vec![record.into()]))
-    }
-
-    /// Searches for a watermark, first with `likely_key`, and then for similar images.
-    async fn detect(
-        &self,
-        image: Bytes,
-        sha256: Digest,
-        ledger: KnownRecords,
-        likely_key: Option<KeyId>,
-        permit: Permit,
-    ) -> Result<TraceResponse> {
-        let info = self.probe(&image).await?;
-        let mut keys = self.read(Consistency::Stale, KnownRecords::keys_in_use).await?;
-        let cost = cost::trace(&info, keys.len() as u64);
-        let codecs = Arc::clone(&self.inner.watermarks);
+        let cost = cost::trace(&self.probe(&image).await?, &infos, index.keys() as u64);
         let search = move |_: Reservation| {
+            let given: Vec<Digest> = originals.iter().map(|(_, sha256)| *sha256).collect();
+            let open = |(file, sha256): HashedFile| Original::open(&file, sha256);
+            let originals: Vec<_> = originals.into_iter().map(open).try_collect()?;
             let suspect = SuspectImage::open(&image)?;
             drop(image);
-            // Each wrong key costs a full search, so begin with the keys of similar images.
-            let mut likely = Vec::from_iter(likely_key);
-            if likely.is_empty() && keys.len() > 2 {
-                let similar = ledger.similar(&|known| suspect.pdq.distance(known), SIMILAR_MAX)?;
-                likely.extend(similar.into_iter().filter_map(|record| Some(record.mark?.key)));
-            }
-            keys.sort_by_cached_key(|key| !likely.contains(&key.id()));
-            let warnings = suspect.warnings.iter().map(ToString::to_string).collect();
-            Ok(TraceResponse { warnings, ..search(&suspect, sha256, &codecs, &keys, &ledger)? })
+            let (exact, effort) = (exact.map(|id| id.0), Effort::Full);
+            let query = Query { suspect: &suspect, originals: &originals, exact, effort };
+            describe(&watermark::trace(&index, query)?, &suspect, sha256, &given, &index)
         };
         self.run_job(cost, permit.timeout(), search).await?
     }
 }
 
-fn response(sha256: Digest, matched: MatchKind, records: Vec<RecordView>) -> TraceResponse {
+/// What the ledger says about the files of a request.
+struct Lookup {
+    head: ChainHead,
+    /// The record with the digest of the traced file.
+    exact: Option<Record>,
+    /// False if that record may come from a backup, which can claim any digest.
+    is_trusted: bool,
+    /// The originals from which copies were marked.
+    originals: Vec<HashedFile>,
+    /// An error for each other original.
+    unknown: Vec<ServiceError>,
+}
+
+impl Lookup {
+    fn new(index: &LedgerCopies, digest: Option<Digest>, given: Vec<HashedFile>) -> Result<Self> {
+        let (mut originals, mut unknown) = (Vec::new(), Vec::new());
+        for (file, sha256) in given.into_iter().unique_by(|(_, sha256)| *sha256) {
+            match index.copy_of(sha256)? {
+                Some(_) => originals.push((file, sha256)),
+                None => unknown.push(ServiceError::UnknownOriginal { sha256 }),
+            }
+        }
+        if let Some(error) = unknown.first().filter(|_| originals.is_empty()) {
+            return Err(error.clone());
+        }
+        let (ledger, committed) = (&index.ledger, index.ledger.committed());
+        let exact = digest.map(|digest| ledger.by_stego_digest(&digest)).transpose()?.flatten();
+        let is_restored = exact.as_ref().map(|it| committed.may_be_restored(it)).transpose()?;
+        let is_trusted = is_restored == Some(false);
+        Ok(Self { head: committed.head()?, exact, is_trusted, originals, unknown })
+    }
+}
+
+fn response(sha256: Digest) -> TraceResponse {
     TraceResponse {
         sha256,
-        matched,
-        records,
+        matched: MatchKind::None,
+        records: Vec::new(),
         chance: None,
         leads: Vec::new(),
         images: Vec::new(),
@@ -159,137 +160,225 @@ fn response(sha256: Digest, matched: MatchKind, records: Vec<RecordView>) -> Tra
     }
 }
 
-fn search(
-    suspect: &SuspectImage,
-    sha256: Digest,
-    codecs: &WatermarkCodecs,
-    keys: &[WatermarkKey],
-    ledger: &KnownRecords,
-) -> Result<TraceResponse> {
-    let image = suspect.image();
-    for key in keys {
-        let mut failed = None;
-        // Load the ledger's watermark ids lazily. The detector needs them only if it cannot decode
-        // an id from the image alone.
-        let known = std::iter::once_with(|| match ledger.watermarks() {
-            Ok(ids) => ids,
-            Err(error) => {
-                failed = Some(error);
-                Vec::new()
-            }
-        });
-        let known = known.flatten().map(|id| id.0);
-        let detection = codecs.get(key).detector(key).detect(&image, known);
-        if let Some(error) = failed {
-            return Err(error.into());
-        }
-        let Some(detection) = detection else { continue };
-        let id = WatermarkId(detection.id);
-        // The thief of a retired key must not be able to forge the id of a newer copy.
-        let has_key = |record: &Record| record.mark.as_ref().is_some_and(|it| it.key == key.id());
-        let record = ledger.by_watermark(id)?.filter(has_key);
-        let Some((mark, record)) = record.and_then(|it| Some((it.mark.clone()?, it))) else {
-            let message =
-                "the watermark is one of this cluster, but the ledger has no record of it";
-            let (kind, message) = (LeadKind::Unrecorded, message.to_owned());
-            let leads = vec![Lead { kind, mark: Some(id), record: None, message }];
-            return Ok(TraceResponse { leads, ..response(sha256, MatchKind::Lead, Vec::new()) });
-        };
-        let bytes = STANDARD.decode(&mark.thumbnail).ok();
-        let thumbnail = bytes.and_then(|bytes| Thumbnail::from_bytes(&bytes));
-        let located = thumbnail.and_then(|it| it.locate(&image, &detection.geometry));
-        let view = geometry(&mark, &detection, located.map(|located| located.corners));
-        let images = vec![traced_image(&record, mark, view, detection.p_value)];
-        let traced = response(sha256, MatchKind::Mark, vec![record.into()]);
-        return Ok(TraceResponse { chance: Some(detection.p_value), images, ..traced });
-    }
-    let similar = ledger.similar(&|known| suspect.pdq.distance(known), SIMILAR_MAX)?;
-    let matched = if similar.is_empty() { MatchKind::None } else { MatchKind::Similar };
-    let ledger_empty = similar.is_empty() && ledger.count()? == 0;
-    let lead = |record: Record| {
-        let (kind, message) = match record.cover_sha256 == sha256 {
-            true => (LeadKind::Original, "this file is the original"),
-            false => (LeadKind::Similar, "no watermark was found, but a recorded image is similar"),
-        };
-        Lead { kind, mark: None, record: Some(record.into()), message: message.to_owned() }
+/// Adds the `record` that has the traced file's digest. Unless it `is_trusted`, the image overrules
+/// it: by the watermark of somebody else, or by being an original.
+fn with_exact_record(mut traced: TraceResponse, record: Record, is_trusted: bool) -> TraceResponse {
+    let is_named = traced.records.iter().any(|named| named.record.id == record.id);
+    let is_original = traced.leads.iter().any(|lead| lead.kind == LeadKind::Original);
+    let is_overruled = match record.mark {
+        Some(_) => !is_named && !is_trusted && (traced.is_traced() || is_original),
+        // The cover of a stego image may have been a watermarked copy.
+        None => traced.is_traced(),
     };
-    let leads = similar.into_iter().map(lead).collect();
-    Ok(TraceResponse { ledger_empty, leads, ..response(sha256, matched, Vec::new()) })
+    if is_overruled {
+        return TraceResponse { file_record: Some(record.into()), ..traced };
+    }
+    let mark = record.mark.as_ref().map(|mark| mark.id);
+    traced.leads.retain(|lead| lead.mark.is_some() && lead.mark != mark);
+    traced.records.extend((!is_named).then(|| record.into()));
+    TraceResponse { matched: MatchKind::Exact, ledger_empty: false, ..traced }
 }
 
-/// Describes a detection. This detector measures no outline, similarity or fingerprint.
-fn traced_image(record: &Record, mark: Watermark, view: TraceGeometry, chance: f64) -> TracedImage {
-    let score = CopyScore {
-        record: record.id.clone(),
-        recipient: mark.recipient,
-        fingerprint: 0.0,
-        pattern: 0.0,
-        named: true,
-        chance: Some(chance),
-        chance_if_forged: None,
+/// Turns the `findings` in `suspect`, whose file has this digest, into a response. `originals` has
+/// the digests of the originals that were used.
+fn describe(
+    findings: &Findings,
+    suspect: &SuspectImage,
+    sha256: Digest,
+    originals: &[Digest],
+    index: &LedgerCopies,
+) -> Result<TraceResponse> {
+    let ledger = &index.ledger;
+    let warnings = suspect.warnings.iter().map(ToString::to_string).collect();
+    let mut traced = TraceResponse { size: Some(suspect.size()), warnings, ..response(sha256) };
+    if findings.is_incomplete {
+        let warning = "the search stopped at its limit; crop the file, and trace each part";
+        traced.warnings.push(warning.to_owned());
+    }
+    let mut named = Vec::new();
+    for image in &findings.images {
+        describe_image(image, ledger, &mut traced, &mut named)?;
+    }
+    traced.records = in_chain_order(named).into_iter().map(Into::into).collect();
+    let is_named =
+        |lead: &Lead| findings.named().any(|(it, _)| Some(WatermarkId(it.id)) == lead.mark);
+    traced.leads.retain(|lead| !is_named(lead));
+    for &(id, stray) in &findings.strays {
+        traced.leads.push(stray_lead(WatermarkId(id), stray, originals, ledger)?);
+    }
+    if traced.records.is_empty()
+        && let Some(record) = index.copy_of(sha256)?
+    {
+        traced.leads.retain(|lead| lead.kind != LeadKind::Similar);
+        traced.leads.push(lead(LeadKind::Original, record, IS_ORIGINAL));
+    } else if traced.records.is_empty() && traced.leads.is_empty() {
+        let similar = ledger.similar(&|known| suspect.pdq.distance(known), SIMILAR_MAX)?;
+        let describe = |record: Record| {
+            let next_step = next_step(originals.contains(&record.cover_sha256));
+            let message = "a recorded image looks similar, but no watermark was found";
+            match record.mark {
+                _ if record.cover_sha256 == sha256 => lead(LeadKind::Original, record, IS_ORIGINAL),
+                Some(_) => lead(LeadKind::Similar, record, format!("{message}; {next_step}")),
+                None => lead(LeadKind::Similar, record, message),
+            }
+        };
+        traced.leads.extend(similar.into_iter().unique_by(|it| it.cover_sha256).map(describe));
+        traced.ledger_empty = traced.leads.is_empty() && ledger.count()? == 0;
+    }
+    Ok(TraceResponse { matched: verdict(&traced), ..traced })
+}
+
+/// Returns the strongest kind of match in `traced`.
+fn verdict(traced: &TraceResponse) -> MatchKind {
+    let has = |kind| traced.leads.iter().any(|lead| lead.kind == kind);
+    if !traced.records.is_empty() {
+        MatchKind::Mark
+    } else if has(LeadKind::Forgery) {
+        MatchKind::Forgery
+    } else if has(LeadKind::Unconfirmed) || has(LeadKind::Unrecorded) {
+        MatchKind::Lead
+    } else if traced.leads.is_empty() {
+        MatchKind::None
+    } else {
+        MatchKind::Similar
+    }
+}
+
+/// Adds `image` and its leads to `traced`, and its named copies with their scores to `named`.
+fn describe_image(
+    image: &LocatedImage,
+    ledger: &KnownRecords,
+    traced: &mut TraceResponse,
+    named: &mut Vec<(f32, Record)>,
+) -> Result<()> {
+    let next_step = next_step(image.is_informed);
+    let (mut scores, mut newest, leads_before) = (Vec::new(), None::<Record>, traced.leads.len());
+    let is_anybody_named = image.named().next().is_some();
+    for copy in image.scores.copies.iter().take(SCORES_MAX) {
+        let Some(record) = ledger.by_watermark(WatermarkId(copy.id))? else { continue };
+        let mut chances = None;
+        if let Outcome::Named { chance, chance_if_forged } = copy.outcome {
+            chances = Some((chance, chance_if_forged));
+            traced.chance = Some(traced.chance.map_or(chance, |other| other.max(chance)));
+            named.push((copy.fingerprint, record.clone()));
+        }
+        let unproved = unproved(copy, is_anybody_named, next_step);
+        traced.leads.extend(unproved.map(|(kind, message)| lead(kind, record.clone(), message)));
+        scores.push(CopyScore {
+            record: record.id.clone(),
+            recipient: record.mark.as_ref().and_then(|mark| mark.recipient.clone()),
+            fingerprint: copy.fingerprint,
+            pattern: copy.pattern,
+            named: copy.is_named(),
+            chance: chances.map(|chances| chances.0),
+            chance_if_forged: chances.map(|chances| chances.1),
+        });
+        // The copy with the best score would look like a suspect.
+        newest = newest.into_iter().chain([record]).max_by_key(|record| record.time_ms);
+    }
+    let Some((mark, newest)) = newest.and_then(|it| Some((it.mark.clone()?, it))) else {
+        return Ok(());
     };
-    TracedImage {
-        original_sha256: record.cover_sha256,
+    if !is_anybody_named && traced.leads.len() == leads_before {
+        let message =
+            format!("the file shows a recorded image, but nobody's fingerprint; {next_step}");
+        traced.leads.push(lead(LeadKind::Similar, newest, message));
+    }
+    if image.scores.copies.len() >= FAMILY_MAX {
+        let warning = format!("only the newest {FAMILY_MAX} copies of an image were scored");
+        traced.warnings.push(warning);
+    }
+    let Geometry { outline, corners, part, scale, degrees, is_mirrored, aspect } = image.geometry;
+    traced.images.push(TracedImage {
+        original_sha256: image.original,
         title: mark.title,
         width: mark.width,
         height: mark.height,
-        detection: DetectionMode::Blind,
-        view,
-        outline: Quad::default(),
-        similarity: 0.0,
-        copies: 1,
-        threshold: 0.0,
-        confirmation_threshold: 0.0,
-        scores: vec![score],
+        detection: if image.is_informed { DetectionMode::Informed } else { DetectionMode::Blind },
+        view: TraceGeometry { part, scale, degrees, mirrored: is_mirrored, aspect, corners },
+        outline,
+        similarity: image.similarity.into(),
+        copies: image.scores.copies.len() as u64,
+        threshold: image.scores.threshold,
+        confirmation_threshold: image.scores.confirmation_threshold,
+        scores,
+    });
+    Ok(())
+}
+
+fn next_step(has_original: bool) -> &'static str {
+    match has_original {
+        true => "look for a larger or less edited version of the leak",
+        false => "pass --original, or crop to the image",
     }
 }
 
-fn geometry(mark: &Watermark, detection: &Detection, corners: Option<Quad>) -> TraceGeometry {
-    let (width, height) = (mark.width as usize, mark.height as usize);
-    TraceGeometry {
-        part: match corners {
-            Some(corners) => coverage(&corners, f64::from(mark.width), f64::from(mark.height)),
-            None => detection.geometry.area_ratio().min(1.0),
-        },
-        scale: detection.geometry.scale(width, height),
-        degrees: detection.geometry.degrees(),
-        mirrored: detection.geometry.is_mirrored(),
-        aspect: detection.geometry.aspect(),
-        corners,
+/// Returns the lead for a copy whose scores are no coincidence, but do not name it.
+fn unproved(
+    copy: &watermark::CopyScore,
+    is_another_named: bool,
+    next_step: &str,
+) -> Option<(LeadKind, String)> {
+    match copy.outcome {
+        Outcome::Unconfirmed if is_another_named && copy.fingerprint < NOISE_SCORE_MAX => {
+            let message = "a periodic pattern without its fingerprint is in an image that was \
+                           made from another copy";
+            Some((LeadKind::Forgery, message.to_owned()))
+        }
+        Outcome::Unconfirmed => {
+            let message = "a periodic pattern, which can be forged, points at a copy whose \
+                           fingerprint is too weak";
+            Some((LeadKind::Unconfirmed, format!("{message}; {next_step}")))
+        }
+        Outcome::Faint => {
+            let message = "a fingerprint is so faint that somebody may have transferred it";
+            Some((LeadKind::Unconfirmed, message.to_owned()))
+        }
+        Outcome::Named { .. } | Outcome::Absent => None,
     }
 }
 
-/// Returns the fraction of the original's area inside the quadrilateral `corners`.
-fn coverage(corners: &Quad, width: f64, height: f64) -> f64 {
-    const POINTS: u32 = 64;
-    // The point is inside if it lies on the same side of all edges.
-    let is_inside = |x: f64, y: f64| {
-        let side = |i: usize| {
-            let ([ax, ay], [bx, by]) = (corners[i], corners[(i + 1) % 4]);
-            (bx - ax) * (y - ay) - (by - ay) * (x - ax) >= 0.0
-        };
-        let first = side(0);
-        (1..4).all(|i| side(i) == first)
+fn lead(kind: LeadKind, record: Record, message: impl Into<String>) -> Lead {
+    let has_watermark = !matches!(kind, LeadKind::Similar | LeadKind::Original);
+    let mark = record.mark.as_ref().map(|mark| mark.id).filter(|_| has_watermark);
+    Lead { kind, mark, record: Some(record.into()), message: message.into() }
+}
+
+fn stray_lead(
+    id: WatermarkId,
+    stray: Stray,
+    originals: &[Digest],
+    ledger: &KnownRecords,
+) -> Result<Lead> {
+    let Some(record) = ledger.by_watermark(id)?.filter(|_| stray != Stray::Unrecorded) else {
+        let message = "the watermark is one of this cluster, but the ledger has no record of it; \
+                       the copy may be newer than a restored backup, or forged";
+        let (kind, message) = (LeadKind::Unrecorded, message.to_owned());
+        return Ok(Lead { kind, mark: Some(id), record: None, message });
     };
-    let at = |i: u32, length: f64| (f64::from(i) + 0.5) / f64::from(POINTS) * length;
-    let points = (0..POINTS * POINTS).map(|i| (at(i % POINTS, width), at(i / POINTS, height)));
-    let inside = points.filter(|&(x, y)| is_inside(x, y)).count();
-    inside as f64 / f64::from(POINTS * POINTS)
+    let next_step = next_step(originals.contains(&record.cover_sha256));
+    Ok(if stray == Stray::WrongImage {
+        let message = "the file has a watermark, but does not show the image that it belongs to";
+        let message = format!("{message}; if that image was heavily edited, {next_step}");
+        lead(LeadKind::Forgery, record, message)
+    } else {
+        let message = "the file has a watermark, but too little of it matches the image that it \
+                       belongs to; it was heavily edited, or forged";
+        lead(LeadKind::Unconfirmed, record, format!("{message}; {next_step}"))
+    })
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn coverage_is_clipped_to_the_original() {
-        let rectangle = |[left, top, right, bottom]: [f64; 4]| {
-            coverage(&[[left, top], [right, top], [right, bottom], [left, bottom]], 200.0, 100.0)
-        };
-        assert_eq!(rectangle([0.0, 0.0, 200.0, 100.0]), 1.0);
-        assert_eq!(rectangle([-50.0, -50.0, 300.0, 120.0]), 1.0);
-        assert_eq!(rectangle([100.0, 0.0, 200.0, 50.0]), 0.25);
-        assert_eq!(rectangle([200.0, 0.0, 100.0, 50.0]), 0.25, "mirrored");
-        assert_eq!(rectangle([100.0, -10.0, 900.0, 110.0]), 0.5);
+/// Orders records by descending score, except that a copy comes after its parents.
+fn in_chain_order(mut named: Vec<(f32, Record)>) -> Vec<Record> {
+    named.sort_by(|a, b| b.0.total_cmp(&a.0));
+    let records = named.into_iter().map(|(_, record)| record);
+    let mut waiting: Vec<Record> = records.unique_by(|record| record.id.clone()).collect();
+    let mut ordered = Vec::new();
+    while !waiting.is_empty() {
+        let is_waiting = |id| waiting.iter().any(|it| it.mark.as_ref().map(|it| it.id) == Some(id));
+        let is_next = |record: &Record| !record.parents().iter().any(|it| is_waiting(it.id));
+        // Only forged records can form a cycle.
+        ordered.push(waiting.remove(waiting.iter().position(is_next).unwrap_or(0)));
     }
+    ordered
 }

@@ -75,6 +75,12 @@ impl Symbols {
         }
     }
 
+    /// Finds the best shift near `offset`.
+    pub fn refine_shift(&self, pattern: &Pattern, offset: [f32; 2]) -> Shift {
+        let pilots: Vec<Complex32> = self.pilots.iter().map(|&v| soft_limit(v)).collect();
+        refine(pattern, &pilots, Shift { offset, score: 0.0 })
+    }
+
     /// Returns the log-likelihood ratio of each code bit (see `ecc.rs`).
     pub fn llr(&self, pattern: &Pattern, offset: [f32; 2]) -> Llr {
         let mut sums = [(0.0, 3.0); BANDS];
@@ -177,7 +183,18 @@ fn max_parts(values: &[Complex32]) -> [f32; 2] {
 
 /// Returns, for each pilot, the phasor that undoes a shift by `offset`.
 pub(super) fn derotation(pattern: &Pattern, offset: [f32; 2]) -> Vec<Complex32> {
-    pattern.pilots.iter().map(|carrier| phasor(carrier.frequency, offset).conj()).collect()
+    // Powers of the phasor of the lowest frequency are much cheaper than sines.
+    let [x, y] = offset.map(|offset| {
+        let base = Complex32::cis(-TAU * offset.rem_euclid(PERIOD as f32) / PERIOD as f32);
+        let mut powers = [Complex32::ONE; K_MAX as usize + 1];
+        (1..powers.len()).for_each(|k| powers[k] = powers[k - 1] * base);
+        powers
+    });
+    let phasor = |&Carrier { frequency: Frequency { kx, ky }, .. }| {
+        let across = x[kx.unsigned_abs() as usize];
+        y[ky as usize] * if kx < 0 { across.conj() } else { across }
+    };
+    pattern.pilots.iter().map(phasor).collect()
 }
 
 /// Refines a shift to a fraction of a unit by Newton's method.

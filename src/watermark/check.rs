@@ -2,14 +2,14 @@
 //! the changes that most copies go through.
 
 use super::attack::simulate;
-use super::pattern::SIDE;
+use super::frame::Frame;
 use super::{Embedder, ImageView};
 use crate::api::codec::{Attack, Background, RobustnessCheck};
 use crate::imaging::decode::Image;
 use crate::imaging::luma::{contrasting_background, luma};
 
-/// The lowest score that counts as detected. [`super::Detector`] needs 8.2 to find an id among a
-/// million; the rest is a margin for estimating the position.
+/// The lowest score that counts as detected. A fingerprint needs 7.3 to name one of 1,000
+/// recipients; the rest is a margin for estimating the position.
 const DETECTED_SCORE: f32 = 10.0;
 /// An image is invisible on a background if its mean deviation from that is less than this share
 /// of its deviation from the other background.
@@ -21,8 +21,8 @@ pub(super) fn check(embedder: &Embedder, image: &Image, id: u64) -> Vec<Robustne
     let run = |luma: &Image, background, attack| {
         let view = ImageView::from_grey(luma);
         let (plane, factor) = simulate(&view, attack);
-        let units_per_pixel = SIDE / (luma.shape.pixels() as f64).sqrt() * factor;
-        let score = (embedder.score(&plane, units_per_pixel, id).max(0.0) * 10.0).round() / 10.0;
+        let frame = Frame { pixels: [view.width, view.height] };
+        let score = (embedder.score(&plane, frame, factor, id).max(0.0) * 10.0).round() / 10.0;
         RobustnessCheck { attack, background, score, detected: score >= DETECTED_SCORE }
     };
     let all = [Attack::None, Attack::Upload, Attack::Brightness];
@@ -33,7 +33,7 @@ pub(super) fn check(embedder: &Embedder, image: &Image, id: u64) -> Vec<Robustne
     let shown = luma(image, background);
     let mut checks = all.map(|attack| run(&shown, background, attack)).to_vec();
     if let Some(best) = background {
-        let other = if best == Background::White { Background::Black } else { Background::White };
+        let other = best.opposite();
         let best_deviation = deviation(&shown, best);
         drop(shown);
         let shown = luma(image, Some(other));

@@ -1,19 +1,24 @@
-//! Detects watermarks. Tries a fast path for uncropped images, then searches over crops and
-//! geometric distortions.
+//! Finds the periodic pattern in a [`Region`] of a suspect image. That gives the geometry, and
+//! usually the id of a copy. It names nobody: see `tracer.rs`.
 
-use std::sync::Arc;
+use std::cell::OnceCell;
+use std::sync::{Arc, OnceLock};
 
 use rustfft::{Fft, FftPlannerScalar};
 
 use super::align::{Aligner, Llr, Shift};
 use super::ecc::{P_VALUE_MAX, PolarCode, correlation, p_value};
-use super::fold::{FoldedSpectrum, prefilter};
-use super::known_ids;
+use super::fingerprint::Fingerprints;
+use super::fold::{FoldedSpectrum, phase_origin, prefilter};
+use super::frame::Frame;
+use super::homography::{Homography, Point, Quad, rectangle, signed_area};
 use super::pattern::{PERIOD, Pattern, SIDE};
 use super::plane::Plane;
-use super::search::{Alignment, WARP_BASIS, WarpSearch, best_by_phase};
+use super::resample::Resampler;
+use super::search::{Alignment, WARP_BASIS, WarpSearch, best_by_phase, best_centred};
 use super::spectrum::{Spectrum, Warp};
 use super::{ImageView, Key};
+use crate::imaging::pdq::DihedralHashes;
 
 /// Minimum pilot correlation, in standard deviations, at which a candidate transform is refined.
 const FIT_SCORE_MIN: f32 = 4.5;
@@ -21,11 +26,16 @@ const FIT_SCORE_MIN: f32 = 4.5;
 const DECODE_SCORE_MIN: f32 = 5.2;
 /// Minimum short side in pixels. Smaller images hold too little signal.
 const SHORT_SIDE_MIN: usize = 48;
+/// An outline is rectified to at most this many pixels, squared. That keeps all carriers of an
+/// uncropped image.
+const OUTLINE_SIDE_MAX: f64 = 640.0;
 /// Number of shifts and refinements tested per candidate transform. The p-value is corrected for
 /// these multiple tests.
 const HYPOTHESES_PER_WARP: f64 = (8 * 2 * PERIOD * PERIOD) as f64;
 /// Number of candidate transforms kept for correlation with known ids, in case decoding fails.
 const CANDIDATES_MAX: usize = 16;
+/// The smallest and largest side of a region that is searched, relative to the original's.
+const SCALES: [f32; 2] = [0.2, 2.5];
 
 /// The eight combinations of 90° rotation and mirroring, as matrices.
 const ORIENTATIONS: [[[i32; 2]; 2]; 8] = [
@@ -41,214 +51,242 @@ const ORIENTATIONS: [[[i32; 2]; 2]; 8] = [
 
 /// Detects watermarks made with one key. Create it once and reuse it.
 pub struct Detector {
-    pattern: Pattern,
-    code: PolarCode,
+    pub(super) pattern: Pattern,
+    pub(super) fingerprints: Fingerprints,
+    pub(super) code: PolarCode,
     fft: Arc<dyn Fft<f32>>,
     aligner: Aligner,
-    search: WarpSearch,
+    search: OnceLock<WarpSearch>,
 }
 
-/// A detected watermark.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Detection {
-    pub id: u64,
-    /// The false positive probability: how likely an unmarked image is to score this high.
-    pub p_value: f64,
-    pub geometry: Geometry,
+/// A quadrilateral of a suspect image, rectified and prefiltered.
+pub(super) struct Region {
+    residual: Plane,
+    /// Maps the pixels of `residual` to those of the suspect image.
+    to_suspect: Homography,
+    spectrum: OnceCell<Spectrum>,
 }
 
-/// The geometric transform from a suspect image to the original. Lengths in the original are in
-/// pattern units, which are scaled so that its area is 1,024².
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Geometry {
-    /// Maps pixel offsets from the suspect image's centre to pattern units.
-    pub warp: [[f64; 2]; 2],
-    /// The position of the suspect image's centre in the original, in pattern units from the top
-    /// left. It is known only modulo the pattern's period of 128.
-    pub centre: [f64; 2],
-    /// Width and height of the suspect image in pixels.
-    pub size: [usize; 2],
-}
-
-impl Geometry {
-    fn determinant(&self) -> f64 {
-        self.warp[0][0] * self.warp[1][1] - self.warp[0][1] * self.warp[1][0]
-    }
-
-    /// Returns true if the image was mirrored.
-    pub fn is_mirrored(&self) -> bool {
-        self.determinant() < 0.0
-    }
-
-    /// Returns the area that the suspect covers, relative to the original. A screenshot can exceed
-    /// 1.
-    pub fn area_ratio(&self) -> f64 {
-        self.determinant().abs() * self.size[0] as f64 * self.size[1] as f64 / (SIDE * SIDE)
-    }
-
-    /// Returns the scale factor relative to an original of `width` × `height` pixels.
-    pub fn scale(&self, width: usize, height: usize) -> f64 {
-        let units_per_pixel = SIDE / (width as f64 * height as f64).sqrt();
-        units_per_pixel / self.determinant().abs().sqrt()
-    }
-
-    /// Returns the clockwise rotation in degrees, -180 to 180, applied after any horizontal
-    /// mirroring.
-    pub fn degrees(&self) -> f64 {
-        let sign = if self.is_mirrored() { -1.0 } else { 1.0 };
-        let [[a, b], [c, d]] = self.warp;
-        (sign * b - c).atan2(d + sign * a).to_degrees()
-    }
-
-    /// Returns the ratio of horizontal to vertical scale.
-    pub fn aspect(&self) -> f64 {
-        let length = |column: usize| self.warp[0][column].hypot(self.warp[1][column]);
-        length(1) / length(0)
-    }
-}
-
-/// The log-likelihood ratios of the code bits under one candidate transform.
-struct Candidate {
-    llr: Llr,
+/// One possible position of the pattern.
+#[derive(Clone)]
+pub(super) struct Candidate {
+    /// The log-likelihood ratios of the code bits.
+    pub llr: Llr,
+    /// The pilot correlation, in standard deviations.
     score: f32,
-    geometry: Geometry,
+    /// Maps units to the suspect's pixels. The origin is known only modulo the period.
+    pub to_suspect: Homography,
+    /// The corners of the searched region, in those units.
+    pub region: Quad,
 }
 
-struct SearchState {
-    candidates: Vec<Candidate>,
+/// A candidate whose id could be decoded, with a false positive probability below 1e-8.
+pub(super) struct Detection {
+    pub id: u64,
+    pub candidate: Candidate,
+}
+
+/// The candidates whose id could not be decoded.
+#[derive(Default)]
+pub(super) struct Undecoded {
+    /// The best ones, best first.
+    pub candidates: Vec<Candidate>,
     /// Number of transforms tried. The p-value is corrected for these multiple tests.
     warps: usize,
-    /// The factor by which the suspect image was downscaled for detection.
-    factor: f64,
-    size: [usize; 2],
+}
+
+impl Region {
+    /// Takes the whole image. Returns `None` if it is too small.
+    pub fn whole(image: &ImageView) -> Option<Self> {
+        let factor = ((image.width as f64 * image.height as f64).sqrt() / SIDE).max(1.0);
+        Self::new(&Plane::from_image(image, factor), Homography::scaling([factor; 2]))
+    }
+
+    /// Rectifies the inside of `outline`, and also returns its perceptual hashes. Returns `None` if
+    /// it is too small.
+    pub fn outlined(image: &ImageView, outline: &Quad) -> Option<(Self, DihedralHashes)> {
+        let side = |a: usize, b: usize| {
+            (outline[a][0] - outline[b][0]).hypot(outline[a][1] - outline[b][1]) / 2.0
+        };
+        let sides = [side(0, 1) + side(3, 2), side(0, 3) + side(1, 2)];
+        let scale = (OUTLINE_SIDE_MAX / (sides[0] * sides[1]).sqrt()).min(1.0);
+        let extent = sides.map(|length| (length * scale).round().max(1.0));
+        let to_suspect = Homography::between(&rectangle(extent), outline)?;
+        let size = extent.map(|length| length as usize);
+        let luma = Resampler::new(image, &to_suspect, extent, size)?.resample(None).luma;
+        let small = luma.downscale((size[0].min(size[1]) as f64 / 128.0).max(1.0));
+        let hashes = DihedralHashes::from_luma(small.width, small.height, &small.to_samples());
+        Some((Self::new(&luma, to_suspect)?, hashes))
+    }
+
+    fn new(luma: &Plane, to_suspect: Homography) -> Option<Self> {
+        let is_large = luma.width.min(luma.height) >= SHORT_SIDE_MIN;
+        is_large.then(|| Self { residual: prefilter(luma), to_suspect, spectrum: OnceCell::new() })
+    }
+
+    /// Removes the pixels for which `is_excluded` returns true. It gets the suspect's coordinates.
+    pub fn exclude(&mut self, is_excluded: impl Fn(Point) -> bool) {
+        const BLOCK: usize = 8;
+        for y in 0..self.residual.height {
+            for (i, block) in self.residual.row_mut(y).chunks_mut(BLOCK).enumerate() {
+                if is_excluded(self.to_suspect.apply([(i * BLOCK + BLOCK / 2) as f64, y as f64])) {
+                    block.fill(0.0);
+                }
+            }
+        }
+        self.spectrum.take();
+    }
+
+    /// Returns true if the region is an upright rectangle of the suspect, as in a screenshot.
+    pub fn is_upright(&self) -> bool {
+        let [a, b, c, d] = rectangle(self.extent()).map(|corner| self.to_suspect.apply(corner));
+        [a[1] - b[1], c[1] - d[1], a[0] - d[0], b[0] - c[0]].iter().all(|skew| skew.abs() < 1.5)
+    }
+
+    fn extent(&self) -> [f64; 2] {
+        self.residual.size().map(|length| length as f64)
+    }
+
+    /// Returns the units per pixel if the region is a whole copy.
+    fn base_scale(&self) -> f64 {
+        SIDE / signed_area(&rectangle(self.extent())).sqrt()
+    }
+
+    fn spectrum(&self) -> &Spectrum {
+        self.spectrum.get_or_init(|| Spectrum::new(&self.residual))
+    }
 }
 
 impl Detector {
-    /// Derives the pattern from `key` and precomputes the search template.
+    /// Derives the pattern from `key`.
     pub fn new(key: &Key) -> Self {
-        let pattern = Pattern::new(key);
-        let fft = FftPlannerScalar::new().plan_fft_forward(PERIOD);
-        let fast = rustfft::FftPlanner::new().plan_fft_forward(PERIOD);
-        let search = WarpSearch::new(&pattern);
-        Self { pattern, code: PolarCode::new(), fft, aligner: Aligner::new(fast), search }
+        Self {
+            pattern: Pattern::new(key),
+            fingerprints: Fingerprints::new(key),
+            code: PolarCode::new(),
+            fft: FftPlannerScalar::new().plan_fft_forward(PERIOD),
+            aligner: Aligner::new(rustfft::FftPlanner::new().plan_fft_forward(PERIOD)),
+            search: OnceLock::new(),
+        }
     }
 
-    /// Detects the watermark in `image`, with a false positive probability below 1e-8. If decoding
-    /// fails, falls back to correlating with the `known` ids.
-    pub fn detect(
-        &self,
-        image: &ImageView,
-        known: impl IntoIterator<Item = u64>,
-    ) -> Option<Detection> {
-        let size = [image.width, image.height];
-        if size[0].min(size[1]) < SHORT_SIDE_MIN {
-            return None;
-        }
-        // The side of a square with the same area.
-        let side = (size[0] as f64 * size[1] as f64).sqrt();
-        let factor = (side / SIDE).max(1.0);
-        let residual = prefilter(&Plane::from_image(image, factor));
-        if residual.width.min(residual.height) < SHORT_SIDE_MIN {
-            return None;
-        }
-        let mut state =
-            SearchState { candidates: Vec::new(), warps: ORIENTATIONS.len(), factor, size };
-        let detection = self
-            .fast_path(&residual, SIDE / side * factor, &mut state)
-            .or_else(|| self.search(&residual, (SIDE / side * factor) as f32, &mut state));
-        detection.or_else(|| {
-            let llrs: Vec<&Llr> = state.candidates.iter().map(|c| &c.llr).collect();
-            let (id, p_value, index) = known_ids::best_match(&self.code, &llrs, known)?;
-            Some(Detection { id, p_value, geometry: state.candidates[index].geometry })
-        })
-    }
-
-    /// Handles images that were only scaled, mirrored or rotated by a multiple of 90°.
-    fn fast_path(
-        &self,
-        residual: &Plane,
-        scale: f64,
-        state: &mut SearchState,
-    ) -> Option<Detection> {
-        let folded = FoldedSpectrum::new(residual, [scale; 2], &self.fft);
+    /// Finds a whole copy that was only scaled, mirrored or rotated by a multiple of 90°.
+    pub(super) fn find_whole(&self, region: &Region, rest: &mut Undecoded) -> Option<Detection> {
+        let scale = region.base_scale();
+        let folded = FoldedSpectrum::new(&region.residual, [scale; 2], &self.fft);
         let fits = ORIENTATIONS.map(|matrix| {
             let symbols = folded.symbols(&self.pattern, matrix);
             let shift = self.aligner.shift(&self.pattern, &symbols);
             let warp = matrix.map(|row| row.map(|v| v as f32 * scale as f32));
             Alignment { warp, shift, symbols }
         });
+        rest.warps += ORIENTATIONS.len();
         let best = fits.into_iter().max_by(|a, b| a.shift.score.total_cmp(&b.shift.score))?;
-        self.decode(&best, state)
+        self.decode(region, &best, rest)
     }
 
-    fn search(&self, residual: &Plane, base: f32, state: &mut SearchState) -> Option<Detection> {
-        let spectrum = Spectrum::new(residual);
-        if let Some(detection) = self.try_warp(&spectrum, [[base, 0.0], [0.0, base]], state) {
-            return Some(detection);
-        }
-        let scales = [0.2 * base, 2.5 * base];
-        let warps = self.search.best_by_magnitude(&spectrum, scales, 8);
-        if let Some(hit) = warps.into_iter().find_map(|warp| self.try_warp(&spectrum, warp, state))
-        {
-            return Some(hit);
-        }
-        // Space the candidate scales so that each step moves the image border by about 1.2 pattern
-        // units.
+    /// Finds an upright copy of any aspect ratio that is centred in the region: stretched to fill
+    /// it, cropped to fill it, or padded.
+    pub(super) fn find_centred(&self, region: &Region, rest: &mut Undecoded) -> Option<Detection> {
+        let (spectrum, size) = (region.spectrum(), region.residual.size());
+        let (fits, warps) = best_centred(&self.pattern, spectrum, size, region.is_upright());
+        rest.warps += warps;
+        fits.into_iter().find_map(|fit| self.refine_and_decode(region, fit, rest))
+    }
+
+    /// Finds a copy at any position, scale and rotation. It must fill a good part of the region.
+    pub(super) fn find_rotated(&self, region: &Region, rest: &mut Undecoded) -> Option<Detection> {
+        let base = region.base_scale() as f32;
+        let search = self.search.get_or_init(|| WarpSearch::new(&self.pattern));
+        let warps = search.best_by_magnitude(region.spectrum(), SCALES.map(|it| it * base), 8);
+        let mut warps = [[[base, 0.0], [0.0, base]]].into_iter().chain(warps);
+        warps.find_map(|warp| self.try_warp(region, warp, rest))
+    }
+
+    /// Finds an upright crop, with a weaker watermark than [`Self::find_rotated`] needs.
+    pub(super) fn find_cropped(&self, region: &Region, rest: &mut Undecoded) -> Option<Detection> {
+        let (spectrum, base) = (region.spectrum(), region.base_scale() as f32);
+        // Each step moves the region's border by about 1.2 units.
         let step = (1.2 / (spectrum.extent * base)).max(6e-4);
-        let stretched = |i: i32| {
-            let aspect = (i as f32 * step).exp();
-            [[base * aspect, 0.0], [0.0, base / aspect]]
-        };
-        let steps = (0.07 / step) as i32;
-        let mut cropped = vec![1.05 * base];
-        while let Some(&scale) = cropped.last().filter(|&&scale| scale > scales[0]) {
-            cropped.push(scale - step * base);
-        }
-        let upright = cropped.into_iter().map(|scale| [[scale, 0.0], [0.0, scale]]);
-        let warps: Vec<Warp> = (-steps..=steps).map(stretched).chain(upright).collect();
-        state.warps += warps.len();
-        let warps = best_by_phase(&self.pattern, &self.aligner, &spectrum, &warps, 8);
-        warps.into_iter().find_map(|warp| self.try_warp(&spectrum, warp, state))
+        let scales = (0..).map(|i| 1.15 - i as f32 * step).take_while(|&scale| scale > SCALES[0]);
+        let warps: Vec<Warp> = scales.map(|it| [[it * base, 0.0], [0.0, it * base]]).collect();
+        rest.warps += warps.len();
+        let warps = best_by_phase(&self.pattern, &self.aligner, spectrum, &warps, 4);
+        warps.into_iter().find_map(|warp| self.try_warp(region, warp, rest))
     }
 
-    /// Refines an approximate warp and tries to decode.
-    fn try_warp(
+    /// Returns the log-likelihood ratios and the pilot correlation of a `residual` that covers
+    /// exactly `frame`.
+    pub(super) fn demodulate(&self, frame: Frame, residual: &Plane) -> (Llr, f32) {
+        let size = residual.size();
+        let step = [0, 1].map(|axis| frame.extent()[axis] / size[axis] as f64);
+        let symbols = FoldedSpectrum::new(residual, step, &self.fft);
+        let symbols = symbols.symbols(&self.pattern, ORIENTATIONS[0]);
+        let offset = [0, 1].map(|axis| (phase_origin(size[axis]) * step[axis]) as f32);
+        let shift = symbols.refine_shift(&self.pattern, offset);
+        (symbols.llr(&self.pattern, shift.offset), shift.score)
+    }
+
+    /// Returns how well `llr` agrees with the code word of `id`, in standard deviations.
+    pub(super) fn word_score(&self, llr: &Llr, id: u64) -> f32 {
+        correlation(&self.code.encode(id), llr) as f32
+    }
+
+    /// Decodes a second id after subtracting the code word of the `first` (successive interference
+    /// cancellation). The result is only a guess.
+    pub(super) fn decode_second(&self, llr: &Llr, first: u64) -> Option<u64> {
+        let word = self.code.encode(first);
+        let sign = |i: usize| if word[i / 64] >> (i % 64) & 1 == 0 { 1.0 } else { -1.0 };
+        let mean = llr.iter().enumerate().map(|(i, v)| v * sign(i)).sum::<f32>() / llr.len() as f32;
+        self.code.decode(&std::array::from_fn(|i| llr[i] - mean * sign(i)))
+    }
+
+    /// Estimates the shift for an approximate warp, and tries to decode.
+    fn try_warp(&self, region: &Region, warp: Warp, rest: &mut Undecoded) -> Option<Detection> {
+        rest.warps += 1;
+        let (pattern, spectrum) = (&self.pattern, region.spectrum());
+        let fit = Alignment::new(pattern, &self.aligner, spectrum, warp, FIT_SCORE_MIN)?;
+        self.refine_and_decode(region, fit, rest)
+    }
+
+    fn refine_and_decode(
         &self,
-        spectrum: &Spectrum,
-        warp: Warp,
-        state: &mut SearchState,
+        region: &Region,
+        mut fit: Alignment,
+        rest: &mut Undecoded,
     ) -> Option<Detection> {
-        state.warps += 1;
-        let mut fit = Alignment::new(&self.pattern, &self.aligner, spectrum, warp, FIT_SCORE_MIN)?;
         // Add degrees of freedom gradually to avoid overfitting: most images were only scaled.
-        [1, 2, 4].into_iter().find_map(|dof| {
-            fit = fit.refine(&self.pattern, spectrum, &WARP_BASIS[..dof]);
-            self.decode(&fit, state)
+        [0, 1, 2, 4].into_iter().find_map(|dof| {
+            fit = fit.refine(&self.pattern, region.spectrum(), &WARP_BASIS[..dof]);
+            // A better fit gives a better geometry, so the first one serves only as a candidate.
+            self.decode(region, &fit, rest).filter(|_| dof > 0)
         })
     }
 
-    fn decode(&self, fit: &Alignment, state: &mut SearchState) -> Option<Detection> {
-        let llr = fit.symbols.llr(&self.pattern, fit.shift.offset);
-        let scale = 1.0 / state.factor;
+    fn decode(&self, region: &Region, fit: &Alignment, rest: &mut Undecoded) -> Option<Detection> {
         let Shift { offset, score } = fit.shift;
-        let geometry = Geometry {
-            warp: fit.warp.map(|row| row.map(|v| f64::from(v) * scale)),
-            centre: offset.map(|v| f64::from(v).rem_euclid(PERIOD as f64)),
-            size: state.size,
+        let origin = region.residual.size().map(|length| -phase_origin(length));
+        let linear =
+            Homography::affine(fit.warp.map(|row| row.map(f64::from)), offset.map(f64::from));
+        let to_units = Homography::translation(origin).then(&linear);
+        let candidate = Candidate {
+            llr: fit.symbols.llr(&self.pattern, offset),
+            score,
+            to_suspect: to_units.inverse()?.then(&region.to_suspect),
+            region: to_units.apply_to_quad(&rectangle(region.extent()))?,
         };
         if score >= DECODE_SCORE_MIN
-            && let Some(id) = self.code.decode(&llr)
+            && let Some(id) = self.code.decode(&candidate.llr)
         {
-            let correlation = correlation(&self.code.encode(id), &llr);
-            let hypotheses = state.warps as f64 * HYPOTHESES_PER_WARP * 2f64.powi(64);
-            let p_value = p_value(f64::from(score), correlation, hypotheses);
-            if p_value < P_VALUE_MAX {
-                return Some(Detection { id, p_value, geometry });
+            let hypotheses = rest.warps as f64 * HYPOTHESES_PER_WARP * 2f64.powi(64);
+            let word = f64::from(self.word_score(&candidate.llr, id));
+            if p_value(f64::from(score), word, hypotheses) < P_VALUE_MAX {
+                return Some(Detection { id, candidate });
             }
         }
-        state.candidates.push(Candidate { llr, score, geometry });
-        state.candidates.sort_by(|a, b| b.score.total_cmp(&a.score));
-        state.candidates.truncate(CANDIDATES_MAX);
+        rest.candidates.push(candidate);
+        rest.candidates.sort_by(|a, b| b.score.total_cmp(&a.score));
+        rest.candidates.truncate(CANDIDATES_MAX);
         None
     }
 }

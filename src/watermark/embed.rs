@@ -1,4 +1,4 @@
-//! Embeds the watermark: adds the pattern, weighted by a perceptual mask.
+//! Embeds the watermark: adds the pattern and the fingerprint, weighted by a perceptual mask.
 //!
 //! [`Embedder::prepare`] runs once per image. For a photo, it simulates attacks on a trial
 //! watermark to find the lowest strength that survives. [`Embedder::signal`] then runs once per
@@ -6,52 +6,48 @@
 
 use std::sync::Arc;
 
-use rustfft::num_complex::Complex32;
 use rustfft::{Fft, FftPlannerScalar};
 
 use super::align::Aligner;
 use super::attack::simulate_jpeg;
 use super::ecc::{PolarCode, correlation};
+use super::fingerprint::{Evidence, Fingerprints, POWER_SHARE};
 use super::fold::{FoldedSpectrum, prefilter};
+use super::frame::{Frame, SHORT_SIDE_MIN};
 use super::graphic::{self, GraphicMask, GraphicStrength, is_graphic};
-use super::pattern::{Carrier, K_MAX, PERIOD, Pattern, SIDE, amplitude};
+use super::pattern::{OVERSAMPLING, PERIOD, Pattern, SIDE, TILE};
 use super::plane::{LerpTaps, Plane, UpsampledPlane, upsample};
 use super::{ImageView, Key, WatermarkError};
 use crate::imaging::decode::{Image, Orientation};
 use crate::imaging::simd::{round_to_i32, vectorised};
 
-/// Minimum long side in pixels. The short side needs a quarter of this.
+/// Minimum long side in pixels.
 const LONG_SIDE_MIN: usize = 256;
 /// Maximum aspect ratio. From about 455:1, [`super::Detector`] would downscale the short side below
 /// its minimum.
 const ASPECT_RATIO_MAX: usize = 400;
 /// Mask and strength are computed for at most this many pixels, squared. This bounds their cost.
 const PLANNING_SIDE_MAX: f64 = 1800.0;
-/// Resolution of the synthesised pattern, in samples per pattern unit.
-const OVERSAMPLING: usize = 4;
-const TILE: usize = PERIOD * OVERSAMPLING;
 
 /// Strength of the watermark used for calibration, as PSNR in dB. A higher PSNR is a weaker signal.
 const TRIAL_DB: f64 = 48.0;
 /// The pilot score (`Shift::score`) that must remain after the simulated attacks.
-const TARGET_SCORE: f32 = 9.0;
+const TARGET_SCORE: f32 = 8.0;
 /// The code word has three times as many carriers as the pilots, so its score is about 1.7 times
 /// theirs. A ratio below this one means that the pilots overstate the watermark.
 const WORD_TO_PILOTS_MIN: f32 = 1.3;
 const WEAKEST_DB: f64 = 50.0;
-const STRONGEST_DB: f64 = 42.0;
+const STRONGEST_DB: f64 = 43.0;
 /// The gain of the mask in the textured areas of a graphic. A typical photo gets about as much.
 const GRAPHIC_GAIN: f32 = 0.35;
 
 /// Embeds watermarks with one key. Create it once and reuse it.
 pub struct Embedder {
-    pub(super) pattern: Pattern,
+    pattern: Pattern,
+    fingerprints: Fingerprints,
     code: PolarCode,
-    fft: Arc<dyn Fft<f32>>,
     unit_fft: Arc<dyn Fft<f32>>,
     aligner: Aligner,
-    /// Normalises the pattern to unit variance.
-    scale: f32,
 }
 
 /// The perceptual mask and gain for one image, reusable for any number of copies.
@@ -88,21 +84,18 @@ pub(super) struct WatermarkSignal<'a> {
     plan: &'a WatermarkPlan,
     strength: Strength,
     tile: UpsampledPlane,
-    /// A buffer for one row of the mask.
+    fingerprint: UpsampledPlane,
+    /// A buffer for one row of the fingerprint or of the mask.
     mask_row: Vec<f32>,
 }
 
 impl Embedder {
     /// Derives the pattern from `key` and plans the FFTs.
     pub fn new(key: &Key) -> Self {
-        let pattern = Pattern::new(key);
-        let carriers = pattern.pilots.iter().chain(&pattern.data);
-        let power: f32 = carriers.map(|carrier| amplitude(carrier.frequency).powi(2)).sum();
-        let fft = FftPlannerScalar::new().plan_fft_inverse(TILE);
+        let (pattern, fingerprints) = (Pattern::new(key), Fingerprints::new(key));
         let unit_fft = FftPlannerScalar::new().plan_fft_forward(PERIOD);
         let aligner = Aligner::new(unit_fft.clone());
-        let scale = (2.0 / power).sqrt();
-        Self { pattern, code: PolarCode::new(), fft, unit_fft, aligner, scale }
+        Self { pattern, fingerprints, code: PolarCode::new(), unit_fft, aligner }
     }
 
     /// Computes the perceptual mask and the embedding strength for `image`, as it is stored.
@@ -116,7 +109,7 @@ impl Embedder {
     ) -> Result<WatermarkPlan, WatermarkError> {
         let (width, height) = (image.width, image.height);
         let (long, short) = (width.max(height), width.min(height));
-        if long < LONG_SIDE_MIN || short < (LONG_SIDE_MIN / 4).max(long / ASPECT_RATIO_MAX) {
+        if long < LONG_SIDE_MIN || short < SHORT_SIDE_MIN.max(long / ASPECT_RATIO_MAX) {
             return Err(WatermarkError::TooSmall { width, height });
         }
         let side = ((width * height) as f64).sqrt();
@@ -149,70 +142,37 @@ impl Embedder {
         strength: Strength,
         id: u64,
     ) -> WatermarkSignal<'a> {
-        let tile = plan.repeat_tile(self.tile(id));
-        WatermarkSignal { plan, strength, tile, mask_row: vec![0.0; plan.width] }
+        let step = plan.units_per_pixel * OVERSAMPLING as f64;
+        let tile = self.pattern.tile(Some(&self.code.encode(id)));
+        let tile = plan.lay_over(tile, |_, length| LerpTaps::repeated(TILE, length, step));
+        let fingerprint = self.fingerprints.signal(id, plan.frame().chips());
+        let stretch =
+            |chips, length| LerpTaps::stretched(chips, length, length as f64 / chips as f64);
+        let fingerprint = plan.lay_over(fingerprint, stretch);
+        WatermarkSignal { plan, strength, tile, fingerprint, mask_row: vec![0.0; plan.width] }
     }
 
-    /// Correlates an upright, uncropped image with the code word of `id`, like the detector. The
-    /// result is in standard deviations of the noise.
-    pub(super) fn score(&self, luma: &Plane, units_per_pixel: f64, id: u64) -> f32 {
-        self.scores(luma, units_per_pixel, id)[1]
+    /// Correlates an upright, uncropped image with the code word and with the fingerprint of `id`,
+    /// like the detector. Returns the lower score, in standard deviations of the noise. `luma` is
+    /// the image of `frame`, downscaled by `factor`.
+    pub(super) fn score(&self, luma: &Plane, frame: Frame, factor: f64, id: u64) -> f32 {
+        let residual = prefilter(luma);
+        let [_, word] = self.scores(&residual, frame.units_per_pixel() * factor, id);
+        let taps = |axis: usize| {
+            let (from, to) = (residual.size()[axis], frame.samples()[axis]);
+            LerpTaps::stretched(from, to, to as f64 * factor / frame.pixels[axis] as f64)
+        };
+        let samples = UpsampledPlane::new(&residual, &taps(0), taps(1)).to_plane();
+        word.min(self.fingerprints.correlate(id, &Evidence::new(&samples)).iter().sum())
     }
 
-    /// Returns the correlations with the pilots and with the code word of `id`.
-    fn scores(&self, luma: &Plane, units_per_pixel: f64, id: u64) -> [f32; 2] {
-        let folded = FoldedSpectrum::new(&prefilter(luma), [units_per_pixel; 2], &self.unit_fft);
+    /// Returns the correlations of a prefiltered image with the pilots and with the code word of `id`.
+    fn scores(&self, residual: &Plane, units_per_pixel: f64, id: u64) -> [f32; 2] {
+        let folded = FoldedSpectrum::new(residual, [units_per_pixel; 2], &self.unit_fft);
         let symbols = folded.symbols(&self.pattern, [[1, 0], [0, 1]]);
         let shift = self.aligner.shift(&self.pattern, &symbols);
         let llr = symbols.llr(&self.pattern, shift.offset);
         [shift.score, correlation(&self.code.encode(id), &llr) as f32]
-    }
-
-    /// Synthesises one period of the pattern for `id` with a 2D inverse FFT.
-    ///
-    /// The column pass packs two real columns into each complex transform.
-    fn tile(&self, id: u64) -> Plane {
-        let word = self.code.encode(id);
-        let sign = |bit: u16| {
-            let (word, shift) = (word[usize::from(bit / 64)], bit % 64);
-            if word >> shift & 1 == 0 { 0.5f32.sqrt() } else { -0.5f32.sqrt() }
-        };
-        let rows = K_MAX as usize + 1;
-        let mut spectrum = vec![Complex32::ZERO; rows * TILE];
-        let mut put = |carrier: &Carrier, value: Complex32| {
-            let frequency = carrier.frequency;
-            let x = frequency.kx.rem_euclid(TILE as i32) as usize;
-            spectrum[frequency.ky as usize * TILE + x] =
-                value * carrier.phase * (amplitude(frequency) * self.scale);
-        };
-        self.pattern.pilots.iter().for_each(|carrier| put(carrier, Complex32::ONE));
-        for (carrier, bits) in self.pattern.data.iter().zip(&self.pattern.bits) {
-            put(carrier, Complex32::new(sign(bits[0]), sign(bits[1])));
-        }
-        self.fft.process(&mut spectrum);
-        let mut tile = Plane::new(TILE, TILE);
-        let mut columns = vec![Complex32::ZERO; 16 * TILE];
-        for x in (0..TILE).step_by(32) {
-            columns.fill(Complex32::ZERO);
-            for (ky, row) in spectrum.chunks_exact(TILE).enumerate() {
-                for (i, pair) in row[x..x + 32].as_chunks::<2>().0.iter().enumerate() {
-                    let (a, b) = (pair[0] * 0.5, pair[1] * 0.5);
-                    let rotated = Complex32::new(-b.im, b.re);
-                    columns[i * TILE + ky] += a + rotated;
-                    let rotated = Complex32::new(b.im, b.re);
-                    columns[i * TILE + (TILE - ky) % TILE] += a.conj() + rotated;
-                }
-            }
-            self.fft.process(&mut columns);
-            for y in 0..TILE {
-                let row = &mut tile.row_mut(y)[x..x + 32];
-                for (i, pair) in row.as_chunks_mut::<2>().0.iter_mut().enumerate() {
-                    let value = columns[i * TILE + y];
-                    *pair = [value.re, value.im];
-                }
-            }
-        }
-        tile
     }
 
     /// Returns the lowest gain that survives two attacks: downscaling and cropping, each followed
@@ -238,7 +198,7 @@ impl Embedder {
         let crop = simulate_jpeg(luma.crop(width / 4, height / 4, width / 2, height / 2), 70.0);
         drop(luma);
         let score = |plane, factor: f64| {
-            let [pilots, word] = self.scores(plane, plan.units_per_pixel * factor, 0);
+            let [pilots, word] = self.scores(&prefilter(plane), plan.units_per_pixel * factor, 0);
             // An earlier watermark adds to the pilots, but interferes with the code word.
             pilots.min(word / WORD_TO_PILOTS_MIN)
         };
@@ -260,9 +220,24 @@ impl WatermarkPlan {
         self.mask.bytes() + self.graphic.as_ref().map_or(0, GraphicMask::bytes)
     }
 
-    /// Tiles the stored image with one period of the pattern.
-    fn repeat_tile(&self, tile: Plane) -> UpsampledPlane {
-        let (is_transposed, flips_x, flips_y) = match self.orientation {
+    /// Returns the frame of the upright image.
+    fn frame(&self) -> Frame {
+        let (width, height) = (self.width, self.height);
+        Frame { pixels: if self.stored_axes().0 { [height, width] } else { [width, height] } }
+    }
+
+    /// Interpolates an upright `layer` to the stored image. `taps` gets the length of one axis in
+    /// the layer and in the image.
+    fn lay_over(&self, layer: Plane, taps: impl Fn(usize, usize) -> LerpTaps) -> UpsampledPlane {
+        let (is_transposed, flips_x, flips_y) = self.stored_axes();
+        let layer = if is_transposed { layer.transposed() } else { layer };
+        let x_taps = taps(layer.width, self.width).reversed_if(flips_x);
+        UpsampledPlane::new(&layer, &x_taps, taps(layer.height, self.height).reversed_if(flips_y))
+    }
+
+    /// Returns whether the stored image is transposed, and whether its x and y axes are reversed.
+    fn stored_axes(&self) -> (bool, bool, bool) {
+        match self.orientation {
             Orientation::NoTransforms => (false, false, false),
             Orientation::FlipHorizontal => (false, true, false),
             Orientation::FlipVertical => (false, false, true),
@@ -271,24 +246,22 @@ impl WatermarkPlan {
             Orientation::Rotate270 => (true, true, false),
             Orientation::Rotate90 => (true, false, true),
             Orientation::Rotate270FlipH => (true, true, true),
-        };
-        let tile = if is_transposed { tile.transposed() } else { tile };
-        let step = self.units_per_pixel * OVERSAMPLING as f64;
-        let taps = |length, flips| LerpTaps::repeated(TILE, length, step).reversed_if(flips);
-        UpsampledPlane::new(&tile, &taps(self.width, flips_x), taps(self.height, flips_y))
+        }
     }
 }
 
 impl WatermarkSignal<'_> {
     /// Writes row `y` of the signal to `delta`, in unrounded grey levels.
     pub fn row(&mut self, y: usize, delta: &mut [f32]) {
-        let Self { plan, strength, tile, mask_row } = self;
-        plan.mask.write_row(y, plan.gain, mask_row);
+        let Self { plan, strength, tile, fingerprint, mask_row } = self;
+        tile.write_row(y, (1.0 - POWER_SHARE).sqrt(), delta);
+        fingerprint.write_row(y, POWER_SHARE.sqrt(), mask_row);
+        vectorised(|| delta.iter_mut().zip(&*mask_row).for_each(|(delta, chip)| *delta += chip));
         if let Some(graphic) = &plan.graphic {
-            tile.write_row(y, 1.0, delta);
+            plan.mask.write_row(y, plan.gain, mask_row);
             return graphic.shape_row(y, strength.graphic, (mask_row, strength.boost), delta);
         }
-        tile.write_row(y, strength.boost, delta);
+        plan.mask.write_row(y, plan.gain * strength.boost, mask_row);
         vectorised(|| delta.iter_mut().zip(mask_row).for_each(|(delta, mask)| *delta *= *mask));
     }
 
@@ -375,7 +348,7 @@ fn gain_for_psnr(sample: &[(f32, f32)], psnr_db: f64) -> f32 {
 
 /// Returns the distortion that each pixel tolerates: about the square root of the local contrast.
 /// Also returns the factor by which this mask is smaller than `luma`.
-fn perceptual_mask(luma: &Plane, units_per_pixel: f64) -> (Plane, f64) {
+pub(super) fn perceptual_mask(luma: &Plane, units_per_pixel: f64) -> (Plane, f64) {
     let sigma = 5.0 / units_per_pixel;
     // Blur a smaller image: this is faster and makes no visible difference.
     let factor = sigma.floor().max(1.0);

@@ -83,8 +83,13 @@ pub(super) fn prefilter(luma: &Plane) -> Plane {
     detail
 }
 
-/// The 2D spectrum of the sum of all pattern repetitions. Phases are relative to the image's
-/// centre.
+/// Returns the coordinate to which phases refer: the centre of the middle one of `length` pixels.
+pub(super) fn phase_origin(length: usize) -> f64 {
+    (length / 2) as f64 + 0.5
+}
+
+/// The 2D spectrum of the sum of all pattern repetitions. Phases are relative to the
+/// [`phase_origin`].
 pub(super) struct FoldedSpectrum(Vec<Complex32>);
 
 impl FoldedSpectrum {
@@ -94,7 +99,7 @@ impl FoldedSpectrum {
         // Split each pixel linearly between its two nearest tile cells.
         let taps = |length: usize, step: f64| {
             (0..length).map(move |i| {
-                let at = (i as f64 - length as f64 / 2.0) * step;
+                let at = (i as f64 + 0.5 - phase_origin(length)) * step;
                 let first = at.floor();
                 let index = first.rem_euclid(PERIOD as f64) as usize % PERIOD;
                 (index, (index + 1) % PERIOD, (at - first) as f32)

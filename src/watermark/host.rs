@@ -78,8 +78,7 @@ pub struct HostImage {
     pub height: u32,
     /// The perceptual hash, or `None` if the image has too little detail.
     pub pdq: Option<PdqHash>,
-    /// The serialized [`Thumbnail`], used to locate crops.
-    pub thumbnail: Vec<u8>,
+    pub thumbnail: Thumbnail,
 }
 
 enum HostData {
@@ -133,6 +132,12 @@ impl HostImage {
             };
         let plan = embedder.prepare(&ImageView::from_grey(&stored_luma), orientation)?;
         let upright = apply_orientation(stored_luma, orientation);
+        let mut thumbnail = Thumbnail::new(&ImageView::from_grey(&upright));
+        if let HostData::Raster(Raster { image, .. }) = &data
+            && let Some(background) = contrasting_background(image)
+        {
+            thumbnail.add_layer(&ImageView::from_grey(&luma(image, Some(background.opposite()))));
+        }
         let mut host = Self {
             data,
             plan,
@@ -144,7 +149,7 @@ impl HostImage {
             width: upright.shape.width,
             height: upright.shape.height,
             pdq: hash_image(&upright).hash(),
-            thumbnail: Thumbnail::new(&ImageView::from_grey(&upright)).to_bytes(),
+            thumbnail,
         };
         drop(upright);
         host.calibrate(embedder, options.format == CopyFormat::Auto)?;

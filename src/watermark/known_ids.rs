@@ -1,7 +1,9 @@
 //! Correlates against all issued ids when a watermark is too weak to decode.
 
+use itertools::Itertools as _;
+
 use super::align::Llr;
-use super::ecc::{CODE_BITS, CodeWord, P_VALUE_MAX, PolarCode, p_value};
+use super::ecc::{CODE_BITS, CodeWord, PolarCode};
 
 /// Number of candidate warps that share a lookup table and are scored in parallel.
 const LANES: usize = 8;
@@ -10,30 +12,29 @@ const BLOCK: usize = 256;
 /// Fixed-point scale of the lookup tables: this value represents one standard deviation.
 const SCALE: f32 = 600.0;
 
-/// Returns the best match as (id, p-value, candidate index), or `None` if it is not significant.
-/// `candidates` holds the LLRs of each warp.
+/// The id whose code word agrees best with one candidate.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct BestId {
+    pub id: u64,
+    /// The correlation, in standard deviations.
+    pub score: f32,
+    /// The index of the candidate.
+    pub candidate: usize,
+}
+
+/// Returns the best of `ids` for each candidate, best first. `candidates` holds the LLRs of each
+/// warp.
 ///
 /// An id's score is the correlation of its code word with the LLRs, computed bytewise from lookup
 /// tables.
-pub(super) fn best_match(
-    code: &PolarCode,
-    candidates: &[&Llr],
-    ids: impl IntoIterator<Item = u64>,
-) -> Option<(u64, f64, usize)> {
+pub(super) fn best_ids(code: &PolarCode, candidates: &[&Llr], ids: &[u64]) -> Vec<BestId> {
     let tables: Vec<Vec<[i16; LANES]>> = candidates.chunks(LANES).map(table).collect();
-    if tables.is_empty() {
-        return None;
-    }
     let encoder = TableEncoder::new(code);
-    let (mut count, mut best) = (0usize, (0i16, 0u64, 0usize));
-    let (mut ids, mut block, mut sums) = (ids.into_iter(), Vec::new(), Vec::new());
-    loop {
+    let mut best = vec![(0i16, 0u64); LANES * tables.len()];
+    let (mut block, mut sums) = (Vec::new(), Vec::new());
+    for ids in ids.chunks(BLOCK) {
         block.clear();
-        block.extend(ids.by_ref().take(BLOCK).map(|id| (id, encoder.encode(id))));
-        if block.is_empty() {
-            break;
-        }
-        count += block.len();
+        block.extend(ids.iter().map(|&id| (id, encoder.encode(id))));
         for (group, table) in tables.iter().enumerate() {
             sums.clear();
             sums.resize(block.len(), [0i16; LANES]);
@@ -50,18 +51,18 @@ pub(super) fn best_match(
                 }
             }
             for ((id, _), sums) in block.iter().zip(&sums) {
-                for (lane, &sum) in sums.iter().enumerate() {
+                for (best, &sum) in best[group * LANES..].iter_mut().zip(sums) {
                     if sum > best.0 {
-                        best = (sum, *id, group * LANES + lane);
+                        *best = (sum, *id);
                     }
                 }
             }
         }
     }
-    let (sum, id, index) = best;
-    let correlation = f64::from(sum) / f64::from(SCALE);
-    let p_value = p_value(0.0, correlation, (count * candidates.len()) as f64);
-    (count > 0 && p_value < P_VALUE_MAX).then_some((id, p_value, index))
+    let best = best.into_iter().enumerate().filter(|(_, (sum, _))| *sum > 0);
+    let best =
+        best.map(|(candidate, (sum, id))| BestId { id, score: f32::from(sum) / SCALE, candidate });
+    best.sorted_by(|a, b| b.score.total_cmp(&a.score)).collect()
 }
 
 /// Precomputes the partial correlations for every byte position and value of a code word.

@@ -1,62 +1,91 @@
-//! A blind spread-spectrum watermark that embeds a 64-bit id in an image's luma.
+//! A spread-spectrum watermark in an image's luma, and the search for it in a leak.
 //!
-//! The id links a copy to its record. It survives JPEG compression, scaling, cropping, rotation and
-//! screenshots. Detection needs the key, but not the original image or its size. Anyone with the
-//! key can also remove or forge a watermark.
+//! The watermark has two layers. A periodic *pattern* carries a 64-bit id, and reveals how the
+//! image was scaled, cropped and rotated. A *fingerprint* never repeats, and decides who is named.
+//! Detection needs the key, but not the original. Anyone with the key can remove or forge both.
 //!
-//! [`Embedder`] and [`Detector`] work on the luma. [`HostImage`] and [`SuspectImage`] connect them
-//! to image files. Begin with [`HostImage::open`].
+//! Begin with [`HostImage::open`] for embedding, and with [`trace`] for detection.
+//!
+//! | step | files |
+//! |---|---|
+//! | the signal | `pattern`, `ecc`, `fingerprint`, `frame` |
+//! | embedding and its check | `host`, `embed`, `graphic`, `check`, `attack` |
+//! | the order of the search | `tracer` |
+//! | finding the pattern | `detect`, `fold`, `spectrum`, `search`, `log_polar`, `align`, `known_ids` |
+//! | finding the image | `thumbnail`, `outline`, `features`, `matching` |
+//! | aligning and verifying it | `observation`, `resample`, `refine`, `original`, `likeness` |
+//! | naming recipients | `scorer`, `accuse`, `finding` |
 //!
 //! # Terms
-//! - The *pattern* is a periodic sum of weak sinusoids, the *carriers* (`pattern.rs`).
+//! - The pattern is a sum of weak sinusoids, the *carriers*.
 //! - *Pilots* are carriers with known symbols, used for synchronisation. The others carry the id.
 //! - A *pattern unit*, or *unit*, is a length that scales with the image: every original has an
-//!   area of 1,024² units.
+//!   area of 1,024² units. Its rectangle in units is its *frame*.
 //! - A *warp* is a 2 × 2 matrix from the pixels of a suspect image to units.
+//! - Detection is *blind* without the original, and *informed* with it.
 //!
 //! # Example
 //! ```
 //! use stegcluster::record::WatermarkId;
-//! use stegcluster::watermark::{CopyOptions, Detector, Embedder, HostImage, Key, SuspectImage};
+//! use stegcluster::watermark::{CopyOptions, Embedder, HostImage, Key};
 //!
-//! let key = Key::new([7; 32]); // A real key must be random.
-//! let embedder = Embedder::new(&key);
+//! let embedder = Embedder::new(&Key::new([7; 32])); // A real key must be random.
 //! let original = std::fs::read("assets/astronaut.png")?;
 //! let host = HostImage::open(&original, CopyOptions::default(), &embedder)?;
 //! let copy = host.embed(&embedder, WatermarkId(42))?;
-//!
-//! let leak = SuspectImage::open(&copy.file)?;
-//! let detection = Detector::new(&key).detect(&leak.image(), []);
-//! assert_eq!(detection.map(|detection| detection.id), Some(42));
+//! assert!(copy.checks.iter().all(|check| check.detected));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod accuse;
 mod align;
 mod attack;
 mod check;
 mod detect;
 mod ecc;
 mod embed;
+mod features;
+mod finding;
+mod fingerprint;
 mod fold;
+mod frame;
 mod graphic;
+mod homography;
 mod host;
 mod known_ids;
-mod locate;
+mod likeness;
 mod log_polar;
+mod matching;
+mod observation;
+mod original;
+mod outline;
 mod pattern;
 mod plane;
+mod records;
+mod refine;
+mod resample;
+mod scorer;
 mod search;
 mod spectrum;
 mod suspect;
 #[cfg(test)]
+mod testing;
+#[cfg(test)]
 mod tests;
+mod thumbnail;
+mod tracer;
 mod warning;
 
-pub use detect::{Detection, Detector, Geometry};
+pub use accuse::{CopyScore, Outcome, Scores};
+pub use detect::Detector;
 pub use embed::Embedder;
+pub use finding::{Findings, Geometry, LocatedImage, Stray};
 pub use host::{CopyOptions, HostImage, MarkedCopy};
-pub use locate::{SourceRegion, Thumbnail};
+pub use original::Original;
+pub use records::{CopyIndex, ParentCopy, RecordedCopy};
 pub use suspect::SuspectImage;
+pub use thumbnail::Thumbnail;
+pub use tracer::{Effort, Query, trace};
 pub use warning::{Remedy, Warning};
 
 use zeroize::{Zeroize, ZeroizeOnDrop};
@@ -100,7 +129,7 @@ pub enum WatermarkError {
 
 /// A borrowed 8-bit grey image, in row-major order without padding.
 #[derive(Debug, Clone, Copy)]
-pub struct ImageView<'a> {
+struct ImageView<'a> {
     width: usize,
     height: usize,
     samples: &'a [u8],

@@ -3,18 +3,25 @@
 //! The pattern repeats every [`PERIOD`] units, and an original has an area of [`SIDE`]² units.
 
 use std::f64::consts::TAU;
+use std::sync::Arc;
 
 use hmac::{Hmac, Mac};
 use rustfft::num_complex::Complex32;
+use rustfft::{Fft, FftPlannerScalar};
 use sha2::Sha256;
 
 use super::Key;
-use super::ecc::CODE_BITS;
+use super::ecc::{CODE_BITS, CodeWord};
+use super::plane::Plane;
 
 /// The square root of the original image's area, in units.
 pub(super) const SIDE: f64 = 1024.0;
 /// The horizontal and vertical period of the pattern, in units.
 pub(super) const PERIOD: usize = 128;
+/// Resolution of the synthesised pattern, in samples per pattern unit.
+pub(super) const OVERSAMPLING: usize = 4;
+/// The side of one synthesised period, in samples.
+pub(super) const TILE: usize = PERIOD * OVERSAMPLING;
 /// Range of `kx² + ky²` for carriers: 0.05 to 0.30 cycles per unit.
 const RADIUS_SQUARED: std::ops::RangeInclusive<i32> = 41..=1474;
 /// The largest `kx` and `ky`.
@@ -57,6 +64,9 @@ pub(super) struct Pattern {
     pub nulls: Vec<Frequency>,
     /// The indices of the two code bits of each data carrier.
     pub bits: Vec<[u16; 2]>,
+    fft: Arc<dyn Fft<f32>>,
+    /// Normalises the pattern to unit variance.
+    scale: f32,
 }
 
 impl Pattern {
@@ -78,6 +88,7 @@ impl Pattern {
             })
             .collect();
         let (pilots, data) = carriers.split_at(carriers.len() / 4);
+        let power: f32 = carriers.iter().map(|carrier| amplitude(carrier.frequency).powi(2)).sum();
         let mut order = Vec::new();
         while order.len() < 2 * data.len() {
             order.extend(stream.permutation(CODE_BITS));
@@ -87,13 +98,63 @@ impl Pattern {
             data: data.to_vec(),
             nulls: nulls.to_vec(),
             bits: (0..data.len()).map(|i| [order[2 * i] as u16, order[2 * i + 1] as u16]).collect(),
+            fft: FftPlannerScalar::new().plan_fft_inverse(TILE),
+            scale: (2.0 / power).sqrt(),
         }
+    }
+
+    /// Synthesises one period of the pattern with a 2D inverse FFT: [`TILE`]² samples of unit
+    /// variance. Without a code `word`, it has only the pilots.
+    ///
+    /// The column pass packs two real columns into each complex transform.
+    pub fn tile(&self, word: Option<&CodeWord>) -> Plane {
+        let sign = |bit: u16| {
+            let Some(word) = word else { return 0.0 };
+            let (word, shift) = (word[usize::from(bit / 64)], bit % 64);
+            if word >> shift & 1 == 0 { 0.5f32.sqrt() } else { -0.5f32.sqrt() }
+        };
+        let rows = K_MAX as usize + 1;
+        let mut spectrum = vec![Complex32::ZERO; rows * TILE];
+        let mut put = |carrier: &Carrier, value: Complex32| {
+            let frequency = carrier.frequency;
+            let x = frequency.kx.rem_euclid(TILE as i32) as usize;
+            spectrum[frequency.ky as usize * TILE + x] =
+                value * carrier.phase * (amplitude(frequency) * self.scale);
+        };
+        self.pilots.iter().for_each(|carrier| put(carrier, Complex32::ONE));
+        for (carrier, bits) in self.data.iter().zip(&self.bits) {
+            put(carrier, Complex32::new(sign(bits[0]), sign(bits[1])));
+        }
+        self.fft.process(&mut spectrum);
+        let mut tile = Plane::new(TILE, TILE);
+        let mut columns = vec![Complex32::ZERO; 16 * TILE];
+        for x in (0..TILE).step_by(32) {
+            columns.fill(Complex32::ZERO);
+            for (ky, row) in spectrum.chunks_exact(TILE).enumerate() {
+                for (i, pair) in row[x..x + 32].as_chunks::<2>().0.iter().enumerate() {
+                    let (a, b) = (pair[0] * 0.5, pair[1] * 0.5);
+                    let rotated = Complex32::new(-b.im, b.re);
+                    columns[i * TILE + ky] += a + rotated;
+                    let rotated = Complex32::new(b.im, b.re);
+                    columns[i * TILE + (TILE - ky) % TILE] += a.conj() + rotated;
+                }
+            }
+            self.fft.process(&mut columns);
+            for y in 0..TILE {
+                let row = &mut tile.row_mut(y)[x..x + 32];
+                for (i, pair) in row.as_chunks_mut::<2>().0.iter_mut().enumerate() {
+                    let value = columns[i * TILE + y];
+                    *pair = [value.re, value.im];
+                }
+            }
+        }
+        tile
     }
 }
 
 /// Returns a carrier's relative amplitude. Low frequencies get more, because they are more robust
 /// and less visible.
-pub(super) fn amplitude(frequency: Frequency) -> f32 {
+fn amplitude(frequency: Frequency) -> f32 {
     1.0 / (frequency.radius() * 10.0).sqrt()
 }
 

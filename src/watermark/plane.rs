@@ -42,6 +42,69 @@ impl Plane {
         })
     }
 
+    /// Returns the luma of a rectangle inside `image`, downscaled by `factor` (at least 1).
+    pub fn from_region(
+        image: &ImageView,
+        [left, top]: [usize; 2],
+        [width, height]: [usize; 2],
+        factor: f64,
+    ) -> Self {
+        Self::downscale_rows(width, height, factor, |y, row| {
+            let pixels = row.iter_mut().zip(&image.row(top + y)[left..]);
+            vectorised(|| pixels.for_each(|(out, &v)| *out = v.into()));
+        })
+    }
+
+    /// Returns the width and height.
+    pub fn size(&self) -> [usize; 2] {
+        [self.width, self.height]
+    }
+
+    /// Applies `change` to each value.
+    #[inline(always)]
+    pub fn map(mut self, change: impl Fn(f32) -> f32) -> Self {
+        vectorised(
+            #[inline(always)]
+            || self.values.iter_mut().for_each(|v| *v = change(*v)),
+        );
+        self
+    }
+
+    /// Combines each value with that of `other`, which has the same size.
+    #[inline(always)]
+    pub fn zip(mut self, other: &Self, combine: impl Fn(f32, f32) -> f32) -> Self {
+        vectorised(
+            #[inline(always)]
+            || self.values.iter_mut().zip(&other.values).for_each(|(a, &b)| *a = combine(*a, b)),
+        );
+        self
+    }
+
+    /// Subtracts a Gaussian blur.
+    pub fn high_passed(&self, sigma: f64) -> Self {
+        self.blurred(sigma).zip(self, |blur, value| value - blur)
+    }
+
+    /// Returns the central differences along x and along y. They are 0 at the border.
+    pub fn gradient(&self) -> [Self; 2] {
+        let mut planes = [1, self.width].map(|stride| {
+            let mut out = Self::new(self.width, self.height);
+            let pairs = self.values.iter().zip(self.values.iter().skip(2 * stride));
+            let differences = out.values.iter_mut().skip(stride).zip(pairs);
+            differences.for_each(|(out, (before, after))| *out = (after - before) / 2.0);
+            out
+        });
+        for row in planes[0].values.chunks_exact_mut(self.width) {
+            (row[0], row[self.width - 1]) = (0.0, 0.0);
+        }
+        planes
+    }
+
+    /// Rounds the values to 8-bit samples.
+    pub fn to_samples(&self) -> Vec<u8> {
+        self.values.iter().map(|v| (v + 0.5) as u8).collect()
+    }
+
     /// Swaps rows and columns.
     pub fn transposed(&self) -> Self {
         let values = (0..self.width).flat_map(|x| self.rows().map(move |row| row[x])).collect();
@@ -233,6 +296,13 @@ impl UpsampledPlane {
         vectorised(|| pixels.for_each(|(out, (a, b))| *out = gain * (a + weight * (b - a))));
     }
 
+    /// Interpolates all rows.
+    pub fn to_plane(&self) -> Plane {
+        let mut plane = Plane::new(self.columns.width, self.y_taps.len());
+        (0..plane.height).for_each(|y| self.write_row(y, 1.0, plane.row_mut(y)));
+        plane
+    }
+
     /// Returns the two coarse rows around row `y`, and the weight of the second.
     #[inline(always)]
     pub fn row(&self, y: usize) -> (&[f32], &[f32], f32) {
@@ -259,7 +329,7 @@ impl LerpTaps {
     /// Returns taps that wrap around after `period` values, advancing by `step` per pixel.
     pub fn repeated(period: usize, length: usize, step: f64) -> Self {
         let taps = (0..length).map(|i| {
-            let at = i as f64 * step % period as f64;
+            let at = (i as f64 + 0.5) * step % period as f64;
             let a = (at as u32).min(period as u32 - 1);
             (a, (a + 1) % period as u32, (at - f64::from(a)) as f32)
         });

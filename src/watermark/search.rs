@@ -7,12 +7,25 @@
 
 use std::f32::consts::FRAC_1_SQRT_2;
 
+use itertools::iproduct;
 use rustfft::num_complex::Complex32;
 
 use super::align::{Aligner, Shift, Symbols, derotation, refine, soft_limit};
+use super::fold::phase_origin;
 use super::log_polar::LogPolarCorrelator;
-use super::pattern::{Carrier, Pattern};
+use super::pattern::{Carrier, Pattern, SIDE};
 use super::spectrum::{Spectrum, Warp};
+
+/// The largest aspect ratio of an original that [`best_centred`] tests.
+const ASPECT_RATIO_MAX: f32 = 3.2;
+/// The largest change of the aspect ratio that [`best_centred`] tests.
+const STRETCH_MAX: f32 = 3.2;
+/// The errors of an outline's centre that are tested along each axis, in units.
+const CENTRE_ERRORS: [f32; 3] = [-1.6, 0.0, 1.6];
+/// The lowest pilot correlation that [`best_centred`] returns, in standard deviations.
+const CENTRED_SCORE_MIN: f32 = 3.5;
+/// The most alignments that [`best_centred`] returns.
+const CENTRED_MAX: usize = 2;
 
 /// A candidate warp and shift, with the symbols that they yield.
 pub(super) struct Alignment {
@@ -154,6 +167,63 @@ pub(super) fn best_by_phase(
     let mut peaks: Vec<usize> = (0..warps.len()).filter(is_peak).collect();
     peaks.sort_by(|&a, &b| scores[b].total_cmp(&scores[a]));
     peaks.into_iter().take(count).map(|i| warps[i]).collect()
+}
+
+/// Tests an upright image of each aspect ratio that is stretched to a region of `size` pixels. With
+/// `has_square_pixels`, also tests it cropped or padded to the region, around its centre. The shift
+/// is then known, so this finds a weaker watermark than [`best_by_phase`].
+///
+/// Returns the best alignments, best first, and the number of warps tested.
+pub(super) fn best_centred(
+    pattern: &Pattern,
+    spectrum: &Spectrum,
+    size: [usize; 2],
+    has_square_pixels: bool,
+) -> (Vec<Alignment>, usize) {
+    let errors: Vec<[f32; 2]> = iproduct!(CENTRE_ERRORS, CENTRE_ERRORS).map(Into::into).collect();
+    let derotations: Vec<_> = errors.iter().map(|&error| derotation(pattern, error)).collect();
+    let test = |extent: [f32; 2], scales: [f32; 2]| {
+        let warp = [[scales[0], 0.0], [0.0, scales[1]]];
+        let origin = size.map(|length| (phase_origin(length) - length as f64 / 2.0) as f32);
+        let centre = [0, 1].map(|axis| extent[axis] / 2.0 + origin[axis] * scales[axis]);
+        let mut values = pilots(pattern, spectrum, &warp);
+        values.iter_mut().zip(derotation(pattern, centre)).for_each(|(v, phasor)| *v *= phasor);
+        let deviation = (values.iter().map(|v| 0.5 * v.norm_sqr()).sum::<f32>() + 1e-9).sqrt();
+        let shifts = errors.iter().zip(&derotations).map(|(error, phasors)| Shift {
+            offset: [centre[0] + error[0], centre[1] + error[1]],
+            score: real_dot(&values, phasors) / deviation,
+        });
+        shifts.max_by(|a, b| a.score.total_cmp(&b.score)).map(|shift| (warp, shift))
+    };
+    let mut results = Vec::new();
+    // Each step changes the long side by 2 units.
+    let long_sides = (0..).map(|i| SIDE as f32 + 2.0 * i as f32);
+    for long in long_sides.take_while(|long| (long / SIDE as f32).powi(2) <= ASPECT_RATIO_MAX) {
+        let short = (SIDE * SIDE) as f32 / long;
+        for extent in [[long, short], [short, long]] {
+            let [x, y] = [0, 1].map(|axis| extent[axis] / size[axis] as f32);
+            let is_plausible = x.max(y) <= STRETCH_MAX * x.min(y);
+            results.extend(is_plausible.then(|| test(extent, [x, y])).flatten());
+            if has_square_pixels {
+                results.extend([x, y].into_iter().filter_map(|scale| test(extent, [scale; 2])));
+            }
+        }
+    }
+    let tested = results.len();
+    results.retain(|(_, shift)| shift.score >= CENTRED_SCORE_MIN);
+    results.sort_by(|a, b| b.1.score.total_cmp(&a.1.score));
+    let best = results.into_iter().take(CENTRED_MAX);
+    let fits = best.map(|(warp, shift)| Alignment::optimise(pattern, spectrum, warp, shift, &[]));
+    (fits.collect(), tested)
+}
+
+/// Returns the real part of the sum of the products.
+fn real_dot(a: &[Complex32], b: &[Complex32]) -> f32 {
+    let mut sums = [0.0; 4];
+    for (a, b) in a.chunks(4).zip(b.chunks(4)) {
+        (sums.iter_mut().zip(a).zip(b)).for_each(|((sum, a), b)| *sum += a.re * b.re - a.im * b.im);
+    }
+    sums.iter().sum()
 }
 
 impl Alignment {

@@ -31,8 +31,13 @@ impl SuspectImage {
         Ok(Self { pdq: hash_image(&luma), luma, warnings })
     }
 
+    /// Returns the width and height in pixels.
+    pub fn size(&self) -> [u32; 2] {
+        [self.luma.shape.width, self.luma.shape.height]
+    }
+
     /// Returns the samples for the detector.
-    pub fn image(&self) -> ImageView<'_> {
+    pub(super) fn image(&self) -> ImageView<'_> {
         ImageView::from_grey(&self.luma)
     }
 }

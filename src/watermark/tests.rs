@@ -2,6 +2,7 @@
 
 use rand::RngExt;
 
+use super::testing::{Ledger, key};
 use super::*;
 use crate::imaging::decode::{Orientation, Shape};
 use crate::imaging::testing::{noise, rng};
@@ -25,10 +26,6 @@ fn texture(width: usize, height: usize) -> Vec<u8> {
     (0..width * height).map(|i| value(i % width, i / width) as u8).collect()
 }
 
-fn key() -> Key {
-    Key::new([7; 32])
-}
-
 fn view(width: usize, height: usize, samples: &[u8]) -> ImageView<'_> {
     ImageView { width, height, samples }
 }
@@ -46,60 +43,51 @@ fn marked(width: usize, height: usize) -> Vec<u8> {
     apply(&raster.clone(), &Image { shape, raster })
 }
 
-fn detect(width: usize, height: usize, samples: &[u8]) -> Option<Detection> {
-    Detector::new(&key()).detect(&view(width, height, samples), [])
+/// Returns the id that the pattern gives with this key.
+fn detect_with(key: &Key, width: usize, height: usize, samples: &[u8]) -> Option<u64> {
+    let (detector, mut rest) = (Detector::new(key), detect::Undecoded::default());
+    let region = detect::Region::whole(&view(width, height, samples))?;
+    let detection = (detector.find_whole(&region, &mut rest))
+        .or_else(|| detector.find_rotated(&region, &mut rest))
+        .or_else(|| detector.find_centred(&region, &mut rest))
+        .or_else(|| detector.find_cropped(&region, &mut rest));
+    detection.map(|detection| detection.id)
 }
 
-fn crop(samples: &[u8], width: usize, [x, y, w, h]: [usize; 4]) -> Vec<u8> {
-    samples.chunks_exact(width).skip(y).take(h).flat_map(|row| &row[x..x + w]).copied().collect()
+fn detect(width: usize, height: usize, samples: &[u8]) -> Option<u64> {
+    detect_with(&key(), width, height, samples)
 }
 
 #[test]
-fn id_round_trips() {
-    let detection = detect(800, 600, &marked(800, 600)).unwrap();
-    assert_eq!(detection.id, ID);
-    assert!(detection.p_value < 1e-8);
-    assert!(detection.geometry.area_ratio() > 0.99);
-}
-
-#[test]
-fn wrong_key_detects_nothing() {
+fn id_round_trips_only_with_its_key() {
     let samples = marked(800, 600);
-    let image = view(800, 600, &samples);
-    assert_eq!(Detector::new(&Key::new([8; 32])).detect(&image, [ID]), None);
+    assert_eq!(detect(800, 600, &samples), Some(ID));
+    assert_eq!(detect_with(&Key::new([8; 32]), 800, 600, &samples), None);
 }
 
 #[test]
-fn survives_mirroring_and_rotation() {
-    let samples = marked(800, 600);
-    let mirrored: Vec<u8> =
-        samples.chunks_exact(800).flat_map(|r| r.iter().rev()).copied().collect();
-    let rotated: Vec<u8> = (0..800)
-        .flat_map(|x| (0..600).rev().map(move |y| (x, y)))
-        .map(|(x, y)| samples[y * 800 + x])
-        .collect();
-    let detection = detect(800, 600, &mirrored).unwrap();
-    assert!(detection.id == ID && detection.geometry.is_mirrored());
-    let detection = detect(600, 800, &rotated).unwrap();
-    assert!(detection.id == ID && !detection.geometry.is_mirrored());
-    assert!((detection.geometry.degrees() - 90.0).abs() < 0.1);
+fn fingerprint_has_unit_variance_and_depends_on_key_and_id() {
+    let signal = |byte, id| {
+        let chips = fingerprint::Fingerprints::new(&Key::new([byte; 32])).signal(id, [200, 200]);
+        resample::stretch(&chips, [830, 830]).to_plane().values
+    };
+    let covariance = |a: &[f32], b: &[f32]| {
+        a.iter().zip(b).map(|(a, b)| f64::from(a * b)).sum::<f64>() / a.len() as f64
+    };
+    let first = signal(1, 1);
+    assert!((covariance(&first, &first) - 1.0).abs() < 0.04);
+    assert!([signal(1, 2), signal(2, 1)].iter().all(|it| covariance(&first, it).abs() < 0.03));
 }
 
 #[test]
-fn crop_is_detected_and_located() {
-    let samples = marked(1000, 800);
+fn thumbnail_is_small_and_rejects_malformed_bytes() {
     let thumbnail = Thumbnail::new(&view(1000, 800, &texture(1000, 800)));
-    let thumbnail = Thumbnail::from_bytes(&thumbnail.to_bytes()).unwrap();
-    assert!(thumbnail.to_bytes().len() < 600);
-    let crop = crop(&samples, 1000, [330, 210, 600, 450]);
-    let image = view(600, 450, &crop);
-    let detection = Detector::new(&key()).detect(&image, []).unwrap();
-    assert_eq!(detection.id, ID);
-    assert!((detection.geometry.area_ratio() - 0.3375).abs() < 0.01);
-    let region = thumbnail.locate(&image, &detection.geometry).unwrap();
-    let expected = [[330.0, 210.0], [930.0, 210.0], [930.0, 660.0], [330.0, 660.0]];
-    for (corner, expected) in region.corners.iter().flatten().zip(expected.iter().flatten()) {
-        assert!((corner - expected).abs() < 4.0, "{region:?}");
+    let bytes = thumbnail.to_bytes();
+    assert!(bytes.len() < 500 && Thumbnail::from_bytes(&bytes) == Some(thumbnail));
+    assert_eq!(Thumbnail::from_bytes(&bytes[..bytes.len() - 1]), None);
+    for size in [[0, 0], [1, 1], [u32::MAX, 64], [u32::MAX; 2]] {
+        let header = size.map(u32::to_le_bytes).concat();
+        assert_eq!(Thumbnail::from_bytes(&[&header[..], &[0]].concat()), None, "{size:?}");
     }
 }
 
@@ -116,7 +104,7 @@ fn colour_channels_change_equally_and_alpha_is_unchanged() {
         assert!(change[0] == change[1] && change[1] == change[2] && change[3] == 0);
     }
     let red: Vec<u8> = out.into_iter().step_by(4).collect();
-    assert_eq!(detect(640, 480, &red).unwrap().id, ID);
+    assert_eq!(detect(640, 480, &red), Some(ID));
 }
 
 #[test]
@@ -175,16 +163,18 @@ fn known_id_is_found_where_decoding_fails() {
     let llr = noisy(&code.encode(ID), 3.6);
     assert_eq!(code.decode(&llr), None);
     let others = (1..5000u64).map(|i| i.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    assert_eq!(known_ids::best_match(&code, &[&llr], others.clone()), None);
-    let (id, p_value, _) = known_ids::best_match(&code, &[&llr], others.chain([ID])).unwrap();
-    assert!(id == ID && p_value < 1e-8);
+    let best = |ids: Vec<u64>| known_ids::best_ids(&code, &[&llr], &ids)[0];
+    assert!(best(others.clone().collect()).score < 4.5);
+    let found = best(others.chain([ID]).collect());
+    assert!(found.id == ID && found.score > 6.0, "{found:?}");
 }
 
 /// Tests with whole image files.
 mod files {
     use image::codecs::jpeg::JpegEncoder;
-    use image::{DynamicImage, GrayImage, ImageEncoder as _, ImageFormat, Luma, RgbImage};
+    use image::{DynamicImage, GrayImage, ImageEncoder as _, Luma, RgbImage};
 
+    use super::super::testing::{load, png};
     use super::*;
     use crate::api::codec::{Attack, Background, CopyFormat, Robustness};
     use crate::imaging::decode::ImageFile;
@@ -195,16 +185,6 @@ mod files {
     use crate::imaging::metadata::MetadataPolicy;
     use crate::imaging::testing::PHOTO;
     use crate::record::WatermarkId;
-
-    fn load(file: &[u8]) -> DynamicImage {
-        image::load_from_memory(file).unwrap()
-    }
-
-    fn png(image: impl Into<DynamicImage>) -> Vec<u8> {
-        let mut file = std::io::Cursor::new(Vec::new());
-        image.into().write_to(&mut file, ImageFormat::Png).unwrap();
-        file.into_inner()
-    }
 
     fn jpeg(image: &DynamicImage, quality: u8, exif: &[u8]) -> Vec<u8> {
         let mut file = Vec::new();
@@ -223,10 +203,11 @@ mod files {
         mark_with(file, CopyOptions::default()).unwrap()
     }
 
-    fn trace(file: &[u8]) -> Option<Detection> {
-        let detection =
-            Detector::new(&key()).detect(&SuspectImage::open(file).unwrap().image(), [ID]);
-        detection.filter(|detection| detection.id == ID)
+    /// Returns the geometry if `leak` is traced to the copy of `original`.
+    fn trace(original: &[u8], leak: &[u8]) -> Option<Geometry> {
+        let mut ledger = Ledger::new();
+        ledger.record(original, [ID]);
+        ledger.trace(leak, None).named().next().map(|(_, image)| image.geometry)
     }
 
     fn psnr_db(a: &DynamicImage, b: &DynamicImage) -> f64 {
@@ -267,7 +248,7 @@ mod files {
             assert_eq!((copy.robustness, &copy.warnings[..]), (Robustness::Strong, &[][..]));
             let steps = |file| Jpeg::read(file, 1 << 20).unwrap().luma().steps;
             assert_eq!(steps(&file), steps(&copy.file));
-            assert!(trace(&copy.file).is_some());
+            assert!(trace(&file, &copy.file).is_some());
             // Low qualities have coarse quantisation steps, which limits the PSNR.
             assert!(psnr_db(&load(&file), &load(&copy.file)) > 36.0, "quality {quality}");
         }
@@ -279,7 +260,7 @@ mod files {
         let error = mark_with(&file, CopyOptions::default()).unwrap_err();
         assert_eq!(error, WatermarkError::Unreadable { remedy: Remedy::Lossless });
         let options = CopyOptions { format: CopyFormat::Png, ..CopyOptions::default() };
-        assert!(trace(&mark_with(&file, options).unwrap().file).is_some());
+        assert!(trace(&file, &mark_with(&file, options).unwrap().file).is_some());
     }
 
     #[test]
@@ -288,14 +269,15 @@ mod files {
         for tag in 1..=8 {
             let exif =
                 [b"II*\0\x08\0\0\0\x01\0\x12\x01\x03\0\x01\0\0\0", &[tag][..], &[0; 7]].concat();
-            let copy = mark(&jpeg(&photo, 90, &exif));
+            let file = jpeg(&photo, 90, &exif);
+            let copy = mark(&file);
             let orientation = Orientation::from_exif(tag).unwrap();
             assert_eq!(ImageFile::open(&copy.file).unwrap().orientation(), orientation);
             let mut upright = load(&copy.file);
             upright.apply_orientation(orientation);
             for leak in [png(upright), copy.file.to_vec()] {
-                let geometry = trace(&leak).unwrap().geometry;
-                assert!(geometry.degrees().abs() < 0.1 && !geometry.is_mirrored(), "{tag}");
+                let geometry = trace(&file, &leak).unwrap();
+                assert!(geometry.degrees.abs() < 0.1 && !geometry.is_mirrored, "{tag}");
             }
         }
     }
@@ -321,7 +303,7 @@ mod files {
         let copy = mark(&original[..original.len() - 2]);
         assert_eq!(copy.file, mark(&original).file, "only the end marker was missing");
         let cut = &copy.file[..copy.file.len() * 3 / 4];
-        assert!(trace(cut).is_some());
+        assert!(trace(&original, cut).is_some());
         assert!(matches!(
             SuspectImage::open(cut).unwrap().warnings[..],
             [Warning::PartlySearched(_)]
@@ -342,7 +324,7 @@ mod files {
             let changes = image.iter().zip(marked.iter()).map(|(a, b)| f64::from(a.abs_diff(*b)));
             let mean_levels = changes.sum::<f64>() / image.len() as f64 / f64::from(scale);
             assert!((0.3..2.0).contains(&mean_levels), "{scale}: {mean_levels}");
-            assert!(trace(&copy.file).is_some());
+            assert!(trace(&png(image), &copy.file).is_some());
         }
     }
 
@@ -355,7 +337,7 @@ mod files {
             let marked = load(&copy.file);
             for levels in [13, -13] {
                 let leak = jpeg(&marked.brighten(levels), 90, &[]);
-                assert!(trace(&leak).is_some(), "{background}, {levels}");
+                assert!(trace(&png(original.clone()), &leak).is_some(), "{background}, {levels}");
             }
             let flat = marked.crop_imm(0, 320, 1000, 280).into_luma8();
             let largest = flat.iter().map(|v| v.abs_diff(background)).max();
@@ -371,7 +353,7 @@ mod files {
         else {
             panic!("{:?}", copy.warnings);
         };
-        assert!(trace(&png(load(&copy.file).brighten(13))).is_some());
+        assert!(trace(&blank, &png(load(&copy.file).brighten(13))).is_some());
     }
 
     #[test]
@@ -383,7 +365,13 @@ mod files {
         let original = load(&original).into_luma_alpha8();
         assert!(marked.pixels().zip(original.pixels()).all(|(a, b)| a[1] == b[1]));
         let on_white = |x, y| Luma([marked[(x, y)][0] | !marked[(x, y)][1]]);
-        assert!(trace(&jpeg(&GrayImage::from_fn(800, 400, on_white).into(), 90, &[])).is_some());
+        assert!(
+            trace(
+                &line_art(text(3)),
+                &jpeg(&GrayImage::from_fn(800, 400, on_white).into(), 90, &[])
+            )
+            .is_some()
+        );
     }
 
     #[test]
@@ -395,7 +383,7 @@ mod files {
         let options = CopyOptions { format: CopyFormat::Jpeg, ..CopyOptions::default() };
         assert_eq!(mark_with(&file, options), Err(WatermarkError::TransparentJpeg));
         let options = CopyOptions { background: Some(Background::White), ..options };
-        assert!(trace(&mark_with(&file, options).unwrap().file).is_some());
+        assert!(trace(&file, &mark_with(&file, options).unwrap().file).is_some());
     }
 
     #[test]
@@ -418,7 +406,7 @@ mod files {
             let output = ImageFile::open(&copy.file).unwrap();
             assert!(output.format() == FileFormat::WebP && output.is_lossy());
             assert!(copy.file.len() <= 2 * file.len() && copy.warnings.is_empty(), "{quality}");
-            assert!(trace(&copy.file).is_some());
+            assert!(trace(&file, &copy.file).is_some());
         }
     }
 

@@ -168,3 +168,63 @@ fn copies_marked_before_the_first_bootstrap_are_traced_on_every_node() {
         assert!(repeated.body == *copy, "{name} got another copy");
     }
 }
+
+/// Marks `image` for `recipient`. Returns the copy and its warning.
+fn mark_image(client: &Client, image: &[u8], recipient: &str) -> (Vec<u8>, String) {
+    let fields: [(&str, &[u8]); 2] = [("file", image), ("for", recipient.as_bytes())];
+    let reply = client.form("/api/mark", &[("accept", "*/*")], &fields).unwrap();
+    assert_eq!(reply.status, 200, "{}", reply.text());
+    let warning = reply.header("x-warning").to_owned();
+    (reply.body, warning)
+}
+
+fn recipients(response: &TraceResponse) -> Vec<&str> {
+    let marks = response.records.iter().filter_map(|view| view.record.mark.as_ref());
+    marks.map(|mark| mark.display_recipient()).collect()
+}
+
+#[test]
+fn chain_of_cropped_copies_is_named_in_order_across_a_key_rotation() {
+    let cluster = Cluster::formed(1, &[]);
+    let (client, original) = (&cluster.nodes[0].client, stegcluster::stego::default_cover());
+    let (anna, _) = (mark(client, "anna"), mark(client, "other"));
+    let (bob, warning) = mark_image(client, &crop(&anna), "bob");
+    assert!(warning.contains("made from the copy for anna"), "{warning}");
+    // A further copy of the same file has the same parent.
+    assert!(mark_image(client, &crop(&anna), "colleague").1.contains("for anna"));
+    expect(&cluster, 0, &["keys", "rotate"]);
+    let (carl, warning) = mark_image(client, &bob, "carl");
+    assert!(warning.contains("for bob") && !warning.contains("for anna"), "{warning}");
+
+    let exact = trace(client, &carl, "");
+    assert_eq!(
+        (exact.matched, recipients(&exact)),
+        (MatchKind::Exact, vec!["anna", "bob", "carl"])
+    );
+    let leak = crop(&carl);
+    assert_eq!(recipients(&trace(client, &leak, "")), ["anna", "bob", "carl"]);
+    let fields = [("file", &leak[..]), ("original", original)];
+    let informed: TraceResponse = client.form("/api/trace", &[], &fields).unwrap().ok();
+    assert_eq!(recipients(&informed), ["anna", "bob", "carl"]);
+    // Those who came later had no part in an earlier copy.
+    assert_eq!(recipients(&trace(client, &crop(&bob), "")), ["anna", "bob"]);
+    assert_eq!(recipients(&trace(client, &crop(&anna), "")), ["anna"]);
+}
+
+#[test]
+fn transplanted_watermark_is_reported_as_a_forgery_and_fails_the_command() {
+    let cluster = Cluster::formed(1, &[]);
+    let client = &cluster.nodes[0].client;
+    let grey = |file: &[u8]| image::load_from_memory(file).unwrap().into_luma8();
+    let (copy, original) = (grey(&mark(client, "anna")), grey(stegcluster::stego::default_cover()));
+    let mut forged = image::imageops::rotate90(&original);
+    for (level, (marked, plain)) in forged.iter_mut().zip(copy.iter().zip(original.iter())) {
+        *level = level.saturating_add_signed(marked.wrapping_sub(*plain) as i8);
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("forged.png");
+    forged.save(&path).unwrap();
+    let response = trace(client, &std::fs::read(&path).unwrap(), "");
+    assert_eq!((response.matched, response.records), (MatchKind::Forgery, vec![]));
+    expect_output(&cluster, &["trace", &path.to_string_lossy()], 1, "probable forgery");
+}

@@ -49,6 +49,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("jxl_oxide", &["src/imaging/codecs/"]),
     ("moxcms", &["src/imaging/colour.rs"]),
     ("multer", &["src/http/"]),
+    ("nalgebra", &["src/watermark/"]),
     ("openraft", &["src/consensus/raft/"]),
     ("openraft_rt_tokio", &["src/consensus/raft/"]),
     ("plotters", &["src/tools/plot.rs"]),

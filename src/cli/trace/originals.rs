@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail, ensure};
 use itertools::Itertools as _;
 
-use crate::api::codec::{Consistency, RecordView};
+use crate::api::codec::Consistency;
 use crate::api::filter::RecordFilter;
-use crate::api::trace::{DetectionMode, Lead, LeadKind, MatchKind, TraceResponse, TracedImage};
+use crate::api::trace::TraceResponse;
 use crate::cli::files::{self, EscapedPath as _};
 use crate::cli::output;
 use crate::ident::counted;
@@ -108,10 +108,11 @@ impl Originals {
     /// Traces an image of `image_bytes`. `send` makes one request with the given originals.
     ///
     /// If the originals do not fit into one request, traces without them first. Then sends them in
-    /// batches, the likely ones first, until somebody is named for every located image.
+    /// batches, until somebody is named for every located image. Each batch begins with the originals
+    /// of all images found so far, so the last response replaces the earlier ones.
     ///
     /// # Errors
-    /// A request failed, or an original cannot be read, and nobody was named before.
+    /// A request failed, or an original cannot be read.
     pub fn trace(
         &self,
         image_bytes: u64,
@@ -129,25 +130,27 @@ impl Originals {
         if batch_length(&queue, free_bytes) == queue.len() {
             return request(&queue);
         }
-        let mut best = request(&[])?;
+        let (mut response, mut likely) = (request(&[])?, Vec::new());
         loop {
-            let likely = likely_originals(&best);
-            queue.sort_by_key(|original| !likely.contains(&original.sha256));
-            let batch = queue.drain(..batch_length(&queue, free_bytes)).collect_vec();
-            match request(&batch) {
-                Ok(response) => best = merge(best, response),
-                Err(error) if best.is_traced() => {
-                    best.warnings.push(format!("not all originals were tried: {error:#}"));
-                    return Ok(best);
-                }
-                Err(error) => return Err(error),
+            let digests = likely_originals(&response);
+            let (checked, is_traced) = (likely.len(), response.is_traced());
+            likely.extend(queue.extract_if(.., |original| digests.contains(&original.sha256)));
+            let is_complete =
+                is_traced && response.images.iter().all(|it| it.named().next().is_some());
+            if likely.len() == checked && (queue.is_empty() || is_complete && checked > 0) {
+                return Ok(response);
             }
-            let is_complete = best.is_traced()
-                && best.images.iter().all(|image| image.named().next().is_some())
-                && !queue.iter().any(|original| likely.contains(&original.sha256));
-            if is_complete || queue.is_empty() {
-                return Ok(best);
-            }
+            let mut batch = likely.iter().chain(&queue).copied().collect_vec();
+            batch.truncate(batch_length(&batch, free_bytes));
+            response = request(&batch)?;
+            let Some(tried) = batch.len().checked_sub(likely.len()).filter(|&it| it > 0) else {
+                let is_skipped = batch.len() < likely.len() + queue.len();
+                let warning = "not all originals were used; crop to one image, and trace again";
+                response.warnings.extend(is_skipped.then(|| warning.to_owned()));
+                return Ok(response);
+            };
+            let digests = likely_originals(&response);
+            likely.extend(queue.drain(..tried).filter(|it| digests.contains(&it.sha256)));
         }
     }
 }
@@ -211,60 +214,11 @@ fn likely_originals(response: &TraceResponse) -> BTreeSet<Digest> {
     recorded.chain(response.images.iter().map(|image| image.original_sha256)).collect()
 }
 
-/// Returns the more informative response, plus the names, forgeries and warnings of the other.
-fn merge(earlier: TraceResponse, later: TraceResponse) -> TraceResponse {
-    let rank = |response: &TraceResponse| {
-        let names = response.records.iter().filter(|view| view.record.mark.is_some());
-        let informed = response.images.iter().filter(|it| it.detection == DetectionMode::Informed);
-        (names.count(), informed.count(), response.matched != MatchKind::None)
-    };
-    let (mut best, other) =
-        if rank(&later) >= rank(&earlier) { (later, earlier) } else { (earlier, later) };
-    for view in other.records.into_iter().filter(|view| view.record.mark.is_some()) {
-        if !best.records.iter().chain(&best.file_record).any(|it| it.record.id == view.record.id) {
-            best.chance = best.chance.into_iter().chain(other.chance).reduce(f64::max);
-            add_name(&mut best, view, &other.images);
-        }
-    }
-    for lead in other.leads {
-        if lead.kind == LeadKind::Forgery && !best.leads.iter().any(|it| is_same_lead(it, &lead)) {
-            best.leads.push(lead);
-        }
-    }
-    best.warnings = best.warnings.into_iter().chain(other.warnings).unique().collect();
-    best
-}
-
-fn is_same_lead(first: &Lead, second: &Lead) -> bool {
-    (first.kind, first.mark) == (second.kind, second.mark)
-}
-
-/// Adds a named record to `response`, with its evidence from `images`. Removes what that replaces.
-fn add_name(response: &mut TraceResponse, view: RecordView, images: &[TracedImage]) {
-    let record = &view.record;
-    let evidence = images.iter().find(|image| image.named().any(|it| it.record == record.id));
-    if let Some(evidence) = evidence.filter(|image| !response.images.contains(image)) {
-        response.images.retain(|image| {
-            image.original_sha256 != evidence.original_sha256 || image.named().next().is_some()
-        });
-        response.images.push(evidence.clone());
-    }
-    response.leads.retain(|lead| match (lead.kind, &lead.record) {
-        (LeadKind::Unconfirmed, Some(it)) => it.record.id != record.id,
-        (LeadKind::Similar, Some(it)) => it.record.cover_sha256 != record.cover_sha256,
-        _ => true,
-    });
-    // A parent comes before its children.
-    let id = record.mark.as_ref().map(|mark| mark.id);
-    let is_child = |it: &RecordView| it.record.parents().iter().any(|parent| Some(parent.id) == id);
-    let index = response.records.iter().position(is_child).unwrap_or(response.records.len());
-    response.records.insert(index, view);
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::testing::{copy, lead, naming};
     use super::*;
+    use crate::api::trace::LeadKind;
 
     /// Returns 40 originals. The content of each is its number.
     fn originals(dir: &Path) -> Originals {
@@ -300,35 +254,38 @@ mod tests {
     }
 
     #[test]
-    fn names_from_different_batches_are_all_kept() {
+    fn original_that_named_somebody_is_sent_again_with_later_batches() {
         let dir = tempfile::tempdir().unwrap();
         let (anna, bob) = (copy("anna", "0"), copy("bob", "39"));
         let response = originals(dir.path()).trace(1, |batch| {
-            if has(batch, "39") {
-                return Ok(naming(&[&[&bob]]));
-            }
             let mut response = naming(&[&[&anna], &[&bob]]);
-            response.records.pop();
-            response.images[1].scores[0].named = false;
+            if !has(batch, "39") {
+                response.records.pop();
+                response.images[1].scores[0].named = false;
+            }
             Ok(if has(batch, "0") { response } else { naming(&[]) })
         });
-        let TraceResponse { records, images, .. } = response.unwrap();
-        assert_eq!(records.iter().map(|it| it.record.id.as_str()).join(" "), "bob anna");
-        assert_eq!(images.iter().map(|image| image.named().count()).collect_vec(), [1, 1]);
+        assert_eq!(response.unwrap().records.len(), 2);
     }
 
     #[test]
-    fn failed_batch_loses_no_name() {
+    fn original_overrules_a_blind_name() {
+        let (dir, anna) = (tempfile::tempdir().unwrap(), copy("anna", "39"));
+        let mut requests = 0;
+        let response = originals(dir.path()).trace(1, |batch| {
+            requests += 1;
+            Ok(if has(batch, "39") { lead(LeadKind::Forgery, &anna) } else { naming(&[&[&anna]]) })
+        });
+        assert_eq!((response.unwrap().is_traced(), requests), (false, 4));
+    }
+
+    #[test]
+    fn blind_name_does_not_hide_a_failed_batch() {
         let (dir, anna) = (tempfile::tempdir().unwrap(), copy("anna", "0"));
-        let trace = |blind: TraceResponse| {
-            let send = |batch: &[Vec<u8>]| match batch {
-                [] => Ok(blind.clone()),
-                _ => bail!("too large"),
-            };
-            originals(dir.path()).trace(1, send)
+        let send = |batch: &[Vec<u8>]| match batch {
+            [] => Ok(naming(&[&[&anna]])),
+            _ => bail!("too large"),
         };
-        let response = trace(naming(&[&[&anna]])).unwrap();
-        assert!(response.is_traced() && response.warnings[0].ends_with("too large"));
-        assert!(trace(naming(&[])).is_err());
+        assert!(originals(dir.path()).trace(1, send).is_err());
     }
 }

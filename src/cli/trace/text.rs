@@ -10,6 +10,8 @@ use crate::api::trace::{
 
 /// Smaller probabilities are shown as this one.
 const CHANCE_MIN: f64 = 1e-9;
+/// A lower similarity is shown: the rest of the image may have been added by somebody else.
+const SIMILARITY_SHOWN: f64 = 0.8;
 
 /// The named copies of one image in the file, and the copies that were made from them.
 struct Finding<'a> {
@@ -25,7 +27,7 @@ pub fn summary(response: &TraceResponse, has_originals: bool) -> Vec<String> {
     if findings.len() > 1 {
         lines.push(format!("shows {} marked images", findings.len()));
     }
-    lines.extend(findings.iter().flat_map(|finding| finding.lines(response)));
+    lines.extend(findings.iter().flat_map(|finding| finding.lines(response, has_originals)));
     lines.extend(response.leads.iter().flat_map(lead_lines));
     if lines.is_empty() {
         let line = match (response.ledger_empty, has_originals) {
@@ -69,7 +71,7 @@ fn is_parent(parent: &RecordView, child: &RecordView) -> bool {
 }
 
 impl Finding<'_> {
-    fn lines(&self, response: &TraceResponse) -> Vec<String> {
+    fn lines(&self, response: &TraceResponse, has_originals: bool) -> Vec<String> {
         let is_file = |view: &&RecordView| {
             response.matched == MatchKind::Exact && view.record.stego_sha256 == response.sha256
         };
@@ -90,6 +92,9 @@ impl Finding<'_> {
             Some(subject),
             file.map(|file| format!("this exact file is the copy for {}", recipient(file))),
             self.image.and_then(|image| changes(&image.view)),
+            self.image.filter(|image| image.similarity < SIMILARITY_SHOWN).map(|image| {
+                format!("only {} of it matches the recorded image", percent(image.similarity))
+            }),
             chance.map(|chance| format!("by chance: {}", odds(chance))),
         ];
         let mut lines = vec![facts.into_iter().flatten().join("; ")];
@@ -97,6 +102,9 @@ impl Finding<'_> {
         lines.extend(copies.map(|copy| format!("  {copy}")));
 
         let is_informed = self.image.is_some_and(|it| it.detection == DetectionMode::Informed);
+        if has_originals && !is_informed && file.is_none() {
+            lines.push("  not compared with its original, which was not among those given".into());
+        }
         let advice = if is_informed { "" } else { "; pass --original for stronger evidence" };
         for view in &self.copies {
             let own = scores().filter(|score| score.record == view.record.id);
@@ -111,12 +119,12 @@ impl Finding<'_> {
 
     /// Describes one of the copies. In a chain, its parent is the copy before it.
     fn describe(&self, view: &RecordView, is_chain: bool) -> String {
-        match self.copies.iter().find(|parent| is_parent(parent, view)) {
-            None => describe(view),
-            Some(_) if is_chain => format!("marked again for {} {}", recipient(view), origin(view)),
-            Some(parent) => format!(
-                "the copy for {}, marked again for {} {}",
-                recipient(parent),
+        let parents = self.copies.iter().filter(|parent| is_parent(parent, view));
+        match parents.map(|parent| recipient(parent)).join(" and ").as_str() {
+            "" => describe(view),
+            _ if is_chain => format!("marked again for {} {}", recipient(view), origin(view)),
+            parents => format!(
+                "the copy for {parents}, marked again for {} {}",
                 recipient(view),
                 origin(view)
             ),
@@ -240,6 +248,19 @@ the image combines several copies; by chance: tiny
 the copy made for carl (record carl); scaled to 50 %; by chance: tiny
   for carl, if the pattern was forged: less than 1 in 10,000; pass --original for stronger evidence";
         assert_eq!(text(&response), expected);
+    }
+
+    #[test]
+    fn partial_match_is_shown() {
+        let mut response = naming(&[&[&copy("anna", "a")]]);
+        response.images[0].similarity = 0.4;
+        assert!(text(&response).contains("; only 40 % of it matches the recorded image; "));
+    }
+
+    #[test]
+    fn name_without_its_original_says_so() {
+        let lines = summary(&naming(&[&[&copy("anna", "a")]]), true);
+        assert!(lines[1].contains("not compared with its original"), "{lines:?}");
     }
 
     #[test]

@@ -1,0 +1,142 @@
+//! Rectifies a part of an image: undoes a homography and a smooth displacement. Begin with
+//! [`Resampler`].
+
+use wide::f32x4;
+
+use super::ImageView;
+use super::homography::{Homography, Point, rectangle, signed_area};
+use super::plane::{LerpTaps, Plane, UpsampledPlane};
+
+/// The source is downscaled until it has this many pixels per output sample along an axis.
+const OVERSAMPLING: f64 = 1.3;
+/// The most pixels of the downscaled source, which bounds memory for long, rotated rectangles.
+const SOURCE_PIXELS_MAX: f64 = 3e6;
+
+/// Samples the same rectangle of an image repeatedly.
+pub(super) struct Resampler {
+    source: Plane,
+    /// Maps the output's samples to the source's pixels.
+    to_source: [[f32; 3]; 3],
+    size: [usize; 2],
+    samples_per_unit: [f32; 2],
+}
+
+/// A rectified image.
+pub(super) struct Rectified {
+    /// Beyond the image, its border is repeated.
+    pub luma: Plane,
+    /// 1 within the image, and 0 beyond it.
+    pub inside: Plane,
+}
+
+/// A smooth displacement in units: the x and the y component, on a coarse grid over the rectangle.
+pub(super) type Flow = [Plane; 2];
+
+/// Interpolates a `coarse` plane that covers the same rectangle to `[width, height]`.
+pub(super) fn stretch(coarse: &Plane, [width, height]: [usize; 2]) -> UpsampledPlane {
+    let taps = |from: usize, to: usize| LerpTaps::stretched(from, to, to as f64 / from as f64);
+    UpsampledPlane::new(coarse, &taps(coarse.width, width), taps(coarse.height, height))
+}
+
+impl Resampler {
+    /// Prepares to sample the rectangle from the origin to `extent` with `size` samples. `to_image`
+    /// maps it to the pixels of `image`. Returns `None` if it is degenerate or misses the image.
+    pub fn new(
+        image: &ImageView,
+        to_image: &Homography,
+        extent: [f64; 2],
+        size: [usize; 2],
+    ) -> Option<Self> {
+        let quad = to_image.apply_to_quad(&rectangle(extent))?;
+        let pixels_per_sample = (signed_area(&quad).abs() / (size[0] * size[1]) as f64).sqrt();
+        let margin = 3.0 * pixels_per_sample.max(1.0);
+        let range = |axis: usize, length: usize| {
+            let values = quad.map(|corner| corner[axis]);
+            let low = values.into_iter().fold(f64::MAX, f64::min) - margin;
+            let high = values.into_iter().fold(f64::MIN, f64::max) + margin;
+            (low as usize, (high as usize).min(length).saturating_sub(low as usize))
+        };
+        let ((left, width), (top, height)) = (range(0, image.width), range(1, image.height));
+        let for_memory = ((width * height) as f64 / SOURCE_PIXELS_MAX).sqrt();
+        let factor = (pixels_per_sample / OVERSAMPLING).max(for_memory);
+        // A box filter that is barely wider than a pixel blurs unevenly.
+        let factor = if factor < 1.25 { 1.0 } else { factor };
+        if (width.min(height) as f64) < 4.0 * factor {
+            return None;
+        }
+        let source = Plane::from_region(image, [left, top], [width, height], factor);
+        let units_per_sample = [0, 1].map(|axis| extent[axis] / size[axis] as f64);
+        let to_source = Homography::scaling(units_per_sample)
+            .then(to_image)
+            .then(&Homography::translation([-(left as f64), -(top as f64)]))
+            .then(&Homography::scaling([1.0 / factor; 2]));
+        let to_source = [0, 1, 2].map(|row| [0, 1, 2].map(|i| to_source.0[(row, i)] as f32));
+        let samples_per_unit = units_per_sample.map(|units| units.recip() as f32);
+        Some(Self { source, to_source, size, samples_per_unit })
+    }
+
+    /// Filters the source, before any interpolation has blurred its edges.
+    pub fn filter(&mut self, filter: impl FnOnce(&Plane) -> Plane) {
+        self.source = filter(&self.source);
+    }
+
+    /// Returns the rectangle. With `flow`, each sample is read at its position plus that
+    /// displacement.
+    pub fn resample(&self, flow: Option<&Flow>) -> Rectified {
+        let [width, height] = self.size;
+        let (mut luma, mut inside) = (Plane::new(width, height), Plane::new(width, height));
+        let flow = flow.map(|flow| flow.each_ref().map(|plane| stretch(plane, self.size)));
+        let (mut xs, mut ys) = (vec![0.0; width], vec![0.0; width]);
+        let [a, b, c] = self.to_source;
+        let limits = self.source.size().map(|length| length as f32);
+        for y in 0..height {
+            match &flow {
+                Some([along_x, along_y]) => {
+                    along_x.write_row(y, self.samples_per_unit[0], &mut xs);
+                    along_y.write_row(y, self.samples_per_unit[1], &mut ys);
+                }
+                None => [&mut xs, &mut ys].into_iter().for_each(|row| row.fill(0.0)),
+            }
+            for (x, ((u, v), inside)) in
+                (0i32..).zip(xs.iter_mut().zip(&mut ys).zip(inside.row_mut(y)))
+            {
+                let (x, y) = (*u + x as f32 + 0.5, *v + y as f32 + 0.5);
+                let scale = 1.0 / (c[0] * x + c[1] * y + c[2]);
+                *u = (a[0] * x + a[1] * y + a[2]) * scale;
+                *v = (b[0] * x + b[1] * y + b[2]) * scale;
+                *inside =
+                    f32::from((*u >= 0.0) & (*v >= 0.0) & (*u < limits[0]) & (*v < limits[1]));
+            }
+            for (out, (&u, &v)) in luma.row_mut(y).iter_mut().zip(xs.iter().zip(&ys)) {
+                *out = bicubic(&self.source, u, v);
+            }
+        }
+        Rectified { luma, inside }
+    }
+}
+
+/// Interpolates with the Catmull-Rom spline (Keys, 1981). `plane` must have at least 4 × 4 values.
+/// A position near or beyond the border is moved inside.
+#[inline(always)]
+fn bicubic(plane: &Plane, x: f32, y: f32) -> f32 {
+    let taps = |position: f32, length: usize| {
+        // Unlike `clamp`, `max` also replaces NaN.
+        let position = (position - 1.5).max(0.0).min(length as f32 - 3.01);
+        let first = position as u32;
+        let t = f32x4::splat(position - first as f32);
+        let cubic = f32x4::from([-0.5, 1.5, -1.5, 0.5]) * t + f32x4::from([1.0, -2.5, 2.0, -0.5]);
+        let linear = cubic * t + f32x4::from([-0.5, 0.0, 0.5, 0.0]);
+        (first as usize, linear * t + f32x4::from([0.0, 1.0, 0.0, 0.0]))
+    };
+    let ((left, across), (top, down)) = (taps(x, plane.width), taps(y, plane.height));
+    let row = |i: usize| {
+        let values = plane.values[(top + i) * plane.width + left..].first_chunk::<4>();
+        f32x4::from(values.copied().unwrap_or_default()) * down.as_array()[i]
+    };
+    ((row(0) + row(1) + row(2) + row(3)) * across).reduce_add()
+}
+
+/// Returns the centre of cell `[x, y]` of a grid of `size` cells, from 0 to 1 along each axis.
+pub(super) fn cell_centre(cell: [usize; 2], size: [usize; 2]) -> Point {
+    [0, 1].map(|axis| (cell[axis] as f64 + 0.5) / size[axis] as f64)
+}

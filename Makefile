@@ -23,7 +23,7 @@ VERSION := $(shell sed -n 's/^version *= *"\(.*\)"/\1/p' Cargo.toml | head -n 1)
 # The output directory of `make release`.
 DIST := $(TARGET_DIR)/dist
 
-.PHONY: bench-watermark deb rpm test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny
+.PHONY: bench-marks deb rpm test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny
 
 help: ## Show this list (the default)
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 18
@@ -90,9 +90,11 @@ api-test: setup ## Check every response of a node against openapi.json (schemath
 	$(CARGO) build --locked
 	STEGCLUSTER_API_TEST=must ./tests/e2e/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
 
-bench-watermark: $(STEGCLUSTER) ## Mark, attack and trace photos (PHOTOS=DIR): the table in docs/TRACING.md
-	./tests/python.sh $(TARGET_DIR)/tmp/watermark benches/system/watermark/requirements.txt
-	STEGCLUSTER=$(abspath $(STEGCLUSTER)) $(TARGET_DIR)/tmp/watermark/bin/python benches/system/watermark/run.py --photos $(or $(PHOTOS),$(error PHOTOS=DIR names a directory of photos))
+# MARKS takes more options, such as MARKS='--only leaks --count 4'. Needs chromium, ffmpeg, pdftoppm and libmagic.
+bench-marks: $(STEGCLUSTER) ## Mark, leak, attack and trace photos (PHOTOS=DIR [BASELINE=BINARY]): docs/TRACING.md
+	@./tests/python.sh $(TARGET_DIR)/tmp/watermark benches/system/watermark/requirements.txt
+	@$(TARGET_DIR)/tmp/watermark/bin/python benches/system/watermark/run.py --stegcluster $(abspath $(STEGCLUSTER)) \
+	  --photos $(or $(PHOTOS),$(error PHOTOS=DIR names a directory of photos)) $(if $(BASELINE),--baseline $(BASELINE)) $(MARKS)
 
 outside-test: $(STEGCLUSTER) ## Test 3 nodes with ordinary clients; PHOTOS=DIR for own covers
 	./tests/e2e/outside/run.py $(STEGCLUSTER) $(if $(PHOTOS),--photos $(PHOTOS)) --requests 200

@@ -1,4 +1,4 @@
-"""Tests two other tools with the same attacks. They need images in the original size, so each is scaled back to it.
+"""Tests two other tools with the same edits. They need images in the original size, so each is scaled back to it.
 
 `pip install --no-deps blind-watermark invisible-watermark PyWavelets` installs them. `invisible-watermark` then
 works without PyTorch, which only its method rivaGan needs.
@@ -10,7 +10,7 @@ import types
 import cv2
 import numpy as np
 
-import attacks
+import edits
 
 BITS = 64
 
@@ -56,7 +56,7 @@ TOOLS = [BlindWatermark, InvisibleWatermark]
 
 
 def column(kind, images, chosen):
-    """Returns the title, the PSNR of each image, and for each image and attack whether every bit was right."""
+    """Returns the title, the PSNR of each image, and for each image and edit whether every bit was right."""
     tool, levels, found = kind(), [], []
     for i, image in enumerate(images):
         bits = np.random.default_rng(i).random(BITS) > 0.5
@@ -64,7 +64,7 @@ def column(kind, images, chosen):
         levels.append(cv2.PSNR(image, marked))
         found.append([])
         for steps in chosen.values():
-            attacked = cv2.resize(attacks.apply(steps, marked), image.shape[1::-1], interpolation=cv2.INTER_CUBIC)
-            found[-1].append(np.array_equal(tool.read(attacked), bits))
-        print(f"{tool.title}: {i + 1} of {len(images)} photos", flush=True)
+            edited = cv2.resize(edits.apply(steps, marked), image.shape[1::-1], interpolation=cv2.INTER_CUBIC)
+            found[-1].append(np.array_equal(tool.read(edited), bits))
+        print(f"{tool.title}: {i + 1} of {len(images)} photos", file=sys.stderr)
     return tool.title, levels, found

@@ -1,158 +1,347 @@
 #!/usr/bin/env python3
-"""Marks photos, attacks them, traces them, and prints how many were found as a Markdown table.
+"""Measures whom `trace` names, which leaks it finds, and what that costs. Prints Markdown tables.
 
-    run.py --photos DIR                  the 36 attacks, on every photo
-    run.py --photos DIR --quick          four photos, the everyday attacks
-    run.py --photos DIR --unseen         attacks that the watermark was not tuned on
-    run.py --photos DIR --baselines 5    also two other tools, on five of the photos
-    run.py --photos DIR --unmarked 10000 only counts false matches, in edited crops of unmarked photos
-    run.py --photos DIR --sheet FILE     only draws attacked images, for docs/TRACING.md
+    psnr         how much marking changes a photo
+    edits        ordinary edits (edits.py)
+    leaks        everyday leaks of photos and graphics (leaks.py)
+    attribution  forgeries, chains, collages, removal and collusion (attacks.py)
+    unmarked     names from edited crops of the originals, and of unrelated photos
+    cpu          the node's CPU time per trace (costs.py)
+    load         memory and elections while clients trace hard leaks on three nodes
+
+The sections from `edits` to `unmarked` share one ledger, in which each photo has twelve recipients. The photos
+that --count leaves over are never marked: they surround the leaks, and serve as unrelated images.
+
+The run fails if the binary names an uninvolved recipient (except in the one unsolved forgery), fails a
+request, exceeds its memory limit or holds an election. Progress and wrong names go to standard error.
 """
 
-import argparse
-import concurrent.futures
-import functools
 import os
+
+# The workers already use all cores.
+os.environ["OMP_NUM_THREADS"] = os.environ["OPENBLAS_NUM_THREADS"] = "1"
+
+import argparse
+import contextlib
+import dataclasses
+import multiprocessing
 import pathlib
 import re
+import shutil
+import sys
 import tempfile
+import time
+from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 
 import cv2
-import numpy as np
+from PIL import Image, ImageDraw, ImageFont
 
 import attacks
-import cli
+import browser
+import costs
+import edits
+import graphics
+import images
+import leaks
+import trials
+from client import RECIPIENTS, Client, MarkError, named, running
+from report import Report
+from trials import Build, Case, generator, log
 
-FAST_PNG = [cv2.IMWRITE_PNG_COMPRESSION, 1]
-
-
-def save(path, image):
-    cv2.imwrite(str(path), image, FAST_PNG)
-    return path
-
-
-def open_photo(path, side):
-    return attacks.fit(side)(cv2.imread(str(path)))
-
-
-def attack_and_trace(path, chosen, side, directory):
-    """Marks a photo, saves it in the directory after each attack, and traces it.
-
-    Returns the PSNR of the marked photo, whether each attack was survived, and the attacks
-    after which somebody else's copy was reported.
-    """
-    photo = open_photo(path, side)
-    marked_file, expected = cli.mark(save(directory / "photo.png", photo), "press")
-    marked = cv2.imread(str(marked_file))
-    files = [save(directory / f"{i}.png", attacks.apply(steps, marked)) for i, steps in enumerate(chosen.values())]
-    found = cli.trace(files)
-    wrong = [name for name, record_id in zip(chosen, found) if record_id not in (None, expected)]
-    return cv2.PSNR(photo, marked), [record_id == expected for record_id in found], wrong
+SECTIONS = ["psnr", "edits", "leaks", "attribution", "unmarked", "cpu", "load"]
+COLUMNS = ["baseline", "blind", "original"]
+UNMARKED_BATCH = 50
 
 
-def test(path, chosen, side):
-    """Calls `attack_and_trace` and prints which attacks the watermark did not survive."""
-    with tempfile.TemporaryDirectory() as directory:
-        level, survived, wrong = attack_and_trace(path, chosen, side, pathlib.Path(directory))
-    lost = [attack for attack, was_found in zip(chosen, survived) if not was_found]
-    wrong = f"; WRONG COPY: {', '.join(wrong)}" if wrong else ""
-    print(f"{path.name}: {level:.1f} dB, lost: {', '.join(lost) or 'nothing'}{wrong}", flush=True)
-    return level, survived
+def chosen_edits(options):
+    chosen = [edit for group in options.edits for edit in edits.SETS[group].items()]
+    return {name: steps for name, steps in chosen if re.search(options.rows, name)}
 
 
-def print_table(chosen, columns):
-    """Prints one row for each attack. A column is (title, PSNR of each photo, found per photo)."""
-    print("\n| | " + " | ".join(title for title, _, _ in columns) + " |")
-    print("|---|" + "---|" * len(columns))
-    levels = [f"{np.mean(db):.1f} ({min(db):.1f})" for _, db, _ in columns]
-    print("| PSNR in dB: mean (lowest) | " + " | ".join(levels) + " |")
-    rows = [(name, [i]) for i, name in enumerate(chosen)]
-    rows += [("**all of these**", range(len(chosen)))]
-    for name, indices in rows:
-        hits = [np.array(found)[:, indices] for _, _, found in columns]
-        print(f"| {name} | " + " | ".join(f"{h.sum()}/{h.size}" for h in hits) + " |")
+def leaked_copy(options, build, source):
+    copies = build.copies[source]
+    return copies[generator(options.seed, source.name).integers(len(copies))]
 
 
-def count_false_matches(photos, count, side):
-    """Traces unmarked parts of the photos, each changed by one attack. One command traces 250 files."""
-    random, steps = np.random.default_rng(1), list((attacks.EVERYDAY | attacks.HARDER).values())
-    opened = functools.lru_cache(maxsize=32)(open_photo)
-    false = 0
-    for start in range(0, count, 250):
-        with tempfile.TemporaryDirectory() as directory:
-            files = []
-            for i in range(start, min(start + 250, count)):
-                photo = opened(photos[i // 50 % len(photos)], side)
-                part = attacks.crop(random.uniform(0.15, 1), random.random(), random.random())(photo)
-                changed = attacks.apply(steps[random.integers(len(steps))], part)
-                files.append(save(f"{directory}/{i}.png", changed))
-            false += sum(record_id is not None for record_id in cli.trace(files))
-        if (start + 250) % 1000 == 0 or start + 250 >= count:
-            print(f"{min(start + 250, count)} unmarked images: {false} false matches", flush=True)
+# Worker processes run the following functions.
+def psnr_levels(client, photo):
+    image = images.load(photo)
+    files = {"JPEG": photo.read_bytes(), "PNG": images.png(image)}
+    return {kind: cv2.PSNR(image, client.mark(file, "press").image()) for kind, file in files.items()}
 
 
-def draw_sheet(path, target, side):
-    """Draws a marked photo after some attacks, and writes below each whether the watermark was found."""
-    from PIL import Image, ImageDraw, ImageFont
+def try_edits(options, build, photo):
+    copy = leaked_copy(options, build, photo)
+    image = copy.image()
+    cases = (
+        Case(name, partial(edits.edited_file, steps, image), [copy], [photo])
+        for name, steps in chosen_edits(options).items()
+    )
+    return trials.run(options, "edits", [build], photo, cases)
 
-    everything = attacks.EVERYDAY | attacks.HARDER | attacks.UNSEEN
+
+def try_leaks(options, build, source, others):
+    copy = leaked_copy(options, build, source)
+    image = copy.image()
+    cases = (
+        Case(kind, partial(leak, image, generator(options.seed, source.name, kind), others), [copy], [source])
+        for kind, leak in leaks.KINDS.items()
+    )
+    return trials.run(options, "leaks", [build], source, cases)
+
+
+def try_attacks(options, build, knowledge, photo, second, third, others):
+    cases = attacks.cases(build, knowledge, photo, second, third, generator(options.seed, photo.name), others)
+    return trials.run(options, "attribution", [build], photo, cases)
+
+
+def try_unmarked(options, builds, source, original, numbers):
+    """Traces edited crops of an unmarked image. Every tenth is also traced with an original."""
+    image, all_steps = images.load(source), list((edits.EVERYDAY | edits.HARDER).values())
+
+    def make(number):
+        rng = generator(options.seed, "unmarked", number)
+        part = images.cropped(image, rng.uniform(0.15, 1), *rng.random(2))
+        return edits.edited_file(all_steps[rng.integers(len(all_steps))], part)
+
+    cases = (Case(f"image {n}", partial(make, n), [], [] if n % 10 else [original]) for n in numbers)
+    if options.columns == ["original"]:
+        cases = (case for case in cases if case.originals)
+    return trials.run(options, "unmarked", builds, source, cases)
+
+
+@dataclasses.dataclass
+class Benchmark:
+    """Has one method for each section."""
+
+    options: argparse.Namespace
+    pool: ProcessPoolExecutor
+    # Stops the nodes of `shared_builds`.
+    stack: contextlib.ExitStack
+    report: Report
+    photos: list
+    # The photos that are never marked, and small versions of them.
+    unrelated: list
+    others: list
+    builds: list = None
+
+    def each(self, tasks):
+        """Runs (function, arguments...) in the workers, and yields the results in order."""
+        for future in [self.pool.submit(*task) for task in tasks]:
+            yield future.result()
+
+    def collect(self, tasks):
+        reported_s = time.monotonic()
+        for done, outcomes in enumerate(self.each(tasks), 1):
+            self.report.outcomes += outcomes
+            if time.monotonic() - reported_s > 30:
+                reported_s = time.monotonic()
+                log(f"  {100 * done // len(tasks)} %")
+
+    def start(self, stack, name):
+        """Starts an empty node for each binary. Returns pairs of node and columns."""
+        started = []
+        for label, binary in (("baseline", self.options.baseline), ("tested", self.options.stegcluster)):
+            if columns := [it for it in self.options.columns if (it == "baseline") == (label == "baseline")]:
+                cluster = stack.enter_context(running(binary, self.options.directory / f"{name}-{label}"))
+                started.append((cluster.nodes[0], columns))
+        return started
+
+    def distribute(self, originals, recipients):
+        for build in self.builds:
+            copies = self.each((build.client.distribute, original, recipients) for original in originals)
+            build.copies |= dict(zip(originals, copies))
+
+    def shared_builds(self):
+        if not self.builds:
+            started = self.start(self.stack, "ledger")
+            self.builds = [Build(Client.of(node), columns) for node, columns in started]
+            self.distribute(self.photos, RECIPIENTS)
+            if self.options.save and self.options.columns != ["baseline"]:
+                log("To trace the saved leaks again: " + " ".join(map(str, started[-1][0].process.args)))
+        return self.builds
+
+    def psnr(self):
+        with contextlib.ExitStack() as stack:
+            for node, columns in self.start(stack, "psnr"):
+                levels = list(self.each((psnr_levels, Client.of(node), photo) for photo in self.photos))
+                self.report.psnr |= {(kind, it): [each[kind] for each in levels] for kind in levels[0] for it in columns}
+
+    def edits(self):
+        self.collect([(try_edits, self.options, build, photo) for build in self.shared_builds() for photo in self.photos])
+        if self.options.baselines:
+            import baselines
+
+            some = [images.load(photo) for photo in self.photos[: self.options.baselines]]
+            self.report.other_tools = [baselines.column(tool, some, chosen_edits(self.options)) for tool in baselines.TOOLS]
+
+    def leaks(self):
+        options, builds = self.options, self.shared_builds()
+        kinds = graphics.KINDS[-len(self.photos) :]
+        drawn = list(self.each((graphics.write, kind, options.directory / "originals", options.seed) for kind in kinds))
+        self.distribute(drawn, RECIPIENTS[:3])
+        self.collect([(try_leaks, options, build, source, self.others) for build in builds for source in self.photos + drawn])
+
+    def attribution(self):
+        builds, photos = self.shared_builds(), self.photos
+        third = [photos[i - 2] if len(photos) > 2 else self.unrelated[0] for i in range(len(photos))]
+        self.collect([
+            (try_attacks, self.options, build, knowledge, photo, photos[i - 1], third[i], self.others)
+            for build, knowledge in zip(builds, self.each((attacks.learn, build, photos) for build in builds))
+            for i, photo in enumerate(photos)
+        ])  # fmt: skip
+
+    def unmarked(self):
+        """Takes four of five images from the originals, because the ledger has copies of those."""
+        builds, count, tasks = self.shared_builds(), self.options.unmarked, []
+        batch = max(1, min(UNMARKED_BATCH, count // (5 * len(self.photos))))
+        for i, first in enumerate(range(0, count, batch)):
+            original = self.photos[(i - i // 5) % len(self.photos)]
+            source = self.unrelated[i // 5 % len(self.unrelated)] if i % 5 == 4 else original
+            tasks.append((try_unmarked, self.options, builds, source, original, range(first, min(first + batch, count))))
+        self.collect(tasks)
+
+    def cpu(self):
+        with contextlib.ExitStack() as stack:
+            by_column = {column: node for node, columns in self.start(stack, "cpu") for column in columns}
+            self.report.cpu = costs.cpu(self.options, by_column, self.photos, self.unrelated, self.others)
+        self.report.outcomes += [outcome for cost in self.report.cpu.values() for outcome in cost.outcomes]
+
+    def load(self):
+        if columns := [column for column in self.options.columns if column != "baseline"]:
+            self.report.load = costs.under_load(self.options, columns, self.photos, self.others)
+            self.report.outcomes += self.report.load.outcomes
+
+
+def draw_sheet(options, photo):
+    """Draws a marked photo after some edits, and writes below each whether the watermark was found."""
+    everything = edits.EVERYDAY | edits.HARDER | edits.UNSEEN
     shown = [
         "untouched", "JPEG 10", "crop to 25 %", "crop to 10 %", "screenshot", "rotate by 10°",
         "resize to 25 %", "contrast 150 %", "perspective 1.5 %", "bar with text, JPEG 70", "blur 3 px",
         "screenshot, crop to 50 %, JPEG 60",
     ]  # fmt: skip
-    chosen = {name: everything[name] for name in shown}
     width, height, line = 300, 185, 30
     sheet = Image.new("RGB", (4 * width, 3 * (height + line)), "white")
     draw, font = ImageDraw.Draw(sheet), ImageFont.load_default(15)
-    with tempfile.TemporaryDirectory() as directory:
-        _, found, _ = attack_and_trace(path, chosen, side, pathlib.Path(directory))
-        for i, (name, was_found) in enumerate(zip(chosen, found)):
+    with running(options.stegcluster, options.directory / "sheet") as cluster:
+        client = Client.of(cluster.nodes[0])
+        copy = client.mark(photo.read_bytes(), "press")
+        for i, name in enumerate(shown):
             x, y = i % 4 * width, i // 4 * (height + line)
-            tile = Image.open(f"{directory}/{i}.png")
-            tile.thumbnail((width - 10, height - 6))
+            file = edits.edited_file(everything[name], copy.image())
+            tile = images.to_pil(images.fitted(images.decode(file), width - 10, height - 6))
             sheet.paste(tile, (x + (width - tile.width) // 2, y + (height - tile.height) // 2))
+            was_found = [record["id"] for record in named(client.trace(file)[1])] == [copy.record]
             text, colour = (f"{name}: found", "black") if was_found else (f"{name}: lost", "red")
             draw.text((x + width / 2, y + height), text, colour, font, anchor="ma")
-    sheet.save(target, quality=80, optimize=True)
+    sheet.save(options.sheet, quality=80, optimize=True)
+
+
+def as_jpeg(path, directory, side):
+    """Copies a photo into the directory. A JPEG stays as it is, unless its long side is longer than `side`."""
+    directory.mkdir(exist_ok=True)
+    file, image = path.read_bytes(), cv2.imread(str(path))
+    if images.extension_of(file) != ".jpg" or max(image.shape) > side:
+        file = images.jpeg(edits.fit(side)(image), 92)
+    target = directory / f"{path.stem}.jpg"
+    target.write_bytes(file)
+    return target
+
+
+def subset_of(choices):
+    def parse(text):
+        if unknown := set(text.split(",")) - set(choices):
+            raise argparse.ArgumentTypeError(f"{', '.join(unknown)} is not one of {','.join(choices)}")
+        return [choice for choice in choices if choice in text.split(",")]
+
+    return parse
+
+
+def parse_options():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    add, default = parser.add_argument, " (default: %(default)s)"
+    add("--photos", type=pathlib.Path, required=True, metavar="DIR")
+    add("--stegcluster", default="target/release/stegcluster", metavar="BINARY", help="the binary to test" + default)
+    add("--baseline", metavar="BINARY", help="an older binary to compare with")
+    add("--only", type=subset_of(SECTIONS), default=SECTIONS, metavar="A,B", help="sections")
+    add("--columns", type=subset_of(COLUMNS), metavar="A,B", help="of " + ",".join(COLUMNS))
+    add("--rows", default="", metavar="REGEX", help="only the edits, leaks and attacks whose name matches")
+    add("--count", type=int, default=10, help="photos to mark; as many graphics, up to ten" + default)
+    add("--seed", type=int, default=1, help="chooses photos, graphics and layouts; each run has a new key" + default)
+    add("--jobs", type=int, default=os.cpu_count(), help="worker processes" + default)
+    add("--side", type=int, default=1920, help="scale larger photos down to this long side" + default)
+    add("--edits", type=subset_of(edits.SETS), default="everyday,harder", metavar="A,B", help="or unseen" + default)
+    add("--unmarked", type=int, default=10_000, metavar="N", help="unmarked images" + default)
+    add("--records", type=int, default=200_000, metavar="N", help="cpu: size of the large ledger" + default)
+    add("--recipients", type=int, default=1000, metavar="N", help="cpu: recipients of one image" + default)
+    add("--seconds", type=float, default=30, help="load: duration" + default)
+    add("--save", type=pathlib.Path, metavar="DIR", help="a new directory for failed leaks, originals and ledgers")
+    add("--baselines", type=int, default=0, metavar="N", help="edits: also test two other tools on N photos")
+    add("--sheet", type=pathlib.Path, metavar="FILE", help="only draw a photo after some edits, with the results")
+    options = parser.parse_args()
+    options.columns = options.columns or COLUMNS[0 if options.baseline else 1 :]
+    if "baseline" in options.columns and not options.baseline:
+        parser.error("the column baseline needs --baseline")
+    if options.count < 2:
+        parser.error("--count must be at least 2")
+    if options.save and options.save.exists():
+        parser.error(f"{options.save} exists already")
+    return options
+
+
+def check_tools(options):
+    binaries = {options.baseline if column == "baseline" else options.stegcluster for column in options.columns}
+    if {"attribution", "cpu", "load"} & set(options.only):
+        binaries.add(browser.BINARY)
+    missing = {f"the program {binary}" for binary in binaries if not shutil.which(binary)}
+    if "leaks" in options.only:
+        missing |= set(leaks.missing_tools())
+    if missing:
+        sys.exit(f"Cannot find {', '.join(sorted(missing))}. Install what is missing, or choose sections with --only.")
+
+
+def measure(options, paths):
+    """Runs the sections. Prints the results so far even if a section fails or is interrupted."""
+    paths = [paths[i] for i in generator(options.seed, "photos").permutation(len(paths))]
+    marked, spare = sorted(paths[: options.count]), paths[options.count :][:20]
+    if len(marked) < options.count or (not spare and set(options.only) - {"psnr", "edits"}):
+        sys.exit(f"{options.photos} has {len(paths)} photos. Add some or lower --count: some must stay unmarked.")
+    photos = [as_jpeg(path, options.directory / "originals", options.side) for path in marked]
+    unrelated = [as_jpeg(path, options.directory / "unrelated", options.side) for path in spare]
+    others = [as_jpeg(path, options.directory / "others", 900) for path in spare]
+    report = Report(options.columns, photos, edits=list(chosen_edits(options)))
+    with contextlib.ExitStack() as stack:
+        stack.callback(report.print)
+        pool = ProcessPoolExecutor(options.jobs, multiprocessing.get_context("fork"))
+        stack.callback(pool.shutdown, cancel_futures=True)
+        # Fork the workers now, so that they inherit no browser and no connection.
+        pool.submit(int).result()
+        benchmark = Benchmark(options, pool, stack, report, photos, unrelated, others)
+        for section in options.only:
+            started_s = time.monotonic()
+            log(f"{section}: started")
+            getattr(benchmark, section)()
+            log(f"{section}: took {time.monotonic() - started_s:.0f} s")
+    return report.failures()
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--photos", type=pathlib.Path, required=True)
-    parser.add_argument("--side", type=int, default=1920, help="scale photos down to this long side first")
-    parser.add_argument("--quick", action="store_true")
-    parser.add_argument("--unseen", action="store_true")
-    parser.add_argument("--only", default="", metavar="REGEX", help="only attacks whose name matches")
-    parser.add_argument("--baselines", type=int, default=0, metavar="PHOTOS")
-    parser.add_argument("--unmarked", type=int, metavar="COUNT")
-    parser.add_argument("--sheet", type=pathlib.Path, metavar="FILE")
-    options = parser.parse_args()
-    photos = sorted(f for f in options.photos.iterdir() if f.suffix.lower() in (".jpg", ".jpeg", ".png"))
-    cv2.setNumThreads(1)
-    if options.unmarked:
-        return count_false_matches(photos, options.unmarked, options.side)
-    if options.sheet:
-        return draw_sheet(photos[len(photos) // 2], options.sheet, options.side)
-    chosen = attacks.EVERYDAY | attacks.HARDER
-    if options.unseen:
-        chosen = attacks.UNSEEN
-    if options.quick:
-        photos, chosen = photos[:: -(-len(photos) // 4)], attacks.EVERYDAY
-    chosen = {name: steps for name, steps in chosen.items() if re.search(options.only, name)}
-    with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
-        results = pool.map(functools.partial(test, chosen=chosen, side=options.side), photos)
-    levels, found = zip(*results)
-    columns = [("stegcluster", levels, found)]
-    if options.baselines:
-        import baselines
-
-        some = photos[:: -(-len(photos) // options.baselines)]
-        images = [open_photo(photo, options.side) for photo in some]
-        columns += [baselines.column(tool, images, chosen) for tool in baselines.TOOLS]
-    print_table(chosen, columns)
-    if options.baselines:
-        print("\n¹ Given the original size, which a real reader does not know.")
+    options = parse_options()
+    paths = sorted(path for path in options.photos.iterdir() if path.suffix.lower() in (".jpg", ".jpeg", ".png"))
+    with tempfile.TemporaryDirectory(prefix="stegcluster-marks-") as temporary:
+        options.directory = (options.save or pathlib.Path(temporary)).resolve()
+        options.directory.mkdir(parents=True, exist_ok=True)
+        if options.sheet:
+            return draw_sheet(options, as_jpeg(paths[len(paths) // 2], options.directory, options.side))
+        check_tools(options)
+        try:
+            failures = measure(options, paths)
+        except MarkError as error:
+            failures = [str(error)]
+    if failures:
+        sys.exit("FAILED: " + "; ".join(failures))
 
 
 if __name__ == "__main__":

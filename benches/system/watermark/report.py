@@ -1,0 +1,229 @@
+"""Prints the results as Markdown tables. Begin with `Report.print`."""
+
+import collections
+import dataclasses
+
+import numpy as np
+
+import costs
+import leaks
+from trials import UNSOLVED
+
+TITLES = {"baseline": "baseline", "blind": "blind", "original": "with `--original`"}
+SIMPLE_PAIRS = ("chain: copy marked again", "chain: saved, marked again", "collage: halves")
+
+
+def print_table(title, header, rows, note=""):
+    """Prints the rows that have a value, if there are any."""
+    rows = [row for row in rows if any(row[1:])]
+    if rows:
+        print(f"\n## {title}\n\n| | " + " | ".join(header) + " |\n|---|" + "---|" * len(header))
+        for row in rows:
+            print("| " + " | ".join(cell or "-" for cell in row) + " |")
+        if note:
+            print(f"\n{note}")
+
+
+def share(count, total):
+    return f"{count:,} of {total:,} ({100 * count / total:.1f} %)"
+
+
+# Each of these turns the outcomes of one row and column into a cell.
+def traced(outcomes):
+    return share(sum(outcome.is_complete for outcome in outcomes), len(outcomes))
+
+
+def guilty_named(outcomes):
+    return share(sum(outcome.right for outcome in outcomes), sum(len(outcome.guilty) for outcome in outcomes))
+
+
+def wrong(outcomes):
+    return f"{sum(outcome.is_wrong for outcome in outcomes)} of {len(outcomes):,}"
+
+
+def in_order(outcomes):
+    return share(sum(outcome.is_in_order for outcome in outcomes), len(outcomes))
+
+
+def reported_as_forgery(outcomes):
+    return f"{sum(outcome.match == 'forgery' for outcome in outcomes)} of {len(outcomes)}"
+
+
+def worst_row(outcomes):
+    rows = collections.defaultdict(list)
+    for outcome in outcomes:
+        rows[outcome.row].append(outcome.is_complete)
+    row, hits = min(rows.items(), key=lambda item: np.mean(item[1]))
+    return f"{sum(hits)} of {len(hits)}" + ("" if all(hits) else f" ({row})")
+
+
+def attack_details(outcomes):
+    row, total = outcomes[0].row, sum(len(outcome.guilty) for outcome in outcomes)
+    parts = [f"{sum(outcome.right for outcome in outcomes)}/{total}"] if total else []
+    if (count := sum(outcome.is_wrong for outcome in outcomes)) or row.startswith("frame"):
+        parts.append(f"**wrong {count}**" if count else "wrong 0")
+    if row.startswith("frame"):
+        parts.append(f"forgery {sum(outcome.match == 'forgery' for outcome in outcomes)}")
+    if row.startswith("chain"):
+        parts.append(f"in order {sum(outcome.is_in_order for outcome in outcomes)}")
+    return ", ".join(parts)
+
+
+def matches(outcomes):
+    counts = collections.Counter(outcome.match for outcome in outcomes if outcome.match)
+    return ", ".join(f"{match} {count:,}" for match, count in sorted(counts.items()))
+
+
+def distribution(scores):
+    return scores and f"n {len(scores):,}, mean {np.mean(scores):.2f}, sd {np.std(scores):.2f}, max {max(scores):.2f}"
+
+
+def innocent_scores(outcomes):
+    return distribution([score for outcome in outcomes for score in outcome.innocent_scores])
+
+
+def framed_scores(outcomes):
+    return distribution([score for outcome in outcomes for score in outcome.framed_scores])
+
+
+def mean_and_lowest(levels):
+    return levels and f"{np.mean(levels):.1f} ({min(levels):.1f})"
+
+
+@dataclasses.dataclass
+class Report:
+    columns: list
+    photos: list
+    outcomes: list = dataclasses.field(default_factory=list)
+    # Decibels by format and column.
+    psnr: dict = dataclasses.field(default_factory=dict)
+    cpu: dict = dataclasses.field(default_factory=dict)
+    load: costs.LoadResult = None
+    # The results of `baselines.column`, and the names of their edits.
+    other_tools: list = dataclasses.field(default_factory=list)
+    edits: list = dataclasses.field(default_factory=list)
+
+    def row(self, title, cell, section, wanted=lambda row: True):
+        """Returns a table row about those rows of a section that are wanted. Failed requests must not look like a pass."""
+        cells = []
+        for column in self.columns:
+            chosen = [it for it in self.outcomes if (it.section, it.column) == (section, column) and wanted(it.row)]
+            errors = sum(bool(outcome.error) for outcome in chosen)
+            parts = [cell(chosen), errors and f"{errors:,} failed"] if chosen else []
+            cells.append(", ".join(filter(None, parts)))
+        return [title, *cells]
+
+    def each_row(self, cell, section):
+        rows = dict.fromkeys(outcome.row for outcome in self.outcomes if outcome.section == section)
+        return [self.row(row, cell, section, row.__eq__) for row in rows]
+
+    def cpu_rows(self):
+        """Compares each blind row with the baseline's, and each row with an original with its "nothing found"."""
+
+        def cell(row, column):
+            if not (cost := self.cpu.get((row, column))):
+                return ""
+            if errors := sum(bool(outcome.error) for outcome in cost.outcomes):
+                return f"{errors} failed"
+            baseline = column != "baseline" and self.cpu.get((costs.NOTHING if column == "original" else row, "baseline"))
+            ratio = f" = {cost.mean_ms / baseline.mean_ms:.1f} ×" if baseline else ""
+            lost = sum(not outcome.is_complete for outcome in cost.outcomes)
+            return f"{cost.mean_ms:.0f} ms{ratio}" + (f", {lost} of {len(cost.outcomes)} not traced" if lost else "")
+
+        rows = dict.fromkeys(row for row, _ in self.cpu)
+        return [[f"CPU, {row}", *(cell(row, column) for column in self.columns)] for row in rows]
+
+    def acceptance(self):
+        def attack(title, cell, wanted):
+            return self.row(title, cell, "attribution", wanted)
+
+        def is_forgery(row):
+            return row.startswith("frame") and row != UNSOLVED
+
+        def is_harder_pair(row):
+            return row.startswith(("chain", "collage")) and row not in SIMPLE_PAIRS
+
+        for kind in ("JPEG", "PNG"):
+            levels = [mean_and_lowest(self.psnr.get((kind, column))) for column in self.columns]
+            yield [f"PSNR of {kind} copies in dB: mean (lowest)", *levels]
+        yield attack("uninvolved recipient named, forgeries", wrong, is_forgery)
+        yield attack("forgeries reported as `forgery`", reported_as_forgery, is_forgery)
+        yield attack("uninvolved recipient named, the unsolved forgery", wrong, UNSOLVED.__eq__)
+        yield attack("uninvolved recipient named, other attacks", wrong, lambda row: not row.startswith("frame"))
+        yield attack("both recipients of a chain or collage named", traced, SIMPLE_PAIRS.__contains__)
+        yield attack("all recipients named, other chains and collages", traced, is_harder_pair)
+        yield attack("chains complete and in order", in_order, lambda row: row.startswith("chain"))
+        for count in (3, 5, 8):
+            mixes = [f"collude: {count}, {mix}" for mix in ("average", "min-max", "tiles")]
+            yield attack(f"colluders named, of {count}", guilty_named, mixes.__contains__)
+        title = "traced after the periodic pattern is subtracted and the image is posted"
+        yield attack(title, traced, "remove: fold, post".__eq__)
+        yield attack("traced after the worst removal attack", worst_row, lambda row: row.startswith(("remove", "denoise")))
+        yield self.row("everyday leaks", traced, "leaks")
+        yield self.row("simulated photos of screens and prints", traced, "leaks", leaks.CAMERA_KINDS.__contains__)
+        yield self.row(f"the {len(self.edits)} ordinary edits", traced, "edits")
+        yield self.row("names from unmarked images", wrong, "unmarked")
+        yield from self.cpu_rows()
+
+    def photos_and_graphics(self, outcomes):
+        counts = collections.Counter(outcome.source in self.photos for outcome in outcomes if outcome.is_complete)
+        return f"{counts[True]} + {counts[False]}"
+
+    def print(self):
+        header = [TITLES[column] for column in self.columns]
+        note = (
+            "CPU is the node's mean time for a JPEG leak of 2 megapixels. A blind ratio compares with the baseline in "
+            f'the same row. A ratio with the original compares with the baseline\'s "{costs.NOTHING}".'
+        )
+        print_table(f"Acceptance, {len(self.photos)} photos", header, self.acceptance(), note if self.cpu else "")
+        note = (
+            "A fraction counts the guilty recipients who were named. `wrong` counts leaks for which an uninvolved "
+            f'recipient was named. "{UNSOLVED}" is unsolved.'
+        )
+        print_table("Attacks", header, self.each_row(attack_details, "attribution"), note)
+        rows = [*self.each_row(self.photos_and_graphics, "leaks"), self.row("**all**", self.photos_and_graphics, "leaks")]
+        print_table("Everyday leaks: traced photos + graphics", header, rows, "The camera is simulated.")
+        print_table("Ordinary edits", header, self.each_row(traced, "edits"))
+        self.print_other_tools()
+        print_table("Unmarked images", header, [self.row("responses by `match`", matches, "unmarked")])
+        rows = [
+            self.row("unmarked images", innocent_scores, "unmarked"),
+            self.row("uninvolved recipients in attacks", innocent_scores, "attribution"),
+            self.row("the framed recipient, without the unsolved forgery", framed_scores, "attribution", UNSOLVED.__ne__),
+        ]
+        note = "The first two rows should be standard normal. Leaks of one photo are not independent samples."
+        print_table("Fingerprint scores of innocent recipients", header, rows, note)
+        self.print_load()
+        errors = collections.Counter((it.column, it.error[:120]) for it in self.outcomes if it.error)
+        rows = [[f"{TITLES[column]}: {error}", f"{count:,}"] for (column, error), count in errors.most_common(20)]
+        print_table("Failed requests", ["count"], rows, "A failed request counts as not traced.")
+
+    def print_other_tools(self):
+        rows = [["PSNR in dB: mean (lowest)", *(mean_and_lowest(levels) for _, levels, _ in self.other_tools)]]
+        for i, edit in enumerate(self.edits):
+            rows.append([edit, *(share(sum(hits[i] for hits in found), len(found)) for _, _, found in self.other_tools)])
+        note = "¹ Given the original size, which a real detector does not know."
+        print_table("Other tools", [title for title, _, _ in self.other_tools], rows, note)
+
+    def print_load(self):
+        if self.load:
+            statuses = sorted(self.load.statuses.items())
+            rows = [
+                [f"peak RSS in MiB (limit {costs.MEMORY_MIB})", ", ".join(f"{mib:.0f}" for mib in self.load.peaks_mib)],
+                ["elections", str(self.load.elections)],
+                *([f"{TITLES[column]}: status {status or 'none'}", str(count)] for (column, status), count in statuses),
+            ]
+            print_table(f"Load: {costs.CLIENTS} clients trace hard leaks", ["three nodes"], rows)
+
+    def failures(self):
+        """Returns why the run failed. The baseline cannot fail it."""
+        tested = [outcome for outcome in self.outcomes if outcome.column != "baseline"]
+        wrong_count = sum(outcome.is_wrong and outcome.row != UNSOLVED for outcome in tested)
+        errors = sum(bool(outcome.error) and outcome.section != "load" for outcome in tested)
+        checks = [(wrong_count, f"{wrong_count} traces named an uninvolved recipient"), (errors, f"{errors} requests failed")]
+        if self.load:
+            checks += [
+                (self.load.elections, "tracing caused an election"),
+                (max(self.load.peaks_mib) > costs.MEMORY_MIB, "a node exceeded its memory limit"),
+            ]
+        return [message for has_failed, message in checks if has_failed]

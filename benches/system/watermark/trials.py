@@ -1,0 +1,129 @@
+"""Traces one leak for each column of the tables, and judges the responses."""
+
+import dataclasses
+import json
+import os
+import pathlib
+import re
+import sys
+import zlib
+
+import numpy as np
+
+import images
+from client import Client, MarkError, named
+
+# This image really is made from the framed recipient's copy, so no watermark can clear that recipient.
+UNSOLVED = "frame: post of same image, own fine detail"
+
+
+def log(line):
+    # One write, so that the lines of workers do not mix.
+    os.write(sys.stderr.fileno(), f"{line}\n".encode())
+
+
+@dataclasses.dataclass
+class Build:
+    """A node of one binary, the columns that it fills, and its copies by the path of their original."""
+
+    client: Client
+    columns: list
+    copies: dict = dataclasses.field(default_factory=dict)
+
+
+@dataclasses.dataclass
+class Case:
+    row: str
+    # Returns the leaked file.
+    make: object
+    # The copies that went into the leak. A chain begins with the first recipient's copy.
+    guilty: list
+    originals: list
+    # The copies of the recipient whom a forger wants to have named.
+    framed: tuple = ()
+
+
+@dataclasses.dataclass
+class Outcome:
+    section: str
+    row: str
+    source: pathlib.Path
+    column: str
+    error: str
+    match: str
+    # The ids of the records that should be named, and of those that were.
+    guilty: list
+    named: list
+    innocent_scores: list
+    framed_scores: list
+
+    @property
+    def right(self):
+        return len(set(self.named) & set(self.guilty))
+
+    @property
+    def is_complete(self):
+        return self.right == len(self.guilty)
+
+    @property
+    def is_wrong(self):
+        return not set(self.named) <= set(self.guilty)
+
+    @property
+    def is_in_order(self):
+        return self.named == self.guilty
+
+
+def generator(seed, *names):
+    """Returns a random generator that is the same for each binary."""
+    return np.random.default_rng([seed, zlib.crc32(repr(names).encode())])
+
+
+def judge(section, case, source, column, status, response):
+    """Returns the outcome of one trace, and logs each wrong name."""
+    guilty, framed = [copy.record for copy in case.guilty], [copy.record for copy in case.framed]
+    for record in named(response):
+        if record["id"] not in guilty:
+            log(f"WRONG NAME ({column}): {section}, {case.row}, {source.name}: {record['mark']['for']} ({record['id']})")
+    scores = [score for image in response.get("images") or [] for score in image["scores"]]
+    scores = [(score["record"], score["fingerprint"]) for score in scores if score.get("fingerprint") is not None]
+    return Outcome(
+        section, case.row, source, column,
+        error="" if status == 200 else f"{status} {response.get('error')}",
+        match=response.get("match"),
+        guilty=guilty,
+        named=[record["id"] for record in named(response)],
+        innocent_scores=[score for record, score in scores if record not in guilty + framed],
+        framed_scores=[score for record, score in scores if record in framed],
+    )  # fmt: skip
+
+
+def run(options, section, builds, source, cases):
+    """Makes each leak once, and traces it on each build. `source` is the path of the image that leaks."""
+    outcomes = []
+    for case in cases:
+        if section != "unmarked" and not re.search(options.rows, case.row):
+            continue
+        try:
+            file, failure = case.make(), None
+        except MarkError as error:
+            file, failure = None, (0, {"error": str(error)})
+        for build in builds:
+            for column in build.columns:
+                if column == "original" and not case.originals:
+                    continue
+                status, response = failure or build.client.trace(file, case.originals if column == "original" else ())
+                outcome = judge(section, case, source, column, status, response)
+                outcomes.append(outcome)
+                is_right = outcome.is_in_order if case.row.startswith("chain") else outcome.is_complete
+                if options.save and file and column != "baseline" and (outcome.is_wrong or not is_right):
+                    save(options.save / section, case, outcome, file, response)
+    return outcomes
+
+
+def save(directory, case, outcome, file, response):
+    directory.mkdir(exist_ok=True)
+    name = re.sub(r"\W+", "-", f"{case.row} {outcome.source.stem}")
+    (directory / (name + images.extension_of(file))).write_bytes(file)
+    facts = {"guilty": outcome.guilty, "originals": list(map(str, case.originals)), "response": response}
+    (directory / f"{name}.{outcome.column}.json").write_text(json.dumps(facts, indent=1))

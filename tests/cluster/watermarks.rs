@@ -2,10 +2,14 @@
 
 use std::io::Cursor;
 use std::process::{Output, Stdio};
+use std::time::Duration;
 
 use stegcluster::api::trace::{MatchKind, TraceResponse};
 
 use crate::support::{Client, Cluster, command};
+
+/// A full search takes seconds in a debug build, and much longer beside other tests.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Runs a command against the first node. Returns its exit code and combined output.
 pub fn run(cluster: &Cluster, args: &[&str]) -> (Option<i32>, String) {
@@ -66,6 +70,7 @@ pub fn crop(png: &[u8]) -> Vec<u8> {
 }
 
 pub fn trace(client: &Client, image: &[u8], query: &str) -> TraceResponse {
+    let client = client.with_timeout(SEARCH_TIMEOUT);
     client.post(&format!("/api/trace{query}"), &[], image).unwrap().ok()
 }
 
@@ -186,7 +191,8 @@ fn recipients(response: &TraceResponse) -> Vec<&str> {
 #[test]
 fn chain_of_cropped_copies_is_named_in_order_across_a_key_rotation() {
     let cluster = Cluster::formed(1, &[]);
-    let (client, original) = (&cluster.nodes[0].client, stegcluster::stego::default_cover());
+    let client = &cluster.nodes[0].client.with_timeout(SEARCH_TIMEOUT);
+    let original = stegcluster::stego::default_cover();
     let (anna, _) = (mark(client, "anna"), mark(client, "other"));
     let (bob, warning) = mark_image(client, &crop(&anna), "bob");
     assert!(warning.contains("made from the copy for anna"), "{warning}");

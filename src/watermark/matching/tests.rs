@@ -1,3 +1,5 @@
+//! Registers synthetic images.
+
 use super::super::ImageView;
 use super::super::plane::Plane;
 use super::*;

@@ -1,3 +1,5 @@
+//! Finds outlines in synthetic leaks.
+
 use super::*;
 
 fn draw([width, height]: [usize; 2], level: impl Fn(Point) -> f64) -> Vec<Quad> {

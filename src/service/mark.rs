@@ -166,8 +166,11 @@ impl Service {
     ) -> Result<(Vec<Parent>, Vec<String>)> {
         let index = self.copy_index(self.ledger_view(Consistency::Stale).await?).await?;
         let (ledger, image) = (index.ledger.clone(), image.clone());
-        let lookup =
-            move || Ok::<_, StoreError>((index.copy_of(sha256)?, index.has_copies()?, index));
+        let lookup = move || {
+            let sibling = index.copy_of(sha256)?;
+            let has_copies = sibling.is_some() || index.has_copies()?;
+            Ok::<_, StoreError>((sibling, has_copies, index))
+        };
         let parents = match self.blocking(lookup).await? {
             // Only the first copy of a file needs a search.
             (Some(sibling), ..) => sibling.parents().to_vec(),
@@ -185,6 +188,9 @@ impl Service {
                 }
             }
         };
+        if parents.is_empty() {
+            return Ok((parents, Vec::new()));
+        }
         let ids: Vec<WatermarkId> = parents.iter().map(|parent| parent.id).collect();
         let load = move || ids.into_iter().map(|id| ledger.by_watermark(id)).collect();
         let records: Result<Vec<Option<Record>>, StoreError> = self.blocking(load).await;

@@ -11,7 +11,7 @@ use super::ecc::{P_VALUE_MAX, PolarCode, correlation, p_value};
 use super::fingerprint::Fingerprints;
 use super::fold::{FoldedSpectrum, phase_origin, prefilter};
 use super::frame::Frame;
-use super::homography::{Homography, Point, Quad, rectangle, signed_area};
+use super::homography::{Homography, Point, Quad, distance, rectangle, signed_area};
 use super::pattern::{PERIOD, Pattern, SIDE};
 use super::plane::Plane;
 use super::resample::Resampler;
@@ -105,9 +105,7 @@ impl Region {
     /// Rectifies the inside of `outline`, and also returns its perceptual hashes. Returns `None` if
     /// it is too small.
     pub fn outlined(image: &ImageView, outline: &Quad) -> Option<(Self, DihedralHashes)> {
-        let side = |a: usize, b: usize| {
-            (outline[a][0] - outline[b][0]).hypot(outline[a][1] - outline[b][1]) / 2.0
-        };
+        let side = |a: usize, b: usize| distance(outline[a], outline[b]) / 2.0;
         let sides = [side(0, 1) + side(3, 2), side(0, 3) + side(1, 2)];
         let scale = (OUTLINE_SIDE_MAX / (sides[0] * sides[1]).sqrt()).min(1.0);
         let extent = sides.map(|length| (length * scale).round().max(1.0));

@@ -14,10 +14,10 @@ use itertools::{Itertools, izip};
 use nalgebra::{Matrix2, Vector2};
 
 pub(super) use self::descriptor::{DESCRIPTOR_LEN, Descriptor};
-use self::descriptor::{describe, orientations, peak_offset};
+use self::descriptor::{describe, orientations};
 use super::ImageView;
 use super::homography::Point;
-use super::plane::{LerpTaps, Plane, UpsampledPlane};
+use super::plane::{LerpTaps, Plane, UpsampledPlane, peak_offset};
 use crate::imaging::simd::vectorised;
 
 const SUSPECT: Budget = Budget { pixels_max: 2.1e6, keypoints_per_level: [1000, 500, 250] };
@@ -284,7 +284,7 @@ fn localise(levels: &[Plane], x: usize, y: usize) -> Option<Blob> {
     let gradient = Vector2::new(at(1, 2, 1) - at(1, 0, 1), at(1, 1, 2) - at(1, 1, 0)) / 2.0;
     let offset = (-hessian.try_inverse()? * gradient).map(|v| v.clamp(-1.0, 1.0));
     let position = [x as f32 + 0.5 + offset.x, y as f32 + 0.5 + offset.y];
-    Some(Blob { position, level_offset: peak_offset(finer, contrast, coarser), contrast })
+    Some(Blob { position, level_offset: peak_offset([finer, contrast, coarser]), contrast })
 }
 
 /// Sorts `blobs` by priority. A blob's priority rises with its contrast, and falls with the number

@@ -10,6 +10,11 @@ pub type Point = [f64; 2];
 /// The images of a rectangle's corners, clockwise from its top left.
 pub type Quad = [Point; 4];
 
+/// Returns the Euclidean distance.
+pub(super) fn distance(a: Point, b: Point) -> f64 {
+    ((a[0] - b[0]).powi(2) + (a[1] - b[1]).powi(2)).sqrt()
+}
+
 /// Returns the corners of the rectangle from the origin to `[width, height]`.
 pub(super) fn rectangle([width, height]: [f64; 2]) -> Quad {
     [[0.0, 0.0], [width, 0.0], [width, height], [0.0, height]]

@@ -12,7 +12,7 @@ use itertools::iproduct;
 
 use super::frame::Frame;
 use super::homography::Point;
-use super::plane::Plane;
+use super::plane::{Plane, window};
 use super::resample::Rectified;
 
 /// Differences of more grey levels than this are compressed, so that no single edge dominates.
@@ -77,16 +77,6 @@ pub(super) fn steps(cells: &Plane, distance: usize) -> [Plane; 2] {
         };
         Plane { width, height, values: iproduct!(0..height, 0..width).map(step).collect() }
     })
-}
-
-/// Returns the cells within `radius` of `(y, x)`, as `(y, x)`.
-fn window(
-    (y, x): (usize, usize),
-    radius: usize,
-    [width, height]: [usize; 2],
-) -> impl Iterator<Item = (usize, usize)> + Clone {
-    let near = |at: usize, length: usize| at.saturating_sub(radius)..(at + radius + 1).min(length);
-    iproduct!(near(y, height), near(x, width))
 }
 
 /// How two sets of steps compare within some cells.

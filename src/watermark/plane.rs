@@ -350,3 +350,19 @@ pub(super) fn upsample(means: &Plane, [width, height]: [usize; 2], factor: f64) 
     let x_taps = LerpTaps::stretched(means.width, width, factor);
     UpsampledPlane::new(means, &x_taps, LerpTaps::stretched(means.height, height, factor))
 }
+
+/// Returns the cells of a grid of `[width, height]` within `radius` of `(y, x)`, as `(y, x)`.
+pub(super) fn window(
+    (y, x): (usize, usize),
+    radius: usize,
+    [width, height]: [usize; 2],
+) -> impl Iterator<Item = (usize, usize)> + Clone {
+    let near = |at: usize, length: usize| at.saturating_sub(radius)..(at + radius + 1).min(length);
+    itertools::iproduct!(near(y, height), near(x, width))
+}
+
+/// Returns the position of the vertex of the parabola through samples at -1, 0 and 1.
+#[inline(always)]
+pub(super) fn peak_offset([before, peak, after]: [f32; 3]) -> f32 {
+    0.5 * (after - before) / ((peak - before) + (peak - after))
+}

@@ -9,7 +9,7 @@ use super::ImageView;
 use super::accuse::{Hypotheses, Measurement, Outcome, Scores, accuse};
 use super::finding::{Findings, Geometry, LocatedImage};
 use super::fingerprint::Evidence;
-use super::homography::{Homography, Point, Quad, centroid, signed_area};
+use super::homography::{Homography, Point, Quad, centroid, distance, signed_area};
 use super::likeness::{Fit, Verdict};
 use super::observation::Observation;
 use super::original::Original;
@@ -71,7 +71,7 @@ pub(super) struct Scorer<'a, I> {
 
 /// Returns the largest distance between corresponding corners, in units of the image `a`.
 fn distance_units(a: &Quad, b: &Quad) -> f64 {
-    let distances = a.iter().zip(b).map(|(a, b)| (a[0] - b[0]).hypot(a[1] - b[1]));
+    let distances = a.iter().zip(b).map(|(&a, &b)| distance(a, b));
     distances.fold(0.0, f64::max) * SIDE / signed_area(a).abs().sqrt()
 }
 

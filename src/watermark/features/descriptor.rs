@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use itertools::{Itertools, izip};
 use wide::f32x8;
 
-use super::super::plane::Plane;
+use super::super::plane::{Plane, peak_offset};
 use crate::imaging::simd::{round_to_i32, vectorised};
 
 /// The number of values in a descriptor: 4 × 4 cells with 8 directions each.
@@ -122,7 +122,7 @@ pub(super) fn orientations(
         .filter(|&(_, [left, peak, right])| peak >= threshold && peak > left && peak >= right)
         .k_largest_by(2, |a, b| a.1[1].total_cmp(&b.1[1]))
         .map(|(i, [left, peak, right])| {
-            (i as f32 + peak_offset(left, peak, right)) * TAU / BINS as f32
+            (i as f32 + peak_offset([left, peak, right])) * TAU / BINS as f32
         })
 }
 
@@ -181,9 +181,4 @@ fn histograms(
         }
     }
     cells.map(|row| row.map(f32x8::to_array))
-}
-
-/// Returns the position of the vertex of the parabola through three values at -1, 0 and 1.
-pub(super) fn peak_offset(left: f32, centre: f32, right: f32) -> f32 {
-    0.5 * (left - right) / ((left - centre) + (right - centre))
 }

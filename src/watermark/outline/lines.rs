@@ -4,7 +4,7 @@
 //! fitting (Forsyth and Ponce, *Computer Vision*, chapter 10), and merges collinear segments.
 //! Lengths are in pixels of the plane.
 
-use super::super::plane::Plane;
+use super::super::plane::{Plane, peak_offset};
 use crate::imaging::simd::vectorised;
 
 /// The weakest edge, in grey levels over two pixels.
@@ -170,7 +170,7 @@ impl EdgeMap {
                         let (above, below) = (sign * (c[x] - a[x]), sign * (e[x] - c[x]));
                         slope[x] = (left[x] - right[x]) / gradient;
                         let is_peak = (peak > above) & (peak >= below) & (peak > CONTRAST_MIN);
-                        let exact = y as f32 + 0.5 + vertex([above, peak, below]);
+                        let exact = y as f32 + 0.5 + peak_offset([above, peak, below]);
                         let is_edge = is_peak & (slope[x].abs() < SLOPE_MAX);
                         position[x] = if is_edge { exact } else { f32::MIN };
                     }
@@ -246,12 +246,6 @@ impl EdgeMap {
         }
         segment
     }
-}
-
-/// Returns the position of the vertex of the parabola through samples at -1, 0 and 1.
-#[inline(always)]
-pub(super) fn vertex([before, peak, after]: [f32; 3]) -> f32 {
-    0.5 * (after - before) / (2.0 * peak - before - after)
 }
 
 /// Edge points on one line.

@@ -21,7 +21,7 @@ use itertools::Itertools;
 
 use self::lines::{Boundary, Line, MARGIN_PX};
 use super::ImageView;
-use super::homography::{Point, Quad, contains, rectangle, signed_area};
+use super::homography::{Point, Quad, contains, distance, rectangle, signed_area};
 use super::plane::Plane;
 
 /// The search runs on a copy of the leak with at most this many pixels, blurred by this much.
@@ -372,8 +372,4 @@ fn clutter(quad: &Quad, plane: &Plane) -> f64 {
 
 fn lerp(a: Point, b: Point, t: f64) -> Point {
     [0, 1].map(|i| a[i] + t * (b[i] - a[i]))
-}
-
-fn distance(a: Point, b: Point) -> f64 {
-    ((a[0] - b[0]).powi(2) + (a[1] - b[1]).powi(2)).sqrt()
 }

@@ -6,7 +6,8 @@
 use nalgebra::{Matrix3, Vector3};
 
 use super::super::ImageView;
-use super::lines::{Line, vertex};
+use super::super::plane::peak_offset;
+use super::lines::Line;
 
 /// The number of places at which a side is measured.
 const STATIONS: usize = 48;
@@ -85,7 +86,7 @@ fn edge_offset(
     let peaks = profile.windows(5).enumerate().filter_map(|(i, v)| {
         let sign = (v[3] - v[1]).signum();
         let gradients @ [above, peak, below] = [0, 1, 2].map(|i| sign * (v[i + 2] - v[i]));
-        let offset = || shift + (i as f64 + 2.0 + f64::from(vertex(gradients))) * step;
+        let offset = || shift + (i as f64 + 2.0 + f64::from(peak_offset(gradients))) * step;
         (peak > above && peak >= below).then(|| (offset(), f64::from(peak)))
     });
     let likelihood =

@@ -7,6 +7,7 @@ use itertools::Itertools;
 
 use super::super::ImageView;
 use super::super::homography::Quad;
+use super::super::plane::window;
 use crate::imaging::simd::vectorised;
 
 /// The side of a cell, in pixels of the downscaled leak.
@@ -61,16 +62,8 @@ fn speckled_cells(image: &ImageView, cell: usize) -> Vec<bool> {
 }
 
 /// Returns the indices of the cells within `reach` of a cell, including that cell.
-fn neighbours(
-    index: usize,
-    reach: usize,
-    [width, height]: [usize; 2],
-) -> impl Iterator<Item = usize> {
-    let around =
-        move |v: usize, length: usize| v.saturating_sub(reach)..(v + reach + 1).min(length);
-    let columns = around(index % width, width);
-    around(index / width, height)
-        .flat_map(move |y| y * width + columns.start..y * width + columns.end)
+fn neighbours(index: usize, reach: usize, size: [usize; 2]) -> impl Iterator<Item = usize> {
+    window((index / size[0], index % size[0]), reach, size).map(move |(y, x)| y * size[0] + x)
 }
 
 /// Returns the number of cells and the bounds of each large component, by flood fill.

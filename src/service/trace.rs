@@ -212,7 +212,7 @@ fn describe(
         traced.leads.retain(|lead| lead.kind != LeadKind::Similar);
         traced.leads.push(lead(LeadKind::Original, record, IS_ORIGINAL));
     } else if traced.records.is_empty() && traced.leads.is_empty() {
-        let similar = ledger.similar(&|known| suspect.pdq.distance(known), SIMILAR_MAX)?;
+        let similar = ledger.similar(&|known| suspect.pdq().distance(known), SIMILAR_MAX)?;
         let describe = |record: Record| {
             let next_step = next_step(originals.contains(&record.cover_sha256));
             let message = "a recorded image looks similar, but no watermark was found";

@@ -11,7 +11,7 @@ use super::ecc::{P_VALUE_MAX, PolarCode, correlation, p_value};
 use super::fingerprint::Fingerprints;
 use super::fold::{FoldedSpectrum, phase_origin, prefilter};
 use super::frame::Frame;
-use super::homography::{Homography, Point, Quad, distance, rectangle, signed_area};
+use super::homography::{Homography, Point, Quad, distance, is_upright, rectangle, signed_area};
 use super::pattern::{PERIOD, Pattern, SIDE};
 use super::plane::Plane;
 use super::resample::Resampler;
@@ -137,8 +137,7 @@ impl Region {
 
     /// Returns true if the region is an upright rectangle of the suspect, as in a screenshot.
     pub fn is_upright(&self) -> bool {
-        let [a, b, c, d] = rectangle(self.extent()).map(|corner| self.to_suspect.apply(corner));
-        [a[1] - b[1], c[1] - d[1], a[0] - d[0], b[0] - c[0]].iter().all(|skew| skew.abs() < 1.5)
+        is_upright(&rectangle(self.extent()).map(|corner| self.to_suspect.apply(corner)))
     }
 
     fn extent(&self) -> [f64; 2] {

@@ -15,6 +15,11 @@ pub(super) fn distance(a: Point, b: Point) -> f64 {
     ((a[0] - b[0]).powi(2) + (a[1] - b[1]).powi(2)).sqrt()
 }
 
+/// Returns the point at the share `t` of the way from `a` to `b`.
+pub(super) fn lerp(a: Point, b: Point, t: f64) -> Point {
+    [0, 1].map(|i| a[i] + t * (b[i] - a[i]))
+}
+
 /// Returns the corners of the rectangle from the origin to `[width, height]`.
 pub(super) fn rectangle([width, height]: [f64; 2]) -> Quad {
     [[0.0, 0.0], [width, 0.0], [width, height], [0.0, height]]
@@ -23,6 +28,11 @@ pub(super) fn rectangle([width, height]: [f64; 2]) -> Quad {
 /// Returns the area of `quad`. It is negative if the corners run anticlockwise on the screen.
 pub(super) fn signed_area([a, b, c, d]: &Quad) -> f64 {
     ((c[0] - a[0]) * (d[1] - b[1]) - (c[1] - a[1]) * (d[0] - b[0])) / 2.0
+}
+
+/// Returns true if the sides of `quad` follow the rows and columns, within 1.5 pixels.
+pub(super) fn is_upright([a, b, c, d]: &Quad) -> bool {
+    [a[1] - b[1], c[1] - d[1], a[0] - d[0], b[0] - c[0]].iter().all(|skew| skew.abs() < 1.5)
 }
 
 /// Returns the mean of the corners.

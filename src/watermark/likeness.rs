@@ -33,6 +33,11 @@ const PART_SHARES_MIN: [f32; 2] = [0.12, 0.025];
 /// An image that is not shown still resembles the recorded one with this similarity, or with this
 /// correlation over all cells. Unrelated images stay below both.
 const RESEMBLANCE_MIN: [f32; 2] = [0.1, 0.35];
+/// Overlays are removed in an image of this many samples, squared. Their strokes have at most this
+/// radius in samples, and differ from their surroundings by more than this many grey levels.
+const OVERLAY_SIDE: f64 = 400.0;
+const STROKE_RADIUS: usize = 3;
+const STROKE_LEVELS: f32 = 10.0;
 
 /// Whether a suspect image shows the recorded one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -130,6 +135,46 @@ impl Comparison {
         let is_close = self.correlation >= PART_CORRELATION_MIN;
         if is_close { self.structure[0].min(self.structure[1]) } else { 0.0 }
     }
+}
+
+/// Compares `suspect` with a recorded image by `compare`. If it does not show that image, tries
+/// again without its bright strokes, and without its dark ones: leakers write across a photo.
+///
+/// Only the suspect is filtered, so it must still have the structure of the recorded image.
+pub(super) fn despite_overlay(
+    suspect: &Rectified,
+    compare: impl Fn(&Rectified) -> Option<Likeness>,
+) -> Option<Likeness> {
+    let plain = compare(suspect)?;
+    if plain.similarity >= SIMILARITY_MIN {
+        return Some(plain);
+    }
+    let factor = ((suspect.luma.values.len() as f64).sqrt() / OVERLAY_SIDE).max(1.0);
+    let luma = suspect.luma.downscale(factor);
+    let mut filtered = Rectified { luma: luma.clone(), inside: suspect.inside.downscale(factor) };
+    let without = |sign: f32| {
+        filtered.luma = without_strokes(luma.clone().map(|v| v * sign)).map(|v| v * sign);
+        compare(&filtered).filter(|it| it.similarity >= SIMILARITY_MIN)
+    };
+    Some([1.0, -1.0].into_iter().find_map(without).unwrap_or(plain))
+}
+
+/// Replaces thin, bright strokes with their surroundings, by a morphological opening (Serra, 1982).
+fn without_strokes(luma: Plane) -> Plane {
+    let extreme = |plane: Plane, pick: fn(f32, f32) -> f32| {
+        let along_rows = |plane: Plane| {
+            let mut result = plane.clone();
+            for (y, shift) in iproduct!(0..plane.height, 1..=STROKE_RADIUS.min(plane.width)) {
+                let (from, to) = (plane.row(y), result.row_mut(y));
+                to[shift..].iter_mut().zip(from).for_each(|(to, &from)| *to = pick(*to, from));
+                to.iter_mut().zip(&from[shift..]).for_each(|(to, &from)| *to = pick(*to, from));
+            }
+            result.transposed()
+        };
+        along_rows(along_rows(plane))
+    };
+    let opened = extreme(extreme(luma.clone(), f32::min), f32::max);
+    luma.zip(&opened, |level, opened| if level - opened > STROKE_LEVELS { opened } else { level })
 }
 
 impl Likeness {

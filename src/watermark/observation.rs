@@ -8,7 +8,7 @@ use super::likeness::{Likeness, Verdict};
 use super::original::{Original, Reference};
 use super::plane::Plane;
 use super::refine::Displacement;
-use super::resample::{Rectified, Resampler};
+use super::resample::{Flow, Rectified, Resampler};
 use super::{ImageView, Thumbnail};
 
 /// A suspect image, rectified to the frame of a recorded image.
@@ -23,7 +23,7 @@ enum Method {
     /// the recorded image.
     Blind {
         resampler: Resampler,
-        displacement: Box<Displacement>,
+        flow: Option<Flow>,
     },
     Informed {
         reference: Reference,
@@ -45,7 +45,7 @@ impl Observation {
         if likeness.verdict == Verdict::Shown {
             resampler.filter(prefilter);
         }
-        let method = Method::Blind { resampler, displacement: Displacement::new(frame).into() };
+        let method = Method::Blind { resampler, flow: None };
         Some(Self { frame, likeness, method })
     }
 
@@ -61,14 +61,14 @@ impl Observation {
         let resampler = Resampler::new(suspect, to_suspect, frame.extent(), frame.samples())?;
         let mut rectified = resampler.resample(None);
         let references = original.layers.iter().filter_map(|it| it.reference(frame, to_original));
-        let compared = references.map(|reference| (reference.compare(&rectified), reference));
+        let compared = references.filter_map(|it| Some((it.compare(&rectified)?, it)));
         let (mut likeness, reference) = compared.max_by(|a, b| a.0.order(&b.0))?;
         // The comparison with the thumbnail tolerates as much misalignment as can be repaired.
         if thumbnail.compare(&rectified)?.verdict.max(likeness.verdict) > Verdict::Different {
             let mut displacement = Displacement::new(frame);
             displacement.fit_original(frame, (suspect, to_suspect), &reference.luma);
             let aligned = resampler.resample(Some(&displacement.flow()));
-            let refined = reference.compare(&aligned);
+            let refined = reference.compare(&aligned)?;
             // The iteration can diverge in an image with little detail.
             if refined.verdict >= likeness.verdict && refined.similarity > 0.9 * likeness.similarity
             {
@@ -94,8 +94,8 @@ impl Observation {
             Method::Informed { reference, rectified } => {
                 reference.residual(rectified, &self.likeness)
             }
-            Method::Blind { resampler, displacement } => {
-                let Rectified { luma, inside } = resampler.resample(Some(&displacement.flow()));
+            Method::Blind { resampler, flow } => {
+                let Rectified { luma, inside } = resampler.resample(flow.as_ref());
                 let mut residual = luma.zip(&inside, |value, inside| value * inside);
                 self.likeness.restrict(self.frame, &mut residual);
                 residual
@@ -106,8 +106,9 @@ impl Observation {
     /// Improves a blind alignment with one period of the pattern, `tile`, whose correlation with
     /// `residual` is `score` standard deviations.
     pub fn align_to_pattern(&mut self, residual: &Plane, tile: &Plane, score: f32) {
-        if let Method::Blind { displacement, .. } = &mut self.method {
-            displacement.fit_pattern(self.frame, residual, tile, score);
+        if let Method::Blind { flow, .. } = &mut self.method {
+            *flow =
+                Displacement::from_pattern(self.frame, residual, tile, score).map(|it| it.flow());
         }
     }
 }

@@ -8,7 +8,7 @@ use super::embed::perceptual_mask;
 use super::features::Features;
 use super::frame::Frame;
 use super::homography::Homography;
-use super::likeness::Likeness;
+use super::likeness::{Likeness, despite_overlay};
 use super::plane::{Plane, upsample};
 use super::resample::{Rectified, Resampler};
 use super::suspect::decode_for_detection;
@@ -98,9 +98,9 @@ pub(super) struct Reference {
 
 impl Reference {
     /// Compares the original with a suspect that was rectified to the same frame.
-    pub fn compare(&self, suspect: &Rectified) -> Likeness {
+    pub fn compare(&self, suspect: &Rectified) -> Option<Likeness> {
         let cells = self.luma.downscale(CELL_UNITS / self.units_per_sample());
-        Likeness::new(&cells, CELL_UNITS, self.frame, suspect)
+        despite_overlay(suspect, |it| Some(Likeness::new(&cells, CELL_UNITS, self.frame, it)))
     }
 
     fn units_per_sample(&self) -> f64 {

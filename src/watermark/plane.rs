@@ -2,6 +2,8 @@
 //!
 //! Sums run in a fixed order, so that results are identical on all CPUs.
 
+use itertools::{iproduct, izip};
+
 use super::ImageView;
 use crate::imaging::simd::vectorised;
 
@@ -228,24 +230,27 @@ impl Plane {
 /// A 1D box filter that downscales by a fractional factor.
 struct BoxFilter {
     /// The first input index of each output sample.
-    first: Vec<u32>,
-    /// Filter weights, indexed `[tap][output]`.
-    weights: Vec<Vec<f32>>,
+    first: Vec<usize>,
+    /// The number of inputs of one output.
+    taps: usize,
+    /// The weights of these inputs, for one output after the other.
+    weights: Vec<f32>,
 }
 
 impl BoxFilter {
     fn new(length: usize, factor: f64) -> Self {
         let results = Plane::scaled_len(length, factor);
-        let first: Vec<u32> = (0..results).map(|i| (i as f64 * factor) as u32).collect();
-        let taps = factor.ceil() as usize + 1;
-        let weight = |tap: usize, i: usize| {
-            let at = f64::from(first[i]) + tap as f64;
+        let taps = (factor.ceil() as usize + usize::from(factor.fract() > 0.0)).min(length);
+        let first = (0..results).map(|i| ((i as f64 * factor) as usize).min(length - taps));
+        let first: Vec<usize> = first.collect();
+        let weight = |(i, tap): (usize, usize)| {
+            let at = (first[i] + tap) as f64;
             let start = i as f64 * factor;
             let end = ((i + 1) as f64 * factor).min(length as f64);
             (((at + 1.0).min(end) - at.max(start)).max(0.0) / (end - start)) as f32
         };
-        let weights = (0..taps).map(|tap| (0..results).map(|i| weight(tap, i)).collect()).collect();
-        Self { first, weights }
+        let weights = iproduct!(0..results, 0..taps).map(weight).collect();
+        Self { first, taps, weights }
     }
 
     fn len(&self) -> usize {
@@ -253,12 +258,19 @@ impl BoxFilter {
     }
 
     fn apply(&self, row: &[f32], scale: f32, out: &mut [f32]) {
-        let last = row.len() - 1;
-        out.fill(0.0);
-        for (tap, weights) in self.weights.iter().enumerate() {
-            for ((o, &first), &weight) in out.iter_mut().zip(&self.first).zip(weights) {
-                *o += weight * scale * row[(first as usize + tap).min(last)];
-            }
+        // With a constant, the compiler unrolls the inner loop.
+        match self.taps {
+            2 => self.apply_with(2, row, scale, out),
+            3 => self.apply_with(3, row, scale, out),
+            taps => self.apply_with(taps, row, scale, out),
+        }
+    }
+
+    #[inline(always)]
+    fn apply_with(&self, taps: usize, row: &[f32], scale: f32, out: &mut [f32]) {
+        for (out, &first, weights) in izip!(out, &self.first, self.weights.chunks_exact(taps)) {
+            let terms = weights.iter().zip(&row[first..first + taps]);
+            *out = terms.fold(0.0, |sum, (weight, value)| sum + weight * scale * value);
         }
     }
 }
@@ -358,7 +370,7 @@ pub(super) fn window(
     [width, height]: [usize; 2],
 ) -> impl Iterator<Item = (usize, usize)> + Clone {
     let near = |at: usize, length: usize| at.saturating_sub(radius)..(at + radius + 1).min(length);
-    itertools::iproduct!(near(y, height), near(x, width))
+    iproduct!(near(y, height), near(x, width))
 }
 
 /// Returns the position of the vertex of the parabola through samples at -1, 0 and 1.

@@ -180,14 +180,14 @@ impl Displacement {
     }
 
     /// Aligns with one period of the pattern, `tile`. `residual` is the prefiltered suspect, which
-    /// was rectified to `frame` with this displacement. `score` is their correlation in standard
-    /// deviations.
-    pub fn fit_pattern(&mut self, frame: Frame, residual: &Plane, tile: &Plane, score: f32) {
-        let (size, blocks) = (residual.size(), self.local[0].size());
+    /// was rectified to `frame`. `score` is their correlation in standard deviations. Returns `None`
+    /// if the iteration loses the pattern.
+    pub fn from_pattern(frame: Frame, residual: &Plane, tile: &Plane, score: f32) -> Option<Self> {
+        let mut change = Self::new(frame);
+        let (size, blocks) = (residual.size(), change.local[0].size());
         let scale =
             [0, 1].map(|i| (frame.extent()[i] / size[i] as f64) as f32 * OVERSAMPLING as f32);
         let lookup = pattern_and_slopes(tile);
-        let mut change = Self::new(frame);
         let mut first_correlation = None;
         for _ in 0..PATTERN_ITERATIONS {
             let flow = change.flow().map(|plane| stretch(&plane, size));
@@ -210,7 +210,7 @@ impl Displacement {
             let correlation = total(&correlations);
             let noise = *first_correlation.get_or_insert(correlation) / score;
             if !(noise > 0.0 && total(&curvatures) > 0.0) {
-                return;
+                return None;
             }
             // The log-likelihood is half the squared score. Its curvature is too noisy to measure
             // in a block, so each block gets a share of the total.
@@ -221,8 +221,7 @@ impl Displacement {
             let sums = [information.clone(), Plane::new(blocks[0], blocks[1]), information, x, y];
             change.update(Equations { sums }, &PATTERN_PRIOR);
         }
-        self.coefficients += change.coefficients;
-        self.local = [0, 1].map(|i| change.local[i].clone().zip(&self.local[i], |a, b| a + b));
+        Some(change)
     }
 }
 

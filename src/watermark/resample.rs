@@ -1,16 +1,22 @@
 //! Rectifies a part of an image: undoes a homography and a smooth displacement. Begin with
 //! [`Resampler`].
 
+use std::array::from_fn;
+
+use itertools::izip;
 use wide::f32x4;
 
 use super::ImageView;
 use super::homography::{Homography, Point, rectangle, signed_area};
 use super::plane::{LerpTaps, Plane, UpsampledPlane};
+use crate::imaging::simd::vectorised;
 
 /// The source is downscaled until it has this many pixels per output sample along an axis.
 const OVERSAMPLING: f64 = 1.3;
 /// The most pixels of the downscaled source, which bounds memory for long, rotated rectangles.
 const SOURCE_PIXELS_MAX: f64 = 3e6;
+/// Rotation and perspective are ignored if they move no sample by this many pixels.
+const UPRIGHT_ERROR_PX_MAX: f32 = 0.02;
 
 /// Samples the same rectangle of an image repeatedly.
 pub(super) struct Resampler {
@@ -83,6 +89,9 @@ impl Resampler {
     /// Returns the rectangle. With `flow`, each sample is read at its position plus that
     /// displacement.
     pub fn resample(&self, flow: Option<&Flow>) -> Rectified {
+        if flow.is_none() && self.is_upright() {
+            return self.resample_upright();
+        }
         let [width, height] = self.size;
         let (mut luma, mut inside) = (Plane::new(width, height), Plane::new(width, height));
         let flow = flow.map(|flow| flow.each_ref().map(|plane| stretch(plane, self.size)));
@@ -113,25 +122,74 @@ impl Resampler {
         }
         Rectified { luma, inside }
     }
+
+    /// Returns true if the rectangle is only scaled, mirrored and moved.
+    fn is_upright(&self) -> bool {
+        let [[_, a, _], [b, _, _], [c, d, scale]] = self.to_source;
+        let side = self.size[0].max(self.size[1]) as f32;
+        let source_side = self.source.width.max(self.source.height) as f32;
+        let error = (a.abs() + b.abs() + (c.abs() + d.abs()) * source_side) * side;
+        error < UPRIGHT_ERROR_PX_MAX * scale.abs()
+    }
+
+    /// Interpolates one axis after the other, which takes a fraction of the time.
+    fn resample_upright(&self) -> Rectified {
+        let [width, height] = self.size;
+        let (mut luma, mut inside) = (Plane::new(width, height), Plane::new(width, height));
+        let along = |axis: usize| {
+            let (row, length) = (self.to_source[axis], self.source.size()[axis]);
+            (0..self.size[axis]).map(move |i| {
+                let position = (row[axis] * (i as f32 + 0.5) + row[2]) / self.to_source[2][2];
+                (cubic_taps(position, length), (0.0..length as f32).contains(&position))
+            })
+        };
+        let (columns, inside_row): (Vec<_>, Vec<f32>) =
+            along(0).map(|(taps, is_inside)| (taps, f32::from(is_inside))).unzip();
+        let mut line = vec![0.0; self.source.width];
+        for (y, ((top, down), is_inside)) in along(1).enumerate() {
+            let ([a, b, c, d], k) = (from_fn(|i| self.source.row(top + i)), down.to_array());
+            vectorised(
+                #[inline(always)]
+                || {
+                    for (out, a, b, c, d) in izip!(&mut line, a, b, c, d) {
+                        *out = a * k[0] + b * k[1] + c * k[2] + d * k[3];
+                    }
+                },
+            );
+            for (out, &(left, across)) in luma.row_mut(y).iter_mut().zip(&columns) {
+                *out = (four_values(&line[left..]) * across).reduce_add();
+            }
+            if is_inside {
+                inside.row_mut(y).copy_from_slice(&inside_row);
+            }
+        }
+        Rectified { luma, inside }
+    }
 }
 
-/// Interpolates with the Catmull-Rom spline (Keys, 1981). `plane` must have at least 4 × 4 values.
-/// A position near or beyond the border is moved inside.
+/// Returns the first of four indices, and their weights in the Catmull-Rom spline (Keys, 1981).
+/// `length` must be at least 4. A position near or beyond the border is moved inside.
+#[inline(always)]
+fn cubic_taps(position: f32, length: usize) -> (usize, f32x4) {
+    // Unlike `clamp`, `max` also replaces NaN.
+    let position = (position - 1.5).max(0.0).min(length as f32 - 3.01);
+    let first = position as u32;
+    let t = f32x4::splat(position - first as f32);
+    let cubic = f32x4::from([-0.5, 1.5, -1.5, 0.5]) * t + f32x4::from([1.0, -2.5, 2.0, -0.5]);
+    let linear = cubic * t + f32x4::from([-0.5, 0.0, 0.5, 0.0]);
+    (first as usize, linear * t + f32x4::from([0.0, 1.0, 0.0, 0.0]))
+}
+
+#[inline(always)]
+fn four_values(values: &[f32]) -> f32x4 {
+    f32x4::from(values.first_chunk::<4>().copied().unwrap_or_default())
+}
+
 #[inline(always)]
 fn bicubic(plane: &Plane, x: f32, y: f32) -> f32 {
-    let taps = |position: f32, length: usize| {
-        // Unlike `clamp`, `max` also replaces NaN.
-        let position = (position - 1.5).max(0.0).min(length as f32 - 3.01);
-        let first = position as u32;
-        let t = f32x4::splat(position - first as f32);
-        let cubic = f32x4::from([-0.5, 1.5, -1.5, 0.5]) * t + f32x4::from([1.0, -2.5, 2.0, -0.5]);
-        let linear = cubic * t + f32x4::from([-0.5, 0.0, 0.5, 0.0]);
-        (first as usize, linear * t + f32x4::from([0.0, 1.0, 0.0, 0.0]))
-    };
-    let ((left, across), (top, down)) = (taps(x, plane.width), taps(y, plane.height));
+    let ((left, across), (top, down)) = (cubic_taps(x, plane.width), cubic_taps(y, plane.height));
     let row = |i: usize| {
-        let values = plane.values[(top + i) * plane.width + left..].first_chunk::<4>();
-        f32x4::from(values.copied().unwrap_or_default()) * down.as_array()[i]
+        four_values(&plane.values[(top + i) * plane.width + left..]) * down.as_array()[i]
     };
     ((row(0) + row(1) + row(2) + row(3)) * across).reduce_add()
 }
@@ -139,4 +197,24 @@ fn bicubic(plane: &Plane, x: f32, y: f32) -> f32 {
 /// Returns the centre of cell `[x, y]` of a grid of `size` cells, from 0 to 1 along each axis.
 pub(super) fn cell_centre(cell: [usize; 2], size: [usize; 2]) -> Point {
     [0, 1].map(|axis| (cell[axis] as f64 + 0.5) / size[axis] as f64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::imaging::testing::noise;
+
+    #[test]
+    fn upright_rectangle_has_the_same_samples_as_any_other() {
+        let samples = noise(1, 90 * 70);
+        let image = ImageView { width: 90, height: 70, samples: &samples };
+        // The image is mirrored, and the rectangle reaches beyond two of its borders.
+        let to_image = Homography::affine([[-1.1, 0.0], [0.0, 0.9]], [100.3, -7.2]);
+        let resampler = Resampler::new(&image, &to_image, [60.0, 50.0], [61, 47]).unwrap();
+        assert!(resampler.is_upright());
+        let no_flow = [Plane::new(2, 2), Plane::new(2, 2)];
+        let [fast, general] = [None, Some(&no_flow)].map(|flow| resampler.resample(flow));
+        assert_eq!(fast.inside.values, general.inside.values);
+        assert!(izip!(fast.luma.values, general.luma.values).all(|(a, b)| (a - b).abs() < 0.01));
+    }
 }

@@ -26,6 +26,8 @@ const ALIGNMENT_SCORE_MIN: f32 = 4.0;
 const DESCEND_SCORE_MIN: f32 = 3.5;
 /// The explained part of the suspect is tracked in this many by this many cells.
 const COVERAGE_CELLS: usize = 64;
+/// The comparison of the images blurs the border of an inset by about this many of those cells.
+const GAP_MARGIN_CELLS: usize = 2;
 /// Two positions are the same if their corners differ by fewer units than this: for blind
 /// detection, for informed detection, and once somebody is named.
 const SAME_POSITION_UNITS: [f64; 3] = [0.4, 4.0, 30.0];
@@ -94,6 +96,32 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
     pub fn explained_share(&self) -> f32 {
         self.explained.iter().filter(|&&fit| fit == Fit::Good).count() as f32
             / self.explained.len() as f32
+    }
+
+    /// Returns the upright rectangle in which unexplained cells outnumber the others by most, without
+    /// a margin of cells that may be partly explained (Kadane's algorithm). An inset lies there.
+    pub fn gap(&self) -> Option<Quad> {
+        let mut best = (0, [0; 4]);
+        for top in 0..COVERAGE_CELLS {
+            let mut columns = [0; COVERAGE_CELLS];
+            for (bottom, row) in self.explained.chunks_exact(COVERAGE_CELLS).enumerate().skip(top) {
+                let (mut sum, mut left) = (0, 0);
+                for (right, (column, &fit)) in columns.iter_mut().zip(row).enumerate() {
+                    *column += if fit == Fit::Good { -2 } else { 1 };
+                    (sum, left) = if sum > 0 { (sum + *column, left) } else { (*column, right) };
+                    best = best.max((sum, [left, top, right + 1, bottom + 1]));
+                }
+            }
+        }
+        let [left, top, right, bottom] = best.1;
+        let inner = |from: usize, to: usize, length: usize| {
+            let cells = (to - from >= 4 * GAP_MARGIN_CELLS)
+                .then(|| [from + GAP_MARGIN_CELLS, to - GAP_MARGIN_CELLS])?;
+            Some(cells.map(|cell| (cell * length / COVERAGE_CELLS) as f64))
+        };
+        let [left, right] = inner(left, right, self.suspect.width)?;
+        let [top, bottom] = inner(top, bottom, self.suspect.height)?;
+        Some([[left, top], [right, top], [right, bottom], [left, bottom]])
     }
 
     /// Returns the findings, without those that a later step has explained.

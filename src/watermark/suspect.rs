@@ -1,5 +1,7 @@
 //! Decodes an image of unknown origin for tracing.
 
+use std::sync::OnceLock;
+
 use super::{ImageView, Warning};
 use crate::imaging::ImageError;
 use crate::imaging::decode::{Image, ImageFile, apply_orientation};
@@ -12,7 +14,7 @@ use crate::limits::COVER_PIXELS_MAX;
 /// The luma of an image as a viewer shows it: upright, and over a contrasting background.
 pub struct SuspectImage {
     luma: Image,
-    pub pdq: DihedralHashes,
+    pdq: OnceLock<DihedralHashes>,
     /// The parts of the file that were left out.
     pub warnings: Vec<Warning>,
 }
@@ -28,7 +30,12 @@ impl SuspectImage {
             1 => image,
             _ => luma(&image, contrasting_background(&image)),
         };
-        Ok(Self { pdq: hash_image(&luma), luma, warnings })
+        Ok(Self { pdq: OnceLock::new(), luma, warnings })
+    }
+
+    /// Returns the perceptual hashes. The first call computes them.
+    pub fn pdq(&self) -> &DihedralHashes {
+        self.pdq.get_or_init(|| hash_image(&self.luma))
     }
 
     /// Returns the width and height in pixels.

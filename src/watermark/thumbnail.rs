@@ -10,7 +10,7 @@ use super::ImageView;
 use super::detect::Candidate;
 use super::frame::{Frame, SHORT_SIDE_MIN};
 use super::homography::{Homography, contains};
-use super::likeness::{Likeness, steps};
+use super::likeness::{Likeness, despite_overlay, steps};
 use super::pattern::PERIOD;
 use super::plane::Plane;
 use super::resample::{Rectified, Resampler};
@@ -93,8 +93,11 @@ impl Thumbnail {
     /// Compares the thumbnail with a suspect image that was rectified to its frame.
     pub(super) fn compare(&self, suspect: &Rectified) -> Option<Likeness> {
         let cell = cell_pixels(self.frame) * self.frame.units_per_pixel();
-        let compare = |layer| Likeness::new(&layer, cell, self.frame, suspect);
-        self.layers().into_iter().map(compare).max_by(Likeness::order)
+        let layers = self.layers();
+        despite_overlay(suspect, |suspect| {
+            let compare = |layer| Likeness::new(layer, cell, self.frame, suspect);
+            layers.iter().map(compare).max_by(Likeness::order)
+        })
     }
 
     /// Returns the likeliest transforms from the frame to `image` that agree with `candidate`, best

@@ -13,7 +13,7 @@ use super::accuse::{CHANCE_MAX, tail};
 use super::detect::{Candidate, Detection, Region, Undecoded};
 use super::features::Features;
 use super::finding::{Findings, LocatedImage, Stray};
-use super::homography::{Homography, Quad, centroid, rectangle};
+use super::homography::{Homography, Quad, centroid, distance, lerp, rectangle};
 use super::known_ids::best_ids;
 use super::likeness::{Fit, Verdict};
 use super::matching::register;
@@ -27,10 +27,14 @@ use crate::record::PdqHash;
 
 /// The search ends when named copies cover this share of the suspect.
 const EXPLAINED_SHARE: f32 = 0.97;
-/// The most times that the whole suspect is searched, each time without the copies found so far.
+/// The most times that a step is repeated, each time without the copies found so far.
 const ROUNDS_MAX: usize = 8;
-/// The most outlines that are searched.
+/// The most outlines that are searched in one round.
 const OUTLINES_MAX: usize = 8;
+/// Outlines with a lower score are not worth a search: at first, and once a copy is named.
+const OUTLINE_SCORES_MIN: [f64; 2] = [-4.0, -7.0];
+/// Two outlines are the same if their corners differ by less than this share of the suspect's side.
+const SAME_OUTLINE_SHARE: f64 = 0.005;
 /// How many of the outlines are also searched for crops that are off centre.
 const CROPPED_OUTLINES_MAX: usize = 4;
 /// The lowest score at which a known id is worth a comparison of the images.
@@ -107,7 +111,9 @@ impl<I: CopyIndex> Tracer<'_, I> {
             self.search_whole(key, &mut whole, rest)?;
         }
         drop(whole);
-        self.search_similar(&[(border, query.suspect.pdq.clone())], true)?;
+        if !self.is_done() {
+            self.search_similar(&[(border, query.suspect.pdq().clone())], true)?;
+        }
         self.search_originals(query.originals)?;
         if query.effort == Effort::Full || self.scorer.findings.named().next().is_some() {
             self.search_outlines()?;
@@ -167,13 +173,47 @@ impl<I: CopyIndex> Tracer<'_, I> {
         Ok(())
     }
 
+    /// Searches the most likely outlines, and then the next ones for as long as that names copies.
     fn search_outlines(&mut self) -> Result<(), I::Error> {
-        if self.is_done() {
-            return Ok(());
+        let mut tried: Vec<Quad> = Vec::new();
+        for _ in 0..ROUNDS_MAX {
+            let explained = self.scorer.explained_share();
+            if self.is_done() {
+                break;
+            }
+            let is_tried = |outline: &Quad| {
+                let is_near = |(&a, &b)| distance(a, b) < SAME_OUTLINE_SHARE * self.suspect_side();
+                tried.iter().any(|other| outline.iter().zip(other).all(is_near))
+            };
+            let is_wanted = |outline: &Quad| self.is_unexplained(outline) && !is_tried(outline);
+            let score_min = OUTLINE_SCORES_MIN[usize::from(explained > 0.0)];
+            let gap = (explained > 0.5).then(|| self.scorer.gap()).flatten().filter(is_wanted);
+            let found = outlines(&self.suspect, OUTLINES_MAX, score_min, &is_wanted);
+            let found = gap.into_iter().chain(found).collect_vec();
+            self.search_within(&found)?;
+            tried.extend(found);
+            if self.scorer.explained_share() <= explained {
+                break;
+            }
         }
+        Ok(())
+    }
+
+    fn suspect_side(&self) -> f64 {
+        (self.suspect.width as f64 * self.suspect.height as f64).sqrt()
+    }
+
+    /// Returns true if named copies explain at most one of five points within `outline`.
+    fn is_unexplained(&self, outline: &Quad) -> bool {
+        let centre = centroid(outline);
+        let points = outline.iter().map(|&corner| lerp(centre, corner, 0.6)).chain([centre]);
+        points.filter(|&point| self.scorer.fit(point) == Fit::Good).count() <= 1
+    }
+
+    fn search_within(&mut self, outlines: &[Quad]) -> Result<(), I::Error> {
         let (mut hashes, mut cropped) = (Vec::new(), 0);
-        for outline in outlines(&self.suspect, OUTLINES_MAX) {
-            let is_new = self.scorer.fit(centroid(&outline)) < Fit::Good;
+        for &outline in outlines {
+            let is_new = self.is_unexplained(&outline);
             let outlined = is_new.then(|| Region::outlined(&self.suspect, &outline)).flatten();
             let Some((region, hash)) = outlined else { continue };
             hashes.push((outline, hash));

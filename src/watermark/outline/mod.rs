@@ -2,12 +2,13 @@
 //!
 //! Start at [`outlines`]. It finds straight edges (`lines`), combines them into quadrilaterals,
 //! ranks those, and fits the best to the full-size leak (`refine`). `speckle` adds images that
-//! have no visible edge.
+//! have no visible edge, and `grid` those in a gallery.
 //!
 //! The search follows Zhang and He, "Whiteboard scanning and image enhancement" (2007). Like Tropin
 //! et al., "Approach for document detection by contours and contrasts" (2020), it penalises edges
 //! that continue past a corner.
 
+mod grid;
 mod lines;
 mod refine;
 mod speckle;
@@ -21,7 +22,7 @@ use itertools::Itertools;
 
 use self::lines::{Boundary, Line, MARGIN_PX};
 use super::ImageView;
-use super::homography::{Point, Quad, contains, distance, rectangle, signed_area};
+use super::homography::{Point, Quad, contains, distance, lerp, rectangle, signed_area};
 use super::plane::Plane;
 
 /// The search runs on a copy of the leak with at most this many pixels, blurred by this much.
@@ -84,8 +85,6 @@ const LETTERBOX_PENALTY: f64 = 0.1;
 const LEAK_LETTERBOX_BONUS: f64 = 5.0;
 /// Per better outline that shares a corner, so that variants do not crowd out other images.
 const VARIANT_PENALTY: f64 = 1.0;
-/// Outlines with a lower score are not worth a search.
-const SCORE_MIN: f64 = -4.0;
 /// The score of a speckled region, by the number of its sides that meet a flat page.
 const SPECKLE_SCORES: [f64; 5] = [f64::MIN, f64::MIN, 0.0, 3.0, 6.0];
 
@@ -103,9 +102,17 @@ struct Candidate {
     score: f64,
 }
 
-/// Returns up to `count` outlines of images in `image`, most likely first. The corners are in
-/// pixels, clockwise from the top left. They may lie outside the image.
-pub(super) fn outlines(image: &ImageView, count: usize) -> Vec<Quad> {
+/// Returns up to `count` outlines of images in `image`, most likely first, and then the cells of a
+/// grid. The corners are in pixels, clockwise from the top left. They may lie outside the image.
+///
+/// `score_min` is roughly the lowest log odds. `is_wanted` gets approximate outlines, and rejects
+/// those that the caller has already examined.
+pub(super) fn outlines(
+    image: &ImageView,
+    count: usize,
+    score_min: f64,
+    is_wanted: &dyn Fn(&Quad) -> bool,
+) -> Vec<Quad> {
     let (width, height) = (image.width as f64, image.height as f64);
     let factor = (width * height / SEARCH_PIXELS_MAX).sqrt();
     let factor = factor.max(width.max(height) / SEARCH_SIDE_PX_MAX).max(1.0);
@@ -116,23 +123,30 @@ pub(super) fn outlines(image: &ImageView, count: usize) -> Vec<Quad> {
     let plane = Plane::from_image(image, factor).blurred(BLUR_SIGMA_PX);
     let boundaries = [lines::find(&plane), lines::find(&plane.transposed())];
     let size = [plane.width as f64, plane.height as f64];
-    let search = Search { boundaries, size, side_min, factor };
+    let search = Search { boundaries, size, side_min, factor, is_wanted };
     let mut candidates = search.candidates();
     rank(&mut candidates, &plane);
     let mut scored = search.best(candidates, image, count);
     scored.extend(speckle::find(image, factor).into_iter().filter_map(|(quad, flat_sides)| {
         let is_large = signed_area(&quad) >= AREA_PX_MIN
             && (0..2).all(|i| quad[2][i] - quad[0][i] >= SIDE_PX_MIN);
-        is_large.then_some((SPECKLE_SCORES[flat_sides], quad))
+        (is_large && is_wanted(&quad)).then_some((SPECKLE_SCORES[flat_sides], quad))
     }));
     scored.sort_by(|a, b| b.0.total_cmp(&a.0));
     let mut found = vec![rectangle([width, height])];
     for (score, quad) in scored {
-        if score >= SCORE_MIN && !found.iter().any(|other| is_duplicate(&quad, other)) {
+        if score >= score_min && !found.iter().any(|other| is_duplicate(&quad, other)) {
             found.push(quad);
         }
     }
-    found.into_iter().skip(1).take(count).collect()
+    let cells = grid::cells(&found);
+    found.truncate(count + 1);
+    for cell in cells {
+        if is_wanted(&cell) && !found.iter().any(|other| is_duplicate(&cell, other)) {
+            found.push(cell);
+        }
+    }
+    found.split_off(1)
 }
 
 fn is_duplicate(a: &Quad, b: &Quad) -> bool {
@@ -140,13 +154,14 @@ fn is_duplicate(a: &Quad, b: &Quad) -> bool {
 }
 
 /// The lines of a downscaled leak.
-struct Search {
+struct Search<'a> {
     /// The lines that run from left to right, and those of the transposed leak.
     boundaries: [Vec<Boundary>; 2],
     size: [f64; 2],
     side_min: f64,
     /// Pixels of the leak per pixel of the search.
     factor: f64,
+    is_wanted: &'a dyn Fn(&Quad) -> bool,
 }
 
 /// A left or right side between a given top and bottom.
@@ -156,7 +171,7 @@ struct Side {
     evidence: f64,
 }
 
-impl Search {
+impl Search<'_> {
     /// Returns the quadrilaterals with the best edges.
     fn candidates(&self) -> Vec<Candidate> {
         let [rows, columns] = &self.boundaries;
@@ -219,6 +234,9 @@ impl Search {
         let is_upright = |i: usize| boundaries[i].line.slope.abs() * lengths[i] < UPRIGHT_PX;
         if boundaries.iter().any(|boundary| boundary.is_border) && !(0..4).all(is_upright) {
             // The border cuts a tilted image anywhere, so it says nothing about the geometry.
+            return None;
+        }
+        if !(self.is_wanted)(&corners.map(|corner| corner.map(|v| v * self.factor))) {
             return None;
         }
         let centre = [0, 1].map(|i| (a[i] + c[i]) / 2.0 / self.size[i]);
@@ -368,8 +386,4 @@ fn clutter(quad: &Quad, plane: &Plane) -> f64 {
     let steps = path.tuple_windows().filter_map(|(a, b)| Some((a? - b?).abs() / STEP_LEVELS));
     let steps: f64 = steps.map(|step| (2.0 * step - 1.0).clamp(0.0, 1.0)).sum();
     steps / (steps + HALF_CLUTTER_STEPS)
-}
-
-fn lerp(a: Point, b: Point, t: f64) -> Point {
-    [0, 1].map(|i| a[i] + t * (b[i] - a[i]))
 }

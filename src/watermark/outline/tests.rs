@@ -9,7 +9,7 @@ fn draw([width, height]: [usize; 2], level: impl Fn(Point) -> f64) -> Vec<Quad> 
             / 4.0
     };
     let samples = (0..width * height).map(|i| pixel(i) as u8).collect_vec();
-    outlines(&ImageView { width, height, samples: &samples }, 8)
+    outlines(&ImageView { width, height, samples: &samples }, 8, -4.0, &|_| true)
 }
 
 fn texture([x, y]: Point) -> f64 {

@@ -221,6 +221,46 @@ fn copy_pasted_over_another_is_traced_too() {
 }
 
 #[test]
+fn small_inset_of_the_same_photo_is_traced_too() {
+    let (ledger, [anna, bob]) = marked();
+    let mut leak = scaled(&anna, 1024, 1024);
+    replace(&mut leak, &scaled(&bob, 340, 340), 650, 40);
+    assert_named(&ledger, &leak, &[ANNA, BOB]);
+}
+
+#[test]
+fn every_copy_in_a_gallery_is_traced() {
+    let (ledger, copies) = marked::<3>();
+    let mut gallery = draw(1000, 1000, |_, _| 255.0);
+    for (column, row) in iproduct!(0..3, 0..3) {
+        let cell = match (column, row) {
+            (0, 0) => copies[0].clone(),
+            (2, 1) => copies[1].clone(),
+            (1, 2) => copies[2].clone(),
+            _ => other_photo(),
+        };
+        replace(&mut gallery, &scaled(&cell, 329, 329), 3 + 332 * column, 3 + 332 * row);
+    }
+    assert_eq!(named(&trace(&ledger, &gallery, None)), [1, 2, 3].map(id));
+}
+
+#[test]
+fn copy_with_writing_all_over_it_is_traced() {
+    let mut ledger = Ledger::new();
+    let file = png(other_photo());
+    let [copy] = ledger.mark(&file, [OTHER]).map(DynamicImage::into_luma8);
+    let letters = noise(1, 4096);
+    let is_ink = |x: u32, y: u32| {
+        y % 52 < 30 && x % 10 < 4 && letters[(x / 20 + y / 52 * 64) as usize] < 190
+    };
+    let leak = draw(SIDE, SIDE, |x, y| if is_ink(x, y) { 255.0 } else { level(&copy, x, y) });
+    for original in [None, Some(&file[..])] {
+        let findings = trace(&ledger, &leak, original);
+        assert!(named(&findings) == [OTHER] && findings.images[0].similarity > 0.5, "{findings:?}");
+    }
+}
+
+#[test]
 fn geometry_of_a_mirrored_and_rotated_crop_is_reported() {
     let (ledger, [anna]) = marked();
     let leak = rotate90(&flip_horizontal(&*crop_imm(&anna, 130, 70, 320, 256)));

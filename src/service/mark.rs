@@ -198,7 +198,7 @@ impl Service {
             let recipient = mark.display_recipient();
             format!(
                 "this image was made from the copy for {recipient}, so a leak of the new copy \
-                 names both; mark the original to avoid that"
+                 also names {recipient}; mark the original to avoid that"
             )
         });
         Ok((parents, warnings.collect()))

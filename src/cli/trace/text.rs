@@ -25,7 +25,8 @@ pub fn summary(response: &TraceResponse, has_originals: bool) -> Vec<String> {
     let findings = findings(response);
     let mut lines = Vec::new();
     if findings.len() > 1 {
-        lines.push(format!("shows {} marked images", findings.len()));
+        let advice = if has_originals { "" } else { "; --original may find more" };
+        lines.push(format!("shows {} marked images{advice}", findings.len()));
     }
     lines.extend(findings.iter().flat_map(|finding| finding.lines(response, has_originals)));
     lines.extend(response.leads.iter().flat_map(lead_lines));
@@ -54,13 +55,16 @@ fn findings(response: &TraceResponse) -> Vec<Finding<'_>> {
         let image = response.images.iter().find(names_it);
         let has_parent = |it: &Finding<'_>| it.copies.iter().any(|copy| is_parent(copy, view));
         let has_image = |it: &Finding<'_>| image.is_some() && it.image == image;
-        match findings.iter().position(has_parent).or(findings.iter().position(has_image)) {
-            Some(index) => {
-                findings[index].image = findings[index].image.or(image);
-                findings[index].copies.push(view);
-            }
-            None => findings.push(Finding { image, copies: vec![view] }),
-        }
+        let has_parents = findings.iter().any(has_parent);
+        let is_related =
+            |it: &Finding<'_>| if has_parents { has_parent(it) } else { has_image(it) };
+        let position = findings.iter().position(is_related).unwrap_or(findings.len());
+        // A collage that was marked again joins the findings of all its parents.
+        let related = findings.extract_if(.., |it| is_related(it)).collect_vec();
+        let mut images = related.iter().map(|it| it.image).chain([image]).flatten();
+        let image = if related.len() > 1 { image } else { images.next() };
+        let copies = related.into_iter().flat_map(|it| it.copies).chain([view]).collect();
+        findings.insert(position, Finding { image, copies });
     }
     findings
 }
@@ -241,13 +245,24 @@ mod tests {
         let mut response = naming(&[&[&anna, &bob], &[&carl]]);
         response.images[1].view.scale = 0.5;
         response.images[1].scores[0].chance_if_forged = Some(1e-4);
-        let expected = "shows 2 marked images
+        let expected = "shows 2 marked images; --original may find more
 the image combines several copies; by chance: tiny
   the copy made for anna (record anna)
   the copy made for bob (record bob)
 the copy made for carl (record carl); scaled to 50 %; by chance: tiny
   for carl, if the pattern was forged: less than 1 in 10,000; pass --original for stronger evidence";
         assert_eq!(text(&response), expected);
+    }
+
+    #[test]
+    fn collage_that_was_marked_again_has_all_its_parents() {
+        let [anna, bob] = [copy("anna", "a"), copy("bob", "b")];
+        let mut carl = child_record("carl", "carl", &anna);
+        let second = child_record("carl", "carl", &bob).parents()[0].clone();
+        carl.mark.as_mut().unwrap().parents.push(second);
+        let text = text(&naming(&[&[&anna], &[&bob], &[&carl]]));
+        assert!(text.starts_with("the image combines several copies; "), "{text}");
+        assert!(text.ends_with("for anna and bob, marked again for carl (record carl)"), "{text}");
     }
 
     #[test]

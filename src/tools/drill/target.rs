@@ -265,15 +265,30 @@ impl DrillTarget {
     }
 }
 
-/// Waits until `victim` stops responding. The fault time is that of its last response.
+/// Waits until `victim` stops responding. The fault starts at its last response. But the node may
+/// commit writes after that, so the fault is only certain once a probe has failed.
 fn await_down(client: &Client, victim: &Server, timeout: Duration) -> Result<FaultTime> {
     let started = clock::now();
     let mut last_response = started;
     while clock::now() < started + timeout {
         match client.status(victim, PROBE_TIMEOUT) {
             Ok(_) => last_response = clock::now(),
-            Err(_) => return Ok(FaultTime::at(last_response)),
+            Err(_) => return Ok(FaultTime { at: last_response, effective: clock::now() }),
         }
     }
     Err(DrillError::NotReady(format!("{victim} still responds after the fault")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn remote_fault_takes_effect_only_when_a_probe_has_failed() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let servers: Servers = silent.local_addr().unwrap().to_string().parse().unwrap();
+        let client = Client::new(servers.clone(), RetryPolicy::default(), StopSignal::new());
+        let fault = await_down(&client, servers.nth(0), FAULT_TIMEOUT).unwrap();
+        assert!(fault.effective - fault.at >= PROBE_TIMEOUT / 2, "{fault:?}");
+    }
 }

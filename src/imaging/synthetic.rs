@@ -3,6 +3,7 @@
 //! All arithmetic uses integers, because floating-point sines and powers vary between platforms.
 
 use bytes::Bytes;
+use itertools::Itertools as _;
 
 use super::decode::{Image, Shape};
 use super::png;
@@ -25,7 +26,7 @@ const SIZES: [(u32, u32); 10] = [
 
 /// Returns image `index` (0 to 49) as a PNG, or `None` for a higher number. The images show
 /// clouds and hills, in sizes from 320x240 to 1024x768. Every tenth is grey, the others are RGB.
-/// The output is deterministic. Generating it takes 10 to 100 ms, so callers should cache it.
+/// The output is deterministic. Callers should cache it.
 pub fn dataset(index: u8) -> Option<Bytes> {
     if index >= IMAGES {
         return None;
@@ -35,11 +36,13 @@ pub fn dataset(index: u8) -> Option<Bytes> {
     // both kinds of scene.
     let kind = (index + index / 10) % 2;
     let colours = if index % 10 == 5 { 1 } else { 3 };
-    let scene = Scene { seed: u64::from(index) << 32, height };
+    let scene = Scene { seed: u64::from(index) << 32, width, height };
+    let crests = [0, 1, 2].map(|ridge| scene.fractal(ridge * 1000, 7, 6));
     let mut raster = Vec::with_capacity(width as usize * height as usize * usize::from(colours));
     for y in 0..height {
-        for x in 0..width {
-            let [r, g, b] = scene.pixel(kind, x, y);
+        let row = if kind == 0 { scene.clouds(y) } else { scene.hills(y, &crests) };
+        for (x, colour) in (0..).zip(row) {
+            let [r, g, b] = scene.with_grain(colour, x, y);
             if colours == 1 {
                 raster.push(((u16::from(r) + 2 * u16::from(g) + u16::from(b)) / 4) as u8);
             } else {
@@ -51,47 +54,48 @@ pub fn dataset(index: u8) -> Option<Bytes> {
     Some(png::encode(&Image { shape, raster }))
 }
 
+/// Draws an image row by row, so that the pixels of a row share their grid points.
 struct Scene {
     seed: u64,
+    width: u32,
     height: u32,
 }
 
 impl Scene {
-    fn pixel(&self, kind: u8, x: u32, y: u32) -> [u8; 3] {
-        let colour = match kind {
-            0 => self.clouds(x, y),
-            _ => self.hills(x, y),
-        };
-        // Sensor noise, independent in each channel: nearly normal, with a standard deviation of
-        // about 2.9 levels.
+    /// Adds sensor noise, independent in each channel: nearly normal, with a standard deviation of
+    /// about 2.9 levels.
+    fn with_grain(&self, colour: [i32; 3], x: u32, y: u32) -> [u8; 3] {
+        /// `nibble % 5 - 2` for each nibble.
+        const STEPS: [i32; 16] = [-2, -1, 0, 1, 2, -2, -1, 0, 1, 2, -2, -1, 0, 1, 2, -2];
         let noise = self.hash(x, y, 99);
-        let mut pixel = [0; 3];
-        for (channel, level) in colour.into_iter().enumerate() {
-            let bits = noise >> (channel * 16);
-            let grain = (0..4).map(|part| (bits >> (part * 4) & 15) as i32 % 5 - 2).sum::<i32>();
-            pixel[channel] = (level + grain).clamp(0, 255) as u8;
-        }
-        pixel
+        std::array::from_fn(|channel| {
+            let step = |part: usize| STEPS[(noise >> (channel * 16 + part * 4) & 15) as usize];
+            (colour[channel] + (0..4).map(step).sum::<i32>()).clamp(0, 255) as u8
+        })
     }
 
-    fn clouds(&self, x: u32, y: u32) -> [i32; 3] {
-        let density = (self.fractal(x, y, 7, 1) - 96).clamp(0, 96) * 255 / 96;
+    fn clouds(&self, y: u32) -> Vec<[i32; 3]> {
         let sky = [70, 120, 200 - self.relative_y(y) / 6];
-        sky.map(|level| level + (245 - level) * density / 255)
+        let colour = |noise: i32| {
+            let density = (noise - 96).clamp(0, 96) * 255 / 96;
+            sky.map(|level| level + (245 - level) * density / 255)
+        };
+        self.fractal(y, 7, 1).into_iter().map(colour).collect()
     }
 
-    fn hills(&self, x: u32, y: u32) -> [i32; 3] {
-        let depth = self.relative_y(y);
-        // Three ridges. Nearer ones are lower and darker.
-        for ridge in (0..3).rev() {
-            let crest = 70 + ridge * 45 + self.fractal(x, ridge as u32 * 1000, 7, 6) / 4;
-            if depth > crest {
-                let grass = self.fractal(x, y, 3, 7) / (4 - ridge);
+    /// `crests` has the outline of three ridges. Nearer ones are lower and darker.
+    fn hills(&self, y: u32, crests: &[Vec<i32>; 3]) -> Vec<[i32; 3]> {
+        let (depth, grass, haze) =
+            (self.relative_y(y), self.fractal(y, 3, 7), self.fractal(y, 8, 8));
+        let colour = |x: usize| {
+            let is_on = |&ridge: &i32| depth > 70 + ridge * 45 + crests[ridge as usize][x] / 4;
+            if let Some(ridge) = (0..3).rev().find(is_on) {
+                let grass = grass[x] / (4 - ridge);
                 return [90 - 25 * ridge + grass / 2, 110 - 15 * ridge + grass, 100 - 32 * ridge];
             }
-        }
-        let haze = self.fractal(x, y, 8, 8) / 8;
-        [110 + depth / 2 + haze, 150 + depth / 3 + haze, 225 - depth / 8]
+            [110 + depth / 2 + haze[x] / 8, 150 + depth / 3 + haze[x] / 8, 225 - depth / 8]
+        };
+        (0..self.width as usize).map(colour).collect()
     }
 
     /// Scales `y` to the range 0 (top) to 254 (bottom).
@@ -99,26 +103,25 @@ impl Scene {
         (u64::from(y) * 255 / u64::from(self.height)) as i32
     }
 
-    /// Returns value noise from 0 to 255, summed over several scales. The largest features have
-    /// `2^octaves` pixels.
-    fn fractal(&self, x: u32, y: u32, octaves: u32, layer: u64) -> i32 {
-        let sum: i64 = (1..=octaves)
-            .map(|power| i64::from(self.value_noise(x, y, power, layer)) << power)
-            .sum();
+    /// Returns a row of value noise from 0 to 255, summed over several scales. The largest features
+    /// have `2^octaves` pixels.
+    fn fractal(&self, y: u32, octaves: u32, layer: u64) -> Vec<i32> {
+        let mut sums = vec![0; self.width as usize];
+        for power in 1..=octaves {
+            // The noise is random at the points of a grid with `2^power` pixels between them.
+            let (row, v) = (y >> power, smoothstep(y, power));
+            let point = |x, y| (self.hash(x, y, layer << 8 | u64::from(power)) & 255) as i32;
+            let edge = |column| point(column, row) * (1024 - v) + point(column, row + 1) * v;
+            let shares: Vec<i32> = (0..1 << power).map(|x| smoothstep(x, power)).collect();
+            let edges = (0..).map(edge).tuple_windows();
+            for (cell, (left, right)) in sums.chunks_mut(1 << power).zip(edges) {
+                for (sum, u) in cell.iter_mut().zip(&shares) {
+                    *sum += (left * (1024 - u) + right * u) >> 20 << power;
+                }
+            }
+        }
         // The sum of the weights 2^1 to 2^octaves.
-        (sum / ((2 << octaves) - 2)) as i32
-    }
-
-    /// Returns noise from 0 to 255: random at the points of a grid with `2^power` pixels between
-    /// them, and smooth in between.
-    fn value_noise(&self, x: u32, y: u32, power: u32, layer: u64) -> i32 {
-        let (column, row) = (x >> power, y >> power);
-        let corner =
-            |dx, dy| (self.hash(column + dx, row + dy, layer << 8 | u64::from(power)) & 255) as i64;
-        let (u, v) = (smoothstep(x, power), smoothstep(y, power));
-        let top = corner(0, 0) * (1024 - u) + corner(1, 0) * u;
-        let bottom = corner(0, 1) * (1024 - u) + corner(1, 1) * u;
-        ((top * (1024 - v) + bottom * v) >> 20) as i32
+        sums.into_iter().map(|sum| sum / ((2 << octaves) - 2)).collect()
     }
 
     /// Hashes a point and a layer with the finalizer of SplitMix64 (Steele, Lea, Flood 2014).
@@ -133,9 +136,9 @@ impl Scene {
 }
 
 /// Returns the smoothed position between two grid points, 0 to 1024, by `3t^2 - 2t^3`.
-fn smoothstep(pos: u32, power: u32) -> i64 {
+fn smoothstep(pos: u32, power: u32) -> i32 {
     let t = i64::from(pos & ((1 << power) - 1)) << 10 >> power;
-    (3 * t * t - 2 * t * t * t / 1024) >> 10
+    ((3 * t * t - 2 * t * t * t / 1024) >> 10) as i32
 }
 
 #[cfg(test)]

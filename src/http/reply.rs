@@ -1,10 +1,9 @@
 //! Builds responses: JSON or raw bytes, whichever the client prefers.
 
 use std::error::Error;
-use std::io::Write;
 
-use base64::prelude::BASE64_STANDARD;
-use base64::write::EncoderWriter;
+use base64::engine::general_purpose::PAD;
+use base64::engine::{Engine as _, Simd};
 use bytes::Bytes;
 use futures_util::Stream;
 use http::StatusCode;
@@ -61,15 +60,16 @@ pub fn to_json<T: Serialize>(body: &T) -> Vec<u8> {
 /// without a field of that name.
 pub fn json_with_base64<T: Serialize>(body: &T, field: &str, data: &[u8]) -> Vec<u8> {
     let mut json = to_json(body);
-    json.reserve_exact(data.len().div_ceil(3) * 4 + field.len() + 8);
+    let encoded_bytes = data.len().div_ceil(3) * 4;
+    json.reserve_exact(encoded_bytes + field.len() + 8);
     // Remove the closing brace, which must come after the new field.
     json.pop();
     json.extend_from_slice(b",\"");
     json.extend_from_slice(field.as_bytes());
     json.extend_from_slice(b"\":\"");
-    let mut encoder = EncoderWriter::new(json, &BASE64_STANDARD);
-    let written = encoder.write_all(data);
-    let mut json = written.and_then(|()| encoder.finish()).expect("Vec writes succeed");
+    let start = json.len();
+    json.resize(start + encoded_bytes, 0);
+    Simd::standard(PAD).encode_slice(data, &mut json[start..]).expect("the buffer is large enough");
     json.extend_from_slice(b"\"}");
     json
 }
@@ -141,7 +141,7 @@ mod tests {
             let body = json_with_base64(&body, "image", &data[..length]);
             let expected = serde_json::json!({
                 "name": "a\"b",
-                "image": base64::Engine::encode(&BASE64_STANDARD, &data[..length]),
+                "image": base64::Engine::encode(&base64::prelude::BASE64_STANDARD, &data[..length]),
             });
             let body: serde_json::Value = serde_json::from_slice(&body).unwrap();
             assert_eq!(body, expected, "{length}");

@@ -184,9 +184,9 @@ fn embed_offline(codec: &Codec, id: &RecordId, request: &EmbedRequest<'_>) -> Re
             let encrypted = passphrase.is_some();
             let fit = stego::fit(cover, secret_bytes, request.name, method, bits, encrypted)?;
             (method, bits) = (Some(fit.method), Some(fit.bits));
-            builtin = match fit.doublings {
+            builtin = match fit.steps {
                 0 => cover.into(),
-                doublings => stego::enlarge(cover, doublings)?,
+                steps => stego::enlarge(cover, steps)?,
             };
             &builtin
         }

@@ -1,18 +1,17 @@
 //! Built-in images: the default cover, its enlargements, and the test dataset.
 
-use std::sync::{OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::{Result, Service, ServiceError, cost};
+use crate::imaging::cache::Cacheable;
 use crate::imaging::synthetic;
 use crate::pool::JobCost;
 use crate::record::Digest;
 use crate::stego::{self, StegoError};
 
-/// Maximum size of an enlarged cover to cache. Few requests need larger ones.
-const CACHED_BYTES_MAX: usize = 16 << 20;
 const DATASET_LEN: usize = 50;
 /// The cost of generating a test image.
 const DATASET_COST: JobCost = JobCost { work: 500_000, bytes: 0 };
@@ -20,40 +19,50 @@ const DATASET_COST: JobCost = JobCost { work: 500_000, bytes: 0 };
 /// The test images, generated lazily. About 30 MB in total.
 static DATASET: [OnceLock<Bytes>; DATASET_LEN] = [const { OnceLock::new() }; DATASET_LEN];
 
+/// An enlarged default cover, as a PNG.
+struct EnlargedCover {
+    file: Bytes,
+    sha256: Digest,
+}
+
+impl Cacheable for EnlargedCover {
+    fn bytes(&self) -> usize {
+        self.file.len()
+    }
+}
+
 impl Service {
-    /// Returns the default cover with its area doubled `doublings` times, and its digest.
+    /// Returns the default cover after [`stego::enlarge`] with these `steps`, and its digest.
     ///
     /// # Errors
     /// The pool rejected the job, or the cover cannot be read.
     pub(super) async fn default_cover(
         &self,
-        doublings: u32,
+        steps: u32,
         timeout: Duration,
     ) -> Result<(Bytes, Digest)> {
         let cover = self.deps().default_cover.clone();
-        if doublings == 0 {
+        if steps == 0 {
             return Ok((cover, self.inner.default_cover_sha256));
         }
-        let cache = || self.inner.enlarged_covers.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(cached) = cache().get(&doublings) {
-            return Ok(cached.clone());
+        let key = [&self.inner.default_cover_sha256.0[..], &steps.to_be_bytes()];
+        let (key, cache) = (Digest::sha256_parts(key), self.deps().covers.clone());
+        if let Some(cached) = cache.peek::<EnlargedCover>(key) {
+            return Ok((cached.file.clone(), cached.sha256));
         }
-        let info = self.probe(&cover).await?;
+        let (info, doublings) =
+            (self.probe(&cover).await?, steps.div_ceil(stego::STEPS_PER_DOUBLING));
         let raster_bytes = info.raster_bytes << doublings;
         let cost = JobCost {
             work: info.pixels << doublings,
             bytes: raster_bytes + cost::encoding_bytes(raster_bytes),
         };
-        let job = move |_| {
-            let cover = stego::enlarge(&cover, doublings)?;
-            let sha256 = Digest::sha256(&cover);
-            Ok::<_, StegoError>((cover, sha256))
+        let load = move || {
+            let file = stego::enlarge(&cover, steps)?;
+            Ok::<_, StegoError>(EnlargedCover { sha256: Digest::sha256(&file), file })
         };
-        let output = self.run_job(cost, timeout, job).await??;
-        if output.0.len() <= CACHED_BYTES_MAX {
-            cache().insert(doublings, output.clone());
-        }
-        Ok(output)
+        let enlarged = self.run_job(cost, timeout, move |_| cache.get_or_load(key, load)).await??;
+        Ok((enlarged.file.clone(), enlarged.sha256))
     }
 
     /// Returns the built-in image `index` as a PNG.

@@ -141,9 +141,9 @@ impl Service {
             let size = request.secret.len() as u64;
             let name = request.name.clone();
             let fit = move || stego::fit(&cover, size, name.as_deref(), method, bits, encrypted);
-            let CoverFit { doublings, method, bits } =
+            let CoverFit { steps, method, bits } =
                 self.offload_if_large(self.deps().default_cover.len(), fit).await?;
-            let (cover, sha256) = self.default_cover(doublings, timeout).await?;
+            let (cover, sha256) = self.default_cover(steps, timeout).await?;
             let (method, bits) = (Some(method), Some(bits));
             return Ok(CoverChoice { cover, sha256, is_common: true, method, bits });
         };

@@ -67,9 +67,9 @@ impl Service {
             Some(cover) => cover,
             None => {
                 let (default, other) = (self.deps().default_cover.clone(), image.clone());
-                let probe = move || stego::doublings_between(&default, &other);
-                let doublings = self.blocking(probe).await?.unwrap_or_default();
-                self.default_cover(doublings, permit.timeout()).await?.0
+                let probe = move || stego::steps_between(&default, &other);
+                let steps = self.blocking(probe).await?.unwrap_or_default();
+                self.default_cover(steps, permit.timeout()).await?.0
             }
         };
         let before = self.probe(&cover).await?;

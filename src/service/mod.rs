@@ -26,9 +26,8 @@ pub(crate) mod testing;
 mod tests;
 mod trace;
 
-use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -114,8 +113,6 @@ struct ServiceState {
     erasing: tokio::sync::Mutex<()>,
     admission: Arc<AdmissionController>,
     page_permits: Arc<Semaphore>,
-    /// Enlarged copies of the default cover and their digests. The key is the number of doublings.
-    enlarged_covers: Mutex<HashMap<u32, (Bytes, Digest)>>,
     /// Recently received images and their digests. The key is the length of the file.
     digests: quick_cache::sync::Cache<usize, (Bytes, Digest)>,
     codec: Arc<Codec>,
@@ -129,7 +126,6 @@ impl Service {
             default_cover_sha256: Digest::sha256(&deps.default_cover),
             admission: AdmissionController::new(deps.body_bytes, deps.queue_timeout),
             page_permits: Arc::new(Semaphore::new(limits::CONCURRENT_PAGES_MAX)),
-            enlarged_covers: Mutex::default(),
             digests: quick_cache::sync::Cache::new(DIGESTS_MAX),
             codec: Arc::new(Codec::new(deps.covers.clone())),
             watermarks: Arc::default(),

@@ -4,19 +4,22 @@ use bytes::Bytes;
 
 use super::capacity::{Capacity, EmbedPlan};
 use super::error::Result;
-use crate::imaging::decode::{Image, ImageFile};
+use crate::imaging::decode::{Image, ImageFile, Shape};
 use crate::imaging::png;
 use crate::record::Method;
 
 /// The enlargement and method with which a secret fits into the default cover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CoverFit {
-    /// The number of times to double the cover's area.
-    pub doublings: u32,
+    /// How much to enlarge the cover: 0 is not at all, and [`STEPS_PER_DOUBLING`] doubles its area.
+    pub steps: u32,
     pub method: Method,
     pub bits: u8,
 }
 
+/// The time for an embed grows with the cover's area, so the cover should be barely large enough.
+/// But each size needs its own cache entry.
+pub const STEPS_PER_DOUBLING: u32 = 4;
 /// The largest enlargement of the default cover. It holds the largest secret.
 const ENLARGED_PIXELS_MAX: u64 = 64 << 20;
 /// The `(method, bits, max pixels)` to try in order, if a request has no passphrase, method or
@@ -31,7 +34,7 @@ const ENCRYPTED_CHOICES: [(Method, u8, u64); 3] = [
 ];
 
 /// Chooses the enlargement, method and bits for a secret and its file name. If even the largest
-/// cover is too small, `doublings` is 0.
+/// cover is too small, `steps` is 0.
 ///
 /// # Errors
 /// If the method does not support `bits`, or the cover's header is not valid.
@@ -55,57 +58,59 @@ pub fn fit(
     let needed_bytes = secret_bytes + name.map_or(0, |name| 1 + name.len() as u64);
     for &(method, bits, pixels_max) in choices {
         let plan = EmbedPlan::new(Some(method), Some(bits), encrypted)?;
-        let mut doublings = 0;
-        loop {
-            let pixels = shape.pixels() << doublings;
-            if doublings > 0 && pixels > pixels_max {
-                break;
-            }
-            if Capacity::from_pixels(pixels, shape.colours, &plan).secret_bytes_max()
-                >= needed_bytes
-            {
-                return Ok(CoverFit { doublings, method, bits });
-            }
-            doublings += 1;
+        let fits = |&(_, pixels): &(u32, u64)| {
+            Capacity::from_pixels(pixels, shape.colours, &plan).secret_bytes_max() >= needed_bytes
+        };
+        let sizes = (0..).map(|steps| (steps, enlarged(shape, steps).pixels()));
+        let mut allowed = sizes.take_while(|&(steps, pixels)| steps == 0 || pixels <= pixels_max);
+        if let Some((steps, _)) = allowed.find(fits) {
+            return Ok(CoverFit { steps, method, bits });
         }
     }
-    Ok(CoverFit { doublings: 0, method: default.method, bits: default.bits.get() })
+    Ok(CoverFit { steps: 0, method: default.method, bits: default.bits.get() })
 }
 
-/// Returns the number of doublings that enlarges `cover` to the size of `image`, if any.
+/// Returns the number of steps that enlarges `cover` to the size of `image`, if any.
 ///
 /// # Errors
 /// If the header of either image is not valid.
-pub fn doublings_between(cover: &[u8], image: &[u8]) -> Result<Option<u32>> {
+pub fn steps_between(cover: &[u8], image: &[u8]) -> Result<Option<u32>> {
     let (cover, image) =
         (ImageFile::open(cover)?.upright_shape(), ImageFile::open(image)?.upright_shape());
-    let ratio = image.pixels() / cover.pixels().max(1);
-    let doublings = ratio.checked_ilog2().unwrap_or_default();
-    Ok((enlarged_size(cover.width, cover.height, doublings) == (image.width, image.height))
-        .then_some(doublings))
+    let sizes = (0..).map(|steps| (steps, enlarged(cover, steps)));
+    let mut possible = sizes.take_while(|(_, shape)| shape.pixels() <= image.pixels());
+    let is_same = |shape: &Shape| (shape.width, shape.height) == (image.width, image.height);
+    Ok(possible.find(|(_, shape)| is_same(shape)).map(|(steps, _)| steps))
 }
 
-fn enlarged_size(width: u32, height: u32, doublings: u32) -> (u32, u32) {
-    (0..doublings).fold((width, height), |(width, height), _| {
-        if width <= height { (width * 2, height) } else { (width, height * 2) }
-    })
+/// Doubles the shorter side until the area is large enough, and removes the rows that are left over.
+fn enlarged(mut shape: Shape, steps: u32) -> Shape {
+    let doublings = steps.div_ceil(STEPS_PER_DOUBLING);
+    for _ in 0..doublings {
+        let side = if shape.width <= shape.height { &mut shape.width } else { &mut shape.height };
+        *side *= 2;
+    }
+    let spare_steps = doublings * STEPS_PER_DOUBLING - steps;
+    shape.height -= shape.height / (2 * STEPS_PER_DOUBLING) * spare_steps;
+    shape
 }
 
-/// Returns `cover` doubled `doublings` times, as a PNG. The same input gives the same bytes on
-/// every node.
+/// Returns `cover` enlarged by `steps`, as a PNG. The same input gives the same bytes on every
+/// node.
 ///
 /// # Errors
 /// If the cover cannot be decoded.
-pub fn enlarge(cover: &[u8], doublings: u32) -> Result<Bytes> {
+pub fn enlarge(cover: &[u8], steps: u32) -> Result<Bytes> {
     let mut image = ImageFile::open(cover)?.decode_upright()?;
-    for _ in 0..doublings {
-        image = if image.shape.width <= image.shape.height {
-            mirror_right(&image)
-        } else {
-            mirror_down(image)
-        };
+    let shape = enlarged(image.shape, steps);
+    while image.shape.width < shape.width {
+        image = mirror_right(&image);
     }
-    Ok(png::encode(&image))
+    while image.shape.height < shape.height {
+        image = mirror_down(image);
+    }
+    image.raster.truncate(shape.height as usize * shape.row_bytes());
+    Ok(png::encode(&Image { shape, ..image }))
 }
 
 /// Returns the image with its mirror image to the right.
@@ -149,14 +154,25 @@ mod tests {
                 let shape = ImageFile::open(cover).unwrap().upright_shape();
                 let plan =
                     EmbedPlan::new(Some(choice.method), Some(choice.bits), encrypted).unwrap();
-                let capacity = Capacity::from_pixels(shape.pixels() << choice.doublings, 3, &plan);
+                let capacity =
+                    Capacity::from_pixels(enlarged(shape, choice.steps).pixels(), 3, &plan);
                 assert!(capacity.secret_bytes_max() >= secret_bytes, "{secret_bytes}: {choice:?}");
             }
         }
         let small = fit(cover, 1000, None, None, None, false).unwrap();
-        assert_eq!(small, CoverFit { doublings: 0, method: Method::Lsb, bits: 1 });
+        assert_eq!(small, CoverFit { steps: 0, method: Method::Lsb, bits: 1 });
         let explicit = fit(cover, 90_000, None, Some(Method::Spread), None, true).unwrap();
         assert_eq!((explicit.method, explicit.bits), (Method::Spread, 1));
+    }
+
+    #[test]
+    fn enlarged_cover_is_barely_large_enough() {
+        let shape = ImageFile::open(default_cover()).unwrap().upright_shape();
+        for secret_bytes in (200_000..3_000_000).step_by(37_000) {
+            let choice = fit(default_cover(), secret_bytes, None, None, None, false).unwrap();
+            let room_bytes = enlarged(shape, choice.steps).carriers() * u64::from(choice.bits) / 8;
+            assert!((secret_bytes..secret_bytes * 126 / 100).contains(&room_bytes), "{choice:?}");
+        }
     }
 
     #[test]
@@ -165,25 +181,25 @@ mod tests {
         let max = capacity(cover, None, None, false).unwrap().cover.capacity_bytes;
         for (name, bits) in [(None, 1), (Some("letter.pdf"), 2)] {
             let choice = fit(cover, max, name, None, None, false).unwrap();
-            assert_eq!(choice, CoverFit { doublings: 0, method: Method::Lsb, bits });
+            assert_eq!(choice, CoverFit { steps: 0, method: Method::Lsb, bits });
         }
     }
 
     #[test]
     fn cover_is_enlarged_by_mirroring() {
         let cover = crate::imaging::synthetic::dataset(0).unwrap();
-        for doublings in 0..4 {
-            let larger = enlarge(&cover, doublings).unwrap();
-            assert_eq!(doublings_between(&cover, &larger).unwrap(), Some(doublings));
-            let (width, height) = enlarged_size(320, 240, doublings);
+        let sizes = [(0, (320, 240)), (1, (320, 300)), (4, (320, 480)), (6, (640, 360))];
+        for (steps, size) in sizes {
+            let larger = enlarge(&cover, steps).unwrap();
+            assert_eq!(steps_between(&cover, &larger).unwrap(), Some(steps));
             let info = capacity(&larger, None, None, false).unwrap().cover;
-            assert_eq!((info.width, info.height), (width, height));
+            assert_eq!((info.width, info.height), size);
         }
-        let twice = ImageFile::open(&enlarge(&cover, 2).unwrap()).unwrap().decode().unwrap();
+        let twice = ImageFile::open(&enlarge(&cover, 8).unwrap()).unwrap().decode().unwrap();
         let pixel = |x: usize, y: usize| &twice.raster[(y * 640 + x) * 3..][..3];
         assert_eq!(pixel(3, 5), pixel(636, 474));
         assert_eq!(
-            doublings_between(&cover, &crate::imaging::synthetic::dataset(1).unwrap()).unwrap(),
+            steps_between(&cover, &crate::imaging::synthetic::dataset(1).unwrap()).unwrap(),
             None
         );
     }

@@ -45,7 +45,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-pub use self::enlarge::{CoverFit, doublings_between, enlarge, fit};
+pub use self::enlarge::{CoverFit, STEPS_PER_DOUBLING, enlarge, fit, steps_between};
 pub use self::error::StegoError;
 pub use self::payload::compress::{Secret, sanitise_name};
 pub use self::payload::keys::Passphrase;

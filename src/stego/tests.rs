@@ -585,9 +585,9 @@ fn exif_orientation_is_applied() {
     assert_eq!(stego.cover_info, capacity(&cover, 1, false).unwrap());
     assert_eq!(decode(&stego.png).shape.width, 20);
     assert_eq!(extract(&stego.png, None), Ok(b"secret".to_vec()));
-    let larger = enlarge(&cover, 1).unwrap();
+    let larger = enlarge(&cover, 4).unwrap();
     assert_eq!(decode(&larger).shape.width, 40);
-    assert_eq!(doublings_between(&cover, &larger), Ok(Some(1)));
+    assert_eq!(steps_between(&cover, &larger), Ok(Some(4)));
 }
 
 #[test]

@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """Runs three real nodes for an hour under load and random faults, and checks that nothing grows.
 
-Writers commit records through every node, with retries, while `bench` embeds images. Every few
-seconds there is a fault: SIGKILL, SIGTERM, a freeze, an isolation, a slow or a full disk, or a
-leadership transfer. After each fault the cluster must recover. n3 is never restarted, so that
-it shows how a long-running process behaves. Every five seconds the script records the
-resident memory, file descriptors, threads and disk use of each node, and the number of records.
+Writers commit records through every node, with retries, while `bench` embeds images. Another
+client marks a copy of a photo, and traces it through another node. Every few seconds there is a
+fault: SIGKILL, SIGTERM, a freeze, an isolation, a slow or a full disk, or a leadership transfer.
+After each fault the cluster must recover. n3 is never restarted, so that it shows how a
+long-running process behaves. Every five seconds the script records the resident memory, file
+descriptors, threads and disk use of each node, and the number of records.
 
 The following limits apply to the growth after the warm-up (the first quarter). Growth is the slope
 of Theil and Sen times the time measured. This slope is the median of the slopes between all pairs
@@ -16,7 +17,8 @@ of samples, which single samples hardly change.
   threads of n3        4
   disk per record      10 % of the median, on every node
 
-Also, no request may fail, and no node may lose or duplicate a record.
+Also, no request may fail, each trace must name its recipient only, and no node may lose or
+duplicate a record.
 
     benches/system/soak.py --stegcluster target/release/stegcluster --minutes 60 --json soak.json
 """
@@ -24,18 +26,22 @@ Also, no request may fail, and no node may lose or duplicate a record.
 import argparse
 import json
 import os
+import pathlib
 import random
 import signal
 import statistics
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 
 from nodes import Cluster, Writers, audit, fetch
 
 SAMPLE_EVERY_S = 5.0
 FAULT_INTERVAL_S = (2.0, 8.0)
+PHOTO = pathlib.Path(__file__).resolve().parents[2] / "assets/dandelions.jpg"
+TRACE_PAUSE_S = 2.0
 
 
 def inject(node, body, path="/admin/fail"):
@@ -80,6 +86,47 @@ def slope(points):
         for i, (x1, y1) in enumerate(points) for x2, y2 in points[i + 1:] if x2 > x1
     ]
     return statistics.median(slopes) if slopes else 0.0
+
+
+class Tracer(threading.Thread):
+    """Marks copies and traces them, with the binary's commands. Every fourth trace has the original."""
+
+    def __init__(self, cluster, binary, directory):
+        super().__init__()
+        self.addresses, self.binary, self.directory = cluster.servers().split(","), binary, directory
+        self.traced, self.failed, self.done = 0, [], threading.Event()
+        self.start()
+
+    def command(self, turn, *arguments):
+        """Returns the JSON output. `turn` chooses the first node to try."""
+        servers = self.addresses[turn % 3 :] + self.addresses[: turn % 3]
+        command = [self.binary, *arguments, "--json", "--servers", ",".join(servers)]
+        return json.loads(subprocess.run(command, capture_output=True, check=True, timeout=120).stdout)
+
+    def mark_and_trace(self, number):
+        recipient = f"r{number}"
+        self.command(number, "mark", PHOTO, "--for", recipient, "--out", self.directory)
+        copy = pathlib.Path(self.directory, f"{PHOTO.stem}.{recipient}.jpg")
+        # With another digest, only the watermark can identify the copy.
+        copy.write_bytes(copy.read_bytes() + b"\0")
+        result = self.command(number + 1, "trace", copy, *([] if number % 4 else ["--original", PHOTO]))
+        copy.unlink()
+        named = [record["mark"]["for"] for record in result["records"]]
+        if (result["match"], named) != ("mark", [recipient]):
+            raise ValueError(f"match {result['match']}, named {named}")
+
+    def run(self):
+        while not self.done.wait(TRACE_PAUSE_S):
+            number = self.traced + len(self.failed)
+            try:
+                self.mark_and_trace(number)
+                self.traced += 1
+            except (subprocess.SubprocessError, OSError, KeyError, ValueError) as error:
+                self.failed.append(f"copy {number}: {error} {getattr(error, 'stderr', '')}")
+
+    def stop(self):
+        self.done.set()
+        self.join()
 
 
 class Soak:
@@ -182,13 +229,14 @@ def main():
     print(f"seed {args.seed}", flush=True)
     with tempfile.TemporaryDirectory(prefix="stegcluster-soak-") as directory:
         cluster = Cluster(directory, 3)
-        writers = load = None
+        writers = tracer = load = None
         try:
             for node in cluster.nodes:
                 cluster.start(node, args.stegcluster, ["--solo-after=never"])
             cluster.wait_healthy()
             soak = Soak(cluster, args.stegcluster, args.seed)
             writers = Writers(cluster, 2, pause_s=0.02)
+            tracer = Tracer(cluster, args.stegcluster, directory)
             seconds = args.minutes * 60
             report = os.path.join(directory, "bench.json")
             load = subprocess.Popen(
@@ -202,17 +250,20 @@ def main():
                 cluster.wait_healthy()
             load.wait(60)
             writers.stop()
+            tracer.stop()
             lines, violations = soak.evaluate()
             with open(report, encoding="utf-8") as file:
                 embeds = json.load(file)
             if load.returncode != 0:
                 violations.append(f"bench: {load.stderr.read()[-500:]}")
-            violations += writers.failed[:5] + audit(cluster, writers.acknowledged)
+            violations += writers.failed[:5] + tracer.failed[:5] + audit(cluster, writers.acknowledged)
+            violations += [] if tracer.traced else ["no copy was traced"]
             faults = ", ".join(f"{k} {v}" for k, v in sorted(soak.faults.items()))
             total = len(cluster.nodes[2].records())
             print(f"{soak.elapsed() / 60:.1f} minutes, {sum(soak.faults.values())} faults ({faults})")
             print(f"{len(writers.acknowledged)} commits acknowledged, {len(writers.failed)} failed, "
                   f"slowest {writers.slowest_s:.1f} s; {total} records in the ledger")
+            print(f"{tracer.traced} copies marked and traced, {len(tracer.failed)} failed")
             print("\n".join(lines))
             if args.json:
                 with open(args.json, "w", encoding="utf-8") as file:
@@ -220,8 +271,8 @@ def main():
                                "bench": embeds, "violations": violations}, file)
             print("0 lost, 0 duplicated, nothing grows" if not violations else "\n".join(violations))
         finally:
-            if writers:
-                writers.stop()
+            for client in filter(None, (writers, tracer)):
+                client.stop()
             if load and load.poll() is None:
                 load.kill()
             cluster.stop()

@@ -246,4 +246,22 @@ mod tests {
     fn the_example_file_is_valid() {
         Layer::from_yaml("example.yaml", EXAMPLE_FILE).unwrap();
     }
+
+    /// Other users can see a command's arguments in the process list.
+    #[test]
+    fn passphrases_and_tokens_are_passed_only_as_files() {
+        let (mut commands, mut checked) = (vec![public_command()], 0);
+        while let Some(command) = commands.pop() {
+            commands.extend(command.get_subcommands().cloned());
+            for arg in command.get_arguments().filter(|arg| arg.get_action().takes_values()) {
+                let name = arg.get_id().as_str();
+                if name.contains("passphrase") || name.contains("token") {
+                    let value = arg.get_value_names().map(|names| names[0].as_str());
+                    assert_eq!(value, Some("FILE"), "{name} of {}", command.get_name());
+                    checked += 1;
+                }
+            }
+        }
+        assert!(checked > 10, "only {checked} options were found");
+    }
 }

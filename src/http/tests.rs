@@ -680,7 +680,9 @@ async fn only_a_backup_has_thumbnails_and_monitoring_has_no_record() {
         responses.iter().filter(has_text).map(|(target, _)| target.as_str()).collect()
     };
     let thumbnail = fixture.node.ledger.records().remove(0).mark.unwrap().thumbnail;
-    assert_eq!(routes_with(&thumbnail), ["/api/ledger"]);
+    for text in [thumbnail.as_str(), r#""salt""#, r#""watermark_keys":["#] {
+        assert_eq!(routes_with(text), ["/api/ledger"], "{text}");
+    }
     for text in ["anna b", "plan b", "some-record"] {
         let routes = routes_with(text);
         assert!(routes.len() >= 5 && routes.iter().all(|it| it.starts_with("/api/")), "{routes:?}");

@@ -149,6 +149,12 @@ fn members_are_added_and_removed_safely() {
     let list: Value = serde_json::from_slice(&list.stdout).unwrap();
     let voters = list.as_array().unwrap().iter().filter(|node| node["voter"] == true);
     assert_eq!(voters.count(), 3, "{list:#}");
+
+    // The cluster still has a quorum, but would lose it without the follower that runs.
+    let leader = cluster.wait_healthy();
+    cluster.kill((leader + 1) % 3);
+    let name = &cluster.nodes[(leader + 2) % 3].name;
+    check(&run(&cluster, &["members", "remove", name]), 1, &["only 1 of them respond"]);
 }
 
 #[test]

@@ -7,7 +7,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
-use stegcluster::auth::issue;
+use stegcluster::auth::{ClusterSecret, WatermarkKey, issue};
+use stegcluster::consensus::ledger::backup::BackupHeader;
 use stegcluster::tools::client::StopSignal;
 use stegcluster::tools::fleet::{Fleet, FleetConfig};
 use tempfile::TempDir;
@@ -31,17 +32,17 @@ const MISPLACED: &str = "m1splaced-token-in-a-query";
 const BROKEN: &str = "br0ken-token-in-a-line-that-is-none";
 
 /// Returns `canary` in every encoding in which it could leak.
-fn encodings(canary: &str) -> Vec<Vec<u8>> {
-    let mut encodings = vec![canary.as_bytes().to_vec()];
-    let hex: String = canary.bytes().map(|byte| format!("{byte:02x}")).collect();
+fn encodings(canary: &[u8]) -> Vec<Vec<u8>> {
+    let mut encodings = vec![canary.to_vec()];
+    let hex: String = canary.iter().map(|byte| format!("{byte:02x}")).collect();
     encodings.push(hex.to_uppercase().into());
     encodings.push(hex.into());
     // The format of byte slices in Rust's `Debug`.
-    let list: Vec<String> = canary.bytes().map(|byte| byte.to_string()).collect();
+    let list: Vec<String> = canary.iter().map(u8::to_string).collect();
     encodings.push(list.join(", ").into());
     for skipped in 0..3 {
         // Cover all three base64 alignments. Trim both ends, which depend on adjacent bytes.
-        let bytes = [&b"###"[..skipped], canary.as_bytes()].concat();
+        let bytes = [&b"###"[..skipped], canary].concat();
         for engine in [&STANDARD, &URL_SAFE_NO_PAD] {
             let text = engine.encode(&bytes);
             let text = text.trim_end_matches('=');
@@ -68,9 +69,11 @@ fn collect_files(dir: &Path, outputs: &mut Vec<(String, Vec<u8>)>) {
 }
 
 /// Fails if `outputs` contains any of `canaries` in any encoding.
-fn assert_no_leak(canaries: &[&str], outputs: &[(String, Vec<u8>)]) {
+fn assert_no_leak(canaries: &[impl AsRef<[u8]>], outputs: &[(String, Vec<u8>)]) {
     for canary in canaries {
-        for needle in encodings(canary) {
+        let needles = encodings(canary.as_ref());
+        let canary = String::from_utf8_lossy(canary.as_ref());
+        for needle in needles {
             for (source, bytes) in outputs {
                 let shown = String::from_utf8_lossy(&needle);
                 assert!(!contains(bytes, &needle), "{canary} is in {source}, as {shown}");
@@ -106,9 +109,13 @@ fn no_secret_is_found_in_logs_data_metrics_records_or_errors() {
     fleet.start_all().unwrap();
     fleet.wait_formed(TIMEOUT, &StopSignal::new()).unwrap();
     let mut outputs: Vec<(String, Vec<u8>)> = Vec::new();
-    for (number, server) in fleet.servers().iter().enumerate() {
-        let port = server.address().rsplit(':').next().unwrap().parse().unwrap();
-        outputs.extend(exercise_node(number, &Client::new("127.0.0.1", port)));
+    let client = |number: usize| {
+        let port = fleet.servers().nth(number).address().rsplit(':').next().unwrap();
+        Client::new("127.0.0.1", port.parse().unwrap())
+    };
+    let key = exercise_watermark_key(&client(0), &mut outputs);
+    for number in 0..fleet.len() {
+        outputs.extend(exercise_node(number, &client(number)));
     }
     // Core dumps must be disabled, because they would contain secrets.
     #[cfg(target_os = "linux")]
@@ -130,6 +137,24 @@ fn no_secret_is_found_in_logs_data_metrics_records_or_errors() {
     collect_files(fleet.dir(), &mut outputs);
     assert_has_trace_logs(&outputs);
     assert_no_leak(&[SECRET, PASSPHRASE, FILE_NAME, CLUSTER_SECRET], &outputs);
+    // Only the ledger may have the watermark key.
+    outputs.retain(|(source, _)| !source.contains("/store/"));
+    assert_no_leak(&[key.as_bytes().to_vec(), String::from(key).into_bytes()], &outputs);
+}
+
+/// Marks a copy, and adds a backup and the list of keys to `outputs`. Returns the watermark key.
+fn exercise_watermark_key(client: &Client, outputs: &mut Vec<(String, Vec<u8>)>) -> WatermarkKey {
+    crate::watermarks::mark(&client.with_timeout(TIMEOUT * 4), "anna");
+    let [backup, keys] = ["/api/ledger", "/api/keys"].map(|path| {
+        let reply = client.get(path).unwrap();
+        assert_eq!(reply.status, 200, "{path}: {}", reply.text());
+        (path.to_owned(), reply.body)
+    });
+    let first_line = backup.1.split(|byte| *byte == b'\n').next().unwrap();
+    let header: BackupHeader = serde_json::from_slice(first_line).unwrap();
+    outputs.extend([backup, keys]);
+    let secret = ClusterSecret::from_bytes(CLUSTER_SECRET.as_bytes()).unwrap();
+    WatermarkKey::open_all(&header.watermark_keys, &header.key_ids, &secret).unwrap().remove(0)
 }
 
 /// Sends valid and invalid embed and extract requests to a node. Returns the responses that must

@@ -62,6 +62,7 @@ fn await_solo(cluster: &Cluster, index: usize) {
     assert_eq!((own.role, own.healthy), (Role::Leader, true), "{own:?}");
     let status = cluster.nodes[index].client.status().unwrap();
     assert_eq!((status.quorum, status.leader_id), (false, None));
+    assert_eq!(status_of(cluster.nodes[index].client.get("/leaderz")), 503);
 }
 
 /// Waits until the cluster is healthy and all journals are empty.

@@ -194,3 +194,18 @@ fn address_in_use_prints_one_line_and_exits_with_2() {
     let last = text.lines().last().unwrap();
     assert!(last.starts_with("stegcluster: ") && last.contains(&address), "{text}");
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn decoder_process_cannot_exceed_its_memory_limit() {
+    let decode = |file_bytes: u64| {
+        let task = serde_json::json!({
+            "format": "Heic", "file_bytes": file_bytes, "memory_bytes": 512 << 20, "cpu_s": 10,
+        });
+        stegcluster(&["--internal-image-decoder", &task.to_string()], &[])
+    };
+    // The decoder allocates a buffer for the file, and then finds that its input is empty.
+    assert_eq!(decode(16).status.code(), Some(1));
+    let aborted = stderr(&decode(1 << 30));
+    assert!(aborted.contains("memory allocation of 1073741824 bytes failed"), "{aborted}");
+}

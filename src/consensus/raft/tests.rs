@@ -14,7 +14,9 @@ use super::log_store::LogStore;
 use super::state_machine::StateMachine;
 use super::testing::{member, single_node};
 use super::types::{TRANSFER, TypeConfig, Vote};
-use crate::consensus::detector::{LastContact, Suspicion};
+use crate::clock;
+use crate::config::Timings;
+use crate::consensus::detector::{ElectionRequest, LastContact, Suspicion};
 use crate::consensus::peer::PeerError;
 use crate::consensus::peer::envelope::LocalPeer;
 use crate::consensus::peer::link::{Lane, LinkPool};
@@ -25,6 +27,7 @@ use crate::host::rt::RaftRt;
 use crate::host::store::{LogWriter, MemoryStore, RocksStore, Store};
 use crate::ident::RaftId;
 use crate::observe::events::EventBus;
+use crate::observe::metrics::Metrics;
 
 fn open(store: Arc<dyn Store>) -> (LogStore, StateMachine) {
     let rt = RaftRt::new(tokio::runtime::Handle::current());
@@ -111,4 +114,21 @@ async fn only_the_leader_can_transfer_leadership() {
     let response =
         link.call::<_, serde_json::Value>(TRANSFER, &request, Duration::from_secs(5)).await;
     assert!(matches!(response, Err(PeerError::Rejected { status: 403, .. })), "{response:?}");
+}
+
+#[tokio::test]
+async fn node_waits_between_campaigns_that_nobody_wins() {
+    // A leader ignores a request to campaign, so each election ends without a winner.
+    let consensus = single_node().await;
+    let (leader, term) = (RaftId(1), consensus.view().term);
+    let (sender, requests) = tokio::sync::mpsc::channel(1);
+    let request = ElectionRequest { leader, leader_name: "n1".parse().unwrap(), term };
+    sender.send(request).await.unwrap();
+    drop(sender);
+    let timings = Timings { campaign_spacing_ms: 50, ..Timings::default() };
+    let (events, metrics) = (EventBus::new("n1".parse().unwrap()), Arc::<Metrics>::default());
+    let (cell, started) = (Arc::new(OnceLock::from(consensus)), clock::now());
+    super::run_campaigns(requests, cell, timings, events, Arc::clone(&metrics)).await;
+    assert_eq!(metrics.raft_campaigns_total.get(), 3);
+    assert!(started.elapsed() >= Duration::from_millis(2 * 50), "{:?}", started.elapsed());
 }

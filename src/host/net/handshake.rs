@@ -172,3 +172,85 @@ pub(super) async fn respond(mut stream: TcpStream, head: &str, body: &str) -> io
     stream.shutdown().await?;
     tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
 }
+
+#[cfg(test)]
+#[cfg(not(sim))]
+mod tests {
+    use std::sync::Arc;
+
+    use rustls::pki_types::CertificateDer;
+    use rustls::pki_types::pem::PemObject as _;
+    use rustls::{ClientConfig, RootCertStore, version};
+
+    use super::*;
+    use crate::auth::TlsFiles;
+    use crate::auth::issue::{self, CertAuthority};
+    use crate::host::net::TcpListener;
+
+    fn new_ca() -> CertAuthority {
+        CertAuthority::new("test", 10).unwrap().0
+    }
+
+    /// Returns the configuration of a node that has a certificate from `ca`, and trusts `trusted`.
+    fn node(name: &str, ca: &CertAuthority, trusted: &[&CertAuthority]) -> Tls {
+        let (dir, name) = (tempfile::tempdir().unwrap(), name.parse().unwrap());
+        let trusted: String = trusted.iter().map(|ca| ca.cert()).collect();
+        issue::write_node(dir.path(), &trusted, &ca.node(&name, &[], 5).unwrap()).unwrap();
+        let [ca, cert, key] =
+            [issue::CA_CERT, issue::NODE_CERT, issue::NODE_KEY].map(|file| dir.path().join(file));
+        Tls::read(name, TlsFiles { ca, cert, key, client: None }).unwrap()
+    }
+
+    async fn socket_pair() -> (TcpStream, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        (client, listener.accept().await.unwrap().0)
+    }
+
+    /// Returns true if both sides complete the handshake.
+    async fn connects(client: &Tls, server: &Tls, expected: &str) -> bool {
+        let (outgoing, incoming) = socket_pair().await;
+        let (auth, expected) = (PeerAuth::Tls(client.clone()), expected.parse().unwrap());
+        let security = PortSecurity::Peers(PeerAuth::Tls(server.clone()));
+        let (connected, accepted) =
+            tokio::join!(connect(outgoing, &auth, Some(&expected)), accept(incoming, &security));
+        connected.is_ok() && accepted.is_ok()
+    }
+
+    #[tokio::test]
+    async fn node_cannot_accept_connections_in_place_of_another() {
+        let ca = new_ca();
+        let [n1, n2] = ["n1", "n2"].map(|name| node(name, &ca, &[&ca]));
+        assert!(connects(&n1, &n2, "n2").await);
+        assert!(!connects(&n1, &n2, "n3").await);
+    }
+
+    #[tokio::test]
+    async fn old_certificates_work_until_their_ca_is_deleted() {
+        let (old, new) = (new_ca(), new_ca());
+        let revoked = node("n2", &old, &[&old, &new]);
+        for (trusted, is_accepted) in [(&[&old, &new][..], true), (&[&new][..], false)] {
+            let renewed = node("n1", &new, trusted);
+            assert_eq!(connects(&renewed, &revoked, "n2").await, is_accepted);
+            assert_eq!(connects(&revoked, &renewed, "n1").await, is_accepted);
+        }
+    }
+
+    #[tokio::test]
+    async fn client_port_accepts_only_tls_1_3() {
+        let ca = new_ca();
+        let security = PortSecurity::Clients(Some(node("n1", &ca, &[&ca])));
+        for (version, is_accepted) in [(&version::TLS13, true), (&version::TLS12, false)] {
+            let mut roots = RootCertStore::empty();
+            roots.add(CertificateDer::from_pem_slice(ca.cert().as_bytes()).unwrap()).unwrap();
+            let config = ClientConfig::builder_with_protocol_versions(&[version])
+                .with_root_certificates(roots)
+                .with_no_client_auth();
+            let connector = TlsConnector::from(Arc::new(config));
+            let (outgoing, incoming) = socket_pair().await;
+            let connecting = connector.connect("localhost".try_into().unwrap(), outgoing);
+            let (_client, accepted) = tokio::join!(connecting, accept(incoming, &security));
+            assert_eq!(accepted.is_ok(), is_accepted, "{version:?}");
+        }
+    }
+}

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 
 use clap::error::ErrorKind;
 use stegcluster::cli::reference;
+use stegcluster::record::{Erasure, Record, Watermark};
+use utoipa::PartialSchema as _;
 
 use crate::pages::{Block, blocks};
 
@@ -348,6 +350,20 @@ fn every_variable_that_is_named_exists() {
         let is_word_char = |c: char| c.is_ascii_uppercase() || c == '_';
         for variable in words_with(&page, "STEGCLUSTER_", is_word_char) {
             assert!(known.contains(variable), "{}: no code reads {variable}", name(&path));
+        }
+    }
+}
+
+/// The page promises that a record holds nothing but these fields.
+#[test]
+fn security_page_lists_every_field_of_a_record() {
+    let page = fs::read_to_string(root().join("SECURITY.md")).unwrap();
+    let section = page.split("\n## ").find(|it| it.starts_with("What a record holds")).unwrap();
+    let listed = spans(section);
+    for schema in [Record::schema(), Watermark::schema(), Erasure::schema()] {
+        let schema = serde_json::to_value(schema).unwrap();
+        for field in schema["properties"].as_object().unwrap().keys() {
+            assert!(listed.contains(field), "SECURITY.md does not list `{field}`");
         }
     }
 }

@@ -170,8 +170,8 @@ mod tests {
         let shape = ImageFile::open(default_cover()).unwrap().upright_shape();
         for secret_bytes in (200_000..3_000_000).step_by(37_000) {
             let choice = fit(default_cover(), secret_bytes, None, None, None, false).unwrap();
-            let room_bytes = enlarged(shape, choice.steps).carriers() * u64::from(choice.bits) / 8;
-            assert!((secret_bytes..secret_bytes * 126 / 100).contains(&room_bytes), "{choice:?}");
+            let capacity = enlarged(shape, choice.steps).carriers() * u64::from(choice.bits) / 8;
+            assert!((secret_bytes..secret_bytes * 126 / 100).contains(&capacity), "{choice:?}");
         }
     }
 

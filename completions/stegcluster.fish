@@ -27,7 +27,7 @@ end
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -s V -l version -d 'Print version'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "serve" -d 'Run a node'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "status" -d 'Show the leader, the state of each node, and how many failures the cluster tolerates'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "status" -d 'Show the leader, each node\'s state, and how many failures the cluster tolerates'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "doctor" -d 'Diagnose problems on this host and in the cluster, and suggest fixes'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "healthcheck" -d 'Check that the node on this host serves requests'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "kill-leader" -d 'Kill the leader, and show a timeline of the failover'

@@ -18,6 +18,7 @@ mod files;
 mod forget;
 mod health;
 mod healthcheck;
+mod help;
 mod keys;
 mod kill_leader;
 mod local_node;
@@ -44,11 +45,10 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::imaging::subprocess;
 
-/// A fault-tolerant service for image watermarking and steganography
+/// A fault-tolerant steganography and watermarking service on Raft
 ///
-/// `serve` runs a node, standalone or in a Raft cluster of three or five. `mark` and `trace`
-/// watermark images and trace leaks. `embed` and `extract` store files in images. The other
-/// commands manage and test the cluster.
+/// `serve` runs a node, standalone or in a cluster of three or five. `embed` and `extract` hide
+/// files in images. `mark` and `trace` watermark images and trace leaks.
 #[derive(Debug, Parser)]
 #[command(
     name = "stegcluster",
@@ -56,6 +56,7 @@ use crate::imaging::subprocess;
     max_term_width = 100,
     after_help = "Examples:
   stegcluster serve
+  stegcluster mark photo.jpg --for press --for legal
   stegcluster failover-drill --local 3 --iterations 5"
 )]
 struct Cli {
@@ -127,7 +128,8 @@ pub fn run() -> ExitCode {
         return ExitCode::FAILURE;
     }
     // Clap handles --help, --version and usage errors (exit code 2).
-    let command = HiddenCommand::augment_subcommands(Cli::command().version(version()));
+    let command =
+        HiddenCommand::augment_subcommands(help::grouped(Cli::command()).version(version()));
     let matches = command.get_matches();
     let result = match HiddenCommand::from_arg_matches(&matches) {
         Ok(HiddenCommand::Generate(args)) => reference::generate(&args),

@@ -9,6 +9,7 @@ use zeroize::Zeroizing;
 
 use super::discovery::{Cluster, STATUS_TIMEOUT, SeedServers};
 use super::files::{EscapedPath as _, first_line};
+use super::help::CONNECTION;
 use super::output;
 use crate::api::codec::Consistency;
 use crate::api::filter::RecordFilter;
@@ -41,6 +42,7 @@ pub struct ServersArgs {
     /// the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on
     /// this host]
     #[arg(long, value_name = "LIST", env = "STEGCLUSTER_SERVERS", hide_env_values = true)]
+    #[arg(help_heading = CONNECTION)]
     pub servers: Option<Servers>,
     #[command(flatten)]
     pub auth: AuthArgs,
@@ -56,12 +58,14 @@ pub struct AuthArgs {
         value_name = "FILE",
         value_parser = read_token,
         env = "STEGCLUSTER_TOKEN_FILE",
-        hide_env_values = true
+        hide_env_values = true,
+        help_heading = CONNECTION
     )]
     token_file: Option<Token>,
     /// CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca
     /// from the config file, or from the node on this host]
     #[arg(long, value_name = "FILE", env = "STEGCLUSTER_CA", hide_env_values = true)]
+    #[arg(help_heading = CONNECTION)]
     ca: Option<PathBuf>,
 }
 

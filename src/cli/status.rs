@@ -14,7 +14,7 @@ use crate::tools::client::StopSignal;
 /// The width of the output without `--wide`, in columns.
 const WIDTH: usize = 80;
 
-/// Show the leader, the state of each node, and how many failures the cluster tolerates
+/// Show the leader, each node's state, and how many failures the cluster tolerates
 ///
 /// Discovers the members and queries each, waiting at most --timeout-ms. A node's row is
 /// self-reported if the node responds. Disagreements between nodes are listed below the table. The

@@ -52,17 +52,11 @@ fn version_names_version_commit_and_target() {
 #[test]
 fn each_command_has_help_with_examples() {
     let help = stdout(&stegcluster(&["--help"], &[]));
-    let commands = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let commands: Vec<_> = commands
-        .take_while(|line| !line.is_empty())
-        .filter(|line| line.starts_with("  ") && !line.starts_with("   "))
-        .filter_map(|line| line.split_whitespace().next())
-        .filter(|name| *name != "help")
-        .collect();
-    assert!(commands.contains(&"serve"), "{help}");
+    let commands = crate::cli_output::commands(&help);
+    assert!(commands.iter().any(|command| command == "serve"), "{help}");
     assert!(!help.contains("_thaw") && !help.contains("generate"), "{help}");
     for command in commands {
-        let output = stegcluster(&[command, "--help"], &[]);
+        let output = stegcluster(&[&command, "--help"], &[]);
         let text = stdout(&output);
         assert!(output.status.success(), "{command}");
         assert!(text.contains(&format!("Usage: stegcluster {command}")), "{text}");

@@ -29,10 +29,12 @@ fn check(name: &str, actual: &str) {
 }
 
 /// Returns the subcommands listed in a help text.
-fn commands(help: &str) -> Vec<String> {
-    let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    lines
-        .take_while(|line| !line.is_empty())
+pub(crate) fn commands(help: &str) -> Vec<String> {
+    let is_list =
+        |section: &&str| section.lines().next().is_some_and(|it| it.ends_with("ommands:"));
+    help.split("\n\n")
+        .filter(is_list)
+        .flat_map(str::lines)
         .filter(|line| line.starts_with("  ") && !line.starts_with("   "))
         .filter_map(|line| line.split_whitespace().next())
         .filter(|name| *name != "help")

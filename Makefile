@@ -23,17 +23,22 @@ VERSION := $(shell sed -n 's/^version *= *"\(.*\)"/\1/p' Cargo.toml | head -n 1)
 # The output directory of `make release`.
 DIST := $(TARGET_DIR)/dist
 
-.PHONY: bench-marks deb rpm test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny
+.PHONY: install bench-marks deb rpm test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny
 
 help: ## Show this list (the default)
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 18
 
-# The durations in these messages were measured on two cores.
-demo: setup ## Build, then kill the leader of a local cluster five times under load
-	@echo "demo 1/2: compile everything: six minutes the first time, then seconds"
+demo: ## Build, start three nodes, hide a file, mark copies, kill the leader, extract and trace
+	@./packaging/setup.sh demo
+	@echo "Compiling. The first time this includes RocksDB, and takes a while."
 	$(CARGO) build --locked
-	@echo "demo 2/2: kill the leader of three nodes five times: ten seconds"
-	$(TARGET_DIR)/debug/stegcluster failover-drill --local 3 --iterations 5
+	@./packaging/demo.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/demo
+
+PREFIX ?= /usr/local
+
+# Only the copying needs root, so that the build never leaves files of root in the clone.
+install: build ## Build, and put the binary, man pages and completions under PREFIX (/usr/local)
+	@./packaging/install.sh $(TARGET_DIR)/release/stegcluster "$(DESTDIR)$(PREFIX)"
 
 # To use another binary: make drill-all STEGCLUSTER=target/debug/stegcluster
 STEGCLUSTER ?= $(TARGET_DIR)/release/stegcluster
@@ -68,6 +73,7 @@ test: setup ## Run the everyday tests: units, commands, real clusters, 50 simula
 	@$(RESTORE_BINARY)
 
 test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 2000 simulated clusters
+	@./packaging/setup.sh demo
 	@echo "test-slow 1/5: the other tests with real nodes"
 	$(CARGO) test --locked --test cluster -- $(addprefix --skip ,$(MAIN_CLUSTER_TESTS))
 	@echo "test-slow 2/5: check the responses against the OpenAPI description"
@@ -206,7 +212,8 @@ bench: $(STEGCLUSTER) ## Measure codec and cluster, and update docs/BENCHMARKS.m
 	benches/system/ledger.py --stegcluster $(STEGCLUSTER)
 	benches/system/queries.py --stegcluster $(STEGCLUSTER)
 
-screencast: $(STEGCLUSTER) ## Record docs/failover.gif again, with real nodes and Chromium
+screencast: $(STEGCLUSTER) ## Record the images of the README again, with real nodes and Chromium
+	@./packaging/setup.sh demo browser
 	./tests/python.sh $(TARGET_DIR)/tmp/screencast packaging/screencast.txt
 	$(TARGET_DIR)/tmp/screencast/bin/python packaging/screencast.py $(STEGCLUSTER)
 

@@ -1,8 +1,9 @@
 #!/bin/sh
 # Installs missing build tools: a C++ compiler, libclang, make, git and Rust.
 #
-#   packaging/setup.sh [static] [browser] [alerts]
+#   packaging/setup.sh [demo] [static] [browser] [alerts]
 #
+# `demo`: also jpegtran, which crops an image in `make demo` and in the README.
 # `static`: also the static C and C++ libraries for `make static`.
 # `alerts`: also promtool, which tests the alert rules.
 # `browser`: also Chromium, Node, npm and nginx for the dashboard's tests. If that fails, the script still
@@ -13,15 +14,17 @@
 set -eu
 
 root=$(cd "$(dirname "$0")/.." && pwd)
+want_demo=no
 want_static=no
 want_browser=no
 want_alerts=no
 for argument in "$@"; do
   case $argument in
+    demo) want_demo=yes ;;
     static) want_static=yes ;;
     alerts) want_alerts=yes ;;
     browser) want_browser=yes ;;
-    *) echo "usage: packaging/setup.sh [static] [browser] [alerts]" >&2; exit 2 ;;
+    *) echo "usage: packaging/setup.sh [demo] [static] [browser] [alerts]" >&2; exit 2 ;;
   esac
 done
 
@@ -144,6 +147,9 @@ package() {
     apt-get.compiler) echo build-essential ;;
     apt-get.libclang) echo clang libclang-dev ;;
     apt-get.static_libraries) echo libc6-dev build-essential ;;
+    apt-get.jpegtran) echo libjpeg-turbo-progs ;;
+    dnf.jpegtran) echo libjpeg-turbo-utils ;;
+    brew.jpegtran) echo jpeg-turbo ;;
     dnf.compiler) echo gcc gcc-c++ ;;
     dnf.libclang) echo clang clang-devel ;;
     dnf.static_libraries) echo glibc-static libstdc++-static ;;
@@ -215,6 +221,7 @@ missing=""
 have_compiler || missing="$missing compiler"
 have_libclang || missing="$missing libclang"
 for tool in make git; do have "$tool" || missing="$missing $tool"; done
+[ $want_demo = no ] || have jpegtran || missing="$missing jpegtran"
 [ $want_static = no ] || have_static_libraries || missing="$missing static_libraries"
 have_rust || have rustup || have curl || missing="$missing curl ca-certificates"
 

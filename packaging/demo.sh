@@ -1,0 +1,91 @@
+#!/usr/bin/env bash
+# Shows the whole job on three local nodes, and checks each result. `make demo` runs this.
+#
+#   packaging/demo.sh BINARY DIRECTORY
+#
+# The directory receives the images and the logs, and replaces those of an earlier demo.
+set -euo pipefail
+
+[ $# = 2 ] || { echo "usage: packaging/demo.sh BINARY DIRECTORY" >&2; exit 2; }
+binary=$(cd "$(dirname "$1")" && pwd)/${1##*/}
+photo=$(cd "$(dirname "$0")/../assets" && pwd)/dandelions.jpg
+mkdir -p "$2"
+cd "$2"
+rm -f photo.jpg photo.{press,legal}.jpg plan.txt holiday.jpg extracted.txt leak.{jpg,html} n[123].log
+
+# The settings of a real cluster must not reach the demo.
+unset "${!STEGCLUSTER_@}"
+data=$(mktemp -d)
+nodes=()
+
+clean_up() {
+  [ ${#nodes[@]} = 0 ] || kill "${nodes[@]}" 2>/dev/null || true
+  wait
+  rm -rf "$data"
+}
+trap clean_up EXIT
+trap 'exit 130' INT TERM
+
+fail() { echo "demo: $*; the logs are in $PWD" >&2; exit 1; }
+step() { printf '\n== %s\n' "$*"; }
+stegcluster() { "$binary" "$@"; }
+run() { echo "\$ $*"; "$@" || fail "this command failed"; }
+
+# Repeats a command until it succeeds, for about 30 seconds.
+await() {
+  for _ in $(seq 300); do
+    "$@" >/dev/null 2>&1 && return
+    sleep 0.1
+  done
+  return 1
+}
+
+is_free() { ! (: <"/dev/tcp/127.0.0.1/$1") 2>/dev/null; }
+
+# Finds three client ports, each with a Raft port ten above it.
+for base in $(seq 18080 20 19080); do
+  for port in $((base + 1)) $((base + 2)) $((base + 3)); do
+    is_free $port && is_free $((port + 10)) || continue 2
+  done
+  break
+done
+n1=127.0.0.1:$((base + 1)) n2=127.0.0.1:$((base + 2)) n3=127.0.0.1:$((base + 3))
+peers=n1=$n1/$((base + 11)),n2=$n2/$((base + 12)),n3=$n3/$((base + 13))
+
+step "1/5 Start three nodes"
+for id in n1 n2 n3; do
+  "$binary" serve --id $id --peers "$peers" --data-dir "$data/$id" --supervise 2>$id.log &
+  nodes+=($!)
+done
+for id in n1 n2 n3; do
+  # Only a node that has bound its ports logs this. So the drill cannot hit other nodes.
+  await grep -q 'node started' $id.log || fail "$id did not start"
+done
+await stegcluster status --servers "$n1" || fail "the nodes did not form a cluster"
+run stegcluster status --servers "$n1"
+
+step "2/5 Hide a file in a photo, and mark a copy for each of two recipients, through n1"
+cp "$photo" photo.jpg
+echo 'meet at noon' >plan.txt
+run stegcluster embed plan.txt --cover photo.jpg --out holiday.jpg --servers "$n1"
+run stegcluster mark photo.jpg --for press --for legal --servers "$n1"
+
+step "3/5 Kill the leader five times under load"
+run stegcluster failover-drill --iterations 5 --yes --servers "$n1,$n2,$n3"
+
+step "4/5 Extract the file, through n2"
+run stegcluster extract holiday.jpg --out extracted.txt --servers "$n2"
+run cat extracted.txt
+cmp -s plan.txt extracted.txt || fail "the extracted file differs from plan.txt"
+
+step "5/5 Crop the copy for press, and trace it through n3"
+run jpegtran -crop 1100x700+400+200 -outfile leak.jpg photo.press.jpg
+run stegcluster trace leak.jpg --report leak.html --servers "$n3" | tee "$data/trace"
+grep -q 'the copy made for press' "$data/trace" || fail "trace did not name press"
+! grep -q 'legal' "$data/trace" || fail "trace named legal"
+
+step "The demo passed. Its files are in $PWD"
+echo "photo.jpg                         the original"
+echo "holiday.jpg                       the photo with plan.txt in it"
+echo "photo.press.jpg, photo.legal.jpg  the watermarked copies"
+echo "leak.jpg, leak.html               the cropped copy, and the evidence: open it in a browser"

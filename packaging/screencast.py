@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
-"""Creates docs/failover.gif: records the dashboard while the leader of three real nodes dies.
+"""Creates the README's images. docs/failover.gif shows the dashboard while the leader of three real
+nodes dies. docs/report.jpg shows the report of `make demo`, in two columns.
 
     packaging/screencast.py target/release/stegcluster
 
-Needs Node, npm, Chromium and Pillow. `make screencast` provides Pillow.
+Needs Node, npm, Chromium, jpegtran and Pillow. `make screencast` provides Pillow.
 """
 
 import os
@@ -18,6 +19,7 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 BROWSER = ROOT / "tests/e2e/browser"
 FRAME_MS = 200
 COLOURS = 128
+COLUMN_HEIGHT = 730
 
 binary = pathlib.Path(sys.argv[1]).resolve()
 if not (BROWSER / "node_modules").exists():
@@ -37,3 +39,14 @@ frames = [frame.quantize(palette=palette, dither=Image.Dither.NONE) for frame in
 target = ROOT / "docs/failover.gif"
 frames[0].save(target, save_all=True, append_images=frames[1:], duration=FRAME_MS, loop=0, optimize=True)
 print(f"{target}: {target.stat().st_size} bytes, {len(frames)} frames")
+
+with tempfile.TemporaryDirectory() as directory:
+    subprocess.run([ROOT / "packaging/demo.sh", binary, directory], check=True, stdout=subprocess.DEVNULL)
+    flags = ["--headless", "--hide-scrollbars", "--disable-background-networking", "--window-size=1000,1600"]
+    flags += [f"--user-data-dir={directory}/profile", "--screenshot=page.png"] + ["--no-sandbox"] * (os.geteuid() == 0)
+    subprocess.run([os.environ.get("CHROMIUM", "chromium"), *flags, "leak.html"], cwd=directory, check=True)
+    page = Image.open(f"{directory}/page.png").convert("RGB")
+sheet = Image.new("RGB", (2 * page.width, COLUMN_HEIGHT))
+for column, top in enumerate([0, COLUMN_HEIGHT]):
+    sheet.paste(page.crop((0, top, page.width, top + COLUMN_HEIGHT)), (column * page.width, 0))
+sheet.resize((1600, COLUMN_HEIGHT * 4 // 5), Image.Resampling.LANCZOS).save(ROOT / "docs/report.jpg", quality=85)

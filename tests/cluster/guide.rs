@@ -4,10 +4,12 @@
 //! Attributes after `sh` in a code fence control where and how the block runs:
 //!
 //! - `n1`, `n2`, `n3` or `all`: the machine.
-//! - `stays`: the command starts a node, which keeps running.
+//! - `stays`: each line starts a node, which keeps running.
 //! - `beside`: the command runs in the background while the next blocks run.
 //! - `joins`: first wait for the background command to exit.
 //! - `until`: repeat the block until it prints the content of the next `text` block.
+//!
+//! In a `text` block, a line `…` stands for any lines.
 //!
 //! A block that begins with `text as logged by n2` lists messages that must be in the logs.
 //!
@@ -28,11 +30,11 @@ const GETTING_STARTED: &str = include_str!("../../docs/GETTING_STARTED.md");
 const README: &str = include_str!("../../README.md");
 const OPERATE: &str = include_str!("../../docs/OPERATE.md");
 const LEARN_RAFT: &str = include_str!("../../docs/LEARN_RAFT.md");
-/// The `photo.jpg` of the examples.
+/// The `photo.jpg` of the examples, and the README's `assets/dandelions.jpg`.
 const PHOTO: &[u8] = include_bytes!("../../assets/dandelions.jpg");
 const MACHINES: [&str; 3] = ["n1", "n2", "n3"];
 /// External tools that the examples use.
-const TOOLS: [&str; 3] = ["curl", "jq", "openssl"];
+const TOOLS: [&str; 4] = ["curl", "jpegtran", "jq", "openssl"];
 
 /// Output fragments that must match exactly, including their numbers.
 const EXACT_OUTPUT: [&str; 4] =
@@ -64,7 +66,17 @@ fn masked(text: &str) -> Vec<String> {
 
 fn output_matches(page: &str, stdout: &str) -> bool {
     let exact = EXACT_OUTPUT.iter().filter(|part| page.contains(*part));
-    masked(page) == masked(stdout) && exact.into_iter().all(|part| stdout.contains(part))
+    lines_match(&masked(page), &masked(stdout)) && exact.into_iter().all(|it| stdout.contains(it))
+}
+
+fn lines_match(page: &[String], output: &[String]) -> bool {
+    match page.split_first() {
+        None => output.is_empty(),
+        Some((line, rest)) if line == "…" => {
+            (0..=output.len()).any(|skipped| lines_match(rest, &output[skipped..]))
+        }
+        Some((line, rest)) => output.first() == Some(line) && lines_match(rest, &output[1..]),
+    }
 }
 
 /// Three machines and their processes.
@@ -115,7 +127,7 @@ impl Machines<'_> {
     fn start_node(&mut self, machine: &str, script: &str) {
         let log = File::options().create(true).append(true).open(self.home(machine).join("log"));
         // `exec` replaces the shell, so that a signal to the process reaches the node.
-        let mut command = self.command(machine, &format!("exec {}", script.trim()));
+        let mut command = self.command(machine, &format!("exec {}", script.trim_end_matches('&')));
         self.nodes.push(command.stderr(log.unwrap()).spawn().unwrap());
     }
 
@@ -151,7 +163,7 @@ fn run(machines: &mut Machines<'_>, page: &str, block: &Block, expected: Option<
     let targets = MACHINES.iter().filter(|machine| block.is(machine) || block.is("all"));
     for machine in targets {
         if block.is("stays") {
-            machines.start_node(machine, &block.text);
+            block.text.lines().for_each(|line| machines.start_node(machine, line));
         } else if block.is("beside") {
             let load = machines.command(machine, &block.text).spawn();
             machines.background = Some(load.unwrap());
@@ -235,9 +247,26 @@ fn getting_started_examples_work() {
 #[test]
 fn readme_examples_work() {
     on_three_machines("README", |machines| {
+        let assets = machines.home("n1").join("assets");
+        fs::create_dir(&assets).unwrap();
+        fs::write(assets.join("dandelions.jpg"), PHOTO).unwrap();
         let commands = run_page(machines, "README.md", README);
-        assert!(commands >= 4, "only {commands} blocks of commands were found");
+        assert!(commands >= 6, "only {commands} blocks of commands were found");
     });
+}
+
+/// The script checks its own results.
+#[test]
+fn demo_passes() {
+    let _lock = serial_lock();
+    if Command::new("jpegtran").arg("-version").output().is_err() {
+        return skip("demo", "jpegtran is not installed");
+    }
+    let dir = TempDir::new().unwrap();
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/demo.sh");
+    let output = Command::new(script).arg(BINARY).arg(dir.path()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert!(dir.path().join("leak.html").exists());
 }
 
 #[test]

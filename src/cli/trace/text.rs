@@ -258,7 +258,7 @@ the copy made for carl (record carl); scaled to 50 %; by chance: tiny
     fn collage_that_was_marked_again_has_all_its_parents() {
         let [anna, bob] = [copy("anna", "a"), copy("bob", "b")];
         let mut carl = child_record("carl", "carl", &anna);
-        let second = child_record("carl", "carl", &bob).parents()[0].clone();
+        let second = child_record("carl", "carl", &bob).parents()[0];
         carl.mark.as_mut().unwrap().parents.push(second);
         let text = text(&naming(&[&[&anna], &[&bob], &[&carl]]));
         assert!(text.starts_with("the image combines several copies; "), "{text}");

@@ -3,7 +3,8 @@
 
 Prints the medians of requests per second, of the nodes' CPU time per request, and of the failover
 time. Each build runs its own `bench` and `failover-drill`. Those write test records, which skip the
-hash chain and the indexes, so the workload `ledger` commits real records with wrk. Needs Linux.
+hash chain and the indexes, so the workload `ledger` commits real records with wrk. `guide` is the
+deployment guide's load, from a client in Python. Needs Linux.
 
     benches/system/paired.py old/stegcluster new/stegcluster
     benches/system/paired.py old/stegcluster new/stegcluster --only commit,guide --rounds 5
@@ -17,16 +18,15 @@ import statistics
 import subprocess
 import tempfile
 
-from nodes import Cluster, cpu_s, fetch
+from nodes import Cluster, cpu_s
 from throughput import COMMIT, wrk
 
 ASSETS = pathlib.Path(__file__).resolve().parents[2] / "assets"
-DATASET_IMAGES = 20
+OUTSIDE_CLIENT = ASSETS.parent / "tests/e2e/outside/load.py"
 # The arguments of `bench`. Relative paths are in the directory of the run.
 WORKLOADS = {
     "commit": ["--mode", "commit", "--reqs", "1500"],
     "default": [],
-    "guide": ["--secret", "dataset", "--reqs", "20"],
     "png-passphrase": ["--cover", ASSETS / "astronaut.png", "--passphrase-file", "passphrase", "--reqs", "20"],
     "jpeg": ["--cover", ASSETS / "dandelions.jpg", "--reqs", "20"],
 }
@@ -46,13 +46,12 @@ def cpu_ms(cluster):
     return 1000 * sum(cpu_s(node.process.pid) for node in cluster.nodes)
 
 
-def download_dataset(node, directory):
-    directory.mkdir()
-    for index in range(DATASET_IMAGES):
-        status, image = fetch(f"{node.url}/api/dataset/{index}")
-        if status != 200:
-            raise SystemExit(f"{node.name}: dataset image {index}: HTTP {status}")
-        (directory / f"{index}.png").write_bytes(image)
+def guide(cluster):
+    """Runs the deployment guide's load: 20 clients each fetch and embed 200 test images."""
+    result = subprocess.run([OUTSIDE_CLIENT, *(node.url for node in cluster.nodes)], capture_output=True, text=True)
+    if result.returncode:
+        raise SystemExit(f"the guide's load failed:\n{result.stdout}{result.stderr}")
+    return json.loads(result.stdout)
 
 
 def measure(binary, workload, directory):
@@ -64,11 +63,12 @@ def measure(binary, workload, directory):
     try:
         for node in cluster.nodes:
             cluster.start(node, binary)
-        leader = cluster.wait_healthy()
+        cluster.wait_healthy()
         (directory / "passphrase").write_text("a passphrase for the benchmark\n")
-        if workload == "guide":
-            download_dataset(leader, directory / "dataset")
         before_ms = cpu_ms(cluster)
+        if workload == "guide":
+            load = guide(cluster)
+            return {"requests/s": load["per_second"], "CPU ms/request": (cpu_ms(cluster) - before_ms) / load["requests"]}
         if workload == "ledger":
             load = wrk(directory, [node.http_port for node in cluster.nodes], 20, 5, COMMIT)
             if load["failed"]:
@@ -83,7 +83,7 @@ def measure(binary, workload, directory):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("binaries", nargs=2, type=os.path.abspath, metavar="BINARY")
-    parser.add_argument("--only", default=",".join(["failover", "ledger", *WORKLOADS]), help="default: %(default)s")
+    parser.add_argument("--only", default=",".join(["failover", "ledger", "guide", *WORKLOADS]), help="default: %(default)s")
     parser.add_argument("--rounds", type=int, default=3)
     args = parser.parse_args()
     print("| workload | unit | old | new | ratio |\n|---|---|---|---|---|")

@@ -22,7 +22,12 @@ pub(super) fn lerp(a: Point, b: Point, t: f64) -> Point {
 
 /// Returns the corners of the rectangle from the origin to `[width, height]`.
 pub(super) fn rectangle([width, height]: [f64; 2]) -> Quad {
-    [[0.0, 0.0], [width, 0.0], [width, height], [0.0, height]]
+    upright([0.0, width], [0.0, height])
+}
+
+/// Returns the corners of the upright rectangle between two columns and two rows.
+pub(super) fn upright([left, right]: [f64; 2], [top, bottom]: [f64; 2]) -> Quad {
+    [[left, top], [right, top], [right, bottom], [left, bottom]]
 }
 
 /// Returns the area of `quad`. It is negative if the corners run anticlockwise on the screen.
@@ -30,9 +35,12 @@ pub(super) fn signed_area([a, b, c, d]: &Quad) -> f64 {
     ((c[0] - a[0]) * (d[1] - b[1]) - (c[1] - a[1]) * (d[0] - b[0])) / 2.0
 }
 
-/// Returns true if the sides of `quad` follow the rows and columns, within 1.5 pixels.
+/// A side is upright if its ends are this close to one row or column.
+pub(super) const UPRIGHT_PX: f64 = 1.5;
+
+/// Returns true if all sides of `quad` are upright.
 pub(super) fn is_upright([a, b, c, d]: &Quad) -> bool {
-    [a[1] - b[1], c[1] - d[1], a[0] - d[0], b[0] - c[0]].iter().all(|skew| skew.abs() < 1.5)
+    [a[1] - b[1], c[1] - d[1], a[0] - d[0], b[0] - c[0]].iter().all(|skew| skew.abs() < UPRIGHT_PX)
 }
 
 /// Returns the mean of the corners.

@@ -143,20 +143,20 @@ impl Comparison {
 /// Only the suspect is filtered, so it must still have the structure of the recorded image.
 pub(super) fn despite_overlay(
     suspect: &Rectified,
-    compare: impl Fn(&Rectified) -> Option<Likeness>,
-) -> Option<Likeness> {
-    let plain = compare(suspect)?;
+    compare: impl Fn(&Rectified) -> Likeness,
+) -> Likeness {
+    let plain = compare(suspect);
     if plain.similarity >= SIMILARITY_MIN {
-        return Some(plain);
+        return plain;
     }
     let factor = ((suspect.luma.values.len() as f64).sqrt() / OVERLAY_SIDE).max(1.0);
     let luma = suspect.luma.downscale(factor);
     let mut filtered = Rectified { luma: luma.clone(), inside: suspect.inside.downscale(factor) };
     let without = |sign: f32| {
         filtered.luma = without_strokes(luma.clone().map(|v| v * sign)).map(|v| v * sign);
-        compare(&filtered).filter(|it| it.similarity >= SIMILARITY_MIN)
+        Some(compare(&filtered)).filter(|it| it.similarity >= SIMILARITY_MIN)
     };
-    Some([1.0, -1.0].into_iter().find_map(without).unwrap_or(plain))
+    [1.0, -1.0].into_iter().find_map(without).unwrap_or(plain)
 }
 
 /// Replaces thin, bright strokes with their surroundings, by a morphological opening (Serra, 1982).

@@ -61,14 +61,16 @@ impl Observation {
         let resampler = Resampler::new(suspect, to_suspect, frame.extent(), frame.samples())?;
         let mut rectified = resampler.resample(None);
         let references = original.layers.iter().filter_map(|it| it.reference(frame, to_original));
-        let compared = references.filter_map(|it| Some((it.compare(&rectified)?, it)));
+        let compared = references.map(|it| (it.compare(&rectified), it));
         let (mut likeness, reference) = compared.max_by(|a, b| a.0.order(&b.0))?;
         // The comparison with the thumbnail tolerates as much misalignment as can be repaired.
-        if thumbnail.compare(&rectified)?.verdict.max(likeness.verdict) > Verdict::Different {
+        if likeness.verdict > Verdict::Different
+            || thumbnail.compare(&rectified)?.verdict > Verdict::Different
+        {
             let mut displacement = Displacement::new(frame);
             displacement.fit_original(frame, (suspect, to_suspect), &reference.luma);
             let aligned = resampler.resample(Some(&displacement.flow()));
-            let refined = reference.compare(&aligned)?;
+            let refined = reference.compare(&aligned);
             // The iteration can diverge in an image with little detail.
             if refined.verdict >= likeness.verdict && refined.similarity > 0.9 * likeness.similarity
             {

@@ -98,9 +98,9 @@ pub(super) struct Reference {
 
 impl Reference {
     /// Compares the original with a suspect that was rectified to the same frame.
-    pub fn compare(&self, suspect: &Rectified) -> Option<Likeness> {
+    pub fn compare(&self, suspect: &Rectified) -> Likeness {
         let cells = self.luma.downscale(CELL_UNITS / self.units_per_sample());
-        despite_overlay(suspect, |it| Some(Likeness::new(&cells, CELL_UNITS, self.frame, it)))
+        despite_overlay(suspect, |it| Likeness::new(&cells, CELL_UNITS, self.frame, it))
     }
 
     fn units_per_sample(&self) -> f64 {

@@ -9,7 +9,7 @@ use super::ImageView;
 use super::accuse::{Hypotheses, Measurement, Outcome, Scores, accuse};
 use super::finding::{Findings, Geometry, LocatedImage};
 use super::fingerprint::Evidence;
-use super::homography::{Homography, Point, Quad, centroid, distance, signed_area};
+use super::homography::{Homography, Point, Quad, centroid, distance, signed_area, upright};
 use super::likeness::{Fit, Verdict};
 use super::observation::Observation;
 use super::original::Original;
@@ -119,9 +119,8 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
                 .then(|| [from + GAP_MARGIN_CELLS, to - GAP_MARGIN_CELLS])?;
             Some(cells.map(|cell| (cell * length / COVERAGE_CELLS) as f64))
         };
-        let [left, right] = inner(left, right, self.suspect.width)?;
-        let [top, bottom] = inner(top, bottom, self.suspect.height)?;
-        Some([[left, top], [right, top], [right, bottom], [left, bottom]])
+        let columns = inner(left, right, self.suspect.width)?;
+        Some(upright(columns, inner(top, bottom, self.suspect.height)?))
     }
 
     /// Returns the findings, without those that a later step has explained.

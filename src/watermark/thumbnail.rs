@@ -94,10 +94,12 @@ impl Thumbnail {
     pub(super) fn compare(&self, suspect: &Rectified) -> Option<Likeness> {
         let cell = cell_pixels(self.frame) * self.frame.units_per_pixel();
         let layers = self.layers();
-        despite_overlay(suspect, |suspect| {
+        let (first, others) = layers.split_first()?;
+        Some(despite_overlay(suspect, |suspect| {
             let compare = |layer| Likeness::new(layer, cell, self.frame, suspect);
-            layers.iter().map(compare).max_by(Likeness::order)
-        })
+            let better = |a, b| std::cmp::max_by(a, b, Likeness::order);
+            others.iter().map(compare).fold(compare(first), better)
+        }))
     }
 
     /// Returns the likeliest transforms from the frame to `image` that agree with `candidate`, best

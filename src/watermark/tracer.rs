@@ -18,7 +18,7 @@ use super::known_ids::best_ids;
 use super::likeness::{Fit, Verdict};
 use super::matching::register;
 use super::original::Original;
-use super::outline::outlines;
+use super::outline::Edges;
 use super::records::{CopyIndex, RecordedCopy};
 use super::scorer::{Proposal, Scorer};
 use super::{ImageView, SuspectImage};
@@ -175,7 +175,7 @@ impl<I: CopyIndex> Tracer<'_, I> {
 
     /// Searches the most likely outlines, and then the next ones for as long as that names copies.
     fn search_outlines(&mut self) -> Result<(), I::Error> {
-        let mut tried: Vec<Quad> = Vec::new();
+        let (mut tried, mut edges) = (Vec::<Quad>::new(), None);
         for _ in 0..ROUNDS_MAX {
             let explained = self.scorer.explained_share();
             if self.is_done() {
@@ -188,7 +188,8 @@ impl<I: CopyIndex> Tracer<'_, I> {
             let is_wanted = |outline: &Quad| self.is_unexplained(outline) && !is_tried(outline);
             let score_min = OUTLINE_SCORES_MIN[usize::from(explained > 0.0)];
             let gap = (explained > 0.5).then(|| self.scorer.gap()).flatten().filter(is_wanted);
-            let found = outlines(&self.suspect, OUTLINES_MAX, score_min, &is_wanted);
+            let edges = edges.get_or_insert_with(|| Edges::find(self.suspect)).iter();
+            let found = edges.flat_map(|it| it.outlines(OUTLINES_MAX, score_min, &is_wanted));
             let found = gap.into_iter().chain(found).collect_vec();
             self.search_within(&found)?;
             tried.extend(found);

@@ -5,7 +5,7 @@
 
 use itertools::{Itertools as _, iproduct};
 
-use super::super::homography::{Quad, is_upright};
+use super::super::homography::{Quad, is_upright, upright};
 use super::SIDE_PX_MIN;
 
 /// The cells of a grid differ in size by less than this share.
@@ -21,10 +21,7 @@ pub(super) fn cells(outlines: &[Quad]) -> Vec<Quad> {
             outlines.iter().filter(|it| is_upright(it)).flat_map(|it| [it[0][axis], it[2][axis]]);
         equal_intervals(sides.sorted_by(f64::total_cmp))
     });
-    let cell = |(&[top, bottom], &[left, right]): (&[f64; 2], &[f64; 2])| {
-        [[left, top], [right, top], [right, bottom], [left, bottom]]
-    };
-    iproduct!(&rows, &columns).map(cell).take(CELLS_MAX).collect()
+    iproduct!(&rows, &columns).map(|(&row, &column)| upright(column, row)).take(CELLS_MAX).collect()
 }
 
 /// Returns the largest group of equally long intervals between the sorted `sides`, or none if no two

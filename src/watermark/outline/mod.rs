@@ -1,6 +1,6 @@
 //! Finds the outlines of images inside a leak: a screenshot, a collage, or a photo of a screen.
 //!
-//! Start at [`outlines`]. It finds straight edges (`lines`), combines them into quadrilaterals,
+//! Start at [`Edges`]. It finds straight edges (`lines`), combines them into quadrilaterals,
 //! ranks those, and fits the best to the full-size leak (`refine`). `speckle` adds images that
 //! have no visible edge, and `grid` those in a gallery.
 //!
@@ -22,7 +22,9 @@ use itertools::Itertools;
 
 use self::lines::{Boundary, Line, MARGIN_PX};
 use super::ImageView;
-use super::homography::{Point, Quad, contains, distance, lerp, rectangle, signed_area};
+use super::homography::{
+    Point, Quad, UPRIGHT_PX, contains, distance, lerp, rectangle, signed_area,
+};
 use super::plane::Plane;
 
 /// The search runs on a copy of the leak with at most this many pixels, blurred by this much.
@@ -45,8 +47,6 @@ const EVIDENCE_MIN: f64 = -0.15;
 const OVERSHOOT_PX: [f64; 2] = [2.0, 6.0];
 /// The part of a side, at each end, in which its edge should still be visible.
 const END_SHARE: f64 = 0.12;
-/// A side is upright if its ends are this close to one row or column.
-const UPRIGHT_PX: f64 = 1.5;
 /// Bounds on the work: sides between a top and a bottom, and quadrilaterals that are ranked.
 const SIDES_MAX: usize = 14;
 const CANDIDATES_MAX: usize = 2000;
@@ -102,64 +102,86 @@ struct Candidate {
     score: f64,
 }
 
-/// Returns up to `count` outlines of images in `image`, most likely first, and then the cells of a
-/// grid. The corners are in pixels, clockwise from the top left. They may lie outside the image.
-///
-/// `score_min` is roughly the lowest log odds. `is_wanted` gets approximate outlines, and rejects
-/// those that the caller has already examined.
-pub(super) fn outlines(
-    image: &ImageView,
-    count: usize,
-    score_min: f64,
-    is_wanted: &dyn Fn(&Quad) -> bool,
-) -> Vec<Quad> {
-    let (width, height) = (image.width as f64, image.height as f64);
-    let factor = (width * height / SEARCH_PIXELS_MAX).sqrt();
-    let factor = factor.max(width.max(height) / SEARCH_SIDE_PX_MAX).max(1.0);
-    let side_min = (SIDE_PX_MIN / factor).max(SEARCH_SIDE_PX_MIN);
-    if width.min(height) / factor < side_min {
-        return Vec::new();
-    }
-    let plane = Plane::from_image(image, factor).blurred(BLUR_SIGMA_PX);
-    let boundaries = [lines::find(&plane), lines::find(&plane.transposed())];
-    let size = [plane.width as f64, plane.height as f64];
-    let search = Search { boundaries, size, side_min, factor, is_wanted };
-    let mut candidates = search.candidates();
-    rank(&mut candidates, &plane);
-    let mut scored = search.best(candidates, image, count);
-    scored.extend(speckle::find(image, factor).into_iter().filter_map(|(quad, flat_sides)| {
-        let is_large = signed_area(&quad) >= AREA_PX_MIN
-            && (0..2).all(|i| quad[2][i] - quad[0][i] >= SIDE_PX_MIN);
-        (is_large && is_wanted(&quad)).then_some((SPECKLE_SCORES[flat_sides], quad))
-    }));
-    scored.sort_by(|a, b| b.0.total_cmp(&a.0));
-    let mut found = vec![rectangle([width, height])];
-    for (score, quad) in scored {
-        if score >= score_min && !found.iter().any(|other| is_duplicate(&quad, other)) {
-            found.push(quad);
+/// The straight edges and speckled regions of a leak.
+pub(super) struct Edges<'a> {
+    image: ImageView<'a>,
+    /// The downscaled leak, and the pixels of the leak per pixel of it.
+    plane: Plane,
+    factor: f64,
+    /// The shortest side of an outline, in pixels of `plane`.
+    side_min: f64,
+    /// The lines that run from left to right, and those of the transposed leak.
+    boundaries: [Vec<Boundary>; 2],
+    /// The scores and corners of the speckled regions.
+    speckled: Vec<(f64, Quad)>,
+}
+
+impl<'a> Edges<'a> {
+    /// Returns `None` if `image` is too small to contain another image.
+    pub fn find(image: ImageView<'a>) -> Option<Self> {
+        let (width, height) = (image.width as f64, image.height as f64);
+        let factor = (width * height / SEARCH_PIXELS_MAX).sqrt();
+        let factor = factor.max(width.max(height) / SEARCH_SIDE_PX_MAX).max(1.0);
+        let side_min = (SIDE_PX_MIN / factor).max(SEARCH_SIDE_PX_MIN);
+        if width.min(height) / factor < side_min {
+            return None;
         }
+        let plane = Plane::from_image(&image, factor).blurred(BLUR_SIGMA_PX);
+        let boundaries = [lines::find(&plane), lines::find(&plane.transposed())];
+        let speckled =
+            speckle::find(&image, factor).into_iter().filter_map(|(quad, flat_sides)| {
+                let is_large = signed_area(&quad) >= AREA_PX_MIN
+                    && (0..2).all(|i| quad[2][i] - quad[0][i] >= SIDE_PX_MIN);
+                is_large.then_some((SPECKLE_SCORES[flat_sides], quad))
+            });
+        Some(Self { image, plane, factor, side_min, boundaries, speckled: speckled.collect() })
     }
-    let cells = grid::cells(&found);
-    found.truncate(count + 1);
-    for cell in cells {
-        if is_wanted(&cell) && !found.iter().any(|other| is_duplicate(&cell, other)) {
-            found.push(cell);
+
+    /// Returns up to `count` outlines of images, most likely first, and then the cells of a grid.
+    /// The corners are in pixels, clockwise from the top left. They may lie outside the leak.
+    ///
+    /// `score_min` is roughly the lowest log odds. `is_wanted` gets approximate outlines, and
+    /// rejects those that the caller has already examined.
+    pub fn outlines(
+        &self,
+        count: usize,
+        score_min: f64,
+        is_wanted: &dyn Fn(&Quad) -> bool,
+    ) -> Vec<Quad> {
+        let &Self { ref image, ref plane, factor, side_min, ref boundaries, .. } = self;
+        let size = [plane.width as f64, plane.height as f64];
+        let search = Search { boundaries, size, side_min, factor, is_wanted };
+        let mut candidates = search.candidates();
+        rank(&mut candidates, plane);
+        let mut scored = search.best(candidates, image, count);
+        scored.extend(self.speckled.iter().filter(|(_, quad)| is_wanted(quad)));
+        scored.sort_by(|a, b| b.0.total_cmp(&a.0));
+        let mut found = vec![rectangle([image.width as f64, image.height as f64])];
+        for (score, quad) in scored {
+            if score >= score_min && !found.iter().any(|other| is_duplicate(&quad, other)) {
+                found.push(quad);
+            }
         }
+        let cells = grid::cells(&found);
+        found.truncate(count + 1);
+        for cell in cells {
+            if is_wanted(&cell) && !found.iter().any(|other| is_duplicate(&cell, other)) {
+                found.push(cell);
+            }
+        }
+        found.split_off(1)
     }
-    found.split_off(1)
 }
 
 fn is_duplicate(a: &Quad, b: &Quad) -> bool {
     (0..4).all(|i| distance(a[i], b[i]) < DUPLICATE_PX)
 }
 
-/// The lines of a downscaled leak.
+/// One search for outlines among [`Edges`].
 struct Search<'a> {
-    /// The lines that run from left to right, and those of the transposed leak.
-    boundaries: [Vec<Boundary>; 2],
+    boundaries: &'a [Vec<Boundary>; 2],
     size: [f64; 2],
     side_min: f64,
-    /// Pixels of the leak per pixel of the search.
     factor: f64,
     is_wanted: &'a dyn Fn(&Quad) -> bool,
 }
@@ -174,7 +196,7 @@ struct Side {
 impl Search<'_> {
     /// Returns the quadrilaterals with the best edges.
     fn candidates(&self) -> Vec<Candidate> {
-        let [rows, columns] = &self.boundaries;
+        let [rows, columns] = self.boundaries;
         let corners_on = |row: &Boundary| {
             columns.iter().map(|column| self.corner(row.line, column.line)).collect_vec()
         };

@@ -6,7 +6,7 @@
 use itertools::Itertools;
 
 use super::super::ImageView;
-use super::super::homography::Quad;
+use super::super::homography::{Quad, upright};
 use super::super::plane::window;
 use crate::imaging::simd::vectorised;
 
@@ -34,7 +34,7 @@ pub(super) fn find(image: &ImageView, factor: f64) -> Vec<(Quad, usize)> {
         let mut bounds = bounds.map(|v| v * cell);
         let flat_sides = (0..4).filter(|&side| grow(image, &mut bounds, side, cell)).count();
         let [left, top, right, bottom] = bounds.map(|v| v as f64);
-        ([[left, top], [right, top], [right, bottom], [left, bottom]], flat_sides)
+        (upright([left, right], [top, bottom]), flat_sides)
     });
     boxes.collect()
 }

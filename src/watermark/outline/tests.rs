@@ -1,5 +1,6 @@
 //! Finds outlines in synthetic leaks.
 
+use super::super::homography;
 use super::*;
 
 fn draw([width, height]: [usize; 2], level: impl Fn(Point) -> f64) -> Vec<Quad> {
@@ -9,7 +10,8 @@ fn draw([width, height]: [usize; 2], level: impl Fn(Point) -> f64) -> Vec<Quad> 
             / 4.0
     };
     let samples = (0..width * height).map(|i| pixel(i) as u8).collect_vec();
-    outlines(&ImageView { width, height, samples: &samples }, 8, -4.0, &|_| true)
+    let image = ImageView { width, height, samples: &samples };
+    Edges::find(image).map_or_else(Vec::new, |edges| edges.outlines(8, -4.0, &|_| true))
 }
 
 fn texture([x, y]: Point) -> f64 {
@@ -17,7 +19,7 @@ fn texture([x, y]: Point) -> f64 {
 }
 
 fn upright([left, top, right, bottom]: [f64; 4]) -> Quad {
-    [[left, top], [right, top], [right, bottom], [left, bottom]]
+    homography::upright([left, right], [top, bottom])
 }
 
 fn is_close(a: &Quad, b: &Quad) -> bool {

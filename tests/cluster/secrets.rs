@@ -113,6 +113,7 @@ fn no_secret_is_found_in_logs_data_metrics_records_or_errors() {
         let port = fleet.servers().nth(number).address().rsplit(':').next().unwrap();
         Client::new("127.0.0.1", port.parse().unwrap())
     };
+    let copy = crate::watermarks::mark(&client(0).with_timeout(TIMEOUT * 4), "anna");
     let key = exercise_watermark_key(&client(0), &mut outputs);
     for number in 0..fleet.len() {
         outputs.extend(exercise_node(number, &client(number)));
@@ -137,14 +138,15 @@ fn no_secret_is_found_in_logs_data_metrics_records_or_errors() {
     collect_files(fleet.dir(), &mut outputs);
     assert_has_trace_logs(&outputs);
     assert_no_leak(&[SECRET, PASSPHRASE, FILE_NAME, CLUSTER_SECRET], &outputs);
+    let images = [stegcluster::stego::default_cover(), &copy];
+    assert_no_leak(&images.map(|file| &file[file.len() / 2..][..48]), &outputs);
     // Only the ledger may have the watermark key.
     outputs.retain(|(source, _)| !source.contains("/store/"));
     assert_no_leak(&[key.as_bytes().to_vec(), String::from(key).into_bytes()], &outputs);
 }
 
-/// Marks a copy, and adds a backup and the list of keys to `outputs`. Returns the watermark key.
+/// Adds a backup and the list of keys to `outputs`. Returns the watermark key.
 fn exercise_watermark_key(client: &Client, outputs: &mut Vec<(String, Vec<u8>)>) -> WatermarkKey {
-    crate::watermarks::mark(&client.with_timeout(TIMEOUT * 4), "anna");
     let [backup, keys] = ["/api/ledger", "/api/keys"].map(|path| {
         let reply = client.get(path).unwrap();
         assert_eq!(reply.status, 200, "{path}: {}", reply.text());

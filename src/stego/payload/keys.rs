@@ -156,6 +156,15 @@ impl fmt::Debug for Passphrase {
 mod tests {
     use super::*;
 
+    /// Compiles only if the types wipe themselves. Safe code cannot read freed memory.
+    #[test]
+    fn passphrases_and_derived_keys_are_wiped_on_drop() {
+        fn is_wiped(_: &impl zeroize::ZeroizeOnDrop) {}
+        let passphrase = Passphrase::new("a".to_owned()).unwrap();
+        is_wiped(&passphrase.0);
+        is_wiped(&MasterKey::new(Some(&passphrase), &[1; SALT_BYTES]).0);
+    }
+
     #[test]
     fn key_depends_on_passphrase_and_salt() {
         let master = |text: &str, salt| {

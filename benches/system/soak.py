@@ -13,7 +13,7 @@ of Theil and Sen times the time measured. This slope is the median of the slopes
 of samples, which single samples hardly change.
 
   memory of n3         10 % of the median, or 16 MiB if that is more
-  descriptors of n3    8
+  descriptors of n3    10 % of the median, or 8 if that is more; connection pools vary that much
   threads of n3        4
   disk per record      10 % of the median, on every node
 
@@ -211,7 +211,7 @@ class Soak:
 
         mib = 1 << 20
         measure("memory", "n3", lambda s: s["rss"], lambda m: max(m / 10, 16 * mib))
-        measure("descriptors", "n3", lambda s: s["fds"], lambda m: 8)
+        measure("descriptors", "n3", lambda s: s["fds"], lambda m: max(m / 10, 8))
         measure("threads", "n3", lambda s: s["threads"], lambda m: 4)
         for name in self.samples:
             measure("disk per record", name, lambda s: s["disk"] / s["records"], lambda m: m / 10)

@@ -68,7 +68,8 @@ def measure(binary, workload, directory):
         before_ms = cpu_ms(cluster)
         if workload == "guide":
             load = guide(cluster)
-            return {"requests/s": load["per_second"], "CPU ms/request": (cpu_ms(cluster) - before_ms) / load["requests"]}
+            cost_ms = (cpu_ms(cluster) - before_ms) / load["requests"]
+            return {"requests/s": load["per_second"], "p95 ms": 1000 * load["p95_s"], "CPU ms/request": cost_ms}
         if workload == "ledger":
             load = wrk(directory, [node.http_port for node in cluster.nodes], 20, 5, COMMIT)
             if load["failed"]:

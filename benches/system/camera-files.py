@@ -9,20 +9,18 @@ Needs Linux and Pillow.
 """
 
 import argparse
-import contextlib
 import io
 import itertools
 import os
 import pathlib
 import statistics
 import struct
-import tempfile
 import time
 import zlib
 
 from PIL import Image
 
-from nodes import Cluster, cpu_s, fetch
+from nodes import cpu_s, post_form, single_node
 
 QUALITY = 92
 FURTHER_COPIES = 10
@@ -48,29 +46,14 @@ def thin_png():
     return b"\x89PNG\r\n\x1a\n" + header + chunk(b"IDAT", zlib.compress(bytes(1 + (8 << 20)))) + chunk(b"IEND", b"")
 
 
-@contextlib.contextmanager
-def started(binary, flags=()):
-    with tempfile.TemporaryDirectory() as directory:
-        cluster = Cluster(directory, 1)
-        try:
-            cluster.start(cluster.nodes[0], binary, flags)
-            yield cluster.wait_healthy()
-        finally:
-            cluster.stop()
-
-
 def post(node, route, file):
     """Returns the HTTP status."""
-    boundary = os.urandom(16).hex().encode()
-    fields = [(b'file"; filename="a', file)] + ([(b"for", b"anna")] if route == "mark" else [])
-    parts = [b'--%s\r\nContent-Disposition: form-data; name="%s"\r\n\r\n%s\r\n' % (boundary, *field) for field in fields]
-    headers = {"Content-Type": f"multipart/form-data; boundary={boundary.decode()}"}
-    return fetch(f"{node.url}/api/{route}", b"".join(parts) + b"--%s--\r\n" % boundary, headers, timeout=300)[0]
+    return post_form(node, route, {"file": file, **({"for": b"anna"} if route == "mark" else {})})[0]
 
 
 def peak(binary, flags, route, files):
     """Sends the files one after the other. Returns the last status and the node's peak memory."""
-    with started(binary, flags) as node:
+    with single_node(binary, flags) as node:
         try:
             status = [post(node, route, file) for file in files][-1]
         except OSError:
@@ -95,7 +78,7 @@ def cpu_ratios(binary, small, file):
             raise SystemExit(f"{binary}: mark failed")
         return (cpu_s(node.process.pid) - start) / copies
 
-    with started(binary) as node:
+    with single_node(binary) as node:
         # The first request also creates the key.
         marking_s(node, small, 1)
         reference = statistics.median(libjpeg_s(file) for _ in range(5))

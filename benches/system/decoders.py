@@ -26,15 +26,13 @@ import numpy as np
 import pillow_heif
 from PIL import Image, ImageCms, ImageOps
 
+from nodes import FORMATS
+
 Image.MAX_IMAGE_PIXELS = None
 # Decoders round and upsample chroma differently. A wrong matrix or range gives less than this.
 PSNR_MIN_DB = 35
 # The number of samples that the empty secret may change.
 HEADER_SAMPLES = 1024
-FORMATS = {
-    "JPEG": ".jpg .jpeg .mpo", "PNG": ".png", "WebP": ".webp", "BMP": ".bmp", "GIF": ".gif",
-    "TIFF": ".tif .tiff", "AVIF": ".avif .avifs", "HEIC": ".heic .heif .hif", "JPEG XL": ".jxl",
-}
 OUTCOMES = ["identical", "within tolerance", "HDR", "no reference", "rejected", "silently wrong"]
 
 

@@ -1,5 +1,6 @@
 """Starts nodes as real processes, for the other scripts in this directory."""
 
+import contextlib
 import hashlib
 import http.client
 import json
@@ -7,6 +8,7 @@ import os
 import signal
 import socket
 import subprocess
+import tempfile
 import threading
 import time
 import urllib.error
@@ -17,6 +19,11 @@ from concurrent.futures import ThreadPoolExecutor
 PORTS = range(20000, 32000)
 HEALTHY_TIMEOUT_S = 60.0
 REQUEST_TIMEOUT_S = 10.0
+# The image formats that a node decodes, and their file extensions.
+FORMATS = {
+    "JPEG": ".jpg .jpeg .mpo", "PNG": ".png", "WebP": ".webp", "BMP": ".bmp", "GIF": ".gif",
+    "TIFF": ".tif .tiff", "AVIF": ".avif .avifs", "HEIC": ".heic .heif .hif", "JPEG XL": ".jxl",
+}
 
 
 def free_ports(count):
@@ -164,6 +171,27 @@ class Cluster:
             if node.process and node.process.poll() is None:
                 node.process.kill()
                 node.process.wait()
+
+
+@contextlib.contextmanager
+def single_node(binary, flags=()):
+    """Runs a cluster of one node in a temporary directory."""
+    with tempfile.TemporaryDirectory() as directory:
+        cluster = Cluster(directory, 1)
+        try:
+            cluster.start(cluster.nodes[0], binary, flags)
+            yield cluster.wait_healthy()
+        finally:
+            cluster.stop()
+
+
+def post_form(node, route, fields, accept="*/*"):
+    """Sends `fields`, a dict of bytes, to /api/ROUTE as a multipart form. Returns the status and the body."""
+    boundary = os.urandom(16).hex().encode()
+    part = b'--%s\r\nContent-Disposition: form-data; name="%s"; filename="a"\r\n\r\n%s\r\n'
+    body = b"".join(part % (boundary, name.encode(), value) for name, value in fields.items())
+    headers = {"Content-Type": f"multipart/form-data; boundary={boundary.decode()}", "Accept": accept}
+    return fetch(f"{node.url}/api/{route}", body + b"--%s--\r\n" % boundary, headers, timeout=300)
 
 
 def fill(node, records, mode="commit", clients=64):

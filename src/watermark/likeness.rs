@@ -62,6 +62,9 @@ pub(super) struct Likeness {
     pub verdict: Verdict,
     /// The share of the visible structure that matches, 0 to 1.
     pub similarity: f32,
+    /// The same before an overlay was removed. Users get this one, because a forger can draw
+    /// another image with strokes.
+    pub unfiltered_similarity: f32,
     /// 1 for the cells that match and for their neighbours, otherwise 0.
     matches: Plane,
     /// 1 for the visible cells that do not match, otherwise 0.
@@ -156,7 +159,8 @@ pub(super) fn despite_overlay(
         filtered.luma = without_strokes(luma.clone().map(|v| v * sign)).map(|v| v * sign);
         Some(compare(&filtered)).filter(|it| it.similarity >= SIMILARITY_MIN)
     };
-    [1.0, -1.0].into_iter().find_map(without).unwrap_or(plain)
+    let unfiltered_similarity = plain.similarity;
+    Likeness { unfiltered_similarity, ..[1.0, -1.0].into_iter().find_map(without).unwrap_or(plain) }
 }
 
 /// Replaces thin, bright strokes with their surroundings, by a morphological opening (Serra, 1982).
@@ -227,7 +231,14 @@ impl Likeness {
         let matches = cells.map(|cell| f32::from(window(cell, 2, size).any(counts)));
         let mismatches = windows.iter().map(|it| f32::from(it.is_some_and(|it| !it.is_match())));
         let (matches, mismatches) = (plane(matches.collect()), plane(mismatches.collect()));
-        Self { verdict, similarity, matches, mismatches, cell_units }
+        Self {
+            verdict,
+            similarity,
+            unfiltered_similarity: similarity,
+            matches,
+            mismatches,
+            cell_units,
+        }
     }
 
     /// Orders comparisons from worst to best.

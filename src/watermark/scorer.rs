@@ -10,7 +10,7 @@ use super::accuse::{Hypotheses, Measurement, Outcome, Scores, accuse};
 use super::finding::{Findings, Geometry, LocatedImage};
 use super::fingerprint::Evidence;
 use super::homography::{Homography, Point, Quad, centroid, distance, signed_area, upright};
-use super::likeness::{Fit, Verdict};
+use super::likeness::{Fit, Likeness, Verdict};
 use super::observation::Observation;
 use super::original::Original;
 use super::pattern::SIDE;
@@ -185,7 +185,7 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
             None => Observation::blind(&self.suspect, to_suspect, &copy.thumbnail),
         };
         let Some(mut observation) = observation else { return Ok((Verdict::Unknown, false)) };
-        let (verdict, similarity) = (observation.likeness.verdict, observation.likeness.similarity);
+        let Likeness { verdict, unfiltered_similarity: similarity, .. } = observation.likeness;
         let mut is_named = false;
         if observation.is_shown() {
             let mut family = self.index.family(original)?;

@@ -92,11 +92,12 @@ impl Finding<'_> {
         let mut copies = self.copies.iter().map(|view| self.describe(view, is_chain));
         let subject =
             if is_chain { copies.join(", ") } else { "the image combines several copies".into() };
+        let partial = self.image.filter(|image| image.similarity < SIMILARITY_SHOWN);
         let facts = [
             Some(subject),
             file.map(|file| format!("this exact file is the copy for {}", recipient(file))),
             self.image.and_then(|image| changes(&image.view)),
-            self.image.filter(|image| image.similarity < SIMILARITY_SHOWN).map(|image| {
+            partial.map(|image| {
                 format!("only {} of it matches the recorded image", percent(image.similarity))
             }),
             chance.map(|chance| format!("by chance: {}", odds(chance))),
@@ -108,6 +109,8 @@ impl Finding<'_> {
         let is_informed = self.image.is_some_and(|it| it.detection == DetectionMode::Informed);
         if has_originals && !is_informed && file.is_none() {
             lines.push("  not compared with its original, which was not among those given".into());
+        } else if partial.is_some() && !is_informed && file.is_none() {
+            lines.push("  confirm this with --original before you act on it".into());
         }
         let advice = if is_informed { "" } else { "; pass --original for stronger evidence" };
         for view in &self.copies {
@@ -269,7 +272,9 @@ the copy made for carl (record carl); scaled to 50 %; by chance: tiny
     fn partial_match_is_shown() {
         let mut response = naming(&[&[&copy("anna", "a")]]);
         response.images[0].similarity = 0.4;
-        assert!(text(&response).contains("; only 40 % of it matches the recorded image; "));
+        let text = text(&response);
+        assert!(text.contains("; only 40 % of it matches the recorded image; "), "{text}");
+        assert!(text.ends_with("confirm this with --original before you act on it"), "{text}");
     }
 
     #[test]

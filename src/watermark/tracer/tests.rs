@@ -245,7 +245,7 @@ fn every_copy_in_a_gallery_is_traced() {
 }
 
 #[test]
-fn copy_with_writing_all_over_it_is_traced() {
+fn copy_with_writing_all_over_it_is_traced_as_a_partial_match() {
     let mut ledger = Ledger::new();
     let file = png(other_photo());
     let [copy] = ledger.mark(&file, [OTHER]).map(DynamicImage::into_luma8);
@@ -256,7 +256,7 @@ fn copy_with_writing_all_over_it_is_traced() {
     let leak = draw(SIDE, SIDE, |x, y| if is_ink(x, y) { 255.0 } else { level(&copy, x, y) });
     for original in [None, Some(&file[..])] {
         let findings = trace(&ledger, &leak, original);
-        assert!(named(&findings) == [OTHER] && findings.images[0].similarity > 0.5, "{findings:?}");
+        assert!(named(&findings) == [OTHER] && findings.images[0].similarity < 0.8, "{findings:?}");
     }
 }
 

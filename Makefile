@@ -28,10 +28,11 @@ DIST := $(TARGET_DIR)/dist
 help: ## Show this list (the default)
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 18
 
+# Incremental compilation and debug information only help developers, and slow down a first build.
 demo: ## Build, start three nodes, hide a file, mark copies, kill the leader, extract and trace
 	@./packaging/setup.sh demo
 	@echo "Compiling. The first time this includes RocksDB, and takes a while."
-	$(CARGO) build --locked
+	CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false $(CARGO) build --locked
 	@./packaging/demo.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/demo
 
 PREFIX ?= /usr/local

@@ -14,8 +14,11 @@ of samples, which single samples hardly change.
 
   memory of n3         10 % of the median, or 16 MiB if that is more
   descriptors of n3    10 % of the median, or 8 if that is more; connection pools vary that much
-  threads of n3        4
+  threads of n3        4, without those of the two Tokio runtimes
   disk per record      10 % of the median, on every node
+
+A runtime starts a thread for each concurrent blocking task, and keeps them all while work arrives.
+Their number is the peak so far, which rises after an unusual stall. So it has a fixed limit: 64.
 
 Also, no request may fail, each trace must name its recipient only, and no node may lose or
 duplicate a record.
@@ -42,6 +45,8 @@ SAMPLE_EVERY_S = 5.0
 FAULT_INTERVAL_S = (2.0, 8.0)
 PHOTO = pathlib.Path(__file__).resolve().parents[2] / "assets/dandelions.jpg"
 TRACE_PAUSE_S = 2.0
+RUNTIMES = ("raft", "client")
+RUNTIME_THREADS_MAX = 64
 
 
 def inject(node, body, path="/admin/fail"):
@@ -70,9 +75,12 @@ def sample(node):
     try:
         with open(f"{process}/status", encoding="utf-8") as file:
             fields = dict(line.split(":", 1) for line in file if ":" in line)
+        names = [path.read_text().strip() for path in pathlib.Path(process).glob("task/*/comm")]
+        in_runtimes = sum(name in RUNTIMES for name in names)
         return {
             "rss": int(fields["VmRSS"].split()[0]) * 1024,
-            "threads": int(fields["Threads"]),
+            "threads": len(names) - in_runtimes,
+            "runtime_threads": in_runtimes,
             "fds": len(os.listdir(f"{process}/fd")),
             "disk": disk(node.data_dir),
         }
@@ -213,6 +221,9 @@ class Soak:
         measure("memory", "n3", lambda s: s["rss"], lambda m: max(m / 10, 16 * mib))
         measure("descriptors", "n3", lambda s: s["fds"], lambda m: max(m / 10, 8))
         measure("threads", "n3", lambda s: s["threads"], lambda m: 4)
+        peak = max((s["runtime_threads"] for s in self.samples["n3"]), default=0)
+        lines.append(f"runtime threads  n3  peak {peak}, allowed {RUNTIME_THREADS_MAX}")
+        violations += ["the runtimes of n3 have too many threads"] if peak > RUNTIME_THREADS_MAX else []
         for name in self.samples:
             measure("disk per record", name, lambda s: s["disk"] / s["records"], lambda m: m / 10)
         return lines, violations

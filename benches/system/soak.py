@@ -17,6 +17,9 @@ of samples, which single samples hardly change.
   threads of n3        4, without those of the two Tokio runtimes
   disk per record      10 % of the median, on every node
 
+The nodes run without transparent huge pages. With them, khugepaged visits a process at some point and
+fills the gaps in its heap. That adds tens of MiB to the resident memory, although nothing was allocated.
+
 A runtime starts a thread for each concurrent blocking task, and keeps them all while work arrives.
 Their number is the peak so far, which rises after an unusual stall. So it has a fixed limit: 64.
 
@@ -27,6 +30,7 @@ duplicate a record.
 """
 
 import argparse
+import ctypes
 import json
 import os
 import pathlib
@@ -47,6 +51,7 @@ PHOTO = pathlib.Path(__file__).resolve().parents[2] / "assets/dandelions.jpg"
 TRACE_PAUSE_S = 2.0
 RUNTIMES = ("raft", "client")
 RUNTIME_THREADS_MAX = 64
+PR_SET_THP_DISABLE = 41
 
 
 def inject(node, body, path="/admin/fail"):
@@ -238,6 +243,9 @@ def main():
     parser.add_argument("--json", help="where to write all samples")
     args = parser.parse_args()
     print(f"seed {args.seed}", flush=True)
+    # The nodes inherit this setting.
+    if ctypes.CDLL(None).prctl(PR_SET_THP_DISABLE, *map(ctypes.c_ulong, (1, 0, 0, 0))):
+        raise SystemExit("cannot disable transparent huge pages")
     with tempfile.TemporaryDirectory(prefix="stegcluster-soak-") as directory:
         cluster = Cluster(directory, 3)
         writers = tracer = load = None

@@ -62,6 +62,8 @@ PHOTOS = [
 LONG_SIDE_MAX = 1280
 SCALE_MIN = 2
 CROP = 256
+# The longest side that stegcluster accepts.
+SIDE_MAX = 1 << 18
 SUBSPACE = 100
 LEARNERS = 51
 PASSPHRASE = "detectability"
@@ -315,7 +317,7 @@ def analyze(args, images):
 def agree_with_sealwatch(args, photos):
     """Compares our estimators with those of sealwatch.
 
-    sealwatch has no RS. Its sample pairs use only rows, so each photo becomes one long row.
+    sealwatch has no RS. Its sample pairs use only rows, so the top of each photo becomes one long row.
     Its WS has other weights, and lacks our correction. Only our estimators ignore the darkest
     and lightest values, so the photos contain none."""
     import sealwatch
@@ -324,7 +326,7 @@ def agree_with_sealwatch(args, photos):
         plane = np.clip(grey(pixels), 2, 253)
         chosen = np.random.default_rng(at).random(plane.shape) < 0.1
         planes.append(plane ^ chosen.astype(np.uint8))
-    rows = [plane.reshape(1, -1) for plane in planes]
+    rows = [plane.reshape(1, -1)[:, :SIDE_MAX] for plane in planes]
     pairs = [abs(ours["sample_pairs"]["rate"] - sealwatch.spa.attack(row))
              for ours, row in zip(analyze(args, rows), rows)]
     ours = [results["ws"]["rate"] for results in analyze(args, planes)]

@@ -2,7 +2,7 @@
 //!
 //! Run it with `make bench-codec`. `baseline` is a naive LSB embed with the `image` crate. `new`
 //! uses an uncached cover, `cached` a cached one. `growth` varies the size of the secret and of the
-//! cover. `steps` measures the underlying libraries. The results are in docs/BENCHMARKS.md.
+//! cover. `steps` measures the underlying libraries.
 
 use std::hint::black_box;
 use std::io::Cursor;

@@ -31,7 +31,7 @@ help: ## Show this list (the default)
 # Incremental compilation and debug information only help developers, and slow down a first build.
 demo: ## Build, start three nodes, hide a file, mark copies, kill the leader, extract and trace
 	@./packaging/setup.sh demo
-	@echo "Compiling. The first time this includes RocksDB, and takes a while."
+	@echo "Compiling. The first time this includes RocksDB, and needs about 25 minutes of CPU time."
 	CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false $(CARGO) build --locked
 	@./packaging/demo.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/demo
 

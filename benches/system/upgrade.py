@@ -66,8 +66,8 @@ def check_downgrade_rejected(cluster, old, new, started):
                f"--raft-listen=127.0.0.1:{node.raft_port}", f"--peers={cluster.peers}"]
     result = subprocess.run(command, capture_output=True, text=True, timeout=30)
     last_line = (result.stderr + result.stdout).strip().splitlines()[-1]
-    if result.returncode == 0 or "format 3" not in last_line:
-        raise SystemExit(f"the old build accepted the upgraded directory: {result.returncode} {last_line}")
+    if result.returncode == 0 or "supports up to" not in last_line:
+        raise SystemExit(f"the old build did not reject the newer format: {result.returncode} {last_line}")
     if hash_directory(node.data_dir) != before:
         raise SystemExit("the old build changed the directory that it rejected")
     print(f"{time.monotonic() - started:7.1f} s  the old build rejects it (code {result.returncode}), "

@@ -15,7 +15,7 @@ STATIC_TARGET := x86_64-unknown-linux-gnu
 BUILT := $(TARGET_DIR)/$(STATIC_TARGET)/release
 STATIC := $(BUILT)/stegcluster
 FUZZ_TARGETS := $(patsubst fuzz/fuzz_targets/%.rs,%,$(wildcard fuzz/fuzz_targets/*.rs))
-FUZZ := PATH="$(BUILD_PATH)" RUSTFLAGS= cargo +nightly fuzz run
+FUZZ := PATH="$(BUILD_PATH)" LSAN_OPTIONS=suppressions="$(CURDIR)/fuzz/lsan.supp" RUSTFLAGS= cargo +nightly fuzz run
 # The directory in which tools for checks and releases are compiled, so that this happens only once.
 TOOLS_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/stegcluster/tools
 

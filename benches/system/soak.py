@@ -13,12 +13,12 @@ of Theil and Sen times the time measured. This slope is the median of the slopes
 of samples, which single samples hardly change.
 
   memory of n3         10 % of the median, or 16 MiB if that is more
-  descriptors of n3    10 % of the median, or 8 if that is more; connection pools vary that much
+  descriptors of n3    8
   threads of n3        4, without those of the two Tokio runtimes
   disk per record      10 % of the median, on every node
 
-The nodes run without transparent huge pages. With them, khugepaged visits a process at some point and
-fills the gaps in its heap. That adds tens of MiB to the resident memory, although nothing was allocated.
+The nodes run without transparent huge pages. With them, the resident memory rose in steps of tens of MiB,
+probably because khugepaged filled the gaps in the heap.
 
 A runtime starts a thread for each concurrent blocking task, and keeps them all while work arrives.
 Their number is the peak so far, which rises after an unusual stall. So it has a fixed limit: 64.
@@ -224,7 +224,7 @@ class Soak:
 
         mib = 1 << 20
         measure("memory", "n3", lambda s: s["rss"], lambda m: max(m / 10, 16 * mib))
-        measure("descriptors", "n3", lambda s: s["fds"], lambda m: max(m / 10, 8))
+        measure("descriptors", "n3", lambda s: s["fds"], lambda m: 8)
         measure("threads", "n3", lambda s: s["threads"], lambda m: 4)
         peak = max((s["runtime_threads"] for s in self.samples["n3"]), default=0)
         lines.append(f"runtime threads  n3  peak {peak}, allowed {RUNTIME_THREADS_MAX}")

@@ -107,9 +107,10 @@ impl Finding<'_> {
         lines.extend(copies.map(|copy| format!("  {copy}")));
 
         let is_informed = self.image.is_some_and(|it| it.detection == DetectionMode::Informed);
-        if has_originals && !is_informed && file.is_none() {
+        let is_blind = !is_informed && file.is_none();
+        if is_blind && has_originals {
             lines.push("  not compared with its original, which was not among those given".into());
-        } else if partial.is_some() && !is_informed && file.is_none() {
+        } else if is_blind && partial.is_some() {
             lines.push("  confirm this with --original before you act on it".into());
         }
         let advice = if is_informed { "" } else { "; pass --original for stronger evidence" };

@@ -28,11 +28,14 @@ DIST := $(TARGET_DIR)/dist
 help: ## Show this list (the default)
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 18
 
-# Incremental compilation and debug information only help developers, and slow down a first build.
+# These only help developers, and slow down a first build. The dependencies keep the development
+# profile, so that `make test` reuses them.
+DEMO_OFF := incremental debug debug-assertions overflow-checks
+
 demo: ## Build, start three nodes, hide a file, mark copies, kill the leader, extract and trace
 	@./packaging/setup.sh demo
 	@echo "Compiling. The first time this includes RocksDB, and needs about 25 minutes of CPU time."
-	CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false $(CARGO) build --locked
+	@$(CARGO) build --locked $(foreach it,$(DEMO_OFF),--config profile.dev.package.stegcluster.$(it)=false)
 	@./packaging/demo.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/demo
 
 PREFIX ?= /usr/local

@@ -34,7 +34,7 @@ DEMO_OFF := incremental debug debug-assertions overflow-checks
 
 demo: ## Build, start three nodes, hide a file, mark copies, kill the leader, extract and trace
 	@./packaging/setup.sh demo
-	@echo "Compiling. The first time this includes RocksDB, and needs about 25 minutes of CPU time."
+	@echo "Compiling. The first time this includes RocksDB, and takes about 16 minutes on two cores."
 	@$(CARGO) build --locked $(foreach it,$(DEMO_OFF),--config profile.dev.package.stegcluster.$(it)=false)
 	@./packaging/demo.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/demo
 

@@ -10,7 +10,7 @@ use crate::record::{ChainHead, Digest, Recipient, Title, WatermarkId};
 
 /// The verdict of a trace. Only `exact` and `mark` name anybody.
 /// - `exact`: The file is byte-identical to a recorded one.
-/// - `mark`: The file shows a recorded image, with the fingerprint of at least one copy.
+/// - `mark`: The file contains a recorded image, with the fingerprint of at least one copy.
 /// - `lead`: A watermark was found, but it is unconfirmed or has no record. This is not proof.
 /// - `forgery`: A watermark was found in the wrong image. Somebody probably transferred it.
 /// - `similar`: The file shows or resembles a recorded image, but has nobody's fingerprint.
@@ -125,7 +125,8 @@ pub struct TracedImage {
     /// in pixels of the upright file. A corner may lie outside the file, as in a crop.
     #[schema(value_type = Vec<(f64, f64)>, min_items = 4, max_items = 4)]
     pub outline: [[f64; 2]; 4],
-    /// The share of the visible part that matches the recorded image, 0 to 1.
+    /// The share of the visible part that matches the recorded image, 0 to 1. Only luma is
+    /// compared, and blind detection sees little fine detail. So 1 does not rule out added content.
     #[schema(minimum = 0, maximum = 1)]
     pub similarity: f64,
     /// The number of copies that were scored.

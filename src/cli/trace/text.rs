@@ -11,7 +11,8 @@ use crate::api::trace::{
 /// Smaller probabilities are shown as this one.
 const CHANCE_MIN: f64 = 1e-9;
 /// A lower similarity is shown: the rest of the image may have been added by somebody else.
-const SIMILARITY_SHOWN: f64 = 0.8;
+/// This is the lowest value that is rounded to 80 %.
+const SIMILARITY_SHOWN: f64 = 0.795;
 
 /// The named copies of one image in the file, and the copies that were made from them.
 struct Finding<'a> {
@@ -112,6 +113,8 @@ impl Finding<'_> {
             lines.push("  not compared with its original, which was not among those given".into());
         } else if is_blind && partial.is_some() {
             lines.push("  confirm this with --original before you act on it".into());
+        } else if is_informed && partial.is_some() {
+            lines.push("  the rest differs from the original and may be forged; look at it".into());
         }
         let advice = if is_informed { "" } else { "; pass --original for stronger evidence" };
         for view in &self.copies {
@@ -276,6 +279,21 @@ the copy made for carl (record carl); scaled to 50 %; by chance: tiny
         let text = text(&response);
         assert!(text.contains("; only 40 % of it matches the recorded image; "), "{text}");
         assert!(text.ends_with("confirm this with --original before you act on it"), "{text}");
+    }
+
+    #[test]
+    fn partial_match_with_the_original_is_no_confirmation() {
+        let mut response = naming(&[&[&copy("anna", "a")]]);
+        response.images[0].detection = DetectionMode::Informed;
+        let mut lines = |similarity| {
+            response.images[0].similarity = similarity;
+            summary(&response, true)
+        };
+        let partial = lines(0.794);
+        assert!(partial[0].contains("; only 79 % of it matches"), "{partial:?}");
+        assert!(partial[1].contains("may be forged"), "{partial:?}");
+        let whole = lines(0.796);
+        assert!(whole.len() == 1 && !whole[0].contains("only"), "{whole:?}");
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::io::Cursor;
 
 use image::{ImageFormat, RgbImage};
 use stegcluster::api::codec::{MarkResponse, Robustness};
-use stegcluster::limits::TRACE_ORIGINALS_MAX;
+use stegcluster::limits::BODY_BYTES_MAX;
 use stegcluster::stego::default_cover;
 
 use crate::support::Cluster;
@@ -138,10 +138,12 @@ fn secret_in_a_marked_copy_does_not_hide_the_recipient() {
 fn originals_are_checked_against_the_ledger_and_sent_in_batches() {
     let space = Workspace::new(&[]);
     let run = |args: &[&str], code, part| expect_output(&space.cluster, args, code, part);
-    // Bytes after the end of a JPEG change its digest, but not its pixels.
+    // Bytes after the end of a JPEG change its digest, but not its pixels. They also make a
+    // request full with two originals: a slow debug build cannot align 16 within the timeout.
     let jpeg = photo(ImageFormat::Jpeg);
-    for number in 0..=TRACE_ORIGINALS_MAX {
-        space.write(&format!("in/{number}.jpg"), &[&jpeg[..], &vec![0; number]].concat());
+    for number in 7..=9 {
+        let padding = vec![0; BODY_BYTES_MAX as usize / 3 + number];
+        space.write(&format!("in/{number}.jpg"), &[&jpeg[..], &padding].concat());
     }
     let [dir, out, original, copy] =
         ["in", "out", "in/9.jpg", "out/9.anna.jpg"].map(|it| space.path(it));
@@ -152,7 +154,7 @@ fn originals_are_checked_against_the_ledger_and_sent_in_batches() {
 
     run(&["trace", &leak, "--original", &original], 0, "the copy made for anna");
     let output = run(&["trace", &leak, "--original", &dir], 0, "the copy made for anna");
-    assert!(output.contains("skipped 1 file"), "{output}");
+    assert!(output.contains("skipped 1 file") && !output.contains("not compared"), "{output}");
     run(&["trace", &leak, "--original", &unknown], 1, "no copy was marked from this file");
     run(&["trace", &leak, "--original", &copy], 1, "is a marked copy");
     run(&["trace", &leak, "--original", &out], 1, "no copy was marked from any file");

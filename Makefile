@@ -87,7 +87,7 @@ test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 20
 	./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster
 	@echo "test-slow 4/5: clients without retries"
 	./tests/e2e/outside/run.py $(TARGET_DIR)/debug/stegcluster
-	@echo "test-slow 5/5: simulation scenarios, mutation tests and 2000 seeds"
+	@echo "test-slow 5/5: simulation scenarios, mutation tests and $(or $(STEGCLUSTER_SIM_RUNS),2000) seeds"
 	$(SIM)
 	@$(RESTORE_BINARY)
 

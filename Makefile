@@ -8,9 +8,7 @@ BUILD_PATH := $(PATH):$(CARGO_BIN)
 CARGO := PATH="$(BUILD_PATH)" cargo
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
-SIM := $(CARGO) test --locked --features simulation --test sim -- --nocapture
-# The simulation replaces target/debug/stegcluster with a build that cannot serve.
-RESTORE_BINARY := $(CARGO) build --locked --quiet
+SIM := $(CARGO) test --locked --workspace --features stegcluster-cluster/simulation --test sim -- --nocapture
 STATIC_TARGET := x86_64-unknown-linux-gnu
 BUILT := $(TARGET_DIR)/$(STATIC_TARGET)/release
 STATIC := $(BUILT)/stegcluster
@@ -74,7 +72,6 @@ test: setup ## Run the everyday tests: units, commands, real clusters, 50 simula
 	$(CARGO) test --locked --test cluster -- $(MAIN_CLUSTER_TESTS)
 	@echo "test 4/4: 50 simulated clusters"
 	STEGCLUSTER_SIM_RUNS=50 $(SIM) seeds::
-	@$(RESTORE_BINARY)
 
 test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 2000 simulated clusters
 	@./packaging/setup.sh demo
@@ -89,7 +86,6 @@ test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 20
 	./tests/e2e/outside/run.py $(TARGET_DIR)/debug/stegcluster
 	@echo "test-slow 5/5: simulation scenarios, mutation tests and $(or $(STEGCLUSTER_SIM_RUNS),2000) seeds"
 	$(SIM)
-	@$(RESTORE_BINARY)
 
 browser-test: ## Test the dashboard with three real nodes; skipped if there is no Chromium
 	@./packaging/setup.sh browser
@@ -115,7 +111,6 @@ overload: $(STEGCLUSTER) ## Send 3 nodes 10 times the load they can handle, for 
 
 sim: setup ## Test simulated clusters only; STEGCLUSTER_SIM_SEED=7 replays run 7
 	$(SIM)
-	@$(RESTORE_BINARY)
 
 sim-soak: setup ## Simulate clusters with new seeds until stopped, or for SOAK_MINUTES
 	STEGCLUSTER_SIM_MINUTES=$(or $(SOAK_MINUTES),5000000) \
@@ -191,7 +186,7 @@ test-deb: release ## Install, upgrade, remove and purge the package on this mach
 check: setup cargo-deny ## Check formatting, lints, alert rules, and the licenses and sources of dependencies
 	$(CARGO) fmt --all -- --check
 	$(CARGO) clippy --locked --all-targets -- -D warnings
-	$(CARGO) clippy --locked --features simulation --lib --test sim -- -D warnings
+	$(CARGO) clippy --locked --workspace --features stegcluster-cluster/simulation --test sim -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --lib --no-deps --document-private-items
 	$(CARGO) check --locked --manifest-path fuzz/Cargo.toml --lib
 	$(CARGO) deny --log-level error check bans licenses sources

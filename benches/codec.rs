@@ -14,16 +14,16 @@ use criterion::{BenchmarkId, Criterion, Throughput, criterion_group};
 use image::{ImageFormat, RgbImage, imageops};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
-use stegcluster::api::codec::OutputFormat;
-use stegcluster::clock;
-use stegcluster::imaging::cache::CoverCache;
-use stegcluster::imaging::decode::CoverFile;
-use stegcluster::imaging::metadata::MetadataPolicy;
-use stegcluster::imaging::synthetic::dataset;
-use stegcluster::record::Method;
-use stegcluster::stego::{Codec, EmbedParams, Passphrase, capacity};
+use stegcluster_host::clock;
+use stegcluster_imaging::cache::CoverCache;
+use stegcluster_imaging::decode::CoverFile;
+use stegcluster_imaging::metadata::MetadataPolicy;
+use stegcluster_imaging::synthetic::dataset;
+use stegcluster_stego::{Codec, EmbedParams, Passphrase, capacity};
+use stegcluster_types::{Method, OutputFormat};
 
 /// Uses the binary's allocator, because the allocator affects the results.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

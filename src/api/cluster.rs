@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use stegcluster_types::{Digest, display_as_json};
 use utoipa::ToSchema;
 
-use crate::ident::{ClusterUuid, LogPosition, NodeName, RecordId, display_as_json};
-use crate::observe::traffic::TrafficDelta;
-use crate::record::{Digest, KeyId};
+use crate::ident::{ClusterUuid, LogPosition, NodeName, RecordId};
+use crate::record::KeyId;
+use crate::traffic::TrafficDelta;
 
 /// A node's role in Raft.
 // Do not rename the variants: `jq` commands in the documentation match their JSON names.

@@ -1,14 +1,14 @@
 //! Requests and responses for embed, extract, mark, capacity and records.
 
-use std::str::FromStr;
-
-use serde::de::IntoDeserializer as _;
 use serde::{Deserialize, Serialize};
+use stegcluster_types::analysis::StegoQuality;
+use stegcluster_types::{
+    CoverInfo, Digest, Format, Method, Robustness, RobustnessCheck, display_as_json,
+};
 use utoipa::ToSchema;
 
-use super::analysis::StegoQuality;
-use crate::ident::{NodeName, RecordId, display_as_json};
-use crate::record::{Digest, Durability, Method, Recipient, Record, TIME_MS_MAX};
+use crate::ident::{NodeName, RecordId};
+use crate::record::{Durability, Recipient, Record, TIME_MS_MAX};
 
 /// The request header with a client-chosen record id, which makes retries idempotent.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
@@ -21,100 +21,6 @@ pub const DURABILITY: &str = "x-durability";
 /// The response header that estimates how long a large image request would be queued on this node,
 /// in milliseconds. Sent with successful embed, extract, mark and trace responses.
 pub const BUSY_MS: &str = "x-busy-ms";
-
-/// The file format of a stego image.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Format {
-    Png,
-    Jpeg,
-}
-
-impl Format {
-    /// Returns the format of a stego image that was made with this method.
-    pub fn for_method(method: Method) -> Self {
-        if method == Method::Jpeg { Self::Jpeg } else { Self::Png }
-    }
-
-    /// Returns the value for `Content-Type`.
-    pub fn media_type(self) -> &'static str {
-        match self {
-            Self::Png => "image/png",
-            Self::Jpeg => "image/jpeg",
-        }
-    }
-}
-
-/// The requested format of a stego image.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum OutputFormat {
-    /// A JPEG if the cover is one, otherwise a PNG.
-    #[default]
-    Auto,
-    Png,
-    Jpeg,
-}
-
-impl FromStr for OutputFormat {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        match text {
-            "auto" => Ok(Self::Auto),
-            "png" => Ok(Self::Png),
-            "jpeg" | "jpg" => Ok(Self::Jpeg),
-            other => Err(format!("unknown format {other:?}; known: auto, png, jpeg")),
-        }
-    }
-}
-
-display_as_json!(OutputFormat);
-
-/// The dimensions and capacity of a cover.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct CoverInfo {
-    /// Width in pixels.
-    pub width: u32,
-    /// Height in pixels.
-    pub height: u32,
-    /// Number of colour channels that carry payload. Excludes alpha.
-    pub channels: u8,
-    #[schema(maximum = 4)]
-    pub lsb_per_channel: u8,
-    /// Size in bytes of the largest secret that fits even if it cannot be compressed.
-    pub capacity_bytes: u64,
-}
-
-/// A cover's capacity with one method.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct MethodCapacity {
-    pub method: Method,
-    /// Low bits used in each colour sample.
-    #[schema(minimum = 1, maximum = 4)]
-    pub bits: u8,
-    /// Size in bytes of the largest secret that fits even if it cannot be compressed.
-    pub capacity_bytes: u64,
-    /// Size in bytes of the largest secret that is likely to evade machine-learning steganalysis.
-    /// Only known for the `jpeg` method.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub safe_bytes: Option<u64>,
-}
-
-/// Response to `GET` and `POST /api/capacity`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct CapacityResponse {
-    /// Capacity with the requested method and bits.
-    #[serde(flatten)]
-    pub cover: CoverInfo,
-    pub method: Method,
-    /// True if the capacity is for a secret with a passphrase.
-    pub encrypted: bool,
-    /// The capacity with each method, the hardest to detect first.
-    pub methods: Vec<MethodCapacity>,
-    /// True if the cover is a decompressed JPEG, in which changed pixels are easy to detect.
-    pub was_jpeg: bool,
-}
 
 /// Response to `POST /api/embed`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -203,88 +109,6 @@ pub struct EndTestRunResponse {
     /// The number of records that were deleted.
     pub deleted: u64,
 }
-
-/// The requested format of a watermarked copy.
-/// - `auto`: A JPEG stays a JPEG. Other lossy images become a JPEG or WebP of at most twice their
-///   size, and lossless images a PNG.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum CopyFormat {
-    #[default]
-    Auto,
-    #[serde(alias = "jpg")]
-    Jpeg,
-    Png,
-    WebP,
-}
-
-/// The colour behind the transparent pixels of an image.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Background {
-    White,
-    Black,
-}
-
-impl FromStr for CopyFormat {
-    type Err = serde::de::value::Error;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Self::deserialize(text.into_deserializer())
-    }
-}
-
-impl FromStr for Background {
-    type Err = serde::de::value::Error;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Self::deserialize(text.into_deserializer())
-    }
-}
-
-/// A simulated change of a watermarked copy.
-/// - `none`: The copy as a viewer shows it.
-/// - `upload`: Scaled to 1,080 pixels on the long side, and saved as a JPEG of quality 70.
-/// - `brightness`: Made 5 % brighter or darker, whichever clips more pixels, and saved as a JPEG of
-///   quality 90.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Attack {
-    None,
-    Upload,
-    Brightness,
-}
-
-/// How well the watermark can be read after one attack.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct RobustnessCheck {
-    pub attack: Attack,
-    /// Present for a transparent image.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub background: Option<Background>,
-    /// The correlation with the periodic pattern or with the fingerprint, whichever is lower, in
-    /// standard deviations of the noise.
-    #[schema(minimum = 0)]
-    pub score: f32,
-    /// True if the score is at least 10, which is enough to trace the copy.
-    pub detected: bool,
-}
-
-/// The verdict on a watermarked copy.
-/// - `strong`: The watermark survived every check.
-/// - `weak`: The watermark is readable, but it failed a check, or the image is small. A warning
-///   says why.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Robustness {
-    Strong,
-    Weak,
-}
-
-display_as_json!(CopyFormat);
-display_as_json!(Background);
-display_as_json!(Robustness);
 
 /// JSON response to `POST /api/mark`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]

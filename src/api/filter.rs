@@ -1,14 +1,13 @@
 //! Selects the records of a listing by recipient, image and time. Begin with [`RecordFilter`].
 
 use std::fmt;
-use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
+use stegcluster_types::Digest;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::clock;
-use crate::record::{Digest, Recipient, Record, TIME_MS_MAX};
+use crate::record::{Recipient, Record, TIME_MS_MAX};
 
 /// Conditions that a record must all meet. The default selects every record except test records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -51,18 +50,18 @@ impl Since {
     pub fn time_ms(self) -> u64 {
         self.time_ms
     }
-}
 
-impl FromStr for Since {
-    type Err = SinceError;
-
-    fn from_str(text: &str) -> Result<Self, SinceError> {
+    /// Parses a bound. A duration counts back from `now_ms`, in milliseconds since the Unix epoch.
+    ///
+    /// # Errors
+    /// `text` is neither a date, nor a time, nor a duration.
+    pub fn parse(text: &str, now_ms: u64) -> Result<Self, SinceError> {
         let parse = |text: &str| OffsetDateTime::parse(text, &Rfc3339);
         let time_ms = match parse(text).or_else(|_| parse(&format!("{text}T00:00:00Z"))) {
             Ok(time) => time.unix_timestamp_nanos() / 1_000_000,
             Err(_) => {
-                let age = clock::parse_duration(text).map_err(|_| SinceError)?;
-                i128::from(clock::unix_ms()).saturating_sub_unsigned(age.as_millis())
+                let age = crate::parse_duration(text).map_err(|_| SinceError)?;
+                i128::from(now_ms).saturating_sub_unsigned(age.as_millis())
             }
         };
         Ok(Self { time_ms: time_ms.clamp(0, TIME_MS_MAX.into()) as u64 })
@@ -76,9 +75,10 @@ impl fmt::Display for Since {
 }
 
 #[cfg(test)]
-#[cfg(not(sim))]
 mod tests {
     use super::*;
+
+    const NOW_MS: u64 = 1_800_000_000_000;
 
     #[test]
     fn since_is_a_date_a_time_or_a_duration() {
@@ -90,14 +90,12 @@ mod tests {
             ("5000years", "1970-01-01T00:00:00.000Z"),
             ("9999-12-31T23:59:59-12:00", "9999-12-31T23:59:59.999Z"),
         ] {
-            assert_eq!(text.parse::<Since>().unwrap().to_string(), expected);
+            assert_eq!(Since::parse(text, NOW_MS).unwrap().to_string(), expected);
         }
-        let before_ms = clock::unix_ms();
-        let now_ms = "7d".parse::<Since>().unwrap().time_ms + 7 * 86_400_000;
-        assert!((before_ms..=clock::unix_ms()).contains(&now_ms));
+        assert_eq!(Since::parse("7d", NOW_MS).unwrap().time_ms, NOW_MS - 7 * 86_400_000);
         let overflow = "18446744073709551615s 1000000000ns";
         for text in ["", "7", "-7d", "2026-02-30", "2026-03-01T09:30:00", "yesterday", overflow] {
-            assert_eq!(text.parse::<Since>(), Err(SinceError), "{text}");
+            assert_eq!(Since::parse(text, NOW_MS), Err(SinceError), "{text}");
         }
     }
 }

@@ -1,10 +1,11 @@
 //! The body of error responses: a message, a stable code, and optional details.
 
 use serde::{Deserialize, Serialize};
+use stegcluster_types::display_as_json;
 use utoipa::ToSchema;
 
-use super::codec::MethodCapacity;
-use crate::ident::{NodeName, display_as_json};
+use crate::ident::NodeName;
+use stegcluster_types::MethodCapacity;
 
 /// Stable, machine-readable error codes.
 // Only `http::error` maps them to HTTP statuses.

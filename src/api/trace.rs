@@ -2,11 +2,12 @@
 //! Begin with [`TraceResponse`].
 
 use serde::{Deserialize, Serialize};
+use stegcluster_types::Digest;
 use utoipa::ToSchema;
 
 use super::codec::RecordView;
 use crate::ident::RecordId;
-use crate::record::{ChainHead, Digest, Recipient, Title, WatermarkId};
+use crate::record::{ChainHead, Recipient, Title, WatermarkId};
 
 /// The verdict of a trace. Only `exact` and `mark` name anybody.
 /// - `exact`: The file is byte-identical to a recorded one.

@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
+use stegcluster_api::record::escape_invisible;
+use stegcluster_stego::analysis;
+use stegcluster_types::analysis::{Analysis, RateEstimates, Verdict};
 
 use super::files::EscapedPath as _;
 use super::{exit, files, output};
-use crate::api::analysis::{Analysis, RateEstimates, Verdict};
-use crate::record::escape_invisible;
-use crate::steganalysis;
 
 /// Run steganalysis on images, and estimate their LSB payload
 ///
@@ -68,7 +68,7 @@ pub fn run(args: &AnalyzeArgs) -> anyhow::Result<exit::Code> {
 fn analyze(file: &Path) -> anyhow::Result<Analysis> {
     use anyhow::Context as _;
     let bytes = files::read(file)?;
-    steganalysis::analyze(&bytes).with_context(|| file.escaped())
+    analysis::analyze(&bytes).with_context(|| file.escaped())
 }
 
 /// Headers of the columns that [`estimates_row`] appends.

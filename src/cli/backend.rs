@@ -4,21 +4,20 @@ use anyhow::{Context as _, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use stegcluster_api::ident::RecordId;
+use stegcluster_api::record::Durability;
+use stegcluster_imaging::cache::CoverCache;
+use stegcluster_imaging::decode::CoverFile;
+use stegcluster_imaging::metadata::MetadataPolicy;
+use stegcluster_ops::client::{Client, EmbedRequest};
+use stegcluster_stego::{Codec, EmbedParams, Passphrase, StegoError, analysis};
+use stegcluster_types::analysis::StegoQuality;
+use stegcluster_types::{CapacityResponse, Digest, Format, Method, OutputFormat};
 
 use super::discovery::STATUS_TIMEOUT;
 use super::files::ReadError;
 use super::servers::ServersArgs;
 use super::{exit, output};
-use crate::api::analysis::StegoQuality;
-use crate::api::codec::{CapacityResponse, Format, OutputFormat};
-use crate::ident::RecordId;
-use crate::imaging::cache::CoverCache;
-use crate::imaging::decode::CoverFile;
-use crate::imaging::metadata::MetadataPolicy;
-use crate::record::{Digest, Durability, Method};
-use crate::steganalysis;
-use crate::stego::{self, Codec, EmbedParams, Passphrase, StegoError};
-use crate::tools::client::{Client, EmbedRequest};
 
 /// Flags that select the [`Backend`].
 #[derive(Debug, Clone, clap::Args)]
@@ -125,7 +124,7 @@ impl Backend {
             }
             Self::Offline(codec) => {
                 let secret = codec.extract(image, parse_passphrase(passphrase)?.as_ref())?;
-                let mime = stego::sniff_mime(&secret.bytes).to_owned();
+                let mime = stegcluster_stego::sniff_mime(&secret.bytes).to_owned();
                 (secret.bytes, mime, secret.name, None)
             }
         };
@@ -146,8 +145,8 @@ impl Backend {
         match self {
             Self::Cluster(client) => Ok(client.capacity(0, cover, encrypted)?.value),
             Self::Offline(_) => {
-                let cover = cover.unwrap_or_else(|| stego::default_cover());
-                Ok(stego::safe_capacity(cover, None, None, encrypted)?)
+                let cover = cover.unwrap_or_else(|| stegcluster_stego::default_cover());
+                Ok(stegcluster_stego::safe_capacity(cover, None, None, encrypted)?)
             }
         }
     }
@@ -180,13 +179,15 @@ fn embed_offline(codec: &Codec, id: &RecordId, request: &EmbedRequest<'_>) -> Re
             return Err(StegoError::CoverNotJpeg.into());
         }
         None => {
-            let (cover, secret_bytes) = (stego::default_cover(), request.secret.len() as u64);
+            let (cover, secret_bytes) =
+                (stegcluster_stego::default_cover(), request.secret.len() as u64);
             let encrypted = passphrase.is_some();
-            let fit = stego::fit(cover, secret_bytes, request.name, method, bits, encrypted)?;
+            let fit =
+                stegcluster_stego::fit(cover, secret_bytes, request.name, method, bits, encrypted)?;
             (method, bits) = (Some(fit.method), Some(fit.bits));
             builtin = match fit.steps {
                 0 => cover.into(),
-                steps => stego::enlarge(cover, steps)?,
+                steps => stegcluster_stego::enlarge(cover, steps)?,
             };
             &builtin
         }
@@ -207,7 +208,7 @@ fn embed_offline(codec: &Codec, id: &RecordId, request: &EmbedRequest<'_>) -> Re
     let image = Vec::from(embedded.file);
     let warnings: Vec<String> = embedded.warnings.iter().map(ToString::to_string).collect();
     let payload_bits = request.secret.len() as u64 * 8;
-    let report = || steganalysis::compare(cover, &image, payload_bits);
+    let report = || analysis::compare(cover, &image, payload_bits);
     let quality = request.report.then(report).transpose()?;
     let json = json!({
         "request_id": null,

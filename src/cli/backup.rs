@@ -6,17 +6,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use stegcluster_api::cluster::{NodeStatus, secret_mismatch};
+use stegcluster_api::codec::Consistency;
+use stegcluster_api::ident::counted;
+use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
+use stegcluster_host::clock;
+use stegcluster_ops::client::{Client, ClientError, Server};
 
 use super::discovery::{Cluster, STATUS_TIMEOUT};
 use super::files::EscapedPath as _;
 use super::servers::{ServersArgs, connect, require_quorum};
 use super::{exit, files, output, verify};
-use crate::api::cluster::{NodeStatus, secret_mismatch};
-use crate::api::codec::Consistency;
-use crate::clock;
-use crate::consensus::ledger::backup::{self, BackupHeader, BackupSummary};
-use crate::ident::counted;
-use crate::tools::client::{Client, ClientError, Server};
 
 /// Back up the ledger and the watermark keys to a file
 ///

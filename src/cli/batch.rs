@@ -3,11 +3,12 @@
 
 use std::path::{Path, PathBuf};
 
+use stegcluster_api::problem::Code;
+use stegcluster_ops::client::{ClientError, RetryError};
+
 use super::backend::report_error;
 use super::files::{EscapedPath as _, expand, is_image, list};
 use super::{exit, output};
-use crate::api::problem::Code;
-use crate::tools::client::{ClientError, RetryError};
 
 /// The images of one command.
 pub struct Batch {

@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
+use stegcluster_types::CapacityResponse;
+
 use super::backend::{BackendArgs, report_error};
 use super::files::{EscapedPath as _, expand, read};
 use super::{exit, output};
-use crate::api::codec::CapacityResponse;
 
 /// Show the capacity of a cover image for each steganography method
 #[derive(Debug, clap::Args)]
@@ -77,9 +78,9 @@ fn table(response: &CapacityResponse) -> String {
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_types::{CoverInfo, Method, MethodCapacity};
+
     use super::*;
-    use crate::api::codec::{CoverInfo, MethodCapacity};
-    use crate::record::Method;
 
     #[test]
     fn the_table_lists_each_method() {

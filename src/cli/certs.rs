@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use stegcluster_api::ident::NodeName;
+use stegcluster_host::auth::certificates::{CertInfo, read_chain};
+use stegcluster_host::auth::issue::{self, CA_CERT, CA_KEY, CertAuthority, IssueError, IssuedCert};
 
 use super::files::EscapedPath as _;
 use super::{exit, output};
-use crate::auth::certificates::{CertInfo, read_chain};
-use crate::auth::issue::{self, CA_CERT, CA_KEY, CertAuthority, IssueError, IssuedCert};
-use crate::ident::NodeName;
 
 const DEFAULT_DIR: &str = "certs";
 /// Ten years, because rotating the CA affects every node and client.

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use anyhow::bail;
 use itertools::Itertools as _;
-
-use super::health::{self, StatusResult};
-use super::local_node::{self, LocalNode};
-use super::output;
-use crate::api::cluster::{ClusterStatus, NodeStatus};
-use crate::auth::RootCerts;
-use crate::host::rt::sleep_blocking;
-use crate::tools::client::{
+use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
+use stegcluster_host::auth::RootCerts;
+use stegcluster_host::local_node::{self, LocalNode};
+use stegcluster_host::rt::sleep_blocking;
+use stegcluster_ops::client::{
     AdminRelay, Client, ClientError, RetryPolicy, Server, Servers, StopSignal, Token,
 };
+
+use super::health::{self, StatusResult};
+use super::output;
 
 /// The addresses to try if no local node is discovered. Local discovery misses nodes in containers,
 /// and works only on Linux.

@@ -3,19 +3,17 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use stegcluster_api::ident::RecordId;
+use stegcluster_host::clock;
+use stegcluster_imaging::decode::is_jpeg;
+use stegcluster_ops::client::{EmbedRequest, RetryError};
+use stegcluster_types::analysis::StegoQuality;
+use stegcluster_types::{Method, OutputFormat};
 use zeroize::Zeroizing;
 
 use super::backend::{BackendArgs, EmbedOutput, report_error};
 use super::files::{self, EscapedPath as _, check_overwrite, expand, is_stdio, read, targets};
 use super::{analyze, exit, output, process};
-use crate::api::analysis::StegoQuality;
-use crate::api::codec::OutputFormat;
-use crate::clock;
-use crate::ident::RecordId;
-use crate::imaging::decode::is_jpeg;
-use crate::record::Method;
-use crate::stego;
-use crate::tools::client::{EmbedRequest, RetryError};
 
 /// Embed a file in a cover image (steganography), and record it in the ledger
 #[derive(Debug, clap::Args)]
@@ -83,7 +81,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     let format = output_format(&args)?;
     let is_jpeg = cover.as_deref().is_some_and(is_jpeg);
     let encrypted = args.passphrase_file.is_some();
-    let method = stego::method_for(is_jpeg, args.method, args.bits, format, encrypted);
+    let method = stegcluster_stego::method_for(is_jpeg, args.method, args.bits, format, encrypted);
     let extension = if method == Ok(Method::Jpeg) { "jpg" } else { "png" };
     let targets = targets(&secrets, &args.out, |name| format!("{name}.{extension}"))?;
     if args.id.is_some() && secrets.len() != 1 {

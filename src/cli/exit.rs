@@ -1,8 +1,8 @@
 //! The exit codes of every subcommand. The man pages print [`codes`].
 
-use crate::config::raw::ConfigError;
-use crate::node::NodeError;
-use crate::tools::client::{ClientError, RetryError};
+use stegcluster_cluster::replica::NodeError;
+use stegcluster_host::config::raw::ConfigError;
+use stegcluster_ops::client::{ClientError, RetryError};
 
 /// A process exit code.
 pub type Code = u8;
@@ -172,7 +172,7 @@ pub fn codes(command: &str) -> &'static [CodeDoc] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::reference::public_command;
+    use crate::reference::public_command;
 
     #[test]
     fn codes_are_sorted_and_start_at_zero() {

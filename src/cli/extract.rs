@@ -6,7 +6,6 @@ use super::backend::{BackendArgs, ExtractOutput, report_error};
 use super::embed::passphrase;
 use super::files::{self, EscapedPath as _, base_name, check_overwrite, expand, read};
 use super::{exit, output, process};
-use crate::stego;
 
 /// Extract the embedded file from a stego image
 ///
@@ -99,7 +98,8 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
 /// dashes, so that an untrusted image cannot write to `.profile` or to `-` (stdout).
 fn output_name(extracted: &ExtractOutput, image: &Path) -> String {
     let sanitize = |name: &str| {
-        let name = stego::sanitise_name(name)?.trim_start_matches(['.', '-']).to_owned();
+        let name =
+            stegcluster_stego::sanitise_name(name)?.trim_start_matches(['.', '-']).to_owned();
         (!name.is_empty()).then_some(name)
     };
     extracted.name.as_deref().and_then(sanitize).unwrap_or_else(|| {

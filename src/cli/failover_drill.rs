@@ -4,6 +4,13 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;
 
 use anyhow::ensure;
+use stegcluster_api::cluster::NodeStatus;
+use stegcluster_ops::client::Interrupt;
+use stegcluster_ops::drill::timeline::{IterationReport, Milestone, Quantiles, TimingStats};
+use stegcluster_ops::drill::{
+    self, DrillPlan, DrillReport, DrillTarget, FaultKind, ProgressHooks, RestartCommand, Slo,
+    artifacts, chart,
+};
 
 use super::discovery::STATUS_TIMEOUT;
 use super::files::EscapedPath as _;
@@ -11,13 +18,6 @@ use super::files::is_stdio;
 use super::health::address;
 use super::servers::{TargetArgs, in_test_run, interrupt, ready_for_faults};
 use super::{exit, output, term};
-use crate::api::cluster::NodeStatus;
-use crate::tools::client::Interrupt;
-use crate::tools::drill::timeline::{IterationReport, Milestone, Quantiles, TimingStats};
-use crate::tools::drill::{
-    self, DrillPlan, DrillReport, DrillTarget, FaultKind, ProgressHooks, RestartCommand, Slo,
-    artifacts, chart,
-};
 
 /// The smallest cluster that survives the loss of a node.
 const NODES_MIN: usize = 3;

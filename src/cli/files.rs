@@ -8,12 +8,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use stegcluster_api::record::escape_invisible;
+use stegcluster_imaging::ImageError;
+use stegcluster_imaging::format::{SNIFF_BYTES, sniff};
 use tempfile::NamedTempFile;
 use zeroize::Zeroizing;
-
-use crate::imaging::ImageError;
-use crate::imaging::format::{SNIFF_BYTES, sniff};
-use crate::record::escape_invisible;
 
 /// The file name that stands for standard input or output.
 pub const STDIO: &str = "-";

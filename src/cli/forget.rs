@@ -2,12 +2,12 @@
 
 use anyhow::Context as _;
 use itertools::Itertools as _;
+use stegcluster_api::erasure::{ForgetRequest, ForgetResponse};
+use stegcluster_api::limits::SCRUB_TIMEOUT;
+use stegcluster_api::record::Recipient;
 
 use super::servers::{ServersArgs, require_quorum};
 use super::{exit, output};
-use crate::api::erasure::{ForgetRequest, ForgetResponse};
-use crate::limits::SCRUB_TIMEOUT;
-use crate::record::Recipient;
 
 /// Erase a recipient's name from every node's disk and from later backups
 ///

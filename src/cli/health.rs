@@ -2,10 +2,9 @@
 
 use itertools::Itertools as _;
 use serde::Serialize;
-
-use crate::api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
-use crate::config::nodes::Endpoint;
-use crate::tools::client::ClientError;
+use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
+use stegcluster_host::config::nodes::Endpoint;
+use stegcluster_ops::client::ClientError;
 
 /// The overall health of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

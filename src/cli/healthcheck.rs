@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
+use stegcluster_host::local_node;
+use stegcluster_ops::client::{Client, RetryPolicy, Servers, StopSignal};
 
 use super::servers::AuthArgs;
-use super::{exit, local_node, output};
-use crate::tools::client::{Client, RetryPolicy, Servers, StopSignal};
+use super::{exit, output};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 

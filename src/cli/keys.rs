@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use stegcluster_api::codec::Consistency;
+use stegcluster_api::keys::{KeyInfo, KeysResponse};
+
 use super::servers::{ServersArgs, require_quorum};
 use super::{exit, output};
-use crate::api::codec::Consistency;
-use crate::api::keys::{KeyInfo, KeysResponse};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde::Serialize;
+use stegcluster_ops::client::Interrupt;
+use stegcluster_ops::drill::timeline::IterationReport;
+use stegcluster_ops::drill::{self, DrillPlan, DrillTarget, FaultKind};
 
 use super::discovery::STATUS_TIMEOUT;
 use super::servers::{ServersArgs, in_test_run, interrupt, ready_for_faults};
 use super::{exit, output};
-use crate::tools::client::Interrupt;
-use crate::tools::drill::timeline::IterationReport;
-use crate::tools::drill::{self, DrillPlan, DrillTarget, FaultKind};
 
 /// With `--force`: how long to wait for a supervisor to restore the quorum, in milliseconds.
 const NO_QUORUM_TIMEOUT_MS: u64 = 3000;

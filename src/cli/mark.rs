@@ -7,20 +7,21 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use itertools::Itertools as _;
 use serde::Serialize;
+use stegcluster_api::codec::{Consistency, MarkResponse, copy_name};
+use stegcluster_api::filter::RecordFilter;
+use stegcluster_api::limits::RECORDS_PAGE;
+use stegcluster_api::record::{Durability, Recipient, Title};
+use stegcluster_host::clock;
+use stegcluster_imaging::decode::ImageFile;
+use stegcluster_imaging::format::FileFormat;
+use stegcluster_ops::client::{Client, MarkRequest};
+use stegcluster_types::{Background, CopyFormat, Digest, Robustness};
 
 use super::backend::decode_base64;
 use super::batch::{Batch, BatchImage};
 use super::files::{self, EscapedPath as _, is_stdio, read};
 use super::servers::ServersArgs;
 use super::{exit, output};
-use crate::api::codec::{Background, Consistency, CopyFormat, MarkResponse, Robustness, copy_name};
-use crate::api::filter::RecordFilter;
-use crate::clock;
-use crate::imaging::decode::ImageFile;
-use crate::imaging::format::FileFormat;
-use crate::limits::RECORDS_PAGE;
-use crate::record::{Digest, Durability, Recipient, Title};
-use crate::tools::client::{Client, MarkRequest};
 
 /// Watermark a copy of an image for each recipient, so that leaks can be traced
 ///

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use itertools::Itertools as _;
-
-use super::servers::{ServersArgs, require_quorum};
-use super::{exit, health, output, status_table};
-use crate::api::cluster::{
+use stegcluster_api::cluster::{
     ClusterStatus, FormClusterRequest, MembersAction, MembersRequest, NodeMode, NodeStatus, Role,
     TransferRequest,
 };
-use crate::clock::{self, Instant};
-use crate::ident::{NodeName, counted};
-use crate::tools::client::{Client, ClientError, Server, StopSignal};
+use stegcluster_api::ident::{NodeName, counted};
+use stegcluster_host::clock::{self, Instant};
+use stegcluster_ops::client::{Client, ClientError, Server, StopSignal};
+
+use super::servers::{ServersArgs, require_quorum};
+use super::{exit, health, output, status_table};
 
 /// List, add, remove, promote or replace members of the cluster
 ///

@@ -9,11 +9,11 @@ use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressStyle};
 use itertools::Itertools as _;
 use serde::Serialize;
+use stegcluster_api::record::is_invisible;
+use stegcluster_host::observe::log::escape_controls;
 
 use super::exit;
 use super::files::{self, EscapedPath as _};
-use crate::observe::log::escape_controls;
-use crate::record::is_invisible;
 
 /// The bar that [`progress_bar`] created. Other output is printed above it.
 static PROGRESS_BAR: OnceLock<ProgressBar> = OnceLock::new();

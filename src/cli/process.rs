@@ -9,13 +9,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
+use stegcluster_host::rt::sleep_blocking;
+use stegcluster_host::{clock, net};
+use stegcluster_ops::client::StopSignal;
+use stegcluster_server::node::signals;
 
 use super::exit;
-use crate::clock;
-use crate::host::net;
-use crate::host::rt::sleep_blocking;
-use crate::node::signals;
-use crate::tools::client::StopSignal;
 
 /// Initial restart backoff. It is short to restore redundancy quickly.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
@@ -180,7 +179,8 @@ pub struct RestartArgs {
 /// `exec` failed.
 pub fn restart(args: RestartArgs) -> anyhow::Result<exit::Code> {
     sleep_blocking(Duration::from_millis(args.ms));
-    Err(crate::node::restart::exec(args.arguments)).context("the node cannot start again")
+    Err(stegcluster_server::node::restart::exec(args.arguments))
+        .context("the node cannot start again")
 }
 
 #[cfg(all(test, target_os = "linux"))]

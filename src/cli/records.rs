@@ -6,16 +6,18 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use itertools::Itertools as _;
+use stegcluster_api::codec::{Consistency, RecordView};
+use stegcluster_api::filter::{RecordFilter, Since};
+use stegcluster_api::ident::{RecordId, counted};
+use stegcluster_api::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX};
+use stegcluster_api::record::{Erasure, Parent, Recipient, Record, Title, Watermark};
+use stegcluster_host::clock;
+use stegcluster_ops::client::Client;
+use stegcluster_types::Digest;
 
 use super::files::EscapedPath as _;
 use super::servers::ServersArgs;
 use super::{exit, files, forget, output};
-use crate::api::codec::{Consistency, RecordView};
-use crate::api::filter::{RecordFilter, Since};
-use crate::ident::{RecordId, counted};
-use crate::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX};
-use crate::record::{Digest, Erasure, Parent, Recipient, Record, Title, Watermark};
-use crate::tools::client::Client;
 
 /// List, show or export the records in the ledger, or erase a name
 #[derive(Debug, clap::Args)]
@@ -95,7 +97,7 @@ struct ScanArgs {
     image: Option<PathBuf>,
     /// Only the records since a date (2026-03-01, in UTC), since an RFC 3339 time, or within a
     /// duration (7d, 12h)
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| Since::parse(text, clock::unix_ms()))]
     since: Option<Since>,
     /// Continue a listing after the record with this id
     #[arg(long, value_name = "ID")]
@@ -284,9 +286,10 @@ fn details(RecordView { record, time }: &RecordView) -> String {
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_fixtures::records::{child_record, mark_record, record};
+    use stegcluster_types::Method;
+
     use super::*;
-    use crate::consensus::ledger::apply::tests::{child_record, mark_record, record};
-    use crate::record::Method;
 
     #[test]
     fn parent_is_shown() {

@@ -6,17 +6,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
+use stegcluster_api::cluster::ClusterStatus;
+use stegcluster_api::ident::{NodeName, counted};
+use stegcluster_cluster::view::Member;
+use stegcluster_host::datadir::default_copy_path;
+use stegcluster_ops::client::{Client, RetryPolicy, Server, StopSignal};
+use stegcluster_server::node::recover::SurvivingNode;
+use stegcluster_server::node::salvage::{SalvageOutcome, SalvageReport, salvage};
 
 use super::files::EscapedPath as _;
 use super::servers::{AuthArgs, ServersArgs};
 use super::{exit, output, process, term};
-use crate::api::cluster::ClusterStatus;
-use crate::consensus::view::Member;
-use crate::host::datadir::default_copy_path;
-use crate::ident::{NodeName, counted};
-use crate::node::recover::SurvivingNode;
-use crate::node::salvage::{SalvageOutcome, SalvageReport, salvage};
-use crate::tools::client::{Client, RetryPolicy, Server, StopSignal};
 
 /// Create a new cluster from one surviving node after permanent quorum loss
 ///

@@ -12,11 +12,11 @@ use clap::{Command, CommandFactory as _};
 use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Inline, Roff, bold, italic, roman};
+use stegcluster_host::config::raw::SETTINGS;
+use stegcluster_host::datadir;
 
 use super::files::EscapedPath as _;
 use super::{Cli, exit, output};
-use crate::config::raw::SETTINGS;
-use crate::host::datadir;
 
 /// The name of the binary and of the top-level man page.
 const NAME: &str = "stegcluster";
@@ -217,8 +217,9 @@ fn see_also(roff: &mut Roff, command: &Command, top: Option<&str>) {
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_host::config::raw::Layer;
+
     use super::*;
-    use crate::config::raw::Layer;
 
     #[test]
     fn clap_definitions_are_valid() {

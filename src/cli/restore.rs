@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use indicatif::ProgressBar;
+use stegcluster_api::cluster::{RestoreResponse, WatermarkKeysRequest};
+use stegcluster_api::ident::counted;
+use stegcluster_api::limits::{RECORDS_PAGE_MAX, RESTORE_BYTES_MAX};
+use stegcluster_api::record::Record;
+use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
+use stegcluster_ops::client::Client;
 
 use super::files::EscapedPath as _;
 use super::servers::{ServersArgs, require_quorum};
 use super::{exit, output, verify};
-use crate::api::cluster::{RestoreResponse, WatermarkKeysRequest};
-use crate::consensus::ledger::backup::{self, BackupHeader, BackupSummary};
-use crate::ident::counted;
-use crate::limits::{RECORDS_PAGE_MAX, RESTORE_BYTES_MAX};
-use crate::record::Record;
-use crate::tools::client::Client;
 
 /// Timeout for restoring one page of records.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);

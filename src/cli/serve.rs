@@ -5,12 +5,13 @@ use std::io::Write as _;
 use std::path::PathBuf;
 
 use clap::Args;
+use stegcluster_host::config::raw::{ConfigError, Layer, key};
+use stegcluster_host::config::resolve;
+use stegcluster_host::local_node;
+use stegcluster_host::observe::log;
+use stegcluster_server::node::{self, ExitReason};
 
-use super::{exit, local_node, process, term};
-use crate::config::raw::{ConfigError, Layer, key};
-use crate::config::resolve;
-use crate::node::{self, ExitReason};
-use crate::observe::log;
+use super::{exit, process, term};
 
 /// A node's id, addresses and data directory. Shared by `serve` and `doctor`.
 #[derive(Debug, Args)]

@@ -5,26 +5,26 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use stegcluster_api::codec::Consistency;
+use stegcluster_api::filter::RecordFilter;
+use stegcluster_api::limits::READ_TIMEOUT;
+use stegcluster_host::auth::RootCerts;
+use stegcluster_host::auth::issue::CA_CERT;
+use stegcluster_host::clock;
+use stegcluster_host::config::raw::{Layer, key};
+use stegcluster_host::config::resolve::CONFIG_VARIABLE;
+use stegcluster_host::rt::sleep_blocking;
+use stegcluster_ops::client::{
+    Client, ClientError, Interrupt, RetryPolicy, Servers, StopSignal, TestRun, Token,
+};
+use stegcluster_ops::drill::DrillTarget;
+use stegcluster_ops::fleet::{Fleet, FleetConfig};
 use zeroize::Zeroizing;
 
 use super::discovery::{Cluster, STATUS_TIMEOUT, SeedServers};
 use super::files::{EscapedPath as _, first_line};
 use super::help::CONNECTION;
 use super::output;
-use crate::api::codec::Consistency;
-use crate::api::filter::RecordFilter;
-use crate::auth::RootCerts;
-use crate::auth::issue::CA_CERT;
-use crate::clock;
-use crate::config::raw::{Layer, key};
-use crate::config::resolve::CONFIG_VARIABLE;
-use crate::host::rt::sleep_blocking;
-use crate::limits::READ_TIMEOUT;
-use crate::tools::client::{
-    Client, ClientError, Interrupt, RetryPolicy, Servers, StopSignal, TestRun, Token,
-};
-use crate::tools::drill::DrillTarget;
-use crate::tools::fleet::{Fleet, FleetConfig};
 
 /// How long to retry while the cluster is unreachable or has no quorum. Outlasts an election, a
 /// restart and the default `solo_after`.
@@ -298,6 +298,7 @@ pub fn in_test_run<T>(
 pub fn interrupt() -> anyhow::Result<Interrupt> {
     let interrupt = Interrupt::default();
     let handle = interrupt.clone();
-    crate::node::signals::on_stop(move || handle.raise(), || {}).context("cannot catch Ctrl-C")?;
+    stegcluster_server::node::signals::on_stop(move || handle.raise(), || {})
+        .context("cannot catch Ctrl-C")?;
     Ok(interrupt)
 }

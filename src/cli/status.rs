@@ -3,13 +3,14 @@
 use std::io::{self, Write as _};
 use std::time::Duration;
 
+use stegcluster_ops::client::StopSignal;
+
 use super::discovery::{Cluster, NOT_FOUND};
 use super::health::{Health, HealthReport, StatusResult, assess};
 use super::servers::{ServersArgs, interrupt};
 use super::status_table::{StyledLine, render};
 use super::term::{Screen, Style};
 use super::{exit, output, term};
-use crate::tools::client::StopSignal;
 
 /// The width of the output without `--wide`, in columns.
 const WIDTH: usize = 80;
@@ -153,10 +154,11 @@ fn print_all(report: &HealthReport, width: usize) -> io::Result<()> {
 mod tests {
     //! Tests health assessment and table rendering.
 
+    use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
+    use stegcluster_api::ident::ClusterUuid;
+    use stegcluster_ops::client::ClientError;
+
     use super::*;
-    use crate::api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
-    use crate::ident::ClusterUuid;
-    use crate::tools::client::ClientError;
 
     fn status(node: &str, role: Role, term: u64) -> ClusterStatus {
         let own = |name: &str| {
@@ -197,7 +199,7 @@ mod tests {
     #[test]
     fn node_without_a_ledger_has_not_diverged() {
         let mut leader = status("n1", Role::Leader, 2);
-        leader.nodes[0].ledger_head = Some(crate::record::Digest::default());
+        leader.nodes[0].ledger_head = Some(stegcluster_types::Digest::default());
         let report = assess(&[Ok(leader), Ok(status("n2", Role::Follower, 2))]);
         assert_eq!(report.disagreements, Vec::<String>::new());
     }
@@ -219,8 +221,8 @@ mod tests {
             ClusterStatus { cluster_uuid: Some(ClusterUuid(uuid::Uuid::nil())), ..follower() };
         assert_eq!(health(&[Ok(leader()), Ok(foreign)]), Health::Conflict);
         let (mut leader, mut follower) = (leader(), follower());
-        leader.nodes[0].ledger_head = Some(crate::record::Digest::sha256(b"one"));
-        follower.nodes[1].ledger_head = Some(crate::record::Digest::sha256(b"another"));
+        leader.nodes[0].ledger_head = Some(stegcluster_types::Digest::sha256(b"one"));
+        follower.nodes[1].ledger_head = Some(stegcluster_types::Digest::sha256(b"another"));
         assert_eq!(health(&[Ok(leader), Ok(follower)]), Health::Conflict);
     }
 
@@ -284,7 +286,7 @@ mod tests {
     fn node_that_does_not_replicate_is_not_shown_as_down() {
         let mut status = ClusterStatus { healthy: false, ..status("n1", Role::Leader, 3) };
         status.nodes[1].healthy = false;
-        status.nodes[1].condition = Some(crate::api::cluster::NodeCondition::NotReplicating);
+        status.nodes[1].condition = Some(stegcluster_api::cluster::NodeCondition::NotReplicating);
         let text = text(&[Ok(status)], 80);
         assert!(text.contains("Follower  not replicating") && !text.contains("DOWN"), "{text}");
     }

@@ -1,13 +1,13 @@
 //! Renders the cluster status as a table that fits the terminal width, followed by notes.
 
 use itertools::Itertools as _;
+use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus};
+use stegcluster_api::ident::counted;
+use stegcluster_ops::client::ClientError;
 
 use super::health::{Health, HealthReport, address};
 use super::output::duration;
 use super::term::{Style, wrapped};
-use crate::api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus};
-use crate::ident::counted;
-use crate::tools::client::ClientError;
 
 /// A line of text and its style.
 pub(super) type StyledLine = (String, Style);

@@ -7,10 +7,9 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr,
 };
-
-use crate::clock;
-use crate::observe::log::escape_controls;
-use crate::tools::client::StopSignal;
+use stegcluster_host::clock;
+use stegcluster_host::observe::log::escape_controls;
+use stegcluster_ops::client::StopSignal;
 
 /// How often to check the stop signal while waiting for a key.
 const KEY_POLL: Duration = Duration::from_millis(50);

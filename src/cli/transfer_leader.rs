@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use serde::Serialize;
+use stegcluster_api::cluster::{TransferReport, TransferRequest};
+use stegcluster_api::ident::NodeName;
 
 use super::files::is_stdio;
 use super::servers::{ServersArgs, require_quorum};
 use super::{exit, output};
-use crate::api::cluster::{TransferReport, TransferRequest};
-use crate::ident::NodeName;
 
 /// Transfer leadership to another node without failing requests
 ///

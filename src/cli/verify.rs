@@ -6,13 +6,14 @@ use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use stegcluster_api::ident::counted;
+use stegcluster_api::record::{Record, WatermarkId};
+use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
+use stegcluster_host::auth::{ClusterSecret, WatermarkKey};
+use stegcluster_types::Digest;
 
 use super::files::EscapedPath as _;
 use super::{exit, files, output};
-use crate::auth::{ClusterSecret, WatermarkKey};
-use crate::consensus::ledger::backup::{self, BackupHeader, BackupSummary};
-use crate::ident::counted;
-use crate::record::{Digest, Record, WatermarkId};
 
 /// Verify that a backup is unchanged and can be restored
 ///

@@ -20,7 +20,7 @@
 //! members support the newest (`node::version`).
 
 mod copies;
-#[cfg_attr(sim, path = "datadir/files_sim.rs")]
+#[cfg_attr(feature = "simulation", path = "datadir/files_sim.rs")]
 mod files;
 mod quarantine;
 mod salvage;
@@ -32,9 +32,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use stegcluster_api::ident::{ClusterUuid, FORMAT, FORMAT_OLDEST, InstanceUuid, NodeName, RaftId};
 
 use crate::clock;
-use crate::ident::{ClusterUuid, FORMAT, FORMAT_OLDEST, InstanceUuid, NodeName, RaftId};
 
 /// The lock file, which contains the running node's process id.
 pub const LOCK_FILE: &str = "LOCK";

@@ -61,10 +61,10 @@ impl<Kind> Rt<Kind> {
         // future.
         let future: Pin<Box<dyn Future<Output = F::Output> + Send>> = Box::pin(future);
         let future = future.instrument(tracing::trace_span!("task", name));
-        #[cfg(sim)]
+        #[cfg(feature = "simulation")]
         let future = crate::sim::process::hosted(future);
         let task = self.tasks.spawn_on(future, &self.handle);
-        #[cfg(sim)]
+        #[cfg(feature = "simulation")]
         crate::sim::process::register_task(task.abort_handle());
         task
     }
@@ -90,11 +90,11 @@ impl<Kind> Rt<Kind> {
         T: Send + 'static,
         J: FnOnce() -> T + Send + 'static,
     {
-        #[cfg(not(sim))]
+        #[cfg(not(feature = "simulation"))]
         let running = self.handle.spawn_blocking(job);
         // Spawn a task, so that the job completes even if the caller is cancelled, as with
         // `spawn_blocking`.
-        #[cfg(sim)]
+        #[cfg(feature = "simulation")]
         let running = {
             crate::sim::disk::delay().await;
             crate::sim::process::spawn(crate::sim::thread::run(job))
@@ -145,13 +145,13 @@ impl<Kind> Rt<Kind> {
 ///
 /// # Errors
 /// The thread cannot be started.
-#[cfg(not(sim))]
+#[cfg(not(feature = "simulation"))]
 pub fn start_thread(name: &str, work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
     std::thread::Builder::new().name(name.into()).spawn(work).map(drop)
 }
 
 /// Starts a simulated thread, which exits with its simulated process.
-#[cfg(sim)]
+#[cfg(feature = "simulation")]
 #[allow(clippy::unnecessary_wraps, reason = "as with real threads")]
 pub fn start_thread(_name: &str, work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
     crate::sim::process::spawn(crate::sim::thread::run(work));
@@ -160,16 +160,16 @@ pub fn start_thread(_name: &str, work: impl FnOnce() + Send + 'static) -> std::i
 
 /// Blocks the current thread until an item arrives. Returns `None` once the channel is closed.
 pub fn recv_blocking<T>(source: &mut mpsc::Receiver<T>) -> Option<T> {
-    #[cfg(not(sim))]
+    #[cfg(not(feature = "simulation"))]
     return source.blocking_recv();
-    #[cfg(sim)]
+    #[cfg(feature = "simulation")]
     return crate::sim::thread::block_on(source.recv());
 }
 
 /// Sends `item`, blocking while `sink` is full. Returns false if the channel is closed.
 fn send_blocking<T>(sink: &mpsc::Sender<T>, item: T) -> bool {
-    #[cfg(not(sim))]
+    #[cfg(not(feature = "simulation"))]
     return sink.blocking_send(item).is_ok();
-    #[cfg(sim)]
+    #[cfg(feature = "simulation")]
     return crate::sim::thread::block_on(sink.send(item)).is_ok();
 }

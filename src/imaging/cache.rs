@@ -11,8 +11,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use quick_cache::sync::Cache;
 use quick_cache::{Lifecycle, OptionsBuilder, Weighter};
-
-use crate::record::Digest;
+use stegcluster_types::Digest;
 
 /// Added to the size of each entry, so that the budget also bounds the number of tiny entries.
 const ENTRY_OVERHEAD_BYTES: u64 = 1024;
@@ -20,9 +19,15 @@ const ENTRY_OVERHEAD_BYTES: u64 = 1024;
 const ENTRIES_EXPECTED: usize = 1024;
 
 /// A value that [`CoverCache`] can hold.
-pub(crate) trait Cacheable: Any + Send + Sync {
+pub trait Cacheable: Any + Send + Sync {
     /// Returns the heap memory of the value, in bytes. The result must never change.
     fn bytes(&self) -> usize;
+}
+
+impl<T: Copy + Send + Sync + 'static> Cacheable for Vec<T> {
+    fn bytes(&self) -> usize {
+        size_of_val(self.as_slice())
+    }
 }
 
 /// The value's type and the file's digest. A file can have several entries, such as its pixels and
@@ -109,7 +114,7 @@ impl CoverCache {
     }
 
     /// Returns the cached value, if any. Does not wait for a load, and does not count as a use.
-    pub(crate) fn peek<T: Cacheable>(&self, key: Digest) -> Option<Arc<T>> {
+    pub fn peek<T: Cacheable>(&self, key: Digest) -> Option<Arc<T>> {
         self.entries.peek(&(TypeId::of::<T>(), key)).map(downcast)
     }
 
@@ -118,7 +123,7 @@ impl CoverCache {
     ///
     /// # Errors
     /// The error of `load`, which is not cached.
-    pub(crate) fn get_or_load<T: Cacheable, E>(
+    pub fn get_or_load<T: Cacheable, E>(
         &self,
         key: Digest,
         load: impl FnOnce() -> Result<T, E>,
@@ -137,11 +142,7 @@ impl CoverCache {
     }
 
     /// Like [`Self::get_or_load`], for a computation that cannot fail.
-    pub(crate) fn get_or_compute<T: Cacheable>(
-        &self,
-        key: Digest,
-        f: impl FnOnce() -> T,
-    ) -> Arc<T> {
+    pub fn get_or_compute<T: Cacheable>(&self, key: Digest, f: impl FnOnce() -> T) -> Arc<T> {
         let Ok(value) = self.get_or_load(key, || Ok::<_, Infallible>(f()));
         value
     }
@@ -228,7 +229,7 @@ mod tests {
     #[test]
     fn concurrent_requests_load_a_cover_once() {
         let (cache, barrier) = (CoverCache::new(256 << 20), Barrier::new(4));
-        let slow_load = || Mib(crate::imaging::synthetic::dataset(0).unwrap().len() >> 20);
+        let slow_load = || Mib(crate::synthetic::dataset(0).unwrap().len() >> 20);
         std::thread::scope(|scope| {
             for _ in 0..4 {
                 scope.spawn(|| {

@@ -6,27 +6,27 @@
 use wide::f32x8;
 
 /// Samples or DCT coefficients, indexed `[vertical][horizontal]`.
-pub(crate) type Block = [[f32; 8]; 8];
+pub type Block = [[f32; 8]; 8];
 
 /// The orthonormal basis of the 8-point DCT, indexed `[frequency][sample]`.
-pub(crate) const BASIS: Block = basis(false);
+pub const BASIS: Block = basis(false);
 const TRANSPOSED: Block = basis(true);
 
 /// Computes the DCT coefficients of samples, without a level shift.
 #[inline(always)]
-pub(crate) fn forward_dct(samples: &Block) -> Block {
+pub fn forward_dct(samples: &Block) -> Block {
     matmul(&matmul(&BASIS, samples), &TRANSPOSED)
 }
 
 /// Reverses [`forward_dct`]. The samples are neither rounded nor clipped.
 #[inline(always)]
-pub(crate) fn inverse_dct(coefficients: &Block) -> Block {
+pub fn inverse_dct(coefficients: &Block) -> Block {
     matmul(&matmul(&TRANSPOSED, coefficients), &BASIS)
 }
 
 /// Dequantises a block and applies [`inverse_dct`]. Both inputs are in row-major order.
 #[inline(always)]
-pub(crate) fn decode_block(quantised: &[i16; 64], steps: &[f32; 64]) -> Block {
+pub fn decode_block(quantised: &[i16; 64], steps: &[f32; 64]) -> Block {
     let mut coefficients = [[0.0; 8]; 8];
     let values = coefficients.as_flattened_mut().iter_mut().zip(quantised).zip(steps);
     values.for_each(|((to, &value), step)| *to = f32::from(value) * step);

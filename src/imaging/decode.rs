@@ -17,10 +17,11 @@ use super::jpeg::{self, Jpeg, segments};
 use super::loss::Loss;
 use super::metadata::{AncillaryChunks, container_losses};
 use super::raster::swaps_axes;
-pub(crate) use super::raster::{Image, Shape, apply_orientation, to_8_bit};
+pub use super::raster::{Image, Shape, apply_orientation, to_8_bit};
+use stegcluster_types::Digest;
+
 use super::{ImageError, subprocess};
 use crate::limits;
-use crate::record::Digest;
 
 /// A cover file and its digest.
 #[derive(Debug, Clone, Copy)]
@@ -72,7 +73,7 @@ pub struct ImageInfo {
 impl ImageInfo {
     /// Describes an image that is neither cached nor a JPEG. `is_streaming` is true if its decoder
     /// needs no second copy of the samples.
-    pub(crate) fn new(shape: &Shape, is_streaming: bool) -> Self {
+    pub fn new(shape: &Shape, is_streaming: bool) -> Self {
         let raster_bytes = shape.pixels() * shape.pixel_bytes() as u64;
         Self {
             width: shape.width,
@@ -114,7 +115,7 @@ pub fn probe_bytes(image: &[u8]) -> Option<u64> {
 }
 
 /// An undecoded image file whose header is valid and within the size limits.
-pub(crate) struct ImageFile<'a> {
+pub struct ImageFile<'a> {
     file: &'a [u8],
     format: FileFormat,
     header: Header,
@@ -335,7 +336,7 @@ fn png_metadata_bytes(file: &[u8]) -> u64 {
 }
 
 /// Creates an [`ImageError::NotAnImage`].
-pub(crate) fn not_an_image(cause: &str) -> ImageError {
+pub fn not_an_image(cause: &str) -> ImageError {
     ImageError::NotAnImage { cause: cause.to_owned() }
 }
 
@@ -355,7 +356,7 @@ fn from_png(error: png::DecodingError) -> ImageError {
 
 /// Decodes rows lazily, from the top. For a non-interlaced PNG it stops at the last requested row,
 /// so later corruption goes undetected. Other files are fully decoded on the first read.
-pub(crate) struct RowReader<'a> {
+pub struct RowReader<'a> {
     shape: Shape,
     mode: ReadMode<'a>,
     /// The rows that were read so far.
@@ -431,7 +432,7 @@ mod tests {
     #[test]
     fn orientations_match_the_image_crate() {
         let (width, height) = (131, 70);
-        let raster = crate::imaging::testing::noise(1, 131 * 70 * 3);
+        let raster = stegcluster_fixtures::images::noise(1, 131 * 70 * 3);
         for tag in 1..=8 {
             let orientation = Orientation::from_exif(tag).unwrap();
             let mut theirs = DynamicImage::ImageRgb8(

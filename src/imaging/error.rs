@@ -62,12 +62,12 @@ impl ImageError {
     }
 
     /// Creates an [`ImageError::Corrupt`].
-    pub(crate) fn corrupt(format: FileFormat, cause: impl ToString) -> Self {
+    pub fn corrupt(format: FileFormat, cause: impl ToString) -> Self {
         Self::Corrupt { format, cause: cause.to_string() }
     }
 
     /// Creates an [`ImageError::Unsupported`] for a variant of a format that we read.
-    pub(crate) fn unsupported(format: FileFormat, cause: impl ToString) -> Self {
+    pub fn unsupported(format: FileFormat, cause: impl ToString) -> Self {
         let (cause, command) = (cause.to_string(), format.command().to_owned());
         Self::Unsupported { format: format.to_string(), cause, command }
     }

@@ -31,7 +31,7 @@ const QUANTISED_MIN: usize = 2;
 
 /// Returns true if the image was decoded from a JPEG. Misses rescaled images, and JPEG qualities of
 /// 98 or more, whose steps are nearly all 1. May miss cropped or rotated images.
-pub(crate) fn was_jpeg(image: &Image) -> bool {
+pub fn was_jpeg(image: &Image) -> bool {
     if image.shape.sample_bytes != 1 {
         return false;
     }
@@ -107,7 +107,7 @@ mod tests {
     use image::codecs::jpeg::JpegEncoder;
 
     use super::*;
-    use crate::imaging::decode::ImageFile;
+    use crate::decode::ImageFile;
 
     fn decode(file: &[u8]) -> Image {
         ImageFile::open(file).unwrap().decode().unwrap()
@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn only_decoded_jpegs_show_quantisation() {
         for index in [0, 1, 5, 9] {
-            let clean = crate::imaging::synthetic::dataset(index).unwrap();
+            let clean = crate::synthetic::dataset(index).unwrap();
             assert!(!was_jpeg(&decode(&clean)), "image {index}");
             let pixels = image::load_from_memory(&clean).unwrap();
             for quality in [40, 75, 90, 95] {
@@ -130,12 +130,12 @@ mod tests {
 
     #[test]
     fn built_in_cover_has_no_jpeg_artifacts() {
-        assert!(!was_jpeg(&decode(crate::imaging::testing::PHOTO)));
+        assert!(!was_jpeg(&decode(stegcluster_fixtures::images::PHOTO)));
     }
 
     #[test]
     fn flat_and_tiny_images_have_no_jpeg_artifacts() {
-        let mut image = decode(&crate::imaging::synthetic::dataset(0).unwrap());
+        let mut image = decode(&crate::synthetic::dataset(0).unwrap());
         image.raster.fill(7);
         assert!(!was_jpeg(&image));
         image.shape.height = 1;

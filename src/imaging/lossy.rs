@@ -15,7 +15,7 @@ const BAND_ROWS: usize = 32;
 
 /// A lossy output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
-pub(crate) enum LossyFormat {
+pub enum LossyFormat {
     /// Has no alpha channel.
     #[display("JPEG")]
     Jpeg,
@@ -24,7 +24,7 @@ pub(crate) enum LossyFormat {
 
 /// A lossy format with its quality, 1 to 100.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct LossyEncoder {
+pub struct LossyEncoder {
     pub format: LossyFormat,
     pub quality: u8,
 }

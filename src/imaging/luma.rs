@@ -1,32 +1,18 @@
 //! Computes what a viewer shows: transparent pixels over a background, and the luma.
 
+use stegcluster_types::Background;
+
 use super::decode::{Image, Shape};
 use super::simd::vectorised;
-use crate::api::codec::Background;
 
 /// The fewest bits that a 16-bit image is assumed to use.
 const RANGE_BITS_MIN: u32 = 8;
 /// A 16-bit image that uses more bits than this is assumed to use all 16.
 const RANGE_BITS_MAX: u32 = 14;
 
-impl Background {
-    /// Returns the other background.
-    pub fn opposite(self) -> Self {
-        if self == Self::White { Self::Black } else { Self::White }
-    }
-
-    /// Returns the grey level, 0 to 255.
-    pub(crate) fn level(self) -> u8 {
-        match self {
-            Self::White => u8::MAX,
-            Self::Black => 0,
-        }
-    }
-}
-
 /// Returns the sample value of white. Instruments store data of 10, 12 or 14 bits in 16-bit files,
 /// so for those this is the largest value of the bits in use.
-pub(crate) fn white_level(image: &Image) -> u16 {
+pub fn white_level(image: &Image) -> u16 {
     if image.shape.sample_bytes == 1 {
         return u8::MAX.into();
     }
@@ -41,7 +27,7 @@ pub(crate) fn white_level(image: &Image) -> u16 {
 
 /// Returns the background with the larger contrast to the visible pixels, or `None` if the image
 /// is opaque.
-pub(crate) fn contrasting_background(image: &Image) -> Option<Background> {
+pub fn contrasting_background(image: &Image) -> Option<Background> {
     if !image.shape.alpha {
         return None;
     }
@@ -56,7 +42,7 @@ pub(crate) fn contrasting_background(image: &Image) -> Option<Background> {
 }
 
 /// Returns true if all visible pixels have about the same luma, so that only alpha shapes the image.
-pub(crate) fn is_stencil(image: &Image) -> bool {
+pub fn is_stencil(image: &Image) -> bool {
     let (mut low, mut high) = (u8::MAX, 0);
     for_each_row(image, |luma, alpha| {
         // The colours of nearly transparent pixels are often arbitrary.
@@ -69,7 +55,7 @@ pub(crate) fn is_stencil(image: &Image) -> bool {
 
 /// Returns the luma (ITU-R BT.601) as an 8-bit grey image. Composites transparent pixels over
 /// `background`, or ignores alpha if that is `None`.
-pub(crate) fn luma(image: &Image, background: Option<Background>) -> Image {
+pub fn luma(image: &Image, background: Option<Background>) -> Image {
     let mut raster = Vec::with_capacity(image.shape.pixels() as usize);
     for_each_row(image, |luma, alpha| match background {
         None => raster.extend_from_slice(luma),
@@ -84,7 +70,7 @@ pub(crate) fn luma(image: &Image, background: Option<Background>) -> Image {
 }
 
 /// Composites the image over `background`, and removes its alpha channel.
-pub(crate) fn flatten(image: Image, background: Background) -> Image {
+pub fn flatten(image: Image, background: Background) -> Image {
     if !image.shape.alpha {
         return image;
     }

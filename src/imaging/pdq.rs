@@ -8,8 +8,9 @@
 
 use std::f32::consts::PI;
 
+use stegcluster_types::{Digest, PdqHash};
+
 use super::decode::{Image, to_8_bit};
-use crate::record::{Digest, PdqHash};
 
 /// The largest Hamming distance, out of 256 bits, at which two images match.
 ///
@@ -180,7 +181,7 @@ fn hash_samples(width: usize, height: usize, samples: &[u8]) -> DihedralHashes {
 }
 
 /// Hashes a decoded image of any depth.
-pub(crate) fn hash_image(image: &Image) -> DihedralHashes {
+pub fn hash_image(image: &Image) -> DihedralHashes {
     let (width, height) = (image.shape.width as usize, image.shape.height as usize);
     hash_samples(width, height, &to_8_bit(image))
 }
@@ -188,9 +189,9 @@ pub(crate) fn hash_image(image: &Image) -> DihedralHashes {
 #[cfg(test)]
 mod tests {
     use rand::RngExt;
+    use stegcluster_fixtures::images::rng;
 
     use super::*;
-    use crate::imaging::testing::rng;
 
     /// A smooth image of random blobs. It looks the same at every size.
     fn image(seed: u32, width: usize, height: usize) -> Vec<u8> {

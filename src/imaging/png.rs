@@ -12,13 +12,13 @@ use super::decode::{Image, Shape};
 use super::metadata::Chunk;
 
 /// Encodes an image with its own depth and channels, and without metadata.
-pub(crate) fn encode(image: &Image) -> Bytes {
+pub fn encode(image: &Image) -> Bytes {
     encode_with(image, Filter::Adaptive, [])
 }
 
 /// Like [`encode`], with another row filter, and with `chunks` before the samples. Needs memory for
 /// up to 2.5 times the raster.
-pub(crate) fn encode_with<'a>(
+pub fn encode_with<'a>(
     image: &Image,
     filter: Filter,
     chunks: impl IntoIterator<Item = Chunk<'a>>,
@@ -30,10 +30,7 @@ pub(crate) fn encode_with<'a>(
 
 /// Like [`encode_with`], for an image whose pixels repeat a few values. Row filters would only
 /// multiply those.
-pub(crate) fn encode_graphic<'a>(
-    image: &Image,
-    chunks: impl IntoIterator<Item = Chunk<'a>>,
-) -> Bytes {
+pub fn encode_graphic<'a>(image: &Image, chunks: impl IntoIterator<Item = Chunk<'a>>) -> Bytes {
     write(image.shape, Filter::NoFilter, Compression::Balanced, chunks, |writer| {
         writer.write_image_data(&image.raster)
     })
@@ -84,7 +81,7 @@ fn write<'a>(
 
 /// The lower rows of an image, compressed once for many files that differ only in their top rows.
 /// No common encoder writes such files, so never use this for a payload that must stay undetected.
-pub(crate) struct DeflatedTail {
+pub struct DeflatedTail {
     /// The shape of the whole image.
     shape: Shape,
     /// The rows as a zlib stream (RFC 1950).

@@ -11,7 +11,7 @@ use super::metadata::AncillaryChunks;
 const ENCODER: LossyEncoder = LossyEncoder { format: LossyFormat::Jpeg, quality: 88 };
 
 /// An upright, opaque JPEG without metadata.
-pub(crate) struct Preview {
+pub struct Preview {
     pub jpeg: Vec<u8>,
     /// The upright width and height of the file that it shows, in pixels.
     pub source_size: [u32; 2],

@@ -10,7 +10,7 @@ use crate::limits;
 
 /// The size and sample format of an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Shape {
+pub struct Shape {
     /// Width in pixels; never 0.
     pub width: u32,
     /// Height in pixels; never 0.
@@ -82,7 +82,7 @@ impl Shape {
 
 /// A decoded image.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Image {
+pub struct Image {
     pub shape: Shape,
     /// Samples in PNG's order: rows from the top, pixels from the left, channels interleaved,
     /// 16-bit samples big-endian.
@@ -98,7 +98,7 @@ impl Image {
 }
 
 /// Returns the raster with 8-bit samples. Truncates 16-bit samples to their high byte.
-pub(crate) fn to_8_bit(image: &Image) -> Cow<'_, [u8]> {
+pub fn to_8_bit(image: &Image) -> Cow<'_, [u8]> {
     match image.shape.sample_bytes {
         1 => Cow::Borrowed(&image.raster),
         _ => Cow::Owned(image.raster.iter().step_by(2).copied().collect()),
@@ -118,7 +118,7 @@ pub(super) fn swaps_axes(orientation: Orientation) -> bool {
 
 /// Rotates and mirrors a stored image as a viewer would. Needs memory for a second raster, unless
 /// there is nothing to do.
-pub(crate) fn apply_orientation(image: Image, orientation: Orientation) -> Image {
+pub fn apply_orientation(image: Image, orientation: Orientation) -> Image {
     if orientation == Orientation::NoTransforms {
         return image;
     }

@@ -145,9 +145,10 @@ fn smoothstep(pos: u32, power: u32) -> i32 {
 mod tests {
     use std::collections::BTreeSet;
 
+    use stegcluster_types::Digest;
+
     use super::*;
-    use crate::imaging::decode::probe;
-    use crate::record::Digest;
+    use crate::decode::probe;
 
     #[test]
     fn all_images_differ_and_hold_10_kb() {

@@ -6,11 +6,11 @@ use ::png::Filter;
 use bytes::Bytes;
 use image::metadata::Orientation;
 use proptest::prelude::*;
+use stegcluster_fixtures::images::noise;
 
 use super::decode::{Image, ImageFile, RowReader, Shape};
 use super::metadata::{AncillaryChunks, MetadataPolicy, SIGNATURE, write};
 use super::png::{self, DeflatedTail};
-use super::testing::noise;
 
 /// Returns photo-like noise, in which neighbouring samples differ only a little.
 fn photo(shape: Shape, seed: u64) -> Image {

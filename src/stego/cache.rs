@@ -5,15 +5,15 @@ use std::sync::{Arc, OnceLock};
 
 use ::png::Filter;
 use bytes::Bytes;
+use stegcluster_imaging::cache::{Cacheable, CoverCache};
+use stegcluster_imaging::decode::{CoverFile, Image, ImageFile, Shape};
+use stegcluster_imaging::loss::Loss;
+use stegcluster_imaging::metadata::{AncillaryChunks, MetadataPolicy};
+use stegcluster_imaging::png::{self, DeflatedTail};
+use stegcluster_imaging::{ImageError, jpeg_artifacts, pdq};
+use stegcluster_types::{Digest, PdqHash};
 
 use super::method::adaptive::{self, CostMap};
-use crate::imaging::cache::{Cacheable, CoverCache};
-use crate::imaging::decode::{CoverFile, Image, ImageFile, Shape};
-use crate::imaging::loss::Loss;
-use crate::imaging::metadata::{AncillaryChunks, MetadataPolicy};
-use crate::imaging::png::{self, DeflatedTail};
-use crate::imaging::{ImageError, jpeg_artifacts, pdq};
-use crate::record::{Digest, PdqHash};
 
 /// A decoded, upright cover.
 pub(crate) struct PixelCover {
@@ -91,11 +91,5 @@ impl PixelCover {
 impl Cacheable for PixelCover {
     fn bytes(&self) -> usize {
         self.image.raster.capacity() + self.ancillary.bytes()
-    }
-}
-
-impl Cacheable for CostMap {
-    fn bytes(&self) -> usize {
-        size_of_val(self.as_slice())
     }
 }

@@ -1,14 +1,15 @@
 //! Computes a cover's capacity for each method, and suggests alternatives if it is too small.
 
+use stegcluster_imaging::decode::Shape;
+use stegcluster_imaging::limits::COVER_PIXELS_MAX;
+use stegcluster_types::{Method, MethodCapacity};
+
 use super::error::{Result, StegoError};
+use super::limits::SECRET_BYTES_MAX;
 use super::method::lsb::BitsPerSample;
 use super::method::{adaptive, spread};
 use super::payload::envelope::{self, TAG_BYTES};
 use super::payload::header;
-use crate::api::codec::MethodCapacity;
-use crate::imaging::decode::Shape;
-use crate::limits;
-use crate::record::Method;
 
 /// Keyed payloads leave up to this many pixels at the top unchanged, because the salt is computed
 /// from them.
@@ -166,7 +167,7 @@ pub(crate) fn capacities(shape: &Shape, encrypted: bool) -> impl Iterator<Item =
         bits: plan.bits.get(),
         capacity_bytes: Capacity::from_pixels(pixels, colours, &plan)
             .secret_bytes_max()
-            .min(limits::SECRET_BYTES_MAX),
+            .min(SECRET_BYTES_MAX),
         safe_bytes: None,
     })
 }
@@ -180,7 +181,7 @@ fn pixels_needed(packed_bytes: u64, colours: u8, plan: &EmbedPlan) -> Option<u64
     };
     // Rounding makes capacity slightly non-monotonic. The binary search may therefore miss the
     // minimum by a few pixels, but its result always holds the secret.
-    let (mut low, mut high) = (0, limits::COVER_PIXELS_MAX);
+    let (mut low, mut high) = (0, COVER_PIXELS_MAX);
     if !holds(high) {
         return None;
     }
@@ -275,7 +276,7 @@ mod tests {
     fn secret_too_large_for_any_cover_gets_no_suggestion() {
         let cover = shape(10, 10);
         let plan = plan(Method::Spread, 1, true);
-        let secret = limits::COVER_PIXELS_MAX as usize;
+        let secret = COVER_PIXELS_MAX as usize;
         let result = Capacity::new(&cover, &plan).check(secret, &cover, &plan);
         let Err(StegoError::CoverTooSmall { fits, larger, .. }) = result else {
             panic!("{result:?}");

@@ -2,6 +2,8 @@
 //! contains all changed rows.
 
 use sha2::{Digest, Sha256};
+use stegcluster_imaging::decode::{Image, Shape};
+use stegcluster_types::Method;
 use zeroize::Zeroizing;
 
 use super::capacity::{EmbedPlan, salt_pixels};
@@ -12,8 +14,6 @@ use super::payload::compress::PackedSecret;
 use super::payload::envelope::{self, Ciphertext, HEAD_BYTES};
 use super::payload::header::{HEADER_BYTES, HEADER_CARRIERS, PlainHeader};
 use super::payload::keys::{Keystream, MasterKey, SALT_BYTES};
-use crate::imaging::decode::{Image, Shape};
-use crate::record::Method;
 
 const SALT_DOMAIN: &[u8] = b"stegcluster/2/salt";
 const FRESH_DOMAIN: &[u8] = b"stegcluster/2/fresh salt";
@@ -159,7 +159,7 @@ pub(crate) fn write_ciphertext<C: AsRef<adaptive::CostMap>>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stego::payload::compress;
+    use crate::payload::compress;
 
     /// One flipped bit is not enough, because the new payload could flip it back.
     #[test]

@@ -1,12 +1,12 @@
 //! Enlarges the default cover by mirroring it until the secret fits.
 
 use bytes::Bytes;
+use stegcluster_imaging::decode::{Image, ImageFile, Shape};
+use stegcluster_imaging::png;
+use stegcluster_types::Method;
 
 use super::capacity::{Capacity, EmbedPlan};
 use super::error::Result;
-use crate::imaging::decode::{Image, ImageFile, Shape};
-use crate::imaging::png;
-use crate::record::Method;
 
 /// The enlargement and method with which a secret fits into the default cover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,7 +143,7 @@ fn mirror_down(image: Image) -> Image {
 mod tests {
     use super::*;
     use crate::limits::SECRET_BYTES_MAX;
-    use crate::stego::{capacity, default_cover};
+    use crate::{capacity, default_cover};
 
     #[test]
     fn every_secret_fits_into_the_built_in_cover() {
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn cover_is_enlarged_by_mirroring() {
-        let cover = crate::imaging::synthetic::dataset(0).unwrap();
+        let cover = stegcluster_imaging::synthetic::dataset(0).unwrap();
         let sizes = [(0, (320, 240)), (1, (320, 300)), (4, (320, 480)), (6, (640, 360))];
         for (steps, size) in sizes {
             let larger = enlarge(&cover, steps).unwrap();
@@ -199,7 +199,7 @@ mod tests {
         let pixel = |x: usize, y: usize| &twice.raster[(y * 640 + x) * 3..][..3];
         assert_eq!(pixel(3, 5), pixel(636, 474));
         assert_eq!(
-            steps_between(&cover, &crate::imaging::synthetic::dataset(1).unwrap()).unwrap(),
+            steps_between(&cover, &stegcluster_imaging::synthetic::dataset(1).unwrap()).unwrap(),
             None
         );
     }

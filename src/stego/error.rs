@@ -1,8 +1,7 @@
 //! The codec's errors. Each variant is a situation that a caller can act on.
 
-use crate::api::codec::{Format, MethodCapacity};
-use crate::imaging::ImageError;
-use crate::record::Method;
+use stegcluster_imaging::ImageError;
+use stegcluster_types::{Format, Method, MethodCapacity};
 
 /// The result of a steganography operation.
 pub(crate) type Result<T, E = StegoError> = std::result::Result<T, E>;

@@ -1,6 +1,9 @@
 //! Extracts a payload from pixels. A keyed payload has no visible marker, so extraction tries each
 //! method in turn.
 
+use stegcluster_imaging::decode::{RowReader, Shape};
+use stegcluster_types::Method;
+
 use super::capacity::{Capacity, EmbedPlan};
 use super::embed::{keyed_region, salt, salt_rows};
 use super::error::{Result, StegoError};
@@ -10,8 +13,6 @@ use super::payload::compress::{self, PackFlags, ReserveFn, Secret};
 use super::payload::envelope::{self, HEAD_BYTES, PayloadDescriptor};
 use super::payload::header::{HEADER_BYTES, HEADER_CARRIERS, PlainHeader};
 use super::payload::keys::{MasterKey, Passphrase};
-use crate::imaging::decode::{RowReader, Shape};
-use crate::record::Method;
 
 /// A decrypted body, with the flags for unpacking it.
 type Plaintext = (Vec<u8>, PackFlags);

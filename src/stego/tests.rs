@@ -5,15 +5,15 @@ use std::io::{Cursor, Write};
 use bytes::Bytes;
 use image::{DynamicImage, ImageFormat};
 use proptest::prelude::*;
+use stegcluster_fixtures::images::noise;
+use stegcluster_imaging::cache::Cacheable;
+use stegcluster_imaging::decode::{Image, ImageFile};
+use stegcluster_imaging::{ImageError, png};
 
 use super::method::lsb::{BitsPerSample, PixelLayout};
 use super::payload::envelope;
 use super::payload::header::HEADER_CARRIERS;
 use super::*;
-use crate::imaging::cache::Cacheable;
-use crate::imaging::decode::{Image, ImageFile};
-use crate::imaging::testing::noise;
-use crate::imaging::{ImageError, png};
 
 /// Shared by all tests. Caches no covers.
 static CODEC: std::sync::LazyLock<Codec> =
@@ -836,7 +836,7 @@ fn keyed_test_vectors_match() {
     let cover = vector_cover();
     let encoded = file(&cover);
     let correct = phrase("correct horse");
-    let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/vectors");
+    let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/vectors");
     let document = include_str!("../../docs/FORMAT.md");
     let secret = b"Meet at the old mill.";
     let mut missing = String::new();
@@ -896,16 +896,16 @@ mod hostile {
 
     use flate2::Compression;
     use flate2::write::ZlibEncoder;
+    use stegcluster_fixtures::images::{PNG_SIGNATURE, write_png_chunk};
 
     use super::*;
-    use crate::imaging::metadata::{SIGNATURE, write};
 
     type Chunk<'a> = ([u8; 4], &'a [u8]);
 
     fn build_png(chunks: &[Chunk<'_>]) -> Vec<u8> {
-        let mut file = SIGNATURE.to_vec();
+        let mut file = PNG_SIGNATURE.to_vec();
         for (kind, content) in chunks {
-            write(*kind, &mut file, |out| out.extend_from_slice(content));
+            write_png_chunk(*kind, &mut file, |out| out.extend_from_slice(content));
         }
         file
     }
@@ -1156,9 +1156,9 @@ mod hostile {
 /// Tests the output format and the warnings for JPEG covers.
 mod jpeg {
     use image::codecs::jpeg::JpegEncoder;
+    use stegcluster_types::Format;
 
     use super::*;
-    use crate::api::codec::Format;
 
     /// Returns the built-in cover, or its upper left part, as a JPEG.
     fn photo(side: u32) -> Vec<u8> {
@@ -1401,11 +1401,11 @@ mod suite {
 
     use flate2::Compression;
     use flate2::write::ZlibEncoder;
+    use stegcluster_fixtures::images::{PNG_SIGNATURE, write_png_chunk};
+    use stegcluster_imaging::ImageError;
 
     use super::hostile::read_all;
-    use crate::imaging::ImageError;
-    use crate::imaging::metadata::{SIGNATURE, write};
-    use crate::stego::StegoError;
+    use crate::StegoError;
 
     const SIDE: u32 = 13;
     /// The `(x, y, x step, y step)` of each Adam7 pass (PNG specification, section 8.2).
@@ -1478,10 +1478,10 @@ mod suite {
 
     /// Returns the file, and the position where each chunk begins.
     fn build_png(chunks: &Chunks) -> (Vec<u8>, Vec<usize>) {
-        let (mut file, mut starts) = (SIGNATURE.to_vec(), Vec::new());
+        let (mut file, mut starts) = (PNG_SIGNATURE.to_vec(), Vec::new());
         for (kind, content) in chunks {
             starts.push(file.len());
-            write(*kind, &mut file, |out| out.extend_from_slice(content));
+            write_png_chunk(*kind, &mut file, |out| out.extend_from_slice(content));
         }
         (file, starts)
     }
@@ -1649,7 +1649,7 @@ mod suite {
 
     /// Returns the seed files of the fuzz targets: small files of every format.
     fn fuzz_seeds() -> Vec<(String, Vec<u8>)> {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/seeds/decode");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/seeds/decode");
         let mut files: Vec<_> = std::fs::read_dir(dir)
             .unwrap()
             .map(|entry| entry.unwrap().path())

@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use rustfft::Fft;
 use rustfft::num_complex::Complex32;
+use stegcluster_imaging::simd::vectorised;
 
 use super::ecc::CODE_BITS;
 use super::pattern::{Carrier, Frequency, K_MAX, PERIOD, Pattern};
-use crate::imaging::simd::vectorised;
 
 /// Number of radial frequency bands. Each has its own gain and noise estimate, because JPEG and
 /// blur attenuate high frequencies most.

@@ -1,11 +1,12 @@
 //! Simulates what happens to a copy, to calibrate the embedding strength and to check the result.
 
+use stegcluster_imaging::dct::{Block, forward_dct, inverse_dct};
+use stegcluster_imaging::simd::{round_to_i32, vectorised};
+use stegcluster_types::Attack;
+
 use super::ImageView;
 use super::pattern::SIDE;
 use super::plane::Plane;
-use crate::api::codec::Attack;
-use crate::imaging::dct::{Block, forward_dct, inverse_dct};
-use crate::imaging::simd::{round_to_i32, vectorised};
 
 /// The long side in pixels, and the JPEG quality, of [`Attack::Upload`].
 const UPLOAD: (f64, f32) = (1080.0, 70.0);

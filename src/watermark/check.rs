@@ -1,12 +1,13 @@
 //! Checks a watermarked copy: measures how well its id can be read as a viewer shows it, and after
 //! the changes that most copies go through.
 
+use stegcluster_imaging::decode::Image;
+use stegcluster_imaging::luma::{contrasting_background, luma};
+use stegcluster_types::{Attack, Background, RobustnessCheck};
+
 use super::attack::simulate;
 use super::frame::Frame;
 use super::{Embedder, ImageView};
-use crate::api::codec::{Attack, Background, RobustnessCheck};
-use crate::imaging::decode::Image;
-use crate::imaging::luma::{contrasting_background, luma};
 
 /// The lowest score that counts as detected. A fingerprint needs 7.3 to name one of 1,000
 /// recipients; the rest is a margin for estimating the position.

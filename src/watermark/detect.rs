@@ -5,6 +5,7 @@ use std::cell::OnceCell;
 use std::sync::{Arc, OnceLock};
 
 use rustfft::{Fft, FftPlannerScalar};
+use stegcluster_imaging::pdq::DihedralHashes;
 
 use super::align::{Aligner, Llr, Shift};
 use super::ecc::{P_VALUE_MAX, PolarCode, correlation, p_value};
@@ -18,7 +19,6 @@ use super::resample::Resampler;
 use super::search::{Alignment, WARP_BASIS, WarpSearch, best_by_phase, best_centred};
 use super::spectrum::{Spectrum, Warp};
 use super::{ImageView, Key};
-use crate::imaging::pdq::DihedralHashes;
 
 /// Minimum pilot correlation, in standard deviations, at which a candidate transform is refined.
 const FIT_SCORE_MIN: f32 = 4.5;

@@ -7,6 +7,8 @@
 use std::sync::Arc;
 
 use rustfft::{Fft, FftPlannerScalar};
+use stegcluster_imaging::decode::{Image, Orientation};
+use stegcluster_imaging::simd::{round_to_i32, vectorised};
 
 use super::align::Aligner;
 use super::attack::simulate_jpeg;
@@ -18,8 +20,6 @@ use super::graphic::{self, GraphicMask, GraphicStrength, is_graphic};
 use super::pattern::{OVERSAMPLING, PERIOD, Pattern, SIDE, TILE};
 use super::plane::{LerpTaps, Plane, UpsampledPlane, upsample};
 use super::{ImageView, Key, WatermarkError};
-use crate::imaging::decode::{Image, Orientation};
-use crate::imaging::simd::{round_to_i32, vectorised};
 
 /// Minimum long side in pixels.
 const LONG_SIDE_MIN: usize = 256;

@@ -14,11 +14,12 @@ use itertools::{Itertools, izip};
 use nalgebra::{Matrix2, Vector2};
 
 pub(super) use self::descriptor::{DESCRIPTOR_LEN, Descriptor};
+use stegcluster_imaging::simd::vectorised;
+
 use self::descriptor::{describe, orientations};
 use super::ImageView;
 use super::homography::Point;
 use super::plane::{LerpTaps, Plane, UpsampledPlane, peak_offset};
-use crate::imaging::simd::vectorised;
 
 const SUSPECT: Budget = Budget { pixels_max: 2.1e6, keypoints_per_level: [1000, 500, 250] };
 const ORIGINAL: Budget = Budget { pixels_max: 1.0e6, keypoints_per_level: [250, 250, 200] };

@@ -1,12 +1,12 @@
 //! The result of a trace.
 
 use itertools::iproduct;
+use stegcluster_types::Digest;
 
 use super::accuse::{CopyScore, Outcome, Scores};
 use super::frame::Frame;
 use super::homography::{Homography, Quad, contains, rectangle};
 use super::resample::cell_centre;
-use crate::record::Digest;
 
 /// All that was found in a suspect image.
 #[derive(Debug, Clone, Default, PartialEq)]

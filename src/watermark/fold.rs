@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use rustfft::Fft;
 use rustfft::num_complex::Complex32;
+use stegcluster_imaging::simd::vectorised;
 
 use super::align::Symbols;
 use super::pattern::{Frequency, PERIOD, Pattern};
 use super::plane::{Plane, upsample};
-use crate::imaging::simd::vectorised;
 
 /// The bilateral filter's Gaussian weights, with a standard deviation of 2 pixels, for the
 /// distances -4 to -1 and 1 to 4.

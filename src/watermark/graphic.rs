@@ -4,9 +4,10 @@
 //! with its signal. Text and lines, called *strokes* here, tolerate much more: the watermark varies
 //! their contrast. A stroke is what a morphological top-hat transform finds (Serra, 1982).
 
+use stegcluster_imaging::simd::vectorised;
+
 use super::ImageView;
 use super::plane::{Plane, upsample};
-use crate::imaging::simd::vectorised;
 
 /// Half the width of the widest stroke, in pattern units.
 const STROKE_RADIUS: f64 = 5.0;
@@ -206,7 +207,7 @@ mod tests {
 
     #[test]
     fn dilation_matches_its_definition() {
-        let samples = crate::imaging::testing::noise(1, 3000);
+        let samples = stegcluster_fixtures::images::noise(1, 3000);
         for (stride, radius) in [(1, 1), (1, 6), (50, 5), (1500, 3)] {
             let mut dilated = samples.clone();
             dilate(&mut dilated, stride, radius);

@@ -7,25 +7,26 @@ use std::sync::OnceLock;
 use ::png::Filter;
 use bytes::Bytes;
 use itertools::Itertools as _;
+use stegcluster_imaging::cache::Cacheable;
+use stegcluster_imaging::dct::forward_dct;
+use stegcluster_imaging::decode::{
+    Image, ImageFile, Orientation, Shape, apply_orientation, to_8_bit,
+};
+use stegcluster_imaging::format::FileFormat;
+use stegcluster_imaging::jpeg::{self, Jpeg};
+use stegcluster_imaging::limits::COVER_PIXELS_MAX;
+use stegcluster_imaging::loss::Loss;
+use stegcluster_imaging::lossy::{LossyEncoder, LossyFormat};
+use stegcluster_imaging::luma::{contrasting_background, flatten, is_stencil, luma, white_level};
+use stegcluster_imaging::metadata::{self, AncillaryChunks, MetadataPolicy};
+use stegcluster_imaging::pdq::hash_image;
+use stegcluster_imaging::{ImageError, png};
+use stegcluster_types::{Background, CopyFormat, PdqHash, Robustness, RobustnessCheck};
 
 use super::check::{check, lowest_score};
 use super::embed::{Strength, WatermarkPlan, WatermarkSignal};
 use super::suspect::decode_for_detection;
 use super::{Embedder, ImageView, Remedy, Thumbnail, Warning, WatermarkError, graphic};
-use crate::api::codec::{Background, CopyFormat, Robustness, RobustnessCheck};
-use crate::imaging::cache::Cacheable;
-use crate::imaging::dct::forward_dct;
-use crate::imaging::decode::{Image, ImageFile, Orientation, Shape, apply_orientation, to_8_bit};
-use crate::imaging::format::FileFormat;
-use crate::imaging::jpeg::{self, Jpeg};
-use crate::imaging::loss::Loss;
-use crate::imaging::lossy::{LossyEncoder, LossyFormat};
-use crate::imaging::luma::{contrasting_background, flatten, is_stencil, luma, white_level};
-use crate::imaging::metadata::{self, AncillaryChunks, MetadataPolicy};
-use crate::imaging::pdq::hash_image;
-use crate::imaging::{ImageError, png};
-use crate::limits::COVER_PIXELS_MAX;
-use crate::record::{PdqHash, WatermarkId};
 
 /// Maximum gain that compensates for JPEG quantisation.
 const GAIN_MAX: f32 = 4.0;
@@ -161,15 +162,11 @@ impl HostImage {
     ///
     /// # Errors
     /// [`WatermarkError::Unreadable`] if the watermark cannot be read from the encoded copy.
-    pub fn embed(
-        &self,
-        embedder: &Embedder,
-        id: WatermarkId,
-    ) -> Result<MarkedCopy, WatermarkError> {
-        let file = self.encode(embedder.signal(&self.plan, self.strength, id.0))?;
+    pub fn embed(&self, embedder: &Embedder, id: u64) -> Result<MarkedCopy, WatermarkError> {
+        let file = self.encode(embedder.signal(&self.plan, self.strength, id))?;
         let checks = match self.ample_checks.get() {
             Some(checks) => checks.clone(),
-            None => check(embedder, &decode_for_detection(&file)?.0, id.0),
+            None => check(embedder, &decode_for_detection(&file)?.0, id),
         };
         if !checks[0].detected {
             return Err(WatermarkError::Unreadable { remedy: self.remedy(&checks) });

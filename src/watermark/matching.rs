@@ -13,10 +13,10 @@ use std::array::from_fn;
 
 use itertools::{Itertools, izip};
 use nalgebra::{Matrix2, Matrix3, SMatrix, SVector, Vector2};
+use stegcluster_imaging::simd::vectorised;
 
 use super::features::{DESCRIPTOR_LEN, Descriptor, Features, Keypoint};
 use super::homography::{Homography, Point, rectangle};
-use crate::imaging::simd::vectorised;
 
 const RESULTS_MAX: usize = 4;
 const MATCHES_PER_KEYPOINT: usize = 3;

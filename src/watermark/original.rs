@@ -2,6 +2,10 @@
 //! watermark remains. Begin with [`Original`].
 
 use nalgebra::{SMatrix, SVector};
+use stegcluster_imaging::ImageError;
+use stegcluster_imaging::decode::{Image, Shape};
+use stegcluster_imaging::luma::{contrasting_background, luma};
+use stegcluster_types::{Background, Digest};
 
 use super::ImageView;
 use super::embed::perceptual_mask;
@@ -12,11 +16,6 @@ use super::likeness::{Likeness, despite_overlay};
 use super::plane::{Plane, upsample};
 use super::resample::{Rectified, Resampler};
 use super::suspect::decode_for_detection;
-use crate::api::codec::Background;
-use crate::imaging::ImageError;
-use crate::imaging::decode::{Image, Shape};
-use crate::imaging::luma::{contrasting_background, luma};
-use crate::record::Digest;
 
 /// An original is downscaled to at most this many pixels, squared.
 const SIDE_MAX: f64 = 1400.0;

@@ -3,9 +3,9 @@
 //! Sums run in a fixed order, so that results are identical on all CPUs.
 
 use itertools::{iproduct, izip};
+use stegcluster_imaging::simd::vectorised;
 
 use super::ImageView;
-use crate::imaging::simd::vectorised;
 
 #[derive(Debug, Clone)]
 pub(super) struct Plane {

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use stegcluster_types::{Digest, PdqHash};
+
 use super::homography::Quad;
 use super::{Detector, Thumbnail};
-use crate::record::{Digest, PdqHash};
 
 /// A watermarked copy in the ledger.
 #[derive(Debug, Clone, PartialEq)]

@@ -4,12 +4,12 @@
 use std::array::from_fn;
 
 use itertools::izip;
+use stegcluster_imaging::simd::vectorised;
 use wide::f32x4;
 
 use super::ImageView;
 use super::homography::{Homography, Point, rectangle, signed_area};
 use super::plane::{LerpTaps, Plane, UpsampledPlane};
-use crate::imaging::simd::vectorised;
 
 /// The source is downscaled until it has this many pixels per output sample along an axis.
 const OVERSAMPLING: f64 = 1.3;
@@ -201,8 +201,9 @@ pub(super) fn cell_centre(cell: [usize; 2], size: [usize; 2]) -> Point {
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_fixtures::images::noise;
+
     use super::*;
-    use crate::imaging::testing::noise;
 
     #[test]
     fn upright_rectangle_has_the_same_samples_as_any_other() {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use itertools::{Itertools as _, iproduct};
+use stegcluster_types::Digest;
 
 use super::ImageView;
 use super::accuse::{Hypotheses, Measurement, Outcome, Scores, accuse};
@@ -16,7 +17,6 @@ use super::original::Original;
 use super::pattern::SIDE;
 use super::records::{CopyIndex, RecordedCopy};
 use super::resample::cell_centre;
-use crate::record::Digest;
 
 /// The most proposals that one trace examines. This bounds its time.
 const PROPOSALS_MAX: usize = 128;

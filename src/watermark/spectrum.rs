@@ -5,9 +5,9 @@
 use realfft::RealFftPlanner;
 use rustfft::FftPlanner;
 use rustfft::num_complex::Complex32;
+use stegcluster_imaging::simd::vectorised;
 
 use super::plane::Plane;
-use crate::imaging::simd::vectorised;
 
 /// A 2 × 2 matrix from pixel coordinates to pattern coordinates. Both have their origin at the
 /// image's centre.

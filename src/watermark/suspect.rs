@@ -2,14 +2,14 @@
 
 use std::sync::OnceLock;
 
+use stegcluster_imaging::decode::{Image, ImageFile, apply_orientation};
+use stegcluster_imaging::limits::COVER_PIXELS_MAX;
+use stegcluster_imaging::loss::Loss;
+use stegcluster_imaging::luma::{contrasting_background, luma};
+use stegcluster_imaging::pdq::{DihedralHashes, hash_image};
+use stegcluster_imaging::{ImageError, jpeg};
+
 use super::{ImageView, Warning};
-use crate::imaging::ImageError;
-use crate::imaging::decode::{Image, ImageFile, apply_orientation};
-use crate::imaging::jpeg;
-use crate::imaging::loss::Loss;
-use crate::imaging::luma::{contrasting_background, luma};
-use crate::imaging::pdq::{DihedralHashes, hash_image};
-use crate::limits::COVER_PIXELS_MAX;
 
 /// The luma of an image as a viewer shows it: upright, and over a contrasting background.
 pub struct SuspectImage {

@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use image::{DynamicImage, ImageFormat};
 use itertools::Itertools as _;
+use stegcluster_types::{CopyFormat, Digest, PdqHash};
 
 use super::*;
-use crate::api::codec::CopyFormat;
-use crate::record::{Digest, PdqHash, WatermarkId};
 
 pub fn key() -> Key {
     Key::new([7; 32])
@@ -52,7 +51,7 @@ impl Ledger {
     /// Makes and records a copy of `file` for each id.
     pub fn mark<const N: usize>(&mut self, file: &[u8], ids: [u64; N]) -> [DynamicImage; N] {
         let host = self.record(file, ids);
-        ids.map(|id| load(&host.embed(&self.embedder, WatermarkId(id)).unwrap().file))
+        ids.map(|id| load(&host.embed(&self.embedder, id).unwrap().file))
     }
 
     pub fn trace(&self, leak: &[u8], original: Option<&[u8]>) -> Findings {

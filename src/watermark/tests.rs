@@ -1,11 +1,11 @@
 //! Tests embedding and detection on synthetic textures.
 
 use rand::RngExt;
+use stegcluster_fixtures::images::{noise, rng};
+use stegcluster_imaging::decode::{Orientation, Shape};
 
 use super::testing::{Ledger, key};
 use super::*;
-use crate::imaging::decode::{Orientation, Shape};
-use crate::imaging::testing::{noise, rng};
 
 const ID: u64 = 0x00c0_ffee_1234_5678;
 
@@ -173,18 +173,17 @@ fn known_id_is_found_where_decoding_fails() {
 mod files {
     use image::codecs::jpeg::JpegEncoder;
     use image::{DynamicImage, GrayImage, ImageEncoder as _, Luma, RgbImage};
+    use stegcluster_fixtures::images::PHOTO;
+    use stegcluster_imaging::decode::ImageFile;
+    use stegcluster_imaging::format::FileFormat;
+    use stegcluster_imaging::jpeg::Jpeg;
+    use stegcluster_imaging::loss::Loss;
+    use stegcluster_imaging::lossy::{LossyEncoder, LossyFormat};
+    use stegcluster_imaging::metadata::MetadataPolicy;
+    use stegcluster_types::{Attack, Background, CopyFormat, Robustness};
 
     use super::super::testing::{load, png};
     use super::*;
-    use crate::api::codec::{Attack, Background, CopyFormat, Robustness};
-    use crate::imaging::decode::ImageFile;
-    use crate::imaging::format::FileFormat;
-    use crate::imaging::jpeg::Jpeg;
-    use crate::imaging::loss::Loss;
-    use crate::imaging::lossy::{LossyEncoder, LossyFormat};
-    use crate::imaging::metadata::MetadataPolicy;
-    use crate::imaging::testing::PHOTO;
-    use crate::record::WatermarkId;
 
     fn jpeg(image: &DynamicImage, quality: u8, exif: &[u8]) -> Vec<u8> {
         let mut file = Vec::new();
@@ -196,7 +195,7 @@ mod files {
 
     fn mark_with(file: &[u8], options: CopyOptions) -> Result<MarkedCopy, WatermarkError> {
         let embedder = Embedder::new(&key());
-        HostImage::open(file, options, &embedder)?.embed(&embedder, WatermarkId(ID))
+        HostImage::open(file, options, &embedder)?.embed(&embedder, ID)
     }
 
     fn mark(file: &[u8]) -> MarkedCopy {
@@ -428,7 +427,7 @@ mod files {
             let embedder = Embedder::new(&Key::new([byte; 32]));
             let mark = |file: &[u8], id| {
                 let host = HostImage::open(file, CopyOptions::default(), &embedder).unwrap();
-                host.embed(&embedder, WatermarkId(id)).unwrap()
+                host.embed(&embedder, id).unwrap()
             };
             let checks = mark(&mark(PHOTO, 1).file, 2).checks;
             assert!(checks[0].score > 12.0, "key {byte}: {checks:?}");

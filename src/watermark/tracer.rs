@@ -8,6 +8,8 @@
 //! 4. the pattern and the hash again, within each outline that may be the border of an image.
 
 use itertools::Itertools as _;
+use stegcluster_imaging::pdq::DihedralHashes;
+use stegcluster_types::PdqHash;
 
 use super::accuse::{CHANCE_MAX, tail};
 use super::detect::{Candidate, Detection, Region, Undecoded};
@@ -22,8 +24,6 @@ use super::outline::Edges;
 use super::records::{CopyIndex, RecordedCopy};
 use super::scorer::{Proposal, Scorer};
 use super::{ImageView, SuspectImage};
-use crate::imaging::pdq::DihedralHashes;
-use crate::record::PdqHash;
 
 /// The search ends when named copies cover this share of the suspect.
 const EXPLAINED_SHARE: f32 = 0.97;

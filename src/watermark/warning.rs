@@ -1,9 +1,8 @@
 //! What the user must know about a watermarked copy or a traced image.
 
 use derive_more::Display;
-
-use crate::api::codec::{Attack, Background};
-use crate::imaging::loss::Loss;
+use stegcluster_imaging::loss::Loss;
+use stegcluster_types::{Attack, Background};
 
 /// A warning about a successful result.
 #[derive(Debug, Clone, PartialEq, Eq, Display)]

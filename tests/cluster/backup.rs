@@ -3,17 +3,19 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use stegcluster::api::cluster::{NodeMode, RestoreResponse};
-use stegcluster::api::keys::KeysResponse;
-use stegcluster::api::trace::{MatchKind, TraceResponse};
-use stegcluster::record::{Digest, Method, Record};
+use stegcluster_api::cluster::{NodeMode, RestoreResponse};
+use stegcluster_api::keys::KeysResponse;
+use stegcluster_api::record::Record;
+use stegcluster_api::trace::{MatchKind, TraceResponse};
+use stegcluster_host::clock;
+use stegcluster_types::{Digest, Method};
 
 use crate::support::{Client, Cluster, TIMEOUT};
 use crate::watermarks::{expect_output, run};
 
 /// Returns a copy with a changed digest, so that only its watermark identifies it.
 fn mark(client: &Client, id: &str, recipient: &str) -> Vec<u8> {
-    let fields = [("file", stegcluster::stego::default_cover()), ("for", recipient.as_bytes())];
+    let fields = [("file", stegcluster_stego::default_cover()), ("for", recipient.as_bytes())];
     let headers = [("accept", "*/*"), ("idempotency-key", id)];
     let reply = client.with_timeout(TIMEOUT * 4).form("/api/mark", &headers, &fields).unwrap();
     assert_eq!(reply.status, 200, "{}", reply.text());
@@ -28,7 +30,7 @@ fn recipient(client: &Client, copy: &[u8]) -> Option<String> {
 }
 
 fn blank(id: &str) -> Record {
-    Record::blank(id.parse().unwrap(), "n1".parse().unwrap())
+    Record::blank(id.parse().unwrap(), "n1".parse().unwrap(), clock::unix_ms())
 }
 
 fn lines(records: impl IntoIterator<Item = Record>) -> Vec<u8> {
@@ -157,7 +159,7 @@ fn forged_record_does_not_turn_the_original_into_a_copy() {
     (forged.id, forged.stego_sha256) = (blank("forged").id, forged.cover_sha256);
     forged.mark.as_mut().unwrap().id.0 ^= 1;
     assert_eq!(import(client, [forged]).added, 1);
-    let traced = crate::watermarks::trace(client, stegcluster::stego::default_cover(), "");
+    let traced = crate::watermarks::trace(client, stegcluster_stego::default_cover(), "");
     assert_eq!(traced.matched, MatchKind::Similar);
 }
 

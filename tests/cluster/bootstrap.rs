@@ -4,13 +4,13 @@ use std::fs;
 use std::net::TcpListener;
 
 use serde_json::{Value, json};
-use stegcluster::auth::{Keyring, PeerAuth};
-use stegcluster::clock;
-use stegcluster::consensus::peer::PeerError;
-use stegcluster::consensus::peer::envelope::LocalPeer;
-use stegcluster::consensus::peer::link::{Lane, LinkPool};
-use stegcluster::host::net::faults::FaultGate;
-use stegcluster::host::rt::RaftRt;
+use stegcluster_cluster::peer::PeerError;
+use stegcluster_cluster::peer::envelope::LocalPeer;
+use stegcluster_cluster::peer::link::{Lane, LinkPool};
+use stegcluster_host::auth::{Keyring, PeerAuth};
+use stegcluster_host::clock;
+use stegcluster_host::net::faults::FaultGate;
+use stegcluster_host::rt::RaftRt;
 
 use crate::support::{Cluster, Host, Process, TIMEOUT, free_port, leaders};
 

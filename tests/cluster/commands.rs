@@ -8,8 +8,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
-use stegcluster::api::cluster::{ClusterStatus, Role};
-use stegcluster::clock;
+use stegcluster_api::cluster::{ClusterStatus, Role};
+use stegcluster_host::clock;
 use tempfile::TempDir;
 
 use crate::netns::{Lan, address, skip};

@@ -4,9 +4,9 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 
-use stegcluster::auth::RootCerts;
-use stegcluster::auth::issue::{CA_CERT, CertAuthority, NODE_CERT, NODE_KEY};
-use stegcluster::clock;
+use stegcluster_host::auth::RootCerts;
+use stegcluster_host::auth::issue::{CA_CERT, CertAuthority, NODE_CERT, NODE_KEY};
+use stegcluster_host::clock;
 
 use crate::support::{Cluster, tls_handshake};
 

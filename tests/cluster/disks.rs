@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use stegcluster::api::cluster::NodeMode;
-use stegcluster::auth::issue;
-use stegcluster::clock;
+use stegcluster_api::cluster::NodeMode;
+use stegcluster_host::auth::issue;
+use stegcluster_host::clock;
 
 use crate::support::{Client, Cluster, TIMEOUT, commit_all, poll};
 

@@ -7,9 +7,9 @@ use std::process::{Command, Output};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use stegcluster::api::cluster::ClusterStatus;
-use stegcluster::clock;
-use stegcluster::host::rt::sleep_blocking;
+use stegcluster_api::cluster::ClusterStatus;
+use stegcluster_host::clock;
+use stegcluster_host::rt::sleep_blocking;
 use tempfile::TempDir;
 
 use crate::netns::{Lan, address, in_netns, skip};

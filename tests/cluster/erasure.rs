@@ -53,7 +53,7 @@ fn name_leaves_every_disk_even_of_a_node_that_was_down() {
 #[test]
 fn retry_does_not_bring_the_name_back() {
     let cluster = Cluster::formed(1, &[]);
-    let image = stegcluster::stego::default_cover();
+    let image = stegcluster_stego::default_cover();
     let fields = [("file", image), ("for", NAME.as_bytes()), ("title", b"ForQuillfeather2.jpg")];
     let client = &cluster.nodes[0].client;
     let mark = || client.form("/api/mark", &[("idempotency-key", "k")], &fields).unwrap().status;

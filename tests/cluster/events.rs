@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use serde_json::Value;
-use stegcluster::clock::{self, Instant};
+use stegcluster_host::clock::{self, Instant};
 
 use crate::support::{Client, Cluster};
 

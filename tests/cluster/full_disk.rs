@@ -7,7 +7,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use stegcluster::api::cluster::{NodeCondition, Role};
+use stegcluster_api::cluster::{NodeCondition, Role};
 
 use crate::support::{Client, Cluster, TIMEOUT, command, commit_all, find_node, poll};
 

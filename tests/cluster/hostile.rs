@@ -5,9 +5,9 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use stegcluster::clock;
-use stegcluster::ident::FORMAT;
-use stegcluster::limits;
+use stegcluster_api::ident::FORMAT;
+use stegcluster_api::limits;
+use stegcluster_host::clock;
 
 use crate::support::{Cluster, TIMEOUT, poll};
 

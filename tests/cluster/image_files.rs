@@ -4,9 +4,10 @@ use std::fs;
 use std::io::Cursor;
 
 use image::{ImageFormat, RgbImage};
-use stegcluster::api::codec::{MarkResponse, Robustness};
-use stegcluster::limits::BODY_BYTES_MAX;
-use stegcluster::stego::default_cover;
+use stegcluster_api::codec::MarkResponse;
+use stegcluster_api::limits::BODY_BYTES_MAX;
+use stegcluster_stego::default_cover;
+use stegcluster_types::Robustness;
 
 use crate::support::Cluster;
 use crate::watermarks::{expect, expect_output};

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::available_parallelism;
 use std::time::Duration;
 
-use stegcluster::api::cluster::Role;
-use stegcluster::clock;
+use stegcluster_api::cluster::Role;
+use stegcluster_host::clock;
 
 use crate::support::{Client, Cluster, commit_all};
 

@@ -8,8 +8,8 @@ use std::path::Path;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
-use stegcluster::api::cluster::NodeMode;
-use stegcluster::api::trace::MatchKind;
+use stegcluster_api::cluster::NodeMode;
+use stegcluster_api::trace::MatchKind;
 
 use crate::erasure::files_with;
 use crate::support::{Cluster, command};

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use stegcluster::api::cluster::{NodeCondition, Role};
+use stegcluster_api::cluster::{NodeCondition, Role};
 
 use crate::support::{Client, Cluster, Host, commit_all};
 

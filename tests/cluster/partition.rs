@@ -9,11 +9,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serde_json::Value;
-use stegcluster::api::cluster::NodeMode;
-use stegcluster::api::codec::RecordsResponse;
-use stegcluster::clock;
-use stegcluster::tools::drill::check::{LedgerDump, check};
-use stegcluster::tools::drill::history::AckedWrite;
+use stegcluster_api::cluster::NodeMode;
+use stegcluster_api::codec::RecordsResponse;
+use stegcluster_api::ledger_check::{AckedWrite, LedgerDump, check};
+use stegcluster_host::clock;
 
 #[cfg(target_os = "linux")]
 use crate::netns::{in_netns, with_lan};

@@ -9,20 +9,22 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::Value;
-use stegcluster::auth::issue::{self, CertAuthority};
-use stegcluster::auth::{ClusterSecret, Keyring, PeerAuth, RootCerts, Tls, TlsFiles, tls_errors};
-use stegcluster::clock;
-use stegcluster::consensus::ledger::export::export;
-use stegcluster::consensus::peer::envelope::LocalPeer;
-use stegcluster::consensus::peer::link::{Lane, LinkPool};
-use stegcluster::host::net::faults::FaultGate;
-use stegcluster::host::rt::RaftRt;
-use stegcluster::host::store::MemoryStore;
-use stegcluster::ident::{FORMAT, NodeName, RecordId};
-use stegcluster::tools::client::{
+use stegcluster_api::ident::{FORMAT, NodeName, RecordId};
+use stegcluster_cluster::ledger::export::export;
+use stegcluster_cluster::peer::envelope::LocalPeer;
+use stegcluster_cluster::peer::link::{Lane, LinkPool};
+use stegcluster_cluster::store::MemoryStore;
+use stegcluster_host::auth::issue::{self, CertAuthority};
+use stegcluster_host::auth::{
+    ClusterSecret, Keyring, PeerAuth, RootCerts, Tls, TlsFiles, tls_errors,
+};
+use stegcluster_host::clock;
+use stegcluster_host::net::faults::FaultGate;
+use stegcluster_host::rt::RaftRt;
+use stegcluster_ops::client::{
     Client, ClientError, EmbedRequest, RetryPolicy, Servers, StopSignal,
 };
-use stegcluster::tools::fleet::{Fleet, FleetConfig};
+use stegcluster_ops::fleet::{Fleet, FleetConfig};
 use tempfile::TempDir;
 
 use crate::support::{

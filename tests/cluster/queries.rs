@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use stegcluster::api::codec::{MarkResponse, RecordView};
-use stegcluster::stego::default_cover;
+use stegcluster_api::codec::{MarkResponse, RecordView};
+use stegcluster_stego::default_cover;
 
 use crate::support::{Cluster, form};
 use crate::watermarks::{expect_output, run};
@@ -78,7 +78,7 @@ fn reads_without_a_quorum_name_the_stale_flag_and_work_with_it() {
     std::thread::scope(|scope| {
         for (args, answer) in commands {
             scope.spawn(move || {
-                let started = stegcluster::clock::now();
+                let started = stegcluster_host::clock::now();
                 let text = expect_output(cluster, args, 1, "--stale");
                 assert!(started.elapsed() < Duration::from_secs(15), "{args:?}");
                 assert!(!text.contains("consistency="), "{text}");

@@ -12,9 +12,11 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
-use stegcluster::consensus::ledger::apply::LedgerState;
-use stegcluster::host::store::{Disk, RocksStore, WatchedStore};
-use stegcluster::record::Record;
+use stegcluster_api::record::Record;
+use stegcluster_cluster::ledger::apply::LedgerState;
+use stegcluster_cluster::store::{Disk, WatchedStore};
+use stegcluster_host::clock;
+use stegcluster_server::rocks::RocksStore;
 
 use crate::bit_flips::{env_or, files_by_kind, flip, seed};
 use crate::support::{Cluster, TIMEOUT, command, commit_all, copy_dir, poll};
@@ -42,9 +44,11 @@ impl Fixture {
         }
         let count = env_or("STEGCLUSTER_SALVAGE_RECORDS", 200);
         // Random ids make the chain's order differ from the order of the keys.
-        let ids: Vec<_> = (0..count).map(|_| stegcluster::clock::uuid_v4().to_string()).collect();
+        let ids: Vec<_> =
+            (0..count).map(|_| stegcluster_host::clock::uuid_v4().to_string()).collect();
         let line = |id: &String| {
-            let record = Record::blank(id.parse().unwrap(), "n1".parse().unwrap());
+            let record =
+                Record::blank(id.parse().unwrap(), "n1".parse().unwrap(), clock::unix_ms());
             serde_json::to_string(&record).unwrap() + "\n"
         };
         for ids in ids.chunks(if is_restored { 1000 } else { 1 }) {
@@ -146,7 +150,7 @@ fn recover(cluster: &Cluster, flags: &[&str]) -> String {
     command.args(["recover", "--accept-corruption", "--data-dir"]).arg(&node.data_dir).args(flags);
     let output = command.envs(node.env.clone()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    for copy in stegcluster::host::datadir::old_copies(&node.data_dir).unwrap() {
+    for copy in stegcluster_host::datadir::old_copies(&node.data_dir).unwrap() {
         fs::remove_dir_all(copy).unwrap();
     }
     String::from_utf8(output.stdout).unwrap()

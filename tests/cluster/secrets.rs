@@ -7,10 +7,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
-use stegcluster::auth::{ClusterSecret, WatermarkKey, issue};
-use stegcluster::consensus::ledger::backup::BackupHeader;
-use stegcluster::tools::client::StopSignal;
-use stegcluster::tools::fleet::{Fleet, FleetConfig};
+use stegcluster_cluster::ledger::backup::BackupHeader;
+use stegcluster_host::auth::{ClusterSecret, WatermarkKey, issue};
+use stegcluster_ops::client::StopSignal;
+use stegcluster_ops::fleet::{Fleet, FleetConfig};
 use tempfile::TempDir;
 
 use crate::support::{
@@ -138,7 +138,7 @@ fn no_secret_is_found_in_logs_data_metrics_records_or_errors() {
     collect_files(fleet.dir(), &mut outputs);
     assert_has_trace_logs(&outputs);
     assert_no_leak(&[SECRET, PASSPHRASE, FILE_NAME, CLUSTER_SECRET], &outputs);
-    let images = [stegcluster::stego::default_cover(), &copy];
+    let images = [stegcluster_stego::default_cover(), &copy];
     assert_no_leak(&images.map(|file| &file[file.len() / 2..][..48]), &outputs);
     // Only the ledger may have the watermark key.
     outputs.retain(|(source, _)| !source.contains("/store/"));

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use stegcluster::host::datadir::DataDir;
+use stegcluster_host::datadir::DataDir;
 
 use crate::support::{BINARY, Cluster, TIMEOUT, poll};
 

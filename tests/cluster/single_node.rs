@@ -1,6 +1,6 @@
 //! Tests a cluster of one node, and clean shutdown.
 
-use stegcluster::api::cluster::Role;
+use stegcluster_api::cluster::Role;
 
 use crate::support::{Client, Cluster, commit_all};
 

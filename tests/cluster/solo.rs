@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::Value;
-use stegcluster::api::cluster::{NodeMode, Role};
-use stegcluster::clock;
+use stegcluster_api::cluster::{NodeMode, Role};
+use stegcluster_host::clock;
 
 use crate::support::{Client, Cluster, Reply, TIMEOUT, command, commit_all, poll};
 

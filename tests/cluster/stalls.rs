@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use stegcluster::api::cluster::NodeCondition;
-use stegcluster::api::problem::{Code, Problem};
-use stegcluster::clock;
+use stegcluster_api::cluster::NodeCondition;
+use stegcluster_api::problem::{Code, Problem};
+use stegcluster_host::clock;
 
 use crate::support::{Client, Cluster, TIMEOUT, commit_all, poll};
 
@@ -73,7 +73,7 @@ fn frozen_leader_is_replaced_and_serves_no_stale_reads_on_resume() {
     cluster.wait_healthy();
     cluster.assert_replicated(&acknowledged);
     let own = cluster.own_status(old).unwrap();
-    assert_eq!(own.role, stegcluster::api::cluster::Role::Follower, "{own:#?}");
+    assert_eq!(own.role, stegcluster_api::cluster::Role::Follower, "{own:#?}");
     assert!(own.term > term);
     cluster.kill(old);
 }

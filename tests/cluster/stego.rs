@@ -2,10 +2,10 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use stegcluster::api::codec::{EmbedResponse, ExtractResponse, RecordView};
-use stegcluster::api::problem::{Code, Problem};
-use stegcluster::api::trace::{MatchKind, TraceResponse};
-use stegcluster::record::Durability;
+use stegcluster_api::codec::{EmbedResponse, ExtractResponse, RecordView};
+use stegcluster_api::problem::{Code, Problem};
+use stegcluster_api::record::Durability;
+use stegcluster_api::trace::{MatchKind, TraceResponse};
 
 use crate::support::{Client, Cluster, Reply};
 

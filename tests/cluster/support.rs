@@ -13,10 +13,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
-use stegcluster::api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
-use stegcluster::api::codec::RecordsResponse;
-use stegcluster::clock;
-use stegcluster::host::rt::sleep_blocking;
+use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
+use stegcluster_api::codec::RecordsResponse;
+use stegcluster_host::clock;
+use stegcluster_host::rt::sleep_blocking;
 use tempfile::TempDir;
 
 pub use dir::copy_dir;
@@ -600,7 +600,7 @@ pub fn commit_all(clients: &[&Client], prefix: &str, count: usize) -> BTreeSet<S
 
 /// Performs a TLS handshake with a server on 127.0.0.1, without a client certificate.
 pub fn tls_handshake(
-    roots: &stegcluster::auth::RootCerts,
+    roots: &stegcluster_host::auth::RootCerts,
     mut stream: std::net::TcpStream,
 ) -> std::io::Result<rustls::StreamOwned<rustls::ClientConnection, std::net::TcpStream>> {
     let mut store = rustls::RootCertStore::empty();

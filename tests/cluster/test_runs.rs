@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
-use stegcluster::api::cluster::NodeMode;
-use stegcluster::limits::TEST_RUN_IDLE_MAX;
+use stegcluster_api::cluster::NodeMode;
+use stegcluster_api::limits::TEST_RUN_IDLE_MAX;
 
 use crate::support::{Client, Cluster, Process, TIMEOUT, commit_all, poll};
 

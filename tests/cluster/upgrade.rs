@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use stegcluster::ident::FORMAT;
+use stegcluster_api::ident::FORMAT;
 
 use crate::support::Cluster;
 

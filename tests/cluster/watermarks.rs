@@ -4,7 +4,7 @@ use std::io::Cursor;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use stegcluster::api::trace::{MatchKind, TraceResponse};
+use stegcluster_api::trace::{MatchKind, TraceResponse};
 
 use crate::support::{Client, Cluster, command};
 
@@ -38,7 +38,7 @@ pub fn expect_output(cluster: &Cluster, args: &[&str], code: i32, part: &str) ->
 }
 
 pub fn mark(client: &Client, recipient: &str) -> Vec<u8> {
-    let image = stegcluster::stego::default_cover();
+    let image = stegcluster_stego::default_cover();
     let fields: [(&str, &[u8]); 2] = [("file", image), ("for", recipient.as_bytes())];
     let reply = client.form("/api/mark", &[("accept", "*/*")], &fields).unwrap();
     assert_eq!(
@@ -99,7 +99,7 @@ fn cropped_copy_is_traced_on_every_node_even_without_a_quorum() {
         let view = response.images[0].view;
         assert!((view.part - 0.5625).abs() < 0.05 && (view.scale - 1.0).abs() < 0.02, "{view:?}");
     }
-    let original = stegcluster::stego::default_cover();
+    let original = stegcluster_stego::default_cover();
     assert_eq!(trace(&last, original, "").matched, MatchKind::Similar);
 
     cluster.kill(0);
@@ -142,7 +142,7 @@ fn watermarks_are_traced_after_a_restore_with_the_old_secret() {
 fn copies_marked_before_the_first_bootstrap_are_traced_on_every_node() {
     let mut cluster = Cluster::configured(5, &["solo_after=2100ms"]);
     let request = |client: &Client, name: &str, durability| {
-        let fields = [("file", stegcluster::stego::default_cover()), ("for", name.as_bytes())];
+        let fields = [("file", stegcluster_stego::default_cover()), ("for", name.as_bytes())];
         let headers = [("accept", "*/*"), ("idempotency-key", name), ("x-durability", durability)];
         client.form("/api/mark", &headers, &fields).ok().filter(|reply| reply.status == 200)
     };
@@ -192,7 +192,7 @@ fn recipients(response: &TraceResponse) -> Vec<&str> {
 fn chain_of_cropped_copies_is_named_in_order_across_a_key_rotation() {
     let cluster = Cluster::formed(1, &[]);
     let client = &cluster.nodes[0].client.with_timeout(SEARCH_TIMEOUT);
-    let original = stegcluster::stego::default_cover();
+    let original = stegcluster_stego::default_cover();
     let (anna, _) = (mark(client, "anna"), mark(client, "other"));
     let (bob, warning) = mark_image(client, &crop(&anna), "bob");
     assert!(warning.contains("made from the copy for anna"), "{warning}");
@@ -222,7 +222,7 @@ fn transplanted_watermark_is_reported_as_a_forgery_and_fails_the_command() {
     let cluster = Cluster::formed(1, &[]);
     let client = &cluster.nodes[0].client;
     let grey = |file: &[u8]| image::load_from_memory(file).unwrap().into_luma8();
-    let (copy, original) = (grey(&mark(client, "anna")), grey(stegcluster::stego::default_cover()));
+    let (copy, original) = (grey(&mark(client, "anna")), grey(stegcluster_stego::default_cover()));
     let mut forged = image::imageops::rotate90(&original);
     for (level, (marked, plain)) in forged.iter_mut().zip(copy.iter().zip(original.iter())) {
         *level = level.saturating_add_signed(marked.wrapping_sub(*plain) as i8);

@@ -7,7 +7,6 @@ use image::RgbImage;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::Value;
-use stegcluster::stego;
 use tempfile::TempDir;
 
 use crate::cli::{stderr, stdout, stegcluster};
@@ -20,7 +19,8 @@ struct TestImages {
 impl TestImages {
     fn new() -> Self {
         let images = Self { dir: tempfile::tempdir().unwrap() };
-        let clean = image::load_from_memory(stego::default_cover()).unwrap().into_rgb8();
+        let clean =
+            image::load_from_memory(stegcluster_stego::default_cover()).unwrap().into_rgb8();
         clean.save(images.path("clean.png")).unwrap();
         // Overwrite the lowest bit of every second sample.
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);

@@ -8,17 +8,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use serde_json::json;
-use stegcluster::api::cluster::{ClusterStatus, NodeStatus, Role};
-use stegcluster::api::codec::RecordView;
-use stegcluster::clock::{self, Instant};
-use stegcluster::ident::RecordId;
-use stegcluster::record::{Digest, Method, Record};
-use stegcluster::tools::client::{Interrupt, Servers, StopSignal};
-use stegcluster::tools::drill::timeline::IterationReport;
-use stegcluster::tools::drill::{
+use stegcluster_api::cluster::{ClusterStatus, NodeStatus, Role};
+use stegcluster_api::codec::RecordView;
+use stegcluster_api::ident::RecordId;
+use stegcluster_api::record::Record;
+use stegcluster_host::clock::{self, Instant};
+use stegcluster_ops::client::{Interrupt, Servers, StopSignal};
+use stegcluster_ops::drill::timeline::IterationReport;
+use stegcluster_ops::drill::{
     self, DrillPlan, DrillReport, DrillTarget, FaultKind, ProgressHooks, artifacts,
 };
-use stegcluster::tools::fleet::{Fleet, FleetConfig};
+use stegcluster_ops::fleet::{Fleet, FleetConfig};
+use stegcluster_types::{Digest, Method};
 
 const NODES: usize = 3;
 
@@ -192,7 +193,7 @@ impl FakeState {
             time_ms: 1,
             method,
             stego_sha256: Digest::sha256(image),
-            ..Record::blank(id.clone(), name(number).parse().unwrap())
+            ..Record::blank(id.clone(), name(number).parse().unwrap(), clock::unix_ms())
         };
         self.records.entry(id).or_insert(record).clone()
     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::{env, fs};
 
-use stegcluster::cli::reference;
+use stegcluster::reference;
 
 const DIRS: [&str; 2] = ["man", "completions"];
 

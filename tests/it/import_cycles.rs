@@ -21,9 +21,13 @@ fn no_files_import_each_other() {
     assert!(cycles.is_empty(), "these import each other:\n{}", cycles.join("\n"));
 }
 
-/// Returns the name of a file's module: `http` for `src/http/mod.rs`.
+/// Returns the name of a file's module: `server::http` for `src/server/http/mod.rs`.
 fn module_of(file: &str) -> String {
-    let path = file.trim_start_matches("src/").trim_end_matches(".rs").trim_end_matches("/mod");
+    let path = file
+        .trim_start_matches("src/")
+        .trim_end_matches(".rs")
+        .trim_end_matches("/mod")
+        .trim_end_matches("/lib");
     path.replace('/', "::")
 }
 
@@ -74,7 +78,7 @@ fn resolve(module: &str, path: &[String], modules: &BTreeSet<&str>) -> Option<St
     let mut segments: Vec<&str> = module.split("::").collect();
     let mut path = path.iter().map(String::as_str).peekable();
     match path.next()? {
-        "crate" => segments.clear(),
+        "crate" => segments.truncate(1),
         "self" => {}
         "super" => drop(segments.pop()),
         _ => return None,
@@ -137,6 +141,6 @@ fn detects_cycles_through_every_form_of_import() {
         ("x", "use crate::a::d;"),
         ("a", "use self::b::J;"),
     ];
-    let texts = texts.map(|(module, text)| (module.to_owned(), text.to_owned())).into();
-    assert_eq!(cycles(&imports(&texts)), ["a::b -> c -> a::b"]);
+    let texts = texts.map(|(module, text)| (format!("host::{module}"), text.to_owned())).into();
+    assert_eq!(cycles(&imports(&texts)), ["host::a::b -> host::c -> host::a::b"]);
 }

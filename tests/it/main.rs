@@ -7,6 +7,7 @@ mod analyze;
 mod cli;
 mod cli_output;
 mod config;
+mod crate_graph;
 mod docs;
 mod drill_fakes;
 mod generated;

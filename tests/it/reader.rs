@@ -9,13 +9,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
-use stegcluster::api::codec::OutputFormat;
-use stegcluster::imaging::cache::CoverCache;
-use stegcluster::imaging::decode::CoverFile;
-use stegcluster::imaging::metadata::MetadataPolicy;
-use stegcluster::imaging::synthetic::dataset;
-use stegcluster::record::Method;
-use stegcluster::stego::{Codec, EmbedParams, Passphrase};
+use stegcluster_imaging::cache::CoverCache;
+use stegcluster_imaging::decode::CoverFile;
+use stegcluster_imaging::metadata::MetadataPolicy;
+use stegcluster_imaging::synthetic::dataset;
+use stegcluster_stego::{Codec, EmbedParams, Passphrase};
+use stegcluster_types::{Method, OutputFormat};
 
 const PROBE: &str = "import numpy, png, Crypto.Cipher.ChaCha20_Poly1305, argon2";
 

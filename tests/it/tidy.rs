@@ -1,5 +1,5 @@
-//! Lints the source tree: module layering, where each crate may be used, file length, test layout
-//! and orphaned files.
+//! Lints the source tree: the layers within a crate, where a library may be used, file length, test
+//! layout and orphaned files. `crate_graph` checks the dependencies between the crates.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,80 +7,79 @@ use std::path::{Path, PathBuf};
 
 use crate::lexer::{Token, TokenKind, tokens, without_tests};
 
-/// The main modules, lowest layer first. A module may import only from lower layers. Modules of the
-/// first layer may import each other.
-const LAYERS: &[&[&str]] = &[
-    &["api", "clock", "ident", "limits", "observe", "record", "sim", "view"],
-    &["auth", "imaging", "rt"],
-    &["config", "datadir", "net", "plot", "pool", "steganalysis", "stego", "store", "watermark"],
-    &["client", "ledger", "peer"],
-    &["detector", "fleet", "load", "solo"],
-    &["drill", "raft"],
-    &["bootstrap", "submit"],
-    &["service"],
-    &["http"],
-    &["node"],
-    &["cli"],
+/// The modules of a crate, lowest layer first. A module may import only from lower layers.
+type Layers = &'static [&'static [&'static str]];
+
+/// The crates that have layers.
+const LAYERS: &[(&str, Layers)] = &[
+    (
+        "host",
+        &[
+            &["clock", "sim"],
+            &["observe"],
+            &["auth", "rt"],
+            &["config", "datadir", "net"],
+            &["local_node"],
+        ],
+    ),
+    (
+        "cluster",
+        &[
+            &["store", "view"],
+            &["ledger", "peer"],
+            &["detector", "solo"],
+            &["raft"],
+            &["bootstrap", "submit"],
+            &["replica"],
+        ],
+    ),
+    ("ops", &[&["client", "plot"], &["fleet", "load"], &["drill"]]),
+    ("server", &[&["pool", "rocks"], &["service"], &["http"], &["node"]]),
 ];
 
-/// The directory of the module `sim`. It is compiled into the library only for simulations.
-const SIM: &str = "tests/sim/machine/";
+/// The modules that may import each other: the simulation has a clock, and controls it.
+const MUTUAL_IMPORTS: [&str; 2] = ["clock", "sim"];
 
-/// Directories that only group main modules.
-const GROUPS: [&str; 3] = ["consensus", "host", "tools"];
-
-/// The modules of the server. They must not import `tools`, although it is in a lower layer.
-const SERVER: [&str; 3] = ["http", "node", "service"];
-
-/// The paths that may use each crate. Confining a crate keeps it easy to replace.
-const CRATES: &[(&str, &[&str])] = &[
-    ("anyhow", &["src/cli/"]),
-    ("argon2", &["src/stego/"]),
-    ("chacha20poly1305", &["src/stego/", "src/auth/watermark_key.rs"]),
-    ("clap", &["src/cli/"]),
+/// The libraries that only a part of their crate may use. This keeps them easy to replace.
+const LIBRARIES: &[(&str, &[&str])] = &[
+    ("chacha20poly1305", &["src/stego/", "src/host/auth/watermark_key.rs"]),
     ("clap_complete", &["src/cli/reference.rs"]),
     ("clap_mangen", &["src/cli/reference.rs"]),
     ("gif", &["src/imaging/codecs/"]),
     ("heifer_hevc_dec", &["src/imaging/codecs/"]),
     ("heifer_isobmff", &["src/imaging/codecs/"]),
-    ("image", &["src/imaging/"]),
     ("image_webp", &["src/imaging/codecs/"]),
-    ("indicatif", &["src/cli/"]),
     ("jxl_oxide", &["src/imaging/codecs/"]),
     ("moxcms", &["src/imaging/colour.rs"]),
-    ("multer", &["src/http/"]),
-    ("nalgebra", &["src/watermark/"]),
-    ("openraft", &["src/consensus/raft/"]),
-    ("openraft_rt_tokio", &["src/consensus/raft/"]),
-    ("plotters", &["src/tools/plot.rs"]),
-    ("pulp", &["src/imaging/simd.rs", "src/stego/"]),
-    ("prometheus", &["src/node/status.rs", "src/observe/"]),
+    ("multer", &["src/server/http/"]),
+    ("openraft", &["src/cluster/raft/"]),
+    ("openraft_rt_tokio", &["src/cluster/raft/"]),
+    ("plotters", &["src/ops/plot.rs"]),
+    ("prometheus", &["src/server/node/status.rs", "src/host/observe/"]),
     // Simulated code must draw its random numbers from the seed.
-    ("rand", &["src/consensus/raft/sim_runtime.rs", "src/tools/"]),
-    ("rcgen", &["src/auth/"]),
+    ("rand", &["src/cluster/raft/sim_runtime.rs", "src/ops/"]),
+    ("rcgen", &["src/host/auth/"]),
     ("re_rav1d", &["src/imaging/codecs/"]),
-    ("realfft", &["src/watermark/"]),
-    ("rocksdb", &["src/host/store/rocks.rs"]),
+    ("rocksdb", &["src/server/rocks/mod.rs"]),
     ("roxmltree", &["src/imaging/metadata/xmp.rs"]),
-    ("rustfft", &["src/watermark/"]),
-    ("rustls", &["src/host/net/handshake.rs", "src/auth/"]),
-    ("serde_yaml", &["src/config/"]),
-    ("snow", &["src/auth/secret.rs"]),
+    ("rustls", &["src/host/net/handshake.rs", "src/host/auth/"]),
+    ("serde_yaml", &["src/host/config/"]),
+    ("snow", &["src/host/auth/secret.rs"]),
     ("tiff", &["src/imaging/codecs/"]),
     ("tokio_rustls", &["src/host/net/handshake.rs"]),
-    ("tracing_subscriber", &["src/observe/log.rs"]),
-    ("ureq", &["src/tools/client/"]),
-    ("warp", &["src/http/"]),
+    ("tracing_subscriber", &["src/host/observe/log.rs"]),
+    ("ureq", &["src/ops/client/"]),
+    ("warp", &["src/server/http/"]),
     ("webp", &["src/imaging/lossy.rs"]),
-    ("x509_parser", &["src/auth/certificates.rs"]),
+    ("x509_parser", &["src/host/auth/certificates.rs"]),
     ("zune_jpeg", &["src/imaging/codecs/"]),
 ];
 
 /// Wall-clock APIs, which the `MONOTONIC_ONLY` modules must not use. Leader election must not
 /// depend on a clock that can jump.
 const WALL_CLOCK: [&str; 3] = ["unix_ms", "SystemTime", "UNIX_EPOCH"];
-const MONOTONIC_ONLY: [&str; 9] =
-    ["bootstrap", "detector", "ledger", "net", "peer", "raft", "rt", "store", "submit"];
+const MONOTONIC_ONLY: [&str; 10] =
+    ["bootstrap", "detector", "ledger", "net", "peer", "raft", "rocks", "rt", "store", "submit"];
 
 /// Maximum number of lines per file, excluding tests.
 const LINES_MAX: usize = 600;
@@ -140,7 +139,7 @@ fn check_file(file: &str, text: &str) -> Vec<String> {
         problems.push(format!("{file}: {lines} lines without tests, {LINES_MAX} are allowed"));
     }
     problems.extend(imports(file, &tokens));
-    problems.extend(crates(file, &tokens));
+    problems.extend(libraries(file, &tokens));
     problems.extend(wall_clock(file, &tokens));
     for pair in tokens.windows(2) {
         if pair[1].is('!') && pair[0].word().is_some_and(|word| UNFINISHED.contains(&word)) {
@@ -152,7 +151,12 @@ fn check_file(file: &str, text: &str) -> Vec<String> {
 }
 
 fn in_library(file: &str) -> bool {
-    file.starts_with("src/") || file.starts_with(SIM)
+    file.starts_with("src/") && !is_target_of_its_own(file)
+}
+
+/// Returns true if the file is in a crate's `tests` or `examples` directory.
+fn is_target_of_its_own(file: &str) -> bool {
+    matches!(file.split('/').nth(2), Some("tests" | "examples"))
 }
 
 fn sleeps(token: &Token) -> bool {
@@ -165,30 +169,27 @@ pub fn is_test_file(file: &str) -> bool {
     ["tests.rs", "testing.rs"].contains(&name) || file.contains("/tests/")
 }
 
-/// Returns the module of a file in `src/`, or `None` for `lib.rs` and `main.rs`.
-fn module_of(file: &str) -> Option<&str> {
-    if file.starts_with(SIM) {
-        return Some("sim");
-    }
+/// Returns the crate and the top-level module of a file in `src/`, or `None` for a crate's root.
+fn module_of(file: &str) -> Option<(&str, &str)> {
     let mut parts = file.strip_prefix("src/")?.split('/');
-    let module = parts.find(|part| !GROUPS.contains(part))?;
-    let module = module.strip_suffix(".rs").unwrap_or(module);
-    (!["lib", "main", "mod"].contains(&module)).then_some(module)
-}
-
-fn layer_of(module: &str) -> Option<usize> {
-    LAYERS.iter().position(|modules| modules.contains(&module))
+    let krate = parts.next()?;
+    let module = parts.next()?.trim_end_matches(".rs");
+    (!["lib", "main", "build"].contains(&module)).then_some((krate, module))
 }
 
 /// Returns the imports from modules that are not in a lower layer.
 fn imports(file: &str, tokens: &[Token]) -> Vec<String> {
-    let Some(module) = module_of(file) else { return Vec::new() };
+    let Some((krate, module)) = module_of(file) else { return Vec::new() };
+    let Some((_, layers)) = LAYERS.iter().find(|(name, _)| *name == krate) else {
+        return Vec::new();
+    };
+    let layer_of = |module: &str| layers.iter().position(|modules| modules.contains(&module));
     let Some(layer) = layer_of(module) else {
         return vec![format!("{file}: module {module} is not in the table of layers")];
     };
     let mut problems = Vec::new();
     // A chain of `depth` times `super` is equivalent to `crate`.
-    let depth = file.trim_end_matches("/mod.rs").matches('/').count();
+    let depth = file.trim_end_matches("/mod.rs").matches('/').count() - 1;
     for (at, token) in tokens.iter().enumerate() {
         let path = tokens[..=at].iter().rev().step_by(2);
         let supers = path.take_while(|token| token.word() == Some("super")).count();
@@ -197,13 +198,10 @@ fn imports(file: &str, tokens: &[Token]) -> Vec<String> {
         if !is_root {
             continue;
         }
-        if SERVER.contains(&module) && tokens.get(at + 2).and_then(Token::word) == Some("tools") {
-            problems.push(format!("{file}:{}: {module} must not import tools", token.line));
-        }
         for named in first_names(&tokens[at + 2..]) {
             let allowed = match layer_of(named) {
                 _ if named == module => true,
-                Some(0) if layer == 0 => true,
+                _ if MUTUAL_IMPORTS.contains(&module) && MUTUAL_IMPORTS.contains(&named) => true,
                 Some(other) => other < layer,
                 // In an inline module, `super` may lead to an item of the same file.
                 None => supers > 0,
@@ -219,8 +217,6 @@ fn imports(file: &str, tokens: &[Token]) -> Vec<String> {
 
 /// Returns the modules after `crate::`: a single one, or all in a group in braces.
 fn first_names(tokens: &[Token]) -> Vec<&str> {
-    let is_group = tokens.first().and_then(Token::word).is_some_and(|word| GROUPS.contains(&word));
-    let tokens = if is_group { tokens.get(2..).unwrap_or_default() } else { tokens };
     match tokens.first() {
         Some(first) if first.is('{') => {}
         Some(first) => return first.word().into_iter().collect(),
@@ -244,12 +240,14 @@ fn first_names(tokens: &[Token]) -> Vec<&str> {
     names
 }
 
-/// Reports uses of a crate outside the paths that [`CRATES`] allows.
-fn crates(file: &str, tokens: &[Token]) -> Vec<String> {
+/// Reports uses of a library outside the paths that [`LIBRARIES`] allows.
+fn libraries(file: &str, tokens: &[Token]) -> Vec<String> {
     let mut problems = Vec::new();
     for (at, token) in tokens.iter().enumerate() {
         let Some(word) = token.word() else { continue };
-        let Some((name, allowed)) = CRATES.iter().find(|(name, _)| *name == word) else { continue };
+        let Some((name, allowed)) = LIBRARIES.iter().find(|(name, _)| *name == word) else {
+            continue;
+        };
         let inside = at > 0 && tokens[at - 1].kind == TokenKind::PathSep;
         let follows = tokens.get(at + 1);
         let is_path = follows.is_some_and(|next| next.kind == TokenKind::PathSep);
@@ -264,7 +262,8 @@ fn crates(file: &str, tokens: &[Token]) -> Vec<String> {
 }
 
 fn wall_clock(file: &str, tokens: &[Token]) -> Vec<String> {
-    let Some(module) = module_of(file).filter(|module| MONOTONIC_ONLY.contains(module)) else {
+    let Some((_, module)) = module_of(file).filter(|(_, module)| MONOTONIC_ONLY.contains(module))
+    else {
         return Vec::new();
     };
     let named = tokens.iter().filter_map(|token| Some((token.word()?, token.line)));
@@ -276,10 +275,10 @@ fn wall_clock(file: &str, tokens: &[Token]) -> Vec<String> {
 fn orphans(root: &Path, files: &BTreeSet<String>) -> Vec<String> {
     let mut reached = BTreeSet::new();
     let is_root = |file: &str| {
-        ["src/lib.rs", "src/main.rs"].contains(&file)
+        let name = file.rsplit('/').next().unwrap_or(file);
+        ["lib.rs", "main.rs", "build.rs"].contains(&name)
             || file.starts_with("benches/")
-            || (file.starts_with("tests/") && file.split('/').count() == 2)
-            || (file.starts_with("tests/") && file.ends_with("/main.rs"))
+            || file.contains("/examples/")
     };
     let mut pending: Vec<String> = files.iter().filter(|file| is_root(file)).cloned().collect();
     while let Some(file) = pending.pop() {
@@ -333,10 +332,16 @@ fn normalize(path: &str) -> String {
 }
 
 fn missing_modules(files: &BTreeSet<String>) -> Vec<String> {
-    let found: BTreeSet<&str> = files.iter().filter_map(|file| module_of(file)).collect();
-    let listed = LAYERS.iter().flat_map(|modules| modules.iter());
-    let missing = listed.filter(|module| !found.contains(**module));
-    missing.map(|module| format!("module {module} is in the table, but not in src")).collect()
+    let found: BTreeSet<(&str, &str)> = files.iter().filter_map(|file| module_of(file)).collect();
+    let mut problems = Vec::new();
+    for (krate, layers) in LAYERS {
+        for module in layers.concat() {
+            if !found.contains(&(krate, module)) {
+                problems.push(format!("module {module} is in the table, but not in src/{krate}"));
+            }
+        }
+    }
+    problems
 }
 
 /// Breaks each rule once, to show that the checks work.
@@ -345,44 +350,55 @@ fn each_rule_finds_a_violation() {
     let head = "//! A head.\n";
     let table: &[(&str, &str, &str)] = &[
         (
-            "src/stego/a.rs",
-            "use crate::consensus::raft::X;",
-            "src/stego/a.rs:2: stego must not import raft",
+            "src/cluster/peer/a.rs",
+            "use crate::raft::X;",
+            "src/cluster/peer/a.rs:2: peer must not import raft",
         ),
         (
-            "src/consensus/raft/a.rs",
-            "use crate::{ident::X, http::{a, node}};",
-            "raft must not import http",
+            "src/cluster/raft/a.rs",
+            "use crate::{store::X, replica::{a, submit}};",
+            "raft must not import replica",
         ),
         (
-            "src/consensus/detector/mod.rs",
-            "fn a() { crate::consensus::raft::b() }",
+            "src/cluster/detector/mod.rs",
+            "fn a() { crate::raft::b() }",
             "detector must not import raft",
         ),
-        ("src/http/mod.rs", "use crate::node::X;", "http must not import node"),
-        ("src/http/mod.rs", "use crate::tools::client::X;", "http must not import tools"),
-        ("src/garage/mod.rs", "", "module garage is not in the table"),
-        ("src/pool.rs", "use crate::garage::X;", "pool must not import garage"),
         (
-            "src/http/mod.rs",
+            "src/cluster/detector/a.rs",
+            "use super::super::raft::X;",
+            "detector must not import raft",
+        ),
+        ("src/server/http/mod.rs", "use crate::node::X;", "http must not import node"),
+        ("src/server/garage/mod.rs", "", "module garage is not in the table"),
+        ("src/server/pool.rs", "use crate::garage::X;", "pool must not import garage"),
+        (
+            "src/cluster/ledger/mod.rs",
             "use openraft::Raft;",
-            "http/mod.rs:2: only src/consensus/raft/ may name openraft",
+            "ledger/mod.rs:2: only src/cluster/raft/ may name openraft",
         ),
         (
-            "src/host/store/mod.rs",
+            "src/server/node/mod.rs",
             "fn a(db: rocksdb::DB) {}",
-            "only src/host/store/rocks.rs may name rocksdb",
+            "only src/server/rocks/mod.rs may name rocksdb",
         ),
-        ("src/tools/load/mod.rs", "use anyhow::Context;", "only src/cli/ may name anyhow"),
-        ("src/node/mod.rs", "use multer;", "only src/http/ may name multer"),
+        ("src/server/node/mod.rs", "use multer;", "only src/server/http/ may name multer"),
         (
-            "src/consensus/raft/a.rs",
-            "fn a() -> u64 { crate::clock::unix_ms() }",
-            "src/consensus/raft/a.rs:2: raft must not use unix_ms",
+            "src/cluster/raft/a.rs",
+            "fn a() -> u64 { clock::unix_ms() }",
+            "src/cluster/raft/a.rs:2: raft must not use unix_ms",
         ),
-        ("src/http/a_tests.rs", "", "unit tests belong inline or in tests.rs"),
-        ("src/pool.rs", "fn a() { todo!() }", "src/pool.rs:2: todo! is unfinished work"),
-        ("src/pool.rs", "fn a() {\n dbg!(1); }", "src/pool.rs:3: dbg! is unfinished work"),
+        ("src/server/http/a_tests.rs", "", "unit tests belong inline or in tests.rs"),
+        (
+            "src/server/pool.rs",
+            "fn a() { todo!() }",
+            "src/server/pool.rs:2: todo! is unfinished work",
+        ),
+        (
+            "src/server/pool.rs",
+            "fn a() {\n dbg!(1); }",
+            "src/server/pool.rs:3: dbg! is unfinished work",
+        ),
         ("tests/it/a.rs", "fn a() { std::thread::sleep(d) }", "tests/it/a.rs:2: a test sleeps"),
     ];
     for (file, source, expected) in table {
@@ -393,43 +409,31 @@ fn each_rule_finds_a_violation() {
         );
         assert_eq!(problems.len(), 1, "{source}: {problems:?}");
     }
-    let headless = check_file("src/pool.rs", "use std::fs;\n");
+    let headless = check_file("src/server/pool.rs", "use std::fs;\n");
     assert!(headless[0].contains("must begin with a //!"), "{headless:?}");
     let long = format!("{head}{}", "fn a() {}\n".repeat(LINES_MAX));
-    assert!(check_file("src/pool.rs", &long)[0].contains("601 lines"));
-}
-
-#[test]
-fn image_modules_build_on_imaging_and_never_import_each_other() {
-    let modules = ["imaging", "steganalysis", "stego", "watermark"];
-    for module in modules {
-        for other in modules {
-            for root in ["crate", "super::super"] {
-                let source = format!("//! A head.\nuse {root}::{other}::X;\n");
-                let problems = check_file(&format!("src/{module}/a.rs"), &source);
-                let is_allowed = other == module || other == "imaging";
-                assert_eq!(problems.is_empty(), is_allowed, "{module}: {source}");
-            }
-        }
-    }
+    assert!(check_file("src/server/pool.rs", &long)[0].contains("601 lines"));
 }
 
 #[test]
 fn valid_source_passes() {
     let head = "//! A head, which may speak of crate::node.\n";
     let table = [
-        ("src/consensus/raft/a.rs", "use crate::consensus::detector::X; use openraft::Raft;"),
-        ("src/record.rs", "use crate::ident::X;"),
-        ("src/service/a.rs", "fn a() -> u64 { crate::clock::unix_ms() }"),
-        ("src/consensus/raft/a.rs", "fn a() { crate::clock::now(); }"),
+        ("src/cluster/raft/a.rs", "use crate::detector::X; use openraft::Raft;"),
+        ("src/host/clock.rs", "use crate::sim::X;"),
+        ("src/server/service/a.rs", "fn a() -> u64 { clock::unix_ms() }"),
+        ("src/cluster/raft/a.rs", "fn a() { clock::now(); }"),
         (
-            "src/http/mod.rs",
+            "src/server/http/mod.rs",
             "use crate::http::X; // crate::node::Y\nconst A: &str = \"crate::node\";",
         ),
-        ("src/stego/a.rs", "#[cfg(test)]\nmod tests { use crate::node::X; fn a() { todo!() } }"),
         (
-            "src/service/mod.rs",
-            "use crate::limits; fn image(image: u8) {} fn a() { self::image(1) }",
+            "src/server/pool.rs",
+            "#[cfg(test)]\nmod tests { use crate::node::X; fn a() { todo!() } }",
+        ),
+        (
+            "src/server/service/mod.rs",
+            "use crate::pool; fn image(image: u8) {} fn a() { self::image(1) }",
         ),
     ];
     for (file, source) in table {
@@ -437,7 +441,7 @@ fn valid_source_passes() {
         assert!(problems.is_empty(), "{source}: {problems:?}");
     }
     let lines = format!("{head}#[cfg(test)]\nmod t {{\n{}}}\n", "fn a() {}\n".repeat(LINES_MAX));
-    assert!(check_file("src/pool.rs", &lines).is_empty());
+    assert!(check_file("src/server/pool.rs", &lines).is_empty());
 }
 
 #[test]

@@ -1,10 +1,13 @@
 //! Plots a benchmark's throughput, latency and leader changes over time.
 
+use stegcluster_ops::load::BenchReport;
+use stegcluster_ops::load::timeline::TimeBucket;
+use stegcluster_ops::plot::{
+    Annotation, Axis, Colour, Figure, Panel, Series, SeriesStyle, colours,
+};
+
 use super::text::title;
-use crate::cli::output::ms;
-use crate::tools::load::BenchReport;
-use crate::tools::load::timeline::TimeBucket;
-use crate::tools::plot::{Annotation, Axis, Colour, Figure, Panel, Series, SeriesStyle, colours};
+use crate::output::ms;
 
 /// Maximum run length, in seconds, that is plotted at 100 ms resolution.
 const FINE_S_MAX: f64 = 30.0;
@@ -78,7 +81,7 @@ fn series(
 fn leader_markers(report: &BenchReport, labelled: bool) -> Vec<Annotation> {
     let run = 0.0..=report.duration_s;
     let changes = report.leader_changes.iter().filter(|change| run.contains(&change.t_s));
-    let marker = |change: &crate::tools::load::report::LeaderChangeReport| {
+    let marker = |change: &stegcluster_ops::load::report::LeaderChangeReport| {
         let text = format!("{} leads", change.leader);
         let label = if labelled { text } else { String::new() };
         Annotation::Vertical { x: change.t_s, label, colour: colours::PURPLE }
@@ -123,8 +126,9 @@ fn rows<'a>(report: &'a BenchReport, slices: &'a [TimeBucket]) -> Vec<Row<'a>> {
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_ops::load::report::LeaderChangeReport;
+
     use super::*;
-    use crate::tools::load::report::LeaderChangeReport;
 
     fn seconds(count: usize, length_s: f64, ok: u64) -> Vec<TimeBucket> {
         let row = |n: usize| TimeBucket {

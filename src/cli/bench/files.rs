@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use stegcluster_ops::load::Corpus;
 
 use super::BenchArgs;
-use crate::cli::embed::passphrase;
-use crate::cli::files::EscapedPath as _;
-use crate::cli::files::{self, is_image};
-use crate::tools::load::Corpus;
+use crate::embed::passphrase;
+use crate::files::EscapedPath as _;
+use crate::files::{self, is_image};
 
 pub(super) fn load_corpus(args: &BenchArgs) -> anyhow::Result<Corpus> {
     let covers = read_all(&args.cover, is_image).context("--cover")?;

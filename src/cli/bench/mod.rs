@@ -11,20 +11,19 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use rustix::process::{Resource, getrlimit};
+use stegcluster_ops::client::{Client, Interrupt, RetryPolicy, StopSignal, TestRun};
+use stegcluster_ops::drill::DrillTarget;
+use stegcluster_ops::load::meter::LoadStats;
+use stegcluster_ops::load::{
+    BenchReport, LeaderMonitor, LoadError, LoadMeter, LoadMode, LoadPlan, RequestMix, fresh_prefix,
+    generator,
+};
+use stegcluster_types::Method;
 
 use super::files::EscapedPath as _;
 use super::files::is_stdio;
 use super::servers::{OUTAGE_TIMEOUT, TargetArgs, in_test_run, interrupt};
 use super::{exit, output, process};
-use crate::clock;
-use crate::record::Method;
-use crate::tools::client::{Client, Interrupt, RetryPolicy, StopSignal, TestRun};
-use crate::tools::drill::DrillTarget;
-use crate::tools::load::meter::LoadStats;
-use crate::tools::load::{
-    BenchReport, LeaderMonitor, LoadError, LoadMeter, LoadMode, LoadPlan, RequestMix, fresh_prefix,
-    generator,
-};
 
 /// How long local nodes may take to form a cluster.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -74,7 +73,7 @@ pub struct BenchArgs {
     #[arg(long, value_name = "TIME", value_parser = nonzero_duration)]
     duration: Option<Duration>,
     /// Warm-up time, such as 2s; excluded from the results
-    #[arg(long, value_name = "TIME", value_parser = clock::parse_duration, default_value = "0s")]
+    #[arg(long, value_name = "TIME", value_parser = stegcluster_api::parse_duration, default_value = "0s")]
     warm_up: Duration,
     /// Request type: embed, extract, roundtrip or commit, or a mix such as embed=70,extract=30
     #[arg(long, value_name = "MODE", default_value_t = RequestMix::from(LoadMode::Embed))]
@@ -120,7 +119,7 @@ fn parse_rate(text: &str) -> Result<f64, String> {
 }
 
 fn nonzero_duration(text: &str) -> Result<Duration, String> {
-    let time = clock::parse_duration(text).map_err(|error| error.to_string())?;
+    let time = stegcluster_api::parse_duration(text).map_err(|error| error.to_string())?;
     if time.is_zero() { Err("must be longer than 0 s".to_owned()) } else { Ok(time) }
 }
 

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use indicatif::ProgressBar;
+use stegcluster_ops::client::StopSignal;
+use stegcluster_ops::load::LoadMeter;
+use stegcluster_ops::load::meter::LiveStats;
 
-use crate::cli::output;
-use crate::tools::client::StopSignal;
-use crate::tools::load::LoadMeter;
-use crate::tools::load::meter::LiveStats;
+use crate::output;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 
@@ -39,8 +39,9 @@ fn message(live: &LiveStats) -> String {
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_ops::load::timeline::TimeBucket;
+
     use super::*;
-    use crate::tools::load::timeline::TimeBucket;
 
     #[test]
     fn message_shows_throughput_and_latency() {

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::output::{ms, table};
-use crate::tools::load::BenchReport;
-use crate::tools::load::histogram::Percentiles;
-use crate::tools::load::meter::RequestCounts;
-use crate::tools::load::report::GroupReport;
+use stegcluster_ops::load::BenchReport;
+use stegcluster_ops::load::histogram::Percentiles;
+use stegcluster_ops::load::meter::RequestCounts;
+use stegcluster_ops::load::report::GroupReport;
+
+use crate::output::{ms, table};
 
 /// Warn if requests are sent more than this far behind schedule, at the 99th percentile. Shorter
 /// delays may be timer jitter.

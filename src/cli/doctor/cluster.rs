@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use itertools::Itertools as _;
+use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeReport};
+use stegcluster_api::ident::counted;
+use stegcluster_host::clock;
+use stegcluster_host::datadir::DiskSpace;
+use stegcluster_ops::client::{Client, ClientError, Server};
 
 use super::host::{FSYNCS_PER_FAILOVER, free_space, open_files};
 use super::{Findings, NodeProbe, Severity, election};
-use crate::api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeReport};
-use crate::cli::discovery::Cluster;
-use crate::cli::health::address;
-use crate::cli::output::duration;
-use crate::clock;
-use crate::host::datadir::DiskSpace;
-use crate::ident::counted;
-use crate::tools::client::{Client, ClientError, Server};
+use crate::discovery::Cluster;
+use crate::health::address;
+use crate::output::duration;
 
 /// Requests per node for estimating clock skew. The sample with the lowest RTT is used.
 const CLOCK_SAMPLES: usize = 3;

@@ -1,11 +1,11 @@
 //! Reports the current leader, or diagnoses why there is none.
 
 use itertools::Itertools as _;
+use stegcluster_api::cluster::{ClusterStatus, DenialReason, NodeStatus};
+use stegcluster_api::ident::LogPosition;
 
 use super::{Findings, NodeProbe};
-use crate::api::cluster::{ClusterStatus, DenialReason, NodeStatus};
-use crate::cli::health::{Health, classify};
-use crate::ident::LogPosition;
+use crate::health::{Health, classify};
 
 /// Reports the leader and how many more nodes may fail, or what prevents an election.
 pub fn check(probes: &[NodeProbe], findings: &mut Findings) {
@@ -113,10 +113,11 @@ fn newest_log(nodes: &[&NodeStatus], findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_api::cluster::{NodeMode, Role, VoteDenial};
+    use stegcluster_api::ident::ClusterUuid;
+
     use super::super::Severity;
     use super::*;
-    use crate::api::cluster::{NodeMode, Role, VoteDenial};
-    use crate::ident::ClusterUuid;
 
     /// Returns the probe of node `name` in a leaderless three-node cluster.
     fn probe(name: &str, index: u64, denied: &[(&str, &str)]) -> NodeProbe {

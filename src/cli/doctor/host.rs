@@ -7,13 +7,14 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
+use stegcluster_api::limits;
+use stegcluster_host::auth::{ClusterSecret, Tls};
+use stegcluster_host::clock;
+use stegcluster_host::config::ServeConfig;
+use stegcluster_host::datadir::{self, DataDir, DiskSpace};
 
 use super::{Findings, Severity};
-use crate::auth::{ClusterSecret, Tls};
-use crate::cli::files::EscapedPath as _;
-use crate::config::ServeConfig;
-use crate::host::datadir::{self, DataDir, DiskSpace};
-use crate::{clock, limits};
+use crate::files::EscapedPath as _;
 
 const MIB: u64 = 1024 * 1024;
 /// With less free space than this, RocksDB may be unable to write its next files.

@@ -13,17 +13,17 @@ use std::time::Duration;
 
 use itertools::Itertools as _;
 use serde::Serialize;
+use stegcluster_api::cluster::{ClusterStatus, NodeReport, NodeStatus};
+use stegcluster_host::config::raw::ConfigError;
+use stegcluster_host::config::resolve::{self, ResolvedConfig};
+use stegcluster_host::datadir::DataDir;
+use stegcluster_ops::client::{Client, ClientError, RetryPolicy, Server, StopSignal};
 
 use super::discovery::SeedServers;
 use super::serve::{NodeArgs, environment};
 use super::servers::{self, ServersArgs};
 use super::term::{self, Style};
 use super::{exit, output};
-use crate::api::cluster::{ClusterStatus, NodeReport, NodeStatus};
-use crate::config::raw::ConfigError;
-use crate::config::resolve::{self, ResolvedConfig};
-use crate::host::datadir::DataDir;
-use crate::tools::client::{Client, ClientError, RetryPolicy, Server, StopSignal};
 
 /// The status, report and timing measurements of one server.
 #[derive(Debug)]

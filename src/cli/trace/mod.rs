@@ -10,14 +10,14 @@ mod text;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
+use stegcluster_api::codec::Consistency;
+use stegcluster_api::trace::TraceResponse;
 
 use self::originals::Originals;
 use super::batch::Batch;
 use super::files::{self, EscapedPath as _};
 use super::servers::ServersArgs;
 use super::{exit, output};
-use crate::api::codec::Consistency;
-use crate::api::trace::TraceResponse;
 
 /// Trace a watermarked image to its recipient, even from a crop or a screenshot
 ///

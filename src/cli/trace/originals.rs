@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
 use itertools::Itertools as _;
+use stegcluster_api::codec::Consistency;
+use stegcluster_api::filter::RecordFilter;
+use stegcluster_api::ident::counted;
+use stegcluster_api::limits::{BODY_BYTES_MAX, RECORDS_PAGE, TRACE_ORIGINALS_MAX};
+use stegcluster_api::trace::TraceResponse;
+use stegcluster_ops::client::Client;
+use stegcluster_types::Digest;
 
-use crate::api::codec::Consistency;
-use crate::api::filter::RecordFilter;
-use crate::api::trace::TraceResponse;
-use crate::cli::files::{self, EscapedPath as _};
-use crate::cli::output;
-use crate::ident::counted;
-use crate::limits::{BODY_BYTES_MAX, RECORDS_PAGE, TRACE_ORIGINALS_MAX};
-use crate::record::Digest;
-use crate::tools::client::Client;
+use crate::files::{self, EscapedPath as _};
+use crate::output;
 
 /// The size of all files in one request. The rest of the body is left for the form's headers.
 const FILES_BYTES_MAX: u64 = BODY_BYTES_MAX - 16 * 1024;
@@ -216,9 +216,10 @@ fn likely_originals(response: &TraceResponse) -> BTreeSet<Digest> {
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_api::trace::LeadKind;
+
     use super::super::testing::{copy, lead, naming};
     use super::*;
-    use crate::api::trace::LeadKind;
 
     /// Returns 40 originals. The content of each is its number.
     fn originals(dir: &Path) -> Originals {

@@ -7,16 +7,17 @@ use std::time::{Duration, UNIX_EPOCH};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use itertools::Itertools as _;
+use stegcluster_api::codec::RecordView;
+use stegcluster_api::ident::counted;
+use stegcluster_api::record::{Recipient, TIME_MS_MAX, escape_invisible};
+use stegcluster_api::trace::{CopyScore, DetectionMode, MatchKind, TraceResponse, TracedImage};
+use stegcluster_host::clock;
+use stegcluster_imaging::preview::Preview;
+use stegcluster_ops::plot::{Axis, Figure, Panel, Series, SeriesStyle, colours};
+use stegcluster_types::Digest;
 
 use super::text::{changes, odds, percent, recipient};
-use crate::api::codec::RecordView;
-use crate::api::trace::{CopyScore, DetectionMode, MatchKind, TraceResponse, TracedImage};
-use crate::cli::output;
-use crate::clock;
-use crate::ident::counted;
-use crate::imaging::preview::Preview;
-use crate::record::{Digest, Recipient, TIME_MS_MAX, escape_invisible};
-use crate::tools::plot::{Axis, Figure, Panel, Series, SeriesStyle, colours};
+use crate::output;
 
 const LEAK_SIDE_PIXELS_MAX: u32 = 1600;
 /// An original has no watermark, so the page shows it no larger than necessary.
@@ -358,11 +359,12 @@ fn escape(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_api::trace::LeadKind;
+    use stegcluster_fixtures::images::PHOTO;
+
     use super::super::testing::{copy, lead, naming};
     use super::super::text::summary;
     use super::*;
-    use crate::api::trace::LeadKind;
-    use crate::imaging::testing::PHOTO;
 
     fn html(name: &str, file: &[u8], response: &TraceResponse) -> String {
         let originals = &BTreeMap::from([(Digest::sha256(b"a"), PHOTO.to_vec())]);

@@ -1,10 +1,11 @@
 //! Builds trace responses for tests.
 
-use crate::api::trace::{
+use stegcluster_api::record::{ChainHead, Record};
+use stegcluster_api::trace::{
     CopyScore, DetectionMode, Lead, LeadKind, MatchKind, TraceGeometry, TraceResponse, TracedImage,
 };
-use crate::consensus::ledger::apply::tests::mark_record;
-use crate::record::{ChainHead, Digest, Record};
+use stegcluster_fixtures::records::mark_record;
+use stegcluster_types::Digest;
 
 /// The geometry of an unchanged image.
 pub const UNCHANGED: TraceGeometry = TraceGeometry {

@@ -2,9 +2,8 @@
 //! labels everything else. Begin with [`summary`].
 
 use itertools::Itertools as _;
-
-use crate::api::codec::RecordView;
-use crate::api::trace::{
+use stegcluster_api::codec::RecordView;
+use stegcluster_api::trace::{
     CopyScore, DetectionMode, Lead, LeadKind, MatchKind, TraceGeometry, TraceResponse, TracedImage,
 };
 
@@ -222,9 +221,10 @@ pub fn odds(chance: f64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_fixtures::records::child_record;
+
     use super::super::testing::{UNCHANGED, copy, lead, naming};
     use super::*;
-    use crate::consensus::ledger::apply::tests::child_record;
 
     /// Returns the summary without its dates, and with the smallest odds shortened to `tiny`.
     fn text(response: &TraceResponse) -> String {
@@ -304,7 +304,7 @@ the copy made for carl (record carl); scaled to 50 %; by chance: tiny
 
     #[test]
     fn leads_are_labelled_and_accuse_nobody() {
-        let record = crate::consensus::ledger::apply::tests::mark_record("r1", "anna");
+        let record = stegcluster_fixtures::records::mark_record("r1", "anna");
         let text = |kind| text(&lead(kind, &record));
         assert!(text(LeadKind::Unconfirmed).starts_with("lead, not proof: MESSAGE\n  unconfirmed"));
         assert!(text(LeadKind::Forgery).starts_with("probable forgery: MESSAGE\n  no evidence"));

@@ -9,7 +9,7 @@ use super::{
     DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND, SECRET_FILE, io_error,
 };
 use crate::clock;
-use crate::host::rt::sleep_blocking;
+use crate::rt::sleep_blocking;
 
 const TEMPORARY_SUFFIX: &str = ".tmp";
 

@@ -10,13 +10,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use stegcluster_api::ident::ClusterUuid;
 
 use super::{
     DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, Identity, MARKER_FILE, PROMISES_FILE, STORE_DIR,
     files, io_error, load_json, save_json,
 };
 use crate::clock;
-use crate::ident::ClusterUuid;
 
 /// Name prefix of a quarantine directory. The name ends with a Unix time in seconds.
 const DIR_PREFIX: &str = "quarantine-";

@@ -13,6 +13,7 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
+use stegcluster_api::ident::NodeName;
 
 use super::TcpStream;
 use super::dns::{self, DnsError};
@@ -20,8 +21,7 @@ use super::handshake;
 use super::noise::HandshakeError;
 use crate::auth::PeerAuth;
 use crate::clock;
-use crate::host::rt::RaftRt;
-use crate::ident::NodeName;
+use crate::rt::RaftRt;
 
 /// Timeout for the first lookup of a name. It is shorter than most RPC timeouts, so that a slow
 /// lookup is reported as a DNS error.
@@ -144,9 +144,9 @@ pub async fn http(
     expected: Option<&NodeName>,
 ) -> Result<Connection, DialError> {
     let (stream, remote) = connect(addr, timeout).await?;
-    #[cfg(not(sim))]
+    #[cfg(not(feature = "simulation"))]
     let segment_bytes = socket2::SockRef::from(&stream).tcp_mss().ok();
-    #[cfg(sim)]
+    #[cfg(feature = "simulation")]
     let segment_bytes = None;
     let pending = handshake::connect(stream, auth, expected);
     let result = tokio::time::timeout(timeout, pending).await;

@@ -10,10 +10,10 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use stegcluster_api::limits::{DNS_ADDRESSES_MAX, DNS_NAMES_MAX, DNS_TIMEOUT};
 use tokio::sync::watch;
 
 use crate::clock::{self, Instant};
-use crate::limits::{DNS_ADDRESSES_MAX, DNS_NAMES_MAX, DNS_TIMEOUT};
 
 /// Refresh interval for a name in use. The system resolver does not report TTLs.
 const REFRESH_AFTER: Duration = Duration::from_secs(10);

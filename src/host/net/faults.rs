@@ -4,10 +4,9 @@
 //! Dropped traffic behaves as if a cable were unplugged: the sender waits until its own deadline.
 //! Messages that are pending when the fault ends are delivered, like TCP retransmissions.
 
+use stegcluster_api::cluster::Direction;
+use stegcluster_api::ident::NodeName;
 use tokio::sync::watch;
-
-use crate::api::cluster::Direction;
-use crate::ident::NodeName;
 
 /// The direction of traffic, as seen from this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

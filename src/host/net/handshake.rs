@@ -5,14 +5,14 @@ use std::io;
 
 use itertools::Itertools as _;
 use rustls::pki_types::ServerName;
+use stegcluster_api::ident::NodeName;
+use stegcluster_api::problem::{Code, Problem};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::TcpStream;
 use super::noise::{self, HandshakeError, Result};
-use crate::api::problem::{Code, Problem};
 use crate::auth::{CertNames, PeerAuth, Tls};
-use crate::ident::NodeName;
 
 /// An established plain, TLS or Noise connection.
 pub type Stream = Box<dyn ReadWrite>;
@@ -127,7 +127,7 @@ pub(super) async fn accept(stream: TcpStream, security: &PortSecurity) -> Result
 }
 
 /// Waits for the first byte and returns it without consuming it.
-#[cfg(not(sim))]
+#[cfg(not(feature = "simulation"))]
 async fn first_byte(stream: &TcpStream) -> io::Result<u8> {
     let mut byte = [0];
     match stream.peek(&mut byte).await? {
@@ -137,7 +137,7 @@ async fn first_byte(stream: &TcpStream) -> io::Result<u8> {
 }
 
 /// Unused in simulations, where nodes need no handshake.
-#[cfg(sim)]
+#[cfg(feature = "simulation")]
 async fn first_byte(_stream: &TcpStream) -> io::Result<u8> {
     Err(io::ErrorKind::Unsupported.into())
 }
@@ -174,7 +174,7 @@ pub(super) async fn respond(mut stream: TcpStream, head: &str, body: &str) -> io
 }
 
 #[cfg(test)]
-#[cfg(not(sim))]
+#[cfg(not(feature = "simulation"))]
 mod tests {
     use std::sync::Arc;
 
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
     use crate::auth::TlsFiles;
     use crate::auth::issue::{self, CertAuthority};
-    use crate::host::net::TcpListener;
+    use crate::net::TcpListener;
 
     fn new_ca() -> CertAuthority {
         CertAuthority::new("test", 10).unwrap().0

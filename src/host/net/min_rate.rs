@@ -7,10 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
+use stegcluster_api::limits::MinRate;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
-
-use crate::limits::MinRate;
 
 /// Measures the transfer rate while I/O is blocked on the client. Idle time does not count.
 #[derive(Debug, Default)]

@@ -14,16 +14,16 @@ mod noise;
 pub mod rejections;
 pub mod serve;
 
-#[cfg(sim)]
+#[cfg(feature = "simulation")]
 pub use crate::sim::net::{TcpListener, TcpStream};
-#[cfg(not(sim))]
+#[cfg(not(feature = "simulation"))]
 pub use tokio::net::{TcpListener, TcpStream};
 
 use std::io;
 use std::net::SocketAddr;
 
 /// File descriptors that are reserved for uses other than connections, mostly the database.
-#[cfg(not(sim))]
+#[cfg(not(feature = "simulation"))]
 const RESERVED_FDS: u64 = 640;
 
 /// Listens on `addr`. `role` is the port's name for error messages (`client port`, `Raft port`).
@@ -97,15 +97,15 @@ async fn bind(addr: SocketAddr) -> io::Result<TcpListener> {
     listen_on(bind_only(addr).await?)
 }
 
-#[cfg(not(sim))]
+#[cfg(not(feature = "simulation"))]
 type BoundSocket = socket2::Socket;
 /// In the simulated network, a bound socket always listens.
-#[cfg(sim)]
+#[cfg(feature = "simulation")]
 type BoundSocket = TcpListener;
 
 /// Returns how many connections each port may have, so that enough file descriptors are left for
 /// the database.
-#[cfg(not(sim))]
+#[cfg(not(feature = "simulation"))]
 pub fn connection_budget() -> usize {
     use rustix::process::{Resource, getrlimit};
 
@@ -113,17 +113,17 @@ pub fn connection_budget() -> usize {
     usize::try_from(files.saturating_sub(RESERVED_FDS) / 2).unwrap_or(usize::MAX)
 }
 
-#[cfg(sim)]
+#[cfg(feature = "simulation")]
 pub fn connection_budget() -> usize {
     usize::MAX
 }
 
-#[cfg(not(sim))]
+#[cfg(not(feature = "simulation"))]
 async fn bind_only(addr: SocketAddr) -> io::Result<BoundSocket> {
     bind_socket(addr)
 }
 
-#[cfg(not(sim))]
+#[cfg(not(feature = "simulation"))]
 fn bind_socket(addr: SocketAddr) -> io::Result<BoundSocket> {
     use socket2::{Domain, Protocol, Type};
 
@@ -141,7 +141,7 @@ fn bind_socket(addr: SocketAddr) -> io::Result<BoundSocket> {
 
 /// Returns the socket for `addr` if the parent process opened it and passed it on as standard input
 /// (see [`open_for_child`]). systemd does this for a socket unit with `StandardInput=socket`.
-#[cfg(not(sim))]
+#[cfg(not(feature = "simulation"))]
 fn inherited(addr: SocketAddr) -> Option<BoundSocket> {
     use std::os::fd::AsFd as _;
 
@@ -156,7 +156,7 @@ fn inherited(addr: SocketAddr) -> Option<BoundSocket> {
     Some(socket)
 }
 
-#[cfg(sim)]
+#[cfg(feature = "simulation")]
 fn inherited(_addr: SocketAddr) -> Option<BoundSocket> {
     None
 }
@@ -165,34 +165,34 @@ fn inherited(_addr: SocketAddr) -> Option<BoundSocket> {
 ///
 /// # Errors
 /// The address is in use, or does not belong to this machine.
-#[cfg(not(sim))]
+#[cfg(not(feature = "simulation"))]
 pub fn open_for_child(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
     let socket = bind_socket(addr)?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())
 }
 
-#[cfg(sim)]
+#[cfg(feature = "simulation")]
 pub fn open_for_child(_addr: SocketAddr) -> io::Result<std::net::TcpListener> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
 /// Length of the accept queue. When it is full, the kernel drops connection attempts.
-#[cfg(not(sim))]
+#[cfg(not(feature = "simulation"))]
 const BACKLOG: i32 = 1024;
 
-#[cfg(not(sim))]
+#[cfg(not(feature = "simulation"))]
 fn listen_on(socket: BoundSocket) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)?;
     TcpListener::from_std(socket.into())
 }
 
-#[cfg(sim)]
+#[cfg(feature = "simulation")]
 async fn bind_only(addr: SocketAddr) -> io::Result<BoundSocket> {
     TcpListener::bind(addr)
 }
 
-#[cfg(sim)]
+#[cfg(feature = "simulation")]
 fn listen_on(socket: BoundSocket) -> io::Result<TcpListener> {
     Ok(socket)
 }

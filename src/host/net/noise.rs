@@ -251,11 +251,11 @@ impl AsyncWrite for NoiseStream {
 }
 
 #[cfg(test)]
-#[cfg(not(sim))]
+#[cfg(not(feature = "simulation"))]
 mod tests {
     use super::*;
     use crate::auth::ClusterSecret;
-    use crate::host::net::TcpListener;
+    use crate::net::TcpListener;
 
     async fn pair() -> (NoiseStream, NoiseStream) {
         let secret =

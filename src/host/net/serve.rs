@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use stegcluster_api::limits::{self, HANDSHAKE_TIMEOUT};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -26,7 +27,6 @@ use super::min_rate::{MinRateStream, RatePolicy};
 use super::noise::HandshakeError;
 use super::rejections::RejectionLog;
 use crate::auth::{CertNames, PeerAuth};
-use crate::limits::{self, HANDSHAKE_TIMEOUT};
 
 /// Limits of one port.
 #[derive(Debug, Clone)]
@@ -154,10 +154,10 @@ pub async fn serve<F, S, B>(
                 tracing::trace!(%client, cause = %error, "connection ended");
             }
         };
-        #[cfg(sim)]
+        #[cfg(feature = "simulation")]
         let serving = crate::sim::process::hosted(serving);
         let _task = connections.spawn(serving);
-        #[cfg(sim)]
+        #[cfg(feature = "simulation")]
         crate::sim::process::register_task(_task.abort_handle());
     };
     let lingering = async {
@@ -194,10 +194,10 @@ fn reject(connections: &TaskTracker, (stream, client, slot): AcceptedConn, limit
         let _slot = slot;
         let _ = timeout(REJECTION_TIMEOUT, handshake::respond(stream, &head, &body)).await;
     };
-    #[cfg(sim)]
+    #[cfg(feature = "simulation")]
     let responding = crate::sim::process::hosted(responding);
     let _task = connections.spawn(responding);
-    #[cfg(sim)]
+    #[cfg(feature = "simulation")]
     crate::sim::process::register_task(_task.abort_handle());
 }
 
@@ -314,7 +314,7 @@ impl GatedListener {
 
     /// Accepts and returns all queued connections, then closes the listener. The kernel would reset
     /// any connection left in the queue.
-    #[cfg(not(sim))]
+    #[cfg(not(feature = "simulation"))]
     fn close(self, slots: &Arc<Semaphore>) -> Vec<AcceptedConn> {
         let Some(Ok(listener)) = self.listener.map(TcpListener::into_std) else {
             return Vec::new();
@@ -329,7 +329,7 @@ impl GatedListener {
         std::iter::from_fn(accept).collect()
     }
 
-    #[cfg(sim)]
+    #[cfg(feature = "simulation")]
     fn close(self, _slots: &Arc<Semaphore>) -> Vec<AcceptedConn> {
         Vec::new()
     }
@@ -347,7 +347,7 @@ async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> std::io::Resu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::host::net::TcpStream;
+    use crate::net::TcpStream;
 
     #[tokio::test]
     async fn close_returns_the_backlog() {

@@ -7,10 +7,10 @@ use image::codecs::webp::WebPDecoder;
 use image::{ImageDecoder, ImageResult};
 
 use super::{Header, Metadata};
-use crate::imaging::ImageError;
-use crate::imaging::format::FileFormat;
-use crate::imaging::loss::Loss;
-use crate::imaging::raster::Shape;
+use crate::ImageError;
+use crate::format::FileFormat;
+use crate::loss::Loss;
+use crate::raster::Shape;
 
 pub(super) fn read_header(format: FileFormat, file: &[u8]) -> Result<Header, ImageError> {
     let mut decoder = open(format, file).map_err(|error| convert(format, error))?;

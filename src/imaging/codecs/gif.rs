@@ -3,10 +3,10 @@
 use gif::{ColorOutput, DecodeOptions, Decoder, Frame};
 
 use super::Header;
-use crate::imaging::ImageError;
-use crate::imaging::format::FileFormat;
-use crate::imaging::loss::Loss;
-use crate::imaging::raster::Shape;
+use crate::ImageError;
+use crate::format::FileFormat;
+use crate::loss::Loss;
+use crate::raster::Shape;
 
 pub(super) fn read_header(file: &[u8]) -> Result<Header, ImageError> {
     let (mut decoder, frame, shape) = open(file, true)?;

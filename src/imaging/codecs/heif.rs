@@ -9,11 +9,11 @@ use heifer_isobmff::{BoxIter, HeifFile, ItemId};
 
 use super::video_frame::{Frame, MATRIX_IDENTITY, Signal, hevc_cicp};
 use super::{Header, Metadata};
-use crate::imaging::ImageError;
-use crate::imaging::colour::{self, Cicp};
-use crate::imaging::format::FileFormat;
-use crate::imaging::loss::Loss;
-use crate::imaging::raster::Shape;
+use crate::ImageError;
+use crate::colour::{self, Cicp};
+use crate::format::FileFormat;
+use crate::loss::Loss;
+use crate::raster::Shape;
 
 const ALPHA_TYPES: [&str; 2] =
     ["urn:mpeg:hevc:2015:auxid:1", "urn:mpeg:mpegB:cicp:systems:auxiliary:alpha"];

@@ -10,12 +10,12 @@ use zune_jpeg::zune_core::colorspace::ColorSpace;
 use zune_jpeg::zune_core::options::DecoderOptions;
 
 use super::{Header, Metadata};
-use crate::imaging::format::FileFormat;
-use crate::imaging::jpeg::Jpeg;
-use crate::imaging::loss::Loss;
-use crate::imaging::raster::Shape;
-use crate::imaging::{ImageError, colour};
+use crate::format::FileFormat;
+use crate::jpeg::Jpeg;
 use crate::limits::COVER_PIXELS_MAX;
+use crate::loss::Loss;
+use crate::raster::Shape;
+use crate::{ImageError, colour};
 
 type Decoder<'a> = JpegDecoder<ZCursor<&'a [u8]>>;
 

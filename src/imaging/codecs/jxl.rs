@@ -6,11 +6,11 @@ use jxl_oxide::image::BitDepth;
 use jxl_oxide::{AuxBoxData, JxlImage};
 
 use super::Header;
-use crate::imaging::ImageError;
-use crate::imaging::colour::{self, Cicp};
-use crate::imaging::format::FileFormat;
-use crate::imaging::loss::Loss;
-use crate::imaging::raster::Shape;
+use crate::ImageError;
+use crate::colour::{self, Cicp};
+use crate::format::FileFormat;
+use crate::loss::Loss;
+use crate::raster::Shape;
 
 const FORMAT: FileFormat = FileFormat::JpegXl;
 

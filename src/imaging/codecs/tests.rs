@@ -1,10 +1,10 @@
 //! Tests of all formats but PNG, through `ImageFile`. `testdata/make.py` writes the files.
 
-use crate::imaging::ImageError;
-use crate::imaging::decode::{Image, ImageFile, Orientation, to_8_bit};
-use crate::imaging::format::FileFormat::{self, Avif, Gif, Heic, Jpeg, JpegXl, Png, Tiff, WebP};
-use crate::imaging::loss::Loss;
-use crate::imaging::metadata::MetadataPolicy;
+use crate::ImageError;
+use crate::decode::{Image, ImageFile, Orientation, to_8_bit};
+use crate::format::FileFormat::{self, Avif, Gif, Heic, Jpeg, JpegXl, Png, Tiff, WebP};
+use crate::loss::Loss;
+use crate::metadata::MetadataPolicy;
 
 /// The colours of every test image: top left, top right, bottom left, bottom right.
 const QUADRANTS: [[u8; 3]; 4] = [[200, 40, 40], [40, 180, 60], [50, 60, 200], [220, 220, 220]];

@@ -11,11 +11,11 @@ use tiff::decoder::{ChunkType, Decoder, Limits};
 use tiff::tags::{IfdPointer, Tag};
 
 use super::{Header, jpeg};
-use crate::imaging::ImageError;
-use crate::imaging::colour::{self, YuvMatrix};
-use crate::imaging::format::{CAMERA_RAW, FileFormat};
-use crate::imaging::loss::Loss;
-use crate::imaging::raster::Shape;
+use crate::ImageError;
+use crate::colour::{self, YuvMatrix};
+use crate::format::{CAMERA_RAW, FileFormat};
+use crate::loss::Loss;
+use crate::raster::Shape;
 
 const FORMAT: FileFormat = FileFormat::Tiff;
 

@@ -8,9 +8,9 @@ use heifer_isobmff::boxes::HevcConfig;
 use re_rav1d::pixel::YUVRange;
 use re_rav1d::{Decoder, PixelLayout, PlanarImageComponent, Settings};
 
-use crate::imaging::ImageError;
-use crate::imaging::colour::{Cicp, YuvMatrix};
-use crate::imaging::format::FileFormat;
+use crate::ImageError;
+use crate::colour::{Cicp, YuvMatrix};
+use crate::format::FileFormat;
 
 /// The CICP matrix code for planes that hold green, blue and red.
 pub(super) const MATRIX_IDENTITY: u16 = 0;

@@ -8,7 +8,7 @@ use super::frame::{
     FrameHeader, RestartInterval, Scan, ScanKind, ZIGZAG, magnitude_mask, pop_lowest_bit,
 };
 use super::huffman::{CodeTable, SymbolCounts};
-use crate::imaging::simd::vectorised;
+use crate::simd::vectorised;
 
 /// The longest end-of-band run (see [`EobRun`]) that the format allows.
 const EOB_RUN_MAX: u32 = 0x7FFF;

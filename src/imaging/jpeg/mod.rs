@@ -9,7 +9,7 @@ mod file;
 mod frame;
 mod huffman;
 mod samples;
-pub(crate) mod segments;
+pub mod segments;
 #[cfg(test)]
 mod tests;
 

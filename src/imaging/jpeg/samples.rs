@@ -5,9 +5,9 @@
 use super::file::{ParsedFile, ReadMode};
 use super::frame::FrameHeader;
 use super::{COEFFICIENT_MAX, Jpeg, JpegError};
-use crate::imaging::dct::{decode_block, forward_dct};
-use crate::imaging::decode::{Image, Shape};
-use crate::imaging::simd::{round_to_i32, vectorised};
+use crate::dct::{decode_block, forward_dct};
+use crate::decode::{Image, Shape};
+use crate::simd::{round_to_i32, vectorised};
 
 /// Returns the memory that [`Jpeg::read`] needs for the coefficients, in bytes. Parses only the
 /// headers. Returns `None` unless the file is a JPEG with full-resolution luma that we can read.

@@ -1,9 +1,9 @@
 //! Round-trip and corruption tests on small JPEG files.
 
 use rand::RngExt;
+use stegcluster_fixtures::images::rng;
 
 use super::*;
-use crate::imaging::testing::rng;
 
 /// Made with cjpeg and Pillow from a photo: 17 x 33 pixels, all but the last with 4:2:0.
 const FILES: [&[u8]; 4] = [

@@ -9,8 +9,8 @@ use memchr::memmem;
 use super::chunks::{ChunkIter, SIGNATURE};
 use super::exif::Tiff;
 use super::policy::{be32, contains_any};
-use crate::imaging::jpeg::segments::{APP1, APP2, APP11, EOI, SOI, SOS, Segment, segments};
-use crate::imaging::loss::Loss;
+use crate::jpeg::segments::{APP1, APP2, APP11, EOI, SOI, SOS, Segment, segments};
+use crate::loss::Loss;
 
 /// The MPF tag that lists the images (CIPA DC-007, 5.2.3.3).
 const MP_ENTRY: u16 = 0xb002;
@@ -137,7 +137,7 @@ fn has_several_views(file: &[u8]) -> bool {
 /// Corrects the MPF index of `stego`, and removes its C2PA manifest. `stego` must be the JPEG
 /// `cover` with other entropy-coded data, and with the same metadata and trailer. Returns `stego`
 /// unchanged if it has neither index nor manifest.
-pub(crate) fn repair_after_embed(cover: &[u8], mut stego: Vec<u8>) -> (Vec<u8>, Vec<Loss>) {
+pub fn repair_after_embed(cover: &[u8], mut stego: Vec<u8>) -> (Vec<u8>, Vec<Loss>) {
     let had_link = remove_manifest_link(&mut stego);
     let had_manifest = remove_manifest(&mut stego);
     for (at, bytes) in index_corrections(cover, &stego).unwrap_or_default() {

@@ -31,7 +31,7 @@ const IDENTIFYING: [&[u8; 4]; 5] = [b"eXIf", b"tEXt", b"zTXt", b"iTXt", b"tIME"]
 
 /// The ancillary PNG chunks of a cover.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct AncillaryChunks {
+pub struct AncillaryChunks {
     /// Encoded [`COLOUR`] chunks, which are always copied.
     pub(super) colour: Vec<u8>,
     /// Encoded [`IDENTIFYING`] chunks, which are copied only on request.
@@ -169,7 +169,7 @@ pub(crate) fn write(kind: [u8; 4], out: &mut Vec<u8>, write_content: impl FnOnce
 }
 
 /// A PNG chunk without its length and checksum.
-pub(crate) struct Chunk<'a> {
+pub struct Chunk<'a> {
     pub kind: [u8; 4],
     pub content: &'a [u8],
     after_idat: bool,

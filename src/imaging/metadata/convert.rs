@@ -17,7 +17,7 @@ use super::iptc::Iptc;
 use super::jpeg::{Metadata, RawMetadata, frame_header, write_image};
 use super::policy::{Filter, MetadataPolicy, be32, decode_text, trim_nulls};
 use super::xmp::{Xmp, is_position};
-use crate::imaging::loss::Loss;
+use crate::loss::Loss;
 
 /// Maximum total size of the inflated text chunks of one image.
 const INFLATED_BYTES_MAX: usize = 16 << 20;

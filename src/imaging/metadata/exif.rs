@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::policy::{CONTAINER_BYTES_MAX, Filter, MetadataPolicy, contains_image, trim_nulls};
-use crate::imaging::loss::Loss;
+use crate::loss::Loss;
 
 const ORIENTATION: u16 = 0x0112;
 const X_RESOLUTION: u16 = 0x011a;

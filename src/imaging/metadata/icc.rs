@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use super::policy::{Filter, be32, contains_image};
-use crate::imaging::loss::Loss;
+use crate::loss::Loss;
 
 /// Maximum size of a profile: 255 JPEG segments.
 pub(super) const PROFILE_BYTES_MAX: usize = 255 * PART_BYTES_MAX;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::policy::{CONTAINER_BYTES_MAX, Filter, MetadataPolicy, be32, decode_text, trim_nulls};
 use super::xmp::Xmp;
-use crate::imaging::loss::Loss;
+use crate::loss::Loss;
 
 /// The first byte of every dataset.
 const TAG_MARKER: u8 = 0x1c;

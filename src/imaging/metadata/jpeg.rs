@@ -6,11 +6,11 @@ use super::icc::{PART_BYTES_MAX, filter_profile};
 use super::iptc::Iptc;
 use super::policy::{Filter, MetadataPolicy, be32, trim_nulls};
 use super::xmp::{PACKET_BYTES_MAX, Xmp};
-use crate::imaging::jpeg::segments::{
+use crate::jpeg::segments::{
     APP0, APP1, APP2, APP13, APP14, COMMENT, DHT, DNL, DQT, DRI, EOI, SOI, SOS, Segment,
     next_segment,
 };
-use crate::imaging::loss::Loss;
+use crate::loss::Loss;
 
 /// The identifiers at the start of application segments.
 const JFIF: &[u8] = b"JFIF\0";
@@ -28,7 +28,7 @@ const PARTS_MAX: usize = 255;
 /// Returns the JPEG with only the segments needed for decoding and the metadata that `policy`
 /// allows, and the losses to report. Entropy-coded data and orientation are unchanged. The result
 /// always ends with EOI, so it does not show whether `file` was truncated.
-pub(crate) fn filter_jpeg(file: &[u8], policy: MetadataPolicy) -> (Vec<u8>, Vec<Loss>) {
+pub fn filter_jpeg(file: &[u8], policy: MetadataPolicy) -> (Vec<u8>, Vec<Loss>) {
     let mut filter = Filter::new(policy);
     filter.losses = container_losses(file);
     let raw = RawMetadata::new(file);

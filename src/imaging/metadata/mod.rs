@@ -17,11 +17,12 @@ mod jpeg;
 mod policy;
 mod xmp;
 
-pub(crate) use self::attachments::{container_losses, repair_after_embed};
-pub(crate) use self::chunks::{AncillaryChunks, Chunk};
+pub(crate) use self::attachments::container_losses;
+pub use self::attachments::repair_after_embed;
+pub use self::chunks::{AncillaryChunks, Chunk};
 #[cfg(test)]
 pub(crate) use self::chunks::{SIGNATURE, write};
-pub(crate) use self::jpeg::filter_jpeg;
+pub use self::jpeg::filter_jpeg;
 pub use self::policy::MetadataPolicy;
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use memchr::memmem;
 
-use crate::imaging::loss::Loss;
+use crate::loss::Loss;
 
 /// Maximum size of one text, such as a caption.
 const TEXT_BYTES_MAX: usize = 16 << 10;

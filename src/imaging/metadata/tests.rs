@@ -10,7 +10,7 @@ use image::{ExtendedColorType, ImageDecoder};
 use super::MetadataPolicy::{Auto, Drop, Keep};
 use super::policy::{Filter, be32, contains_any};
 use super::*;
-use crate::imaging::loss::Loss;
+use crate::loss::Loss;
 
 const C2PA: &[u8] = b"JP\0\x01\0\0\0\x01\0\0\0\x40jumb\0\0\0\x1ejumdc2pa\0\x11\0\x10";
 const VIDEO: &[u8] = b"\0\0\0\x14ftypmp42\0\0\0\0mp42";

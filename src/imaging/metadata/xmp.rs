@@ -6,7 +6,7 @@ use memchr::{memchr_iter, memmem};
 use roxmltree::{Document, Node, ParsingOptions};
 
 use super::policy::{CONTAINER_BYTES_MAX, Filter, MetadataPolicy, contains_any};
-use crate::imaging::loss::Loss;
+use crate::loss::Loss;
 
 /// Maximum size of a packet that is parsed.
 pub(super) const PACKET_BYTES_MAX: usize = 8 << 20;

@@ -8,21 +8,21 @@ use std::borrow::Cow;
 use std::sync::OnceLock;
 
 use sha2::{Digest, Sha256};
+use stegcluster_imaging::cache::Cacheable;
+use stegcluster_imaging::decode::{ImageFile, Shape};
+use stegcluster_imaging::jpeg::{Jpeg, JpegError};
+use stegcluster_imaging::limits;
+use stegcluster_imaging::pdq::hash_image;
+use stegcluster_types::{Method, PdqHash};
 use zeroize::Zeroizing;
 
 use super::adaptive::{self, CostMap, MODES, SearchEffort, WET_COST};
 use super::lsb::BitsPerSample;
-use crate::imaging::cache::Cacheable;
-use crate::imaging::decode::{ImageFile, Shape};
-use crate::imaging::jpeg::{Jpeg, JpegError};
-use crate::imaging::pdq::hash_image;
-use crate::limits;
-use crate::record::{Method, PdqHash};
-use crate::stego::capacity::{Capacity, EmbedPlan};
-use crate::stego::error::{Result, StegoError};
-use crate::stego::payload::compress::{self, ReserveFn, Secret};
-use crate::stego::payload::envelope::{self, Ciphertext, HEAD_BYTES, PayloadDescriptor, TAG_BYTES};
-use crate::stego::payload::keys::{Keystream, MasterKey, Passphrase};
+use crate::capacity::{Capacity, EmbedPlan};
+use crate::error::{Result, StegoError};
+use crate::payload::compress::{self, ReserveFn, Secret};
+use crate::payload::envelope::{self, Ciphertext, HEAD_BYTES, PayloadDescriptor, TAG_BYTES};
+use crate::payload::keys::{Keystream, MasterKey, Passphrase};
 
 const SALT_DOMAIN: &[u8] = b"stegcluster/2/jpeg salt";
 const FRESH_DOMAIN: &[u8] = b"stegcluster/2/fresh jpeg salt";
@@ -179,7 +179,7 @@ const PLAN: EmbedPlan =
     EmbedPlan { method: Method::Jpeg, bits: BitsPerSample::ONE, encrypted: false };
 
 /// Extracts the secret from a stego JPEG. For `reserve` and the errors, see
-/// [`crate::stego::Codec::extract_bounded`].
+/// [`crate::Codec::extract_bounded`].
 pub(crate) fn extract(
     file: &[u8],
     passphrase: Option<&Passphrase>,
@@ -294,13 +294,13 @@ fn randomise_salt(values: &mut [i16], costs: &[u16], seed: &[u8]) -> Vec<usize> 
 #[cfg(test)]
 mod tests {
     use image::codecs::jpeg::JpegEncoder;
+    use stegcluster_fixtures::images::noise;
 
     use super::*;
-    use crate::imaging::testing::noise;
 
     /// Returns a part of the built-in cover as a JPEG.
     fn file(width: u32, height: u32, quality: u8) -> Vec<u8> {
-        let image = image::load_from_memory(crate::stego::default_cover()).unwrap();
+        let image = image::load_from_memory(crate::default_cover()).unwrap();
         let image = image.crop_imm(100, 100, width, height).to_rgb8();
         let mut file = Vec::new();
         JpegEncoder::new_with_quality(&mut file, quality).encode_image(&image).unwrap();

@@ -3,8 +3,9 @@
 //! With n bits per sample, eight samples carry n bytes. So the code handles eight samples at a
 //! time, as one 64-bit word. [`CarrierRegion`] lets the other methods change single samples by 1.
 
-use crate::imaging::decode::Shape;
-use crate::stego::error::{Result, StegoError};
+use stegcluster_imaging::decode::Shape;
+
+use crate::error::{Result, StegoError};
 
 /// The batch size for carriers that are not contiguous in memory. Must be a multiple of 8.
 const GROUP_CARRIERS: usize = 4096;

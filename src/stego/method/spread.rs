@@ -6,8 +6,8 @@
 //! ascend, need no permutation table, and take time proportional to the payload.
 
 use super::lsb::{CarrierRegion, match_lsb};
-use crate::stego::payload::envelope::{HEAD_BYTES, Nonce};
-use crate::stego::payload::keys::{Key, Keystream, MasterKey};
+use crate::payload::envelope::{HEAD_BYTES, Nonce};
+use crate::payload::keys::{Key, Keystream, MasterKey};
 
 const HEAD_BITS: u32 = HEAD_BYTES as u32 * 8;
 
@@ -182,7 +182,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::stego::method::lsb::PixelLayout;
+    use crate::method::lsb::PixelLayout;
 
     fn region(carriers: u32) -> CarrierRegion {
         let layout = PixelLayout { pixel_bytes: 1, colours: 1, sample_bytes: 1 };

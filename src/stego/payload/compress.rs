@@ -8,8 +8,8 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 
 use super::mime::sniff_mime;
+use crate::error::{Result, StegoError};
 use crate::limits;
-use crate::stego::error::{Result, StegoError};
 
 /// The output of [`pack`]. It has no `Debug`, so that the secret cannot be logged.
 pub(crate) struct PackedSecret<'a> {
@@ -190,15 +190,16 @@ fn is_incompressible(secret: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_fixtures::images::noise;
+
     use super::*;
-    use crate::imaging::testing::noise;
 
     const UNLIMITED: u64 = u64::MAX;
 
     #[test]
     fn png_is_deflated_again_only_if_it_does_not_fit() {
         for index in [0, 1, 3, 5, 15] {
-            let png = crate::imaging::synthetic::dataset(index).unwrap();
+            let png = stegcluster_imaging::synthetic::dataset(index).unwrap();
             assert!(!pack(&png, Some("a.png"), UNLIMITED).flags.compressed, "{index}");
             assert!(pack(&png, None, 1000).flags.compressed, "{index}");
         }

@@ -10,12 +10,12 @@ use chacha20poly1305::aead::AeadInPlace;
 use chacha20poly1305::{KeyInit, Tag, XChaCha20Poly1305, XNonce};
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
+use stegcluster_types::Method;
 
 use super::compress::{PackFlags, PackedSecret};
 use super::keys::{Key, MasterKey};
-use crate::record::Method;
-use crate::stego::error::{Result, StegoError};
-use crate::stego::method::lsb::BitsPerSample;
+use crate::error::{Result, StegoError};
+use crate::method::lsb::BitsPerSample;
 
 pub(crate) const NONCE_BYTES: usize = 24;
 /// Size of a Poly1305 authentication tag.

@@ -2,8 +2,8 @@
 //! encrypted. `docs/FORMAT.md` describes each byte.
 
 use super::compress::PackFlags;
-use crate::stego::error::{Result, StegoError};
-use crate::stego::method::lsb::BitsPerSample;
+use crate::error::{Result, StegoError};
+use crate::method::lsb::BitsPerSample;
 
 /// Size of the header, in bytes.
 pub(crate) const HEADER_BYTES: usize = 16;

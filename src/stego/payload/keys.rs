@@ -12,8 +12,8 @@ use hkdf::Hkdf;
 use sha2::{Digest, Sha256};
 use zeroize::{Zeroize, Zeroizing};
 
+use crate::error::{Result, StegoError};
 use crate::limits;
-use crate::stego::error::{Result, StegoError};
 
 /// OWASP's second recommendation for Argon2id (Password Storage Cheat Sheet): 19 MiB, two passes,
 /// one lane. It takes about 20 ms, and every codec thread can afford the memory.
@@ -141,7 +141,7 @@ impl Passphrase {
         Ok(Self(text))
     }
 
-    pub(crate) fn as_bytes(&self) -> &[u8] {
+    pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
 }

@@ -7,10 +7,10 @@ use std::f32::consts::{FRAC_PI_2, PI, TAU};
 use std::sync::LazyLock;
 
 use itertools::{Itertools, izip};
+use stegcluster_imaging::simd::{round_to_i32, vectorised};
 use wide::f32x8;
 
 use super::super::plane::{Plane, peak_offset};
-use crate::imaging::simd::{round_to_i32, vectorised};
 
 /// The number of values in a descriptor: 4 × 4 cells with 8 directions each.
 pub const DESCRIPTOR_LEN: usize = CELLS * CELLS * DIRECTIONS;

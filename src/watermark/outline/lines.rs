@@ -4,8 +4,9 @@
 //! fitting (Forsyth and Ponce, *Computer Vision*, chapter 10), and merges collinear segments.
 //! Lengths are in pixels of the plane.
 
+use stegcluster_imaging::simd::vectorised;
+
 use super::super::plane::{Plane, peak_offset};
-use crate::imaging::simd::vectorised;
 
 /// The weakest edge, in grey levels over two pixels.
 const CONTRAST_MIN: f32 = 1.6;

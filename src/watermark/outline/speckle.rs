@@ -4,11 +4,11 @@
 //! labels the connected components of speckled cells, and returns their bounding boxes.
 
 use itertools::Itertools;
+use stegcluster_imaging::simd::vectorised;
 
 use super::super::ImageView;
 use super::super::homography::{Quad, upright};
 use super::super::plane::window;
-use crate::imaging::simd::vectorised;
 
 /// The side of a cell, in pixels of the downscaled leak.
 const CELL_PX: f64 = 5.0;

@@ -4,11 +4,11 @@ use image::codecs::jpeg::JpegEncoder;
 use image::imageops::{FilterType, crop_imm, flip_horizontal, replace, resize, rotate90};
 use image::{DynamicImage, GrayImage, Luma};
 use itertools::{Itertools as _, iproduct};
+use stegcluster_fixtures::images::{PHOTO, noise};
 
 use super::super::homography::{Homography, Point, Quad, rectangle};
 use super::super::testing::{Ledger, load, png};
 use super::super::{Findings, Outcome, Stray};
-use crate::imaging::testing::{PHOTO, noise};
 
 const ANNA: u64 = id(1);
 const BOB: u64 = id(2);

@@ -6,7 +6,7 @@
 //! much faster.
 
 use super::lanes::LANES;
-use crate::stego::payload::keys::{Key, Keystream};
+use crate::payload::keys::{Key, Keystream};
 
 /// A group of 32 adjacent carriers, one per SIMD lane. Lane `l` uses carrier `(l + rotation) % 32`
 /// of the group. Without the rotation, each lane would be limited to certain image columns.

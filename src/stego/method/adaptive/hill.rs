@@ -7,9 +7,9 @@
 //! except one division uses integers, so that every machine gets the same costs.
 
 use pulp::{Arch, Simd, WithSimd};
+use stegcluster_imaging::decode::Image;
 
 use super::WET_COST;
-use crate::imaging::decode::Image;
 
 /// One cost for each carrier, less than [`WET_COST`]. Only the ratios between costs matter.
 pub(crate) type CostMap = Vec<u16>;
@@ -223,10 +223,10 @@ fn pad_symmetric<T: Copy>(line: &mut [T], row: usize, colours: usize, radius: us
 #[cfg(test)]
 mod tests {
     use rand::RngExt;
+    use stegcluster_fixtures::images::rng;
+    use stegcluster_imaging::decode::Shape;
 
     use super::*;
-    use crate::imaging::decode::Shape;
-    use crate::imaging::testing::rng;
 
     /// Computes the costs by definition, one sample at a time.
     fn reference_costs(samples: &[u8], width: usize, height: usize, colours: usize) -> Vec<u16> {

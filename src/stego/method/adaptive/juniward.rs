@@ -7,11 +7,11 @@
 //! Sums have a fixed order and avoid fused multiply-add, so that all CPUs get the same costs.
 
 use pulp::{Arch, Simd, WithSimd};
+use stegcluster_imaging::dct::{BASIS, decode_block};
+use stegcluster_imaging::jpeg::DctPlane;
 
 use super::WET_COST;
 use super::hill::{CostMap, reflect};
-use crate::imaging::dct::{BASIS, decode_block};
-use crate::imaging::jpeg::DctPlane;
 
 /// The DCT modes that carry bits: the first 20 AC modes in zigzag order, as row-major indices.
 ///
@@ -280,8 +280,9 @@ impl CostSums {
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_fixtures::images::noise;
+
     use super::*;
-    use crate::imaging::testing::noise;
 
     /// Computes the costs directly from the definition of J-UNIWARD.
     fn reference_costs(plane: &DctPlane) -> Vec<f64> {

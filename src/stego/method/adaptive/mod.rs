@@ -26,8 +26,8 @@ use self::cells::{CarrierCell, CellShuffle};
 use self::lanes::{LANES, Lanes};
 use self::trellis::{COST_MAX, Trellis, TrellisRows, WET, WIDTH_MAX, column_codes};
 use super::lsb::CarrierRegion;
-use crate::stego::payload::envelope::{Ciphertext, HEAD_BYTES, Nonce};
-use crate::stego::payload::keys::{Keystream, MasterKey};
+use crate::payload::envelope::{Ciphertext, HEAD_BYTES, Nonce};
+use crate::payload::keys::{Keystream, MasterKey};
 
 /// Payload bytes per row. A row is 32 payload bits, one for each of the parallel trellises.
 const ROW_BYTES: usize = LANES / 8;
@@ -468,11 +468,12 @@ impl<'a> StcDecoder<'a> {
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_types::Method;
+
     use super::*;
-    use crate::record::Method;
-    use crate::stego::method::lsb::BitsPerSample;
-    use crate::stego::payload::compress::PackFlags;
-    use crate::stego::payload::envelope::{self, PayloadDescriptor, TAG_BYTES};
+    use crate::method::lsb::BitsPerSample;
+    use crate::payload::compress::PackFlags;
+    use crate::payload::envelope::{self, PayloadDescriptor, TAG_BYTES};
 
     fn ciphertext(bytes: usize) -> Ciphertext {
         let descriptor = PayloadDescriptor {

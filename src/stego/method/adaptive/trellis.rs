@@ -379,9 +379,9 @@ fn prune(weights: &mut [Lanes; STATES], word: u32) {
 mod tests {
     use proptest::prelude::*;
     use rand::RngExt;
+    use stegcluster_fixtures::images::rng;
 
     use super::*;
-    use crate::imaging::testing::rng;
 
     /// Returns the least cost of any flips with the syndrome `target` in one lane. Follows the
     /// definition: column `i` of message bit `k` influences message bits `k` to `k + 7`.

@@ -1,0 +1,224 @@
+//! Identifiers of nodes, clusters, terms and records.
+//!
+//! Each has its own newtype, so that a term cannot be passed as a node id.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+use stegcluster_types::display_as_json;
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+/// Version of the format in which nodes write messages, data directories and log entries. Increase
+/// it when an older release could misread something new. `node::version` then upgrades a running
+/// cluster. The feature `next-format` simulates a future release, for `make upgrade-test`.
+pub const FORMAT: u32 = if cfg!(feature = "next-format") { 4 } else { 3 };
+/// The oldest format that this release can read. Nodes write it until all members know a newer one.
+pub const FORMAT_OLDEST: u32 = 3;
+
+/// The error for a text that is not a valid [`NodeName`] or [`RecordId`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum IdentError {
+    #[error(
+        "the name {0:?} must be 1 to {NAME_LENGTH_MAX} characters of a-z, A-Z, 0-9, '-', '_' or '.'"
+    )]
+    Name(String),
+    #[error(
+        "record id must be 1 to {max} visible ASCII characters, without quotes, slashes or spaces",
+        max = RecordId::LENGTH_MAX
+    )]
+    RecordId,
+}
+
+/// Formats a count with its noun, such as `1 record` or `2 records`. The plural must end with `s`.
+pub fn counted(count: impl fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
+/// Longest name of a node or a token, in characters.
+const NAME_LENGTH_MAX: usize = 64;
+
+/// Implements the conversions of a newtype around a `String` that `FromStr` validates.
+macro_rules! string_newtype {
+    ($name:ident) => {
+        impl $name {
+            pub fn as_str(&self) -> &str {
+                &self.0
+            }
+        }
+
+        impl TryFrom<String> for $name {
+            type Error = <Self as FromStr>::Err;
+
+            fn try_from(text: String) -> Result<Self, Self::Error> {
+                text.parse()
+            }
+        }
+
+        impl From<$name> for String {
+            fn from(name: $name) -> String {
+                name.0
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.pad(&self.0)
+            }
+        }
+    };
+}
+
+pub(crate) use string_newtype;
+
+/// Defines a type for names that an operator chooses.
+macro_rules! name_type {
+    ($(#[$doc:meta])* $name:ident) => {
+        $(#[$doc])*
+        #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+        #[serde(try_from = "String", into = "String")]
+        #[derive(ToSchema)]
+        #[schema(pattern = "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$")]
+        pub struct $name(String);
+
+        string_newtype!($name);
+
+        impl FromStr for $name {
+            type Err = IdentError;
+
+            fn from_str(text: &str) -> Result<Self, IdentError> {
+                let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+                let starts_well = text.starts_with(|c: char| c.is_ascii_alphanumeric());
+                if starts_well && text.len() <= NAME_LENGTH_MAX && text.chars().all(allowed) {
+                    Ok(Self(text.to_owned()))
+                } else {
+                    Err(IdentError::Name(text.chars().take(80).collect()))
+                }
+            }
+        }
+    };
+}
+
+name_type! {
+    /// The name a user gives a node, such as `n1`. Unique within a cluster.
+    NodeName
+}
+
+name_type! {
+    /// The name of an access token, chosen by the operator. Each record shows which token was used.
+    TokenName
+}
+
+/// The Raft id of a voter or learner. The ledger assigns ids and never reuses them.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
+)]
+#[serde(transparent)]
+pub struct RaftId(pub u64);
+
+display_as_json!(RaftId);
+
+/// Raft's logical clock. Each term has at most one leader.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
+)]
+#[serde(transparent)]
+pub struct Term(pub u64);
+
+display_as_json!(Term);
+
+/// The term and index of a log's last entry. Ordered as Raft compares logs: by term, then by index
+/// (Raft dissertation, section 3.6.1).
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema,
+)]
+pub struct LogPosition {
+    pub term: u64,
+    pub index: u64,
+}
+
+impl fmt::Display for LogPosition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.term, self.index)
+    }
+}
+
+/// Identifies a cluster. Generated at bootstrap, and sent with every peer message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ClusterUuid(pub Uuid);
+
+display_as_json!(ClusterUuid);
+
+/// Identifies a data directory. Generated once when the directory is created, so a node with a
+/// wiped disk is a new instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct InstanceUuid(pub Uuid);
+
+display_as_json!(InstanceUuid);
+
+/// A ledger entry's key: a UUIDv7, or the client's `Idempotency-Key`. It is visible ASCII without
+/// quotes, slashes or spaces.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(try_from = "String", into = "String")]
+#[schema(min_length = 1, max_length = 128)]
+pub struct RecordId(String);
+
+impl RecordId {
+    /// Longest id, in bytes.
+    pub const LENGTH_MAX: usize = 128;
+}
+
+string_newtype!(RecordId);
+
+impl From<Uuid> for RecordId {
+    fn from(uuid: Uuid) -> Self {
+        Self(uuid.to_string())
+    }
+}
+
+impl FromStr for RecordId {
+    type Err = IdentError;
+
+    fn from_str(text: &str) -> Result<Self, IdentError> {
+        let allowed = |b: u8| b.is_ascii_graphic() && !matches!(b, b'"' | b'/' | b'\\');
+        if (1..=Self::LENGTH_MAX).contains(&text.len()) && text.bytes().all(allowed) {
+            Ok(Self(text.to_owned()))
+        } else {
+            Err(IdentError::RecordId)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn node_names_are_checked() {
+        for good in ["n1", "N-2", "rack1.host_3"] {
+            assert_eq!(good.parse::<NodeName>().unwrap().as_str(), good);
+        }
+        for bad in ["", "-n1", "n 1", "n/1", "é", &"x".repeat(65)] {
+            assert!(bad.parse::<NodeName>().is_err(), "{bad:?} was accepted");
+        }
+    }
+
+    #[test]
+    fn record_ids_are_checked() {
+        assert!("0190-abc:x".parse::<RecordId>().is_ok());
+        for bad in ["", "a b", "a/b", "a\"b", "a\nb", &"x".repeat(129)] {
+            assert!(bad.parse::<RecordId>().is_err(), "{bad:?} was accepted");
+        }
+    }
+
+    #[test]
+    fn a_later_term_beats_a_longer_log() {
+        let older = LogPosition { term: 1, index: 9 };
+        let newer = LogPosition { term: 2, index: 1 };
+        assert!(newer > older);
+    }
+}

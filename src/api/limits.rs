@@ -1,0 +1,204 @@
+//! The limits of a node: queues, bodies, connections, deadlines, retries. The image crates have
+//! their own `limits`.
+//!
+//! Numbers such as 413 are the HTTP statuses returned when a limit is exceeded. Compile-time
+//! assertions at the end of the file check the relations between limits.
+
+use std::time::Duration;
+
+/// The minimum transfer rate of a connection or body. A slower transfer is aborted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MinRate {
+    /// The rate is checked once per window of this length.
+    pub window: Duration,
+    /// Minimum number of bytes in each window.
+    pub bytes_min: u64,
+}
+
+/// Maximum size of a request head on either port. Larger heads get 431 and close the connection.
+/// Also limits the trailer of a chunked body.
+pub const HEAD_BYTES_MAX: usize = 16 * 1024;
+/// Maximum number of request headers. Requests with more get 431 and close the connection.
+pub const HEADERS_MAX: usize = 100;
+/// Maximum length of a request's path and query (HTTP 414).
+pub const TARGET_BYTES_MAX: usize = 4 * 1024;
+/// Maximum number of query parameters (HTTP 400).
+pub const QUERY_PARAMETERS_MAX: usize = 16;
+
+/// Maximum size of a request body on the client port (HTTP 413). The best JPEGs of a camera with 100
+/// megapixels have up to 80 MB.
+pub const BODY_BYTES_MAX: u64 = 128 * 1024 * 1024;
+/// Maximum size of a form field other than a file (HTTP 400).
+pub const FIELD_BYTES_MAX: usize = 4 * 1024;
+/// Maximum size of a multipart header, including any preamble (HTTP 400). Checked once per chunk,
+/// so slightly larger headers may pass.
+pub const PART_HEAD_BYTES_MAX: u64 = 16 * 1024;
+/// Maximum number of originals in one trace request (HTTP 400).
+pub const TRACE_ORIGINALS_MAX: usize = 16;
+
+/// Maximum `pool::JobCost::work` of a small job. Larger jobs wait in a separate queue.
+pub const SMALL_JOB_PIXELS_MAX: u64 = 1024 * 1024;
+/// Default time that a request may wait for memory and a codec thread (HTTP 503).
+pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Upper bound of the `queue_timeout_s` setting.
+pub const QUEUE_TIMEOUT_S_MAX: u64 = 3600;
+/// Maximum body size of a small image request. Larger requests wait in a separate queue.
+pub const SMALL_BODY_BYTES_MAX: u64 = 256 * 1024;
+/// How long a partly received request may wait for more memory (HTTP 503).
+pub const BODY_GROW_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of ledger pages read concurrently. Further requests wait.
+pub const CONCURRENT_PAGES_MAX: usize = 64;
+/// Largest value of the `Retry-After` header, in seconds.
+pub const RETRY_AFTER_S_MAX: u64 = 30;
+
+/// Lower bound of the `memory_mib` setting.
+pub const MEMORY_MIB_MIN: u64 = 256;
+/// Upper bound of the `memory_mib` setting: 16 TiB.
+pub const MEMORY_MIB_MAX: u64 = 16 * 1024 * 1024;
+/// The part of `memory_mib` that the node itself needs, in MiB: the database (4 columns with two 8
+/// MiB buffers each, and a 16 MiB cache), the log's cache, connection buffers, the built-in
+/// images, code, threads, and the allocator's reserve. Requests and covers share the rest.
+pub const MEMORY_RESERVED_MIB: u64 = 128;
+/// Default limit on open client connections. Excess connections get 503 with `Retry-After` and are
+/// closed. An encrypted port closes them without a response, for this and all other connection
+/// limits.
+pub const CLIENT_CONNECTIONS_MAX: usize = 4096;
+/// Default limit on client connections per IP address or IPv6 /64 (HTTP 429). Half of the total, so
+/// that a load balancer gets many connections but cannot take them all.
+pub const CLIENT_CONNECTIONS_PER_ADDRESS_MAX: usize = 2048;
+/// Upper bound of the configurable connection limits.
+pub const CONNECTIONS_CONFIGURED_MAX: usize = 1024 * 1024;
+/// Maximum number of open event streams and ledger exports (HTTP 503).
+pub const STREAMS_MAX: usize = 256;
+/// Maximum number of open streams per IP address (HTTP 429).
+pub const STREAMS_PER_ADDRESS_MAX: usize = 128;
+/// Maximum number of open peer connections. Excess connections get 503 and are closed.
+pub const PEER_CONNECTIONS_MAX: usize = 2560;
+/// Maximum number of peer connections per IP address (HTTP 429). High, because all nodes may run on
+/// one host.
+pub const PEER_CONNECTIONS_PER_ADDRESS_MAX: usize = 2304;
+/// Buffer size of a client connection, per direction.
+pub const CLIENT_BUFFER_BYTES: usize = 64 * 1024;
+/// Buffer size of a peer connection, per direction. Sized for log replication.
+pub const PEER_BUFFER_BYTES: usize = 512 * 1024;
+
+/// Timeout for receiving a request head. Also closes idle keep-alive connections.
+pub const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for a client's or peer's handshake, which needs two round trips and a few milliseconds
+/// of CPU time.
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for receiving a request body (HTTP 408).
+pub const BODY_READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// Minimum rate at which a client must send a request body (HTTP 408).
+pub const BODY_MIN_RATE: MinRate = MinRate { window: Duration::from_secs(5), bytes_min: 16 * 1024 };
+/// Minimum rate at which a client must read a response. Slower clients are disconnected.
+pub const RESPONSE_MIN_RATE: MinRate =
+    MinRate { window: Duration::from_secs(10), bytes_min: 32 * 1024 };
+/// Timeout for draining the body of a rejected request, so that the client can read the response.
+/// The connection is closed when it expires.
+pub const BODY_DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Maximum size of a peer message other than a snapshot.
+pub const PEER_BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Maximum size of a bootstrap or join message, and of any message from a non-member.
+pub const JOIN_BODY_BYTES_MAX: usize = 64 * 1024;
+/// Timeout for receiving a peer message other than a snapshot.
+pub const PEER_BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of idle connections pooled per peer and lane (see `consensus::peer`).
+pub const PEER_IDLE_MAX: usize = 16;
+/// Timeout for connecting to a peer. The handshake then gets the same amount of time again.
+pub const PEER_DIAL_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The CLI's DNS timeout. Allows for the resolver's fallback to a second name server after 5 s.
+pub const DNS_TIMEOUT: Duration = Duration::from_secs(12);
+/// Capacity of the DNS cache. The name with the oldest lookup is evicted first.
+pub const DNS_NAMES_MAX: usize = 256;
+/// Maximum number of addresses per name, which is ureq's limit. The rest are ignored.
+pub const DNS_ADDRESSES_MAX: usize = 16;
+
+/// Timeout for committing a record, including retries (HTTP 503).
+pub const SUBMIT_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long an erasure waits for a member to rewrite its files.
+pub const SCRUB_TIMEOUT: Duration = Duration::from_secs(600);
+/// Timeout for a linearizable read to obtain the read index and apply the log up to it (HTTP 503).
+pub const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of linearizable reads per ReadIndex round. The rest wait for the next round.
+pub const READS_PER_ROUND_MAX: usize = 1024;
+/// How long a stopping node still accepts connections. It closes each one after the response, so
+/// that the client moves to another node.
+pub const LINGER: Duration = Duration::from_millis(250);
+/// How long a shutting-down node waits for requests in progress.
+pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Free space below which a node reports a full disk and transfers leadership. This much space is
+/// enough for one RocksDB compaction, plus the write-ahead log of one memtable per column family.
+pub const DISK_LOW_BYTES: u64 = 64 * 1024 * 1024;
+/// Free space, in bytes, at which the disk no longer counts as full. A node that stopped because of
+/// a full disk then restarts.
+pub const DISK_RESUME_BYTES: u64 = 96 * 1024 * 1024;
+
+/// Capacity of the log writer's queue. Senders wait while it is full.
+pub const LOG_WRITER_QUEUE_MAX: usize = 4096;
+/// Maximum number of records in the solo journal (HTTP 503).
+pub const JOURNAL_RECORDS_MAX: u64 = 100_000;
+/// Maximum total size of the solo journal's keys and values (HTTP 503).
+pub const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// The leader deletes a test run after this long without a new record. Only time with a quorum
+/// counts.
+pub const TEST_RUN_IDLE_MAX: Duration = Duration::from_secs(40);
+/// Recent log entries kept in memory for replication. Older ones are read from disk.
+pub const LOG_CACHE_ENTRIES_MAX: usize = 8192;
+/// Number of events buffered for a slow subscriber. Older events are dropped and reported as
+/// missed.
+pub const EVENTS_MAX: usize = 1024;
+/// Number of past events retained for new subscribers.
+pub const EVENTS_HISTORY_MAX: usize = 500;
+/// Maximum number of peer addresses whose traffic is counted.
+pub const TRAFFIC_PEERS_MAX: usize = 64;
+/// Maximum size of the token file.
+pub const TOKENS_FILE_BYTES_MAX: u64 = 1024 * 1024;
+/// Maximum number of tokens in the token file.
+pub const TOKENS_MAX: usize = 1000;
+/// Minimum length of a token, to resist guessing.
+pub const TOKEN_BYTES_MIN: usize = 16;
+/// Maximum length of a token, which must fit in a header.
+pub const TOKEN_BYTES_MAX: usize = 512;
+/// Maximum burst of invalid tokens from one IP address (HTTP 429).
+pub const AUTH_FAILURES_MAX: u32 = 20;
+/// An IP address that sent too many invalid tokens may try one more token per interval.
+pub const AUTH_RETRY_INTERVAL: Duration = Duration::from_secs(3);
+/// Maximum number of IP addresses that are rate-limited individually. The rest share one bucket.
+pub const AUTH_ADDRESSES_MAX: usize = 10_000;
+/// Maximum number of records that one search scans. The response has a cursor to continue from.
+pub const SEARCH_RECORDS_MAX: usize = 20_000;
+/// Maximum length of a search query (HTTP 400).
+pub const SEARCH_BYTES_MAX: usize = 256;
+/// Upper bound of the configurable number of codec threads.
+pub const CODEC_THREADS_MAX: usize = 1024;
+/// Upper bound of the configurable cover cache size: 1 TiB.
+pub const COVER_CACHE_MIB_MAX: u64 = 1024 * 1024;
+/// Upper bound of each timing setting: one hour. Ensures that sums of intervals cannot overflow.
+pub const TIMING_MS_MAX: u64 = 3_600_000;
+/// Upper bound of the configurable number of missed probes before a leader is declared dead.
+pub const PROBE_MISSES_MAX: u32 = 1000;
+/// Maximum length of a cluster name, in characters.
+pub const CLUSTER_NAME_MAX: usize = 64;
+/// Maximum size of one line of a backup, and of a request that restores records or keys (HTTP 413).
+/// A header of this size has about 30,000 keys.
+pub const RESTORE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Default number of records per page.
+pub const RECORDS_PAGE: usize = 100;
+/// Maximum number of records per page.
+pub const RECORDS_PAGE_MAX: usize = 1000;
+
+const _: () = {
+    assert!(RECORDS_PAGE <= RECORDS_PAGE_MAX);
+    assert!(PEER_DIAL_TIMEOUT.as_millis() < SUBMIT_TIMEOUT.as_millis());
+    assert!(DISK_LOW_BYTES < DISK_RESUME_BYTES);
+    assert!(READ_TIMEOUT.as_millis() < SUBMIT_TIMEOUT.as_millis());
+    assert!(CLIENT_CONNECTIONS_PER_ADDRESS_MAX < CLIENT_CONNECTIONS_MAX);
+    assert!(STREAMS_PER_ADDRESS_MAX < STREAMS_MAX);
+    assert!(PEER_CONNECTIONS_PER_ADDRESS_MAX < PEER_CONNECTIONS_MAX);
+    assert!(TARGET_BYTES_MAX < HEAD_BYTES_MAX);
+    assert!(MEMORY_RESERVED_MIB < MEMORY_MIB_MIN);
+};

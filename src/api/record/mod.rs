@@ -1,0 +1,226 @@
+//! The ledger's record of one embed or watermarked copy. It never contains the secret, its file
+//! name or the passphrase. Begin with [`Record`].
+
+mod mark;
+mod name;
+
+use serde::{Deserialize, Serialize};
+use stegcluster_types::{Digest, Method, PdqHash};
+use utoipa::ToSchema;
+
+pub use self::mark::{Commitments, Erasure, KeyId, Parent, Watermark, WatermarkId};
+pub use self::name::{NameError, Recipient, Title, escape_invisible, is_invisible};
+use stegcluster_types::display_as_json;
+
+use crate::ident::{NodeName, RecordId, TokenName};
+
+/// The last millisecond of the year 9999, where RFC 3339 ends.
+pub const TIME_MS_MAX: u64 = 253_402_300_799_999;
+/// Longest thumbnail, in characters of base64.
+const THUMBNAIL_BYTES_MAX: usize = 16 * 1024;
+
+/// How durably a record is stored. In a response, this is the current level. In a stored record, it
+/// is the level at the time the record was first acknowledged.
+/// - `quorum`: On stable storage of a majority of the voters.
+/// - `local`: On stable storage of one node in solo mode.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Durability {
+    Quorum,
+    Local,
+}
+
+display_as_json!(Durability);
+
+/// One ledger entry. Immutable once committed, except that names can be erased.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Record {
+    pub id: RecordId,
+    /// Milliseconds since the Unix epoch, by the clock of the node that processed the embed.
+    pub time_ms: u64,
+    /// The node that processed the embed.
+    pub node: NodeName,
+    pub method: Method,
+    /// Size of the secret as uploaded.
+    pub secret_bytes: u64,
+    /// Size of the cover file as uploaded (or of the node's default cover).
+    pub cover_bytes: u64,
+    /// Size of the image returned.
+    pub stego_bytes: u64,
+    pub cover_sha256: Digest,
+    pub stego_sha256: Digest,
+    pub durability: Durability,
+    /// The name of the token that the client used, if the node requires tokens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<TokenName>,
+    /// The perceptual hash. Absent if there is no image, or if the image has too little detail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pdq: Option<PdqHash>,
+    /// The watermark, if the image has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mark: Option<Watermark>,
+    /// What was erased, if the method is `erasure`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub erasure: Option<Erasure>,
+    /// The benchmark or drill that made this test record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub test_run: Option<RecordId>,
+}
+
+/// Identifies a record. Each test run has its own ids, apart from those of real records. Real
+/// records sort first.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RecordKey {
+    pub test_run: Option<RecordId>,
+    pub id: RecordId,
+}
+
+impl From<RecordId> for RecordKey {
+    /// Returns the key of a real record.
+    fn from(id: RecordId) -> Self {
+        Self { test_run: None, id }
+    }
+}
+
+/// A record whose fields are out of range or contradict each other.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("record {id} is invalid: {cause}")]
+pub struct InvalidRecord {
+    pub id: RecordId,
+    pub cause: &'static str,
+}
+
+impl Record {
+    /// Returns a record without an image, made at `time_ms` (since the Unix epoch).
+    pub fn blank(id: RecordId, node: NodeName, time_ms: u64) -> Self {
+        let empty = Digest::sha256(b"");
+        Self {
+            id,
+            time_ms: time_ms.min(TIME_MS_MAX),
+            node,
+            method: Method::None,
+            secret_bytes: 0,
+            cover_bytes: 0,
+            stego_bytes: 0,
+            cover_sha256: empty,
+            stego_sha256: empty,
+            durability: Durability::Quorum,
+            by: None,
+            pdq: None,
+            mark: None,
+            erasure: None,
+            test_run: None,
+        }
+    }
+
+    /// Returns the key under which the ledger and the journal store this record.
+    pub fn key(&self) -> RecordKey {
+        RecordKey { test_run: self.test_run.clone(), id: self.id.clone() }
+    }
+
+    /// Returns true if the digests are those of images.
+    pub fn has_image(&self) -> bool {
+        !matches!(self.method, Method::None | Method::Erasure)
+    }
+
+    /// Returns the earlier copies from which this copy was made. Empty if it has no watermark.
+    pub fn parents(&self) -> &[Parent] {
+        self.mark.as_ref().map_or(&[], |mark| &mark.parents)
+    }
+
+    /// Returns the digests by which a listing finds this record: its original, its result, and the
+    /// originals of its parents. Empty if it has no image.
+    pub fn images(&self) -> impl Iterator<Item = Digest> {
+        let own = [self.cover_sha256, self.stego_sha256].into_iter().filter(|_| self.has_image());
+        own.chain(self.parents().iter().map(|parent| parent.image))
+    }
+
+    /// Returns the record with its recipient and title erased. The hash chain covers this form.
+    #[must_use]
+    pub fn redacted(&self) -> Self {
+        let mut record = self.clone();
+        if let Some(mark) = &mut record.mark {
+            mark.erase_recipient();
+            mark.erase_title();
+        }
+        record
+    }
+
+    /// Checks a record that comes from outside the cluster.
+    ///
+    /// # Errors
+    /// No node could have made this record.
+    pub fn validate(&self) -> Result<(), InvalidRecord> {
+        let require = |holds: bool, cause| {
+            holds.then_some(()).ok_or_else(|| InvalidRecord { id: self.id.clone(), cause })
+        };
+        require(self.time_ms <= TIME_MS_MAX, "time_ms is after the year 9999")?;
+        require(self.test_run.is_none(), "it is a test record")?;
+        let fits_method = self.mark.is_some() == (self.method == Method::Mark)
+            && self.erasure.is_some() == (self.method == Method::Erasure)
+            && (self.pdq.is_none() || self.has_image());
+        require(fits_method, "its fields do not match its method")?;
+        if let Some(mark) = &self.mark {
+            require(mark.width > 0 && mark.height > 0, "its image has no pixels")?;
+            require(mark.thumbnail.len() <= THUMBNAIL_BYTES_MAX, "its thumbnail is too large")?;
+            require(mark.parents.len() <= Parent::COUNT_MAX, "it has too many parents")?;
+            require(mark.parents.iter().all(|it| it.id != mark.id), "it is its own parent")?;
+            let cause = "its commitments are missing or wrong; only a backup has them";
+            require(mark.has_valid_commitments(), cause)?;
+        }
+        if let Some(Erasure { recipients, titles }) = &self.erasure {
+            let ids = recipients.len().max(titles.len());
+            require(ids <= Erasure::IDS_MAX, "it erases too many records")?;
+        }
+        Ok(())
+    }
+
+    /// Returns this record's id with `.LABEL-` and 16 hex digits appended, shortened if necessary.
+    /// The digits depend on the whole id and on `seed`. `label` is a short ASCII word.
+    pub fn derived_id(&self, label: &'static str, seed: &str) -> RecordId {
+        let id = self.id.as_str();
+        let hash = Digest::sha256_parts([id, " ", seed]).to_string();
+        let suffix = format!(".{label}-{}", &hash[..16]);
+        // Ids are ASCII, so any byte offset is a char boundary.
+        let base = &id[..id.len().min(RecordId::LENGTH_MAX - suffix.len())];
+        format!("{base}{suffix}").parse().expect("a short enough id with ASCII added")
+    }
+
+    /// Returns the record under the id that it gets if another token has used its idempotency key.
+    #[must_use]
+    pub fn scoped_to_token(self) -> Self {
+        let token = self.by.as_ref().map_or("", TokenName::as_str);
+        Self { id: self.derived_id("token", token), ..self }
+    }
+
+    /// Returns true if both records describe the same embed by the same token. A client that repeats
+    /// an embed with the same id gets the same image, but the time and the node may differ.
+    pub fn is_same_embed(&self, other: &Self) -> bool {
+        fn key(record: &Record) -> impl PartialEq + '_ {
+            let Record { id, method, secret_bytes, cover_bytes, stego_bytes, .. } = record;
+            let digests = (record.cover_sha256, record.stego_sha256);
+            (id, method, secret_bytes, cover_bytes, stego_bytes, digests, &record.by)
+        }
+        key(self) == key(other)
+            && (self.mark == other.mark || self.redacted().mark == other.redacted().mark)
+    }
+}
+
+/// The length and last hash of the ledger's hash chain.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ChainHead {
+    /// How many records the chain has.
+    pub records: u64,
+    /// All zeros for an empty ledger.
+    pub hash: Digest,
+}
+
+impl ChainHead {
+    /// Returns the head after one more record. Hashes the JSON of [`Record::redacted`], so an
+    /// erasure changes no head.
+    #[must_use]
+    pub fn next(&self, record: &Record) -> Self {
+        let json = serde_json::to_vec(&record.redacted()).expect("a record is plain data");
+        Self { records: self.records + 1, hash: Digest::sha256_parts([&self.hash.0[..], &json]) }
+    }
+}

@@ -1,0 +1,172 @@
+//! The command-line interface. Start at [`run`]; each subcommand has its own module. Only `cli`
+//! uses `anyhow`, and only [`exit`] defines exit codes.
+
+mod analyze;
+mod backend;
+mod backup;
+mod batch;
+mod bench;
+mod capacity;
+mod certs;
+mod discovery;
+mod doctor;
+mod embed;
+pub mod exit;
+mod extract;
+mod failover_drill;
+mod files;
+mod forget;
+mod health;
+mod healthcheck;
+mod help;
+mod keys;
+mod kill_leader;
+mod mark;
+mod members;
+mod output;
+mod process;
+mod records;
+mod recover;
+pub mod reference;
+mod restore;
+mod serve;
+mod servers;
+mod status;
+mod status_table;
+mod term;
+mod trace;
+mod transfer_leader;
+mod verify;
+
+use std::process::ExitCode;
+
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use stegcluster_imaging::subprocess;
+
+/// A fault-tolerant steganography and watermarking service on Raft
+///
+/// `serve` runs a node, standalone or in a cluster of three or five. `embed` and `extract` hide
+/// files in images. `mark` and `trace` watermark images and trace leaks.
+#[derive(Debug, Parser)]
+#[command(
+    name = "stegcluster",
+    version,
+    max_term_width = 100,
+    after_help = "Examples:
+  stegcluster serve
+  stegcluster mark photo.jpg --for press --for legal
+  stegcluster failover-drill --local 3 --iterations 5"
+)]
+struct Cli {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    // Boxed, because it is much larger than the other variants.
+    Serve(Box<serve::ServeArgs>),
+    Status(status::StatusArgs),
+    Doctor(doctor::DoctorArgs),
+    Healthcheck(healthcheck::HealthcheckArgs),
+    KillLeader(kill_leader::KillLeaderArgs),
+    Members(members::MembersArgs),
+    Recover(recover::RecoverArgs),
+    TransferLeader(transfer_leader::TransferLeaderArgs),
+    Bench(bench::BenchArgs),
+    FailoverDrill(failover_drill::FailoverDrillArgs),
+    Embed(embed::EmbedArgs),
+    Extract(extract::ExtractArgs),
+    Capacity(capacity::CapacityArgs),
+    Mark(mark::MarkArgs),
+    Trace(trace::TraceArgs),
+    Verify(verify::VerifyArgs),
+    Records(records::RecordsArgs),
+    Keys(keys::KeysArgs),
+    Backup(backup::BackupArgs),
+    Restore(restore::RestoreArgs),
+    Certs(certs::CertsArgs),
+    Analyze(analyze::AnalyzeArgs),
+}
+
+// Internal commands, omitted from help, man pages and completions. This is not a doc comment,
+// because clap would use it as the binary's description.
+#[derive(Debug, Subcommand)]
+enum HiddenCommand {
+    #[command(hide = true)]
+    Generate(reference::GenerateArgs),
+    #[command(name = "_thaw", hide = true)]
+    Thaw(process::ThawArgs),
+    #[command(name = "_restart", hide = true)]
+    Restart(process::RestartArgs),
+}
+
+/// Returns version, commit and target for `--version`. The manual shows only the version, so that
+/// it does not change with every commit.
+fn version() -> String {
+    format!(
+        "{} (commit {}, {})",
+        env!("CARGO_PKG_VERSION"),
+        env!("STEGCLUSTER_COMMIT"),
+        env!("STEGCLUSTER_TARGET")
+    )
+}
+
+/// Parses the command line and runs the subcommand.
+pub fn run() -> ExitCode {
+    if let Some(code) = subprocess::run_if_child() {
+        return code;
+    }
+    match subprocess::own_executable() {
+        Ok(executable) => subprocess::enable(executable),
+        Err(error) => output::error(&format!("image decoders will not be isolated: {error}")),
+    }
+    if stegcluster_host::IS_SIMULATED {
+        output::error(&"this build has a simulated network and disk; rebuild with `cargo build`");
+        return ExitCode::FAILURE;
+    }
+    // Clap handles --help, --version and usage errors (exit code 2).
+    let command =
+        HiddenCommand::augment_subcommands(help::grouped(Cli::command()).version(version()));
+    let matches = command.get_matches();
+    let result = match HiddenCommand::from_arg_matches(&matches) {
+        Ok(HiddenCommand::Generate(args)) => reference::generate(&args),
+        Ok(HiddenCommand::Thaw(args)) => process::thaw(&args),
+        Ok(HiddenCommand::Restart(args)) => process::restart(args),
+        Err(_) => {
+            let cli = Cli::from_arg_matches(&matches);
+            cli.unwrap_or_else(|error| error.exit()).command.run()
+        }
+    };
+    let report = |error| output::fail(exit::from_error(&error), &format!("{error:#}"));
+    ExitCode::from(result.unwrap_or_else(report))
+}
+
+impl Command {
+    fn run(self) -> anyhow::Result<exit::Code> {
+        match self {
+            Self::Serve(args) => serve::run(&args),
+            Self::Status(args) => status::run(args),
+            Self::Doctor(args) => doctor::run(args),
+            Self::Healthcheck(args) => Ok(healthcheck::run(&args)),
+            Self::KillLeader(args) => kill_leader::run(args),
+            Self::Members(args) => members::run(args),
+            Self::Recover(args) => recover::run(&args),
+            Self::TransferLeader(args) => transfer_leader::run(args),
+            Self::Bench(args) => bench::run(args),
+            Self::FailoverDrill(args) => failover_drill::run(args),
+            Self::Embed(args) => embed::run(args),
+            Self::Extract(args) => extract::run(args),
+            Self::Capacity(args) => capacity::run(args),
+            Self::Mark(args) => mark::run(&args),
+            Self::Trace(args) => trace::run(&args),
+            Self::Verify(args) => verify::run(&args),
+            Self::Records(args) => records::run(args),
+            Self::Keys(args) => keys::run(&args),
+            Self::Backup(args) => backup::run(&args),
+            Self::Restore(args) => restore::run(&args),
+            Self::Certs(args) => certs::run(&args),
+            Self::Analyze(args) => analyze::run(&args),
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The messages of the bootstrap and join protocols.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use stegcluster_api::ident::{ClusterUuid, InstanceUuid, NodeName, RaftId};
+use stegcluster_host::auth::SecretText;
+use stegcluster_types::Digest;
+
+use crate::view::Member;
+
+/// Returns the SHA-256 of an instance id. Only this digest is published during bootstrap, so the id
+/// itself can later serve as a founder's password.
+pub(super) fn instance_digest(instance: InstanceUuid) -> Digest {
+    Digest::sha256(instance.0.as_bytes())
+}
+
+/// An initial member of a cluster. Addresses are `HOST:PORT`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Founder {
+    pub raft_id: RaftId,
+    pub name: NodeName,
+    pub instance_digest: Digest,
+    pub http_addr: String,
+    pub raft_addr: String,
+}
+
+impl Founder {
+    /// Returns this founder as a voting member.
+    pub fn to_member(&self) -> Member {
+        Member {
+            raft_id: self.raft_id,
+            name: self.name.clone(),
+            http_addr: self.http_addr.clone(),
+            raft_addr: self.raft_addr.clone(),
+            voter: true,
+        }
+    }
+}
+
+/// The value that Paxos chooses: the new cluster's id, founders and secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BootstrapConfig {
+    pub cluster: ClusterUuid,
+    pub founders: Vec<Founder>,
+    /// The shared secret that authenticates members, unless the operator configured one.
+    #[serde(default)]
+    pub secret: SecretText,
+}
+
+impl BootstrapConfig {
+    /// Returns the founder with this instance, if there is one.
+    pub fn founder(&self, instance: InstanceUuid) -> Option<&Founder> {
+        let digest = instance_digest(instance);
+        self.founders.iter().find(|founder| founder.instance_digest == digest)
+    }
+}
+
+/// A Paxos ballot. The proposer's name makes sure that no two nodes use the same one.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Ballot {
+    pub round: u64,
+    pub proposer: NodeName,
+}
+
+/// The response to a hello request: the node's identity and its cluster.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct HelloResponse {
+    pub name: NodeName,
+    pub instance_digest: Digest,
+    pub http_addr: String,
+    pub raft_addr: String,
+    /// All nodes in the node's configuration, itself included.
+    pub configured: BTreeSet<NodeName>,
+    /// Set once the node belongs to a cluster.
+    pub cluster: Option<ClusterUuid>,
+    /// The chosen bootstrap config, if the node has learned it.
+    pub chosen: Option<BootstrapConfig>,
+}
+
+impl HelloResponse {
+    /// Returns true if the node belongs to a cluster or has learned a chosen config.
+    pub fn has_cluster(&self) -> bool {
+        self.cluster.is_some() || self.chosen.is_some()
+    }
+}
+
+/// The Paxos accept request (phase 2a).
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct AcceptRequest {
+    pub ballot: Ballot,
+    pub config: BootstrapConfig,
+}
+
+/// An acceptor's response to a prepare or accept request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "result", rename_all = "snake_case")]
+pub enum PaxosVote {
+    Yes {
+        accepted: Option<(Ballot, BootstrapConfig)>,
+    },
+    /// The node promised a higher ballot, or a cluster is already formed.
+    No,
+}
+
+/// A request to join a cluster. Without `raft_id`, it asks for a Raft id. With `raft_id`, it asks
+/// the leader to make the node a voter.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct JoinRequest {
+    pub name: NodeName,
+    pub instance: InstanceUuid,
+    pub http_addr: String,
+    pub raft_addr: String,
+    /// The node's Raft id. Set once the node is ready to receive log entries.
+    pub raft_id: Option<RaftId>,
+}
+
+/// The identity that the leader assigns to a joining node.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct JoinGrant {
+    pub cluster: ClusterUuid,
+    pub raft_id: RaftId,
+    /// The cluster secret, if the node does not know it.
+    pub secret: Option<SecretText>,
+}
+
+/// The response to a [`JoinRequest`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(tag = "result", rename_all = "snake_case")]
+pub enum JoinResponse {
+    /// The node must start Raft with this identity.
+    Granted(JoinGrant),
+    /// The node is a voter or is being promoted. It must retry until it is a voter.
+    Admitted,
+    /// An operator removed the node, so it must not rejoin with this data directory. It can still
+    /// drain its journal to the Raft address `leader`.
+    Removed { leader: String },
+    /// The receiver is not the leader. `leader` is the leader's Raft address, if known.
+    Redirect { leader: Option<String> },
+}

@@ -1,0 +1,93 @@
+//! Cluster bootstrap: a node joins an existing cluster, or forms one with all configured nodes.
+//!
+//! A node with an empty data directory cannot know whether its cluster already exists: its disk may
+//! have been replaced. So it forms a new cluster only after *every* configured node has reported
+//! that it has none. Only an operator can exclude a missing node ([`Bootstrap::form_without`]).
+//!
+//! The nodes choose the [`BootstrapConfig`] by single-decree Paxos (L. Lamport, "Paxos Made
+//! Simple", 2001). All participants must accept, and they are always a majority of the configured
+//! nodes. Acceptor state is fsynced. So no crash or partition can produce two clusters, and an
+//! interrupted bootstrap resumes after a restart.
+//!
+//! Begin with [`Bootstrap::run`]. `proposer` and `acceptor` are the Paxos roles, and `join` adds a
+//! node to an existing cluster. `verify` admits only the nodes at the configured addresses.
+
+mod acceptor;
+mod join;
+mod message;
+mod proposer;
+mod verify;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+pub use acceptor::{BootstrapError, PaxosAcceptor, mount};
+pub use join::{maintain_membership, request_raft_id};
+pub use message::{Ballot, BootstrapConfig, Founder, JoinGrant, JoinRequest};
+pub use proposer::Bootstrap;
+
+use stegcluster_api::ident::{ClusterUuid, RaftId};
+use stegcluster_host::auth::SecretText;
+use stegcluster_host::clock;
+use stegcluster_host::datadir::{DataDir, DataDirError, SECRET_FILE, load_json};
+
+use self::message::instance_digest;
+use crate::view::Member;
+
+/// The file in the data directory that contains the [`PaxosState`].
+const STATE_FILE: &str = stegcluster_host::datadir::PROMISES_FILE;
+
+/// The durable state of a Paxos acceptor.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PaxosState {
+    pub promised: Option<Ballot>,
+    pub accepted: Option<(Ballot, BootstrapConfig)>,
+    /// The chosen value, once this node has learned it.
+    pub chosen: Option<BootstrapConfig>,
+}
+
+/// Returns the bootstrap config in a founder's data directory, if it is readable. It contains a
+/// copy of the generated secret. Blocks on the disk.
+pub fn stored_config(data_dir: &Path) -> Option<BootstrapConfig> {
+    load_json::<PaxosState>(&data_dir.join(STATE_FILE)).ok()??.chosen
+}
+
+/// Returns the generated secret from its file, or else from the bootstrap config. Blocks on the disk.
+pub fn stored_secret(data_dir: &Path) -> Option<SecretText> {
+    let secret = SecretText::read(&data_dir.join(SECRET_FILE)).ok();
+    secret.or_else(|| Some(stored_config(data_dir)?.secret))
+}
+
+/// Makes the node of this data directory the only founder of a new cluster. The node must be
+/// stopped. The change is durable when this function returns.
+///
+/// # Errors
+/// The disk failed.
+pub fn force_new_cluster(datadir: &DataDir, member: &Member) -> Result<ClusterUuid, DataDirError> {
+    let mut identity = datadir.identity();
+    let cluster = ClusterUuid(clock::uuid_v4());
+    let founder = Founder {
+        raft_id: member.raft_id,
+        name: member.name.clone(),
+        instance_digest: instance_digest(identity.instance),
+        http_addr: member.http_addr.clone(),
+        raft_addr: member.raft_addr.clone(),
+    };
+    let secret = stored_secret(datadir.path()).unwrap_or_else(SecretText::generate);
+    let chosen = Some(BootstrapConfig { cluster, founders: vec![founder], secret });
+    datadir.save(STATE_FILE, &PaxosState { chosen, ..PaxosState::default() })?;
+    identity.cluster_uuid = Some(cluster);
+    datadir.save_identity(&identity)?;
+    Ok(cluster)
+}
+
+/// This node's cluster and Raft id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemberIdentity {
+    pub cluster: ClusterUuid,
+    pub raft_id: RaftId,
+    /// The nodes with which Raft is initialised; empty for a node that joined later.
+    pub founders: Arc<[Founder]>,
+}

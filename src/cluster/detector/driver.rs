@@ -1,0 +1,424 @@
+//! Drives `rules` with I/O: maintains the watch connection, sends probes, and starts a suspicion
+//! poll when the leader appears dead. Begin with [`run`].
+//!
+//! The watch connection is a request with an endless response body. The leader sends a one-byte
+//! keepalive on it every probe interval.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use http_body_util::BodyExt;
+use stegcluster_api::ident::{RaftId, Term};
+use stegcluster_api::limits::HEADER_READ_TIMEOUT;
+use stegcluster_host::clock::{self, Instant};
+use stegcluster_host::config::Timings;
+use stegcluster_host::observe::events::EventKind;
+use tokio::sync::{Notify, mpsc, watch};
+
+use super::rules::{Action, Event, FailureKind, LivenessTracker};
+use super::scheduler_lag::SchedulerLag;
+use super::suspicion_poll::{self, PROBE, WATCH};
+use super::timer::precise_sleep;
+use super::{DetectorContext, LeaderLiveness, Liveness};
+use crate::peer::PeerError;
+use crate::peer::link::Lane;
+use crate::view::{LeaderView, Member, publish};
+
+/// If a probe's timer fires more than this late, this process was starved of CPU, and the probe
+/// does not count as missed.
+const LAG_MAX: Duration = Duration::from_millis(25);
+/// Reconnect this many times faster after a connection reset, which suggests that the leader is
+/// exiting.
+const RESET_REDIAL_FACTOR: u32 = 5;
+/// After this many refused connections, the leader is dialled less often.
+const FAST_REFUSALS_MAX: u32 = 12;
+/// After this many connection resets, the leader is dialled less often. An exiting process resets
+/// connections only briefly, so the leader is probably alive but at its connection limit.
+const FAST_RESETS_MAX: u32 = 100;
+/// Timeout for opening the leader's keepalive stream, as a multiple of the probe timeout.
+const OPEN_TIMEOUT_FACTOR: u32 = 10;
+/// Delay between attempts to open the leader's keepalive stream, as a multiple of the probe
+/// interval.
+const REOPEN_INTERVALS: u32 = 4;
+/// While keepalives arrive, only one probe is sent per this many keepalives. Keepalives test the
+/// path from the leader; probes also test the path to it.
+const KEEPALIVES_PER_PROBE: u32 = 10;
+/// A probe is cancelled only after this many probe timeouts. A late response still shows that the
+/// leader is alive, and cancelling would close the connection.
+const PROBE_LIFETIME: u32 = 5;
+/// Maximum number of probes in flight. Each has its own connection.
+const PROBES_MAX: usize = 16;
+/// A keepalive may be late by one eighth of the interval.
+const KEEPALIVE_SLACK: u32 = 8;
+/// Capacity of the failure detector's event channel. Senders wait while it is full.
+const EVENTS_MAX: usize = 64;
+
+/// Monitors the current leader, across leader changes, until the node stops.
+pub async fn run(ctx: DetectorContext) {
+    let mut views = ctx.views.clone();
+    loop {
+        let (target, key) = {
+            let view = views.borrow_and_update();
+            let leader = view.leader_member().filter(|_| !view.is_leader()).cloned();
+            (leader.map(|leader| (leader, view.term)), watch_key(&view))
+        };
+        let follow = async {
+            match target {
+                Some((leader, term)) => watch_leader(&ctx, &leader, term).await,
+                None => {
+                    publish(&ctx.suspicion.state, LeaderLiveness::default());
+                    std::future::pending().await
+                }
+            }
+        };
+        let changed = async { views.wait_for(|view| watch_key(view) != key).await.is_ok() };
+        tokio::select! {
+            () = follow => {}
+            running = changed => if !running { return },
+        }
+    }
+}
+
+/// Returns the parts of `view` that decide which leader to watch, and at which address.
+fn watch_key(view: &LeaderView) -> impl PartialEq + use<> {
+    let address = view.leader_member().map(|leader| leader.raft_addr.clone());
+    (view.leader, view.term, view.is_leader(), address)
+}
+
+/// The state for watching one leader in one term.
+struct LeaderMonitor<'a> {
+    ctx: &'a DetectorContext,
+    leader: &'a Member,
+    term: Term,
+    rules: LivenessTracker,
+    /// True once the leader's failure was logged, so that it is logged only once.
+    is_logged: bool,
+}
+
+/// Monitors one leader in one term. Cancel-safe: all of its state is specific to this leader.
+async fn watch_leader(ctx: &DetectorContext, leader: &Member, term: Term) {
+    let (events, mut received) = mpsc::channel(EVENTS_MAX);
+    let mut monitor = LeaderMonitor {
+        ctx,
+        leader,
+        term,
+        rules: LivenessTracker::new(ctx.timings.probe_misses),
+        is_logged: false,
+    };
+    monitor.publish();
+    tracing::debug!(leader = %leader.name, term = term.0, "watching the leader");
+    let process_events = async {
+        // Keep processing events while polling the other voters, because a message from the leader
+        // can still prove it alive.
+        let mut poll = None;
+        loop {
+            let polling = async {
+                match poll.as_mut() {
+                    Some(poll) => Pin::new(poll).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                event = received.recv() => {
+                    let Some(event) = event else { return };
+                    if monitor.step(event) && poll.is_none() {
+                        let run = suspicion_poll::run(ctx, leader.raft_id, &leader.name, term);
+                        poll = Some(Box::pin(run));
+                    }
+                }
+                () = polling => poll = None,
+            }
+        }
+    };
+    let signals = WatchSignals::default();
+    tokio::select! {
+        () = run_watch(ctx, leader, &events, &signals) => {}
+        () = probe(ctx, leader, &events, &signals) => {}
+        () = process_events => {}
+        () = keep_connected(ctx, leader.raft_id) => {}
+    }
+}
+
+/// Keeps connections to the other followers open, so that an election needs no handshakes.
+async fn keep_connected(ctx: &DetectorContext, leader: RaftId) {
+    let retry = Duration::from_millis(ctx.timings.heartbeat_interval_ms);
+    let timeout = Duration::from_millis(ctx.timings.suspicion_poll_ms);
+    let mut connected = false;
+    loop {
+        // A peer closes connections that are idle for `HEADER_READ_TIMEOUT`.
+        tokio::time::sleep(if connected { HEADER_READ_TIMEOUT / 3 } else { retry }).await;
+        let view = ctx.views.borrow().clone();
+        connected = true;
+        for member in &view.members {
+            if member.raft_id == leader || Some(member.raft_id) == view.me {
+                continue;
+            }
+            for lane in [Lane::Vote, Lane::Entries, Lane::Heartbeat] {
+                let link = ctx.links.to_member(member.raft_id, &member.raft_addr, lane);
+                if link.call::<_, ()>(PROBE, &(), timeout).await.is_err() {
+                    connected = false;
+                    break;
+                }
+            }
+        }
+    }
+}
+
+/// Signals between the task that reads the leader's keepalives and the task that probes it.
+#[derive(Default)]
+struct WatchSignals {
+    /// The watch connection has closed.
+    closed: Notify,
+    /// A keepalive arrived, so the leader's runtime is running.
+    keepalive: Notify,
+    /// A probe's connection broke or was refused after the watch connection had closed.
+    probe_failed: watch::Sender<bool>,
+}
+
+impl WatchSignals {
+    /// Sleeps for `delay` before a reconnect, which gives a live leader time to respond to a probe.
+    /// If `confirming` a suspected crash, returns early when that probe fails.
+    async fn backoff(&self, delay: Duration, confirming: bool) {
+        let mut failed = self.probe_failed.subscribe();
+        tokio::select! {
+            biased;
+            _ = failed.wait_for(|failed| *failed), if confirming => {}
+            () = precise_sleep(delay) => {}
+        }
+    }
+}
+
+impl LeaderMonitor<'_> {
+    fn publish(&self) {
+        let liveness = match self.rules.failure() {
+            Some(cause) => Liveness::Dead(cause),
+            None if self.rules.is_suspected() => Liveness::Suspected,
+            None => Liveness::Alive,
+        };
+        let state = LeaderLiveness { leader: self.leader.raft_id, term: self.term, liveness };
+        publish(&self.ctx.suspicion.state, state);
+    }
+
+    /// Feeds `event` to the rules. Returns true if a suspicion poll should start.
+    fn step(&mut self, event: Event) -> bool {
+        let last_contact = self.ctx.contact.get(self.leader.raft_id, self.term);
+        let action = self.rules.step(event, clock::now(), last_contact);
+        tracing::trace!(leader = %self.leader.name, ?event, ?action, "detector event");
+        self.publish();
+        self.is_logged &= self.rules.failure().is_some();
+        match action {
+            None => false,
+            Some(Action::Report { attempt, cause }) => {
+                self.report(attempt, cause);
+                // Start polling the other voters at the first refused connection. This saves time,
+                // because further refusals usually confirm the crash.
+                attempt == 1 && cause == FailureKind::Crashed
+            }
+            Some(Action::DeclareDead(cause)) => {
+                if !self.is_logged {
+                    self.is_logged = true;
+                    self.report(self.ctx.timings.probe_misses, cause);
+                }
+                true
+            }
+        }
+    }
+
+    fn report(&self, attempt: u32, cause: FailureKind) {
+        let reason = match cause {
+            FailureKind::Crashed => "connection refused",
+            FailureKind::Silent => "no response",
+        };
+        tracing::warn!(
+            leader = %self.leader.name, term = self.term.0, attempt, cause = reason,
+            "failed to reach the leader"
+        );
+        let leader = self.leader.name.clone();
+        let change = EventKind::Suspected { leader, cause: reason.into(), attempt };
+        self.ctx.events.emit(self.term, change);
+    }
+}
+
+/// Maintains the watch connection, on which the leader sends keepalives. When it closes, reconnects
+/// immediately and reports each refused attempt. Retries until the leader responds, because an
+/// exiting process may still accept TCP connections.
+async fn run_watch(
+    ctx: &DetectorContext,
+    leader: &Member,
+    events: &mpsc::Sender<Event>,
+    signals: &WatchSignals,
+) {
+    let timings = &ctx.timings;
+    let probe_interval = Duration::from_millis(timings.probe_interval_ms);
+    let open_timeout = Duration::from_millis(timings.probe_timeout_ms) * OPEN_TIMEOUT_FACTOR;
+    let link = ctx.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Watch);
+    let mut opened = false;
+    let (mut refusals, mut resets) = (0, 0);
+    loop {
+        let event = match link.open_watch(WATCH, open_timeout).await {
+            Ok(mut body) => {
+                (opened, refusals, resets) = (true, 0, 0);
+                if events.send(Event::WatchOpened).await.is_err() {
+                    return;
+                }
+                // Each frame is a keepalive. The body ends when the leader stops or exits.
+                while let Some(Ok(_)) = body.frame().await {
+                    if link.can_receive() {
+                        signals.keepalive.notify_one();
+                    }
+                }
+                tracing::debug!(leader = %leader.name, "watch connection closed; probing");
+                Some(Event::WatchClosed { at: clock::now() })
+            }
+            Err(PeerError::Refused { .. }) => {
+                (refusals, resets) = (refusals + 1, 0);
+                Some(Event::Refused)
+            }
+            // A timeout is not evidence of a crash. The probe loop detects a hung leader.
+            Err(PeerError::Timeout { .. }) => None,
+            // The watch connection cannot open until somebody changes a certificate. Retry slowly,
+            // because each attempt costs both sides CPU time.
+            Err(PeerError::Untrusted { .. }) => {
+                opened = false;
+                None
+            }
+            // A dying process may still accept a connection for a moment and then reset it.
+            Err(_) => {
+                resets += 1;
+                None
+            }
+        };
+        if let Some(event) = event {
+            if events.send(event).await.is_err() {
+                return;
+            }
+            if matches!(event, Event::WatchClosed { .. }) {
+                signals.probe_failed.send_replace(false);
+                signals.closed.notify_one();
+                continue;
+            }
+        }
+        let delay = if !opened {
+            // The watch connection is unavailable. Rely on probes, and retry later.
+            probe_interval * REOPEN_INTERVALS
+        } else if ctx.suspicion.dead_leader() == Some(leader.raft_id) {
+            probe_interval
+        } else {
+            redial_interval(timings, refusals, resets)
+        };
+        signals.backoff(delay, opened && (1..timings.probe_misses).contains(&refusals)).await;
+    }
+}
+
+/// Returns the delay before the next dial, given the number of refused and reset connections.
+fn redial_interval(timings: &Timings, refusals: u32, resets: u32) -> Duration {
+    let confirm_interval = Duration::from_millis(timings.reconnect_interval_ms);
+    if refusals >= FAST_REFUSALS_MAX || resets >= FAST_RESETS_MAX {
+        // Back off: the leader is alive, but its listener is closed or at its connection limit.
+        Duration::from_millis(timings.probe_interval_ms)
+    } else if resets > 0 && refusals == 0 {
+        confirm_interval / RESET_REDIAL_FACTOR
+    } else {
+        // Keep dialling quickly: a delayed message from the dead leader restarts the refusal count.
+        confirm_interval
+    }
+}
+
+/// Probes the leader periodically, and less often while keepalives arrive. Also probes as soon as
+/// the keepalive stream closes, so that a live leader can respond before it is declared crashed.
+///
+/// Probes overlap, each on its own connection. TCP may take 200 ms to resend a lost packet, and
+/// that must not delay the next probe.
+async fn probe(
+    ctx: &DetectorContext,
+    leader: &Member,
+    events: &mpsc::Sender<Event>,
+    signals: &WatchSignals,
+) {
+    let link = &ctx.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Probe);
+    let timings = &ctx.timings;
+    let timeout = Duration::from_millis(timings.probe_timeout_ms);
+    let interval = Duration::from_millis(timings.probe_interval_ms);
+    // A longer grace period is useless, because Raft's election timer would fire first.
+    let grace_max = Duration::from_millis(timings.election_timeout_min_ms);
+    let mut lag = SchedulerLag::new(grace_max, clock::now());
+    let mut probes = FuturesUnordered::new();
+    // The send time and deadline of each probe in flight, oldest first.
+    let mut deadlines = VecDeque::<(Instant, Instant)>::new();
+    let (mut next_probe, mut skipped, mut responded) = (clock::now(), 0, true);
+    let next_due = || clock::now() + interval + interval / KEEPALIVE_SLACK;
+    loop {
+        let due = deadlines.front().map_or(next_probe, |(_, deadline)| next_probe.min(*deadline));
+        let event = tokio::select! {
+            biased;
+            () = signals.closed.notified() => None,
+            Some((sent, response)) = probes.next() => {
+                deadlines.retain(|(other, _)| *other != sent);
+                // Only notify `run_watch`, which decides whether the leader has crashed.
+                if let Err(PeerError::Refused { .. } | PeerError::Unreachable { .. }) = response {
+                    signals.probe_failed.send_replace(true);
+                }
+                let Ok(()) = response else { continue };
+                (next_probe, responded) = (next_due(), true);
+                Some(Event::ProbeAcked { sent })
+            }
+            () = signals.keepalive.notified() => {
+                lag.record(due, clock::now());
+                skipped += 1;
+                // Skip probes only if the last one succeeded. A keepalive does not prove that this
+                // node's messages reach the leader.
+                if responded {
+                    let skip = skipped < KEEPALIVES_PER_PROBE;
+                    next_probe = if skip { next_due() } else { clock::now() };
+                }
+                Some(Event::Keepalive)
+            }
+            () = tokio::time::sleep_until(due) => {
+                lag.record(due, clock::now());
+                match deadlines.pop_front_if(|(_, deadline)| *deadline == due) {
+                    // This process was not scheduled in time, so ignore the timeout.
+                    Some(_) if due.elapsed() > LAG_MAX => continue,
+                    Some((sent, _)) => {
+                        ctx.metrics.detector_missed_probes_total.inc();
+                        Some(Event::ProbeMissed { sent })
+                    }
+                    None => None,
+                }
+            }
+        };
+        if let Some(event) = event {
+            if events.send(event).await.is_err() {
+                return;
+            }
+            continue;
+        }
+        let (sent, grace) = (clock::now(), lag.grace(clock::now()));
+        ctx.metrics.detector_probe_grace_seconds.set(grace.as_secs_f64());
+        (next_probe, skipped, responded) = (sent + interval + grace, 0, false);
+        if probes.len() < PROBES_MAX {
+            deadlines.push_back((sent, sent + timeout + grace));
+            let lifetime = timeout * PROBE_LIFETIME + grace;
+            probes.push(async move { (sent, link.call::<_, ()>(PROBE, &(), lifetime).await) });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn redial_backs_off_after_many_resets() {
+        let timings = Timings::default();
+        let interval = |resets| redial_interval(&timings, 0, resets);
+        assert!(interval(1) < Duration::from_millis(timings.reconnect_interval_ms));
+        assert_eq!(interval(1000), Duration::from_millis(timings.probe_interval_ms));
+        // A refused connection suggests a crash, so fast redials resume.
+        let confirm_interval = Duration::from_millis(timings.reconnect_interval_ms);
+        assert_eq!(redial_interval(&timings, 1, 0), confirm_interval);
+    }
+}

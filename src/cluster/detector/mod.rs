@@ -1,0 +1,160 @@
+//! The failure detector: detects a dead leader faster than Raft's election timer. Begin with
+//! `rules`, the state machine without I/O. `health` evaluates this node's own health.
+//!
+//! It detects two kinds of failure. If the leader crashes, its connections close and new ones are
+//! refused. If it hangs or is partitioned, probes time out. Raft's election timer covers all other
+//! failures.
+//!
+//! The input is the [`LeaderView`]. The output is an [`ElectionRequest`], once a quorum considers
+//! the leader dead. [`Suspicion`] is the local result, which the vote handler also reads. This
+//! module does not depend on Raft.
+
+mod driver;
+pub mod health;
+mod rules;
+mod scheduler_lag;
+mod suspicion_poll;
+mod timer;
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+
+pub use self::rules::FailureKind;
+pub use driver::run;
+pub use suspicion_poll::mount;
+
+use stegcluster_api::cluster::LeaderState;
+use stegcluster_api::ident::{NodeName, RaftId, Term};
+use stegcluster_host::clock;
+use stegcluster_host::config::Timings;
+use stegcluster_host::observe::events::EventBus;
+use stegcluster_host::observe::metrics::Metrics;
+
+use crate::peer::link::LinkPool;
+use crate::view::LeaderView;
+
+/// A request to start an election, because a quorum considers `leader` dead.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ElectionRequest {
+    pub leader: RaftId,
+    pub leader_name: NodeName,
+    pub term: Term,
+}
+
+/// Remembers when Raft last received a message from a leader. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct LastContact {
+    last: Arc<Mutex<Option<(RaftId, Term, clock::Instant)>>>,
+}
+
+impl LastContact {
+    /// Records a message from `leader` in `term`.
+    pub fn record(&self, leader: RaftId, term: Term) {
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        *last = Some((leader, term, clock::now()));
+    }
+
+    /// Returns when the last message arrived, if it came from `leader` in `term`.
+    pub fn get(&self, leader: RaftId, term: Term) -> Option<clock::Instant> {
+        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        last.and_then(|(from, in_term, at)| (from == leader && in_term == term).then_some(at))
+    }
+
+    /// Returns the time since the last message from any leader.
+    pub fn age(&self) -> Option<Duration> {
+        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        last.map(|(_, _, at)| at.elapsed())
+    }
+}
+
+/// The leader's liveness according to the local failure detector.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Liveness {
+    /// There is no known leader, or this node is the leader.
+    #[default]
+    NoLeader,
+    Alive,
+    /// The leader's keepalive stream closed or a probe timed out, but there are too few failures to
+    /// declare the leader dead.
+    Suspected,
+    /// Too many consecutive connections were refused, or too many probes timed out.
+    Dead(FailureKind),
+}
+
+impl From<Liveness> for LeaderState {
+    fn from(liveness: Liveness) -> Self {
+        match liveness {
+            Liveness::NoLeader => Self::None,
+            Liveness::Alive => Self::Alive,
+            Liveness::Suspected => Self::Suspected,
+            Liveness::Dead(FailureKind::Crashed) => Self::Crashed,
+            Liveness::Dead(FailureKind::Silent) => Self::Silent,
+        }
+    }
+}
+
+/// The [`Liveness`] of one leader in one term.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LeaderLiveness {
+    leader: RaftId,
+    term: Term,
+    liveness: Liveness,
+}
+
+impl LeaderLiveness {
+    fn is_dead(&self, leader: RaftId, term: Term) -> bool {
+        self.leader == leader && self.term == term && matches!(self.liveness, Liveness::Dead(_))
+    }
+}
+
+/// The output of the local failure detector, independent of other nodes. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct Suspicion {
+    state: watch::Sender<LeaderLiveness>,
+}
+
+impl Suspicion {
+    /// Returns true if the local detector has declared `leader` dead in `term`.
+    pub fn is_dead(&self, leader: RaftId, term: Term) -> bool {
+        self.state.borrow().is_dead(leader, term)
+    }
+
+    /// Returns the liveness of the current leader.
+    pub fn liveness(&self) -> Liveness {
+        self.state.borrow().liveness
+    }
+
+    /// Returns the leader that this node considers dead now.
+    pub fn dead_leader(&self) -> Option<RaftId> {
+        let state = *self.state.borrow();
+        matches!(state.liveness, Liveness::Dead(_)).then_some(state.leader)
+    }
+
+    /// Subscribes to changes of the leader's liveness.
+    pub fn subscribe(&self) -> watch::Receiver<LeaderLiveness> {
+        self.state.subscribe()
+    }
+
+    /// Waits until [`Suspicion::is_dead`] holds. Returns false after `timeout`. Cancel-safe.
+    async fn wait_until_dead(&self, leader: RaftId, term: Term, timeout: Duration) -> bool {
+        let mut state = self.state.subscribe();
+        let dead = state.wait_for(|state| state.is_dead(leader, term));
+        matches!(tokio::time::timeout(timeout, dead).await, Ok(Ok(_)))
+    }
+}
+
+/// The dependencies of the failure detector.
+pub struct DetectorContext {
+    pub timings: Timings,
+    pub links: LinkPool,
+    pub views: watch::Receiver<Arc<LeaderView>>,
+    pub contact: LastContact,
+    pub suspicion: Suspicion,
+    // If the channel is full, the election request is dropped. The detector repeats it while the
+    // leader stays dead.
+    pub campaigns: mpsc::Sender<ElectionRequest>,
+    pub events: EventBus,
+    pub metrics: Arc<Metrics>,
+}

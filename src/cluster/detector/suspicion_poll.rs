@@ -1,0 +1,134 @@
+//! The suspicion poll: checks whether the other voters also consider the leader dead. Begin with
+//! [`run`].
+//!
+//! The detector starts an election only if a quorum, including this node, has independently
+//! declared the same leader dead in the same term. To avoid split votes, the node with the most
+//! up-to-date log campaigns first.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use serde::{Deserialize, Serialize};
+use stegcluster_api::ident::{LogPosition, NodeName, RaftId, Term};
+use stegcluster_api::traffic::RpcKind;
+use stegcluster_host::clock;
+use stegcluster_host::config::Timings;
+use stegcluster_host::net::faults::{PeerRef, TrafficFlow};
+use tokio::time::MissedTickBehavior;
+
+use super::{DetectorContext, ElectionRequest, Suspicion};
+use crate::peer::link::{Lane, LinkPool};
+use crate::peer::routes::{Access, Routes, keepalive_response};
+
+pub const WATCH: &str = "/detector/watch";
+pub const PROBE: &str = "/detector/probe";
+const SUSPECT: &str = "/detector/suspect";
+
+#[derive(Debug, Serialize, Deserialize)]
+struct SuspicionPollRequest {
+    leader: RaftId,
+    term: Term,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct SuspicionPollResponse {
+    me: RaftId,
+    dead: bool,
+    last_log: LogPosition,
+}
+
+/// Adds the routes that other nodes' failure detectors call: `WATCH` streams keepalives, `PROBE`
+/// checks liveness, and `SUSPECT` asks whether this node also considers the leader dead.
+pub fn mount(
+    routes: &mut Routes,
+    links: &LinkPool,
+    suspicion: &Suspicion,
+    views: &tokio::sync::watch::Receiver<std::sync::Arc<crate::view::LeaderView>>,
+    timings: &Timings,
+) {
+    let (token, faults) = (links.rt().token().clone(), links.faults().clone());
+    let (started, interval) = (clock::now(), Duration::from_millis(timings.probe_interval_ms));
+    routes.raw(WATCH, Access::Members, move |envelope, _| {
+        // Send the keepalives to all followers at the same instants, to save wake-ups.
+        let mut keepalives = tokio::time::interval_at(started, interval);
+        keepalives.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let is_allowed = move || faults.allows(PeerRef::Name(&envelope.from), TrafficFlow::Out);
+        async move { Ok(keepalive_response(token.cancelled_owned(), keepalives, is_allowed)) }
+    });
+    // This handler runs on the Raft runtime, so a response shows that the runtime is not stuck.
+    routes.json(PROBE, Access::Members, |_, (): ()| async { Ok(()) });
+    let (suspicion, views) = (suspicion.clone(), views.clone());
+    let timeout = evidence_timeout(timings);
+    routes.json(SUSPECT, Access::Members, move |_, request: SuspicionPollRequest| async move {
+        let dead = suspicion.wait_until_dead(request.leader, request.term, timeout).await;
+        let view = views.borrow();
+        Ok(SuspicionPollResponse { me: view.me.unwrap_or_default(), dead, last_log: view.last_log })
+    });
+}
+
+/// Returns how long a voter waits for its own failure detector to confirm that the leader is dead.
+fn evidence_timeout(timings: &Timings) -> Duration {
+    Duration::from_millis(timings.evidence_wait_ms())
+}
+
+/// Polls the other voters, and requests a campaign if a quorum agrees. Nodes with more up-to-date
+/// logs get time to win an election first.
+pub(super) async fn run(ctx: &DetectorContext, leader: RaftId, leader_name: &NodeName, term: Term) {
+    let view = ctx.views.borrow().clone();
+    let Some(me) = view.me else { return };
+    if !view.voters().any(|voter| voter.raft_id == me) {
+        return;
+    }
+    let request = SuspicionPollRequest { leader, term };
+    let timeout = Duration::from_millis(ctx.timings.suspicion_poll_ms);
+    let mut responses: FuturesUnordered<_> = view
+        .voters()
+        .filter(|voter| voter.raft_id != me && voter.raft_id != leader)
+        .map(|voter| {
+            let link = ctx.links.to_member(voter.raft_id, &voter.raft_addr, Lane::Vote);
+            let request = &request;
+            async move {
+                let response =
+                    link.call::<_, SuspicionPollResponse>(SUSPECT, request, timeout).await;
+                if response.as_ref().is_ok_and(|response| response.dead) {
+                    link.record_granted(RpcKind::SuspicionPoll);
+                }
+                response
+            }
+        })
+        .collect();
+    let mut agreed = 1;
+    let mut ahead = 0;
+    while let Some(response) = responses.next().await {
+        let Ok(response) = response else { continue };
+        if response.dead {
+            agreed += 1;
+            let theirs = (response.last_log, std::cmp::Reverse(response.me));
+            let ours = (view.last_log, std::cmp::Reverse(me));
+            ahead += u32::from(theirs > ours);
+        }
+        // Do not stop at a quorum: a later response may have a more up-to-date log.
+    }
+    if agreed < view.quorum_size() {
+        tracing::debug!(
+            leader = %leader_name, term = term.0, agreed,
+            "no quorum considers the leader dead; not campaigning"
+        );
+        return;
+    }
+    if ahead > 0 {
+        let delay = Duration::from_millis(ctx.timings.stagger_ms) * ahead;
+        let mut views = ctx.views.clone();
+        let elected = views.wait_for(|view| view.term > term || view.leader != Some(leader));
+        if tokio::time::timeout(delay, elected).await.is_ok() {
+            return;
+        }
+    }
+    // The other voters agree, but this node's own detector may not have fired yet.
+    if ctx.suspicion.wait_until_dead(leader, term, evidence_timeout(&ctx.timings)).await {
+        let campaign = ElectionRequest { leader, leader_name: leader_name.clone(), term };
+        // If the channel is full, a campaign is already in progress.
+        let _ = ctx.campaigns.try_send(campaign);
+    }
+}

@@ -1,0 +1,82 @@
+//! The backup file. `write` makes one, and `read` verifies one. Begin with [`BackupHeader`].
+//!
+//! The framing is that of [`super::export`]: a header, one line per record, and a trailer. The
+//! committed records come first. An uncommitted tail may continue their hash chain: the node's
+//! journal, and erasure records for names whose own erasure record was lost.
+
+mod read;
+#[cfg(test)]
+mod tests;
+mod write;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::read::{BackupError, BackupSummary, read};
+pub use self::write::BackupInput;
+use stegcluster_api::ident::RecordId;
+use stegcluster_api::record::{KeyId, Record, WatermarkId};
+use stegcluster_types::Digest;
+
+use super::chain::ChainHead;
+
+/// The first line of a backup.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BackupHeader {
+    format: u32,
+    pub state: BackupState,
+    /// The head of the committed records. The ledger's later backups contain this head.
+    pub committed: ChainHead,
+    /// The fingerprint of the secret that sealed the keys. `None` if there are no keys.
+    pub secret_fingerprint: Option<String>,
+    /// The id of each of `watermark_keys`.
+    pub key_ids: Vec<KeyId>,
+    /// The sealed keys, the active one first.
+    pub watermark_keys: Vec<String>,
+    /// Covers the fields that the hash chain does not.
+    sha256: Digest,
+}
+
+/// The state of an empty ledger after the restore.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BackupState {
+    /// The head of all records in the file.
+    pub head: ChainHead,
+}
+
+impl BackupHeader {
+    fn digest(&self) -> Digest {
+        let fields =
+            (self.committed, &self.secret_fingerprint, &self.key_ids, &self.watermark_keys);
+        Digest::sha256(&serde_json::to_vec(&fields).expect("a header is plain data"))
+    }
+}
+
+/// The records with an erased field that no later erasure record lists. The hash chain ignores
+/// erasures, so only this check exposes a name that a forger has removed.
+#[derive(Default)]
+struct UnlistedErasures {
+    recipients: BTreeMap<WatermarkId, RecordId>,
+    titles: BTreeMap<WatermarkId, RecordId>,
+}
+
+impl UnlistedErasures {
+    /// Processes the next record of the chain.
+    fn visit(&mut self, record: &Record) {
+        if let Some(mark) = &record.mark {
+            self.recipients.extend(mark.recipient.is_none().then(|| (mark.id, record.id.clone())));
+            self.titles.extend(mark.is_title_erased().then(|| (mark.id, record.id.clone())));
+        }
+        if let Some(erasure) = &record.erasure {
+            erasure.recipients.iter().for_each(|id| _ = self.recipients.remove(id));
+            erasure.titles.iter().for_each(|id| _ = self.titles.remove(id));
+        }
+    }
+
+    fn first(&self) -> Option<&RecordId> {
+        self.recipients.values().chain(self.titles.values()).next()
+    }
+}

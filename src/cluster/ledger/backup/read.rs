@@ -1,0 +1,209 @@
+//! Reads and verifies a backup as a stream. Begin with [`read`].
+
+use std::collections::BTreeSet;
+use std::io::{self, BufRead, Read as _};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use stegcluster_api::ident::RecordId;
+use stegcluster_api::limits::RESTORE_BYTES_MAX;
+use stegcluster_api::record::{KeyId, Record};
+use stegcluster_types::Digest;
+
+use super::{BackupHeader, UnlistedErasures};
+use crate::ledger::chain::ChainHead;
+use crate::ledger::export::{ExportTrailer, FORMAT};
+
+/// Why a file is not a complete backup.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("this is not a backup; for an image, use trace")]
+    NotABackup,
+    #[error("it has format {found}, not {FORMAT}; use the version of stegcluster that wrote it")]
+    UnsupportedFormat { found: u64 },
+    #[error("line {line}: {cause}")]
+    InvalidLine { line: u64, cause: String },
+    #[error("it is truncated: the final checksum line is missing")]
+    Truncated,
+    #[error("its checksum or its number of records is wrong")]
+    Corrupt,
+    #[error(
+        "records were changed, removed or reordered: the chain ends with {found}, and lacks the \
+         header's head {expected}"
+    )]
+    ChainMismatch { found: Digest, expected: Digest },
+    #[error("the recipient or title of record {id} was removed without an erasure record")]
+    Stripped { id: RecordId },
+    #[error("it lacks the watermark key {key}, which is needed to trace record {id}")]
+    MissingKey { key: KeyId, id: RecordId },
+    #[error("lines {} and {} have the same id, watermark or watermarked file", .0[0], .0[1])]
+    Duplicate([u32; 2]),
+}
+
+/// The metadata of a verified backup.
+#[derive(Debug)]
+pub struct BackupSummary {
+    pub header: BackupHeader,
+    /// A problem that prevents a full restore, although the file may match its ledger: the first
+    /// [`BackupError::Duplicate`] or [`BackupError::MissingKey`].
+    pub defect: Option<BackupError>,
+}
+
+/// Calls `visit` with every record of a backup, and with the head of the chain after that record.
+/// Keeps up to 48 bytes per record in memory, and the ids of erased records.
+///
+/// The checksum is at the end of the file, so records that were visited before an error may be
+/// corrupt. To avoid that, read the file twice: first to check it, then to use the records.
+///
+/// # Errors
+/// A [`BackupError`], or the error of `visit`.
+pub fn read<E: From<BackupError>>(
+    reader: &mut dyn BufRead,
+    visit: &mut dyn FnMut(Record, ChainHead) -> Result<(), E>,
+) -> Result<BackupSummary, E> {
+    let mut lines = Lines { reader, line: Vec::new(), number: 0, crc: crc32fast::Hasher::new() };
+    let header = lines.header()?;
+    let keys: BTreeSet<_> = header.key_ids.iter().collect();
+    let (mut claims, mut unlisted) = (Claims::default(), UnlistedErasures::default());
+    let (mut head, mut defect) = (ChainHead::default(), None);
+    let mut has_committed = head == header.committed;
+    while let Some(record) = lines.record()? {
+        head = head.next(&record);
+        has_committed |= head == header.committed;
+        claims.add(&record, lines.number);
+        unlisted.visit(&record);
+        if let Some(mark) = record.mark.as_ref().filter(|mark| !keys.contains(&mark.key)) {
+            defect.get_or_insert(BackupError::MissingKey { key: mark.key, id: record.id.clone() });
+        }
+        visit(record, head)?;
+    }
+    lines.trailer(head.records)?;
+    if head != header.state.head || !has_committed {
+        let expected = if has_committed { header.state.head } else { header.committed };
+        return Err(BackupError::ChainMismatch { found: head.hash, expected: expected.hash }.into());
+    }
+    if let Some(id) = unlisted.first() {
+        return Err(BackupError::Stripped { id: id.clone() }.into());
+    }
+    Ok(BackupSummary { header, defect: claims.duplicate().or(defect) })
+}
+
+/// A cursor over the lines of a backup.
+struct Lines<'a> {
+    reader: &'a mut dyn BufRead,
+    /// The current line, with its newline.
+    line: Vec<u8>,
+    number: u64,
+    /// The checksum of all lines before the current one.
+    crc: crc32fast::Hasher,
+}
+
+impl Lines<'_> {
+    fn advance(&mut self) -> io::Result<()> {
+        self.crc.update(&self.line);
+        self.line.clear();
+        self.number += 1;
+        (&mut self.reader).take(RESTORE_BYTES_MAX as u64).read_until(b'\n', &mut self.line)?;
+        Ok(())
+    }
+
+    fn invalid(&self, cause: impl ToString) -> BackupError {
+        BackupError::InvalidLine { line: self.number, cause: cause.to_string() }
+    }
+
+    /// Parses the current line, which must be exactly as we write it. Otherwise it could have
+    /// content that no hash covers, or that other programs read differently.
+    fn parse<T: Serialize + DeserializeOwned>(&self) -> Result<T, BackupError> {
+        let json = match self.line.strip_suffix(b"\n") {
+            Some(json) => json,
+            None if self.line.len() < RESTORE_BYTES_MAX => return Err(BackupError::Truncated),
+            None => return Err(self.invalid("it is too long")),
+        };
+        let value = serde_json::from_slice(json).map_err(|error| self.invalid(error))?;
+        if !serde_json::to_vec(&value).is_ok_and(|canonical| canonical == json) {
+            return Err(self.invalid("it was edited: its fields or their formatting changed"));
+        }
+        Ok(value)
+    }
+
+    fn header(&mut self) -> Result<BackupHeader, BackupError> {
+        self.advance()?;
+        // Check the format first: the header of another format may have other fields.
+        let rest = self.line.strip_prefix(br#"{"format":"#).ok_or(BackupError::NotABackup)?;
+        match serde_json::Deserializer::from_slice(rest).into_iter::<u64>().next() {
+            Some(Ok(found)) if found == u64::from(FORMAT) => {}
+            Some(Ok(found)) => return Err(BackupError::UnsupportedFormat { found }),
+            _ => return Err(BackupError::NotABackup),
+        }
+        let header: BackupHeader = self.parse()?;
+        if header.sha256 != header.digest()
+            || header.key_ids.len() != header.watermark_keys.len()
+            || header.key_ids.is_empty() != header.secret_fingerprint.is_none()
+        {
+            return Err(self.invalid("the header or its watermark keys were changed"));
+        }
+        Ok(header)
+    }
+
+    /// Returns the next record, or `None` at the trailer.
+    fn record(&mut self) -> Result<Option<Record>, BackupError> {
+        self.advance()?;
+        if self.line.starts_with(br#"{"records":"#) {
+            return Ok(None);
+        }
+        let record: Record = self.parse()?;
+        record.validate().map_err(|error| self.invalid(error))?;
+        Ok(Some(record))
+    }
+
+    fn trailer(mut self, records: u64) -> Result<(), BackupError> {
+        let trailer: ExportTrailer = self.parse()?;
+        if (trailer.records, trailer.crc32) != (records, self.crc.clone().finalize()) {
+            return Err(BackupError::Corrupt);
+        }
+        self.advance()?;
+        if !self.line.is_empty() {
+            return Err(self.invalid("it was appended after the final checksum line"));
+        }
+        Ok(())
+    }
+}
+
+/// Finds records with the same id, watermark or watermarked file.
+#[derive(Default)]
+struct Claims(Vec<Claim>);
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Claim {
+    /// A truncated SHA-256. A billion claims collide by chance with a probability of 2e-9.
+    hash: [u8; 11],
+    /// False for the file of an embed, which other embeds may share.
+    is_exclusive: bool,
+    line: u32,
+}
+
+impl Claims {
+    fn add(&mut self, record: &Record, line: u64) {
+        let line = u32::try_from(line).unwrap_or(u32::MAX);
+        let mut claim = |kind: &[u8], value: &[u8], is_exclusive| {
+            let digest = Digest::sha256_parts([kind, value]);
+            self.0.push(Claim { hash: std::array::from_fn(|i| digest.0[i]), is_exclusive, line });
+        };
+        claim(b"id", record.id.as_str().as_bytes(), true);
+        if record.has_image() {
+            claim(b"file", &record.stego_sha256.0, record.mark.is_some());
+        }
+        if let Some(mark) = &record.mark {
+            claim(b"watermark", &mark.id.0.to_be_bytes(), true);
+        }
+    }
+
+    fn duplicate(mut self) -> Option<BackupError> {
+        // Among equal hashes, exclusive claims come last.
+        self.0.sort_unstable();
+        let pair = self.0.windows(2).find(|it| it[0].hash == it[1].hash && it[1].is_exclusive)?;
+        Some(BackupError::Duplicate([pair[0].line, pair[1].line]))
+    }
+}

@@ -1,0 +1,140 @@
+//! Tests that honest backups verify, and that forged ones do not.
+
+use std::io::{BufReader, Read as _, repeat};
+use std::sync::Arc;
+
+use stegcluster_fixtures::records::{mark_record, record};
+use stegcluster_host::auth::{ClusterSecret, WatermarkKey};
+
+use super::*;
+use crate::ledger::Command;
+use crate::ledger::apply::tests::apply_all;
+use crate::ledger::query::Ledger;
+use crate::ledger::restore::tests::erasure_of;
+use crate::store::MemoryStore;
+
+fn key() -> WatermarkKey {
+    format!("{}==", "A".repeat(54)).try_into().unwrap()
+}
+
+fn copy(id: &str) -> Record {
+    let mut record = mark_record(id, "anna");
+    record.mark.as_mut().unwrap().key = key().id();
+    record
+}
+
+fn backup(committed: &[Record], journal: &[Record]) -> String {
+    let store = Arc::new(MemoryStore::default());
+    apply_all(&*store, committed.iter().cloned().map(|record| Command::Put { record }).collect());
+    let input = BackupInput {
+        secret: ClusterSecret::from_bytes(b"the secret of this cluster"),
+        journal: journal.to_vec(),
+        journal_key: Some(key()),
+        template: record("template", ""),
+    };
+    let mut bytes = Vec::new();
+    let mut sink = |chunk| {
+        bytes.extend(chunk);
+        true
+    };
+    Ledger::new(store).backup(input, &mut sink).unwrap();
+    String::from_utf8(bytes).unwrap()
+}
+
+fn verify(file: impl AsRef<[u8]>) -> Result<(Vec<Record>, u64), BackupError> {
+    let mut records = Vec::new();
+    let summary = read::<BackupError>(&mut file.as_ref(), &mut |record, _| {
+        records.push(record);
+        Ok(())
+    })?;
+    summary.defect.map_or(Ok((records, summary.header.committed.records)), Err)
+}
+
+fn body(file: &str) -> &str {
+    &file[..file.rfind("{\"records\"").unwrap()]
+}
+
+/// Appends a valid trailer, as a forger would.
+fn with_trailer(body: impl AsRef<[u8]>) -> Vec<u8> {
+    let body = body.as_ref();
+    let records = body.split(|byte| *byte == b'\n').count() - 2;
+    let trailer = format!("{{\"records\":{records},\"crc32\":{}}}\n", crc32fast::hash(body));
+    [body, trailer.as_bytes()].concat()
+}
+
+#[test]
+fn journal_follows_the_committed_records_without_duplicates() {
+    let (committed, solo) = ([copy("b"), copy("a")], copy("c"));
+    let taken_id = Record { id: committed[1].id.clone(), ..copy("d") };
+    let test = Record { test_run: Some(solo.id.clone()), ..record("e", "e") };
+    let journal = [committed[0].clone(), solo.clone(), taken_id.clone(), test];
+    let (records, count) = verify(backup(&committed, &journal)).unwrap();
+    assert_eq!((&records[..2], count, records.len()), (&committed[..], 2, 4));
+    assert_eq!((&records[2], &records[3].mark), (&solo, &taken_id.mark));
+}
+
+#[test]
+fn every_byte_is_covered_despite_a_recomputed_checksum() {
+    let file = backup(&[copy("a")], &[record("b", "b")]);
+    let body = body(&file).as_bytes();
+    assert_eq!(with_trailer(body), file.as_bytes());
+    for at in 0..body.len() {
+        for new in [&[body[at] ^ 1][..], &[body[at] ^ 0x20], &[b' ', body[at]]] {
+            let forged = with_trailer([&body[..at], new, &body[at + 1..]].concat());
+            assert!(verify(&forged).is_err(), "{}", String::from_utf8_lossy(&forged));
+        }
+    }
+    for end in (0..file.len()).rev().step_by(13) {
+        assert!(verify(&file[..end]).is_err(), "truncated at {end}");
+    }
+    assert!(matches!(verify(file.replace("anna", "anne")), Err(BackupError::Corrupt)));
+    assert!(matches!(verify(file + "\n"), Err(BackupError::InvalidLine { line: 5, .. })));
+}
+
+#[test]
+fn removed_or_moved_records_are_detected() {
+    let file = backup(&[copy("a"), copy("b")], &[copy("c")]);
+    let lines: Vec<_> = file.split_inclusive('\n').collect();
+    for order in [&[0, 2, 1, 3][..], &[0, 2, 3], &[0, 1, 2]] {
+        let forged = with_trailer(order.iter().map(|line| lines[*line]).collect::<String>());
+        assert!(matches!(verify(forged), Err(BackupError::ChainMismatch { .. })));
+    }
+}
+
+#[test]
+fn erased_name_needs_an_erasure_record() {
+    let (anna, json) = ([copy("a")], |record: &Record| serde_json::to_string(record).unwrap());
+    let forged = body(&backup(&anna, &[])).replace(&json(&anna[0]), &json(&anna[0].redacted()));
+    assert!(matches!(verify(with_trailer(forged)), Err(BackupError::Stripped { .. })));
+    assert_eq!(verify(backup(&[copy("a"), erasure_of("a")], &[])).unwrap().0.len(), 2);
+    let orphans: Vec<_> = (0..70).map(|id| copy(&id.to_string()).redacted()).collect();
+    let (records, committed) = verify(backup(&orphans, &[])).unwrap();
+    assert!(committed == 70 && records[70].erasure.is_some());
+}
+
+#[test]
+fn valid_chain_that_cannot_be_restored_is_rejected() {
+    let a = copy("a");
+    for (other, cause) in [
+        (record("a", "b"), "lines 2 and 3"),
+        (record("b", "a"), "lines 3 and 2"),
+        (Record { mark: a.mark.clone(), ..copy("b") }, "lines 2 and 3"),
+        (mark_record("b", "bob"), "lacks the watermark key"),
+        (Record { time_ms: u64::MAX, ..copy("b") }, "year 9999"),
+    ] {
+        let error = verify(backup(&[], &[a.clone(), other])).unwrap_err().to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+    verify(backup(&[record("a", "same"), record("b", "same")], &[])).unwrap();
+}
+
+#[test]
+fn other_files_and_endless_lines_are_rejected() {
+    assert!(matches!(verify("[3]\n"), Err(BackupError::NotABackup)));
+    let old = verify("{\"format\":1,\"mark_keys\":[]}\n");
+    assert!(matches!(old, Err(BackupError::UnsupportedFormat { found: 1 })));
+    let file = backup(&[], &[]);
+    let mut endless = BufReader::new(body(&file).as_bytes().chain(repeat(b' ')));
+    let result = read(&mut endless, &mut |_, _| Ok(()));
+    assert!(matches!(result, Err(BackupError::InvalidLine { line: 2, .. })));
+}

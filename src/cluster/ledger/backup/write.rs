@@ -1,0 +1,111 @@
+//! Writes a backup. Begin with [`Ledger::backup`].
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use stegcluster_api::record::{Erasure, Record};
+use stegcluster_host::auth::{ClusterSecret, WatermarkKey};
+use stegcluster_types::{Digest, Method};
+
+use super::{BackupHeader, BackupState, UnlistedErasures};
+use crate::ledger::apply::{LedgerState, range_end};
+use crate::ledger::chain::parse_link;
+use crate::ledger::export::{FORMAT, Sink, write_stream};
+use crate::ledger::query::{Ledger, get};
+use crate::ledger::restore::RestoreTarget;
+use crate::ledger::{RestoreStatus, keys};
+use crate::store::{Column, Reader, StoreError, try_scan};
+
+/// What a backup needs besides the ledger.
+pub struct BackupInput {
+    /// Seals the keys. Without it the file has no keys, and does not verify if a record needs one.
+    pub secret: Option<ClusterSecret>,
+    /// The records in the node's journal.
+    pub journal: Vec<Record>,
+    /// The key that the node created in solo mode.
+    pub journal_key: Option<WatermarkKey>,
+    /// A blank record with a unique id: the template for erasure records in the tail.
+    pub template: Record,
+}
+
+impl Ledger {
+    /// Streams a point-in-time backup to `sink`. Stops when `sink` returns false.
+    ///
+    /// # Errors
+    /// The store failed, or a record is corrupt.
+    pub fn backup(&self, mut input: BackupInput, sink: Sink<'_>) -> Result<(), StoreError> {
+        self.store.view(&mut |view| {
+            let state = LedgerState::load(view)?;
+            let mut tail = undrained(view, state.generation, std::mem::take(&mut input.journal))?;
+            tail.extend(missing_erasures(view, &state, &tail, &input.template)?);
+            let mut keys = state.watermark_keys.clone();
+            keys.extend(input.journal_key.take().filter(|key| !keys.contains(key)));
+            let head = tail.iter().fold(state.head, |head, record| head.next(record));
+            let mut header = BackupHeader {
+                format: FORMAT,
+                state: BackupState { head },
+                committed: state.head,
+                secret_fingerprint: None,
+                key_ids: Vec::new(),
+                watermark_keys: Vec::new(),
+                sha256: Digest::default(),
+            };
+            if let Some(secret) = input.secret.as_ref().filter(|_| !keys.is_empty()) {
+                header.secret_fingerprint = Some(secret.fingerprint());
+                header.key_ids = keys.iter().map(WatermarkKey::id).collect();
+                header.watermark_keys = WatermarkKey::seal_all(&keys, secret);
+            }
+            header.sha256 = header.digest();
+            write_stream(view, &state, &header, &tail, false, sink)
+        })
+    }
+}
+
+/// Returns the records of `journal` that the ledger lacks, under the ids that a drain gives them.
+fn undrained(
+    reader: &dyn Reader,
+    generation: u32,
+    journal: Vec<Record>,
+) -> Result<Vec<Record>, StoreError> {
+    let target = RestoreTarget { reader, generation, pending: &BTreeMap::new() };
+    let mut records = Vec::new();
+    for mut record in journal.into_iter().filter(|record| record.test_run.is_none()) {
+        let stored = get(reader, generation, &record.id)?;
+        let is_retry = stored.is_some_and(|stored| stored.is_same_embed(&record));
+        if !is_retry && target.place(&mut record)? != RestoreStatus::Present {
+            records.push(record);
+        }
+    }
+    Ok(records)
+}
+
+/// Returns erasure records for the erased fields that have none. An interrupted restore or a
+/// salvage can leave such fields.
+fn missing_erasures(
+    view: &dyn Reader,
+    state: &LedgerState,
+    tail: &[Record],
+    template: &Record,
+) -> Result<Vec<Record>, StoreError> {
+    let (mut unlisted, links) = (UnlistedErasures::default(), keys::links(state.generation));
+    try_scan(view, Column::Ledger, &links, &range_end(&links), &mut |_, link| {
+        // `write_stream` reports a missing record.
+        get(view, state.generation, &parse_link(link)?.1)?.inspect(|it| unlisted.visit(it));
+        Ok(ControlFlow::Continue(()))
+    })?;
+    tail.iter().for_each(|record| unlisted.visit(record));
+    let take = |ids: &mut BTreeMap<_, _>| {
+        std::iter::from_fn(|| ids.pop_first()).map(|(id, _)| id).take(Erasure::IDS_MAX).collect()
+    };
+    let mut records = Vec::new();
+    while unlisted.first().is_some() {
+        let (recipients, titles) = (take(&mut unlisted.recipients), take(&mut unlisted.titles));
+        records.push(Record {
+            id: template.derived_id("backup", &records.len().to_string()),
+            method: Method::Erasure,
+            erasure: Some(Erasure { recipients, titles }),
+            ..template.clone()
+        });
+    }
+    Ok(records)
+}

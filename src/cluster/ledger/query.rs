@@ -1,0 +1,330 @@
+//! Reads this node's copy of the ledger. Begin with [`Ledger`]. The functions block while they read
+//! the disk, so do not call them on the Raft runtime.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use stegcluster_api::ident::{NodeName, RaftId, RecordId};
+use stegcluster_api::record::{KeyId, Record, RecordKey, WatermarkId};
+use stegcluster_host::auth::WatermarkKey;
+use stegcluster_types::{Digest, PdqHash};
+
+use super::apply::{LedgerState, range_end};
+use super::chain::{self, ChainHead};
+use super::{keys, test_runs};
+use crate::store::{Column, Reader, Store, StoreError, decode, load, try_scan};
+
+/// One page of records, and the total record count.
+pub type Page = (Vec<Record>, u64);
+
+/// A read-only handle to this node's replica of the ledger. Cheap to clone.
+#[derive(Clone)]
+pub struct Ledger {
+    pub(super) store: Arc<dyn Store>,
+}
+
+impl Ledger {
+    /// Creates a handle to the ledger in `store`.
+    pub fn new(store: Arc<dyn Store>) -> Self {
+        Self { store }
+    }
+
+    /// Returns the record with this id.
+    ///
+    /// # Errors
+    /// The store failed, or a record is corrupt.
+    pub fn get(&self, id: &RecordId) -> Result<Option<Record>, StoreError> {
+        self.read(|view, state| get(view, state.generation, id))
+    }
+
+    /// Returns the record of the stego image with this SHA-256. If several match, the lowest id
+    /// wins.
+    ///
+    /// # Errors
+    /// The store failed, or a record is corrupt.
+    pub fn by_stego_digest(&self, digest: &Digest) -> Result<Option<Record>, StoreError> {
+        self.by_prefix(|generation| keys::digests(generation, digest))
+    }
+
+    /// Returns the record of the first index entry under `prefix`.
+    fn by_prefix(&self, prefix: impl Fn(u32) -> Vec<u8>) -> Result<Option<Record>, StoreError> {
+        self.read(|view, state| {
+            Ok(indexed(view, state.generation, &prefix(state.generation), 1)?.pop())
+        })
+    }
+
+    /// Returns up to `limit` records after the id `after`, ordered by id, and the total record
+    /// count.
+    ///
+    /// # Errors
+    /// The store failed, or a record is corrupt.
+    pub fn page(&self, after: Option<&RecordId>, limit: usize) -> Result<Page, StoreError> {
+        self.read(|view, state| {
+            let mut from = keys::records(state.generation);
+            let to = range_end(&from);
+            if let Some(after) = after {
+                from = keys::record(state.generation, after);
+                // Appending a zero byte makes the lower bound exclusive.
+                from.push(0);
+            }
+            let mut records = Vec::new();
+            try_scan(view, Column::Ledger, &from, &to, &mut |_, json| {
+                records.push(decode("a record", json)?);
+                let is_full = records.len() >= limit;
+                Ok(if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+            })?;
+            Ok((records, state.head.records))
+        })
+    }
+
+    /// Returns the head of the hash chain.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub fn head(&self) -> Result<ChainHead, StoreError> {
+        Ok(LedgerState::load(&*self.store)?.head)
+    }
+
+    /// Returns the real record or the test record with this key.
+    ///
+    /// # Errors
+    /// The store failed, or a record is corrupt.
+    pub fn by_key(&self, key: &RecordKey) -> Result<Option<Record>, StoreError> {
+        let Some(run) = &key.test_run else { return self.get(&key.id) };
+        self.read(|view, state| test_runs::get(view, state.generation, run, &key.id))
+    }
+
+    /// Returns up to `limit` records of a test run after the id `after`, ordered by id.
+    ///
+    /// # Errors
+    /// The store failed, or a record is corrupt.
+    pub fn test_records(
+        &self,
+        run: &RecordId,
+        after: Option<&RecordId>,
+        limit: usize,
+    ) -> Result<Vec<Record>, StoreError> {
+        self.read(|view, state| test_runs::page(view, state.generation, run, after, limit))
+    }
+
+    /// Returns the number of records of each test run.
+    ///
+    /// # Errors
+    /// The store failed, or its data is corrupt.
+    pub fn test_runs(&self) -> Result<BTreeMap<RecordId, u64>, StoreError> {
+        self.read(|view, state| test_runs::counts(view, state.generation))
+    }
+
+    /// Returns the cluster's data format version, which every member supports.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub fn version(&self) -> Result<u32, StoreError> {
+        self.read(|_, state| Ok(state.version.max(stegcluster_api::ident::FORMAT_OLDEST)))
+    }
+
+    /// Returns the Raft ids assigned since bootstrap, with their node names, and the retired ids.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub fn raft_ids(&self) -> Result<(BTreeMap<RaftId, NodeName>, BTreeSet<RaftId>), StoreError> {
+        let LedgerState { assigned, retired, .. } = LedgerState::load(&*self.store)?;
+        let names = assigned.into_values().map(|names| (names.raft_id, names.name)).collect();
+        Ok((names, retired))
+    }
+
+    /// Returns the watermark keys. New watermarks use the first one.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub fn watermark_keys(&self) -> Result<Vec<WatermarkKey>, StoreError> {
+        Ok(LedgerState::load(&*self.store)?.watermark_keys)
+    }
+
+    /// Returns the ids of all watermarks.
+    ///
+    /// # Errors
+    /// The store failed, or the index is corrupt.
+    pub fn watermarks(&self) -> Result<Vec<WatermarkId>, StoreError> {
+        let mut watermarks = Vec::new();
+        self.scan_index(keys::watermarks, |watermark, _| {
+            watermarks.push(WatermarkId(u64::from_be_bytes(watermark)));
+            Ok(())
+        })?;
+        Ok(watermarks)
+    }
+
+    /// Returns the record with this watermark.
+    ///
+    /// # Errors
+    /// The store failed, or a record is corrupt.
+    pub fn by_watermark(&self, watermark: WatermarkId) -> Result<Option<Record>, StoreError> {
+        let key = |state: &LedgerState| keys::solo_watermark(state.generation, watermark);
+        match self.read(|view, state| view.get(Column::Ledger, &key(state)))? {
+            Some(id) => self.get(&parse_id(&id)?),
+            None => self.by_prefix(|generation| keys::watermark_prefix(generation, watermark)),
+        }
+    }
+
+    /// Returns those of `ids` that marked at least one recorded copy.
+    ///
+    /// # Errors
+    /// The store failed, or a record is corrupt.
+    pub fn used_keys(&self, ids: &[KeyId]) -> Result<BTreeSet<KeyId>, StoreError> {
+        self.read(|view, &LedgerState { generation, .. }| {
+            let mut used = BTreeSet::new();
+            for &id in ids {
+                let record = indexed(view, generation, &keys::key_uses(generation, id), 1)?.pop();
+                used.extend(record.map(|_| id));
+            }
+            Ok(used)
+        })
+    }
+
+    /// Returns false if this cluster certainly made `record` itself.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub fn may_be_restored(&self, record: &Record) -> Result<bool, StoreError> {
+        self.read(|_, state| Ok(Some(record.time_ms) <= state.restored_until_ms))
+    }
+
+    /// Scans all perceptual hashes. Returns the distance and record id of each hash for which
+    /// `distance` returns `Some`, unsorted.
+    ///
+    /// # Errors
+    /// The store failed, or the index is corrupt.
+    pub fn similar(
+        &self,
+        distance: &dyn Fn(&PdqHash) -> Option<u32>,
+    ) -> Result<Vec<(u32, RecordId)>, StoreError> {
+        let mut found = Vec::new();
+        self.scan_index(keys::pdqs, |pdq, id| {
+            if let Some(distance) = distance(&PdqHash(Digest(pdq))) {
+                found.push((distance, parse_id(id)?));
+            }
+            Ok(())
+        })?;
+        Ok(found)
+    }
+
+    /// Scans an index whose keys are `prefix`, `N` bytes and a record id.
+    fn scan_index<const N: usize>(
+        &self,
+        prefix: fn(u32) -> Vec<u8>,
+        mut visit: impl FnMut([u8; N], &[u8]) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        self.store.view(&mut |view| {
+            let prefix = prefix(LedgerState::load(view)?.generation);
+            try_scan(view, Column::Ledger, &prefix, &range_end(&prefix), &mut |key, _| {
+                let entry = key[prefix.len()..].split_first_chunk::<N>();
+                let (found, id) = entry.ok_or_else(|| corrupt_index("a key is too short"))?;
+                visit(*found, id)?;
+                Ok(ControlFlow::Continue(()))
+            })
+        })
+    }
+
+    /// Runs `query` on a point-in-time view, so that a Raft snapshot cannot replace the ledger
+    /// between two reads.
+    pub(super) fn read<T>(
+        &self,
+        query: impl Fn(&dyn Reader, &LedgerState) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let mut result = None;
+        self.store.view(&mut |view| {
+            let state = LedgerState::load(view)?;
+            result = Some(query(view, &state)?);
+            Ok(())
+        })?;
+        result.ok_or_else(|| StoreError::Io("the store did not open a view".into()))
+    }
+}
+
+/// Returns the records of the first `limit` index keys that consist of `prefix` and a record id.
+pub(super) fn indexed(
+    reader: &dyn Reader,
+    generation: u32,
+    prefix: &[u8],
+    limit: usize,
+) -> Result<Vec<Record>, StoreError> {
+    let mut ids = Vec::new();
+    try_scan(reader, Column::Ledger, prefix, &range_end(prefix), &mut |key, _| {
+        ids.push(parse_id(&key[prefix.len()..])?);
+        Ok(if ids.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+    })?;
+    ids.iter().filter_map(|id| get(reader, generation, id).transpose()).collect()
+}
+
+/// Reads the record id at the end of an index's key.
+pub(super) fn parse_id(id: &[u8]) -> Result<RecordId, StoreError> {
+    String::from_utf8_lossy(id).parse().map_err(corrupt_index)
+}
+
+pub(super) fn corrupt_index(cause: impl std::fmt::Display) -> StoreError {
+    StoreError::corrupt("an index of the ledger", cause)
+}
+
+pub(super) fn get(
+    reader: &dyn Reader,
+    generation: u32,
+    id: &RecordId,
+) -> Result<Option<Record>, StoreError> {
+    load(reader, Column::Ledger, &keys::record(generation, id), "a record")
+}
+
+/// Calls `visit` for every record, in the order of the chain, with the head after that record and
+/// the record's stored JSON.
+///
+/// # Errors
+/// The store failed, a record is missing, or the chain does not match the records.
+pub fn scan_chain(
+    reader: &dyn Reader,
+    generation: u32,
+    visit: &mut dyn FnMut(ChainHead, Vec<u8>) -> ControlFlow<()>,
+) -> Result<(), StoreError> {
+    let from = keys::links(generation);
+    let mut head = ChainHead::default();
+    try_scan(reader, Column::Ledger, &from, &range_end(&from), &mut |_, link| {
+        let (hash, id) = chain::parse_link(link)?;
+        let json = reader.get(Column::Ledger, &keys::record(generation, &id))?;
+        let json =
+            json.ok_or_else(|| StoreError::corrupt("the ledger", format!("no record {id}")))?;
+        head = head.next(&decode("a record", &json)?);
+        if head.hash != hash {
+            let cause = format!("record {id} does not match the hash chain");
+            return Err(StoreError::corrupt("the ledger", cause));
+        }
+        Ok(visit(head, json))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_fixtures::records::record;
+
+    use super::super::Command;
+    use super::super::apply::tests::apply_all;
+    use super::*;
+    use crate::store::MemoryStore;
+
+    #[test]
+    fn pages_are_ordered_without_gaps_or_overlap() {
+        let store = MemoryStore::default();
+        let ids: Vec<String> = (0..25).map(|i| format!("r{i:02}")).collect();
+        let commands = ids.iter().map(|id| Command::Put { record: record(id, id) }).collect();
+        apply_all(&store, commands);
+        let ledger = Ledger::new(Arc::new(store));
+        let mut seen = Vec::new();
+        let mut after = None;
+        loop {
+            let (page, total) = ledger.page(after.as_ref(), 10).unwrap();
+            assert_eq!(total, 25);
+            let Some(last) = page.last() else { break };
+            after = Some(last.id.clone());
+            seen.extend(page.into_iter().map(|record| record.id.to_string()));
+        }
+        assert_eq!(seen, ids);
+    }
+}

@@ -1,0 +1,22 @@
+//! Replicates the ledger across the cluster.
+//!
+//! - `ledger` is the state machine. Begin there.
+//! - `raft` replicates its commands.
+//! - `submit` is the entry point for clients' records.
+//! - `detector` detects a dead leader before Raft's election timer does.
+//! - `bootstrap` forms or joins a cluster.
+//! - `solo` serves clients without a quorum.
+//! - `peer` is the transport between nodes.
+//! - `store` is the interface to the database.
+//! - `replica` assembles these parts for a real or a simulated node.
+
+pub mod bootstrap;
+pub mod detector;
+pub mod ledger;
+pub mod peer;
+pub mod raft;
+pub mod replica;
+pub mod solo;
+pub mod store;
+pub mod submit;
+pub mod view;

@@ -1,0 +1,323 @@
+//! The envelope of every message between nodes: sender, cluster, wire format, checksum. Begin with
+//! [`LocalPeer::write_envelope`] and [`LocalPeer::read_envelope`].
+//!
+//! A node reads a range of wire formats, and announces the newest of them in every message and
+//! response. A node that announces nothing reads only the oldest format. Each node writes the
+//! newest format that both nodes can read, or its oldest one until it knows the peer's range. So
+//! nodes of two neighbouring versions can work together during an upgrade.
+//!
+//! Each message has a CRC-32 of its body, because TCP's checksum misses about one corrupt packet in
+//! ten thousand, and does not cover corruption in memory.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use http::HeaderMap;
+use http::header::HeaderValue;
+use stegcluster_api::ident::{ClusterUuid, FORMAT, FORMAT_OLDEST, NodeName, RaftId};
+use stegcluster_host::auth::CertNames;
+
+const FROM: &str = "x-stegcluster-from";
+const CLUSTER: &str = "x-stegcluster-cluster";
+const TO: &str = "x-stegcluster-to";
+const WIRE: &str = "x-stegcluster-wire";
+
+const WIRE_NEWEST: &str = "x-stegcluster-wire-newest";
+const CRC: &str = "x-stegcluster-crc32";
+
+/// This node's identity in the peer protocol: name, cluster and wire formats. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct LocalPeer {
+    name: NodeName,
+    member: Arc<OnceLock<(ClusterUuid, RaftId)>>,
+    newest: u32,
+    /// The oldest accepted wire format. It is raised once all members support a newer one.
+    oldest: Arc<AtomicU32>,
+}
+
+impl LocalPeer {
+    /// Creates the identity of a node that has no cluster yet.
+    pub fn new(name: NodeName) -> Self {
+        Self::with_format(name, FORMAT)
+    }
+
+    /// Like [`Self::new`], but with `newest` as the newest wire format, to emulate another version.
+    pub fn with_format(name: NodeName, newest: u32) -> Self {
+        let oldest = Arc::new(AtomicU32::new(FORMAT_OLDEST));
+        Self { name, member: Arc::default(), newest, oldest }
+    }
+
+    /// Rejects formats older than `oldest` from now on.
+    pub fn require_format(&self, oldest: u32) {
+        self.oldest.fetch_max(oldest.min(self.newest), Ordering::AcqRel);
+    }
+
+    fn oldest(&self) -> u32 {
+        self.oldest.load(Ordering::Acquire)
+    }
+
+    /// Returns the wire format to write to a peer. `theirs` is the newest format that the peer
+    /// reads, or `None` if unknown.
+    pub fn format_for(&self, theirs: Option<u32>) -> u32 {
+        theirs.unwrap_or(FORMAT_OLDEST).clamp(self.oldest(), self.newest)
+    }
+
+    /// Returns this node's name.
+    pub fn name(&self) -> &NodeName {
+        &self.name
+    }
+
+    /// Sets the cluster and Raft id. Later calls are ignored: a node never changes its cluster.
+    pub fn join(&self, cluster: ClusterUuid, me: RaftId) {
+        let _ = self.member.set((cluster, me));
+    }
+
+    /// Returns this node's cluster, once it has joined one.
+    pub fn cluster(&self) -> Option<ClusterUuid> {
+        self.member.get().map(|(cluster, _)| *cluster)
+    }
+
+    /// Adds this node's newest wire format to the headers.
+    pub fn announce(&self, headers: &mut HeaderMap) {
+        if self.newest > FORMAT_OLDEST {
+            headers.insert(WIRE_NEWEST, HeaderValue::from(self.newest));
+        }
+    }
+
+    /// Writes the envelope for a message in wire format `wire`. If `to` is given, any other member
+    /// rejects the message.
+    pub fn write_envelope(&self, headers: &mut HeaderMap, to: Option<RaftId>, wire: u32) {
+        headers.insert(WIRE, HeaderValue::from(wire));
+        self.announce(headers);
+        if let Ok(name) = HeaderValue::from_str(self.name.as_str()) {
+            headers.insert(FROM, name);
+        }
+        if let Some(to) = to {
+            headers.insert(TO, HeaderValue::from(to.0));
+        }
+        if let Some(cluster) = self.cluster() {
+            let value = HeaderValue::from_str(&cluster.to_string());
+            headers.insert(CLUSTER, value.expect("a UUID is plain ASCII"));
+        }
+    }
+
+    /// Parses and validates the envelope of an incoming message. `certified` lists the node names
+    /// in the peer's certificate, if it has one.
+    ///
+    /// # Errors
+    /// See [`EnvelopeError`].
+    pub fn read_envelope(
+        &self,
+        headers: &HeaderMap,
+        certified: &CertNames,
+    ) -> Result<Envelope, EnvelopeError> {
+        let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+        let wire = text(WIRE).and_then(|wire| wire.parse().ok());
+        let (Some(wire), Some(from)) = (wire, text(FROM).and_then(|from| from.parse().ok())) else {
+            return Err(EnvelopeError::NotAPeer);
+        };
+        if let Some(names) = certified
+            && !names.contains(&from)
+        {
+            let names = names.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ");
+            return Err(EnvelopeError::WrongName { from, names });
+        }
+        let (oldest, newest) = (self.oldest(), self.newest);
+        if !(oldest..=newest).contains(&wire) {
+            return Err(EnvelopeError::WireFormat { from, theirs: wire, oldest, newest });
+        }
+        let crc = get_checksum(headers);
+        let theirs = match text(CLUSTER) {
+            None => None,
+            Some(uuid) => Some(ClusterUuid(uuid.parse().map_err(|_| EnvelopeError::NotAPeer)?)),
+        };
+        // A node whose disk was wiped becomes a new member at the same address. It must reject
+        // messages to the old member, because it has lost that member's votes and entries.
+        if let Some(to) = text(TO) {
+            let me = self.member.get().map(|(_, me)| *me);
+            let to = to.parse().map(RaftId).map_err(|_| EnvelopeError::NotAPeer)?;
+            if me.is_some_and(|me| me != to) {
+                return Err(EnvelopeError::WrongMember { from, to });
+            }
+        }
+        match (self.cluster(), theirs) {
+            (Some(ours), Some(theirs)) if ours != theirs => {
+                Err(EnvelopeError::WrongCluster { from, ours, theirs })
+            }
+            _ => Ok(Envelope { from, cluster: theirs, unauthenticated: false, crc }),
+        }
+    }
+}
+
+/// Returns the newest wire format that `headers` announce, or the oldest format by default.
+pub fn newest_format(headers: &HeaderMap) -> u32 {
+    let text = headers.get(WIRE_NEWEST).and_then(|value| value.to_str().ok());
+    text.and_then(|text| text.parse().ok()).unwrap_or(FORMAT_OLDEST)
+}
+
+/// Sets the header with the body's CRC-32.
+pub fn put_checksum(headers: &mut HeaderMap, crc: u32) {
+    headers.insert(CRC, HeaderValue::from(crc));
+}
+
+/// Returns the body's CRC-32, or `None` if the header is missing or invalid.
+pub fn get_checksum(headers: &HeaderMap) -> Option<u32> {
+    headers.get(CRC).and_then(|value| value.to_str().ok()).and_then(|text| text.parse().ok())
+}
+
+/// The validated metadata of an incoming message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Envelope {
+    pub from: NodeName,
+    /// `None` from a node that belongs to no cluster yet.
+    pub cluster: Option<ClusterUuid>,
+    /// True if the sender did not authenticate with the cluster secret.
+    pub unauthenticated: bool,
+    crc: Option<u32>,
+}
+
+impl Envelope {
+    /// Returns true if `body` matches the sender's checksum.
+    pub fn checksum_matches(&self, body: &[u8]) -> bool {
+        self.crc == Some(crc32fast::hash(body))
+    }
+}
+
+/// Why a message was rejected.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum EnvelopeError {
+    #[error("this is a Raft port, for peers only; clients use the client port")]
+    NotAPeer,
+    #[error("the sender claims to be {from}, but its certificate is for {names}")]
+    WrongName { from: NodeName, names: String },
+    #[error(
+        "{from} writes wire format {theirs}, and this node, stegcluster {}, reads {oldest} to \
+         {newest}; run a version on {from} that knows one of them",
+        env!("CARGO_PKG_VERSION")
+    )]
+    WireFormat { from: NodeName, theirs: u32, oldest: u32, newest: u32 },
+    #[error(
+        "{from} sent this to member {to}, but this node is another member: its disk was probably \
+         wiped"
+    )]
+    WrongMember { from: NodeName, to: RaftId },
+    #[error(
+        "{from} belongs to cluster {theirs}, this node to {ours}; correct the peer addresses or wipe the data directory of the node that should change"
+    )]
+    WrongCluster { from: NodeName, ours: ClusterUuid, theirs: ClusterUuid },
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use uuid::Uuid;
+
+    fn sender(name: &str, cluster: Option<u128>) -> LocalPeer {
+        let sender = LocalPeer::new(name.parse().unwrap());
+        if let Some(cluster) = cluster {
+            sender.join(ClusterUuid(Uuid::from_u128(cluster)), RaftId(1));
+        }
+        sender
+    }
+
+    #[test]
+    fn only_members_of_another_cluster_are_rejected() {
+        let cases = [
+            (None, None, true),
+            (None, Some(1), true),
+            (Some(1), None, true),
+            (Some(1), Some(1), true),
+            (Some(1), Some(2), false),
+        ];
+        for (theirs, ours, accepted) in cases {
+            let mut headers = HeaderMap::new();
+            sender("n2", theirs).write_envelope(&mut headers, None, FORMAT_OLDEST);
+            let result = sender("n1", ours).read_envelope(&headers, &None);
+            assert_eq!(result.is_ok(), accepted, "{theirs:?} to {ours:?}: {result:?}");
+        }
+        assert_eq!(
+            sender("n1", None).read_envelope(&HeaderMap::new(), &None),
+            Err(EnvelopeError::NotAPeer)
+        );
+    }
+
+    #[test]
+    fn name_must_match_the_certificate() {
+        let mut headers = HeaderMap::new();
+        sender("n2", None).write_envelope(&mut headers, None, FORMAT);
+        for (names, accepted) in
+            [(vec!["n2"], true), (vec!["n3", "n2"], true), (vec!["n3"], false), (vec![], false)]
+        {
+            let certified: CertNames =
+                Some(names.iter().map(|name| name.parse().unwrap()).collect());
+            let result = sender("n1", None).read_envelope(&headers, &certified);
+            assert_eq!(result.is_ok(), accepted, "{names:?}: {result:?}");
+        }
+    }
+
+    /// The format of the next version.
+    const NEXT: u32 = FORMAT + 1;
+
+    #[test]
+    fn unsupported_format_error_names_both_versions() {
+        let read = |node: &LocalPeer, wire| {
+            let mut headers = HeaderMap::new();
+            sender("n2", None).write_envelope(&mut headers, None, wire);
+            node.read_envelope(&headers, &None)
+        };
+        let next = LocalPeer::with_format("n1".parse().unwrap(), NEXT);
+        assert!((FORMAT_OLDEST..=NEXT).all(|wire| read(&next, wire).is_ok()));
+        let text = read(&next, NEXT + 1).unwrap_err().to_string();
+        assert!(text.contains(&format!("writes wire format {}", NEXT + 1)), "{text}");
+        assert!(text.contains(&format!("reads {FORMAT_OLDEST} to {NEXT}")), "{text}");
+        next.require_format(NEXT);
+        assert!(read(&next, FORMAT_OLDEST).is_err() && read(&next, NEXT).is_ok());
+    }
+
+    #[test]
+    fn wire_format_is_negotiated_per_peer() {
+        const OLD: u32 = FORMAT_OLDEST;
+        let n1 = LocalPeer::with_format("n1".parse().unwrap(), NEXT);
+        assert_eq!(
+            [None, Some(OLD), Some(NEXT), Some(99)].map(|t| n1.format_for(t)),
+            [OLD, OLD, NEXT, NEXT]
+        );
+        n1.require_format(NEXT);
+        assert_eq!(
+            [None, Some(OLD), Some(NEXT)].map(|theirs| n1.format_for(theirs)),
+            [NEXT, NEXT, NEXT]
+        );
+        let old = LocalPeer::with_format("n1".parse().unwrap(), OLD);
+        assert_eq!(old.format_for(Some(NEXT)), OLD);
+        let mut headers = HeaderMap::new();
+        old.announce(&mut headers);
+        assert_eq!(newest_format(&headers), OLD);
+        n1.announce(&mut headers);
+        assert_eq!(newest_format(&headers), NEXT);
+    }
+
+    #[test]
+    fn body_must_match_its_checksum() {
+        for (crc, body, is_valid) in
+            [(Some("a"), "a", true), (Some("b"), "a", false), (None, "a", false)]
+        {
+            let mut headers = HeaderMap::new();
+            sender("n2", None).write_envelope(&mut headers, None, FORMAT);
+            if let Some(text) = crc {
+                put_checksum(&mut headers, crc32fast::hash(text.as_bytes()));
+            }
+            let envelope = sender("n1", None).read_envelope(&headers, &None).unwrap();
+            assert_eq!(envelope.checksum_matches(body.as_bytes()), is_valid, "{crc:?} {body}");
+        }
+    }
+
+    #[test]
+    fn message_for_another_raft_id_is_rejected() {
+        for (to, accepted) in [(None, true), (Some(1), true), (Some(2), false)] {
+            let mut headers = HeaderMap::new();
+            sender("n2", Some(1)).write_envelope(&mut headers, to.map(RaftId), FORMAT);
+            let result = sender("n1", Some(1)).read_envelope(&headers, &None);
+            assert_eq!(result.is_ok(), accepted, "{to:?}: {result:?}");
+        }
+    }
+}

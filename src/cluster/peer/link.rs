@@ -1,0 +1,601 @@
+//! Sends messages to other nodes. Begin with [`LinkPool::to`] and [`Link::call`].
+//!
+//! Each peer has several *lanes* with separate connections, so that a large batch of entries or a
+//! snapshot never delays a heartbeat or a vote.
+
+use std::collections::BTreeMap;
+use std::error::Error as StdError;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use stegcluster_api::ident::{NodeName, RaftId};
+use stegcluster_api::limits::{PEER_BODY_BYTES_MAX, PEER_DIAL_TIMEOUT, PEER_IDLE_MAX};
+use stegcluster_api::traffic::RpcKind;
+use stegcluster_host::auth::{PeerAuth, SecretText, tls_errors};
+use stegcluster_host::clock::{self, Instant};
+use stegcluster_host::net::dial::{self, Body, Connection, DialError};
+use stegcluster_host::net::faults::{FaultGate, PeerRef, TrafficFlow};
+use stegcluster_host::observe::traffic::{PeerCounts, RpcOutcome, TrafficCounters};
+use stegcluster_host::rt::RaftRt;
+use tokio::sync::watch;
+
+use super::PeerError;
+use super::addresses::PeerAddresses;
+use super::envelope::{self, LocalPeer};
+
+/// The purpose of a connection. Messages on the same lane may delay each other, but messages on
+/// different lanes never do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lane {
+    Entries,
+    Heartbeat,
+    Vote,
+    Snapshot,
+    /// Forwarded writes and reads, bootstrap and status requests.
+    Service,
+    Probe,
+    Watch,
+    /// The periodic check between any two members.
+    Check,
+    /// Admin requests. They bypass injected network faults, so that they can clear those faults.
+    Admin,
+}
+
+/// Idle connections, by address and lane.
+type IdlePool = BTreeMap<(String, Lane), Vec<Connection>>;
+
+/// The connection pool for all peers. Cheap to clone.
+#[derive(Clone)]
+pub struct LinkPool {
+    rt: RaftRt,
+    sender: LocalPeer,
+    faults: FaultGate,
+    trust: PeerAuth,
+    /// The node expected at each address, as far as it is known.
+    names: Arc<RwLock<BTreeMap<String, NodeName>>>,
+    addresses: PeerAddresses,
+    idle: Arc<Mutex<IdlePool>>,
+    traffic: TrafficCounters,
+    versions: Arc<Mutex<BTreeMap<String, PeerVersion>>>,
+}
+
+/// The wire format that a peer announced in its last response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PeerVersion {
+    /// The newest wire format that the peer reads.
+    pub newest: u32,
+    /// When the response arrived.
+    pub at: Instant,
+}
+
+impl LinkPool {
+    /// Creates an empty pool without peer authentication; see [`Self::with_trust`].
+    pub fn new(rt: RaftRt, sender: LocalPeer, faults: FaultGate) -> Self {
+        let (trust, names, idle) = (PeerAuth::Open, Arc::default(), Arc::default());
+        Self {
+            rt,
+            sender,
+            faults,
+            trust,
+            names,
+            addresses: PeerAddresses::default(),
+            idle,
+            versions: Arc::default(),
+            traffic: TrafficCounters::default(),
+        }
+    }
+
+    /// Sets how peers are authenticated.
+    pub fn with_trust(self, trust: PeerAuth) -> Self {
+        Self { trust, ..self }
+    }
+
+    /// Returns how peers are authenticated.
+    pub fn trust(&self) -> &PeerAuth {
+        &self.trust
+    }
+
+    /// Sets the cluster secret, unless the operator configured one.
+    pub fn set_secret(&self, secret: &SecretText) {
+        if let PeerAuth::Secret(keyring) = &self.trust {
+            keyring.set(secret);
+        }
+    }
+
+    /// Returns true if the cluster secret is generated at bootstrap rather than configured.
+    pub fn generates_secret(&self) -> bool {
+        matches!(&self.trust, PeerAuth::Secret(keyring) if !keyring.is_configured())
+    }
+
+    /// Requires the certificate of the peer at `addr` to be for `name`. Has no effect without TLS.
+    pub fn expect_name(&self, addr: &str, name: &NodeName) {
+        let mut names = self.names.write().unwrap_or_else(PoisonError::into_inner);
+        if names.get(addr) != Some(name) {
+            names.insert(addr.to_owned(), name.clone());
+        }
+    }
+
+    fn expected_name(&self, addr: &str) -> Option<NodeName> {
+        let names = self.names.read().unwrap_or_else(PoisonError::into_inner);
+        self.addresses.owner(addr).or_else(|| names.get(addr).cloned())
+    }
+
+    /// Returns the addresses that members have announced.
+    pub fn addresses(&self) -> &PeerAddresses {
+        &self.addresses
+    }
+
+    /// Returns the version of the peer at `addr`, or `None` if it has never responded.
+    pub fn peer_version(&self, addr: &str) -> Option<PeerVersion> {
+        self.versions.lock().unwrap_or_else(PoisonError::into_inner).get(addr).copied()
+    }
+
+    fn record_version(&self, addr: &str, newest: u32) {
+        let version = PeerVersion { newest, at: clock::now() };
+        let mut all = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
+        match all.get_mut(addr) {
+            Some(known) => *known = version,
+            None => drop(all.insert(addr.to_owned(), version)),
+        }
+    }
+
+    /// Returns this node's identity.
+    pub fn sender(&self) -> &LocalPeer {
+        &self.sender
+    }
+
+    /// Returns the runtime that drives the connections.
+    pub fn rt(&self) -> &RaftRt {
+        &self.rt
+    }
+
+    /// Returns the injected network faults.
+    pub fn faults(&self) -> &FaultGate {
+        &self.faults
+    }
+
+    /// Returns the counters of all messages to peers.
+    pub fn traffic(&self) -> &TrafficCounters {
+        &self.traffic
+    }
+
+    /// Returns a link to the peer at `addr`. It connects only when something is sent.
+    pub fn to(&self, addr: impl Into<String>, lane: Lane) -> Link {
+        let addr = addr.into();
+        let counts = self.traffic.peer(&addr);
+        Link { links: self.clone(), addr, lane, to: None, expected: None, counts }
+    }
+
+    /// Returns a link to `member` at its announced address, or else at `addr`. Any other member at
+    /// that address rejects the messages.
+    pub fn to_member(&self, member: RaftId, addr: impl Into<String>, lane: Lane) -> Link {
+        let addr = self.addresses.get(member).map_or_else(|| addr.into(), |now| now.raft_addr);
+        Link { to: Some(member), ..self.to(addr, lane) }
+    }
+
+    fn take_idle(&self, key: &(String, Lane)) -> Option<Connection> {
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let connections = idle.get_mut(key)?;
+        std::iter::from_fn(|| connections.pop()).find(|connection| connection.is_ready_for(&key.0))
+    }
+
+    fn put_idle(&self, key: (String, Lane), connection: Connection) {
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let connections = idle.entry(key).or_default();
+        connections.retain(|connection| !connection.sender.is_closed());
+        if connections.len() < PEER_IDLE_MAX {
+            connections.push(connection);
+        }
+    }
+}
+
+/// Sends messages to one peer on one lane. Cheap to clone.
+#[derive(Clone)]
+pub struct Link {
+    links: LinkPool,
+    addr: String,
+    lane: Lane,
+    to: Option<RaftId>,
+    /// The name that the peer must have. If `None`, [`LinkPool`] looks the name up by address.
+    expected: Option<NodeName>,
+    pub(super) counts: PeerCounts,
+}
+
+impl Link {
+    /// Returns a link to the same member at `addr`, where the peer must be `name`.
+    pub fn redirected(&self, addr: &str, name: &NodeName) -> Self {
+        Self { to: self.to, expected: Some(name.clone()), ..self.links.to(addr, self.lane) }
+    }
+
+    /// Returns TCP's maximum segment size on this link, if it has an idle connection.
+    pub fn segment_bytes(&self) -> Option<u32> {
+        let idle = self.links.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        idle.get(&(self.addr.clone(), self.lane))?.last()?.segment_bytes
+    }
+
+    /// Returns this link with the member's latest address.
+    pub fn refreshed(&self) -> Self {
+        match self.to {
+            Some(member) => self.links.to_member(member, &self.addr, self.lane),
+            None => self.clone(),
+        }
+    }
+
+    /// Returns the runtime that drives the connections.
+    pub fn rt(&self) -> &RaftRt {
+        &self.links.rt
+    }
+
+    /// Returns the peer's Raft address, as `HOST:PORT`.
+    pub fn addr(&self) -> &str {
+        &self.addr
+    }
+
+    /// Counts a positive response, such as a granted vote. The link does not interpret responses,
+    /// so the caller must report these.
+    pub fn record_granted(&self, kind: RpcKind) {
+        self.counts.granted(kind);
+    }
+
+    /// Sends `body` as JSON to `path` and reads the response, all within `timeout`.
+    ///
+    /// # Errors
+    /// See [`PeerError`]. After any error except `Refused` and `Rejected`, the message may have
+    /// arrived.
+    pub async fn call<Q, A>(&self, path: &str, body: &Q, timeout: Duration) -> Result<A, PeerError>
+    where
+        Q: Serialize + ?Sized,
+        A: DeserializeOwned,
+    {
+        let json = serde_json::to_vec(body)
+            .map_err(|error| self.malformed(format!("cannot serialize: {error}")))?;
+        let json = Bytes::from(json);
+        let rpc = async {
+            let response = self.send_bytes(Method::POST, path, json).await?;
+            self.read(response).await
+        };
+        self.counted(self.kind(path), self.with_timeout(timeout, rpc)).await
+    }
+
+    /// Like [`Link::call`], but with a streaming body and only an idle timeout. Calls `on_progress`
+    /// for each chunk sent or received.
+    ///
+    /// # Errors
+    /// See [`PeerError`].
+    pub async fn call_streaming<A: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: Body,
+        idle_timeout: Duration,
+        on_progress: impl Fn() + Send + Sync + 'static,
+    ) -> Result<A, PeerError> {
+        let (notify, mut progress) = watch::channel(());
+        let notify = Arc::new(move || {
+            on_progress();
+            notify.send_replace(());
+        });
+        let notify_sent = Arc::clone(&notify);
+        let body = body.map_frame(move |frame| {
+            notify_sent();
+            frame
+        });
+        let rpc = async {
+            let sent = self.send(Method::POST, path, body.boxed_unsync(), None).await?;
+            let response = sent.response.map(|body| {
+                body.map_frame(move |frame| {
+                    notify();
+                    frame
+                })
+            });
+            self.read(response).await
+        };
+        let idle =
+            async { while tokio::time::timeout(idle_timeout, progress.changed()).await.is_ok() {} };
+        self.counted(self.kind(path), async {
+            tokio::select! {
+                result = rpc => result,
+                () = idle => Err(self.timeout_error(idle_timeout)),
+            }
+        })
+        .await
+    }
+
+    /// Sends a GET request and returns the response body, which stays open until the peer stops.
+    ///
+    /// # Errors
+    /// See [`PeerError`].
+    pub async fn open_watch(&self, path: &str, timeout: Duration) -> Result<Incoming, PeerError> {
+        self.with_timeout(timeout, async {
+            let response = self.send_bytes(Method::GET, path, Bytes::new()).await?;
+            match response.status() {
+                StatusCode::OK => Ok(response.into_body()),
+                status => Err(self.rejected(status, String::new())),
+            }
+        })
+        .await
+    }
+
+    /// Classifies a request for the traffic counters. The paths are defined in other modules.
+    pub(super) fn kind(&self, path: &str) -> RpcKind {
+        match (self.lane, path) {
+            (Lane::Probe, _) => RpcKind::Probe,
+            (_, "/detector/probe") => RpcKind::Other,
+            (Lane::Heartbeat, _) => RpcKind::Heartbeat,
+            (Lane::Snapshot, _) => RpcKind::Snapshot,
+            (_, "/raft/append" | "/raft/append-all") => RpcKind::Append,
+            (_, "/raft/vote") => RpcKind::Vote,
+            (_, "/raft/pre-vote") => RpcKind::Prevote,
+            (_, "/raft/transfer") => RpcKind::Transfer,
+            (_, "/detector/suspect") => RpcKind::SuspicionPoll,
+            _ => RpcKind::Other,
+        }
+    }
+
+    /// Returns false while an injected fault drops the messages from this peer.
+    pub fn can_receive(&self) -> bool {
+        self.lane == Lane::Admin
+            || self.links.faults.allows(PeerRef::RaftAddr(&self.addr), TrafficFlow::In)
+    }
+
+    async fn counted<T>(
+        &self,
+        kind: RpcKind,
+        rpc: impl Future<Output = Result<T, PeerError>>,
+    ) -> Result<T, PeerError> {
+        self.counts.sent(kind);
+        let result = rpc.await;
+        self.counts.completed(kind, traffic_outcome(&result));
+        result
+    }
+
+    pub(super) async fn with_timeout<T>(
+        &self,
+        timeout: Duration,
+        rpc: impl Future<Output = Result<T, PeerError>>,
+    ) -> Result<T, PeerError> {
+        tokio::time::timeout(timeout, rpc).await.map_err(|_| self.timeout_error(timeout))?
+    }
+
+    /// Sends one request. If the peer rejects the wire format because its version has changed,
+    /// sends the request again in the right format. This is safe, because the peer did not process
+    /// the first one.
+    async fn send_bytes(
+        &self,
+        method: Method,
+        path: &str,
+        bytes: Bytes,
+    ) -> Result<Response<Incoming>, PeerError> {
+        let crc = crc32fast::hash(&bytes);
+        let body = || Full::new(bytes.clone()).map_err(|never| match never {}).boxed_unsync();
+        let sent = self.send(method.clone(), path, body(), Some(crc)).await?;
+        if sent.wrong_format && sent.response.status() == StatusCode::FORBIDDEN {
+            return Ok(self.send(method, path, body(), Some(crc)).await?.response);
+        }
+        Ok(sent.response)
+    }
+
+    /// Sends one request. The response carries its [`PooledConnection`] as an extension, and `read`
+    /// returns that connection to the pool after reading the body.
+    pub(super) async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Body,
+        crc: Option<u32>,
+    ) -> Result<RawResponse, PeerError> {
+        self.apply_faults(TrafficFlow::Out).await;
+        // A connection that was opened without the cluster secret must not be reused once this
+        // node knows the secret.
+        let reusable = match &self.links.trust {
+            PeerAuth::Open | PeerAuth::Tls(_) => true,
+            PeerAuth::Secret(keyring) => keyring.outgoing_key().1,
+        };
+        let mut connection = match self.links.take_idle(&(self.addr.clone(), self.lane)) {
+            Some(connection) => connection,
+            None => self.dial().await?,
+        };
+        let mut request = Request::new(body);
+        *request.method_mut() = method;
+        *request.uri_mut() =
+            path.parse().map_err(|error| self.malformed(format!("path {path}: {error}")))?;
+        let headers = request.headers_mut();
+        let host = http::HeaderValue::from_str(&self.addr).map_err(|e| self.unreachable(e))?;
+        headers.insert(http::header::HOST, host);
+        let newest = self.links.peer_version(&self.addr).map(|version| version.newest);
+        let wire = self.links.sender.format_for(newest);
+        self.links.sender.write_envelope(headers, self.to, wire);
+        if let Some(crc) = crc {
+            envelope::put_checksum(headers, crc);
+        }
+        let mut response = connection
+            .sender
+            .send_request(request)
+            .await
+            .map_err(|error| self.connection_error(&error))?;
+        self.apply_faults(TrafficFlow::In).await;
+        let newest = envelope::newest_format(response.headers());
+        self.links.record_version(&self.addr, newest);
+        let wrong_format = self.links.sender.format_for(Some(newest)) != wire;
+        let pooled = PooledConnection(Arc::new(Mutex::new(Some(connection))), reusable);
+        response.extensions_mut().insert(pooled);
+        Ok(RawResponse { response, wrong_format })
+    }
+
+    pub(super) async fn apply_faults(&self, direction: TrafficFlow) {
+        if self.lane != Lane::Admin {
+            self.links.faults.wait_allowed(PeerRef::RaftAddr(&self.addr), direction).await;
+        }
+    }
+
+    async fn dial(&self) -> Result<Connection, PeerError> {
+        // A handshake needs both directions, so inbound faults apply too.
+        self.apply_faults(TrafficFlow::In).await;
+        let LinkPool { rt, trust, .. } = &self.links;
+        let expected = self.expected.clone().or_else(|| self.links.expected_name(&self.addr));
+        let dialled = dial::http(rt, &self.addr, PEER_DIAL_TIMEOUT, trust, expected.as_ref()).await;
+        dialled.map_err(|error| match error {
+            DialError::Refused => PeerError::Refused { peer: self.addr.clone() },
+            DialError::Untrusted(cause) => PeerError::Untrusted { peer: self.addr.clone(), cause },
+            other => self.unreachable(other),
+        })
+    }
+
+    async fn read<A, B>(&self, mut response: Response<B>) -> Result<A, PeerError>
+    where
+        A: DeserializeOwned,
+        B: hyper::body::Body<Data = Bytes, Error = hyper::Error>,
+    {
+        let status = response.status();
+        let crc = envelope::get_checksum(response.headers());
+        let reusable = response.extensions_mut().remove::<PooledConnection>();
+        let body = Limited::new(response.into_body(), PEER_BODY_BYTES_MAX)
+            .collect()
+            .await
+            .map_err(|error| self.unreachable(error))?
+            .to_bytes();
+        let connection = reusable
+            .filter(|reusable| reusable.1)
+            .and_then(|reusable| reusable.0.lock().unwrap_or_else(PoisonError::into_inner).take());
+        if let Some(connection) = connection {
+            self.links.put_idle((self.addr.clone(), self.lane), connection);
+        }
+        if status != StatusCode::OK {
+            return Err(self.rejected(status, String::from_utf8_lossy(&body).into_owned()));
+        }
+        if crc.is_some_and(|crc| crc != crc32fast::hash(&body)) {
+            return Err(self.malformed("the response checksum is wrong"));
+        }
+        serde_json::from_slice(&body).map_err(|error| self.malformed(error))
+    }
+
+    /// Returns [`PeerError::Timeout`] for this peer.
+    pub fn timeout_error(&self, after: Duration) -> PeerError {
+        PeerError::Timeout { peer: self.addr.clone(), ms: after.as_millis() }
+    }
+
+    pub(super) fn rejected(&self, status: StatusCode, reason: String) -> PeerError {
+        PeerError::Rejected { peer: self.addr.clone(), status: status.as_u16(), reason }
+    }
+
+    /// Returns the error for a connection that ended during a message. With TLS 1.3, a client
+    /// learns only at that point that the server rejected its certificate (RFC 8446 section
+    /// 4.4.2.4).
+    fn connection_error(&self, error: &(dyn StdError + 'static)) -> PeerError {
+        match tls_errors::explain(error) {
+            Some(cause) => PeerError::Untrusted { peer: self.addr.clone(), cause },
+            None => self.unreachable(error),
+        }
+    }
+
+    /// Returns [`PeerError::Unreachable`] for this peer.
+    pub fn unreachable(&self, cause: impl std::fmt::Display) -> PeerError {
+        PeerError::Unreachable { peer: self.addr.clone(), cause: cause.to_string() }
+    }
+
+    /// Returns [`PeerError::Malformed`] for this peer.
+    pub fn malformed(&self, cause: impl std::fmt::Display) -> PeerError {
+        PeerError::Malformed { peer: self.addr.clone(), cause: cause.to_string() }
+    }
+}
+
+fn traffic_outcome<T>(result: &Result<T, PeerError>) -> RpcOutcome {
+    match result {
+        Ok(_) => RpcOutcome::Responded,
+        Err(
+            PeerError::Refused { .. } | PeerError::Rejected { .. } | PeerError::Untrusted { .. },
+        ) => RpcOutcome::Rejected,
+        Err(
+            PeerError::Unreachable { .. } | PeerError::Timeout { .. } | PeerError::Malformed { .. },
+        ) => RpcOutcome::Lost,
+    }
+}
+
+/// A response whose body has not been read yet.
+pub(super) struct RawResponse {
+    pub response: Response<Incoming>,
+    /// The peer's response shows that the request should have used another wire format.
+    wrong_format: bool,
+}
+
+/// The connection of a response, and whether it may be used again.
+#[derive(Clone)]
+struct PooledConnection(Arc<Mutex<Option<Connection>>>, bool);
+
+#[cfg(test)]
+#[cfg(not(feature = "simulation"))]
+mod tests {
+    use http::HeaderMap;
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::peer::routes::{Access, Routes};
+    use crate::peer::testing;
+
+    const OLDEST: u32 = stegcluster_api::ident::FORMAT_OLDEST;
+    /// The format of the next version.
+    const NEWEST: u32 = stegcluster_api::ident::FORMAT + 1;
+
+    /// Starts a peer that reads wire formats from `oldest` to `newest`, until the token is
+    /// cancelled.
+    async fn peer(rt: &RaftRt, newest: u32, oldest: u32) -> (String, CancellationToken) {
+        let mut routes = Routes::default();
+        routes.json("/double", Access::Joiners, |_, n: u64| async move { Ok(2 * n) });
+        let sender = LocalPeer::with_format("n2".parse().unwrap(), newest);
+        sender.require_format(oldest);
+        testing::serve(rt, routes, sender).await
+    }
+
+    #[tokio::test]
+    async fn adjacent_versions_negotiate_a_common_format() {
+        let rt = RaftRt::new(tokio::runtime::Handle::current());
+        for (mine, theirs, required, works) in [
+            (NEWEST, NEWEST, OLDEST, true),
+            (NEWEST, OLDEST, OLDEST, true),
+            (OLDEST, NEWEST, OLDEST, true),
+            // The peer's cluster already requires the new format. A new node adapts, but an old one
+            // is rejected.
+            (NEWEST, NEWEST, NEWEST, true),
+            (OLDEST, NEWEST, NEWEST, false),
+        ] {
+            let (addr, _stop) = peer(&rt, theirs, required).await;
+            let sender = LocalPeer::with_format("n1".parse().unwrap(), mine);
+            let links = LinkPool::new(rt.clone(), sender, FaultGate::default());
+            let link = links.to(addr.clone(), Lane::Service);
+            for number in 0..3_u64 {
+                let result = link.call::<_, u64>("/double", &number, PEER_DIAL_TIMEOUT).await;
+                assert_eq!(result.is_ok(), works, "{mine} to {theirs}: {result:?}");
+                match result {
+                    Ok(response) => assert_eq!(response, 2 * number),
+                    Err(error) => {
+                        let text = error.to_string();
+                        assert!(text.contains(&format!("writes wire format {OLDEST},")), "{text}");
+                    }
+                }
+            }
+            assert_eq!(links.peer_version(&addr).unwrap().newest, theirs);
+        }
+    }
+
+    #[tokio::test]
+    async fn request_to_a_downgraded_peer_is_retried_in_its_format() {
+        let rt = RaftRt::new(tokio::runtime::Handle::current());
+        let links = LinkPool::new(
+            rt.clone(),
+            LocalPeer::with_format("n1".parse().unwrap(), NEWEST),
+            FaultGate::default(),
+        );
+        let (addr, _stop) = peer(&rt, OLDEST, OLDEST).await;
+        // The cached version predates the peer's downgrade.
+        links.record_version(&addr, NEWEST);
+        let link = links.to(addr.clone(), Lane::Service);
+        assert_eq!(link.call::<_, u64>("/double", &4, PEER_DIAL_TIMEOUT).await.unwrap(), 8);
+        assert_eq!(links.peer_version(&addr).unwrap().newest, OLDEST);
+        assert_eq!(envelope::newest_format(&HeaderMap::new()), OLDEST);
+    }
+}

@@ -1,0 +1,39 @@
+//! Messages between nodes: JSON over HTTP/1.1 on the Raft port. Begin with `link` (outgoing) and
+//! `routes` (incoming).
+//!
+//! Every message has an envelope with its sender, the sender's cluster and the wire format.
+//! Messages from another cluster are rejected before a handler sees the body. The modules that
+//! provide the handlers define what the messages mean.
+
+pub mod addresses;
+pub mod envelope;
+pub mod frames;
+pub mod link;
+pub mod routes;
+pub mod stream;
+#[cfg(test)]
+#[cfg(not(feature = "simulation"))]
+pub(crate) mod testing;
+
+/// Why a message to another node failed.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum PeerError {
+    /// Nothing listens at the address: the peer has exited or not yet started.
+    #[error("{peer} refused the connection")]
+    Refused { peer: String },
+    /// There is no connection, or it broke. The message may have arrived.
+    #[error("{peer} cannot be reached: {cause}")]
+    Unreachable { peer: String, cause: String },
+    /// The peer is not the expected node, or it does not trust this node.
+    #[error("{peer} and this node do not trust each other: {cause}")]
+    Untrusted { peer: String, cause: String },
+    /// There was no response in time. The message may have arrived.
+    #[error("{peer} did not respond within {ms} ms")]
+    Timeout { peer: String, ms: u128 },
+    /// The peer responded with an error status.
+    #[error("{peer} rejected the request: {reason}")]
+    Rejected { peer: String, status: u16, reason: String },
+    /// A message could not be encoded or decoded.
+    #[error("a message to or from {peer} cannot be read: {cause}")]
+    Malformed { peer: String, cause: String },
+}

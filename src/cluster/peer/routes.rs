@@ -1,0 +1,262 @@
+//! Receives messages from other nodes: checks the envelope, reads a body of limited size, and calls
+//! the handler for the path. Other modules provide the handlers, and `node` registers them. Begin
+//! with [`Routes::json`].
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::future::Future;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+
+use bytes::Bytes;
+use futures_util::{Stream, stream};
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use stegcluster_api::limits::{JOIN_BODY_BYTES_MAX, PEER_BODY_BYTES_MAX, PEER_BODY_TIMEOUT};
+use stegcluster_host::net::dial::{self, Body};
+use stegcluster_host::net::faults::{FaultGate, PeerRef, TrafficFlow};
+use stegcluster_host::net::rejections::RejectionLog;
+use stegcluster_host::net::serve::ConnInfo;
+use tokio::time::Interval;
+
+use super::envelope::{self, Envelope, LocalPeer};
+
+/// A response to a peer.
+pub type PeerResponse = Response<Body>;
+type ResponseFuture = Pin<Box<dyn Future<Output = PeerResponse> + Send>>;
+type Handler = Arc<dyn Fn(Envelope, Incoming) -> ResponseFuture + Send + Sync>;
+
+/// A handler's error response. `reason` is meant for the sender's log.
+#[derive(Debug, Clone)]
+pub struct Rejection {
+    pub status: StatusCode,
+    pub reason: String,
+}
+
+impl Rejection {
+    /// Returns a 503 rejection. A retry or another node may succeed.
+    pub fn unavailable(reason: impl ToString) -> Self {
+        Self { status: StatusCode::SERVICE_UNAVAILABLE, reason: reason.to_string() }
+    }
+
+    /// Returns a 403 rejection: the sender is not authorized.
+    pub fn forbidden(reason: impl ToString) -> Self {
+        Self { status: StatusCode::FORBIDDEN, reason: reason.to_string() }
+    }
+
+    /// Returns a 400 rejection: the request is malformed.
+    pub fn bad_request(reason: impl ToString) -> Self {
+        Self { status: StatusCode::BAD_REQUEST, reason: reason.to_string() }
+    }
+}
+
+/// Which senders may use a route.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// Members of the same cluster only.
+    Members,
+    /// Members, and nodes that have no cluster yet.
+    Joiners,
+    /// Any node, even without the cluster secret. Only for hello and join requests.
+    Anyone,
+}
+
+struct Route {
+    access: Access,
+    /// True if injected network faults do not apply, as for [`super::link::Lane::Admin`].
+    bypass_faults: bool,
+    handler: Handler,
+}
+
+/// Paths and their handlers.
+#[derive(Default)]
+pub struct Routes {
+    routes: BTreeMap<&'static str, Route>,
+    rejections: RejectionLog,
+}
+
+impl Routes {
+    /// Adds a handler that takes and returns JSON. Each request runs a clone of `handle`.
+    pub fn json<Q, A, F, Fut>(&mut self, path: &'static str, access: Access, handle: F)
+    where
+        Q: DeserializeOwned + Send + 'static,
+        A: Serialize + 'static,
+        F: FnOnce(Envelope, Q) -> Fut + Clone + Send + Sync + 'static,
+        Fut: Future<Output = Result<A, Rejection>> + Send + 'static,
+    {
+        self.raw(path, access, move |envelope, body| async move {
+            // A sender without a cluster is not trusted, so limit it to small messages.
+            let bytes_max = match (access, envelope.cluster) {
+                (Access::Members, Some(_)) => PEER_BODY_BYTES_MAX,
+                (Access::Joiners | Access::Anyone, _) | (_, None) => JOIN_BODY_BYTES_MAX,
+            };
+            let reading = Limited::new(body, bytes_max).collect();
+            let bytes = tokio::time::timeout(PEER_BODY_TIMEOUT, reading)
+                .await
+                .map_err(|_| Rejection::bad_request("body: read timed out"))?
+                .map_err(|error| Rejection::bad_request(format!("body: {error}")))?
+                .to_bytes();
+            if !envelope.checksum_matches(&bytes) {
+                return Err(Rejection::bad_request("message: wrong or missing checksum"));
+            }
+            let message = serde_json::from_slice(&bytes)
+                .map_err(|error| Rejection::bad_request(format!("message: {error}")))?;
+            let response = handle(envelope, message).await?;
+            json_response(&response)
+        });
+    }
+
+    /// Adds a handler that reads the body and makes the response itself.
+    pub fn raw<F, Fut>(&mut self, path: &'static str, access: Access, handle: F)
+    where
+        F: FnOnce(Envelope, Incoming) -> Fut + Clone + Send + Sync + 'static,
+        Fut: Future<Output = Result<PeerResponse, Rejection>> + Send + 'static,
+    {
+        let handler: Handler = Arc::new(move |envelope, body| {
+            let response = handle.clone()(envelope, body);
+            Box::pin(async move { response.await.unwrap_or_else(reject) })
+        });
+        self.routes.insert(path, Route { access, bypass_faults: false, handler });
+    }
+
+    /// Exempts the route at `path` from injected network faults.
+    pub fn bypass_faults(&mut self, path: &'static str) {
+        if let Some(route) = self.routes.get_mut(path) {
+            route.bypass_faults = true;
+        }
+    }
+
+    /// Returns the per-connection service factory for [`stegcluster_host::net::serve::serve`].
+    pub fn into_service(
+        self,
+        sender: LocalPeer,
+        faults: FaultGate,
+    ) -> impl Fn(ConnInfo) -> PeerService {
+        let routes = Arc::new(self);
+        move |caller| PeerService {
+            routes: Arc::clone(&routes),
+            sender: sender.clone(),
+            faults: faults.clone(),
+            caller,
+        }
+    }
+}
+
+/// The HTTP service for one peer connection.
+#[derive(Clone)]
+pub struct PeerService {
+    routes: Arc<Routes>,
+    sender: LocalPeer,
+    faults: FaultGate,
+    caller: ConnInfo,
+}
+
+impl PeerService {
+    async fn dispatch(&self, request: Request<Incoming>) -> PeerResponse {
+        let Self { routes, sender, faults, caller } = self;
+        let (parts, body) = request.into_parts();
+        let Some(route) = routes.routes.get(parts.uri.path()) else {
+            let reason = "this is a Raft port, for peers only; clients use the client port";
+            return reject(Rejection { status: StatusCode::NOT_FOUND, reason: reason.into() });
+        };
+        let envelope = match sender.read_envelope(&parts.headers, &caller.cert_names) {
+            Ok(mut envelope) => {
+                envelope.unauthenticated = caller.anonymous;
+                envelope
+            }
+            Err(error) => {
+                routes.rejections.log(caller.addr, &error);
+                return reject(Rejection::forbidden(error));
+            }
+        };
+        let me = sender.name();
+        let from = envelope.from.clone();
+        let is_untrusted = envelope.unauthenticated && sender.cluster().is_some();
+        if is_untrusted && route.access != Access::Anyone {
+            let reason = format!("{me} belongs to a cluster, and {from} does not know its secret");
+            return reject(Rejection::forbidden(reason));
+        }
+        // An injected partition stalls the request without an error, so the sender times out.
+        if !route.bypass_faults {
+            faults.wait_allowed(PeerRef::Name(&from), TrafficFlow::In).await;
+        }
+        let members = envelope.cluster.is_some() && sender.cluster().is_some();
+        if route.access == Access::Members && !members {
+            let reason = format!("{from} and {me} are not in one cluster yet");
+            return reject(Rejection::unavailable(reason));
+        }
+        let response = (route.handler)(envelope, body).await;
+        if !route.bypass_faults {
+            faults.wait_allowed(PeerRef::Name(&from), TrafficFlow::Out).await;
+        }
+        response
+    }
+}
+
+impl hyper::service::Service<Request<Incoming>> for PeerService {
+    type Response = PeerResponse;
+    type Error = Infallible;
+    type Future = Pin<Box<dyn Future<Output = Result<PeerResponse, Infallible>> + Send>>;
+
+    fn call(&self, request: Request<Incoming>) -> Self::Future {
+        let this = self.clone();
+        Box::pin(async move {
+            let mut response = this.dispatch(request).await;
+            this.sender.announce(response.headers_mut());
+            Ok(response)
+        })
+    }
+}
+
+pub(crate) fn json_response<A: Serialize>(value: &A) -> Result<PeerResponse, Rejection> {
+    let json = serde_json::to_vec(value).map_err(|error| Rejection {
+        status: StatusCode::INTERNAL_SERVER_ERROR,
+        reason: format!("cannot serialize: {error}"),
+    })?;
+    let crc = crc32fast::hash(&json);
+    let mut response = respond(StatusCode::OK, json);
+    envelope::put_checksum(response.headers_mut(), crc);
+    Ok(response)
+}
+
+fn reject(rejection: Rejection) -> PeerResponse {
+    respond(rejection.status, rejection.reason)
+}
+
+fn respond(status: StatusCode, body: impl Into<Bytes>) -> PeerResponse {
+    let mut response =
+        Response::new(Full::new(body.into()).map_err(|never| match never {}).boxed_unsync());
+    *response.status_mut() = status;
+    response
+}
+
+/// Returns a response that stays open until `until` completes, so that the peer notices immediately
+/// when this node stops. Sends one byte per tick of `keepalives` while `is_allowed` returns true.
+pub fn keepalive_response(
+    until: impl Future<Output = ()> + Send + 'static,
+    mut keepalives: Interval,
+    is_allowed: impl Fn() -> bool + Send + 'static,
+) -> PeerResponse {
+    let mut until = Box::pin(until);
+    streamed(stream::poll_fn(move |context| {
+        if until.as_mut().poll(context).is_ready() {
+            return Poll::Ready(None);
+        }
+        while keepalives.poll_tick(context).is_ready() {
+            if is_allowed() {
+                return Poll::Ready(Some(Ok(Bytes::from_static(b"."))));
+            }
+        }
+        Poll::Pending
+    }))
+}
+
+/// Returns a response that streams `chunks` until they end.
+pub fn streamed(chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> PeerResponse {
+    Response::new(dial::streamed(chunks))
+}

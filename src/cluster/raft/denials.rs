@@ -1,0 +1,119 @@
+//! Records why voters denied this node their vote, to help diagnose a cluster without a leader.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use openraft::raft::{VoteRequest, VoteResponse};
+use stegcluster_api::cluster::{DenialReason, VoteDenial};
+use stegcluster_api::ident::NodeName;
+
+use super::types::{TypeConfig, position};
+use crate::peer::PeerError;
+
+/// The voters that denied this node's latest vote request, with their reasons. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct VoteDenials {
+    by_voter: Arc<Mutex<BTreeMap<NodeName, VoteDenial>>>,
+}
+
+impl VoteDenials {
+    /// Records the response of `voter` to a vote or pre-vote request.
+    pub fn record(
+        &self,
+        voter: &NodeName,
+        request: &VoteRequest<TypeConfig>,
+        response: &Result<VoteResponse<TypeConfig>, PeerError>,
+    ) {
+        let denied = match response {
+            Ok(response) if response.vote_granted => None,
+            Ok(response) => Some(denial_reason(request, response)),
+            Err(error) => Some((DenialReason::NoResponse, error.to_string())),
+        };
+        let mut by_voter = self.by_voter.lock().unwrap_or_else(PoisonError::into_inner);
+        match denied {
+            None => drop(by_voter.remove(voter)),
+            Some((reason, cause)) => {
+                let term = request.vote.leader_id.term;
+                let denial = VoteDenial { by: voter.clone(), term, reason, cause };
+                by_voter.insert(voter.clone(), denial);
+            }
+        }
+    }
+
+    /// Returns the denials, sorted by voter name.
+    pub fn list(&self) -> Vec<VoteDenial> {
+        let by_voter = self.by_voter.lock().unwrap_or_else(PoisonError::into_inner);
+        by_voter.values().cloned().collect()
+    }
+}
+
+/// Infers why a vote was denied. If terms and logs do not explain it, the voter must have had
+/// recent contact with a leader.
+fn denial_reason(
+    request: &VoteRequest<TypeConfig>,
+    response: &VoteResponse<TypeConfig>,
+) -> (DenialReason, String) {
+    let theirs = position(response.last_log_id.as_ref());
+    let ours = position(request.last_log_id.as_ref());
+    let (our_term, their_term) = (request.vote.leader_id.term, response.vote.leader_id.term);
+    if theirs > ours {
+        let cause = format!(
+            "its log is newer (it ends with entry {} of term {}, here with entry {} of term {})",
+            theirs.index, theirs.term, ours.index, ours.term
+        );
+        (DenialReason::NewerLog, cause)
+    } else if their_term > our_term {
+        (DenialReason::NewerTerm, format!("it is in term {their_term} already"))
+    } else if their_term == our_term && response.vote.leader_id != request.vote.leader_id {
+        let cause = "it voted for another node in this term".to_owned();
+        (DenialReason::VotedForAnother, cause)
+    } else {
+        (DenialReason::HasLeader, "it had recent contact with a leader".to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::vote::RaftLeaderId as _;
+
+    use super::*;
+    use crate::raft::types::{LogId, Vote};
+
+    fn leader(term: u64, node: u64) -> openraft::impls::leader_id_std::LeaderId<u64, u64> {
+        openraft::impls::leader_id_std::LeaderId::new(term, node)
+    }
+
+    fn log(term: u64, index: u64) -> Option<LogId> {
+        Some(LogId::new(leader(term, 1).to_committed(), index))
+    }
+
+    #[test]
+    fn reason_is_inferred_from_the_response() {
+        let request = VoteRequest::new(Vote::new(3, 1), log(2, 9));
+        let response = |vote, log| {
+            let vote = Vote { leader_id: vote, committed: false };
+            Ok(VoteResponse { vote, vote_granted: false, last_log_id: log })
+        };
+        let cases = [
+            (
+                response(leader(2, 2), log(2, 12)),
+                "its log is newer (it ends with entry 12 of term 2",
+            ),
+            (response(leader(5, 2), log(2, 9)), "it is in term 5 already"),
+            (response(leader(3, 2), log(2, 9)), "it voted for another node in this term"),
+            (response(leader(2, 2), log(1, 4)), "it had recent contact with a leader"),
+        ];
+        let denials = VoteDenials::default();
+        let voter: NodeName = "n2".parse().unwrap();
+        for (response, expected) in cases {
+            denials.record(&voter, &request, &response);
+            let listed = denials.list();
+            assert_eq!((listed.len(), listed[0].term), (1, 3));
+            assert!(listed[0].cause.starts_with(expected), "{}", listed[0].cause);
+        }
+        let vote = Vote::new(3, 1);
+        let granted = VoteResponse { vote, vote_granted: true, last_log_id: None };
+        denials.record(&voter, &request, &Ok(granted));
+        assert_eq!(denials.list(), []);
+    }
+}

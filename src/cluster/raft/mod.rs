@@ -1,0 +1,461 @@
+//! Connects the node to openraft. No other module uses openraft.
+//!
+//! Begin with [`Consensus`], which the rest of the node uses to propose commands, read
+//! consistently, watch the leader, and change members. Then read `options`, the log (`log_store`,
+//! and [`LogWriter`], which writes it), `state_machine`, and the messages between nodes (`network`
+//! sends them, `rpc` receives them). `progress` defines the health of the cluster.
+
+mod campaign;
+mod denials;
+mod leader_transfer;
+pub mod log_store;
+mod members;
+mod monitor;
+mod network;
+mod options;
+mod peer_check;
+mod pipeline;
+mod progress;
+mod purge;
+mod reads;
+pub mod recover;
+mod rollback;
+mod rpc;
+#[cfg(feature = "simulation")]
+mod sim_runtime;
+mod snapshot;
+pub mod state_machine;
+pub mod types;
+mod view;
+
+#[cfg(any(test, feature = "simulation"))]
+pub(crate) mod testing;
+#[cfg(test)]
+#[cfg(not(feature = "simulation"))]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock, PoisonError};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::{Instant as _, ServerState};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+
+pub use campaign::run_campaigns;
+pub use leader_transfer::TransferError;
+pub use members::MembersError;
+pub use rpc::{ConsensusCell, mount};
+pub use snapshot::mount as mount_snapshots;
+use state_machine::{SharedHead, StateMachine};
+use stegcluster_api::cluster::{Role, VoteDenial};
+use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId};
+use stegcluster_api::limits::READS_PER_ROUND_MAX;
+use stegcluster_host::clock;
+use stegcluster_host::config::{PeerConfig, SnapshotConfig, Timings};
+use stegcluster_host::observe::metrics::Metrics;
+use stegcluster_host::rt::RaftRt;
+#[cfg(feature = "simulation")]
+use stegcluster_host::sim::mutation::{self, Bug};
+use types::{MemberNode, TypeConfig};
+
+use crate::ledger::chain::ChainHead;
+use crate::ledger::export::discard_unfinished;
+use crate::ledger::query::Ledger;
+use crate::ledger::{Command, Outcome};
+use crate::peer::link::LinkPool;
+use crate::store::{Disk, LogWriter, Store, StoreError};
+use crate::view::{LeaderView, Member};
+
+type Raft = openraft::Raft<TypeConfig, StateMachine>;
+
+/// The poll interval while waiting for a founder to start.
+const READY_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Why a proposal failed. The command may still have been committed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ProposeError {
+    /// This node cannot commit the command now. The next leader may still commit it, so a retry
+    /// must use the same record id.
+    #[error("this node is not the leader")]
+    NotLeader,
+    /// Raft has stopped on this node permanently.
+    #[error("consensus has stopped: {0}")]
+    Stopped(String),
+}
+
+/// Why Raft failed to start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("the timings contradict each other: {0}")]
+    Options(#[from] openraft::ConfigError),
+    #[error("the Raft log and the ledger are inconsistent: {0}")]
+    State(String),
+}
+
+/// The configuration and dependencies of [`Consensus`].
+pub struct RaftContext {
+    pub me: RaftId,
+    pub cluster: ClusterUuid,
+    pub cluster_name: String,
+    /// This node's addresses for clients and for peers, as `HOST:PORT`.
+    pub http_addr: String,
+    pub raft_addr: String,
+    /// The other nodes in this node's configuration.
+    pub peers: Vec<PeerConfig>,
+    pub timings: Timings,
+    pub snapshots: SnapshotConfig,
+    pub store: Arc<dyn Store>,
+    /// Writes Raft's log and vote to `store`.
+    pub writer: LogWriter,
+    pub links: LinkPool,
+    pub metrics: Arc<Metrics>,
+    /// The disk that `store` writes to.
+    pub disk: Disk,
+}
+
+/// A handle to this node's running Raft instance. Cheap to clone.
+#[derive(Clone)]
+pub struct Consensus {
+    ctx: Arc<RaftContext>,
+    raft: Raft,
+    view: watch::Receiver<Arc<LeaderView>>,
+    /// Held while this node receives and installs a snapshot.
+    snapshot_lock: Arc<tokio::sync::Mutex<()>>,
+    /// Serializes membership changes. Holds the last promotion warning, to avoid repeating it.
+    members_lock: Arc<tokio::sync::Mutex<String>>,
+    /// A single permit, held during a leadership transfer.
+    transferring: Arc<Semaphore>,
+    /// The queue of linearizable reads that need a read index.
+    reads: mpsc::Sender<reads::PendingRead>,
+    denials: denials::VoteDenials,
+    head: SharedHead,
+    log: log_store::LogStore,
+    rollback: Arc<rollback::RollbackGuard>,
+    /// The leader that tried to overwrite a committed entry. Once set, this node follows no leader.
+    diverged_from: Arc<OnceLock<NodeName>>,
+    checks: Arc<peer_check::PeerChecks>,
+}
+
+fn propose_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
+    match error {
+        ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_) => {
+            ProposeError::NotLeader
+        }
+        other => ProposeError::Stopped(other.to_string()),
+    }
+}
+
+impl Consensus {
+    /// Starts Raft from the stored state, and publishes every new view on `views`.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub async fn start(
+        ctx: RaftContext,
+        views: watch::Sender<Arc<LeaderView>>,
+    ) -> Result<Self, StartError> {
+        let ctx = Arc::new(ctx);
+        let RaftContext { timings, store, links, metrics, .. } = &*ctx;
+        let rt = links.rt();
+        let options = options::options(&ctx.cluster_name, timings, &ctx.snapshots)?;
+        let me = ctx.me;
+        let (log, head, (rollback, start_batch)) = {
+            let (own_rt, store, writer) = (rt.clone(), Arc::clone(store), ctx.writer.clone());
+            let metrics = Arc::clone(metrics);
+            rt.blocking(move || {
+                discard_unfinished(&*store)?;
+                state_machine::count_test_records(Arc::clone(&store), &metrics)?;
+                let head = Ledger::new(Arc::clone(&store)).head()?;
+                let rollback = rollback::RollbackGuard::open(me, &*store)?;
+                let log = log_store::LogStore::open(own_rt, store, writer)?;
+                Ok::<_, StoreError>((log, head, rollback))
+            })
+            .await?
+        };
+        ctx.writer.write_and_wait(start_batch).await?;
+        let rollback = Arc::new(rollback);
+        let head = SharedHead::new(head.into());
+        let (own_store, own_metrics) = (Arc::clone(store), Arc::clone(metrics));
+        let machine = StateMachine::new(rt.clone(), own_store, own_metrics, Arc::clone(&head));
+        let denials = denials::VoteDenials::default();
+        let network = network::Network::new(links.clone(), denials.clone(), Arc::clone(&rollback));
+        let raft = Raft::new(ctx.me.0, Arc::new(options), network, log.clone(), machine)
+            .await
+            .map_err(|error| StartError::State(error.to_string()))?;
+        let view = views.subscribe();
+        let (replication, reported) = watch::channel(None);
+        let publishing = view::publish(Arc::clone(&ctx), raft.clone(), views, reported);
+        rt.spawn_until_stop("leader view", publishing);
+        let (reads, waiting) = mpsc::channel(READS_PER_ROUND_MAX);
+        let rounds = reads::ReadIndexWorker { ctx: Arc::clone(&ctx), raft: raft.clone() };
+        rt.spawn_until_stop("reads", rounds.run(waiting));
+        let transferring = Arc::new(Semaphore::new(1));
+        let (snapshot_lock, members_lock) = (Arc::default(), Arc::default());
+        let consensus = Self {
+            ctx,
+            raft,
+            view,
+            snapshot_lock,
+            members_lock,
+            transferring,
+            reads,
+            denials,
+            head,
+            log,
+            rollback,
+            diverged_from: Arc::default(),
+            checks: Arc::default(),
+        };
+        let (rt, this) = (consensus.rt(), || consensus.clone());
+        rt.spawn_until_stop("membership changes", this().finish_joint_configs());
+        // A node without configured peers has no Raft port to announce. It may also be running on a
+        // copy of a live member's data, and contacting that cluster would make the live member
+        // appear rolled back.
+        if !consensus.ctx.peers.is_empty() {
+            rt.spawn_until_stop("peer checks", this().check_peers());
+        }
+        rt.spawn_until_stop("replication monitor", this().monitor(replication));
+        rt.spawn_until_stop("step down", this().step_down_when_stalled());
+        let Self { rollback, ctx, .. } = this();
+        // Ignore the error: the node reports a failed write and exits.
+        let persisting = async move { drop(rollback.persist(&ctx.writer).await) };
+        rt.spawn_until_stop("checkpoints", persisting);
+        Ok(consensus)
+    }
+
+    /// Waits until a peer proves that this node's disk was rolled back, and returns the evidence.
+    /// The node must then stop, and rejoin as a new member. Cancel-safe.
+    pub async fn wait_for_rollback(&self) -> String {
+        self.rollback.detected().await
+    }
+
+    /// Returns the leader that tried to overwrite this node's committed entries, if any.
+    pub fn diverged_from(&self) -> Option<&NodeName> {
+        self.diverged_from.get()
+    }
+
+    /// Returns this node's Raft id.
+    pub fn me(&self) -> RaftId {
+        self.ctx.me
+    }
+
+    /// Returns the cluster's id.
+    pub fn cluster(&self) -> ClusterUuid {
+        self.ctx.cluster
+    }
+
+    /// Returns the Raft runtime.
+    pub fn rt(&self) -> &RaftRt {
+        self.ctx.links.rt()
+    }
+
+    /// Subscribes to this node's view of the leader and the members.
+    pub fn views(&self) -> watch::Receiver<Arc<LeaderView>> {
+        self.view.clone()
+    }
+
+    /// Returns this node's newest view.
+    pub fn view(&self) -> Arc<LeaderView> {
+        Arc::clone(&self.view.borrow())
+    }
+
+    /// Returns the local replica of the ledger, which may be stale.
+    pub fn ledger(&self) -> Ledger {
+        Ledger::new(Arc::clone(&self.ctx.store))
+    }
+
+    /// Returns the head of the local hash chain, without disk I/O.
+    pub fn head(&self) -> ChainHead {
+        *self.head.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts a new cluster with `founders` as its voters. Every founder may call this with the
+    /// same list. A second call does nothing.
+    ///
+    /// # Errors
+    /// Raft has stopped.
+    pub async fn initialize(&self, founders: &[Member]) -> Result<(), ProposeError> {
+        let members: BTreeMap<u64, MemberNode> =
+            founders.iter().map(|member| (member.raft_id.0, members::to_node(member))).collect();
+        match self.raft.initialize(members).await {
+            // `NotAllowed` means that Raft was initialised before.
+            Ok(()) | Err(RaftError::APIError(_)) => Ok(()),
+            Err(RaftError::Fatal(fatal)) => Err(ProposeError::Stopped(fatal.to_string())),
+        }
+    }
+
+    /// Waits up to `timeout` until all founders can vote. Cancel-safe.
+    pub async fn wait_for_founders(&self, founders: &[Member], timeout: Duration) {
+        let ready = async |founder: &Member| {
+            while self.locate(founder).await.is_err() {
+                tokio::time::sleep(READY_INTERVAL).await;
+            }
+        };
+        let others = founders.iter().filter(|founder| founder.raft_id != self.ctx.me);
+        let all = futures_util::future::join_all(others.map(ready));
+        // Ignore a timeout: a late founder catches up through replication.
+        let _ = tokio::time::timeout(timeout, all).await;
+    }
+
+    /// Returns true if this node has a log entry, or has taken part in an election.
+    ///
+    /// # Errors
+    /// Raft has stopped.
+    pub async fn is_initialized(&self) -> Result<bool, ProposeError> {
+        self.raft.is_initialized().await.map_err(|fatal| ProposeError::Stopped(fatal.to_string()))
+    }
+
+    /// Commits a command on a majority of the voters, applies it and returns its outcome. Only the
+    /// leader can do this.
+    ///
+    /// # Errors
+    /// See [`ProposeError`].
+    pub async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
+        let mut outcomes = self.propose_all([command]).await;
+        outcomes.pop().unwrap_or_else(|| Err(ProposeError::Stopped("no outcome".into())))
+    }
+
+    /// Like [`Self::propose`], but for several commands, which share writes to the log and messages
+    /// to followers. Returns one outcome for each command, in the same order.
+    pub async fn propose_all(
+        &self,
+        commands: impl IntoIterator<Item = Command>,
+    ) -> Vec<Result<Outcome, ProposeError>> {
+        let commands: Vec<Command> = commands.into_iter().collect();
+        let count = commands.len();
+        let mut outcomes = Vec::with_capacity(count);
+        let fatal = match self.raft.client_write_many(commands).await {
+            Err(fatal) => Some(fatal.to_string()),
+            Ok(mut written) => loop {
+                match written.next().await {
+                    None => break None,
+                    Some(Err(fatal)) => break Some(fatal.to_string()),
+                    Some(Ok(Ok(entry))) => outcomes.push(Ok(entry.response)),
+                    Some(Ok(Err(error))) => outcomes.push(Err(propose_error(error))),
+                }
+            },
+        };
+        let cause = fatal.unwrap_or_else(|| "the Raft task ended".into());
+        outcomes.resize(count, Err(ProposeError::Stopped(cause)));
+        outcomes
+    }
+
+    /// Returns the log index that a node must apply before it serves a linearizable read. A quorum
+    /// first confirms that this node is still the leader: see `reads`.
+    ///
+    /// # Errors
+    /// See [`ProposeError`].
+    pub async fn read_index(&self) -> Result<u64, ProposeError> {
+        #[cfg(feature = "simulation")]
+        if mutation::is_active(Bug::ReadWithoutIndex) && self.view().is_leader() {
+            return Ok(self.view().committed);
+        }
+        #[cfg(feature = "simulation")]
+        if mutation::is_active(Bug::TrustOldResponses) {
+            let read = self.raft.get_read_log_id(openraft::ReadPolicy::ReadIndex).await;
+            return match read {
+                Ok((index, _)) => Ok(index.index()),
+                Err(_) => Err(ProposeError::NotLeader),
+            };
+        }
+        let (read, index) = oneshot::channel();
+        // An error means that the runtime is stopping.
+        let stopping = || ProposeError::Stopped("the node is stopping".into());
+        self.reads.send(read).await.map_err(|_| stopping())?;
+        index.await.unwrap_or_else(|_| Err(stopping()))
+    }
+
+    /// Returns the voter sets: two during joint consensus, otherwise one.
+    #[cfg(feature = "simulation")]
+    pub fn voter_sets(&self) -> Vec<std::collections::BTreeSet<u64>> {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.membership_config.membership().get_joint_config().clone()
+    }
+
+    /// Waits until this node has applied `index`.
+    ///
+    /// # Errors
+    /// Raft stopped before this node had applied `index`.
+    ///
+    /// # Cancel safety
+    /// Safe: it only waits.
+    pub async fn wait_applied(&self, index: u64) -> Result<(), ProposeError> {
+        let mut metrics = self.raft.data_metrics();
+        loop {
+            let applied = metrics.borrow_watched().last_applied.map_or(0, |last| last.index());
+            if applied >= index {
+                return Ok(());
+            }
+            if metrics.changed().await.is_err() {
+                return Err(ProposeError::Stopped("the Raft task ended".into()));
+            }
+        }
+    }
+
+    /// Returns when the current write to the log began, or `None` if there is none.
+    pub fn writing_since(&self) -> Option<clock::Instant> {
+        self.ctx.writer.writing_since()
+    }
+
+    /// Writes a few bytes to the log's disk if nothing was written for `interval`, so that a stuck
+    /// disk is noticed. Never waits.
+    pub fn probe_disk(&self, interval: Duration) {
+        self.ctx.writer.probe_disk(interval);
+    }
+
+    /// Returns the send time of the last message that a quorum acknowledged.
+    pub fn quorum_acked_at(&self) -> Option<clock::Instant> {
+        let acked = self.raft.metrics().borrow_watched().last_quorum_acked?;
+        clock::now().checked_sub(acked.into_inner().elapsed())
+    }
+
+    /// Returns this node's role in Raft and, on a leader, the milliseconds since a quorum
+    /// acknowledged it.
+    pub fn role(&self) -> (Role, Option<f64>) {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let role = match metrics.state {
+            ServerState::Leader => Role::Leader,
+            ServerState::Follower => Role::Follower,
+            ServerState::Candidate => Role::Candidate,
+            ServerState::Learner => Role::Learner,
+            ServerState::Shutdown => Role::Unknown,
+        };
+        (role, view::quorum_ack_ms(&metrics))
+    }
+
+    /// Returns the voters that denied this node their vote, with their reasons. A denial is listed
+    /// until that voter grants a vote.
+    pub fn denials(&self) -> Vec<VoteDenial> {
+        self.denials.list()
+    }
+
+    /// Waits until Raft stops by itself, and returns the cause. Raft stops after a disk error,
+    /// because a node that cannot trust its own state must not vote.
+    ///
+    /// # Cancel safety
+    /// Safe: it only waits.
+    pub async fn wait_for_failure(&self) -> String {
+        // Wait for the channel to close when Raft's task ends. `server_metrics` changes rarely,
+        // whereas `metrics` would wake this task on every record and heartbeat.
+        let mut server = self.raft.server_metrics();
+        while server.changed().await.is_ok() {}
+        match &self.raft.metrics().borrow_watched().running_state {
+            Err(fatal) => fatal.to_string(),
+            Ok(()) => "the Raft task ended".into(),
+        }
+    }
+
+    /// Stops Raft on this node, and then finishes the queued writes to the log.
+    pub async fn shutdown(&self) {
+        // An error means that Raft had stopped before.
+        let _ = self.raft.shutdown().await;
+        self.ctx.writer.close().await;
+    }
+}

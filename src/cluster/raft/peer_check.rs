@@ -1,0 +1,238 @@
+//! The *peer check*: a request that each member sends to every other member, with or without a
+//! leader. Begin with [`Consensus::check_peers`].
+//!
+//! Both sides announce their addresses (`peer::addresses`) and compare checkpoints (`rollback`).
+//! The request also carries a [`HealthReport`] for `monitor`. It is padded to a full packet, so
+//! that even an idle cluster detects an MTU black hole (RFC 2923).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use serde::{Deserialize, Serialize};
+use stegcluster_api::ident::{NodeName, RaftId};
+use stegcluster_host::clock::{self, Instant};
+use tokio::sync::watch;
+
+use super::Consensus;
+use super::rollback::Checkpoint;
+use super::types::position;
+use crate::peer::PeerError;
+use crate::peer::addresses::PeerAnnouncement;
+use crate::peer::link::{Lane, Link};
+use crate::peer::routes::Rejection;
+use crate::view::{LeaderView, Member, ReplicationHealth};
+
+/// The route for a [`PeerCheckRequest`].
+pub const CHECK: &str = "/raft/check";
+
+/// The padding is one TCP segment: at least an Ethernet frame, and at most a jumbo frame.
+const PADDING_BYTES_MIN: u32 = 1500;
+const PADDING_BYTES_MAX: u32 = 9216;
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The addresses and checkpoints that both sides exchange in a peer check.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Handshake {
+    from: PeerAnnouncement,
+    /// The sender's durable Raft state, for the receiver to store. `None` until the sender has
+    /// passed the rollback check against the previously stored checkpoint, which this one replaces.
+    mine: Option<Checkpoint>,
+    /// The receiver's last checkpoint, as stored by the sender.
+    yours: Option<Checkpoint>,
+}
+
+/// A member's report on its own health.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthReport {
+    /// The members that respond to the sender's periodic checks, which are padded to a full packet.
+    pub reaches: BTreeSet<RaftId>,
+    pub disk_ok: bool,
+    /// Set only if the sender is the leader.
+    pub replication: Option<ReplicationHealth>,
+}
+
+/// The request body of a peer check. The string is padding, to detect MTU black holes.
+pub type PeerCheckRequest = (Handshake, HealthReport, String);
+
+/// The results of the checks with one member.
+#[derive(Debug, Default)]
+pub struct PeerState {
+    /// When the member last responded to a padded check. `None` if its process is gone.
+    pub reached: Option<Instant>,
+    /// The number of consecutive full-packet requests that timed out although a small one
+    /// succeeded. This indicates an MTU black hole.
+    pub large_lost: u32,
+    /// The member's latest report, and when it arrived.
+    pub report: Option<(Instant, HealthReport)>,
+}
+
+/// This node's health report, and the results of its periodic checks of the other members.
+#[derive(Debug, Default)]
+pub struct PeerChecks {
+    /// This node's report. A change is sent immediately.
+    pub own: watch::Sender<HealthReport>,
+    pub peers: watch::Sender<BTreeMap<RaftId, PeerState>>,
+}
+
+impl PeerChecks {
+    fn update(&self, member: RaftId, change: impl FnOnce(&mut PeerState)) {
+        self.peers.send_modify(|peers| change(peers.entry(member).or_default()));
+    }
+}
+
+impl Consensus {
+    /// Checks all other members until Raft stops. Cancel-safe.
+    pub(super) async fn check_peers(self) {
+        let others = |view: &LeaderView| -> Vec<Member> {
+            view.members.iter().filter(|member| member.raft_id != self.me()).cloned().collect()
+        };
+        let mut views = self.views();
+        loop {
+            let members = others(&views.borrow_and_update());
+            self.checks.peers.send_modify(|peers| {
+                peers.retain(|id, _| members.iter().any(|member| member.raft_id == *id));
+            });
+            let checking = join_all(members.iter().map(|member| self.check_loop(member)));
+            let changed = async { views.wait_for(|view| others(view) != members).await.is_ok() };
+            tokio::select! {
+                _ = checking, if !members.is_empty() => {}
+                running = changed => if !running { return },
+            }
+        }
+    }
+
+    async fn check_loop(&self, member: &Member) {
+        let id = member.raft_id;
+        let interval = Duration::from_millis(self.ctx.timings.heartbeat_interval_ms * 2);
+        let mut own = self.checks.own.subscribe();
+        loop {
+            let mut result = self.locate(member).await;
+            let mut only_unpadded_ok = result.is_ok();
+            while result.is_ok() {
+                own.mark_unchanged();
+                let link = self.ctx.links.to_member(id, &member.raft_addr, Lane::Check);
+                let padding =
+                    link.segment_bytes().unwrap_or(0).clamp(PADDING_BYTES_MIN, PADDING_BYTES_MAX);
+                result = self.check(&link, &member.name, padding as usize).await;
+                if result.is_ok() {
+                    only_unpadded_ok = false;
+                    let now = Some(clock::now());
+                    self.checks.update(id, |peer| (peer.reached, peer.large_lost) = (now, 0));
+                    // Wait for the next interval, or until the report changes.
+                    let _ = tokio::time::timeout(interval, own.changed()).await;
+                }
+            }
+            self.checks.update(id, |peer| match result {
+                Err(PeerError::Timeout { .. }) if only_unpadded_ok => peer.large_lost += 1,
+                Err(PeerError::Timeout { .. } | PeerError::Unreachable { .. }) => {
+                    peer.large_lost = 0;
+                }
+                _ => (peer.reached, peer.large_lost) = (None, 0),
+            });
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Sends an unpadded check to the member's last known address and to its configured one.
+    ///
+    /// # Errors
+    /// The member responded at neither address.
+    pub(super) async fn locate(&self, member: &Member) -> Result<(), PeerError> {
+        let known = self.ctx.links.to_member(member.raft_id, &member.raft_addr, Lane::Check);
+        let configured = self.ctx.peers.iter().find(|peer| peer.name == member.name);
+        let configured = configured.map(|peer| peer.raft_addr.as_str());
+        let addrs: BTreeSet<&str> = configured.into_iter().chain([known.addr()]).collect();
+        let checks = addrs.into_iter().map(|addr| {
+            let link = known.redirected(addr, &member.name);
+            Box::pin(async move { self.check(&link, &member.name, 0).await })
+        });
+        futures_util::future::select_ok(checks).await.map(drop)
+    }
+
+    async fn check(&self, link: &Link, peer: &NodeName, padding: usize) -> Result<(), PeerError> {
+        let report = self.checks.own.borrow().clone();
+        let request: PeerCheckRequest = (self.handshake(peer), report, " ".repeat(padding));
+        let timeout = Duration::from_millis(self.ctx.timings.election_timeout_min_ms);
+        let response: Handshake = link.call(CHECK, &request, timeout).await?;
+        self.accept_handshake(peer, &response).await;
+        Ok(())
+    }
+
+    /// Responds to a check from `peer`.
+    ///
+    /// # Errors
+    /// The peer uses another member's Raft id, or a running node has replaced it.
+    pub(super) async fn handle_check(
+        &self,
+        peer: &NodeName,
+        (handshake, report, _): PeerCheckRequest,
+    ) -> Result<Handshake, Rejection> {
+        let (view, from) = (self.view(), &handshake.from);
+        if view.member(from.raft_id).is_some_and(|member| member.name != *peer) {
+            return Err(Rejection::forbidden(format!("{peer} is not member {}", from.raft_id)));
+        }
+        let replaces = |member: &&Member| member.name == *peer && member.raft_id > from.raft_id;
+        if let Some(successor) = view.members.iter().rfind(replaces) {
+            // Prevent two running nodes with the same name from replacing each other repeatedly.
+            let is_running = self.checks.own.borrow().reaches.contains(&successor.raft_id);
+            if is_running && successor.raft_addr != from.raft_addr {
+                let reason = format!("{peer} runs at {}", successor.raft_addr);
+                return Err(Rejection::forbidden(reason));
+            }
+        } else {
+            self.accept_handshake(peer, &handshake).await;
+            self.checks.update(from.raft_id, |peer| peer.report = Some((clock::now(), report)));
+        }
+        Ok(self.handshake(peer))
+    }
+
+    fn handshake(&self, peer: &NodeName) -> Handshake {
+        let (view, guard) = (self.view(), &self.rollback);
+        if let Some(seen) = guard.peer_checkpoint(peer) {
+            // On a leader, advance the peer's stored checkpoint to the last committed entry that
+            // the peer has acknowledged.
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            let matched = metrics.replication.as_ref().and_then(|all| *all.get(&seen.raft_id.0)?);
+            let index = position(matched.min(metrics.local_committed).as_ref()).index;
+            guard.record(peer, Checkpoint { index, ..seen });
+        }
+        let (term, flushed) = self.log.durable();
+        let index = flushed.min(view.applied);
+        // Send checkpoints only to members. A removed node that detected a disk rollback would
+        // rejoin as a new member.
+        let is_member = view.members.iter().any(|member| member.name == *peer);
+        Handshake {
+            from: PeerAnnouncement {
+                raft_id: self.me(),
+                http_addr: self.ctx.http_addr.clone(),
+                raft_addr: self.ctx.raft_addr.clone(),
+            },
+            mine: guard.is_verified(peer).then(|| guard.checkpoint(term, index)),
+            yours: guard.peer_checkpoint(peer).filter(|_| is_member),
+        }
+    }
+
+    async fn accept_handshake(&self, peer: &NodeName, handshake: &Handshake) {
+        let state = self.raft.with_raft_state(|state| {
+            (state.vote_ref().leader_id.term, position(state.log_ids.last()).index)
+        });
+        // An error means that Raft has stopped.
+        let Ok((term, index)) = state.await else { return };
+        self.rollback.verify(peer, handshake.yours, self.rollback.checkpoint(term, index));
+        if let Some(checkpoint) = handshake.mine {
+            self.rollback.record(peer, checkpoint);
+        }
+        self.ctx.links.addresses().insert(peer, &handshake.from);
+    }
+
+    /// Returns the members that receive this node's small messages, but not its large ones.
+    pub fn mtu_black_holes(&self) -> Vec<NodeName> {
+        let view = self.view();
+        let peers = self.checks.peers.borrow();
+        let lossy = peers.iter().filter(|(_, peer)| peer.large_lost >= 2);
+        lossy.filter_map(|(id, _)| Some(view.member(*id)?.name.clone())).collect()
+    }
+}

@@ -1,0 +1,300 @@
+//! Reads and rewrites Raft's state on the disk of a stopped node, after its cluster has lost its
+//! majority permanently. Begin with [`inspect`], then read [`rewrite`].
+//!
+//! After the rewrite, the node is in the state that it would have after installing a snapshot: its
+//! log is empty, its ledger is complete up to the last log entry, and it is the only member. All
+//! entries of the old log are applied first, even those that may not be committed. The lost leader
+//! may have acknowledged them, and an extra record does less harm than a lost one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::store::CarvedEntry;
+use openraft::entry::RaftEntry;
+use openraft::vote::RaftLeaderId as _;
+use openraft::{EntryPayload, Membership};
+use stegcluster_api::ident::{LogPosition, RaftId, Term};
+
+use super::log_store::{COMMITTED_KEY, PURGED_KEY, VOTE_KEY, key, read_range};
+use super::members::to_node;
+use super::state_machine::{AppliedState, POSITION_KEY};
+use super::types::{Entry, LogId, StoredMembership, Vote, position};
+use super::view::members_of;
+use crate::ledger::Command;
+use crate::ledger::apply::{Applier, LedgerState};
+use crate::store::{Batch, Column, Reader, StoreError, load};
+use crate::view::Member;
+
+/// The Raft state on a node's disk.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RaftSummary {
+    pub term: Term,
+    /// The last log entry.
+    pub last_log: LogPosition,
+    /// The last entry applied to the ledger.
+    pub applied: LogPosition,
+    /// The members, as listed in the newest membership that the node has stored.
+    pub members: Vec<Member>,
+    /// The number of records in the ledger.
+    pub records: u64,
+    /// The number of log entries not yet applied.
+    pub unapplied: u64,
+}
+
+struct StoredState {
+    vote: Option<Vote>,
+    last: Option<LogId>,
+    position: AppliedState,
+    state: LedgerState,
+    unapplied: Vec<Entry>,
+}
+
+fn load_state(reader: &dyn Reader) -> Result<StoredState, StoreError> {
+    let position = AppliedState::load(reader)?;
+    let purged: Option<LogId> = load(reader, Column::Meta, PURGED_KEY, "the purge position")?;
+    let next = position.applied.as_ref().map_or(0, |applied| applied.index() + 1);
+    let unapplied = read_range(reader, next, u64::MAX)?;
+    for (expected, entry) in (next..).zip(&unapplied) {
+        if entry.log_id().index() != expected {
+            let cause = format!("entry {expected} is missing");
+            return Err(StoreError::corrupt("the log", cause));
+        }
+    }
+    let last = unapplied.last().map(RaftEntry::log_id).max(position.applied).max(purged);
+    Ok(StoredState {
+        vote: load(reader, Column::Meta, VOTE_KEY, "the vote")?,
+        last,
+        state: LedgerState::load(reader)?,
+        position,
+        unapplied,
+    })
+}
+
+/// Returns the members of the newest membership. It is valid as soon as it is in the log, even
+/// before it is committed (Raft dissertation, section 4.1).
+fn members(stored: &StoredState) -> Vec<Member> {
+    let newest = stored.unapplied.iter().rev().find_map(RaftEntry::get_membership);
+    let membership = newest.unwrap_or_else(|| stored.position.membership.membership().clone());
+    members_of(&membership)
+}
+
+/// Reads the node's state. Changes nothing.
+///
+/// # Errors
+/// The store failed, or its data is corrupt.
+pub fn inspect(reader: &dyn Reader) -> Result<RaftSummary, StoreError> {
+    let stored = load_state(reader)?;
+    let last_log = position(stored.last.as_ref());
+    let voted = stored.vote.map_or(0, |vote| vote.leader_id.term);
+    Ok(RaftSummary {
+        term: Term(voted.max(last_log.term)),
+        last_log,
+        applied: position(stored.position.applied.as_ref()),
+        members: members(&stored),
+        records: stored.state.head.records,
+        unapplied: stored.unapplied.len() as u64,
+    })
+}
+
+/// Returns the changes that apply every entry of the log and make `me` the only member. The caller
+/// must write them as one synced batch. The saved vote stays, so that no term is used twice.
+///
+/// # Errors
+/// The store failed, or the log is empty.
+pub fn rewrite(reader: &dyn Reader, me: &Member) -> Result<Batch, StoreError> {
+    let stored = load_state(reader)?;
+    let members = members(&stored);
+    let Some(last) = stored.last else {
+        return Err(StoreError::corrupt("the log", "it is empty: there is nothing to recover"));
+    };
+    let mut applier = Applier::new(reader, stored.state);
+    for entry in stored.unapplied {
+        if let EntryPayload::Normal(command) = entry.payload {
+            applier.apply(command)?;
+        }
+    }
+    let (mut batch, state) = applier.finish()?;
+    batch.extend(sole_member(state, &members, me, last)?);
+    Ok(batch)
+}
+
+/// Returns the changes that replace `members` with `me`, and leave an empty log after `last`.
+fn sole_member(
+    mut state: LedgerState,
+    members: &[Member],
+    me: &Member,
+    last: LogId,
+) -> Result<Batch, StoreError> {
+    for lost in members.iter().filter(|member| member.name != me.name) {
+        // Free the name, so that an empty node can claim it. Removed members stay barred.
+        if !state.retired.contains(&lost.raft_id) {
+            state.assigned.retain(|_, assigned| assigned.name != lost.name);
+        }
+    }
+    // A new node must never get the Raft id of a lost member.
+    let highest = members.iter().map(|member| member.raft_id).fold(me.raft_id, RaftId::max);
+    state.next_raft_id = state.next_raft_id.max(RaftId(highest.0 + 1));
+    let mut batch = Batch::default();
+    state.save(&mut batch)?;
+    let voters = vec![BTreeSet::from([me.raft_id.0])];
+    let nodes = BTreeMap::from([(me.raft_id.0, to_node(me))]);
+    let membership = Membership::new(voters, nodes)
+        .map_err(|error| StoreError::corrupt("the new membership", error))?;
+    let membership = StoredMembership::new(Some(last), membership);
+    AppliedState { applied: Some(last), membership }.save(&mut batch)?;
+    batch.delete_range(Column::Log, key(0), key(u64::MAX));
+    batch.put_json(Column::Meta, PURGED_KEY, "the purge position", &last)?;
+    batch.put_json(Column::Meta, COMMITTED_KEY, "the commit position", &Some(last))?;
+    Ok(batch)
+}
+
+/// Collects Raft's state from the carved entries of a corrupt store.
+#[derive(Debug, Default)]
+pub struct RaftSalvage {
+    membership: StoredMembership,
+    applied: u64,
+    committed: u64,
+    /// The indexes of the intact log entries.
+    indexes: BTreeSet<u64>,
+}
+
+impl RaftSalvage {
+    /// Adds an entry. Returns its index and command if it is a log entry with a command.
+    pub fn add_entry(&mut self, entry: CarvedEntry<'_>) -> Option<(u64, Command)> {
+        let found = match (entry.column, entry.key) {
+            (Column::Meta, POSITION_KEY) => {
+                let state: AppliedState = serde_json::from_slice(entry.value).ok()?;
+                self.applied = self.applied.max(state.applied?.index());
+                state.membership
+            }
+            (Column::Meta, COMMITTED_KEY) => {
+                let committed: LogId = serde_json::from_slice(entry.value).ok()?;
+                self.committed = self.committed.max(committed.index());
+                return None;
+            }
+            (Column::Log, _) => {
+                let Entry { log_id, payload } = serde_json::from_slice(entry.value).ok()?;
+                self.indexes.insert(log_id.index());
+                match payload {
+                    EntryPayload::Blank => return None,
+                    EntryPayload::Normal(command) => return Some((log_id.index(), command)),
+                    EntryPayload::Membership(found) => StoredMembership::new(Some(log_id), found),
+                }
+            }
+            _ => return None,
+        };
+        if found.log_id() > self.membership.log_id() {
+            self.membership = found;
+        }
+        None
+    }
+
+    /// Returns true if an entry is lost that was not applied yet, so that the ledger has no trace
+    /// of it.
+    pub fn lost_unapplied_entry(&self) -> bool {
+        let last = self.indexes.last().map_or(0, |last| *last).max(self.committed);
+        (self.applied + 1..=last).any(|index| !self.indexes.contains(&index))
+    }
+
+    /// Returns the members of the old cluster. Empty if no membership survived.
+    pub fn members(&self) -> Vec<Member> {
+        members_of(self.membership.membership())
+    }
+
+    /// Returns the Raft state for a new store that has only a ledger, with `me` as the only member.
+    /// Terms start again, so the node needs a new cluster id.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub fn rebuild(&self, reader: &dyn Reader, me: &Member) -> Result<Batch, StoreError> {
+        let vote = Vote::new(1, me.raft_id.0);
+        // The log starts as purged, so that a new member receives the ledger as a snapshot.
+        let last = LogId::new(vote.leader_id.to_committed(), 1);
+        let mut batch = sole_member(LedgerState::load(reader)?, &self.members(), me, last)?;
+        batch.put_json(Column::Meta, VOTE_KEY, "the vote", &vote)?;
+        Ok(batch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_fixtures::records::record;
+
+    use super::*;
+    use crate::ledger::query::Ledger;
+    use crate::store::{Durability, MemoryStore, Store};
+
+    fn member(id: u64) -> Member {
+        Member {
+            raft_id: RaftId(id),
+            name: format!("n{id}").parse().unwrap(),
+            http_addr: format!("127.0.0.1:808{id}"),
+            raft_addr: format!("127.0.0.1:500{id}"),
+            voter: true,
+        }
+    }
+
+    fn id(term: u64, index: u64) -> LogId {
+        let leader = openraft::impls::leader_id_std::LeaderId::new(term, 1);
+        LogId::new(leader.to_committed(), index)
+    }
+
+    /// Returns a store with three unapplied entries: a three-node membership and two records.
+    fn survivor() -> MemoryStore {
+        let store = MemoryStore::default();
+        let members: BTreeMap<u64, _> = (1..=3).map(|id| (id, to_node(&member(id)))).collect();
+        let membership = Membership::new(vec![members.keys().copied().collect()], members).unwrap();
+        let put = |name| EntryPayload::Normal(Command::Put { record: record(name, name) });
+        let payloads = [EntryPayload::Membership(membership), put("a"), put("b")];
+        let mut batch = Batch::default();
+        for (index, payload) in (0..).zip(payloads) {
+            let entry = Entry { log_id: id(2, index), payload };
+            batch.put_json(Column::Log, key(index), "an entry", &entry).unwrap();
+        }
+        store.write(batch, Durability::Synced).unwrap();
+        store
+    }
+
+    #[test]
+    fn rewrite_applies_every_log_entry() {
+        let store = survivor();
+        let before = inspect(&store).unwrap();
+        assert_eq!((before.records, before.unapplied), (0, 3));
+        assert_eq!(before.last_log, LogPosition { term: 2, index: 2 });
+        assert_eq!(before.members, [1, 2, 3].map(member));
+
+        let batch = rewrite(&store, &member(1)).unwrap();
+        store.write(batch, Durability::Synced).unwrap();
+        let after = inspect(&store).unwrap();
+        assert_eq!((after.records, after.unapplied), (2, 0));
+        assert_eq!((after.last_log, after.applied), (before.last_log, before.last_log));
+        assert_eq!(after.members, [member(1)]);
+        assert_eq!(LedgerState::load(&store).unwrap().next_raft_id, RaftId(4));
+        // A second rewrite changes nothing.
+        let batch = rewrite(&store, &member(1)).unwrap();
+        store.write(batch, Durability::Synced).unwrap();
+        assert_eq!(inspect(&store).unwrap(), after);
+        let ledger = Ledger::new(std::sync::Arc::new(store));
+        assert_eq!(ledger.page(None, 10).unwrap().0, [record("a", "a"), record("b", "b")]);
+    }
+
+    #[test]
+    fn salvage_notices_a_lost_unapplied_entry() {
+        let (store, mut salvage) = (survivor(), RaftSalvage::default());
+        for (index, is_lost) in [(0, false), (2, true), (1, false)] {
+            let key = &key(index);
+            let value = &store.get(Column::Log, key).unwrap().unwrap();
+            salvage.add_entry(CarvedEntry { column: Column::Log, key, value, order: 0 });
+            assert_eq!(salvage.lost_unapplied_entry(), is_lost);
+        }
+    }
+
+    #[test]
+    fn log_with_a_gap_is_rejected() {
+        let store = survivor();
+        let mut batch = Batch::default();
+        batch.delete(Column::Log, key(1));
+        store.write(batch, Durability::Synced).unwrap();
+        assert!(inspect(&store).is_err());
+        assert!(rewrite(&MemoryStore::default(), &member(1)).is_err());
+    }
+}

@@ -1,0 +1,277 @@
+//! The handlers for Raft RPCs. Begin with [`mount`]. Each message from a leader updates
+//! [`LastContact`]. For vote requests, the local failure detector decides whether the old leader's
+//! lease still applies.
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use futures_util::{StreamExt, stream};
+use hyper::body::Incoming;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use stegcluster_api::ident::{NodeName, RaftId, Term};
+use stegcluster_host::net::faults::{FaultGate, PeerRef, TrafficFlow};
+use stegcluster_host::observe::events::{EventBus, EventKind};
+#[cfg(feature = "simulation")]
+use stegcluster_host::sim::hooks;
+#[cfg(feature = "simulation")]
+use stegcluster_host::sim::mutation::{self, Bug};
+use tokio::sync::Semaphore;
+
+use super::Consensus;
+use super::leader_transfer::VOTER_STATUS;
+use super::peer_check::CHECK;
+use super::pipeline::{APPEND, APPEND_ALL, IN_FLIGHT_MAX};
+use super::reads::FOLLOWS;
+use super::types::{PRE_VOTE, TRANSFER, TypeConfig, VOTE, Vote};
+use crate::detector::{LastContact, Suspicion};
+use crate::peer::envelope::Envelope;
+use crate::peer::frames::{FrameReader, encode_frame};
+use crate::peer::routes::{Access, PeerResponse, Rejection, Routes, streamed};
+
+/// Holds the [`Consensus`] handle once the node belongs to a cluster.
+pub type ConsensusCell = Arc<OnceLock<Consensus>>;
+
+const DIVERGED: &str = "this node has committed entries that the leader lacks";
+
+type AppendRpc = AppendEntriesRequest<TypeConfig>;
+type TransferRpc = TransferLeaderRequest<TypeConfig>;
+type VoteRpc = VoteRequest<TypeConfig>;
+
+/// Adds a handler that needs this node's consensus.
+fn route<Q, A, F, Fut>(routes: &mut Routes, path: &'static str, cell: &ConsensusCell, handle: F)
+where
+    Q: DeserializeOwned + Send + 'static,
+    A: Serialize + 'static,
+    F: FnOnce(Consensus, Envelope, Q) -> Fut + Clone + Send + Sync + 'static,
+    Fut: Future<Output = Result<A, Rejection>> + Send + 'static,
+{
+    let cell = Arc::clone(cell);
+    routes.json(path, Access::Members, move |envelope, message| async move {
+        handle(get_consensus(&cell)?, envelope, message).await
+    });
+}
+
+/// Mounts the handlers for openraft's messages.
+pub fn mount(
+    routes: &mut Routes,
+    cell: &ConsensusCell,
+    contact: &LastContact,
+    suspicion: &Suspicion,
+    events: &EventBus,
+    faults: &FaultGate,
+) {
+    let last_contact = contact.clone();
+    route(routes, APPEND, cell, move |consensus, envelope, rpc: AppendRpc| async move {
+        check_append(&consensus, &envelope.from, &rpc)?;
+        last_contact.record(leader_of(&rpc.vote), term_of(&rpc.vote));
+        consensus.raft.append_entries(rpc).await.map_err(Rejection::unavailable)
+    });
+    {
+        let (cell, contact, faults) = (Arc::clone(cell), contact.clone(), faults.clone());
+        routes.raw(APPEND_ALL, Access::Members, move |envelope, body| async move {
+            Ok(handle_append_stream(get_consensus(&cell)?, envelope, contact, faults, body))
+        });
+    }
+    mount_votes(routes, cell, contact, suspicion, events);
+    route(routes, CHECK, cell, |consensus, envelope, request| async move {
+        consensus.handle_check(&envelope.from, request).await
+    });
+    route(routes, FOLLOWS, cell, |consensus, envelope, leader: Vote| async move {
+        check_sender(&consensus, &envelope.from, &leader)?;
+        // Query the Raft task, because the metrics may have a stale vote.
+        let vote = consensus.raft.with_raft_state(|state| *state.vote_ref()).await;
+        vote.map(|vote| vote.leader_id == leader.leader_id).map_err(Rejection::unavailable)
+    });
+    route(routes, VOTER_STATUS, cell, |consensus, _, (): ()| async move {
+        Ok(consensus.voter_status())
+    });
+    route(routes, TRANSFER, cell, |consensus, envelope, request: TransferRpc| async move {
+        check_sender(&consensus, &envelope.from, request.from_leader())?;
+        consensus.raft.handle_transfer_leader(request).await.map_err(Rejection::unavailable)
+    });
+}
+
+pub(super) fn get_consensus(cell: &ConsensusCell) -> Result<Consensus, Rejection> {
+    cell.get().cloned().ok_or_else(|| Rejection::unavailable("this node is still starting"))
+}
+
+fn mount_votes(
+    routes: &mut Routes,
+    cell: &ConsensusCell,
+    #[cfg_attr(not(feature = "simulation"), allow(unused_variables, reason = "for simulation"))]
+    contact: &LastContact,
+    suspicion: &Suspicion,
+    events: &EventBus,
+) {
+    let (suspicion, events) = (suspicion.clone(), events.clone());
+    #[cfg(feature = "simulation")]
+    let last_contact = contact.clone();
+    route(routes, VOTE, cell, move |consensus, envelope, mut rpc: VoteRpc| async move {
+        check_sender(&consensus, &envelope.from, &rpc.vote)?;
+        // Ignore the old leader's lease only if this node's own detector considers this leader
+        // dead in this term.
+        let view = consensus.view();
+        if let Some(leader) = view.leader {
+            rpc.leadership_transfer |= suspicion.is_dead(leader, view.term);
+        }
+        #[cfg(feature = "simulation")]
+        let event = hooks::VoteEvent {
+            voter: view.me,
+            leader: view.leader,
+            term: view.term,
+            for_term: term_of(&rpc.vote),
+            lease_waived: rpc.leadership_transfer,
+            requested_at: stegcluster_host::clock::now(),
+            last_contact: view.leader.and_then(|leader| last_contact.get(leader, view.term)),
+        };
+        #[cfg(feature = "simulation")]
+        {
+            rpc.leadership_transfer |= mutation::is_active(Bug::VoteWithoutEvidence);
+        }
+        let term = rpc.vote.leader_id.term;
+        let response = consensus.raft.vote(rpc).await.map_err(Rejection::unavailable)?;
+        #[cfg(feature = "simulation")]
+        event.record(response.vote_granted);
+        tracing::info!(
+            peer = %envelope.from, term, granted = response.vote_granted,
+            "vote requested"
+        );
+        let change = EventKind::Voted {
+            node: events.reporter().clone(),
+            candidate: envelope.from,
+            granted: response.vote_granted,
+        };
+        events.emit(Term(term), change);
+        Ok(response)
+    });
+    route(routes, PRE_VOTE, cell, |consensus, envelope, rpc: VoteRpc| async move {
+        check_sender(&consensus, &envelope.from, &rpc.vote)?;
+        consensus.raft.pre_vote(rpc).await.map_err(Rejection::unavailable)
+    });
+}
+
+/// Rejects a Raft message in any of these cases:
+///
+/// - The Raft id in `vote` belongs to a known member other than the sender.
+/// - This node's committed log has diverged from a leader's.
+/// - This node has not passed the disk rollback check with the sender.
+pub(super) fn check_sender(
+    consensus: &Consensus,
+    from: &NodeName,
+    vote: &Vote,
+) -> Result<(), Rejection> {
+    let view = consensus.view();
+    let member = view.member(leader_of(vote));
+    if let Some(other) = member.filter(|member| member.name != *from) {
+        let reason = format!("{from} sent this message in the name of {}", other.name);
+        return Err(Rejection::forbidden(reason));
+    }
+    if consensus.diverged_from().is_some() {
+        return Err(Rejection::forbidden(DIVERGED));
+    }
+    if !consensus.rollback.is_verified(from) {
+        return Err(Rejection::unavailable("this node is checking its disk for a rollback"));
+    }
+    Ok(())
+}
+
+/// Like [`check_sender`], but also rejects an append that would overwrite committed entries. This
+/// node may have their only copy.
+fn check_append(consensus: &Consensus, from: &NodeName, rpc: &AppendRpc) -> Result<(), Rejection> {
+    check_sender(consensus, from, &rpc.vote)?;
+    if consensus.log.overwrites_committed(rpc) {
+        consensus.diverged_from.get_or_init(|| from.clone());
+        return Err(Rejection::forbidden(DIVERGED));
+    }
+    Ok(())
+}
+
+pub(super) fn leader_of(vote: &Vote) -> RaftId {
+    RaftId(vote.leader_id.voted_for)
+}
+
+pub(super) fn term_of(vote: &Vote) -> Term {
+    Term(vote.leader_id.term)
+}
+
+/// Feeds a stream of appends to Raft, and responds to each in order once its entries are durable.
+/// Ends at the first unsuccessful append or malformed request.
+fn handle_append_stream(
+    consensus: Consensus,
+    envelope: Envelope,
+    contact: LastContact,
+    faults: FaultGate,
+    body: Incoming,
+) -> PeerResponse {
+    let ended = consensus.rt().token().child_token();
+    let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
+    let from = envelope.from.clone();
+    let requests = AppendStream {
+        frames: FrameReader::new(body),
+        permits: Arc::clone(&permits),
+        consensus: consensus.clone(),
+        envelope,
+        contact,
+        faults: faults.clone(),
+    };
+    let requests = stream::unfold(requests, |mut requests| async move {
+        match requests.next().await {
+            Ok(request) => request.map(|request| (request, requests)),
+            Err(rejection) => {
+                let peer = &requests.envelope.from;
+                tracing::warn!(%peer, cause = rejection.reason, "stopped reading from the leader");
+                None
+            }
+        }
+    });
+    let requests = requests.take_until(ended.clone().cancelled_owned());
+    let responses = consensus.raft.stream_append(requests);
+    let responses = responses.take_until(ended.clone().cancelled_owned());
+    // End `requests` when the response is dropped, or openraft's task could wait forever.
+    let guard = ended.drop_guard();
+    streamed(responses.then(move |result| {
+        let _guard = &guard;
+        permits.add_permits(1);
+        let (faults, from) = (faults.clone(), from.clone());
+        async move {
+            faults.wait_allowed(PeerRef::Name(&from), TrafficFlow::Out).await;
+            let response = AppendEntriesResponse::from(result.map_err(io::Error::other)?);
+            encode_frame(&response).map_err(io::Error::other)
+        }
+    }))
+}
+
+/// An incoming stream of `AppendEntries` requests.
+struct AppendStream {
+    frames: FrameReader<Incoming>,
+    /// Limits the requests in flight: a request takes a permit, and its response releases it.
+    permits: Arc<Semaphore>,
+    consensus: Consensus,
+    envelope: Envelope,
+    contact: LastContact,
+    faults: FaultGate,
+}
+
+impl AppendStream {
+    /// Returns the next request, or `None` at the end of the stream.
+    async fn next(&mut self) -> Result<Option<AppendRpc>, Rejection> {
+        // The semaphore is never closed, so this cannot fail.
+        if let Ok(permit) = self.permits.acquire().await {
+            permit.forget();
+        }
+        let frame = self.frames.next().await.map_err(Rejection::bad_request)?;
+        let Some(json) = frame else {
+            return Ok(None);
+        };
+        self.faults.wait_allowed(PeerRef::Name(&self.envelope.from), TrafficFlow::In).await;
+        let request: AppendRpc = serde_json::from_slice(&json)
+            .map_err(|error| Rejection::bad_request(format!("message: {error}")))?;
+        check_append(&self.consensus, &self.envelope.from, &request)?;
+        self.contact.record(leader_of(&request.vote), term_of(&request.vote));
+        Ok(Some(request))
+    }
+}

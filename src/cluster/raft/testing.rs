@@ -1,0 +1,72 @@
+//! Starts the leader of a cluster, for tests.
+#![allow(clippy::unwrap_used, reason = "tests; clippy does not see that in simulations")]
+
+use std::sync::Arc;
+
+use stegcluster_api::ident::ClusterUuid;
+use stegcluster_host::clock;
+use stegcluster_host::config::{SnapshotConfig, Timings};
+use stegcluster_host::net::faults::FaultGate;
+use stegcluster_host::rt::RaftRt;
+use tokio::sync::watch;
+
+use super::{Consensus, RaftContext};
+use crate::peer::envelope::LocalPeer;
+use crate::peer::link::LinkPool;
+use crate::store::{Disk, LogWriter, Store};
+use crate::view::Member;
+
+/// Starts the first of `founders`, and returns it once it leads.
+pub async fn start_leader(store: Arc<dyn Store>, founders: &[Member]) -> Consensus {
+    let rt = RaftRt::new(tokio::runtime::Handle::current());
+    let (me, cluster) = (&founders[0], ClusterUuid(clock::uuid_v4()));
+    let sender = LocalPeer::new(me.name.clone());
+    sender.join(cluster, me.raft_id);
+    let metrics = Arc::default();
+    let ctx = RaftContext {
+        me: me.raft_id,
+        cluster,
+        cluster_name: "test".into(),
+        http_addr: me.http_addr.clone(),
+        raft_addr: me.raft_addr.clone(),
+        peers: Vec::new(),
+        timings: Timings::default(),
+        snapshots: SnapshotConfig::default(),
+        writer: LogWriter::start(Arc::clone(&store), Arc::clone(&metrics)).unwrap(),
+        store,
+        links: LinkPool::new(rt, sender, FaultGate::default()),
+        metrics,
+        disk: Disk::default(),
+    };
+    let (views, mut seen) = watch::channel(Arc::default());
+    let consensus = Consensus::start(ctx, views).await.unwrap();
+    // Mark the rollback check as passed: the other founders are test doubles that do not run it.
+    for founder in founders {
+        consensus.rollback.verify(&founder.name, None, consensus.rollback.checkpoint(0, 0));
+    }
+    consensus.initialize(founders).await.unwrap();
+    seen.wait_for(|view| view.is_leader() && view.quorum).await.unwrap();
+    consensus
+}
+
+/// Returns a member at an address where nobody listens.
+#[cfg(not(feature = "simulation"))]
+pub fn member(id: u64, name: &str) -> Member {
+    Member {
+        raft_id: stegcluster_api::ident::RaftId(id),
+        name: name.parse().unwrap(),
+        http_addr: "127.0.0.1:1".into(),
+        raft_addr: "127.0.0.1:1".into(),
+        voter: true,
+    }
+}
+
+/// Starts `n1` as the only member of a cluster, and returns it once it leads.
+#[cfg(not(feature = "simulation"))]
+pub async fn single_node() -> Consensus {
+    let store = Arc::new(crate::store::MemoryStore::default());
+    let consensus = start_leader(store, &[member(1, "n1")]).await;
+    // Raft rejects membership changes until the leader's first entry is committed.
+    consensus.wait_applied(1).await.unwrap();
+    consensus
+}

@@ -1,0 +1,112 @@
+//! Turns openraft's metrics into the [`LeaderView`] that the rest of the node watches.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+use openraft::{Instant as _, RaftMetrics, ServerState};
+use stegcluster_api::ident::{LogPosition, RaftId, Term};
+use stegcluster_host::clock;
+use tokio::sync::watch;
+
+use super::types::{MemberNode, Membership, TypeConfig, position};
+use super::{Raft, RaftContext};
+use crate::view::{LeaderView, Member, ReplicationHealth};
+
+/// The minimum interval between notifications if only log positions changed. Each record changes
+/// them about three times.
+const POSITIONS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Publishes this node's view until Raft stops. The channel always has the newest view. Tasks that
+/// wait for a change are woken immediately, or within [`POSITIONS_INTERVAL`] if only log positions
+/// changed.
+pub async fn publish(
+    ctx: Arc<RaftContext>,
+    raft: Raft,
+    views: watch::Sender<Arc<LeaderView>>,
+    mut replication: watch::Receiver<Option<ReplicationHealth>>,
+) {
+    let mut addresses = ctx.links.addresses().subscribe();
+    let (metrics, lease_ms) = (&ctx.metrics, ctx.timings.election_timeout_max_ms);
+    let mut raft_metrics = raft.metrics();
+    let mut notified_at = clock::now();
+    let mut dirty = false;
+    loop {
+        let last_log = position(raft.data_metrics().borrow_watched().last_log.as_ref());
+        let mut view = build_view(ctx.me, &raft_metrics.borrow_watched(), last_log, lease_ms);
+        let is_current =
+            |state: &ReplicationHealth| view.leader.is_some() && state.term == view.term;
+        view.replication = replication.borrow_and_update().clone().filter(is_current);
+        for member in &mut view.members {
+            if let Some(now) = ctx.links.addresses().get(member.raft_id) {
+                (member.http_addr, member.raft_addr) = (now.http_addr, now.raft_addr);
+            }
+        }
+        metrics.raft_term.set(view.term.0 as i64);
+        metrics.raft_is_leader.set(i64::from(view.is_leader()));
+        metrics.raft_committed_index.set(view.committed as i64);
+        metrics.raft_applied_index.set(view.applied as i64);
+        metrics.raft_last_log_index.set(view.last_log.index as i64);
+        let due = notified_at.elapsed() >= POSITIONS_INTERVAL;
+        let notified = views.send_if_modified(|current| {
+            let urgent = !view.differs_in_positions_only(current);
+            dirty |= **current != view;
+            *current = Arc::new(view);
+            urgent || (dirty && due)
+        });
+        if notified {
+            (notified_at, dirty) = (clock::now(), false);
+        }
+        tokio::select! {
+            changed = raft_metrics.changed() => if changed.is_err() { return },
+            Ok(()) = replication.changed() => {}
+            Ok(()) = addresses.changed() => {}
+            () = tokio::time::sleep_until(notified_at + POSITIONS_INTERVAL), if dirty => {}
+        }
+    }
+}
+
+/// Returns the milliseconds since a quorum last acknowledged this leader.
+pub(super) fn quorum_ack_ms(metrics: &RaftMetrics<TypeConfig>) -> Option<f64> {
+    metrics.last_quorum_acked.map(|at| clock::millis(at.into_inner().elapsed()))
+}
+
+pub(super) fn members_of(membership: &Membership) -> Vec<Member> {
+    let voters: Vec<u64> = membership.voter_ids().collect();
+    let member = |(id, node): (&u64, &MemberNode)| Member {
+        raft_id: RaftId(*id),
+        name: node.name.clone(),
+        http_addr: node.http_addr.clone(),
+        raft_addr: node.raft_addr.clone(),
+        voter: voters.contains(id),
+    };
+    membership.nodes().map(member).collect()
+}
+
+fn build_view(
+    me: RaftId,
+    metrics: &RaftMetrics<TypeConfig>,
+    last_log: LogPosition,
+    lease_ms: u64,
+) -> LeaderView {
+    let leader = metrics.current_leader.map(RaftId);
+    let quorum = match metrics.state {
+        ServerState::Leader => {
+            let voters = metrics.membership_config.voter_ids().count();
+            voters <= 1 || quorum_ack_ms(metrics).is_some_and(|ms| ms < lease_ms as f64)
+        }
+        _ => leader.is_some(),
+    };
+    let membership = metrics.membership_config.membership();
+    LeaderView {
+        me: Some(me),
+        leader,
+        term: Term(metrics.current_term),
+        quorum,
+        last_log,
+        committed: metrics.local_committed.map_or(0, |log_id| log_id.index()),
+        applied: metrics.last_applied.map_or(0, |log_id| log_id.index()),
+        members: members_of(membership),
+        replication: None,
+    }
+}

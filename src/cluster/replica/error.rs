@@ -1,0 +1,154 @@
+//! Fatal errors of a node.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use stegcluster_host::auth::CredentialError;
+use stegcluster_host::auth::access::AccessError;
+use stegcluster_host::datadir::DataDirError;
+use stegcluster_host::net::ListenError;
+
+use crate::bootstrap::BootstrapError;
+use crate::raft;
+use crate::store::StoreError;
+
+/// Why a node failed to start or had to exit.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeError {
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    #[error(transparent)]
+    Listen(#[from] ListenError),
+    #[error(transparent)]
+    Access(#[from] AccessError),
+    #[error(transparent)]
+    Credentials(#[from] CredentialError),
+    #[error("{}: {cause}", dir.display())]
+    Store { dir: PathBuf, cause: StoreError },
+    #[error("cover {}: {cause}", file.display())]
+    Cover { file: PathBuf, cause: String },
+    #[error("the runtime could not be started: {0}")]
+    Runtime(std::io::Error),
+    #[error("cannot install signal handlers: {0}")]
+    Signals(String),
+    #[error(transparent)]
+    Bootstrap(#[from] BootstrapError),
+    #[error(transparent)]
+    Raft(#[from] raft::StartError),
+    /// A database write hung for longer than `timings.fsync_exit_ms`.
+    #[error(
+        "a write to {} has hung for {} ms (timings.fsync_exit_ms = {limit_ms}): the disk is stuck; \
+         check the kernel log, repair the disk or move the directory, and restart the node",
+        dir.display(), stalled.as_millis()
+    )]
+    DiskStuck { dir: PathBuf, stalled: Duration, limit_ms: u64 },
+    /// The disk is full. Only reopening the database shows which writes succeeded.
+    #[error("{}: no space left on the disk; free some, and start the node again", dir.display())]
+    DiskFull { dir: PathBuf },
+    /// A write or fsync failed. The state on disk is unknown, so a retry is unsafe.
+    #[error(
+        "{}: {cause}; this node can no longer store records safely, and stops. Check the kernel \
+         log, repair the disk, and restart the node. If the disk is lost, start the node with an \
+         empty data directory to rejoin its cluster", dir.display()
+    )]
+    DiskFailed { dir: PathBuf, cause: String },
+    /// Data that this node must keep is corrupt or lost, and there is no other node with a copy.
+    #[error(
+        "{dir}: this node's data is corrupt or lost: {cause}. There are no peers to restore it \
+         from, so the node does not start, and leaves the directory unchanged. Restore a backup \
+         into an empty directory (stegcluster restore), or keep the readable data: \
+         stegcluster recover --data-dir {dir} --accept-corruption", dir = dir.display()
+    )]
+    Corrupt { dir: PathBuf, cause: String },
+    /// The disk had too many corruption incidents.
+    #[error(
+        "{}: corrupt for the {times}th time ({cause}); this machine's disk or memory is probably \
+         faulty: replace it, and start the node with an empty data directory", dir.display()
+    )]
+    BadDisk { dir: PathBuf, times: usize, cause: String },
+    /// An operator removed the node from its cluster.
+    #[error("this node was removed from its cluster (stegcluster members remove); {}", removal_hint(dir, *records))]
+    Removed {
+        dir: PathBuf,
+        /// Number of records that exist only in this node's journal.
+        records: u64,
+    },
+    /// Raft failed while the node was running. The node must not vote with a state that it cannot
+    /// trust.
+    #[error("this node had to stop: {0}")]
+    Failed(String),
+}
+
+/// Returns advice on what to do with a removed node's data directory.
+fn removal_hint(dir: &Path, records: u64) -> String {
+    let dir = dir.display();
+    if records == 0 {
+        return format!("to add it again, start it with an empty data directory instead of {dir}");
+    }
+    format!(
+        "records from solo mode are only in {dir} ({records} in all): keep that directory, and \
+         restart this node while the cluster has a leader; it then drains its journal and exits"
+    )
+}
+
+impl NodeError {
+    /// Converts a failure of the database in `dir` to a fatal error.
+    pub fn from_store(dir: &Path, cause: &StoreError) -> Self {
+        let (dir, text) = (dir.to_owned(), cause.to_string());
+        match cause {
+            StoreError::Full(_) => Self::DiskFull { dir },
+            error if error.is_corruption() => Self::Corrupt { dir, cause: text },
+            _ => Self::DiskFailed { dir, cause: text },
+        }
+    }
+
+    /// Returns true if the user can fix the error with different settings or files.
+    pub fn is_usage(&self) -> bool {
+        match self {
+            Self::DataDir(_)
+            | Self::Listen(_)
+            | Self::Access(_)
+            | Self::Credentials(_)
+            | Self::Store { .. }
+            | Self::Cover { .. } => true,
+            Self::Runtime(_)
+            | Self::Signals(_)
+            | Self::Bootstrap(_)
+            | Self::Raft(_)
+            | Self::DiskStuck { .. }
+            | Self::DiskFull { .. }
+            | Self::DiskFailed { .. }
+            | Self::Corrupt { .. }
+            | Self::BadDisk { .. }
+            | Self::Removed { .. }
+            | Self::Failed(_) => false,
+        }
+    }
+
+    /// Returns true for a disk failure. The node then exits immediately, without a leadership
+    /// transfer.
+    pub fn is_disk(&self) -> bool {
+        matches!(
+            self,
+            Self::DiskStuck { .. }
+                | Self::DiskFull { .. }
+                | Self::DiskFailed { .. }
+                | Self::Corrupt { .. }
+        )
+    }
+
+    /// Returns the cause if this is a corruption error.
+    pub fn corruption(&self) -> Option<String> {
+        match self {
+            Self::Corrupt { cause, .. } => Some(cause.clone()),
+            Self::Store { cause, dir } if cause.is_corruption() => {
+                Some(format!("{}: {cause}", dir.display()))
+            }
+            Self::DataDir(error @ DataDirError::Corrupt { .. })
+            | Self::Bootstrap(BootstrapError::DataDir(error @ DataDirError::Corrupt { .. })) => {
+                Some(error.to_string())
+            }
+            _ => None,
+        }
+    }
+}

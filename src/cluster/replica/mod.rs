@@ -1,0 +1,488 @@
+//! The consensus part of a node: bootstrap, Raft, the failure detector and the peer routes. Clients
+//! reach the ledger through the [`Submitter`]. Begin with [`Replica::open`] and [`Replica::run`].
+
+mod error;
+pub mod leadership;
+mod solo;
+mod test_runs;
+mod version;
+mod watchdog;
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use stegcluster_api::cluster::{NodeCondition, TransferReport};
+use stegcluster_api::ident::Term;
+use stegcluster_api::limits;
+use stegcluster_host::auth::PeerAuth;
+use stegcluster_host::clock;
+use stegcluster_host::config::ServeConfig;
+use stegcluster_host::datadir::DataDir;
+use stegcluster_host::net::faults::FaultGate;
+use stegcluster_host::net::handshake::PortSecurity;
+use stegcluster_host::net::serve::ServeLimits;
+use stegcluster_host::net::{self, TcpListener};
+use stegcluster_host::observe::events::{EventBus, EventKind};
+use stegcluster_host::observe::metrics::Metrics;
+use stegcluster_host::observe::warnings::Warnings;
+use stegcluster_host::rt::RaftRt;
+#[cfg(feature = "simulation")]
+use stegcluster_host::sim::mutation::{self, Bug};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+
+use crate::bootstrap::{self, Bootstrap, MemberIdentity};
+use crate::detector::health::Health;
+use crate::detector::{self, LastContact, Suspicion};
+use crate::peer::envelope::LocalPeer;
+use crate::peer::link::LinkPool;
+use crate::peer::routes::Routes;
+use crate::raft::{self, Consensus, ConsensusCell, TransferError};
+use crate::solo::{Drain, Journal, LedgerSink, SoloMode};
+use crate::store::{Disk, LogWriter, Store, StoreError};
+use crate::submit::{FallbackLedger, FormerClusterSink, Submitter};
+use crate::view::LeaderView;
+
+pub use self::error::NodeError;
+
+/// Delay between the founding members' attempts to initialise a new cluster.
+const FOUNDER_STAGGER: Duration = Duration::from_millis(700);
+/// How long to wait for the other founding members to be ready to vote.
+const READY_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a removed node tries to drain its journal.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
+const LEAVE_BACKOFF: Duration = Duration::from_millis(200);
+/// How long Raft may take to flush its last entries and stop.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The consensus part of a node. Clones share their state.
+#[derive(Clone)]
+pub struct Replica {
+    pub rt: RaftRt,
+    pub links: LinkPool,
+    pub consensus: ConsensusCell,
+    pub views: watch::Sender<Arc<LeaderView>>,
+    pub metrics: Arc<Metrics>,
+    pub events: EventBus,
+    pub contact: LastContact,
+    pub verdict: Suspicion,
+    pub health: Health,
+    pub solo: SoloMode,
+    pub journal: Journal,
+    /// The state of the store's disk. The default value always reports a healthy disk.
+    pub disk: Disk,
+    pub warnings: Warnings,
+    store: Arc<dyn Store>,
+    writer: LogWriter,
+    pub datadir: Arc<DataDir>,
+    pub(super) bootstrap_state: bootstrap::PaxosAcceptor,
+    pub config: Arc<ServeConfig>,
+    /// Shared by all clones, so that their records are batched together.
+    submitter: Arc<OnceLock<Submitter>>,
+}
+
+impl Replica {
+    /// Opens the journal and creates all parts. Starts nothing yet. May block on the disk.
+    ///
+    /// # Errors
+    /// The data directory or the journal cannot be read.
+    pub fn open(
+        config: &ServeConfig,
+        rt: RaftRt,
+        store: Arc<dyn Store>,
+        datadir: Arc<DataDir>,
+    ) -> Result<Self, NodeError> {
+        let config = Arc::new(config.clone());
+        let bootstrap_state =
+            bootstrap::PaxosAcceptor::new(rt.clone(), Arc::clone(&datadir), Arc::clone(&config))?;
+        let metrics = Arc::new(Metrics::new());
+        let writer = LogWriter::start(Arc::clone(&store), Arc::clone(&metrics))
+            .map_err(NodeError::Runtime)?;
+        let (own_writer, own_metrics) = (writer.clone(), Arc::clone(&metrics));
+        let journal = Journal::open(Arc::clone(&store), own_writer, rt.clone(), own_metrics)
+            .map_err(|cause| NodeError::Store { dir: datadir.store(), cause })?;
+        Ok(Self {
+            links: LinkPool::new(
+                rt.clone(),
+                LocalPeer::new(config.id.clone()),
+                FaultGate::default(),
+            ),
+            consensus: ConsensusCell::default(),
+            views: watch::Sender::default(),
+            metrics,
+            events: EventBus::new(config.id.clone()),
+            contact: LastContact::default(),
+            verdict: Suspicion::default(),
+            health: Health::default(),
+            solo: SoloMode::default(),
+            journal,
+            disk: Disk::default(),
+            warnings: Warnings::default(),
+            rt,
+            store,
+            writer,
+            datadir,
+            bootstrap_state,
+            config,
+            submitter: Arc::default(),
+        })
+    }
+
+    /// Returns the node's database.
+    pub fn store(&self) -> Arc<dyn Store> {
+        Arc::clone(&self.store)
+    }
+
+    /// Returns the submitter, through which clients reach the ledger.
+    pub fn submitter(&self) -> Submitter {
+        let submitter = self.submitter.get_or_init(|| {
+            Submitter::new(
+                Arc::clone(&self.consensus),
+                self.views.subscribe(),
+                self.links.clone(),
+                self.health.clone(),
+                Arc::clone(&self.metrics),
+            )
+        });
+        submitter.clone()
+    }
+
+    /// Returns a ledger handle that falls back to the journal in solo mode.
+    pub fn ledger(&self) -> FallbackLedger {
+        FallbackLedger {
+            submitter: self.submitter(),
+            solo: self.solo.clone(),
+            journal: self.journal.clone(),
+            store: Arc::clone(&self.store),
+        }
+    }
+
+    /// Returns a handle that joins or bootstraps a cluster.
+    pub fn bootstrap(&self) -> Bootstrap {
+        Bootstrap {
+            acceptor: self.bootstrap_state.clone(),
+            links: self.links.clone(),
+            events: self.events.clone(),
+            warnings: self.warnings.clone(),
+        }
+    }
+
+    /// Adds the peer routes.
+    pub fn mount(&self, routes: &mut Routes) {
+        let gate = self.links.faults();
+        raft::mount(routes, &self.consensus, &self.contact, &self.verdict, &self.events, gate);
+        raft::mount_snapshots(routes, &self.consensus, &self.contact);
+        let (views, timings) = (self.views.subscribe(), &self.config.timings);
+        detector::mount(routes, &self.links, &self.verdict, &views, timings);
+        bootstrap::mount(routes, &self.bootstrap_state, &self.links, &self.consensus);
+        self.submitter().mount(routes);
+    }
+
+    /// Starts the background tasks, such as the failure detector. They run until the runtime stops.
+    /// Also serves `routes` to peers, if there is a `listener`.
+    pub fn start(&self, listener: Option<TcpListener>, routes: Routes) {
+        for peer in &self.config.peers {
+            self.links.expect_name(&peer.raft_addr, &peer.name);
+        }
+        self.start_detector();
+        self.rt.spawn_until_stop("solo", solo::watch(self.clone()));
+        self.rt.spawn_until_stop("drain", self.drain(Arc::new(self.submitter())).run());
+        self.rt.spawn_until_stop("test runs", test_runs::expire(self.clone()));
+        self.rt.spawn_until_stop("leadership", leadership::report(self.clone()));
+        let Some(listener) = listener else { return };
+        let peers = ServeLimits {
+            connections_max: limits::PEER_CONNECTIONS_MAX.min(net::connection_budget()),
+            connections_per_client_max: limits::PEER_CONNECTIONS_PER_ADDRESS_MAX,
+            buffer_bytes: limits::PEER_BUFFER_BYTES,
+            header_read_max: limits::HEADER_READ_TIMEOUT,
+            // No minimum rate: the connection to a frozen peer must survive until it wakes up.
+            min_write_rate: None,
+            linger: Duration::ZERO,
+            drain_max: Duration::ZERO,
+        };
+        let service = routes.into_service(self.links.sender().clone(), self.links.faults().clone());
+        let stop = self.rt.token().clone();
+        let gate = self.links.faults().clone();
+        let security = PortSecurity::Peers(self.links.trust().clone());
+        if matches!(self.links.trust(), PeerAuth::Tls(_)) {
+            let names = track_peer_names(self.links.clone(), self.views.subscribe());
+            self.rt.spawn_until_stop("names", names);
+        }
+        self.rt.spawn("Raft port", async move {
+            net::serve::serve(listener, &gate, security, peers, stop, service).await;
+        });
+    }
+
+    fn drain(&self, sink: Arc<dyn LedgerSink>) -> Drain {
+        Drain {
+            journal: self.journal.clone(),
+            sink,
+            solo: self.solo.clone(),
+            rt: self.rt.clone(),
+            events: self.events.clone(),
+            metrics: Arc::clone(&self.metrics),
+        }
+    }
+
+    fn start_detector(&self) {
+        let (campaigns, campaigning) = mpsc::channel(1);
+        self.rt.spawn_until_stop(
+            "campaigns",
+            raft::run_campaigns(
+                campaigning,
+                Arc::clone(&self.consensus),
+                self.config.timings,
+                self.events.clone(),
+                Arc::clone(&self.metrics),
+            ),
+        );
+        self.rt.spawn_until_stop(
+            "detector",
+            detector::run(detector::DetectorContext {
+                timings: self.config.timings,
+                links: self.links.clone(),
+                views: self.views.subscribe(),
+                contact: self.contact.clone(),
+                suspicion: self.verdict.clone(),
+                campaigns,
+                events: self.events.clone(),
+                metrics: Arc::clone(&self.metrics),
+            }),
+        );
+    }
+
+    /// Bootstraps or joins a cluster, then runs until `stop` is cancelled or a fatal error occurs.
+    ///
+    /// # Errors
+    /// See [`NodeError`].
+    pub async fn run(&self, stop: &CancellationToken) -> Result<(), NodeError> {
+        let bootstrap = self.bootstrap();
+        // Cancelling is as safe as a crash: each step is stored atomically.
+        let bootstrap =
+            stop.clone().run_until_cancelled_owned(async move { bootstrap.run().await });
+        let formed = self.rt.spawn("bootstrap", bootstrap).await;
+        let formed = formed.map_err(|error| NodeError::Failed(error.to_string()))?;
+        let Some(membership) = formed.transpose()? else { return Ok(()) };
+        let started = self.start_consensus(membership).await;
+        let (consensus, stuck, removed) = started.map_err(|error| match error {
+            // Treat a disk error at startup like one at run time.
+            NodeError::Raft(raft::StartError::Store(cause)) => self.on_disk_error(&cause),
+            error => self.disk.failure().map_or(error, |cause| self.on_disk_error(&cause)),
+        })?;
+        // Wait for a Raft failure in a separate task. Waiting here would wake this thread on every
+        // Raft update.
+        let (failed_tx, failed) = oneshot::channel();
+        let failing = consensus.clone();
+        self.rt.spawn_until_stop("failure watch", async move {
+            // Sending fails if the node is already stopping.
+            let _ = failed_tx.send(failing.wait_for_failure().await);
+        });
+        let result = tokio::select! {
+            () = stop.cancelled() => Ok(()),
+            cause = self.disk.failed() => Err(self.on_disk_error(&cause)),
+            Ok(cause) = failed => Err(NodeError::Failed(cause)),
+            cause = consensus.wait_for_rollback() => {
+                Err(NodeError::Corrupt { dir: self.config.data_dir.clone(), cause })
+            }
+            Ok(stalled) = stuck => Err(self.disk_stuck(stalled)),
+            Ok(()) = removed => {
+                let records = self.journal.size().records;
+                Err(NodeError::Removed { dir: self.config.data_dir.clone(), records })
+            }
+        };
+        // Prefer the disk's error: Raft may fail first, but does not report the cause.
+        match self.disk.failure() {
+            Some(cause) if result.is_err() => Err(self.on_disk_error(&cause)),
+            _ => result,
+        }
+    }
+
+    /// Publishes the disk's condition, and returns the matching fatal error.
+    fn on_disk_error(&self, cause: &StoreError) -> NodeError {
+        let error = NodeError::from_store(&self.config.data_dir, cause);
+        let condition = match error {
+            NodeError::DiskFull { .. } => NodeCondition::FullDisk,
+            NodeError::Corrupt { .. } => NodeCondition::CorruptDisk,
+            _ => NodeCondition::FailedDisk,
+        };
+        // `run` may call this twice for one error, which should be reported once.
+        if self.health.set(condition).is_some() {
+            let (node, condition) = (self.config.id.clone(), condition.to_string());
+            self.emit(EventKind::ConditionChanged { node, condition });
+            tracing::error!(cause = %error, "this node stops serving because of its disk");
+        }
+        error
+    }
+
+    /// Starts Raft and the tasks that depend on it. The first receiver fires if the disk hangs for
+    /// too long, the second if an operator removed this node from the cluster.
+    async fn start_consensus(
+        &self,
+        membership: MemberIdentity,
+    ) -> Result<(Consensus, oneshot::Receiver<Duration>, oneshot::Receiver<()>), NodeError> {
+        // From now on, messages from outside the cluster are rejected.
+        self.links.sender().join(membership.cluster, membership.raft_id);
+        let consensus = Consensus::start(
+            raft::RaftContext {
+                me: membership.raft_id,
+                cluster: membership.cluster,
+                cluster_name: self.config.cluster_name.clone(),
+                http_addr: self.config.advertise.clone(),
+                raft_addr: self.config.raft_advertise.clone(),
+                peers: self.config.peers.clone(),
+                timings: self.config.timings,
+                snapshots: self.config.snapshots,
+                store: Arc::clone(&self.store),
+                writer: self.writer.clone(),
+                links: self.links.clone(),
+                metrics: Arc::clone(&self.metrics),
+                disk: self.disk.clone(),
+            },
+            self.views.clone(),
+        )
+        .await?;
+        let stuck = watchdog::start(self.clone(), consensus.clone()).map_err(NodeError::Runtime)?;
+        // This cannot fail: only this line sets the value.
+        let _ = self.consensus.set(consensus.clone());
+        let initializing = initialize_cluster(consensus.clone(), membership);
+        self.rt.spawn_until_stop("initialize", initializing);
+        self.rt.spawn_until_stop("version", version::run(self.clone(), consensus.clone()));
+        let (removed_tx, removed) = oneshot::channel();
+        if !self.config.peers.is_empty() {
+            let (replica, consensus) = (self.clone(), consensus.clone());
+            self.rt.spawn_until_stop("membership", async move {
+                if replica.stay_until_removed(&consensus).await {
+                    // Sending fails if the node is already stopping.
+                    let _ = removed_tx.send(());
+                }
+            });
+        }
+        Ok((consensus, stuck, removed))
+    }
+
+    /// Maintains this node's membership. If an operator removes the node, drains the journal and
+    /// returns true. Records that the leader does not accept stay in the journal.
+    async fn stay_until_removed(&self, consensus: &Consensus) -> bool {
+        let removed = || {
+            bootstrap::maintain_membership(
+                self.links.clone(),
+                self.bootstrap_state.clone(),
+                consensus.clone(),
+                self.events.clone(),
+                self.contact.clone(),
+            )
+        };
+        let Some(mut leader) = removed().await else { return false };
+        #[cfg(feature = "simulation")]
+        if mutation::is_active(Bug::LeaveWithJournal) {
+            return true;
+        }
+        let deadline = clock::now() + LEAVE_TIMEOUT;
+        // Close the journal, because new records might never reach the cluster.
+        self.journal.close();
+        loop {
+            let sink = Arc::new(FormerClusterSink { submitter: self.submitter(), leader });
+            let Err(error) = self.drain(sink).drain_all(&mut 0).await else { return true };
+            let records = self.journal.size().records;
+            tracing::warn!(
+                records, cause = %error,
+                "this node was removed, and cannot drain its journal"
+            );
+            tokio::time::sleep(LEAVE_BACKOFF).await;
+            // The leader may have changed.
+            match tokio::time::timeout_at(deadline, removed()).await {
+                Ok(Some(successor)) => leader = successor,
+                Ok(None) | Err(_) => return true,
+            }
+        }
+    }
+
+    /// Transfers leadership if this node leads other voters. Logs `cause` and any failure.
+    pub async fn transfer_leadership(&self, cause: &str) {
+        let Some(consensus) = self.consensus.get() else { return };
+        if consensus.view().voters().count() <= 1 {
+            return;
+        }
+        match consensus.transfer_leadership(None).await {
+            Ok(transfer) => self.report_transfer(&transfer, cause),
+            Err(TransferError::NotLeader) => {}
+            Err(error) => {
+                tracing::warn!(cause = %error, "{cause}, and the leadership transfer failed");
+            }
+        }
+    }
+
+    /// Logs a leadership transfer and emits its event.
+    pub fn report_transfer(&self, transfer: &TransferReport, cause: &str) {
+        let TransferReport { old_leader, new_leader, term, elapsed_ms } = transfer.clone();
+        tracing::info!(
+            leader = %new_leader, term, elapsed_ms, cause, "transferred leadership"
+        );
+        let (node, to, cause) = (old_leader, new_leader, cause.to_owned());
+        self.events.emit(Term(term), EventKind::Transferred { node, to, cause });
+    }
+
+    /// Emits an event about a change on this node.
+    pub fn emit(&self, change: EventKind) {
+        self.events.emit(self.views.borrow().term, change);
+    }
+
+    /// Stops Raft after it has written its queued entries.
+    ///
+    /// # Errors
+    /// The disk did not finish the writes in time.
+    pub async fn shutdown(&self) -> Result<(), NodeError> {
+        let Some(consensus) = self.consensus.get() else { return Ok(()) };
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, consensus.shutdown()).await.is_ok() {
+            return Ok(());
+        }
+        let age = consensus.writing_since().map(|since| since.elapsed());
+        Err(self.disk_stuck(age.unwrap_or(SHUTDOWN_TIMEOUT)))
+    }
+
+    fn disk_stuck(&self, stalled: Duration) -> NodeError {
+        NodeError::DiskStuck {
+            dir: self.config.data_dir.clone(),
+            stalled,
+            limit_ms: self.config.timings.fsync_exit_ms,
+        }
+    }
+}
+
+/// Keeps the address-to-name map in `links` current, for verifying peer certificates.
+async fn track_peer_names(links: LinkPool, mut views: watch::Receiver<Arc<LeaderView>>) {
+    loop {
+        let members = views.borrow_and_update().members.clone();
+        for member in &members {
+            links.expect_name(&member.raft_addr, &member.name);
+        }
+        if views.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Initialises Raft on a new cluster. The first founding member does so immediately. If no leader
+/// appears, the others try in turn. This is safe because all write the same log entry.
+async fn initialize_cluster(consensus: Consensus, membership: MemberIdentity) {
+    let founders: Vec<_> = membership.founders.iter().map(bootstrap::Founder::to_member).collect();
+    let Some(rank) = founders.iter().position(|founder| founder.raft_id == consensus.me()) else {
+        return;
+    };
+    let mut views = consensus.views();
+    if rank > 0 {
+        let has_leader = views.wait_for(|view| view.leader.is_some());
+        let wait = FOUNDER_STAGGER * u32::try_from(rank).unwrap_or(u32::MAX);
+        if tokio::time::timeout(wait, has_leader).await.is_ok() {
+            return;
+        }
+    }
+    if matches!(consensus.is_initialized().await, Ok(true)) {
+        return;
+    }
+    // Wait until the others can vote: a failed election would cost an election timeout.
+    consensus.wait_for_founders(&founders, READY_TIMEOUT).await;
+    if let Err(error) = consensus.initialize(&founders).await {
+        tracing::error!(cause = %error, "the cluster could not be initialised");
+    }
+}

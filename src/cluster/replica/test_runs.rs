@@ -1,0 +1,79 @@
+//! Deletes the test runs of clients that were killed. Begin with [`expire`].
+//!
+//! A live client adds a record every few seconds. Every node tracks idle time, so that a change of
+//! leader does not reset it. It counts successful quorum checks instead of reading a clock, so an
+//! outage or a frozen process adds no idle time.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use stegcluster_api::ident::RecordId;
+use stegcluster_api::limits::TEST_RUN_IDLE_MAX;
+
+use super::Replica;
+
+const TICK: Duration = Duration::from_secs(2);
+
+/// For each run: its number of records, and how long that number has been the same.
+#[derive(Default)]
+struct IdleTimes(BTreeMap<RecordId, (u64, Duration)>);
+
+impl IdleTimes {
+    /// Adds one [`TICK`] with these record counts. Returns the runs that have expired.
+    fn tick(&mut self, counts: BTreeMap<RecordId, u64>) -> Vec<RecordId> {
+        let advance = |(run, count)| match self.0.get(&run) {
+            Some(&(before, idle)) if before == count => (run, (count, idle + TICK)),
+            _ => (run, (count, Duration::ZERO)),
+        };
+        self.0 = counts.into_iter().map(advance).collect();
+        let expired = self.0.iter().filter(|(_, (_, idle))| *idle >= TEST_RUN_IDLE_MAX);
+        expired.map(|(run, _)| run.clone()).collect()
+    }
+}
+
+/// Ends idle test runs whenever this node leads. Runs until the node stops. Cancel-safe.
+pub async fn expire(replica: Replica) {
+    let (submitter, mut idle) = (replica.submitter(), IdleTimes::default());
+    loop {
+        tokio::time::sleep(TICK).await;
+        if replica.metrics.test_records.get() == 0 {
+            idle = IdleTimes::default();
+            continue;
+        }
+        let (Ok(()), Some(ledger)) = (submitter.barrier().await, submitter.ledger()) else {
+            continue;
+        };
+        let expired = match replica.rt.blocking(move || ledger.test_runs()).await {
+            Ok(counts) => idle.tick(counts),
+            Err(cause) => {
+                tracing::warn!(%cause, "cannot read the test runs");
+                continue;
+            }
+        };
+        if !replica.views.borrow().is_leader() {
+            continue;
+        }
+        for run in expired {
+            // After a failure, the next tick retries.
+            let Ok(records) = submitter.end_test_run(run.clone()).await else { break };
+            tracing::info!(%run, records, "deleted the records of an idle test run");
+            idle.0.remove(&run);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_run_without_new_records_expires() {
+        let [dead, slow] = ["dead", "slow"].map(|run| run.parse::<RecordId>().unwrap());
+        let ticks_max = TEST_RUN_IDLE_MAX.as_secs() / TICK.as_secs();
+        let mut idle = IdleTimes::default();
+        for tick in 0..3 * ticks_max {
+            let expired = idle.tick([(dead.clone(), 7), (slow.clone(), tick / ticks_max)].into());
+            assert_eq!(expired, Vec::from_iter((tick >= ticks_max).then(|| dead.clone())));
+        }
+    }
+}

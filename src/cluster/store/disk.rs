@@ -1,0 +1,407 @@
+//! Watches the disk of a store: free space, failed reads and writes, and faults that a drill
+//! injects. [`WatchedStore`] wraps a store, and [`Disk`] reports the state. Injected faults affect
+//! writes only, since a machine whose disk hangs or is full can still read from its cache.
+//!
+//! After one failed write, all further writes are rejected until the store is reopened. It is
+//! unknown what reached the disk, and a retry proves nothing: after a failed fsync, the kernel may
+//! drop the unwritten data and report success. The error is kept in [`Disk`], and `node` then stops
+//! using the store. The same applies to failed reads and corrupt data.
+
+use std::path::Path;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use stegcluster_api::limits::{DISK_LOW_BYTES, DISK_RESUME_BYTES};
+use stegcluster_host::clock::{self, Instant};
+use tokio::sync::watch;
+
+use super::checksum::{add_checksum, verify};
+use super::{Batch, Column, Durability, Reader, Result, Store, StoreError, Visitor, try_scan};
+
+/// Assumed upper bound on a disk's write rate: 2 GB/s.
+const DISK_BYTES_PER_MS_MAX: u64 = 2_000_000;
+/// Shortest and longest time between two checks of the free space.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+/// The state of a store's disk. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct Disk {
+    shared: Arc<(Mutex<DiskFaults>, Condvar)>,
+    free_space: watch::Sender<FreeSpace>,
+    /// The store's first error. Once it is set, the store must not be used.
+    failure: watch::Sender<Option<StoreError>>,
+}
+
+/// How much free space the disk has.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum FreeSpace {
+    #[default]
+    Enough,
+    /// Less than [`DISK_LOW_BYTES`] are free. A leader should transfer leadership.
+    Low,
+    /// A write failed because the disk was full. This state lasts until the store is reopened.
+    Exhausted,
+}
+
+/// Injected faults.
+#[derive(Debug, Default)]
+struct DiskFaults {
+    /// Writes hang.
+    stalled: bool,
+    /// Every write takes this much longer.
+    slow: Option<Duration>,
+    /// Until this time, every write fails as if the disk were full (`ENOSPC`).
+    full_until: Option<Instant>,
+}
+
+impl Disk {
+    fn faults(&self) -> MutexGuard<'_, DiskFaults> {
+        self.shared.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn update(&self, update: impl FnOnce(&mut DiskFaults)) {
+        update(&mut self.faults());
+        self.shared.1.notify_all();
+    }
+
+    /// Makes all writes hang from now on.
+    pub fn stall(&self) {
+        self.update(|faults| faults.stalled = true);
+    }
+
+    /// Makes every write take `delay` longer from now on.
+    pub fn slow_down(&self, delay: Duration) {
+        self.update(|faults| faults.slow = Some(delay));
+    }
+
+    /// Makes every write fail with a disk-full error for `duration`.
+    pub fn fill(&self, duration: Duration) {
+        self.update(|faults| faults.full_until = Some(clock::now() + duration));
+    }
+
+    /// Clears all injected faults, and resumes stalled writes.
+    pub fn restore(&self) {
+        self.update(|faults| *faults = DiskFaults::default());
+    }
+
+    fn is_filled(&self) -> bool {
+        self.faults().full_until.is_some_and(|until| clock::now() < until)
+    }
+
+    /// Returns the free space as of the last check or write.
+    pub fn free_space(&self) -> FreeSpace {
+        *self.free_space.borrow()
+    }
+
+    /// Returns the store's first error, if any.
+    pub fn failure(&self) -> Option<StoreError> {
+        self.failure.borrow().clone()
+    }
+
+    /// Waits until a read or write fails or finds corrupt data, and returns that error.
+    ///
+    /// # Cancel safety
+    /// Safe: it only waits.
+    pub async fn failed(&self) -> StoreError {
+        let mut failure = self.failure.subscribe();
+        let error = failure.wait_for(Option::is_some).await.ok().and_then(|error| error.clone());
+        match error {
+            Some(failure) => failure,
+            // This cannot happen: `self` holds the sender.
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Records an error. Only the first one is kept.
+    fn record_error(&self, cause: &StoreError) {
+        if matches!(cause, StoreError::Full(_)) {
+            self.free_space.send_replace(FreeSpace::Exhausted);
+        }
+        self.failure.send_if_modified(|failure| {
+            let first = failure.is_none();
+            if first {
+                *failure = Some(cause.clone());
+            }
+            first
+        });
+    }
+
+    /// Records the error of a read or write, if there was one, and returns the result unchanged.
+    fn track<T>(&self, result: Result<T>) -> Result<T> {
+        result.inspect_err(|error| self.record_error(error))
+    }
+
+    /// Checks the free space at `dir`, and returns the delay until the next check. A fuller disk is
+    /// checked more often.
+    pub fn poll_space(&self, dir: &Path) -> Duration {
+        let free = self.free_bytes(dir);
+        self.free_space.send_if_modified(|free_space| {
+            let next = match free_space {
+                FreeSpace::Exhausted => FreeSpace::Exhausted,
+                // Two thresholds give hysteresis, so that the state does not flap.
+                FreeSpace::Low if free < DISK_RESUME_BYTES => FreeSpace::Low,
+                FreeSpace::Enough if free < DISK_LOW_BYTES => FreeSpace::Low,
+                FreeSpace::Low | FreeSpace::Enough => FreeSpace::Enough,
+            };
+            std::mem::replace(free_space, next) != next
+        });
+        let fill_ms = free.saturating_sub(DISK_LOW_BYTES) / DISK_BYTES_PER_MS_MAX;
+        Duration::from_millis(fill_ms).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)
+    }
+
+    /// Blocks the current thread for `duration`, or until the injected faults change.
+    pub fn sleep(&self, duration: Duration) {
+        let (_, changed) = &*self.shared;
+        let faults = self.faults();
+        drop(changed.wait_timeout(faults, duration).unwrap_or_else(PoisonError::into_inner));
+    }
+
+    /// Returns true if there is enough free space to restart a node whose disk was full.
+    pub fn has_enough_space(&self, dir: &Path) -> bool {
+        self.free_bytes(dir) >= DISK_RESUME_BYTES
+    }
+
+    /// Returns the bytes available to this user, or `u64::MAX` if `statvfs` fails.
+    fn free_bytes(&self, dir: &Path) -> u64 {
+        if self.is_filled() {
+            return 0;
+        }
+        let stat = rustix::fs::statvfs(dir).ok();
+        stat.map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+    }
+
+    /// Applies the injected faults before a write: blocks, delays or fails it.
+    fn apply_faults(&self) -> Result<()> {
+        let (_, changed) = &*self.shared;
+        let started = clock::now();
+        let mut faults = self.faults();
+        loop {
+            let slow = faults.slow.map(|delay| delay.saturating_sub(started.elapsed()));
+            faults = match slow.filter(|left| !left.is_zero()) {
+                _ if faults.stalled => changed.wait(faults).unwrap_or_else(PoisonError::into_inner),
+                Some(left) => {
+                    changed.wait_timeout(faults, left).unwrap_or_else(PoisonError::into_inner).0
+                }
+                None => break,
+            };
+        }
+        match faults.full_until {
+            Some(until) if clock::now() < until => {
+                Err(StoreError::Full("no space left on device (injected fault)".into()))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Wraps a store with checksums, error reporting to [`Disk`], and fault injection.
+pub struct WatchedStore<S> {
+    inner: S,
+    disk: Disk,
+}
+
+impl<S: Store> WatchedStore<S> {
+    /// Wraps `inner`, and reports its errors to `disk`.
+    pub fn new(inner: S, disk: Disk) -> Self {
+        Self { inner, disk }
+    }
+
+    fn reader(&self) -> VerifyingReader<'_> {
+        VerifyingReader { inner: &self.inner, disk: &self.disk }
+    }
+}
+
+/// Reads from `inner`, verifies each value's checksum, and reports errors to `disk`.
+struct VerifyingReader<'a> {
+    inner: &'a dyn Reader,
+    disk: &'a Disk,
+}
+
+impl Reader for VerifyingReader<'_> {
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        let read = || match self.inner.get(column, key)? {
+            Some(stored) => Ok(Some(verify(column, key, &stored)?.to_vec())),
+            None => Ok(None),
+        };
+        self.disk.track(read())
+    }
+
+    fn scan(&self, column: Column, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<()> {
+        let read = &mut |key: &[u8], stored: &[u8]| Ok(visit(key, verify(column, key, stored)?));
+        self.disk.track(try_scan(self.inner, column, from, to, read))
+    }
+}
+
+impl<S: Store> Reader for WatchedStore<S> {
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        self.reader().get(column, key)
+    }
+
+    fn scan(&self, column: Column, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<()> {
+        self.reader().scan(column, from, to, visit)
+    }
+}
+
+impl<S: Store> Store for WatchedStore<S> {
+    fn write(&self, batch: Batch, durability: Durability) -> Result<()> {
+        if let Some(cause) = self.disk.failure() {
+            return Err(cause);
+        }
+        let batch = batch.map_values(add_checksum);
+        let written = self.disk.apply_faults().and_then(|()| self.inner.write(batch, durability));
+        self.disk.track(written)
+    }
+
+    fn view(&self, read: &mut dyn FnMut(&dyn Reader) -> Result<()>) -> Result<()> {
+        self.inner.view(&mut |view| read(&VerifyingReader { inner: view, disk: &self.disk }))
+    }
+
+    fn compact(&self) -> Result<bool> {
+        self.disk.track(self.inner.compact())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::ControlFlow;
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::sync::mpsc::{RecvTimeoutError, sync_channel};
+
+    use super::*;
+    use crate::store::MemoryStore;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    fn store() -> (WatchedStore<MemoryStore>, Disk, Batch) {
+        let disk = Disk::default();
+        let mut batch = Batch::default();
+        batch.put(Column::Log, *b"key", *b"value");
+        (WatchedStore::new(MemoryStore::default(), disk.clone()), disk, batch)
+    }
+
+    #[test]
+    fn write_blocks_until_the_stall_ends() {
+        let (store, disk, batch) = store();
+        disk.stall();
+        std::thread::scope(|scope| {
+            let (sender, receiver) = sync_channel(1);
+            let (store, batch) = (&store, batch.clone());
+            scope.spawn(move || sender.send(store.write(batch, Durability::Synced)));
+            let early = receiver.recv_timeout(50 * MS);
+            assert!(matches!(early, Err(RecvTimeoutError::Timeout)), "{early:?}");
+            assert_eq!(store.get(Column::Log, b"key").unwrap(), None);
+            disk.restore();
+            receiver.recv().unwrap().unwrap();
+        });
+        assert_eq!(store.get(Column::Log, b"key").unwrap().unwrap(), b"value");
+        store.write(batch, Durability::Synced).unwrap();
+    }
+
+    #[test]
+    fn slow_disk_delays_writes_until_restored() {
+        let (store, disk, batch) = store();
+        disk.slow_down(20 * MS);
+        let started = clock::now();
+        store.write(batch.clone(), Durability::Synced).unwrap();
+        assert!(started.elapsed() >= 20 * MS);
+        disk.slow_down(Duration::from_secs(3600));
+        std::thread::scope(|scope| {
+            scope.spawn(|| store.write(batch, Durability::Synced).unwrap());
+            disk.restore();
+        });
+    }
+
+    #[test]
+    fn full_disk_fails_writes_until_reopened() {
+        let (store, disk, batch) = store();
+        let dir = tempfile::tempdir().unwrap();
+        disk.poll_space(dir.path());
+        assert_eq!(disk.free_space(), FreeSpace::Enough);
+        disk.fill(Duration::from_secs(3600));
+        disk.poll_space(dir.path());
+        assert_eq!(disk.free_space(), FreeSpace::Low);
+        assert!(!disk.has_enough_space(dir.path()));
+        let error = store.write(batch.clone(), Durability::Synced).unwrap_err();
+        assert!(matches!(error, StoreError::Full(_)), "{error}");
+        assert_eq!(std::io::Error::from(error).kind(), std::io::ErrorKind::StorageFull);
+        assert_eq!(
+            (store.get(Column::Log, b"key").unwrap(), disk.free_space()),
+            (None, FreeSpace::Exhausted)
+        );
+        disk.restore();
+        disk.poll_space(dir.path());
+        assert_eq!(disk.free_space(), FreeSpace::Exhausted, "this store must be reopened");
+        assert!(disk.has_enough_space(dir.path()), "space is free again");
+        let error = store.write(batch, Durability::Synced).unwrap_err();
+        assert!(matches!(error, StoreError::Full(_)), "writes still fail: {error}");
+    }
+
+    /// A store whose first write fails and whose later writes succeed, as can happen with fsync.
+    #[derive(Default)]
+    struct FailOnceStore(MemoryStore, AtomicBool);
+
+    impl Reader for FailOnceStore {
+        fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>> {
+            self.0.get(column, key)
+        }
+
+        fn scan(
+            &self,
+            column: Column,
+            from: &[u8],
+            to: &[u8],
+            visit: &mut Visitor<'_>,
+        ) -> Result<()> {
+            self.0.scan(column, from, to, visit)
+        }
+    }
+
+    impl Store for FailOnceStore {
+        fn write(&self, batch: Batch, durability: Durability) -> Result<()> {
+            if self.1.swap(true, Ordering::AcqRel) {
+                return self.0.write(batch, durability);
+            }
+            Err(StoreError::Io("fsync: input/output error".into()))
+        }
+
+        fn view(&self, read: &mut dyn FnMut(&dyn Reader) -> Result<()>) -> Result<()> {
+            self.0.view(read)
+        }
+    }
+
+    #[test]
+    fn failed_fsync_is_never_retried() {
+        let disk = Disk::default();
+        let store = WatchedStore::new(FailOnceStore::default(), disk.clone());
+        let (_, _, batch) = self::store();
+        for _ in 0..3 {
+            assert!(store.write(batch.clone(), Durability::Synced).is_err());
+        }
+        assert_eq!(store.get(Column::Log, b"key").unwrap(), None);
+        assert!(matches!(disk.failure().unwrap(), StoreError::Io(_)));
+    }
+
+    #[test]
+    fn get_and_scan_report_a_corrupt_value() {
+        type ReadFn = fn(&dyn Reader) -> Result<()>;
+        let read: [ReadFn; 2] = [
+            |reader| reader.get(Column::Log, b"key").map(drop),
+            |reader| reader.scan(Column::Log, b"a", b"z", &mut |_, _| ControlFlow::Continue(())),
+        ];
+        for read in read {
+            let (store, disk, batch) = store();
+            store.write(batch, Durability::Synced).unwrap();
+            assert_eq!(store.get(Column::Log, b"key").unwrap().unwrap(), b"value");
+            read(&store).unwrap();
+            assert!(disk.failure().is_none());
+            let mut stored = store.inner.get(Column::Log, b"key").unwrap().unwrap();
+            *stored.last_mut().unwrap() ^= 4;
+            let mut batch = Batch::default();
+            batch.put(Column::Log, *b"key", stored);
+            store.inner.write(batch, Durability::Synced).unwrap();
+            assert!(matches!(store.view(&mut |view| read(view)), Err(StoreError::Corrupt { .. })));
+            assert!(disk.failure().unwrap().is_corruption());
+        }
+    }
+}

@@ -1,0 +1,487 @@
+//! Group commit: sends records to the leader in batches, which share RPCs, log writes and fsyncs.
+//! Begin with [`Batcher`].
+//!
+//! Below the in-flight limit, all queued records are sent immediately. So a single record is not
+//! delayed, and under load batches grow in size rather than in number (as in Nagle's algorithm, RFC
+//! 896).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use http::StatusCode;
+use stegcluster_api::limits::SUBMIT_TIMEOUT;
+use stegcluster_api::record::{Durability, Record};
+use stegcluster_host::clock;
+use stegcluster_host::observe::metrics::Metrics;
+use stegcluster_host::rt::RaftRt;
+use tokio::sync::{Notify, oneshot};
+
+use crate::ledger::{Command, Outcome};
+use crate::peer::PeerError;
+use crate::peer::link::Link;
+use crate::raft::{Consensus, ProposeError};
+use crate::solo::Receipt;
+
+/// The route for an array of records. The response has one [`PutResponse`] for each.
+pub(super) const PUT_ALL: &str = "/service/put-all";
+
+/// The leader's limit on batches in flight is the commit latency divided by this value, and at
+/// least 1. Concurrent batches help on a slow network, but only add fsyncs on a fast one.
+const LATENCY_PER_BATCH: Duration = Duration::from_millis(4);
+const LOCAL_IN_FLIGHT_MAX: usize = 4;
+/// The commit latency is estimated as the minimum of this many samples, to exclude scheduling
+/// delays.
+const LATENCY_SAMPLES: usize = 8;
+/// The maximum number of batches in flight to a remote leader, which batches them again.
+const REMOTE_IN_FLIGHT_MAX: usize = 4;
+/// The sender waits for a fuller batch if the previous batch and the queue together have at least
+/// this many records.
+const LINGER_RECORDS_MIN: usize = 8;
+/// How long a batch may wait for more records. Tokio's timer adds up to a millisecond.
+const LINGER: Duration = Duration::from_millis(1);
+/// How long a batch may wait for more records while codec jobs are queued. Fewer, larger batches
+/// leave more CPU time for those jobs.
+const BUSY_LINGER: Duration = Duration::from_millis(2);
+/// The maximum number of records in a batch (about 80 kB).
+const RECORDS_MAX: usize = 256;
+/// Records queued for this long bypass the in-flight limit, because earlier batches may be stuck.
+const QUEUE_WAIT_MAX: Duration = Duration::from_millis(20);
+
+/// How long to wait before a retry. A new leader accepts records after about a round trip.
+const RETRY_INTERVAL: Duration = Duration::from_millis(1);
+/// The status with which a leader without a quorum rejects other nodes' requests.
+pub(super) const NO_QUORUM: StatusCode = StatusCode::GATEWAY_TIMEOUT;
+/// How long a new leader retries a batch while it waits for its first quorum acknowledgement.
+const NEW_LEADER_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// Why one attempt failed.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum AttemptError {
+    Retry,
+    /// The leader reports that it has no quorum.
+    NoQuorum,
+    Stopped,
+}
+
+impl From<ProposeError> for AttemptError {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::NotLeader => Self::Retry,
+            ProposeError::Stopped(_) => Self::Stopped,
+        }
+    }
+}
+
+impl From<PeerError> for AttemptError {
+    fn from(error: PeerError) -> Self {
+        match error {
+            PeerError::Rejected { status, .. } if status == NO_QUORUM.as_u16() => Self::NoQuorum,
+            _ => Self::Retry,
+        }
+    }
+}
+
+/// The result for one record of a [`PUT_ALL`] request. Errors are retryable.
+pub(super) type PutResponse = Result<Receipt, String>;
+
+/// A handle to the leader, on this node or another.
+#[derive(Clone)]
+pub(super) enum LeaderHandle {
+    Local(Consensus),
+    /// A link of `Lane::Service` to the leader's node.
+    Remote(Link),
+}
+
+impl LeaderHandle {
+    /// Returns the leader's address, or an empty string for this node.
+    fn key(&self) -> &str {
+        match self {
+            Self::Local(_) => "",
+            Self::Remote(link) => link.addr(),
+        }
+    }
+}
+
+type PutResult = Result<Receipt, AttemptError>;
+
+struct PendingPut {
+    record: Record,
+    reply: oneshot::Sender<PutResult>,
+}
+
+impl PendingPut {
+    fn respond(self, result: PutResult) {
+        // An error means that the caller was cancelled.
+        let _ = self.reply.send(result);
+    }
+}
+
+/// The records queued for one leader.
+#[derive(Default)]
+struct LeaderQueue {
+    pending: VecDeque<PendingPut>,
+    /// The number of sender tasks. Each sends one batch at a time until the queue is empty.
+    in_flight: usize,
+    /// Set while a sender waits for a fuller batch: the target queue length, and the signal to wake
+    /// it.
+    linger: Option<(usize, Arc<Notify>)>,
+}
+
+/// The latencies of the latest local commits, newest first.
+#[derive(Debug, Default)]
+struct CommitLatency(VecDeque<Duration>);
+
+impl CommitLatency {
+    fn record(&mut self, elapsed: Duration) {
+        self.0.truncate(LATENCY_SAMPLES - 1);
+        self.0.push_front(elapsed);
+    }
+
+    /// Returns how many batches may be in flight.
+    fn in_flight_max(&self) -> usize {
+        let min = self.0.iter().min().filter(|_| self.0.len() == LATENCY_SAMPLES);
+        let in_flight = min.map_or(1, |min| min.as_nanos() / LATENCY_PER_BATCH.as_nanos());
+        usize::try_from(in_flight).unwrap_or(usize::MAX).clamp(1, LOCAL_IN_FLIGHT_MAX)
+    }
+}
+
+/// Batches records on their way to the leader. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Batcher {
+    rt: RaftRt,
+    metrics: Arc<Metrics>,
+    /// Keyed by [`LeaderHandle::key`]. Holds only leaders for which records wait or are in flight.
+    queues: Arc<Mutex<BTreeMap<String, LeaderQueue>>>,
+    latency: Arc<Mutex<CommitLatency>>,
+}
+
+impl Batcher {
+    pub fn new(rt: RaftRt, metrics: Arc<Metrics>) -> Self {
+        Self { rt, metrics, queues: Arc::default(), latency: Arc::default() }
+    }
+
+    /// Sends `record` to the leader once, without a retry.
+    ///
+    /// # Cancel safety
+    /// Cancelling drops a record that is still queued. One that was already sent may commit.
+    pub async fn put(&self, leader: &LeaderHandle, record: Record) -> PutResult {
+        let mut results = self.put_all(leader, [record]).await;
+        results.pop().unwrap_or(Err(AttemptError::Retry))
+    }
+
+    /// Sends all `records` to the leader once. Returns their results in the same order.
+    pub async fn put_all(
+        &self,
+        leader: &LeaderHandle,
+        records: impl IntoIterator<Item = Record>,
+    ) -> Vec<PutResult> {
+        let mut results = join_all(self.enqueue(leader, records));
+        let limit = match leader {
+            LeaderHandle::Local(_) => self.latency().in_flight_max(),
+            LeaderHandle::Remote(_) => REMOTE_IN_FLIGHT_MAX,
+        };
+        self.spawn_sender(leader, limit);
+        let results = match tokio::time::timeout(QUEUE_WAIT_MAX, &mut results).await {
+            Ok(results) => results,
+            Err(_) => {
+                self.spawn_sender(leader, usize::MAX);
+                results.await
+            }
+        };
+        // A result is missing if the leader returned too few, or if the runtime has shut down.
+        results.into_iter().map(|result| result.unwrap_or(Err(AttemptError::Retry))).collect()
+    }
+
+    fn enqueue(
+        &self,
+        leader: &LeaderHandle,
+        records: impl IntoIterator<Item = Record>,
+    ) -> Vec<oneshot::Receiver<PutResult>> {
+        let mut queues = self.queues();
+        let queue = queues.entry(leader.key().to_owned()).or_default();
+        let enqueue = |record| {
+            let (reply, receiver) = oneshot::channel();
+            queue.pending.push_back(PendingPut { record, reply });
+            receiver
+        };
+        let receivers = records.into_iter().map(enqueue).collect();
+        if let Some((target, filled)) = &queue.linger
+            && queue.pending.len() >= *target
+        {
+            filled.notify_one();
+        }
+        receivers
+    }
+
+    /// Spawns a sender task if records are queued and fewer than `limit` senders are running.
+    fn spawn_sender(&self, leader: &LeaderHandle, limit: usize) {
+        match self.queues().get_mut(leader.key()) {
+            Some(queue) if !queue.pending.is_empty() && queue.in_flight < limit => {
+                queue.in_flight += 1
+            }
+            _ => return,
+        }
+        let (this, leader) = (self.clone(), leader.clone());
+        self.rt.spawn("commit", async move {
+            while let Some(batch) = this.next_batch(leader.key()) {
+                match &leader {
+                    LeaderHandle::Local(consensus) => {
+                        let (records, started) = (batch.len(), clock::now());
+                        propose(consensus, batch).await;
+                        this.latency().record(started.elapsed());
+                        this.linger(leader.key(), records).await;
+                    }
+                    LeaderHandle::Remote(link) => forward(link, batch).await,
+                }
+            }
+        });
+    }
+
+    /// Dequeues the next batch. Returns `None` if the queue is empty; the sender must then exit.
+    fn next_batch(&self, key: &str) -> Option<Vec<PendingPut>> {
+        let mut queues = self.queues();
+        let queue = queues.get_mut(key)?;
+        let mut batch = Vec::new();
+        while batch.len() < RECORDS_MAX
+            && let Some(pending) = queue.pending.pop_front()
+        {
+            // Skip records whose caller was cancelled or switched to a new leader.
+            if !pending.reply.is_closed() {
+                batch.push(pending);
+            }
+        }
+        if !batch.is_empty() {
+            return Some(batch);
+        }
+        queue.in_flight -= 1;
+        if queue.in_flight == 0 {
+            queues.remove(key);
+        }
+        None
+    }
+
+    /// Waits briefly for more records after a batch of `completed` records, because clients often
+    /// submit again right after a response. Returns immediately if few records are expected and no
+    /// codec jobs are queued.
+    async fn linger(&self, key: &str, completed: usize) {
+        let Some((filled, timeout)) = self.start_linger(key, completed) else { return };
+        // After a timeout, send a smaller batch.
+        let _ = tokio::time::timeout(timeout, filled.notified()).await;
+        if let Some(queue) = self.queues().get_mut(key) {
+            queue.linger = None;
+        }
+    }
+
+    fn start_linger(&self, key: &str, completed: usize) -> Option<(Arc<Notify>, Duration)> {
+        let busy = self.metrics.codec_queue.get() > 0;
+        let mut queues = self.queues();
+        let queue = queues.get_mut(key)?;
+        let expected = completed + queue.pending.len();
+        let target = expected.max(LINGER_RECORDS_MIN) * 3 / 4;
+        if (expected < LINGER_RECORDS_MIN && !busy) || queue.pending.len() >= target {
+            return None;
+        }
+        let filled = Arc::new(Notify::new());
+        queue.linger = Some((target, Arc::clone(&filled)));
+        Some((filled, if busy { BUSY_LINGER } else { LINGER }))
+    }
+
+    fn latency(&self) -> MutexGuard<'_, CommitLatency> {
+        self.latency.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Nothing panics while this lock is held, so poisoning can be ignored.
+    fn queues(&self) -> MutexGuard<'_, BTreeMap<String, LeaderQueue>> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Commits a batch on the local leader.
+///
+/// A newly elected leader rejects records for about a round trip, until a quorum has acknowledged
+/// it. This function retries meanwhile, which is quicker than a retry from another node.
+async fn propose(consensus: &Consensus, mut batch: Vec<PendingPut>) {
+    let deadline = clock::now() + NEW_LEADER_TIMEOUT;
+    let mut views = consensus.views();
+    loop {
+        let is_leader = views.borrow_and_update().is_leader();
+        let put = |pending: &PendingPut| Command::Put { record: pending.record.clone() };
+        let outcomes = consensus.propose_all(batch.iter().map(put)).await;
+        let may_retry = is_leader && clock::now() < deadline;
+        for (pending, outcome) in std::mem::take(&mut batch).into_iter().zip(outcomes) {
+            match outcome {
+                Ok(Outcome::Put { record, replayed }) => {
+                    let durability = Durability::Quorum;
+                    pending.respond(Ok(Receipt { record, replayed, durability }));
+                }
+                // Unreachable: `Command::Put` always yields `Outcome::Put`.
+                Ok(_) => pending.respond(Err(AttemptError::Stopped)),
+                Err(ProposeError::NotLeader) if may_retry => batch.push(pending),
+                Err(error) => pending.respond(Err(error.into())),
+            }
+        }
+        if batch.is_empty() {
+            return;
+        }
+        // The view changes when a quorum acknowledges this leader.
+        tokio::select! {
+            _ = views.changed() => {}
+            () = tokio::time::sleep(RETRY_INTERVAL) => {}
+        }
+    }
+}
+
+/// Forwards a batch to a remote leader.
+async fn forward(link: &Link, batch: Vec<PendingPut>) {
+    let records: Vec<&Record> = batch.iter().map(|pending| &pending.record).collect();
+    match link.call::<_, Vec<PutResponse>>(PUT_ALL, &records, SUBMIT_TIMEOUT).await {
+        // If results are missing, their callers see a closed channel and retry.
+        Ok(results) => {
+            for (pending, response) in batch.into_iter().zip(results) {
+                pending.respond(response.map_err(|_| AttemptError::Retry));
+            }
+        }
+        Err(error) => {
+            tracing::debug!(records = batch.len(), cause = %error, "sending the records failed");
+            let failure = AttemptError::from(error);
+            batch.into_iter().for_each(|pending| pending.respond(Err(failure)));
+        }
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(feature = "simulation"))]
+mod tests {
+    //! Tests batches to a fake remote leader over real connections.
+
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use stegcluster_fixtures::records::record;
+    use stegcluster_host::net::faults::FaultGate;
+    use tokio::sync::watch;
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::peer::envelope::LocalPeer;
+    use crate::peer::link::{Lane, LinkPool};
+    use crate::peer::routes::{Access, Routes};
+    use crate::peer::testing;
+
+    /// The fake leader never responds to a batch with this text in a record id.
+    const STUCK: &str = "stuck";
+
+    struct FakeLeader {
+        batcher: Batcher,
+        leader: LeaderHandle,
+        messages: Arc<AtomicUsize>,
+        /// The fake leader responds only while this is true.
+        open: watch::Sender<bool>,
+        _stop: CancellationToken,
+    }
+
+    /// Starts a leader that accepts every record.
+    async fn peer() -> FakeLeader {
+        let rt = RaftRt::new(tokio::runtime::Handle::current());
+        let (open, opened) = watch::channel(true);
+        let messages = Arc::new(AtomicUsize::new(0));
+        let handle = {
+            let messages = Arc::clone(&messages);
+            move |records: Vec<Record>| {
+                let (messages, mut opened) = (Arc::clone(&messages), opened.clone());
+                async move {
+                    messages.fetch_add(1, Ordering::Relaxed);
+                    opened.wait_for(|open| *open).await.unwrap();
+                    if records.iter().any(|record| record.id.as_str().contains(STUCK)) {
+                        std::future::pending::<()>().await;
+                    }
+                    let durability = Durability::Quorum;
+                    let receipt = |record| Receipt { record, replayed: false, durability };
+                    records.into_iter().map(receipt).collect::<Vec<_>>()
+                }
+            }
+        };
+        let mut routes = Routes::default();
+        routes.json(PUT_ALL, Access::Joiners, move |_, records: Vec<Record>| {
+            let receipts = handle(records);
+            async move { Ok(receipts.await.into_iter().map(PutResponse::Ok).collect::<Vec<_>>()) }
+        });
+        let (addr, stop) = testing::serve(&rt, routes, LocalPeer::new("n2".parse().unwrap())).await;
+        let links =
+            LinkPool::new(rt.clone(), LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
+        let leader = LeaderHandle::Remote(links.to(addr, Lane::Service));
+        FakeLeader {
+            batcher: Batcher::new(rt, Arc::default()),
+            leader,
+            messages,
+            open,
+            _stop: stop,
+        }
+    }
+
+    async fn put_many(peer: &FakeLeader, count: usize) {
+        let records = (0..count).map(|number| record(&format!("r{number}"), "image"));
+        let put = |record: Record| async move {
+            let receipt = peer.batcher.put(&peer.leader, record.clone()).await.unwrap();
+            assert_eq!(receipt.record, record);
+        };
+        join_all(records.map(put)).await;
+        let queues = peer.batcher.queues();
+        assert!(queues.is_empty(), "{} queues are left", queues.len());
+    }
+
+    #[tokio::test]
+    async fn queued_records_are_batched_and_get_their_own_results() {
+        let peer = peer().await;
+        peer.open.send_replace(false);
+        let opening = async {
+            let received = || peer.messages.load(Ordering::Relaxed);
+            while received() == 0 {
+                tokio::task::yield_now().await;
+            }
+            peer.open.send_replace(true);
+        };
+        tokio::join!(put_many(&peer, 200), opening);
+        let messages = peer.messages.load(Ordering::Relaxed);
+        assert!(messages <= 2 * REMOTE_IN_FLIGHT_MAX, "{messages} messages for 200 records");
+    }
+
+    #[tokio::test]
+    async fn stuck_batch_does_not_block_later_records() {
+        let peer = peer().await;
+        let mut stuck = Vec::new();
+        for number in 0..REMOTE_IN_FLIGHT_MAX {
+            let (batcher, leader) = (peer.batcher.clone(), peer.leader.clone());
+            let record = record(&format!("{STUCK}-{number}"), "image");
+            stuck.push(
+                peer.batcher.rt.spawn("stuck", async move { batcher.put(&leader, record).await }),
+            );
+            while peer.messages.load(Ordering::Relaxed) <= number {
+                tokio::task::yield_now().await;
+            }
+        }
+        let free = record("free", "image");
+        let receipt = peer.batcher.put(&peer.leader, free.clone()).await.unwrap();
+        assert_eq!(receipt.record, free);
+        assert!(stuck.iter().all(|stuck| !stuck.is_finished()));
+    }
+
+    #[test]
+    fn slower_commits_allow_more_batches_in_flight() {
+        let in_flight = |millis: &[u64]| {
+            let mut latency = CommitLatency::default();
+            millis.iter().for_each(|ms| latency.record(Duration::from_millis(*ms)));
+            latency.in_flight_max()
+        };
+        let long = [20; LATENCY_SAMPLES];
+        assert_eq!(in_flight(&[]), 1);
+        assert_eq!(in_flight(&long[1..]), 1);
+        assert_eq!(in_flight(&long), LOCAL_IN_FLIGHT_MAX);
+        assert_eq!(in_flight(&[9; LATENCY_SAMPLES]), 2);
+        // A single fast commit in the window lowers the limit.
+        let quick = |before: usize| [vec![1], vec![20; before]].concat();
+        assert_eq!(in_flight(&quick(LATENCY_SAMPLES - 1)), 1);
+        assert_eq!(in_flight(&quick(LATENCY_SAMPLES)), LOCAL_IN_FLIGHT_MAX);
+    }
+}

@@ -1,0 +1,358 @@
+//! The service layer's access to the ledger. Records go to the leader, or to the local journal in
+//! solo mode.
+//!
+//! A record that is in flight when solo mode begins is also journalled, under the same id. If Raft
+//! still commits it, the drain adds no duplicate.
+//!
+//! A journalled record reserves its id on this node. A repeated request submits and returns the
+//! journalled record.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use stegcluster_api::cluster::NodeCondition;
+use stegcluster_api::ident::RecordId;
+use stegcluster_api::limits::{READ_TIMEOUT, SUBMIT_TIMEOUT};
+use stegcluster_api::record::{Durability, Record};
+use stegcluster_host::auth::WatermarkKey;
+
+use super::{LeaderHandle, PROPOSE, Receipt, SubmitError, Submitter};
+use crate::ledger::query::Ledger;
+use crate::ledger::{Command, Outcome};
+use crate::peer::link::Lane;
+use crate::solo::{Journal, LedgerSink, SinkError, SinkFuture, SoloMode};
+use crate::store::Store;
+
+/// The future returned by [`LedgerAccess`] methods.
+pub type LedgerFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, SubmitError>> + Send + 'a>>;
+
+/// Access to the replicated ledger and to this node's copy of it. Tests implement it without a
+/// cluster.
+pub trait LedgerAccess: Send + Sync + 'static {
+    /// Stores a record with at least the durability `min`, or returns the existing record with the
+    /// same id.
+    ///
+    /// # Cancel safety
+    /// Not cancel-safe: call it from a task that runs to its end.
+    fn put(&self, record: Record, min: Durability) -> LedgerFuture<'_, Receipt>;
+
+    /// Commits idempotent commands in order; see [`Submitter::propose`]. Fails in solo mode.
+    ///
+    /// # Cancel safety
+    /// Commands that were already sent may be committed even if this future is dropped.
+    fn propose(&self, commands: Vec<Command>) -> LedgerFuture<'_, Vec<Outcome>>;
+
+    /// Waits until the local replica has everything committed before the call, or until solo mode
+    /// begins. Unlike [`Self::barrier`], waits as long as a write, and not for the drain.
+    /// Cancel-safe.
+    fn catch_up(&self) -> LedgerFuture<'_, ()> {
+        self.barrier()
+    }
+
+    /// Waits until the local replica has every record acknowledged before the call, including those
+    /// in this node's journal. Cancel-safe.
+    fn barrier(&self) -> LedgerFuture<'_, ()>;
+
+    /// Deletes the records of a test run on all nodes, and returns their number. They may be
+    /// deleted even if this future is dropped.
+    fn end_test_run(&self, run: RecordId) -> LedgerFuture<'_, u64>;
+
+    /// Returns the local replica; `None` until the node joins a cluster or begins solo mode.
+    fn ledger(&self) -> Option<Ledger>;
+
+    /// Returns the solo mode journal, if there is one.
+    fn journal(&self) -> Option<Journal>;
+}
+
+/// The [`LedgerAccess`] of a real node: Raft, with the journal as fallback. Cheap to clone.
+#[derive(Clone)]
+pub struct FallbackLedger {
+    pub submitter: Submitter,
+    pub solo: SoloMode,
+    pub journal: Journal,
+    pub store: Arc<dyn Store>,
+}
+
+impl FallbackLedger {
+    async fn put(&self, record: Record, min: Durability) -> Result<Receipt, SubmitError> {
+        if self.solo.is_on() {
+            return self.put_local(record, min).await;
+        }
+        let pending = self.journal.by_key(&record.key());
+        let was_pending = pending.is_some();
+        let record = pending.unwrap_or(record);
+        let submit = async {
+            // The watermark may use a key that this node created in solo mode. Commit that key
+            // before the record.
+            if record.mark.is_some() {
+                let commit = |key| self.submitter.commit_key(key);
+                self.journal.commit_watermark_key(commit).await?;
+            }
+            self.submitter.put(record.clone()).await
+        };
+        let result = tokio::select! {
+            result = submit => result,
+            () = self.solo.wait_for(true) => return self.put_local(record, min).await,
+        };
+        match result {
+            // Solo mode began while the record was being submitted.
+            Err(SubmitError::NoQuorum { .. } | SubmitError::NotReady) if self.solo.is_on() => {
+                self.put_local(record, min).await
+            }
+            // If the journal already had the record, this request is a repeat, even if the record
+            // is new to the ledger.
+            result => result
+                .map(|receipt| Receipt { replayed: receipt.replayed || was_pending, ..receipt }),
+        }
+    }
+
+    async fn put_local(&self, record: Record, min: Durability) -> Result<Receipt, SubmitError> {
+        if min == Durability::Quorum {
+            return Err(SubmitError::Solo);
+        }
+        let appended = tokio::time::timeout(SUBMIT_TIMEOUT, self.journal.append(record)).await;
+        let stuck = SubmitError::Unhealthy { condition: NodeCondition::StuckDisk };
+        Ok(appended.map_err(|_| stuck)??)
+    }
+
+    async fn barrier(&self) -> Result<(), SubmitError> {
+        let reading = async {
+            let mut sizes = self.journal.watch_size();
+            let drained = sizes.wait_for(|size| size.records == 0);
+            let drained = tokio::time::timeout(READ_TIMEOUT, drained).await.map(|_| ());
+            if drained.is_err() {
+                return Err(SubmitError::Draining { records: self.journal.size().records });
+            }
+            self.submitter.barrier().await
+        };
+        tokio::select! {
+            biased;
+            () = self.solo.wait_for(true) => Err(SubmitError::Solo),
+            read = reading => read,
+        }
+    }
+}
+
+impl LedgerAccess for FallbackLedger {
+    fn put(&self, record: Record, min: Durability) -> LedgerFuture<'_, Receipt> {
+        Box::pin(Self::put(self, record, min))
+    }
+
+    fn propose(&self, commands: Vec<Command>) -> LedgerFuture<'_, Vec<Outcome>> {
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = self.solo.wait_for(true) => Err(SubmitError::Solo),
+                outcomes = self.submitter.propose(commands) => outcomes,
+            }
+        })
+    }
+
+    fn catch_up(&self) -> LedgerFuture<'_, ()> {
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = self.solo.wait_for(true) => Ok(()),
+                caught_up = self.submitter.barrier_within(SUBMIT_TIMEOUT) => caught_up,
+            }
+        })
+    }
+
+    fn barrier(&self) -> LedgerFuture<'_, ()> {
+        Box::pin(Self::barrier(self))
+    }
+
+    fn end_test_run(&self, run: RecordId) -> LedgerFuture<'_, u64> {
+        Box::pin(async move {
+            // Wait for this node's journal, whose records would begin the run again.
+            Self::barrier(self).await?;
+            self.submitter.end_test_run(run).await
+        })
+    }
+
+    fn ledger(&self) -> Option<Ledger> {
+        let is_solo = self.solo.is_on() || self.journal.size().records > 0;
+        let own = || is_solo.then(|| Ledger::new(Arc::clone(&self.store)));
+        self.submitter.ledger().or_else(own)
+    }
+
+    fn journal(&self) -> Option<Journal> {
+        Some(self.journal.clone())
+    }
+}
+
+impl From<SubmitError> for SinkError {
+    fn from(error: SubmitError) -> Self {
+        Self(error.to_string())
+    }
+}
+
+impl Submitter {
+    /// Commits a key that this node created in solo mode.
+    async fn commit_key(&self, key: WatermarkKey) -> Result<(), SubmitError> {
+        self.propose(vec![Command::AddWatermarkKey { key }]).await.map(drop)
+    }
+}
+
+impl LedgerSink for Submitter {
+    fn add_watermark_key(&self, key: WatermarkKey) -> SinkFuture<'_, ()> {
+        Box::pin(async move { Ok(self.commit_key(key).await?) })
+    }
+
+    fn put(&self, record: Record) -> SinkFuture<'_, Record> {
+        Box::pin(async move { Ok(Self::put(self, record).await?.record) })
+    }
+
+    fn barrier(&self) -> SinkFuture<'_, ()> {
+        Box::pin(async move { Ok(Self::barrier(self).await?) })
+    }
+
+    fn ledger(&self) -> Option<Ledger> {
+        Self::ledger(self)
+    }
+}
+
+/// Sends records to a cluster that has removed this node. The node no longer learns who leads that
+/// cluster, so the caller passes the leader's address.
+pub struct FormerClusterSink {
+    pub submitter: Submitter,
+    /// The leader's Raft address.
+    pub leader: String,
+}
+
+impl LedgerSink for FormerClusterSink {
+    fn add_watermark_key(&self, key: WatermarkKey) -> SinkFuture<'_, ()> {
+        let link = self.submitter.links.to(&self.leader, Lane::Service);
+        Box::pin(async move {
+            let commands = [Command::AddWatermarkKey { key }];
+            let added = link.call::<_, Vec<Outcome>>(PROPOSE, &commands, SUBMIT_TIMEOUT).await;
+            added.map(drop).map_err(|error| SinkError(error.to_string()))
+        })
+    }
+
+    fn put(&self, record: Record) -> SinkFuture<'_, Record> {
+        let Self { submitter, leader: address } = self;
+        let leader = LeaderHandle::Remote(submitter.links.to(address, Lane::Service));
+        let rejected = move |_| SinkError(format!("{address} did not accept a record"));
+        Box::pin(async move {
+            Ok(submitter.batcher.put(&leader, record).await.map_err(rejected)?.record)
+        })
+    }
+
+    fn barrier(&self) -> SinkFuture<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn ledger(&self) -> Option<Ledger> {
+        None
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(feature = "simulation"))]
+mod tests {
+    //! Tests of [`FallbackLedger`] on a node that belongs to no cluster.
+
+    use std::sync::Arc;
+
+    use stegcluster_fixtures::records::record;
+    use stegcluster_host::net::faults::FaultGate;
+    use stegcluster_host::observe::metrics::Metrics;
+    use stegcluster_host::rt::RaftRt;
+    use tokio::sync::watch;
+
+    use super::*;
+    use crate::peer::envelope::LocalPeer;
+    use crate::peer::link::LinkPool;
+    use crate::solo::KnownRecords;
+    use crate::store::{LogWriter, MemoryStore};
+    use crate::view::LeaderView;
+
+    /// The caller must keep the returned sender alive, or the view channel closes.
+    fn unjoined() -> (FallbackLedger, watch::Sender<Arc<LeaderView>>) {
+        let handle = tokio::runtime::Handle::current();
+        let links = LinkPool::new(
+            RaftRt::new(handle.clone()),
+            LocalPeer::new("n1".parse().unwrap()),
+            FaultGate::default(),
+        );
+        let (views, viewed) = watch::channel(Arc::new(LeaderView::default()));
+        let store: Arc<dyn Store> = Arc::new(MemoryStore::default());
+        let metrics = Arc::new(Metrics::new());
+        let writer = LogWriter::start(Arc::clone(&store), Arc::clone(&metrics)).unwrap();
+        let rt = RaftRt::new(handle);
+        let journal = Journal::open(Arc::clone(&store), writer, rt, metrics).unwrap();
+        let access = FallbackLedger {
+            submitter: Submitter::new(
+                Arc::default(),
+                viewed,
+                links,
+                Default::default(),
+                Arc::default(),
+            ),
+            solo: SoloMode::default(),
+            journal,
+            store,
+        };
+        (access, views)
+    }
+
+    #[tokio::test]
+    async fn request_in_flight_when_solo_begins_is_journalled_under_its_id() {
+        let (access, _views) = unjoined();
+        let mut pending = Box::pin(access.put(record("a", "a"), Durability::Local));
+        assert!(futures_util::poll!(&mut pending).is_pending());
+        assert_eq!(access.journal.size().records, 0);
+        access.solo.set(true);
+        let receipt = pending.await.unwrap();
+        assert_eq!((receipt.replayed, receipt.durability), (false, Durability::Local));
+        assert_eq!(receipt.record, Record { durability: Durability::Local, ..record("a", "a") });
+        let again = access.put(record("a", "a"), Durability::Local).await.unwrap();
+        assert!(again.replayed);
+        assert_eq!(access.journal.size().records, 1);
+    }
+
+    #[tokio::test]
+    async fn solo_node_rejects_records_that_need_a_quorum() {
+        let (access, _views) = unjoined();
+        let mut pending = Box::pin(access.put(record("a", "a"), Durability::Quorum));
+        assert!(futures_util::poll!(&mut pending).is_pending());
+        access.solo.set(true);
+        assert!(matches!(pending.await, Err(SubmitError::Solo)));
+        let rejected = access.put(record("a", "a"), Durability::Quorum).await;
+        assert!(matches!(rejected, Err(SubmitError::Solo)));
+        assert_eq!(access.journal.size().records, 0);
+    }
+
+    #[tokio::test]
+    async fn solo_node_serves_only_stale_reads() {
+        let (access, _views) = unjoined();
+        assert!(access.ledger().is_none(), "nothing to read, and not in solo mode");
+        access.solo.set(true);
+        assert!(matches!(access.barrier().await, Err(SubmitError::Solo)));
+        access.put(record("a", "a"), Durability::Local).await.unwrap();
+        let known = KnownRecords::new(access.ledger().unwrap(), LedgerAccess::journal(&access));
+        assert_eq!(known.count().unwrap(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn linearizable_reads_wait_for_the_drain() {
+        let (access, _views) = unjoined();
+        access.journal.append(record("a", "a")).await.unwrap();
+        let rejected = access.barrier().await;
+        assert!(matches!(rejected, Err(SubmitError::Draining { records: 1 })), "{rejected:?}");
+    }
+
+    /// A request that reuses the id with different content gets the journalled record back.
+    #[tokio::test]
+    async fn id_of_a_journalled_record_is_not_reused() {
+        let (access, _views) = unjoined();
+        access.journal.append(record("a", "first")).await.unwrap();
+        let found = access.journal.get(&"a".parse().unwrap());
+        assert_eq!(found.map(|found| found.stego_sha256), Some(record("a", "first").stego_sha256));
+        let mut pending = Box::pin(access.put(record("a", "second"), Durability::Local));
+        assert!(futures_util::poll!(&mut pending).is_pending());
+        access.solo.set(true);
+        assert_eq!(pending.await.unwrap().record.stego_sha256, record("a", "first").stego_sha256);
+    }
+}

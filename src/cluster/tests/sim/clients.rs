@@ -1,0 +1,240 @@
+//! Simulated clients. They write records and do linearizable reads through any running node. For
+//! some writes they never learn the outcome.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use stegcluster_api::ident::RecordId;
+use stegcluster_api::record::{Durability, Record};
+use stegcluster_cluster::solo::KnownRecords;
+use stegcluster_cluster::submit::{FallbackLedger, LedgerAccess, SubmitError};
+use stegcluster_host::clock;
+use stegcluster_host::sim::random::Rng;
+use stegcluster_host::sim::{self, process, random};
+use stegcluster_types::Digest;
+
+use crate::cluster::Cluster;
+use crate::host::Host;
+use crate::properties::{PutOutcome, ReadSet};
+use crate::trace;
+
+/// The request timeout. Some reads use [`SHORT_TIMEOUT`] instead.
+const TIMEOUT: Duration = Duration::from_secs(9);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// Percentage of embeds that use a shared id, which changes every [`SHARED_ID_PERIOD`] embeds.
+const SHARED_ID_PERCENT: u64 = 15;
+const SHARED_ID_PERIOD: u32 = 6;
+/// Percentage of embeds that must be acknowledged by a quorum.
+const QUORUM_PERCENT: u64 = 20;
+
+/// Set when the run ends, so that the clients stop.
+pub type StopFlag = Arc<AtomicBool>;
+
+fn random_host(cluster: &Cluster) -> &Arc<Host> {
+    random::draw(|rng| rng.pick(&cluster.hosts))
+}
+
+async fn pause(min_ms: u64, max_ms: u64) {
+    let ms = random::draw(|rng| rng.range(min_ms..=max_ms));
+    sim::advance(Duration::from_millis(ms)).await;
+}
+
+/// Returns a record for an embed. `embed` distinguishes embeds that use the same id.
+pub fn record(id: RecordId, embed: &str, node: &Host) -> Record {
+    let digest = Digest::sha256(format!("{id} {embed}").as_bytes());
+    Record {
+        cover_sha256: digest,
+        stego_sha256: digest,
+        ..Record::blank(id, node.name.clone(), clock::unix_ms())
+    }
+}
+
+/// Writes records in a loop. Retries some indeterminate writes on a random node. Some embeds share
+/// an id, to cause conflicts across partitions.
+pub async fn write(cluster: Arc<Cluster>, client: u32, stop: StopFlag) {
+    let mut number = 0;
+    while !stop.load(Ordering::Relaxed) {
+        pause(20, 150).await;
+        let host = random_host(&cluster);
+        if host.running().is_none() {
+            continue;
+        }
+        number += 1;
+        let (shared, min) = random::draw(|r| (r.chance(SHARED_ID_PERCENT), random_durability(r)));
+        let id = if shared {
+            format!("both-{:05}", number / SHARED_ID_PERIOD)
+        } else {
+            format!("c{client}-{number:05}")
+        };
+        let embed = format!("{client} {number}");
+        let record = process::enter(host.ip, || record(id.parse().unwrap(), &embed, host));
+        cluster.checks.lock().records.submit(&record);
+        let mut done = put(&cluster, host, record.clone(), min).await.is_some();
+        while !done && !stop.load(Ordering::Relaxed) && random::draw(|r| r.chance(50)) {
+            pause(1, 100).await;
+            let min = random::draw(random_durability);
+            done = put(&cluster, random_host(&cluster), record.clone(), min).await.is_some();
+        }
+    }
+}
+
+/// Writes `records` records concurrently through one node, without retries.
+pub async fn write_many(cluster: Arc<Cluster>, records: usize) {
+    let host = random_host(&cluster);
+    let puts = (0..records).map(|number| {
+        let id = format!("many-{number:05}").parse().unwrap();
+        let record = process::enter(host.ip, || record(id, "", host));
+        cluster.checks.lock().records.submit(&record);
+        put(&cluster, host, record, Durability::Local)
+    });
+    futures_util::future::join_all(puts).await;
+}
+
+fn random_durability(rng: &mut Rng) -> Durability {
+    if rng.chance(QUORUM_PERCENT) { Durability::Quorum } else { Durability::Local }
+}
+
+/// Tries once to write a record. Returns `None` if the host is down or the outcome is unknown.
+pub async fn put(
+    cluster: &Cluster,
+    host: &Arc<Host>,
+    record: Record,
+    min: Durability,
+) -> Option<PutOutcome> {
+    let ledger = host.running()?.ledger;
+    let submitted = record.clone();
+    let task =
+        process::spawn_on(host.ip, async move { LedgerAccess::put(&ledger, record, min).await });
+    // As with a real client disconnect, the timeout does not cancel the write.
+    let response = tokio::time::timeout(TIMEOUT, task).await;
+    let mut checks = cluster.checks.lock();
+    let (name, id) = (host.name.as_str(), &submitted.id);
+    // After an error, crash or timeout, the record may still have been stored.
+    let Ok(Ok(Ok(response))) = response else {
+        trace::line(format_args!("{name} put {id}: unknown"));
+        checks.records.unknown += 1;
+        checks.reads.unknown(id);
+        return None;
+    };
+    let (outcome, violations) = checks.records.check_response(name, &submitted, min, &response);
+    trace::line(format_args!("{name} put {id}: {outcome:?}"));
+    checks.report(violations);
+    match response.durability {
+        Durability::Quorum => checks.reads.visible(id),
+        Durability::Local => checks.reads.visible_on(name, id),
+    }
+    Some(outcome)
+}
+
+/// Performs linearizable reads in a loop.
+pub async fn read(cluster: Arc<Cluster>, stop: StopFlag) {
+    while !stop.load(Ordering::Relaxed) {
+        pause(20, 200).await;
+        let timeout = random::draw(|r| if r.chance(50) { TIMEOUT } else { SHORT_TIMEOUT });
+        read_with_timeout(timeout, &cluster, random_host(&cluster)).await;
+    }
+}
+
+/// Performs one linearizable read. Returns true on success.
+pub async fn read_once(cluster: &Cluster, host: &Arc<Host>) -> bool {
+    read_with_timeout(TIMEOUT, cluster, host).await
+}
+
+async fn read_with_timeout(timeout: Duration, cluster: &Cluster, host: &Arc<Host>) -> bool {
+    let Some(running) = host.running() else { return false };
+    let expected = cluster.checks.lock().reads.begin(host.name.as_str());
+    let (ledger, solo) = (running.ledger, running.replica.solo);
+    let task = process::spawn_on(host.ip, async move {
+        let missing = read_stale(&ledger, &expected.own);
+        if let Err(error) = LedgerAccess::barrier(&ledger).await {
+            return (missing, Err(matches!(error, SubmitError::Solo)));
+        }
+        let is_solo = solo.is_on();
+        (missing, Ok(read_ledger(&ledger, &expected).map(|read| (is_solo, read))))
+    });
+    let Ok(Ok((stale, read))) = tokio::time::timeout(timeout, task).await else {
+        return false;
+    };
+    let name = host.name.as_str();
+    let mut checks = cluster.checks.lock();
+    if let Some(id) = stale {
+        checks.report([format!("a stale read on {name} missed its own record {id}")]);
+    }
+    let (is_solo, ReadResult { missing, found }) = match read {
+        Ok(Some(read)) => read,
+        Ok(None) => return false,
+        Err(is_solo) => {
+            checks.solo.rejected_reads += u32::from(is_solo);
+            return false;
+        }
+    };
+    trace::line(format_args!("{name} served a read"));
+    if is_solo {
+        checks.report([format!("{name} served a read as linearizable in solo mode")]);
+    }
+    let violation = checks.reads.finish(name, &missing, &found);
+    checks.report(violation);
+    true
+}
+
+struct ReadResult {
+    /// Expected records that the read did not return.
+    missing: Vec<RecordId>,
+    /// Records with an unknown write outcome that the read returned.
+    found: Vec<RecordId>,
+}
+
+/// Looks up the expected records in this node's ledger. Returns `None` on a disk error.
+fn read_ledger(ledger: &FallbackLedger, expected: &ReadSet) -> Option<ReadResult> {
+    let ledger = LedgerAccess::ledger(ledger)?;
+    let mut read = ReadResult { missing: Vec::new(), found: Vec::new() };
+    for id in expected.visible.iter().chain(&expected.own) {
+        if ledger.get(id).ok()?.is_none() {
+            read.missing.push(id.clone());
+        }
+    }
+    for id in &expected.unknown {
+        if ledger.get(id).ok()?.is_some() {
+            read.found.push(id.clone());
+        }
+    }
+    Some(read)
+}
+
+/// Returns the first id in `own` that is neither in the ledger nor in the journal.
+fn read_stale(ledger: &FallbackLedger, own: &[RecordId]) -> Option<RecordId> {
+    let local = LedgerAccess::ledger(ledger)?;
+    let records = KnownRecords::new(local, LedgerAccess::journal(ledger));
+    own.iter().find(|id| matches!(records.get(id), Ok(None))).cloned()
+}
+
+/// Writes a new record through `host`. Returns its durability if it was acknowledged.
+pub async fn put_new(cluster: &Cluster, host: &Arc<Host>, min: Durability) -> Option<Durability> {
+    let number = cluster.checks.lock().records.submitted();
+    let id: RecordId = format!("new-{}-{number:05}", host.name).parse().unwrap();
+    let record = process::enter(host.ip, || record(id, "", host));
+    cluster.checks.lock().records.submit(&record);
+    match put(cluster, host, record, min).await? {
+        PutOutcome::Acknowledged(durability) => Some(durability),
+        PutOutcome::Conflict => None,
+    }
+}
+
+/// Returns a node's stored record count, and all records in its ledger.
+pub fn ledger_of(host: &Host) -> Option<(u64, Vec<Record>)> {
+    let running = host.running()?;
+    process::enter(host.ip, || {
+        let ledger = running.replica.submitter().ledger()?;
+        let mut all: Vec<Record> = Vec::new();
+        loop {
+            let after = all.last().map(|record| record.id.clone());
+            let (page, _) = ledger.page(after.as_ref(), 1000).ok()?;
+            if page.is_empty() {
+                return Some((ledger.head().ok()?.records, all));
+            }
+            all.extend(page);
+        }
+    })
+}

@@ -1,0 +1,121 @@
+//! The hosts of a run and the network between them.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use stegcluster_api::ident::NodeName;
+use stegcluster_host::config::SnapshotConfig;
+use stegcluster_host::sim::{hooks, net, process};
+use tokio::task::JoinHandle;
+
+use crate::host::{Host, HostSettings, Ports};
+use crate::properties::Checks;
+
+/// The hosts of a run and their property checkers.
+pub struct Cluster {
+    pub hosts: Vec<Arc<Host>>,
+    /// Number of members at the start. The cluster never has fewer.
+    pub founders: usize,
+    pub checks: Arc<Checks>,
+    /// How often each kind of fault happened.
+    pub faults: Mutex<BTreeMap<String, u32>>,
+    /// Reference-counts the member removals in progress, including those that timed out.
+    pub removals: Arc<()>,
+    /// Background writes started by the harness.
+    pub write_tasks: Mutex<Vec<JoinHandle<()>>>,
+}
+
+impl Cluster {
+    /// Creates one host for each element of `solo_after`.
+    pub fn new(solo_after: &[Option<Duration>], snapshots: SnapshotConfig) -> Self {
+        Self::with_spares(solo_after, 0, snapshots)
+    }
+
+    /// Like [`Self::new`]. The last `spares` hosts join only when an operator adds them.
+    pub fn with_spares(
+        solo_after: &[Option<Duration>],
+        spares: usize,
+        snapshots: SnapshotConfig,
+    ) -> Self {
+        let checks: Arc<Checks> = Arc::default();
+        let ports = Ports::default();
+        let count = (solo_after.len() - spares, solo_after.len());
+        let host = |(index, solo_after): (usize, &Option<Duration>)| {
+            let settings =
+                HostSettings { snapshots, solo_after: *solo_after, spare: index >= count.0 };
+            Arc::new(Host::new(index, count, settings, Arc::clone(&ports), Arc::clone(&checks)))
+        };
+        let hosts: Vec<_> = solo_after.iter().enumerate().map(host).collect();
+        watch_acknowledgements(&hosts, Arc::clone(&checks));
+        Self {
+            hosts,
+            founders: count.0,
+            checks,
+            faults: Mutex::default(),
+            removals: Arc::default(),
+            write_tasks: Mutex::default(),
+        }
+    }
+
+    /// Returns the hosts that should be members.
+    pub fn members(&self) -> impl Iterator<Item = &Arc<Host>> {
+        self.hosts.iter().filter(|host| host.is_wanted())
+    }
+
+    /// Returns the index of the leader, according to the newest view of any node.
+    pub fn leader(&self) -> Option<usize> {
+        let views = self.hosts.iter().filter_map(|host| host.running());
+        let newest = views
+            .map(|running| running.replica.views.borrow().clone())
+            .filter(|view| view.leader.is_some())
+            .max_by_key(|view| view.term)?;
+        let name: NodeName = newest.leader_member()?.name.clone();
+        self.hosts.iter().position(|host| host.name == name)
+    }
+
+    /// Returns how many journal entries the running processes have moved to the ledger.
+    pub fn drained(&self) -> u64 {
+        let running = self.hosts.iter().filter_map(|host| host.running());
+        running.map(|running| running.replica.metrics.journal_drained_total.get()).sum()
+    }
+
+    /// Restarts exited processes, as a supervisor would.
+    pub fn restart_exited(&self) {
+        for host in self.hosts.iter().filter(|host| !host.is_started()) {
+            host.start();
+        }
+    }
+
+    /// Blocks traffic from `a` to `b`, in this direction only.
+    pub fn partition(&self, a: usize, b: usize) {
+        net::partition(self.hosts[a].ip, self.hosts[b].ip);
+    }
+
+    pub fn heal(&self, a: usize, b: usize) {
+        self.checks.on_reconnect();
+        net::heal(self.hosts[a].ip, self.hosts[b].ip);
+    }
+
+    /// Returns all ordered pairs of distinct hosts.
+    pub fn links(&self) -> impl Iterator<Item = (usize, usize)> {
+        let hosts = self.hosts.len();
+        (0..hosts).flat_map(move |a| (0..hosts).map(move |b| (a, b))).filter(|(a, b)| a != b)
+    }
+}
+
+/// Checks the disks whenever a leader acknowledges an entry.
+fn watch_acknowledgements(hosts: &[Arc<Host>], checks: Arc<Checks>) {
+    let hosts: Vec<Weak<Host>> = hosts.iter().map(Arc::downgrade).collect();
+    hooks::on_acknowledged(move |entry| {
+        let hosts: Vec<_> = hosts.iter().filter_map(Weak::upgrade).collect();
+        hosts.iter().for_each(|host| host.register_disk());
+        let leader = hosts.iter().find(|host| host.ip == process::host());
+        let Some(running) = leader.and_then(|host| host.running()) else { return };
+        let Some(consensus) = running.replica.consensus.get() else { return };
+        let (cluster, me, sets) = (consensus.cluster(), consensus.me(), consensus.voter_sets());
+        let mut checks = checks.lock();
+        let violation = checks.durability.acknowledged(cluster, me, &sets, entry);
+        checks.report(violation);
+    });
+}

@@ -1,0 +1,92 @@
+//! Tests faults that heartbeats do not reveal: MTU black holes, disk rollbacks and address changes.
+
+use std::time::Duration;
+
+use stegcluster_host::sim;
+
+use crate::cluster::Cluster;
+use crate::faults::Fault;
+use crate::properties::tolerance::{claim, writes_commit};
+use crate::run::check_final_state;
+use crate::scenarios::{ensure, with_cluster};
+
+async fn expect_can_lose(cluster: &Cluster, expected: Option<u32>) {
+    sim::advance(Duration::from_secs(8)).await;
+    let claimed = claim(cluster).await;
+    ensure(cluster, claimed == expected, || format!("can lose {claimed:?}, not {expected:?}"));
+}
+
+#[test]
+fn leader_whose_large_messages_are_lost_steps_down() {
+    for (hosts, can_lose) in [(3, 0), (5, 1)] {
+        with_cluster(hosts, move |cluster, leader| async move {
+            Fault::DropLarge(leader, None).begin(&cluster).await;
+            ensure(&cluster, writes_commit(&cluster).await, || "writes did not resume".into());
+            expect_can_lose(&cluster, Some(can_lose)).await;
+            ensure(&cluster, cluster.leader() != Some(leader), || "the leader stayed".into());
+            Fault::DropLarge(leader, None).end(&cluster).await;
+            check_final_state(&cluster).await;
+        });
+    }
+}
+
+#[test]
+fn the_only_node_with_good_links_becomes_the_leader() {
+    with_cluster(5, |cluster, leader| async move {
+        let hub = (leader + 1) % 5;
+        for (a, b) in cluster.links().filter(|&(a, b)| a != hub && b != hub) {
+            Fault::DropLarge(a, Some(b)).begin(&cluster).await;
+        }
+        expect_can_lose(&cluster, Some(0)).await;
+        ensure(&cluster, writes_commit(&cluster).await, || "writes did not resume".into());
+        ensure(&cluster, cluster.leader() == Some(hub), || "another node leads".into());
+    });
+}
+
+#[test]
+fn idle_cluster_with_one_bad_link_can_lose_nothing_and_keeps_its_leader() {
+    with_cluster(3, |cluster, leader| async move {
+        let (a, b) = ((leader + 1) % 3, (leader + 2) % 3);
+        let large = |other| Fault::DropLarge(a, Some(other));
+        for fault in [Fault::BlockOneWay(a, b), large(b), large(leader)] {
+            fault.begin(&cluster).await;
+            expect_can_lose(&cluster, Some(0)).await;
+            fault.end(&cluster).await;
+            expect_can_lose(&cluster, Some(1)).await;
+            ensure(&cluster, cluster.leader() == Some(leader), || "the leader changed".into());
+        }
+    });
+}
+
+#[test]
+fn rolled_back_node_forms_no_quorum_with_a_node_that_missed_writes() {
+    with_cluster(3, |cluster, leader| async move {
+        let [leader, restored, behind] = [0, 1, 2].map(|step| &cluster.hosts[(leader + step) % 3]);
+        let copy = restored.copy_disk();
+        assert!(writes_commit(&cluster).await);
+        expect_can_lose(&cluster, Some(1)).await;
+        behind.kill();
+        assert!(writes_commit(&cluster).await);
+        Fault::KillAll.begin(&cluster).await;
+        sim::advance(Duration::from_millis(20)).await;
+        restored.roll_back(copy);
+        restored.start();
+        behind.start();
+        expect_can_lose(&cluster, None).await;
+        leader.start();
+        check_final_state(&cluster).await;
+    });
+}
+
+#[test]
+fn any_number_of_nodes_may_change_their_addresses() {
+    with_cluster(3, |cluster, leader| async move {
+        for count in 1..=3 {
+            let fault = Fault::Readdress((0..count).map(|step| (leader + step) % 3).collect());
+            fault.begin(&cluster).await;
+            sim::advance(Duration::from_millis(20)).await;
+            fault.end(&cluster).await;
+            check_final_state(&cluster).await;
+        }
+    });
+}

@@ -1,0 +1,508 @@
+//! A simulated host: its process, and the parts that survive a crash (disk, database, address).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use serde_json::Value;
+use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId, RecordId};
+use stegcluster_api::record::Record;
+use stegcluster_cluster::bootstrap;
+use stegcluster_cluster::ledger::Command;
+use stegcluster_cluster::ledger::apply::LedgerState;
+use stegcluster_cluster::ledger::query::Ledger;
+use stegcluster_cluster::peer::routes::Routes;
+use stegcluster_cluster::raft::recover;
+use stegcluster_cluster::replica::{NodeError, Replica};
+use stegcluster_cluster::store::{Column, Durability, MemoryStore, Reader as _, Store};
+use stegcluster_cluster::submit::FallbackLedger;
+use stegcluster_cluster::view::Member;
+use stegcluster_host::config::{PeerConfig, ServeConfig, SnapshotConfig, Timings};
+use stegcluster_host::datadir::DataDir;
+use stegcluster_host::net;
+use stegcluster_host::observe::log::LogFormat;
+use stegcluster_host::rt::RaftRt;
+use stegcluster_host::sim::{self, disk, process};
+use tokio_util::sync::CancellationToken;
+
+use crate::disk::SimStore;
+use crate::properties::Checks;
+use crate::trace;
+
+const RAFT_PORT: u16 = 5001;
+const CLIENT_PORT: u16 = 8081;
+
+/// A handle to a running node.
+#[derive(Clone)]
+pub struct NodeHandle {
+    pub replica: Replica,
+    /// The ledger interface that clients use.
+    pub ledger: FallbackLedger,
+    pub stop: CancellationToken,
+}
+
+#[derive(Default)]
+struct ProcessState {
+    running: Option<NodeHandle>,
+    /// Incremented at each start, so that the exit of an earlier process can be ignored.
+    generation: u64,
+    started: bool,
+    /// The machine has no power.
+    off: bool,
+    /// The host is not a member: either an unused spare, or removed with its journal drained.
+    outside: bool,
+    /// The disk was rolled back, and the node has not detected it yet.
+    rolled_back: bool,
+    /// The node detected a rollback, and must restart as a new member.
+    needs_repair: bool,
+}
+
+/// Settings that can differ between hosts.
+#[derive(Debug, Clone, Copy)]
+pub struct HostSettings {
+    pub snapshots: SnapshotConfig,
+    pub solo_after: Option<Duration>,
+    /// The host joins later and is not in the other hosts' configuration.
+    pub spare: bool,
+}
+
+/// The Raft ports of readdressed hosts. Only the port changes, because the simulation identifies a
+/// host by its IP address.
+pub type Ports = Arc<Mutex<BTreeMap<NodeName, u16>>>;
+
+/// A copy of a host's database and small files.
+pub struct DiskCopy(SimStore, BTreeMap<PathBuf, Vec<u8>>);
+
+/// A simulated host.
+pub struct Host {
+    pub name: NodeName,
+    pub ip: IpAddr,
+    config: Mutex<ServeConfig>,
+    ports: Ports,
+    others: Vec<IpAddr>,
+    store: Mutex<Arc<SimStore>>,
+    process: Arc<Mutex<ProcessState>>,
+    /// True if the operator wants the host to be a member.
+    wanted: AtomicBool,
+    checks: Arc<Checks>,
+}
+
+fn ip_of(index: usize) -> IpAddr {
+    Ipv4Addr::new(10, 0, 0, u8::try_from(index + 1).unwrap()).into()
+}
+
+fn name_of(index: usize) -> NodeName {
+    format!("n{}", index + 1).parse().unwrap()
+}
+
+fn peer(index: usize) -> PeerConfig {
+    let ip = ip_of(index);
+    PeerConfig {
+        name: name_of(index),
+        http_addr: format!("{ip}:{CLIENT_PORT}"),
+        raft_addr: format!("{ip}:{RAFT_PORT}"),
+    }
+}
+
+impl Host {
+    /// Creates host number `index` of `hosts`. The first `founders` hosts are configured as peers.
+    pub fn new(
+        index: usize,
+        (founders, hosts): (usize, usize),
+        settings: HostSettings,
+        ports: Ports,
+        checks: Arc<Checks>,
+    ) -> Self {
+        let me = peer(index);
+        let ip = ip_of(index);
+        let config = ServeConfig {
+            queue_timeout: stegcluster_api::limits::QUEUE_TIMEOUT,
+            cluster_name: "sim".into(),
+            id: me.name.clone(),
+            listen: SocketAddr::new(ip, CLIENT_PORT),
+            raft_listen: SocketAddr::new(ip, RAFT_PORT),
+            advertise: me.http_addr,
+            raft_advertise: me.raft_addr,
+            peers: (0..founders).filter(|other| *other != index).map(peer).collect(),
+            data_dir: format!("/data/{}", me.name).into(),
+            cover: None,
+            solo_after: settings.solo_after,
+            supervise: false,
+            codec_threads: 1,
+            remote_admin: false,
+            public_url: None,
+            memory_mib: 256,
+            tokens: None,
+            security: stegcluster_host::config::SecurityConfig::default(),
+            cover_cache_mib: 0,
+            connections_max: 4096,
+            connections_per_client_max: 4096,
+            log_format: LogFormat::Text,
+            log_filter: "off".into(),
+            timings: Timings::default(),
+            snapshots: settings.snapshots,
+        };
+        Self {
+            name: me.name,
+            ip,
+            config: Mutex::new(config),
+            ports,
+            others: (0..hosts).filter(|other| *other != index).map(ip_of).collect(),
+            store: Mutex::default(),
+            process: Arc::new(Mutex::new(ProcessState {
+                outside: settings.spare,
+                ..ProcessState::default()
+            })),
+            wanted: AtomicBool::new(!settings.spare),
+            checks,
+        }
+    }
+
+    /// Returns whether the host should be a member of the cluster.
+    pub fn is_wanted(&self) -> bool {
+        self.wanted.load(Ordering::Relaxed)
+    }
+
+    /// Sets whether the operator wants the host to be a member.
+    pub fn set_wanted(&self, wanted: bool) {
+        self.wanted.store(wanted, Ordering::Relaxed);
+    }
+
+    /// Returns the node's handle, or `None` if the node is down or still opening its data.
+    pub fn running(&self) -> Option<NodeHandle> {
+        self.process.lock().unwrap().running.clone()
+    }
+
+    /// Returns how many times a snapshot has replaced the ledger on this disk.
+    pub fn snapshots(&self) -> u32 {
+        let store = self.store.lock().unwrap();
+        LedgerState::load(&**store.contents()).unwrap().generation
+    }
+
+    /// Returns true if the process was started and has not exited.
+    pub fn is_started(&self) -> bool {
+        self.process.lock().unwrap().started
+    }
+
+    /// Returns the cluster and the member id of this process, once it belongs to a cluster.
+    fn member(&self) -> Option<(ClusterUuid, RaftId)> {
+        let running = self.running()?;
+        let consensus = running.replica.consensus.get()?;
+        Some((consensus.cluster(), consensus.me()))
+    }
+
+    /// Registers this host's disk with the durability checker.
+    pub fn register_disk(&self) {
+        if let Some((cluster, me)) = self.member() {
+            let disk = Arc::clone(&self.store.lock().unwrap());
+            self.checks.lock().durability.register(cluster, me, &disk);
+        }
+    }
+
+    /// Returns the number of records that are still in this host's journal.
+    pub fn journal_len(&self) -> usize {
+        journal_records(self.store.lock().unwrap().contents()).len()
+    }
+
+    /// Returns true if the host belongs to no cluster.
+    pub fn is_outside(&self) -> bool {
+        self.process.lock().unwrap().outside
+    }
+
+    /// Starts the process, unless it is running or powered off. A removed host starts only if
+    /// [`Self::is_wanted`], and then with an empty disk.
+    pub fn start(&self) {
+        if self.is_outside() {
+            if !self.is_wanted() {
+                return;
+            }
+            self.erase(&[]);
+        }
+        if self.process.lock().unwrap().needs_repair {
+            self.wipe();
+        }
+        let generation = {
+            let mut process = self.process.lock().unwrap();
+            if process.started || process.off {
+                return;
+            }
+            process.started = true;
+            process.generation += 1;
+            process.generation
+        };
+        trace::line(format_args!("{} starts", self.name));
+        let store = Arc::clone(&self.store.lock().unwrap());
+        let main = NodeTask {
+            others: self.others.clone(),
+            config: self.config.lock().unwrap().clone(),
+            store: Arc::clone(&store),
+            process: Arc::clone(&self.process),
+            generation,
+            checks: Arc::clone(&self.checks),
+        };
+        let main = process::spawn_on(self.ip, main.run());
+        let (name, ip, shared) = (self.name.clone(), self.ip, Arc::clone(&self.process));
+        let checks = Arc::clone(&self.checks);
+        // Spawn outside the simulated process, so that this task survives its exit.
+        #[allow(clippy::disallowed_methods, reason = "a harness task")]
+        tokio::spawn(async move {
+            let result = main.await;
+            let removed = matches!(result, Ok(Err(NodeError::Removed { .. })));
+            let mut process = shared.lock().unwrap();
+            if process.generation == generation && process.started {
+                // A removed node must restart with the same directory until its journal is empty.
+                process.outside = removed && journal_records(store.contents()).is_empty();
+                if let Ok(Err(NodeError::Corrupt { cause, .. })) = &result {
+                    process.needs_repair = true;
+                    if !process.rolled_back {
+                        checks.violation(format!("{name} falsely reported corruption: {cause}"));
+                    }
+                }
+                match result {
+                    Ok(Ok(())) => trace::line(format_args!("{name} stopped")),
+                    Ok(Err(error)) => trace::line(format_args!("{name} failed: {error}")),
+                    Err(error) => trace::line(format_args!("{name} exited: {error}")),
+                }
+                process.started = false;
+                process.running = None;
+                drop(process);
+                process::kill(ip);
+            }
+        });
+    }
+
+    /// Sends SIGTERM: the node transfers leadership and exits.
+    pub fn stop(&self) {
+        if let Some(running) = self.running() {
+            running.stop.cancel();
+        }
+    }
+
+    /// Sends SIGKILL. The kernel keeps running and refuses connections.
+    pub fn kill(&self) {
+        self.register_disk();
+        {
+            let mut process = self.process.lock().unwrap();
+            process.started = false;
+            process.running = None;
+        }
+        process::kill(self.ip);
+    }
+
+    /// Turns the machine off. Data that was not synced is lost.
+    pub fn power_off(&self) {
+        self.process.lock().unwrap().off = true;
+        sim::net::power_off(self.ip);
+        self.kill();
+        self.store.lock().unwrap().power_off();
+    }
+
+    pub fn power_on(&self) {
+        self.process.lock().unwrap().off = false;
+        self.checks.on_reconnect();
+        sim::net::power_on(self.ip);
+    }
+
+    /// Replaces the disk with an empty one. The process must be stopped.
+    pub fn wipe(&self) {
+        let lost = journal_records(self.store.lock().unwrap().contents());
+        self.erase(&lost);
+    }
+
+    pub fn copy_disk(&self) -> DiskCopy {
+        DiskCopy(self.store.lock().unwrap().copy(), disk::files(self.ip))
+    }
+
+    /// Replaces the disk with an older copy. The process must be stopped.
+    pub fn roll_back(&self, DiskCopy(store, files): DiskCopy) {
+        self.wipe();
+        *self.store.lock().unwrap() = Arc::new(store);
+        disk::restore_files(self.ip, files);
+        self.process.lock().unwrap().rolled_back = true;
+    }
+
+    /// Returns true while the node still has rolled-back data.
+    pub fn is_rolled_back(&self) -> bool {
+        self.process.lock().unwrap().rolled_back
+    }
+
+    /// Assigns the host a new address without updating any configuration.
+    pub fn change_address(&self) {
+        *self.ports.lock().unwrap().entry(self.name.clone()).or_insert(RAFT_PORT) += 1;
+    }
+
+    /// Puts the current addresses of all hosts into this host's configuration.
+    pub fn update_addresses(&self) {
+        let (mut config, ports) = (self.config.lock().unwrap(), self.ports.lock().unwrap());
+        let port = |name: &NodeName| ports.get(name).copied().unwrap_or(RAFT_PORT);
+        config.raft_listen.set_port(port(&self.name));
+        config.raft_advertise = config.raft_listen.to_string();
+        for peer in &mut config.peers {
+            let (ip, _) = peer.raft_addr.split_once(':').unwrap();
+            peer.raft_addr = format!("{ip}:{}", port(&peer.name));
+        }
+    }
+
+    /// Empties the disk. Acknowledged records may be lost only if they are in `allowed_losses`.
+    fn erase(&self, allowed_losses: &[Record]) {
+        disk::replace(self.ip);
+        *self.store.lock().unwrap() = Arc::default();
+        {
+            let mut process = self.process.lock().unwrap();
+            (process.outside, process.rolled_back, process.needs_repair) =
+                (!self.is_wanted(), false, false);
+        }
+        self.update_addresses();
+        let mut checks = self.checks.lock();
+        checks.records.wiped(self.name.as_str(), allowed_losses);
+        checks.reads.forget(self.name.as_str());
+    }
+
+    /// Simulates `stegcluster recover`, which makes this host the only member. The process must be
+    /// stopped.
+    pub fn recover(&self) {
+        let store = Arc::clone(&self.store.lock().unwrap());
+        let before = all_records(store.contents());
+        let cluster = process::enter(self.ip, || {
+            let dir = self.config.lock().unwrap().data_dir.clone();
+            let datadir = DataDir::open(&dir, &self.name).unwrap();
+            let survey = recover::inspect(&**store.contents()).unwrap();
+            let me = datadir.identity().raft_id;
+            let me = survey.members.iter().find(|member| Some(member.raft_id) == me).unwrap();
+            let me = Member { voter: true, ..me.clone() };
+            let cluster = bootstrap::force_new_cluster(&datadir, &me).unwrap();
+            let batch = recover::rewrite(&**store.contents(), &me).unwrap();
+            store.write(batch, Durability::Synced).unwrap();
+            cluster
+        });
+        let after = all_records(store.contents());
+        let mut checks = self.checks.lock();
+        let ids: BTreeSet<&RecordId> = after.iter().map(|record| &record.id).collect();
+        let lost = before.iter().find(|record| !ids.contains(&record.id));
+        checks.report(
+            lost.map(|lost| format!("{} lost {} while it was recovered", self.name, lost.id)),
+        );
+        checks.on_recover(cluster, &after);
+    }
+}
+
+/// Returns the records in a disk's journal. No process may have the journal open.
+fn journal_records(store: &Arc<MemoryStore>) -> Vec<Record> {
+    let mut records = Vec::new();
+    let read = store.scan(Column::Journal, b"r", b"s", &mut |_, json| {
+        records.push(serde_json::from_slice(json).unwrap());
+        ControlFlow::Continue(())
+    });
+    read.unwrap();
+    records
+}
+
+/// Returns all records on a disk: in its ledger, its log and its journal.
+fn all_records(store: &Arc<MemoryStore>) -> Vec<Record> {
+    let mut records = journal_records(store);
+    let (from, to) = (0_u64.to_be_bytes(), u64::MAX.to_be_bytes());
+    let read = store.scan(Column::Log, &from, &to, &mut |_, json| {
+        let entry: Value = serde_json::from_slice(json).unwrap();
+        if let Ok(Command::Put { record }) =
+            serde_json::from_value(entry["payload"]["Normal"].clone())
+        {
+            records.push(record);
+        }
+        ControlFlow::Continue(())
+    });
+    read.unwrap();
+    let ledger = Ledger::new(Arc::clone(store) as Arc<dyn Store>);
+    records.extend(ledger.page(None, usize::MAX).unwrap().0);
+    records
+}
+
+/// The main task of a simulated node.
+struct NodeTask {
+    others: Vec<IpAddr>,
+    config: ServeConfig,
+    store: Arc<SimStore>,
+    process: Arc<Mutex<ProcessState>>,
+    generation: u64,
+    checks: Arc<Checks>,
+}
+
+impl NodeTask {
+    async fn run(self) -> Result<(), NodeError> {
+        let rt = RaftRt::new(tokio::runtime::Handle::current());
+        let listener = net::listen(self.config.raft_listen, "Raft port").await?;
+        // Simulate the latency of opening the database.
+        sim::advance(Duration::from_millis(5)).await;
+        let datadir = Arc::new(DataDir::open(&self.config.data_dir, &self.config.id)?);
+        let disk = Arc::clone(&self.store);
+        let replica = Replica::open(&self.config, rt, self.store, datadir)?;
+        let mut routes = Routes::default();
+        replica.mount(&mut routes);
+        let stop = CancellationToken::new();
+        {
+            let mut process = self.process.lock().unwrap();
+            if process.generation == self.generation && process.started {
+                process.running = Some(NodeHandle {
+                    replica: replica.clone(),
+                    ledger: replica.ledger(),
+                    stop: stop.clone(),
+                });
+            }
+        }
+        #[allow(clippy::disallowed_methods, reason = "a task of the harness, not of the node")]
+        tokio::spawn(observe(self.config, self.others, disk, replica.clone(), self.checks));
+        replica.start(Some(listener), routes);
+        let result = replica.run(&stop).await;
+        replica.transfer_leadership("shutdown").await;
+        replica.shutdown().await.and(result)
+    }
+}
+
+/// Reports the node's view changes and solo mode transitions to the checkers.
+async fn observe(
+    config: ServeConfig,
+    others: Vec<IpAddr>,
+    disk: Arc<SimStore>,
+    replica: Replica,
+    checks: Arc<Checks>,
+) {
+    let (node, ip) = (&config.id, config.raft_listen.ip());
+    let is_unreachable = || !others.iter().any(|other| sim::net::is_reachable(*other, ip));
+    let (mut views, mut solo) = (replica.views.subscribe(), replica.solo.subscribe());
+    // Drop `replica` below: it holds a sender that would keep the channel open.
+    let (links, metrics) = (replica.links.clone(), Arc::clone(&replica.metrics));
+    drop(replica);
+    checks.lock().solo.on_leave(node);
+    loop {
+        tokio::select! {
+            biased;
+            changed = views.changed() => {
+                if changed.is_err() {
+                    break;
+                }
+                let (view, cluster) = (views.borrow_and_update().clone(), links.sender().cluster());
+                if let (Some(cluster), Some(me)) = (cluster, view.me) {
+                    checks.lock().durability.register(cluster, me, &disk);
+                }
+                checks.observe(node, cluster, &view);
+            }
+            Ok(()) = solo.changed() => {
+                let on = *solo.borrow_and_update();
+                let state = if on { "is in solo mode" } else { "has a quorum" };
+                trace::line(format_args!("{node} {state}"));
+                let checker = &mut checks.lock().solo;
+                if on {
+                    checker.on_enter(node, &views, is_unreachable());
+                } else {
+                    checker.on_leave(node);
+                }
+            }
+        }
+    }
+    let mut checks = checks.lock();
+    checks.solo.on_leave(node);
+    checks.solo.drained += metrics.journal_drained_total.get();
+}

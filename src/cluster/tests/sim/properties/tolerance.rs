@@ -1,0 +1,81 @@
+//! Checks the reported fault tolerance: if "can lose N" is stable, writes survive any N failures.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use stegcluster_api::record::Durability;
+use stegcluster_host::clock;
+use stegcluster_host::sim::{self, random};
+
+use super::liveness::RECOVERY_TIMEOUT;
+use crate::clients;
+use crate::cluster::Cluster;
+use crate::faults::Fault;
+
+/// The reported value is stable after this many equal samples. Sampling takes longer than fault
+/// detection and propagation.
+const SAMPLES: u32 = 14;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+/// Number of concurrent writes that produce a large append message.
+const BURST: usize = 8;
+
+/// Returns false for probabilistic faults, whose effect the nodes cannot predict.
+pub fn is_steady(fault: &Fault) -> bool {
+    !matches!(fault, Fault::Loss(_) | Fault::Resets(_) | Fault::SlowDisk(..) | Fault::SlowDisks(_))
+}
+
+/// Returns the highest `can_lose` of any responsive node, or `None` if no node can commit.
+pub async fn claim(cluster: &Cluster) -> Option<u32> {
+    let claims = cluster.hosts.iter().map(async |host| {
+        let views = host.running()?.replica.views;
+        let task = sim::process::spawn_on(host.ip, async move { views.borrow().clone() });
+        let view = tokio::time::timeout(Duration::from_millis(20), task).await.ok()?.ok()?;
+        view.is_committing().then(|| view.can_lose())
+    });
+    join_all(claims).await.into_iter().flatten().max()
+}
+
+/// Returns true if a burst of writes commits through some node within [`RECOVERY_TIMEOUT`].
+pub async fn writes_commit(cluster: &Cluster) -> bool {
+    let started = clock::now();
+    let bursts = cluster.hosts.iter().map(|host| {
+        Box::pin(async move {
+            while started.elapsed() < RECOVERY_TIMEOUT {
+                let puts = (0..BURST).map(|_| clients::put_new(cluster, host, Durability::Quorum));
+                if host.running().is_some() && join_all(puts).await.iter().all(Option::is_some) {
+                    return Ok(());
+                }
+                sim::advance(SAMPLE_INTERVAL).await;
+            }
+            Err(())
+        })
+    });
+    futures_util::future::select_ok(bursts).await.is_ok()
+}
+
+/// If `can_lose` is stable, kills that many nodes, checks that writes commit, and restarts them.
+pub async fn check(cluster: &Cluster) {
+    let Some(can_lose @ 1..) = claim(cluster).await else { return };
+    for _ in 0..SAMPLES {
+        sim::advance(SAMPLE_INTERVAL).await;
+        if claim(cluster).await != Some(can_lose) {
+            return;
+        }
+    }
+    let mut losses = Vec::new();
+    for _ in 0..can_lose {
+        let runs = |host: &usize| cluster.hosts[*host].running().is_some();
+        let running: Vec<usize> = (0..cluster.hosts.len()).filter(runs).collect();
+        let (host, silent) = random::draw(|rng| (*rng.pick(&running), rng.chance(50)));
+        let loss = if silent { Fault::PowerOff(host) } else { Fault::Kill(host) };
+        loss.begin(cluster).await;
+        losses.push(loss);
+    }
+    cluster.checks.lock().losses += 1;
+    if !writes_commit(cluster).await {
+        cluster.checks.violation(format!("\"can lose {can_lose}\", but {losses:?} stopped writes"));
+    }
+    for loss in losses {
+        loss.end(cluster).await;
+    }
+}

@@ -1,0 +1,189 @@
+//! Tests snapshot transfer to a lagging member, with connection resets and slow disks.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream;
+use serde_json::{Value, json};
+use stegcluster_api::cluster::Direction;
+use stegcluster_api::record::Durability;
+use stegcluster_api::traffic::RpcKind;
+use stegcluster_cluster::ledger::Command;
+use stegcluster_cluster::ledger::export::export;
+use stegcluster_cluster::peer::link::{Lane, LinkPool};
+use stegcluster_cluster::replica::Replica;
+use stegcluster_cluster::store::Column;
+use stegcluster_cluster::view::Member;
+use stegcluster_host::clock;
+use stegcluster_host::net::dial::streamed;
+use stegcluster_host::net::faults::{FaultGate, IsolatedPeer};
+use stegcluster_host::sim::net::{self, LinkQuality};
+use stegcluster_host::sim::{self, disk, process};
+use tokio::sync::mpsc;
+
+use crate::clients;
+use crate::cluster::Cluster;
+use crate::joining::{JOINER, SMALL_LOG, cluster_with_joiner, joiner_is_voter, wait_until};
+use crate::properties::liveness;
+use crate::run::scenario;
+
+/// Returns a snapshot of the leader's current ledger.
+fn snapshot(replica: &Replica) -> Vec<u8> {
+    let store = replica.store();
+    let get = |key: &[u8]| -> Value {
+        serde_json::from_slice(&store.get(Column::Meta, key).unwrap().unwrap()).unwrap()
+    };
+    let applied = get(b"raft/applied");
+    let meta =
+        json!({ "last_log_id": applied["applied"], "last_membership": applied["membership"] });
+    let head = json!({ "vote": get(b"raft/vote"), "meta": meta });
+    let mut body = serde_json::to_vec(&head).unwrap();
+    body.push(b'\n');
+    let reading = store.view(&mut |view| {
+        export(view, &mut |chunk| {
+            body.extend(chunk);
+            true
+        })
+    });
+    reading.unwrap();
+    body
+}
+
+/// Sends `body` as a snapshot from the leader, and disconnects after `timeout`. Unless `complete`
+/// is set, the stream ends with an error.
+async fn send(replica: Replica, to: Member, body: Vec<u8>, complete: bool, timeout: Duration) {
+    // Bypass the leader's fault gate, which blocks its traffic to this follower.
+    let links =
+        LinkPool::new(replica.rt.clone(), replica.links.sender().clone(), FaultGate::default());
+    let link = links.to_member(to.raft_id, &to.raft_addr, Lane::Snapshot);
+    let (sender, mut chunks) = mpsc::channel(2);
+    process::spawn(async move {
+        for chunk in body.chunks(64 * 1024) {
+            if sender.send(Ok(Bytes::copy_from_slice(chunk))).await.is_err() {
+                return;
+            }
+        }
+        if !complete {
+            sim::advance(Duration::from_millis(20)).await;
+            let _ = sender.send(Err(io::ErrorKind::ConnectionReset.into())).await;
+        }
+    });
+    let body = streamed(stream::poll_fn(move |context| chunks.poll_recv(context)));
+    let sending = link.call_streaming::<Value>("/raft/snapshot", body, timeout, || {});
+    let _ = tokio::time::timeout(timeout, sending).await;
+}
+
+#[test]
+fn follower_ledger_survives_interrupted_snapshots() {
+    for resend in ["nothing", "a part", "all"] {
+        let outcome = scenario(1, None, move |_| async move {
+            let cluster = Arc::new(Cluster::new(&[None; 3], Default::default()));
+            cluster.hosts.iter().for_each(|host| host.start());
+            liveness::await_healthy(&cluster).await;
+            let leader = Arc::clone(&cluster.hosts[cluster.leader().unwrap()]);
+            let behind = Arc::clone(&cluster.hosts[(cluster.leader().unwrap() + 1) % 3]);
+            let replica = leader.running().unwrap().replica;
+            let view = replica.views.borrow().clone();
+            let to = view.members.iter().find(|member| member.name == behind.name).unwrap();
+            let target = IsolatedPeer { name: to.name.clone(), raft_addr: to.raft_addr.clone() };
+            replica.links.faults().block_peers(vec![target], Direction::Both);
+            for _ in 0..1500 {
+                clients::put_new(&cluster, &leader, Durability::Quorum).await.unwrap();
+            }
+
+            let body = snapshot(&replica);
+            let send_from_leader = async |bytes: &[u8], complete, timeout| {
+                let sending = send(replica.clone(), to.clone(), bytes.to_vec(), complete, timeout);
+                process::spawn_on(leader.ip, sending).await.unwrap();
+            };
+            // Import and installation take 500 ms each. Disconnect during the installation.
+            disk::slow_down(behind.ip, 500, 500);
+            send_from_leader(&body, true, Duration::from_millis(750)).await;
+            disk::repair(behind.ip);
+            let timeout = Duration::from_secs(9);
+            match resend {
+                "a part" => send_from_leader(&body[..body.len() / 8], false, timeout).await,
+                "all" => send_from_leader(&body, true, timeout).await,
+                _ => {}
+            }
+            sim::advance(Duration::from_secs(2)).await;
+
+            replica.links.faults().restore();
+            liveness::await_healthy(&cluster).await;
+            clients::put_new(&cluster, &behind, Durability::Quorum).await;
+            clients::read_once(&cluster, &behind).await;
+            let (expected, stored) = (clients::ledger_of(&leader), clients::ledger_of(&behind));
+            if stored != expected {
+                let records =
+                    |ledger: Option<(u64, Vec<_>)>| ledger.map(|(count, all)| (count, all.len()));
+                cluster.checks.violation(format!(
+                    "the leader counts and holds {:?} records, the follower {:?}",
+                    records(expected),
+                    records(stored)
+                ));
+            }
+            (cluster, Duration::ZERO)
+        });
+        assert!(outcome.violations.is_empty(), "{resend}: {:#?}", outcome.violations);
+    }
+}
+
+#[test]
+fn large_snapshot_reaches_a_slow_node_during_writes() {
+    let outcome = scenario(1, None, move |_| async move {
+        let cluster = cluster_with_joiner(SMALL_LOG).await;
+        let leader = cluster.leader().unwrap();
+        let (host, newcomer) = (Arc::clone(&cluster.hosts[leader]), &cluster.hosts[JOINER]);
+        let replica = host.running().unwrap().replica;
+        let consensus = replica.consensus.get().unwrap();
+        for batch in 0..20 {
+            let put = |number: u32| {
+                let id = format!("old-{batch:02}-{number:04}").parse().unwrap();
+                Command::Put { record: clients::record(id, "", &host) }
+            };
+            let commands: Vec<_> = process::enter(host.ip, || (0..1000).map(put).collect());
+            let put = consensus.propose_all(commands).await;
+            assert!(put.iter().all(Result::is_ok));
+        }
+
+        let mut sent = replica.links.traffic().watch();
+        let snapshots = |sent: Vec<_>| {
+            sent.iter()
+                .any(|sent: &stegcluster_api::traffic::TrafficDelta| sent.kind == RpcKind::Snapshot)
+        };
+        let slow = |ms| {
+            net::set_quality(
+                host.ip,
+                newcomer.ip,
+                LinkQuality { delay_ms: (ms, ms), loss_percent: 0 },
+            )
+        };
+        slow(30);
+        newcomer.start();
+        while !snapshots(sent.take_deltas()) {
+            sim::advance(Duration::from_millis(1)).await;
+        }
+        // Slow the link only after the connection is open, so that each chunk still arrives.
+        sim::advance(Duration::from_millis(40)).await;
+        slow(20_000);
+        let started = clock::now();
+        let stored = || clients::ledger_of(newcomer).map_or(0, |(count, _)| count);
+        while stored() == 0 && started.elapsed() < Duration::from_secs(500) {
+            clients::put_new(&cluster, &host, Durability::Quorum).await.unwrap();
+            sim::advance(Duration::from_secs(1)).await;
+        }
+        let elapsed = started.elapsed();
+        println!("the snapshot transfer took {elapsed:?}");
+        assert!(elapsed > Duration::from_secs(150));
+        if stored() == 0 {
+            cluster.checks.violation("the ledger did not arrive".into());
+        }
+        slow(1);
+        wait_until(|| joiner_is_voter(&cluster, leader) == Some(true)).await;
+        liveness::await_healthy(&cluster).await;
+        (cluster, Duration::ZERO)
+    });
+    assert!(outcome.violations.is_empty(), "{:#?}", outcome.violations);
+}

@@ -1,0 +1,44 @@
+//! Tests that a record is acknowledged only after a majority has it on stable storage.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use stegcluster_api::record::Durability;
+use stegcluster_host::clock;
+use stegcluster_host::sim::{self, disk, process};
+
+use crate::clients;
+use crate::faults::Fault;
+use crate::run::spawn;
+use crate::scenarios::{ensure, with_cluster};
+
+const FSYNC_MS: u64 = 400;
+
+#[test]
+fn campaigning_follower_acknowledges_no_unsynced_entry() {
+    // A 300 ms freeze triggers an election; a 100 ms freeze does not.
+    for frozen_ms in [100, 300] {
+        with_cluster(3, move |cluster, leader| async move {
+            let (slow, other) = ((leader + 1) % 3, (leader + 2) % 3);
+            // From now on, the leader needs the slow follower for a majority.
+            Fault::BlockBoth(leader, other).begin(&cluster).await;
+            sim::advance(Duration::from_millis(600)).await;
+            disk::slow_down(cluster.hosts[slow].ip, FSYNC_MS, FSYNC_MS);
+            let started = clock::now();
+            let putting = {
+                let (cluster, host) = (Arc::clone(&cluster), Arc::clone(&cluster.hosts[leader]));
+                spawn(async move { clients::put_new(&cluster, &host, Durability::Quorum).await })
+            };
+            // Freeze the leader after the slow follower has received the entry.
+            sim::advance(Duration::from_millis(8)).await;
+            process::freeze(cluster.hosts[leader].ip);
+            sim::advance(Duration::from_millis(frozen_ms)).await;
+            process::thaw(cluster.hosts[leader].ip);
+            let acknowledged = putting.await.unwrap().is_some();
+            let ms = started.elapsed().as_millis();
+            ensure(&cluster, !acknowledged || ms >= u128::from(FSYNC_MS), || {
+                format!("acknowledged after {ms} ms, when only the leader had the record on disk")
+            });
+        });
+    }
+}

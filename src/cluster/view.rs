@@ -1,0 +1,115 @@
+//! Describes the leader and the members as one node sees them. `raft` publishes a [`LeaderView`] on
+//! a watch channel, and every part of the node that needs the leader reads it there.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use stegcluster_api::ident::{LogPosition, NodeName, RaftId, Term};
+use tokio::sync::watch;
+
+/// A member of the cluster, with the addresses for clients and for peers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Member {
+    pub raft_id: RaftId,
+    pub name: NodeName,
+    /// `HOST:PORT` for clients.
+    pub http_addr: String,
+    /// `HOST:PORT` for peers.
+    pub raft_addr: String,
+    pub voter: bool,
+}
+
+/// Replication health, as seen by the leader of `term`. Computed in `raft::progress`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicationHealth {
+    pub term: Term,
+    /// The leader has committed an entry of its term, and no entry is stuck.
+    pub commits: bool,
+    /// How many nodes, whichever they are, can fail without stopping writes.
+    pub can_lose: u32,
+    /// The voters that have stopped replicating.
+    pub stalled: BTreeSet<RaftId>,
+}
+
+/// One node's view of consensus at one moment.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LeaderView {
+    /// This node's Raft id; `None` until it belongs to a cluster.
+    pub me: Option<RaftId>,
+    pub leader: Option<RaftId>,
+    pub term: Term,
+    /// True on a leader that a quorum acknowledged recently, and on a follower that knows its
+    /// leader.
+    pub quorum: bool,
+    pub last_log: LogPosition,
+    /// The log index up to which entries are committed, as far as this node knows.
+    pub committed: u64,
+    /// The log index up to which this node has applied entries.
+    pub applied: u64,
+    /// The voters and learners, with their last announced addresses.
+    pub members: Vec<Member>,
+    /// `None` without a recent report from the current leader.
+    pub replication: Option<ReplicationHealth>,
+}
+
+impl LeaderView {
+    /// Returns true if the leader reports that writes commit.
+    pub fn is_committing(&self) -> bool {
+        self.replication.as_ref().is_some_and(|state| state.commits)
+    }
+
+    /// Returns how many more nodes may fail, according to the leader.
+    pub fn can_lose(&self) -> u32 {
+        self.replication.as_ref().map_or(0, |state| state.can_lose)
+    }
+
+    /// Returns true if the leader reports that the voter `name` has stopped replicating.
+    pub fn is_stalled(&self, name: &NodeName) -> bool {
+        let mut stalled = self.replication.iter().flat_map(|state| &state.stalled);
+        stalled.any(|id| self.member(*id).is_some_and(|member| member.name == *name))
+    }
+
+    /// Returns the member with this Raft id.
+    pub fn member(&self, id: RaftId) -> Option<&Member> {
+        self.members.iter().find(|member| member.raft_id == id)
+    }
+
+    /// Returns the highest member id plus one.
+    pub fn next_raft_id(&self) -> RaftId {
+        let highest = self.members.iter().map(|member| member.raft_id.0).max();
+        RaftId(highest.unwrap_or(0) + 1)
+    }
+
+    /// Returns true if the two views differ only in log positions, or not at all.
+    pub fn differs_in_positions_only(&self, other: &Self) -> bool {
+        let key = |view: &Self| (view.me, view.leader, view.term, view.quorum);
+        key(self) == key(other)
+            && self.members == other.members
+            && self.replication == other.replication
+    }
+
+    /// Returns the leader, if it is known and in the membership.
+    pub fn leader_member(&self) -> Option<&Member> {
+        self.member(self.leader?)
+    }
+
+    /// Returns true if this node is the leader.
+    pub fn is_leader(&self) -> bool {
+        self.me.is_some() && self.leader == self.me
+    }
+
+    /// Returns the voting members.
+    pub fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.voter)
+    }
+
+    /// Returns how many voters must agree: more than half.
+    pub fn quorum_size(&self) -> usize {
+        self.voters().count() / 2 + 1
+    }
+}
+
+/// Stores `value`, and wakes the receivers only if it differs from the previous one.
+pub fn publish<T: PartialEq>(channel: &watch::Sender<T>, value: T) {
+    channel.send_if_modified(|current| std::mem::replace(current, value) != *current);
+}

@@ -1,0 +1,255 @@
+//! Access control of the client port: tokens and their roles.
+//!
+//! `http::auth` decides which request needs which role. Only SHA-256 digests of tokens are kept,
+//! and tokens are never printed. Begin with [`AccessControl`]. `tokens` parses the operator's file.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use sha2::{Digest as _, Sha256};
+use subtle::ConstantTimeEq as _;
+use zeroize::Zeroizing;
+
+pub use super::tokens::{Principal, Role, TokensError, is_token};
+
+use stegcluster_api::limits::TOKENS_FILE_BYTES_MAX;
+
+use super::tokens::TokenTable;
+use crate::observe::warnings::Warnings;
+
+/// The file in the data directory with the local admin token. Without a tokens file, browsers and
+/// remote hosts need this token for admin requests.
+pub const LOCAL_TOKEN_FILE: &str = "admin.token";
+/// Length of a generated token: 256 random bits.
+const TOKEN_BYTES: usize = 32;
+
+/// The operator's tokens file or the local token cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum AccessError {
+    #[error("tokens {}: {cause}", path.display())]
+    Tokens { path: PathBuf, cause: TokensError },
+    #[error("cannot read or create {}: {cause}", path.display())]
+    LocalToken { path: PathBuf, cause: io::Error },
+}
+
+/// Unix permission bits that let the group write a file, or give other users any access.
+const UNSAFE_MODE_BITS: u32 = 0o027;
+
+#[derive(Debug)]
+struct TokenFile {
+    path: PathBuf,
+    tokens: RwLock<TokenTable>,
+}
+
+/// Authenticates bearer tokens. Clones share their state.
+#[derive(Debug, Clone)]
+pub struct AccessControl {
+    /// The operator's tokens file, if one is configured.
+    file: Option<Arc<TokenFile>>,
+    /// SHA-256 of the local admin token.
+    local_digest: [u8; 32],
+    local_token_path: PathBuf,
+    warnings: Warnings,
+}
+
+/// The key under which [`Warnings`] stores a problem with the tokens file.
+const WARNING_KEY: &str = "tokens";
+
+impl AccessControl {
+    /// Reads the operator's tokens from `file`, if given, and the local token from `data_dir`.
+    /// Creates the local token if there is none. Blocks on the disk.
+    ///
+    /// # Errors
+    /// See [`AccessError`].
+    pub fn open(
+        file: Option<&Path>,
+        data_dir: &Path,
+        warnings: Warnings,
+    ) -> Result<Self, AccessError> {
+        let file = file.map(|path| {
+            let tokens =
+                read(path).map_err(|cause| AccessError::Tokens { path: path.into(), cause })?;
+            check_permissions(path, &warnings);
+            Ok(Arc::new(TokenFile { path: path.to_owned(), tokens: RwLock::new(tokens) }))
+        });
+        let local_token_path = data_dir.join(LOCAL_TOKEN_FILE);
+        let local_digest = load_or_create_token(data_dir)
+            .map_err(|cause| AccessError::LocalToken { path: local_token_path.clone(), cause })?;
+        let file = file.transpose()?;
+        Ok(Self { file, local_digest, local_token_path, warnings })
+    }
+
+    /// Returns whether every request needs a token from the operator's file.
+    pub fn requires_tokens(&self) -> bool {
+        self.file.is_some()
+    }
+
+    /// Returns the file with the local token for admin requests. That token is valid only if the
+    /// operator configured no tokens file.
+    pub fn local_token_path(&self) -> &Path {
+        &self.local_token_path
+    }
+
+    /// Returns the role and name of `token`, or `None` if it is invalid. Compares in constant time.
+    pub fn authenticate(&self, token: &str) -> Option<Principal> {
+        let digest: [u8; 32] = Sha256::digest(token.as_bytes()).into();
+        match &self.file {
+            Some(file) => {
+                let tokens = file.tokens.read().unwrap_or_else(PoisonError::into_inner);
+                tokens.authenticate(&digest).cloned()
+            }
+            None => bool::from(digest.ct_eq(&self.local_digest))
+                .then_some(Principal { role: Role::Admin, name: None }),
+        }
+    }
+
+    /// Reads the operator's file again if it has changed. If the new file cannot be used, the old
+    /// tokens stay valid and a warning is set. Blocks on the disk.
+    pub fn reload(&self) {
+        let Some(file) = &self.file else { return };
+        let path = file.path.display();
+        match read(&file.path) {
+            Ok(tokens) => {
+                check_permissions(&file.path, &self.warnings);
+                let mut current = file.tokens.write().unwrap_or_else(PoisonError::into_inner);
+                if *current != tokens {
+                    tracing::info!("reloaded the tokens from {path}");
+                    *current = tokens;
+                }
+            }
+            Err(cause) => {
+                let message = format!("tokens {path}: {cause}; the previous tokens stay valid");
+                self.warnings.set(WARNING_KEY, message);
+            }
+        }
+    }
+}
+
+fn read(path: &Path) -> Result<TokenTable, TokensError> {
+    if fs::metadata(path)?.len() > TOKENS_FILE_BYTES_MAX {
+        return Err(TokensError::TooLarge);
+    }
+    Zeroizing::new(fs::read_to_string(path)?).parse()
+}
+
+fn check_permissions(path: &Path, warnings: &Warnings) {
+    if fs::metadata(path).is_ok_and(|metadata| metadata.mode() & UNSAFE_MODE_BITS != 0) {
+        let path = path.display();
+        let message = format!("tokens {path}: other users may read or write it; chmod 600 {path}");
+        warnings.set(WARNING_KEY, message);
+    } else {
+        warnings.clear(WARNING_KEY);
+    }
+}
+
+/// Returns the digest of the token in `dir`. Creates a new token if there is no file, or no
+/// valid token in it.
+fn load_or_create_token(dir: &Path) -> io::Result<[u8; 32]> {
+    let path = dir.join(LOCAL_TOKEN_FILE);
+    let stored = match fs::read(&path) {
+        Ok(bytes) => Zeroizing::new(bytes),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Zeroizing::default(),
+        Err(error) => return Err(error),
+    };
+    let stored = stored.trim_ascii();
+    if BASE64_URL_SAFE_NO_PAD.decode(stored).is_ok_and(|bytes| bytes.len() == TOKEN_BYTES) {
+        return Ok(Sha256::digest(stored).into());
+    }
+    let mut bytes = Zeroizing::new([0; TOKEN_BYTES]);
+    getrandom::fill(bytes.as_mut_slice()).map_err(|error| io::Error::other(error.to_string()))?;
+    let token = Zeroizing::new(BASE64_URL_SAFE_NO_PAD.encode(bytes.as_slice()));
+    // Write to a temporary file first, so that a crash cannot leave half a token.
+    let temporary = dir.join(format!("{LOCAL_TOKEN_FILE}.tmp"));
+    let _ = fs::remove_file(&temporary);
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+    writeln!(file, "{}", token.as_str())?;
+    file.sync_all()?;
+    fs::rename(&temporary, &path)?;
+    Ok(Sha256::digest(token.as_bytes()).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    const READER: &str = "reader-token-0123456789";
+    const ADMIN: &str = "admin-token-0123456789ab";
+
+    fn role_of(access: &AccessControl, token: &str) -> Option<Role> {
+        access.authenticate(token).map(|principal| principal.role)
+    }
+
+    fn write(path: &Path, text: &str, mode: u32) {
+        std::fs::write(path, text).unwrap();
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
+    }
+
+    #[test]
+    fn local_token_is_the_default_and_persists() {
+        let dir = tempfile::tempdir().unwrap();
+        let access = AccessControl::open(None, dir.path(), Warnings::default()).unwrap();
+        assert!(!access.requires_tokens());
+        let token = std::fs::read_to_string(access.local_token_path()).unwrap();
+        // 32 bytes in base64url without padding, and a newline.
+        assert_eq!((token.len(), token.trim().len()), (44, 43));
+        let mode = std::fs::metadata(access.local_token_path()).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+        assert_eq!(role_of(&access, token.trim()), Some(Role::Admin));
+        for other in ["", "x", &token.trim()[1..]] {
+            assert_eq!(role_of(&access, other), None, "{other}");
+        }
+        let again = AccessControl::open(None, dir.path(), Warnings::default()).unwrap();
+        assert_eq!(role_of(&again, token.trim()), Some(Role::Admin));
+        assert!(!format!("{access:?}").contains(token.trim()));
+    }
+
+    #[test]
+    fn reload_applies_changes_and_ignores_an_invalid_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("tokens");
+        write(&path, &format!("read r {READER}\n"), 0o600);
+        let warnings = Warnings::default();
+        let access = AccessControl::open(Some(&path), dir.path(), warnings.clone()).unwrap();
+        assert!(access.requires_tokens());
+        assert_eq!(role_of(&access, READER), Some(Role::Read));
+        let local_token = std::fs::read_to_string(access.local_token_path()).unwrap();
+        assert_eq!(role_of(&access, local_token.trim()), None, "only the operator's tokens count");
+
+        write(&path, &format!("embed r {READER}\nadmin a {ADMIN}\n"), 0o644);
+        access.reload();
+        assert_eq!(role_of(&access, READER), Some(Role::Embed));
+        assert_eq!(role_of(&access, ADMIN), Some(Role::Admin));
+        assert!(warnings.list()[0].contains("chmod 600"), "{:?}", warnings.list());
+
+        write(&path, "admin a short\n", 0o600);
+        access.reload();
+        assert_eq!(role_of(&access, ADMIN), Some(Role::Admin));
+        assert!(warnings.list()[0].contains("line 1"), "{:?}", warnings.list());
+        std::fs::remove_file(&path).unwrap();
+        access.reload();
+        assert_eq!(role_of(&access, ADMIN), Some(Role::Admin));
+
+        write(&path, &format!("admin a {ADMIN}\n"), 0o600);
+        access.reload();
+        assert_eq!((role_of(&access, READER), warnings.list()), (None, vec![]));
+    }
+
+    #[test]
+    fn invalid_token_file_fails_startup() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("tokens");
+        let open = || AccessControl::open(Some(&path), dir.path(), Warnings::default());
+        let missing = open().unwrap_err().to_string();
+        assert!(missing.contains("tokens: No such file"), "{missing}");
+        write(&path, &format!("admin a {ADMIN}\nroot b {READER}\n"), 0o600);
+        let error = open().unwrap_err().to_string();
+        assert!(error.contains("line 2") && !error.contains(READER), "{error}");
+    }
+}

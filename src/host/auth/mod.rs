@@ -1,0 +1,91 @@
+//! Authentication of peers, servers and clients. This module opens no sockets: `host::net` runs the
+//! handshakes. Begin with [`PeerAuth`].
+//!
+//! - `access`, `tokens`: bearer tokens and roles.
+//! - `certificates`, `issue`: reading and issuing certificates.
+//! - `tls`, `verify`, `roots`, `tls_errors`: TLS configuration, verification and error messages.
+//! - `secret`: the shared cluster secret and its Noise handshake.
+//! - `watermark_key`: the watermark key.
+
+pub mod access;
+pub mod certificates;
+pub mod issue;
+pub mod roots;
+pub mod secret;
+pub mod tls;
+pub mod tls_errors;
+mod tokens;
+mod verify;
+mod watermark_key;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+pub use certificates::CertInfo;
+pub use roots::RootCerts;
+pub use secret::{ClusterSecret, Keyring, SecretText};
+pub use tls::{Tls, TlsFiles};
+pub use watermark_key::{WatermarkKey, WatermarkKeyError};
+
+use stegcluster_api::ident::NodeName;
+
+/// How a node authenticates its peers. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub enum PeerAuth {
+    /// Accepts every peer that reaches the Raft port. Only for tests and simulation.
+    #[default]
+    Open,
+    /// Mutual TLS, with certificates from the cluster's CA.
+    Tls(Tls),
+    /// Noise, keyed by a secret that all nodes share.
+    Secret(Keyring),
+}
+
+/// The node names in a peer's verified certificate. `None` without TLS, where a member can claim
+/// any name.
+pub type CertNames = Option<Arc<[NodeName]>>;
+
+/// A certificate, key or secret file that cannot be read or used.
+#[derive(Debug, thiserror::Error)]
+pub enum CredentialError {
+    #[error("{}: {cause}", file.display())]
+    Unreadable { file: PathBuf, cause: std::io::Error },
+    #[error("{}: {cause}", file.display())]
+    Unusable { file: PathBuf, cause: String },
+}
+
+impl CredentialError {
+    fn unusable(file: &std::path::Path, cause: impl Into<String>) -> Self {
+        Self::Unusable { file: file.to_owned(), cause: cause.into() }
+    }
+}
+
+/// Larger files are rejected. A chain of certificates has a few thousand bytes.
+const FILE_BYTES_MAX: u64 = 256 * 1024;
+
+fn read(file: &std::path::Path) -> Result<zeroize::Zeroizing<Vec<u8>>, CredentialError> {
+    use std::io::Read as _;
+
+    let unreadable = |cause| CredentialError::Unreadable { file: file.to_owned(), cause };
+    let opened = std::fs::File::open(file).map_err(unreadable)?;
+    // Preallocate: reallocation would leave copies of a key in memory.
+    let capacity = opened.metadata().map_or(0, |meta| meta.len()).min(FILE_BYTES_MAX) + 1;
+    let mut bytes =
+        zeroize::Zeroizing::new(Vec::with_capacity(usize::try_from(capacity).unwrap_or(0)));
+    opened.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(CredentialError::unusable(file, format!("larger than {FILE_BYTES_MAX} bytes")));
+    }
+    Ok(bytes)
+}
+
+/// Returns a warning if anyone but the owner can access `file`.
+fn permission_warning(file: &std::path::Path) -> Option<String> {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let mode = std::fs::metadata(file).ok()?.permissions().mode() & 0o777;
+    (mode & 0o077 != 0).then(|| {
+        let file = file.display();
+        format!("{file} can be read by others (mode {mode:03o}): chmod 600 {file}")
+    })
+}

@@ -1,0 +1,163 @@
+//! The cluster's watermark key, and its encrypted form in backups.
+//!
+//! The key is stored in the ledger, so every member has it. Backups encrypt it with the cluster
+//! secret.
+
+use std::fmt;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use chacha20poly1305::aead::AeadInPlace;
+use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
+use serde::{Deserialize, Serialize};
+use stegcluster_api::record::{KeyId, TIME_MS_MAX};
+use stegcluster_types::Digest;
+use zeroize::{Zeroize, Zeroizing};
+
+use super::ClusterSecret;
+use crate::clock;
+
+const KEY_BYTES: usize = 32;
+/// The key, followed by its creation time as a big-endian `u64`.
+const STORED_BYTES: usize = KEY_BYTES + 8;
+const NONCE_BYTES: usize = 24;
+const KDF_LABEL: &[u8] = b"stegcluster backup mark key";
+
+/// A 32-byte key with its creation time. Its holder can detect, remove and forge its watermarks.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct WatermarkKey([u8; STORED_BYTES]);
+
+/// A string is not a valid watermark key.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+#[error("a watermark key is {STORED_BYTES} bytes in base64")]
+pub struct WatermarkKeyError;
+
+impl fmt::Debug for WatermarkKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("WatermarkKey([hidden])")
+    }
+}
+
+impl Drop for WatermarkKey {
+    fn drop(&mut self) {
+        self.0.zeroize();
+    }
+}
+
+impl WatermarkKey {
+    /// Generates a key with 244 random bits.
+    pub fn generate() -> Self {
+        let mut key = Self([0; STORED_BYTES]);
+        for half in key.0[..KEY_BYTES].chunks_exact_mut(KEY_BYTES / 2) {
+            half.copy_from_slice(clock::uuid_v4().as_bytes());
+        }
+        key.0[KEY_BYTES..].copy_from_slice(&clock::unix_ms().to_be_bytes());
+        key
+    }
+
+    /// Returns when the key was generated, in milliseconds since the Unix epoch.
+    pub fn created_ms(&self) -> u64 {
+        u64::from_be_bytes(*self.0.last_chunk().expect("the time comes last")).min(TIME_MS_MAX)
+    }
+
+    /// Returns the key's fingerprint, which may be published.
+    pub fn id(&self) -> KeyId {
+        Digest::sha256_parts([b"stegcluster watermark key id".as_slice(), &self.0]).into()
+    }
+
+    /// Returns the raw key.
+    pub fn as_bytes(&self) -> &[u8; KEY_BYTES] {
+        self.0.first_chunk().expect("the key comes first")
+    }
+
+    /// Encrypts each key for a backup. Each ciphertext also authenticates the ids of all keys, so
+    /// that none can be removed or moved without the secret.
+    pub fn seal_all(keys: &[Self], secret: &ClusterSecret) -> Vec<String> {
+        let ids = digest_ids(&keys.iter().map(Self::id).collect::<Vec<_>>());
+        keys.iter().map(|key| key.seal(secret, &ids)).collect()
+    }
+
+    /// Decrypts the result of [`Self::seal_all`]. Returns `None` for a wrong secret, or unless the
+    /// keys are exactly those in `ids`.
+    pub fn open_all(sealed: &[String], ids: &[KeyId], secret: &ClusterSecret) -> Option<Vec<Self>> {
+        let digest = digest_ids(ids);
+        let keys: Option<Vec<_>> =
+            sealed.iter().map(|it| Self::open(it, secret, &digest)).collect();
+        keys.filter(|keys| keys.iter().map(Self::id).eq(ids.iter().copied()))
+    }
+
+    /// Encrypts the key with XChaCha20-Poly1305. Returns nonce, ciphertext and tag in base64.
+    fn seal(&self, secret: &ClusterSecret, ids: &Digest) -> String {
+        let mut sealed = Vec::with_capacity(NONCE_BYTES + STORED_BYTES + 16);
+        sealed.extend_from_slice(clock::uuid_v4().as_bytes());
+        sealed.extend_from_slice(&clock::uuid_v4().as_bytes()[..NONCE_BYTES - 16]);
+        let nonce = *XNonce::from_slice(&sealed);
+        let mut text = Zeroizing::new(self.0);
+        let tag = cipher(secret)
+            .encrypt_in_place_detached(&nonce, &ids.0, text.as_mut_slice())
+            .expect("a key is far shorter than the cipher's 256 GiB");
+        sealed.extend_from_slice(text.as_slice());
+        sealed.extend_from_slice(&tag);
+        STANDARD.encode(&sealed)
+    }
+
+    /// Decrypts the result of [`Self::seal`]. Returns `None` for a wrong secret or corrupt input.
+    fn open(sealed: &str, secret: &ClusterSecret, ids: &Digest) -> Option<Self> {
+        let sealed = STANDARD.decode(sealed).ok()?;
+        let (nonce, rest) = sealed.split_at_checked(NONCE_BYTES)?;
+        let (text, tag) = rest.split_at_checked(STORED_BYTES)?;
+        let mut key = Self(text.try_into().ok()?);
+        let tag: [u8; 16] = tag.try_into().ok()?;
+        cipher(secret)
+            .decrypt_in_place_detached(XNonce::from_slice(nonce), &ids.0, &mut key.0, &tag.into())
+            .ok()?;
+        Some(key)
+    }
+}
+
+fn digest_ids(ids: &[KeyId]) -> Digest {
+    Digest::sha256_parts(ids.iter().map(|id| id.0.to_be_bytes()))
+}
+
+fn cipher(secret: &ClusterSecret) -> XChaCha20Poly1305 {
+    XChaCha20Poly1305::new(secret.derive(KDF_LABEL).as_slice().into())
+}
+
+impl From<WatermarkKey> for String {
+    fn from(key: WatermarkKey) -> Self {
+        STANDARD.encode(key.0)
+    }
+}
+
+impl TryFrom<String> for WatermarkKey {
+    type Error = WatermarkKeyError;
+
+    fn try_from(text: String) -> Result<Self, WatermarkKeyError> {
+        let bytes = Zeroizing::new(
+            STANDARD.decode(Zeroizing::new(text).as_bytes()).map_err(|_| WatermarkKeyError)?,
+        );
+        bytes.as_slice().try_into().map(Self).map_err(|_| WatermarkKeyError)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_clusters_secret_opens_a_sealed_key() {
+        let secret = |text: &str| ClusterSecret::from_bytes(text.as_bytes()).unwrap();
+        let (ours, other) = (secret("the secret of this cluster"), secret("that of another one"));
+        let keys = [WatermarkKey::generate(), WatermarkKey::generate()];
+        let mut ids = keys.each_ref().map(WatermarkKey::id);
+        let mut sealed = WatermarkKey::seal_all(&keys, &ours);
+        assert_eq!(WatermarkKey::open_all(&sealed, &ids, &ours).unwrap(), keys);
+        assert_eq!(WatermarkKey::open_all(&sealed, &ids, &other), None);
+        assert_eq!(WatermarkKey::open_all(&sealed[1..], &ids[1..], &ours), None, "one is removed");
+        sealed.reverse();
+        assert_eq!(WatermarkKey::open_all(&sealed, &ids, &ours), None);
+        ids.reverse();
+        assert_eq!(WatermarkKey::open_all(&sealed, &ids, &ours), None);
+    }
+}

@@ -1,0 +1,146 @@
+//! Node configuration. Precedence, from highest to lowest: flags, environment variables,
+//! `cluster.yaml`, defaults.
+//!
+//! Start at [`ServeConfig`], then [`resolve::resolve`]. `raw` reads each source into a layer of
+//! strings, and `merge` applies the precedence. `nodes`, `timings` and `security` validate their
+//! settings.
+
+mod merge;
+pub mod nodes;
+pub mod raw;
+pub mod resolve;
+pub mod security;
+mod source;
+mod timings;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use itertools::Itertools as _;
+use serde::Serialize;
+
+pub use security::SecurityConfig;
+pub use timings::{TimingPreset, Timings};
+
+use stegcluster_api::ident::NodeName;
+use stegcluster_api::limits;
+
+use crate::observe::log::LogFormat;
+
+/// The validated configuration of a node.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct ServeConfig {
+    pub cluster_name: String,
+    pub id: NodeName,
+    /// Listen address for clients.
+    pub listen: SocketAddr,
+    /// Listen address for peers.
+    pub raft_listen: SocketAddr,
+    /// The advertised `HOST:PORT` of the client port.
+    pub advertise: String,
+    /// The advertised `HOST:PORT` of the Raft port.
+    pub raft_advertise: String,
+    /// The other configured nodes, sorted by name. Empty for a cluster of one node.
+    pub peers: Vec<PeerConfig>,
+    pub data_dir: PathBuf,
+    /// The default cover image. `None` selects the built-in photo.
+    pub cover: Option<PathBuf>,
+    /// Time without a quorum before the node enters solo mode. `None` disables solo mode.
+    pub solo_after: Option<Duration>,
+    /// Restart the node after a crash.
+    pub supervise: bool,
+    /// Accept admin requests (`/admin/...`) from other machines too.
+    pub remote_admin: bool,
+    /// The URL under which a reverse proxy serves this node.
+    pub public_url: Option<String>,
+    /// The file with client tokens and roles. If `None`, non-admin requests need no authentication.
+    pub tokens: Option<PathBuf>,
+    /// How nodes authenticate each other, and whether core dumps are allowed.
+    pub security: SecurityConfig,
+    /// Threads for the codec; at least 1.
+    pub codec_threads: usize,
+    /// Memory that the node may use, in MiB.
+    pub memory_mib: u64,
+    /// Cover cache size, included in `memory_mib`.
+    pub cover_cache_mib: u64,
+    /// How long a request may wait for memory and a codec thread.
+    pub queue_timeout: Duration,
+    /// Maximum number of client connections.
+    pub connections_max: usize,
+    /// Maximum number of client connections from one address.
+    pub connections_per_client_max: usize,
+    pub log_format: LogFormat,
+    /// A log level, or per-module levels.
+    pub log_filter: String,
+    pub timings: Timings,
+    pub snapshots: SnapshotConfig,
+}
+
+impl ServeConfig {
+    /// Returns the memory budget that all requests share, in bytes.
+    pub fn request_bytes(&self) -> u64 {
+        (self.memory_mib - limits::MEMORY_RESERVED_MIB - self.cover_cache_mib) << 20
+    }
+
+    /// Returns the name, client address and Raft address of every configured node, sorted by name.
+    pub fn nodes(&self) -> impl Iterator<Item = (&NodeName, &String, &String)> {
+        let peers = self.peers.iter().map(|peer| (&peer.name, &peer.http_addr, &peer.raft_addr));
+        peers.chain([(&self.id, &self.advertise, &self.raft_advertise)]).sorted()
+    }
+
+    /// Returns the settings that must be equal on all nodes of a cluster, so that `doctor` can
+    /// compare them. `nodes` lists every configured node with both addresses, as
+    /// `NAME=CLIENT/RAFT`.
+    pub fn shared_settings(&self) -> BTreeMap<String, String> {
+        let nodes = self.nodes().map(|(name, client, raft)| format!("{name}={client}/{raft}"));
+        let mut settings = BTreeMap::from([
+            (raw::key::CLUSTER.to_owned(), self.cluster_name.clone()),
+            (raw::key::SOLO_AFTER.to_owned(), merge::format_solo_after(self.solo_after)),
+            ("nodes".to_owned(), nodes.sorted().join(",")),
+            ("peer_auth".to_owned(), self.security.peer_auth().to_owned()),
+        ]);
+        let groups = [
+            ("timings", serde_json::to_value(self.timings)),
+            ("snapshots", serde_json::to_value(self.snapshots)),
+        ];
+        for (group, value) in groups {
+            let value = value.expect("timings and snapshots are plain values");
+            for (key, value) in value.as_object().into_iter().flatten() {
+                settings.insert(format!("{group}.{key}"), value.to_string().replace('"', ""));
+            }
+        }
+        settings
+    }
+}
+
+/// A configured peer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct PeerConfig {
+    pub name: NodeName,
+    /// `HOST:PORT` of the peer's client port.
+    pub http_addr: String,
+    /// `HOST:PORT` of the peer's Raft port.
+    pub raft_addr: String,
+}
+
+/// Settings for snapshots and log compaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct SnapshotConfig {
+    /// Number of log entries between snapshots.
+    pub every_entries: u64,
+    /// Log entries to retain after a snapshot, so that lagging followers can catch up from the log.
+    pub keep_entries: u64,
+}
+
+impl Default for SnapshotConfig {
+    fn default() -> Self {
+        Self {
+            // A record has about 500 bytes, so the log stays below 20 MB.
+            every_entries: 10_000,
+            // Covers one minute of follower downtime at full load.
+            keep_entries: 20_000,
+        }
+    }
+}

@@ -1,0 +1,516 @@
+//! Merges the config layers and validates the result. Errors name the source of the invalid value.
+//! Start at [`load`].
+
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use stegcluster_api::ident::NodeName;
+use stegcluster_api::limits;
+use sysinfo::{Pid, Process, ProcessRefreshKind, ProcessesToUpdate, System};
+
+use super::merge::{LayerMerger, ResolvedValue, format_solo_after, parse_bool};
+use super::nodes::{NodeEntry, Topology, resolve_topology};
+use super::raw::{ConfigError, Layer, key, scalar};
+use super::source::{Result, Source, SourcedValue};
+use super::{ServeConfig, SnapshotConfig, TimingPreset};
+use crate::observe::log::check_filter;
+
+const ID_DEFAULT: &str = "n1";
+const CLUSTER_DEFAULT: &str = "stegcluster";
+/// `{id}` stands for the node's name, so that nodes on one machine have different directories.
+const DATA_DIR_DEFAULT: &str = "./data/{id}";
+/// Bounds on the default `memory_mib`. The lower bound fits a 12 MP photo with any method. The
+/// upper bound fits a JPEG of 200 MP.
+const DEFAULT_MEMORY_MIB: RangeInclusive<u64> = 512..=4096;
+/// The default cover cache size, capped at a quarter of `memory_mib`. Holds a JPEG of 100 MP.
+const COVER_CACHE_MIB_DEFAULT: u64 = 512;
+/// At least this much of the node's memory must be left for requests.
+const REQUESTS_MIB_MIN: u64 = 64;
+const LOG_FILTER_DEFAULT: &str = "info";
+/// The environment variable that names the configuration file if `--config` is not given.
+pub const CONFIG_VARIABLE: &str = "STEGCLUSTER_CONFIG";
+
+/// The settings from each source. Earlier sources override later ones.
+#[derive(Debug, Clone, Default)]
+pub struct Layers {
+    pub flags: Layer,
+    pub environment: Layer,
+    pub file: Layer,
+}
+
+/// A valid configuration, and where its values come from.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ResolvedConfig {
+    pub config: ServeConfig,
+    /// Every value but the node list, in the order of [`super::raw::SETTINGS`].
+    pub values: Vec<ResolvedValue>,
+    /// Where the node list comes from; `None` if there is no list.
+    pub nodes_source: Option<Source>,
+    /// Warnings about settings that are valid but unusual.
+    pub warnings: Vec<String>,
+}
+
+impl ResolvedConfig {
+    /// Renders the configuration as a loadable `cluster.yaml`, with each value's source in a
+    /// comment.
+    pub fn to_yaml(&self) -> String {
+        let mut yaml = String::new();
+        let mut current = "";
+        for entry in &self.values {
+            let (section, name) = entry.key.split_once('.').unwrap_or(("", entry.key));
+            if section != current && !section.is_empty() {
+                yaml += &format!("{section}:\n");
+            }
+            current = section;
+            let indent = if section.is_empty() { "" } else { "  " };
+            let pair = format!("{indent}{name}: {}", quoted(&entry.value));
+            yaml += &format!("{:<44} # {}\n", pair, entry.source);
+            if entry.key == key::RAFT_LISTEN {
+                self.nodes_to_yaml(&mut yaml);
+            }
+        }
+        yaml
+    }
+
+    fn nodes_to_yaml(&self, yaml: &mut String) {
+        let Some(source) = &self.nodes_source else { return };
+        *yaml += &format!("{:<44} # {source}\n", "nodes:");
+        for (name, address, raft) in self.config.nodes() {
+            let name = quoted(name.as_str());
+            let (address, raft) = (quoted(address), quoted(raft));
+            *yaml += &format!("  {name}: {{address: {address}, raft: {raft}}}\n");
+        }
+    }
+}
+
+/// Formats `text` as a YAML scalar, quoted only if necessary.
+fn quoted(text: &str) -> String {
+    let plain = text.is_empty() || {
+        let safe = |c: char| c.is_ascii_alphanumeric() || "-_./:+".contains(c);
+        let same = serde_yaml::from_str(text).ok().and_then(|value| scalar(&value));
+        text.chars().all(safe) && same.as_deref() == Some(text)
+    };
+    // Use JSON quoting, which is also valid YAML.
+    if plain { text.to_owned() } else { serde_json::Value::from(text).to_string() }
+}
+
+/// Reads the configuration file, and merges it with the flags and the environment.
+///
+/// `file` is the path from `--config`. Without it, `STEGCLUSTER_CONFIG` names the file.
+///
+/// # Errors
+/// The file cannot be read, or a value is not valid.
+pub fn load(
+    flags: Layer,
+    file: Option<&Path>,
+    environment: impl IntoIterator<Item = (String, String)>,
+) -> Result<ResolvedConfig> {
+    let environment: Vec<_> = environment.into_iter().collect();
+    let from_env = |(name, value): &&(String, String)| name == CONFIG_VARIABLE && !value.is_empty();
+    let from_env = environment.iter().find(from_env).map(|(_, path)| Path::new(path));
+    let file = match file.or(from_env) {
+        Some(path) => Layer::from_file(path)?,
+        None => Layer::default(),
+    };
+    resolve(&Layers { flags, environment: Layer::from_environment(environment)?, file })
+}
+
+/// Merges the layers and checks the result.
+///
+/// # Errors
+/// A value is invalid, or inconsistent with another value.
+pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
+    let layers = [&layers.flags, &layers.environment, &layers.file];
+    let mut merge = LayerMerger::new(layers);
+    let id: NodeName =
+        merge.get(key::ID, ID_DEFAULT, |text| text.parse().map_err(|error| format!("{error}")))?;
+    merge.id = id.to_string();
+    let nodes = merge.nodes();
+    check_id(&id, merge.lookup(key::ID), nodes)?;
+    let topology =
+        resolve_topology(&id, nodes, merge.lookup(key::LISTEN), merge.lookup(key::RAFT_LISTEN))?;
+    let Topology { listen, raft_listen, .. } = topology;
+    merge.record(key::LISTEN, listen.value, listen.source);
+    merge.record(key::RAFT_LISTEN, raft_listen.value, raft_listen.source);
+    let preset: TimingPreset = merge.variant(key::PRESET, "lan")?;
+    let solo_after = format_solo_after(Some(preset.solo_after()));
+    let solo_after = merge.get(key::SOLO_AFTER, &solo_after, parse_solo_after)?;
+    let (memory_mib, cover_cache_mib) = memory(&mut merge)?;
+    let timeout_s = limits::QUEUE_TIMEOUT.as_secs();
+    let timeout_s =
+        merge.integer(key::QUEUE_TIMEOUT_S, timeout_s, 1..=limits::QUEUE_TIMEOUT_S_MAX)?;
+    let range = 1..=limits::CONNECTIONS_CONFIGURED_MAX;
+    let connections_max =
+        merge.integer(key::CONNECTIONS_MAX, limits::CLIENT_CONNECTIONS_MAX, range.clone())?;
+    let per_ip = limits::CLIENT_CONNECTIONS_PER_ADDRESS_MAX.min(connections_max);
+    let SnapshotConfig { every_entries, keep_entries } = SnapshotConfig::default();
+
+    let config = ServeConfig {
+        cluster_name: merge.get(key::CLUSTER, CLUSTER_DEFAULT, cluster_name)?,
+        listen: listen.value,
+        raft_listen: raft_listen.value,
+        advertise: topology.advertise,
+        raft_advertise: topology.raft_advertise,
+        peers: topology.peers,
+        data_dir: merge.get(key::DATA_DIR, DATA_DIR_DEFAULT, |text| match text {
+            "" => Err("must name a directory".to_owned()),
+            text => Ok(PathBuf::from(text)),
+        })?,
+        cover: merge.path(key::COVER)?,
+        solo_after,
+        supervise: merge.get(key::SUPERVISE, "false", parse_bool)?,
+        remote_admin: merge.get(key::REMOTE_ADMIN, "false", parse_bool)?,
+        public_url: merge.get(key::PUBLIC_URL, "", public_url)?,
+        tokens: merge.path(key::TOKENS)?,
+        security: merge.security()?,
+        codec_threads: merge.integer(key::CODEC_THREADS, cores(), 1..=limits::CODEC_THREADS_MAX)?,
+        memory_mib,
+        cover_cache_mib,
+        queue_timeout: Duration::from_secs(timeout_s),
+        connections_max,
+        connections_per_client_max: merge.integer(
+            key::CONNECTIONS_PER_CLIENT_MAX,
+            per_ip,
+            range,
+        )?,
+        log_format: merge.variant(key::LOG_FORMAT, "text")?,
+        log_filter: merge.get(key::LOG_FILTER, LOG_FILTER_DEFAULT, |text| {
+            check_filter(text).map(|()| text.to_owned())
+        })?,
+        timings: merge.timings(preset, solo_after)?,
+        snapshots: SnapshotConfig {
+            every_entries: merge.integer(key::SNAPSHOT_EVERY, every_entries, 1..=u64::MAX)?,
+            keep_entries: merge.integer(key::SNAPSHOT_KEEP, keep_entries, 0..=u64::MAX)?,
+        },
+        id,
+    };
+    let warnings = layers.iter().flat_map(|layer| layer.warnings.iter().cloned());
+    let warnings = warnings.chain(topology.warnings).collect();
+    let nodes_source = nodes.map(|nodes| nodes.source.clone());
+    Ok(ResolvedConfig { config, values: merge.into_values(), nodes_source, warnings })
+}
+
+/// Returns `(memory_mib, cover_cache_mib)`.
+fn memory(merge: &mut LayerMerger<'_>) -> Result<(u64, u64)> {
+    let (min, max) = (limits::MEMORY_MIB_MIN, limits::MEMORY_MIB_MAX);
+    let memory = merge.integer(key::MEMORY_MIB, default_memory_mib(), min..=max)?;
+    let default = COVER_CACHE_MIB_DEFAULT.min(memory / 4);
+    let covers = merge.integer(key::COVER_CACHE_MIB, default, 0..=limits::COVER_CACHE_MIB_MAX)?;
+    let reserved = limits::MEMORY_RESERVED_MIB + REQUESTS_MIB_MIN;
+    let cause = format!(
+        "cover_cache_mib ({covers}) must be at least {reserved} less than memory_mib ({memory}), \
+         because the node itself and its requests need that much"
+    );
+    merge.require(covers + reserved <= memory, cause, &[key::COVER_CACHE_MIB, key::MEMORY_MIB])?;
+    Ok((memory, covers))
+}
+
+/// Returns a quarter of the host's or cgroup's memory, clamped to [`DEFAULT_MEMORY_MIB`]. The rest
+/// is left for the page cache and for other nodes on the host.
+fn default_memory_mib() -> u64 {
+    let Ok(mut system) = System::new() else { return *DEFAULT_MEMORY_MIB.end() };
+    system.refresh_memory();
+    let pid = Pid::from_u32(std::process::id());
+    let (only, details) = (ProcessesToUpdate::Some(&[pid]), ProcessRefreshKind::nothing());
+    system.refresh_processes_specifics(only, false, details);
+    // The process's cgroup reflects service limits, such as systemd's `MemoryMax=`.
+    let own = system.process(pid).and_then(Process::cgroup_limits);
+    // Fall back to the container's limit if the process's cgroup has no memory accounting.
+    let group = own.or_else(|| system.cgroup_limits());
+    let group = group.map_or(u64::MAX, |limits| limits.total_memory);
+    let quarter = (system.total_memory().min(group) >> 20) / 4;
+    quarter.clamp(*DEFAULT_MEMORY_MIB.start(), *DEFAULT_MEMORY_MIB.end())
+}
+
+/// Checks that the node list of a file contains this node. A list from `--peers` may contain only
+/// the other nodes.
+fn check_id(
+    id: &NodeName,
+    input: Option<&SourcedValue<String>>,
+    nodes: Option<&SourcedValue<Vec<NodeEntry>>>,
+) -> Result<()> {
+    let Some(SourcedValue { value: nodes, source: list @ Source::File { .. } }) = nodes else {
+        return Ok(());
+    };
+    // `resolve_topology` rejects an empty list with a better message.
+    if nodes.is_empty() || nodes.iter().any(|node| node.name == id.as_str()) {
+        return Ok(());
+    }
+    let known: Vec<_> = nodes.iter().map(|node| node.name.as_str()).collect();
+    let at = input.map_or(list, |input| &input.source).clone();
+    Err(ConfigError::UnknownNode { at, id: id.to_string(), known: known.join(", ") })
+}
+
+fn cluster_name(text: &str) -> Result<String, String> {
+    let fits = (1..=limits::CLUSTER_NAME_MAX).contains(&text.chars().count());
+    if fits && !text.contains(char::is_control) {
+        Ok(text.to_owned())
+    } else {
+        Err(format!("must be 1 to {} printable characters", limits::CLUSTER_NAME_MAX))
+    }
+}
+
+fn public_url(text: &str) -> Result<Option<String>, String> {
+    match text.parse::<http::Uri>() {
+        _ if text.is_empty() => Ok(None),
+        Ok(url) if matches!(url.scheme_str(), Some("http" | "https")) => Ok(Some(text.to_owned())),
+        _ => Err(format!("{text:?} is not a URL such as https://example.com/steg/")),
+    }
+}
+
+fn parse_solo_after(text: &str) -> Result<Option<Duration>, String> {
+    if text == "never" {
+        return Ok(None);
+    }
+    match stegcluster_api::parse_duration(text) {
+        Ok(time) if time.is_zero() => Err("must be positive, or never".to_owned()),
+        Ok(time) => Ok(Some(time)),
+        Err(_) => Err(format!("{text:?} is not a duration, such as 5s or 1500ms, or never")),
+    }
+}
+
+/// Returns the default number of codec threads: one per core. They run at low priority, so they do
+/// not starve other threads.
+fn cores() -> usize {
+    std::thread::available_parallelism()
+        .map_or(1, |cores| cores.get().min(limits::CODEC_THREADS_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    //! Tests how the layers are merged and checked.
+
+    use super::*;
+    use crate::config::Timings;
+    use crate::observe::log::LogFormat;
+
+    const FILE: &str = "\
+cluster: demo
+nodes:
+  n1: {address: 127.0.0.1:8081, raft: 127.0.0.1:5001}
+  n3: 127.0.0.1:8083
+data_dir: /var/lib/steg/{id}
+solo_after: never
+log: {format: json, filter: 'info,stegcluster::consensus::raft=debug'}
+timings:
+  probe_misses: 4
+snapshots: {every_entries: 500, keep_entries: 0}
+codec_threads: 3
+";
+
+    fn layers(flags: &[(&'static str, &str)], environment: &[(&str, &str)], file: &str) -> Layers {
+        let mut layer = Layer::default();
+        for (key, value) in flags {
+            layer.flag(&format!("--{key}"), key, value).unwrap();
+        }
+        let environment =
+            environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        Layers {
+            flags: layer,
+            environment: Layer::from_environment(environment).unwrap(),
+            file: Layer::from_yaml("cluster.yaml", file).unwrap(),
+        }
+    }
+
+    #[test]
+    fn without_settings_the_node_is_a_cluster_of_one() {
+        let resolved = resolve(&Layers::default()).unwrap();
+        let config = &resolved.config;
+        assert_eq!(config.id.as_str(), "n1");
+        assert_eq!(config.listen.to_string(), "127.0.0.1:8081");
+        assert_eq!(config.raft_listen.to_string(), "127.0.0.1:5001");
+        assert_eq!(config.data_dir, PathBuf::from("./data/n1"));
+        assert_eq!(config.solo_after, Some(Duration::from_secs(5)));
+        assert_eq!(
+            (config.timings, config.snapshots),
+            (Timings::default(), SnapshotConfig::default())
+        );
+        assert!(config.peers.is_empty() && config.codec_threads >= 1 && config.cover.is_none());
+        assert!(resolved.values.iter().all(|entry| !matches!(entry.source, Source::File { .. })));
+        assert!(resolved.warnings.is_empty(), "{:?}", resolved.warnings);
+    }
+
+    #[test]
+    fn all_settings_of_a_file_are_used() {
+        let config = resolve(&layers(&[("id", "n3")], &[], FILE)).unwrap().config;
+        assert_eq!(config.cluster_name, "demo");
+        assert_eq!(config.raft_listen.to_string(), "127.0.0.1:5003");
+        assert_eq!(config.peers[0].http_addr, "127.0.0.1:8081");
+        assert_eq!(config.data_dir, PathBuf::from("/var/lib/steg/n3"));
+        assert_eq!((config.solo_after, config.codec_threads), (None, 3));
+        assert_eq!(config.log_format, LogFormat::Json);
+        assert_eq!(config.timings.probe_misses, 4);
+        assert_eq!(config.snapshots, SnapshotConfig { every_entries: 500, keep_entries: 0 });
+    }
+
+    #[test]
+    fn flags_override_environment_overrides_file_overrides_defaults() {
+        let listen = "127.0.0.1:9001";
+        let environment = [("STEGCLUSTER_CLUSTER", "from-env"), ("STEGCLUSTER_ID", "n3")];
+        let mut input = layers(&[], &environment, FILE);
+        assert_eq!(resolve(&input).unwrap().config.cluster_name, "from-env");
+        input.flags = layers(&[("cluster", "from-flag"), ("listen", listen)], &[], "").flags;
+        let resolved = resolve(&input).unwrap();
+        assert_eq!(resolved.config.cluster_name, "from-flag");
+        assert_eq!(resolved.config.id.as_str(), "n3");
+        let source = |key: &str| {
+            let entry = resolved.values.iter().find(|entry| entry.key == key);
+            entry.unwrap_or_else(|| panic!("{key} is not shown")).source.to_string()
+        };
+        assert_eq!(source(key::CLUSTER), "--cluster");
+        assert_eq!(source(key::ID), "STEGCLUSTER_ID");
+        assert_eq!(source(key::LISTEN), "--listen");
+        assert_eq!(source(key::PROBE_MISSES), "cluster.yaml line 9");
+        assert_eq!(source(key::COVER), "default");
+    }
+
+    #[test]
+    fn every_setting_is_shown_once() {
+        use super::super::raw::SETTINGS;
+        let resolved = resolve(&Layers::default()).unwrap();
+        let entry: Vec<&str> = resolved.values.iter().map(|entry| entry.key).collect();
+        let settings = SETTINGS.iter().map(|setting| setting.key);
+        let expected: Vec<&str> = settings.filter(|key| *key != key::NODES).collect();
+        assert_eq!(entry, expected);
+    }
+
+    #[test]
+    fn printed_configuration_can_be_read_back() {
+        for input in [
+            Layers::default(),
+            layers(&[("id", "n1")], &[], FILE),
+            layers(&[("cluster", "1e3")], &[], ""),
+            layers(&[("cluster", "a \"b\": #c")], &[("STEGCLUSTER_COVER", "my cover.png")], ""),
+            layers(&[("nodes", "n1=[::1]:8081,n2=[::1]:8082/9"), ("solo_after", "1m 5s")], &[], ""),
+        ] {
+            let first = resolve(&input).unwrap();
+            let yaml = first.to_yaml();
+            let file = Layer::from_yaml("printed.yaml", &yaml).unwrap();
+            let second = resolve(&Layers { file, ..Layers::default() }).unwrap();
+            assert_eq!(first.config, second.config, "{yaml}");
+        }
+    }
+
+    #[test]
+    fn errors_about_values_name_the_source_and_the_fix() {
+        let table = [
+            (key::ID, "n 1", "--id: id: the name \"n 1\" must be 1 to 64"),
+            (key::CLUSTER, "", "--cluster: cluster: must be 1 to 64 printable"),
+            (key::DATA_DIR, "", "--data_dir: data_dir: must name a directory"),
+            (key::COVER, "", "--cover: cover: must name a file"),
+            (key::SOLO_AFTER, "5", "--solo_after: solo_after: \"5\" is not a duration, such as 5s"),
+            (
+                key::SOLO_AFTER,
+                "1s",
+                "--solo_after: solo_after: solo_after = 1s must be over election_timeout_max_ms = 2000",
+            ),
+            (
+                key::SUPERVISE,
+                "maybe",
+                "--supervise: supervise: \"maybe\" is neither true nor false",
+            ),
+            (key::CODEC_THREADS, "0", "\"0\" is not an integer from 1 to 1024"),
+            (key::LOG_FORMAT, "xml", "unknown variant `xml`, expected `text` or `json`"),
+            (key::LOG_FILTER, "inof", "\"inof\" is not a log level"),
+            (key::LOG_FILTER, "a=b=c", "--log.filter: log.filter: "),
+            (key::LOG_FILTER, "a[b]=info", "\"a[b]=info\" names a span"),
+            (key::SNAPSHOT_EVERY, "0", "from 1 to"),
+            (key::CAMPAIGN_SPACING_MS, "299", "\"299\" is not an integer from 300 to 3600000"),
+            (
+                key::HEARTBEAT_INTERVAL_MS,
+                "334",
+                "timings.heartbeat_interval_ms: heartbeat_interval_ms * 3 = 1002 must be under \
+             election_timeout_min_ms = 1000, or one late heartbeat starts an election",
+            ),
+            (
+                key::ELECTION_TIMEOUT_MIN_MS,
+                "200",
+                "--timings.election_timeout_min_ms: timings.election_timeout_min_ms: probe_misses *",
+            ),
+            (key::ELECTION_TIMEOUT_MAX_MS, "1000", "= 1000 must be under election_timeout_max_ms"),
+            (
+                key::ELECTION_TIMEOUT_MAX_MS,
+                "9000",
+                "timings.election_timeout_max_ms: solo_after = 5s must be over",
+            ),
+            (key::PROBE_MISSES, "20", "= 1500 must be under election_timeout_min_ms = 1000"),
+            (
+                key::PROBE_TIMEOUT_MS,
+                "999",
+                "--timings.probe_timeout_ms: timings.probe_timeout_ms: probe_misses *",
+            ),
+        ];
+        for (key, value, expected) in table {
+            let error = resolve(&layers(&[(key, value)], &[], "")).unwrap_err().to_string();
+            assert!(error.contains(expected), "{key}={value}: {error}");
+            assert_eq!(error.lines().count(), 1, "{error}");
+        }
+    }
+
+    #[test]
+    fn default_heartbeat_follows_the_election_timeout() {
+        for (min, heartbeat) in [("500", 125), ("900", 225), ("1000", 250), ("1900", 250)] {
+            let input = layers(&[(key::ELECTION_TIMEOUT_MIN_MS, min)], &[], "");
+            let timings = resolve(&input).unwrap().config.timings;
+            assert_eq!(timings.heartbeat_interval_ms, heartbeat, "{min}");
+        }
+    }
+
+    #[test]
+    fn node_missing_in_the_files_list_is_an_error() {
+        let error = resolve(&layers(&[("id", "n2")], &[], FILE)).unwrap_err().to_string();
+        assert_eq!(
+            error,
+            "--id: node `n2` is not among the configured nodes (n1, n3); select one with --id"
+        );
+        let error = resolve(&layers(&[], &[], "nodes: {a: 'x:8081'}")).unwrap_err().to_string();
+        assert!(error.starts_with("cluster.yaml line 1: node `n1` is not among"), "{error}");
+    }
+
+    #[test]
+    fn empty_node_list_is_rejected() {
+        let error = resolve(&layers(&[], &[], "nodes: {}")).unwrap_err().to_string();
+        assert!(error.starts_with("cluster.yaml line 1: nodes: names no node"), "{error}");
+    }
+
+    #[test]
+    fn node_list_of_a_flag_replaces_the_list_of_the_file() {
+        let input = layers(&[("id", "x"), ("nodes", "y=127.0.0.1:9000")], &[], FILE);
+        let peers = resolve(&input).unwrap().config.peers;
+        let names: Vec<&str> = peers.iter().map(|peer| peer.name.as_str()).collect();
+        assert_eq!(names, ["y"]);
+    }
+
+    #[test]
+    fn config_flag_overrides_the_environment() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("c.yaml");
+        std::fs::write(&path, "cluster: from-flag\n").unwrap();
+        let variable = ("STEGCLUSTER_CONFIG".to_owned(), "/nowhere/c.yaml".to_owned());
+        let resolved = load(Layer::default(), Some(&path), [variable.clone()]).unwrap();
+        assert_eq!(resolved.config.cluster_name, "from-flag");
+        let error = load(Layer::default(), None, [variable]).unwrap_err().to_string();
+        assert!(error.starts_with("/nowhere/c.yaml: No such file"), "{error}");
+    }
+
+    #[test]
+    fn a_file_error_names_its_line() {
+        let file = "log:\n  format: text\ntimings:\n  probe_misses: 99\n";
+        let error = resolve(&layers(&[], &[], file)).unwrap_err().to_string();
+        assert!(error.starts_with("cluster.yaml line 4: timings.probe_misses: "), "{error}");
+    }
+
+    #[test]
+    fn preset_sets_the_defaults_of_all_timings() {
+        let resolved =
+            resolve(&layers(&[(key::PRESET, "wan"), (key::PROBE_INTERVAL_MS, "200")], &[], ""))
+                .unwrap();
+        let wan = TimingPreset::Wan.timings();
+        assert_eq!(resolved.config.timings, Timings { probe_interval_ms: 200, ..wan });
+        assert_eq!(resolved.config.solo_after, Some(TimingPreset::Wan.solo_after()));
+        assert!(resolved.to_yaml().contains("preset: wan"));
+        let error = resolve(&layers(&[(key::PRESET, "moon")], &[], "")).unwrap_err().to_string();
+        assert!(error.contains("unknown variant `moon`, expected `lan` or `wan`"), "{error}");
+    }
+}

@@ -1,0 +1,184 @@
+//! Discovery of the nodes on this host. `serve` calls [`announce`], and client commands call
+//! [`running`] and [`last_saved`].
+//!
+//! Each node listens on an abstract Unix socket (unix(7), Linux only), which is scoped to the
+//! network namespace and disappears with the process. The node checks the peer credentials, and
+//! sends its admin token only to root and to its own user.
+//!
+//! A node also writes its peers' addresses to the user's state directory. Commands use them while
+//! the node is down.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{env, fs, io};
+
+use serde::{Deserialize, Serialize};
+use stegcluster_api::cluster::split_addr;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::runtime::Runtime;
+use tokio::time::timeout;
+
+use crate::auth::access::LOCAL_TOKEN_FILE;
+use crate::clock;
+use crate::config::ServeConfig;
+use crate::config::nodes::can_bind;
+
+/// A socket's name is this prefix, a random id, a slash, and the node's client address.
+const PREFIX: &str = "stegcluster/";
+const TIMEOUT: Duration = Duration::from_secs(1);
+const MESSAGE_BYTES_MAX: u64 = 64 * 1024;
+/// Commands read at most this many sockets or files.
+const NODES_MAX: usize = 256;
+
+/// The details that a node sends to CLI commands on its host. Does not derive `Debug`, which would
+/// leak the token.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct LocalNode {
+    /// `HOST:PORT` at which this host reaches the node's client port.
+    pub address: String,
+    /// `HOST:PORT` of the client port in the member list.
+    pub advertise: String,
+    /// The client addresses of the other configured nodes.
+    pub peers: Vec<String>,
+    /// The absolute path of the data directory.
+    pub data_dir: PathBuf,
+    /// The CA certificate, if the node uses TLS.
+    pub ca: Option<PathBuf>,
+    /// The token for admin requests. Sent only to root and the node's user, and only if the node
+    /// runs without `--tokens`.
+    pub admin_token: Option<String>,
+    /// True if the node runs as root or as the user of this command.
+    #[serde(skip)]
+    pub is_trusted: bool,
+}
+
+/// Makes the node discoverable by local commands until the process exits. Errors are only logged,
+/// because commands can still use `--servers`.
+pub fn announce(config: &ServeConfig) {
+    let mut local = config.listen;
+    if local.ip().is_unspecified() {
+        // Use 127.0.0.1 even for a `[::]` listener, which accepts IPv4 too. `::1` may not exist.
+        local.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    let ca = config.security.tls.as_ref().and_then(|tls| std::path::absolute(&tls.ca).ok());
+    let node = LocalNode {
+        // With TLS, use the advertised address: the certificate may not cover loopback.
+        address: if ca.is_some() { config.advertise.clone() } else { local.to_string() },
+        advertise: config.advertise.clone(),
+        peers: config.peers.iter().map(|peer| peer.http_addr.clone()).collect(),
+        ca,
+        data_dir: std::path::absolute(&config.data_dir).unwrap_or_default(),
+        ..LocalNode::default()
+    };
+    if !is_local_only(config)
+        && let Err(cause) = save(&node)
+    {
+        // Saving normally fails for a system service, which has no home directory. Commands then
+        // read the addresses from the system config file.
+        tracing::debug!(%cause, "cannot save the peers' addresses for commands");
+    }
+    let token_file = config.tokens.is_none().then(|| config.data_dir.join(LOCAL_TOKEN_FILE));
+    if cfg!(target_os = "linux")
+        && let Err(cause) = listen(local, node, token_file)
+    {
+        tracing::warn!(%cause, "commands cannot discover this node; use --servers");
+    }
+}
+
+fn is_local_only(config: &ServeConfig) -> bool {
+    config.peers.is_empty() || config.raft_listen.ip().is_loopback()
+}
+
+fn runtime() -> io::Result<Runtime> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()
+}
+
+/// Returns true if the socket's peer runs as root or as the current user.
+fn is_trusted(stream: &UnixStream) -> bool {
+    let own = rustix::process::geteuid().as_raw();
+    stream.peer_cred().is_ok_and(|peer| [0, own].contains(&peer.uid()))
+}
+
+fn listen(local: SocketAddr, node: LocalNode, token_file: Option<PathBuf>) -> io::Result<()> {
+    let runtime = runtime()?;
+    let name = format!("\0{PREFIX}{}/{local}", clock::uuid_v4().simple());
+    let listener = runtime.block_on(async { UnixListener::bind(name) })?;
+    let serve = async move {
+        loop {
+            let Ok((mut stream, _)) = listener.accept().await else {
+                // Back off, because the process is probably out of file descriptors.
+                tokio::time::sleep(TIMEOUT).await;
+                continue;
+            };
+            let file = token_file.as_ref().filter(|_| is_trusted(&stream));
+            let admin_token = file.and_then(|file| fs::read_to_string(file).ok());
+            let message = serde_json::to_vec(&LocalNode { admin_token, ..node.clone() });
+            // Ignore errors: the command may have exited.
+            let _ = timeout(TIMEOUT, stream.write_all(&message.unwrap_or_default())).await;
+        }
+    };
+    let thread = std::thread::Builder::new().name("announce".into());
+    thread.spawn(move || runtime.block_on(serve)).map(drop)
+}
+
+/// Returns the nodes that run on this host, sorted by address. For a node that does not respond,
+/// only `address` is set.
+pub fn running() -> Vec<LocalNode> {
+    let (Ok(table), Ok(runtime)) = (fs::read("/proc/net/unix"), runtime()) else {
+        return Vec::new();
+    };
+    let table = String::from_utf8_lossy(&table);
+    let names = table.lines().filter_map(|line| line.split_once(" @")?.1.strip_prefix(PREFIX));
+    // Deduplicate: `/proc/net/unix` lists a socket once per open connection.
+    let names: std::collections::BTreeSet<&str> = names.collect();
+    let queries = names.into_iter().take(NODES_MAX).map(query);
+    let nodes = runtime.block_on(futures_util::future::join_all(queries));
+    let mut nodes: Vec<LocalNode> = nodes.into_iter().flatten().collect();
+    nodes.sort_by(|a, b| a.address.cmp(&b.address));
+    nodes
+}
+
+async fn query(name: &str) -> Option<LocalNode> {
+    let address = name.split_once('/')?.1.to_owned();
+    let stream = UnixStream::connect(format!("\0{PREFIX}{name}")).await.ok()?;
+    let is_trusted = is_trusted(&stream);
+    let mut message = Vec::new();
+    let node =
+        match timeout(TIMEOUT, stream.take(MESSAGE_BYTES_MAX).read_to_end(&mut message)).await {
+            Ok(_) => serde_json::from_slice(&message).ok()?,
+            Err(_) => LocalNode { address, ..LocalNode::default() },
+        };
+    Some(LocalNode { is_trusted, ..node })
+}
+
+/// Returns the state directory, as defined by the XDG Base Directory Specification.
+fn state_dir() -> Option<PathBuf> {
+    let path = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let base = path("XDG_STATE_HOME").or_else(|| Some(path("HOME")?.join(".local/state")))?;
+    Some(base.join("stegcluster"))
+}
+
+/// Saves `node` in a per-host file, because several hosts may share a home directory.
+fn save(node: &LocalNode) -> io::Result<()> {
+    let dir = state_dir().ok_or(io::ErrorKind::NotFound)?;
+    fs::create_dir_all(&dir)?;
+    let (host, _) = split_addr(&node.advertise);
+    fs::write(dir.join(format!("{host}.json")), serde_json::to_vec(node)?)
+}
+
+/// Returns the cluster member that this user last started on this host. The entry may be stale.
+pub fn last_saved() -> Option<LocalNode> {
+    let read = |file: &Path| {
+        let node: LocalNode = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
+        // A shared home directory may hold entries from other hosts, so check that the IP address
+        // is local. Host names are not checked, because DNS may be slow.
+        let address = node.advertise.parse::<SocketAddr>();
+        let is_local = address.ok().is_none_or(|address| can_bind(address.ip()));
+        is_local.then_some((file.metadata().ok()?.modified().ok()?, node))
+    };
+    let files = fs::read_dir(state_dir()?).ok()?.flatten().take(NODES_MAX);
+    let nodes = files.filter_map(|file| read(&file.path()));
+    nodes.max_by_key(|(started, _)| *started).map(|(_, node)| node)
+}

@@ -1,0 +1,202 @@
+//! Client errors, classified by whether the request may have taken effect.
+
+use std::time::Duration;
+
+use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
+use stegcluster_api::problem::{Code, Problem};
+use stegcluster_host::clock;
+
+/// One request to one server failed.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+pub enum ClientError {
+    /// There was no connection, so the server has not seen the request.
+    #[error("{server}: {cause}")]
+    NotSent { server: String, cause: String },
+    /// The server is not trusted or does not speak the expected protocol. It has not executed
+    /// the request.
+    #[error("{server}: {cause}")]
+    Untrusted { server: String, cause: String },
+    /// The connection broke or timed out. The server may have executed the request.
+    #[error("{server}: no response: {cause}")]
+    NoResponse { server: String, cause: String },
+    /// The server rejected the request.
+    #[error("{server}: {status}: {message}")]
+    Rejected {
+        server: String,
+        status: u16,
+        /// `None` if the response was not one of our JSON errors.
+        code: Option<Code>,
+        message: String,
+        retry_after: Option<Duration>,
+    },
+    /// The server reported success, but its response could not be parsed.
+    #[error("{server}: invalid response: {cause}")]
+    BadResponse { server: String, cause: String },
+    /// Servers respond, but none has a quorum. `advice` gives the cause and the remedy.
+    #[error("no quorum: {advice}")]
+    NoQuorum { advice: String },
+    /// The client was stopped before it sent anything.
+    #[error("stopped before sending the request")]
+    Stopped,
+}
+
+impl ClientError {
+    /// Parses an error response. Falls back to the body's first line if it is not a JSON error.
+    pub fn rejected(server: &str, status: u16, retry_after: Option<Duration>, body: &[u8]) -> Self {
+        let problem: Option<Problem> = serde_json::from_slice(body).ok();
+        let (code, message) = match problem {
+            Some(problem) => (Some(problem.code), problem.error),
+            None => {
+                let text = String::from_utf8_lossy(&body[..body.len().min(200)]);
+                let line = text.lines().next().unwrap_or_default().trim().to_owned();
+                (None, if line.is_empty() { "no reason given".to_owned() } else { line })
+            }
+        };
+        Self::Rejected { server: server.to_owned(), status, code, message, retry_after }
+    }
+
+    /// Explains why the node that sent `status` has no quorum, and what to do.
+    pub fn no_quorum(status: &ClusterStatus) -> Self {
+        let is_formed = status.cluster_uuid.is_some();
+        let nodes = status.nodes.iter().filter(|node| node.voter || !is_formed);
+        let down: Vec<&NodeStatus> = nodes.clone().filter(|node| !node.responds).collect();
+        let names = down.iter().map(|node| node.id.as_str()).collect::<Vec<_>>().join(", ");
+        let (all, up) = (nodes.clone().count(), nodes.count() - down.len());
+        let needed = all / 2 + 1;
+        let advice = if down.is_empty() || (is_formed && up >= needed) {
+            "enough nodes respond, but they cannot commit; run `stegcluster doctor`. Until then, \
+             read with --stale"
+                .to_owned()
+        } else if is_formed {
+            format!(
+                "{up} of {all} voters respond, and {needed} are needed. Start or reconnect \
+                 {names}. Until then, read with --stale. If their disks are lost, see \
+                 `stegcluster recover --help`"
+            )
+        } else {
+            format!(
+                "the cluster forms only when all {all} nodes run. Start {names}, or see \
+                 `stegcluster members form --help`. Until then, read with --stale"
+            )
+        };
+        Self::NoQuorum { advice }
+    }
+
+    /// Returns the progress message for a retry after this error.
+    pub(crate) fn retry_message(&self) -> String {
+        match self {
+            // The server's own advice names HTTP options, which a command's user cannot set.
+            Self::Rejected { server, code: Some(Code::NoQuorum), .. } => {
+                format!("{server} has no quorum; retrying")
+            }
+            _ => format!("request failed ({self}); retrying"),
+        }
+    }
+
+    /// Returns true if a missing quorum may have caused this rejection.
+    pub fn suggests_no_quorum(&self) -> bool {
+        matches!(
+            self,
+            Self::Rejected { code: Some(Code::NoQuorum | Code::NotReady | Code::JournalFull), .. }
+        )
+    }
+
+    /// Returns true if another server, or the same server later, may accept the request.
+    pub fn is_retryable(&self) -> bool {
+        match self {
+            Self::NotSent { .. } | Self::Untrusted { .. } | Self::NoResponse { .. } => true,
+            Self::Rejected { status, .. } => matches!(status, 429 | 502 | 503 | 504),
+            Self::BadResponse { .. } | Self::NoQuorum { .. } | Self::Stopped => false,
+        }
+    }
+
+    /// Returns true if the server may have executed the request.
+    pub fn outcome_unknown(&self) -> bool {
+        match self {
+            Self::NotSent { .. } | Self::Untrusted { .. } | Self::Stopped => false,
+            Self::NoResponse { .. } | Self::BadResponse { .. } | Self::NoQuorum { .. } => true,
+            // A node that is busy or has an injected fault rejects before doing any work. After
+            // other 5xx errors, the record may have been proposed and may still commit.
+            Self::Rejected { code: Some(Code::Busy | Code::Faulted), .. } => false,
+            Self::Rejected { status, .. } => *status >= 500,
+        }
+    }
+
+    /// Returns true if no HTTP response was received.
+    pub fn is_unreachable(&self) -> bool {
+        match self {
+            Self::NotSent { .. }
+            | Self::Untrusted { .. }
+            | Self::NoResponse { .. }
+            | Self::Stopped => true,
+            Self::Rejected { .. } | Self::BadResponse { .. } | Self::NoQuorum { .. } => false,
+        }
+    }
+
+    /// Returns the server's `Retry-After`, if any.
+    pub(crate) fn retry_after(&self) -> Option<Duration> {
+        match self {
+            Self::Rejected { retry_after, .. } => *retry_after,
+            _ => None,
+        }
+    }
+}
+
+/// A request failed after all retries.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+#[error("{last}{}", retry_suffix(*.attempts, *.elapsed))]
+pub struct RetryError {
+    /// Why the last attempt failed.
+    pub last: ClientError,
+    /// Number of requests sent, including the last.
+    pub attempts: u32,
+    pub elapsed: Duration,
+    /// True if any attempt may have been executed. A retry with the same id is safe; a retry
+    /// with a new id may store the record twice.
+    pub outcome_unknown: bool,
+}
+
+fn retry_suffix(attempts: u32, elapsed: Duration) -> String {
+    if attempts <= 1 {
+        return String::new();
+    }
+    format!(" (gave up after {attempts} attempts in {:.0} ms)", clock::millis(elapsed))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rejected(status: u16, body: &str) -> ClientError {
+        ClientError::rejected("http://a:1", status, None, body.as_bytes())
+    }
+
+    #[test]
+    fn rejection_names_the_server_and_the_reason() {
+        let error = rejected(413, r#"{"error":"cover holds 5 bytes","code":"cover_too_small"}"#);
+        assert_eq!(error.to_string(), "http://a:1: 413: cover holds 5 bytes");
+        assert!(!error.is_retryable());
+        assert_eq!(rejected(502, "").to_string(), "http://a:1: 502: no reason given");
+        assert_eq!(rejected(500, "oops\nmore").to_string(), "http://a:1: 500: oops");
+    }
+
+    #[test]
+    fn outcome_is_known_after_early_rejection() {
+        let busy = r#"{"error":"x","code":"busy"}"#;
+        let no_quorum = r#"{"error":"x","code":"no_quorum"}"#;
+        let stopping = r#"{"error":"this node is stopping","code":"not_ready"}"#;
+        for (status, body, unknown, retryable) in [
+            (503, busy, false, true),
+            (503, no_quorum, true, true),
+            (503, stopping, true, true),
+            (504, "", true, true),
+            (429, "", false, true),
+            (500, "", true, false),
+            (400, "", false, false),
+        ] {
+            let error = rejected(status, body);
+            assert_eq!(error.outcome_unknown(), unknown, "{status} {body}");
+            assert_eq!(error.is_retryable(), retryable, "{status} {body}");
+        }
+    }
+}

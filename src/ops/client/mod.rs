@@ -1,0 +1,554 @@
+//! A blocking client of the public API, for our own commands and tests.
+//!
+//! See [`Client`]. `retry` selects the next server, and `error` classifies failures.
+//!
+//! Every write carries an idempotency key, so retrying after a lost response is safe.
+
+mod admin;
+mod bodies;
+mod error;
+pub mod events;
+mod resolver;
+mod retry;
+mod servers;
+mod stop;
+mod test_run;
+mod tls;
+mod token;
+mod transport;
+mod watchdog;
+
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use ureq::Agent;
+
+pub use error::{ClientError, RetryError};
+pub use servers::{AdminRelay, ParseServerError, Server, Servers};
+pub use stop::{Interrupt, StopGuard, StopSignal};
+pub use test_run::TestRun;
+pub use token::{InvalidToken, Token};
+
+use bodies::{MultipartForm, commit, embed_form, image_form, page, record};
+use retry::{ServerState, backoff, jittered, next_attempt, pick_of_two, retry_delay};
+use stegcluster_api::cluster::{ClusterStatus, NodeReport, NodeStatus, Role};
+use stegcluster_api::codec::{
+    Consistency, EmbedResponse, ExtractResponse, IDEMPOTENCY_KEY, MarkResponse, RecordView,
+    RecordsResponse,
+};
+use stegcluster_api::filter::RecordFilter;
+use stegcluster_api::ident::{RecordId, Term};
+use stegcluster_api::record::{Durability, Recipient, Record, Title};
+use stegcluster_api::trace::TraceResponse;
+use stegcluster_host::clock::{self, Instant};
+use stegcluster_types::{Background, CapacityResponse, CopyFormat, Method, OutputFormat};
+use transport::{RawRequest, RawResponse};
+use watchdog::{SlowRequestHook, Watchdog};
+
+/// How long an unreachable server is deprioritised, so that a dead host does not cost a connect
+/// timeout on every request.
+const UNREACHABLE_COOLDOWN: Duration = Duration::from_secs(1);
+
+const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The timeouts and retry limits of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RetryPolicy {
+    /// Timeout for connecting. A live node on the same network accepts within a few ms.
+    pub connect_timeout: Duration,
+    /// Timeout for one attempt, including the response body.
+    pub attempt_timeout: Duration,
+    /// Timeout for the request, including all retries.
+    pub total_timeout: Duration,
+    /// How long to retry while no server accepts connections or has a quorum. After that, all
+    /// further requests fail fast. `None` disables this circuit breaker.
+    pub outage_timeout: Option<Duration>,
+    /// Maximum number of attempts per request.
+    pub attempts_max: u32,
+}
+
+impl RetryPolicy {
+    /// Returns a policy for image requests, which may wait in the node's job queue.
+    pub fn for_images() -> Self {
+        let attempt_timeout = stegcluster_api::limits::QUEUE_TIMEOUT + Duration::from_secs(10);
+        Self { attempt_timeout, total_timeout: attempt_timeout * 2, ..Self::default() }
+    }
+}
+
+impl Default for RetryPolicy {
+    /// The attempt timeout exceeds [`stegcluster_api::limits::SUBMIT_TIMEOUT`], so that a slow commit does
+    /// not cause a retry.
+    fn default() -> Self {
+        Self {
+            connect_timeout: Duration::from_millis(300),
+            attempt_timeout: Duration::from_secs(10),
+            total_timeout: Duration::from_secs(30),
+            outage_timeout: None,
+            attempts_max: u32::MAX,
+        }
+    }
+}
+
+/// A successful response, with retry statistics.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Response<T> {
+    pub value: T,
+    /// The server's index in [`Servers`].
+    pub server_index: usize,
+    /// Number of attempts, including the successful one.
+    pub attempts: u32,
+    pub elapsed: Duration,
+    /// Durability of the written record, if the server reported it.
+    pub durability: Option<Durability>,
+}
+
+/// The result of a request after all retries.
+pub type RetryResult<T> = Result<Response<T>, RetryError>;
+/// The result of one request to one server.
+pub type ClientResult<T> = Result<T, ClientError>;
+
+/// The parameters of an embed request.
+#[derive(Clone, Copy, Default)]
+pub struct EmbedRequest<'a> {
+    pub secret: &'a [u8],
+    /// The secret's file name, which is embedded with it.
+    pub name: Option<&'a str>,
+    /// The cover image file, or `None` for the default cover.
+    pub cover: Option<&'a [u8]>,
+    pub passphrase: Option<&'a str>,
+    /// The embedding method, or `None` to let the node choose.
+    pub method: Option<Method>,
+    /// LSBs to use per colour sample, or `None` to let the node choose.
+    pub bits: Option<u8>,
+    pub format: OutputFormat,
+    /// Whether to keep the cover's metadata, which can reveal its origin. Defaults to true for JPEG
+    /// and false for PNG.
+    pub keep_metadata: Option<bool>,
+    /// Requests [`EmbedResponse::quality`]. Not supported by [`Client::embed_image`].
+    pub report: bool,
+}
+
+/// The parameters of a request for a watermarked copy.
+#[derive(Clone, Copy)]
+pub struct MarkRequest<'a> {
+    /// The file of the original.
+    pub image: &'a [u8],
+    pub recipient: &'a Recipient,
+    pub title: Option<&'a Title>,
+    pub format: CopyFormat,
+    pub background: Option<Background>,
+    /// True also keeps the GPS position. False keeps only colour profile and orientation.
+    pub keep_metadata: Option<bool>,
+}
+
+/// A blocking API client. Clones share their connection pool and per-server state.
+///
+/// Methods that take `first` start at that server index, retry on other servers, and fail with
+/// [`RetryError`]. Methods that take a `server` make one attempt and fail with [`ClientError`].
+#[derive(Clone)]
+pub struct Client {
+    servers: Servers,
+    agent: Agent,
+    policy: RetryPolicy,
+    stop: StopSignal,
+    states: Arc<Mutex<Vec<ServerState>>>,
+    /// See [`Client::on_slow_request`].
+    on_slow: Option<SlowRequestHook>,
+    /// See [`Client::outage`].
+    outage: Arc<OnceLock<ClientError>>,
+    /// See [`Client::with_test_run`].
+    test_run: Option<RecordId>,
+}
+
+impl Client {
+    /// Creates a client. Triggering `stop` aborts all its current and future requests.
+    pub fn new(servers: Servers, policy: RetryPolicy, stop: StopSignal) -> Self {
+        let states = Arc::new(Mutex::new(vec![ServerState::default(); servers.len()]));
+        let agent = transport::agent(policy.connect_timeout, &servers, &stop);
+        Self {
+            agent,
+            servers,
+            policy,
+            stop,
+            states,
+            on_slow: None,
+            outage: Arc::default(),
+            test_run: None,
+        }
+    }
+
+    /// Sets [`RetryPolicy::attempt_timeout`].
+    pub fn with_attempt_timeout(mut self, timeout: Duration) -> Self {
+        self.policy.attempt_timeout = timeout;
+        self
+    }
+
+    /// Calls `on_slow` with a progress message when a request takes longer than a second.
+    pub fn on_slow_request(self, on_slow: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        Self { on_slow: Some(Arc::new(on_slow)), ..self }
+    }
+
+    /// Returns the error that opened the circuit breaker ([`RetryPolicy::outage_timeout`]), if any.
+    pub fn outage(&self) -> Option<&ClientError> {
+        self.outage.get()
+    }
+
+    /// Returns the configured servers.
+    pub fn servers(&self) -> &Servers {
+        &self.servers
+    }
+
+    /// Returns a clone with its own connection pool, which avoids lock contention between thousands
+    /// of threads.
+    pub fn with_own_pool(&self) -> Self {
+        let agent = transport::agent(self.policy.connect_timeout, &self.servers, &self.stop);
+        Self { agent, ..self.clone() }
+    }
+
+    /// Embeds a secret. Returns the stego image in base64, with its details.
+    pub fn embed(
+        &self,
+        first: usize,
+        id: &RecordId,
+        request: &EmbedRequest<'_>,
+    ) -> RetryResult<EmbedResponse> {
+        let raw =
+            embed_form(self.test_run.as_ref(), id, request).header("accept", "application/json");
+        self.send(first, &raw, RawResponse::json)
+    }
+
+    /// Embeds a secret and returns the raw stego image.
+    pub fn embed_image(
+        &self,
+        first: usize,
+        id: &RecordId,
+        request: &EmbedRequest<'_>,
+    ) -> RetryResult<Vec<u8>> {
+        let raw = embed_form(self.test_run.as_ref(), id, request).header("accept", "image/*");
+        self.send(first, &raw, |response| Ok(response.body))
+    }
+
+    /// Extracts a secret. Returns it in base64, with its media type and file name.
+    pub fn extract(
+        &self,
+        first: usize,
+        image: &[u8],
+        passphrase: Option<&str>,
+    ) -> RetryResult<ExtractResponse> {
+        let request = image_form("/api/extract", image, passphrase);
+        self.send(first, &request.header("accept", "application/json"), RawResponse::json)
+    }
+
+    /// Extracts a secret and returns only its bytes.
+    pub fn extract_bytes(
+        &self,
+        first: usize,
+        image: &[u8],
+        passphrase: Option<&str>,
+    ) -> RetryResult<Vec<u8>> {
+        let request = image_form("/api/extract", image, passphrase)
+            .header("accept", "application/octet-stream");
+        self.send(first, &request, |response| Ok(response.body))
+    }
+
+    /// Returns the capacity in bytes of `cover`, or of the default cover, for each method. Set
+    /// `encrypted` if the secret will have a passphrase.
+    pub fn capacity(
+        &self,
+        first: usize,
+        cover: Option<&[u8]>,
+        encrypted: bool,
+    ) -> RetryResult<CapacityResponse> {
+        let request = match cover {
+            None => RawRequest::get(format!("/api/capacity?encrypted={encrypted}")),
+            Some(cover) => MultipartForm::new()
+                .text("encrypted", Some(encrypted))
+                .file("cover", cover)
+                .post("/api/capacity"),
+        };
+        self.send(first, &request, RawResponse::json)
+    }
+
+    /// Watermarks an image for one recipient.
+    pub fn mark(
+        &self,
+        first: usize,
+        id: &RecordId,
+        request: &MarkRequest<'_>,
+    ) -> RetryResult<MarkResponse> {
+        let form = MultipartForm::new()
+            .text("for", Some(request.recipient))
+            .text("title", request.title)
+            .text("format", Some(request.format))
+            .text("background", request.background)
+            .text("keep_metadata", request.keep_metadata)
+            // A file name would become the default title.
+            .named_file("file", "", request.image);
+        let request = form.post("/api/mark").header(IDEMPOTENCY_KEY, id.as_str());
+        self.send(first, &request.header("accept", "application/json"), RawResponse::json)
+    }
+
+    /// Searches for the recipients of an image. `originals` are the files that it may show.
+    pub fn trace(
+        &self,
+        first: usize,
+        image: &[u8],
+        originals: &[Vec<u8>],
+        consistency: Consistency,
+    ) -> RetryResult<TraceResponse> {
+        let path = format!("/api/trace?consistency={consistency}");
+        let form = MultipartForm::new().file("file", image);
+        let form = originals.iter().fold(form, |form, original| form.file("original", original));
+        self.send(first, &form.post(&path), RawResponse::json)
+    }
+
+    /// Stores a record without an image: the smallest possible write.
+    pub fn commit(&self, first: usize, id: &RecordId) -> RetryResult<Record> {
+        let response: Response<Record> =
+            self.send(first, &commit(self.test_run.as_ref(), id), RawResponse::json)?;
+        Ok(Response { durability: Some(response.value.durability), ..response })
+    }
+
+    /// Like [`Client::commit`], but makes a single attempt on `server`.
+    pub fn commit_once(
+        &self,
+        server: &Server,
+        id: &RecordId,
+        timeout: Duration,
+    ) -> ClientResult<Record> {
+        self.send_once(server, &commit(self.test_run.as_ref(), id), timeout)
+    }
+
+    /// Reads one record linearizably.
+    pub fn record(&self, first: usize, id: &RecordId) -> RetryResult<RecordView> {
+        self.send(first, &record(self.test_run.as_ref(), id), RawResponse::json)
+    }
+
+    /// Reads one record from the first server that responds, even without a quorum.
+    pub fn stale_record(&self, first: usize, id: &RecordId) -> RetryResult<RecordView> {
+        let request = RawRequest::get(record(None, id).path + "?consistency=stale");
+        self.send(first, &request, RawResponse::json)
+    }
+
+    /// Reads one page of the matching records from any server, newest first.
+    pub fn records(
+        &self,
+        first: usize,
+        filter: &RecordFilter,
+        after: Option<&RecordId>,
+        limit: usize,
+        consistency: Consistency,
+    ) -> RetryResult<RecordsResponse> {
+        self.send(first, &page(filter, after, limit, consistency), RawResponse::json)
+    }
+
+    /// Reads one record from `server` only, without retries.
+    pub fn record_from(&self, server: &Server, id: &RecordId) -> ClientResult<RecordView> {
+        self.send_once(server, &record(self.test_run.as_ref(), id), self.policy.attempt_timeout)
+    }
+
+    /// Returns the cluster's status as `server` sees it.
+    pub fn status(&self, server: &Server, timeout: Duration) -> ClientResult<ClusterStatus> {
+        self.send_once(server, &RawRequest::get("/cluster/status"), timeout)
+    }
+
+    /// Succeeds if `server` is ready to serve requests.
+    pub fn ready(&self, server: &Server, timeout: Duration) -> ClientResult<serde::de::IgnoredAny> {
+        self.send_once(server, &RawRequest::get("/readyz"), timeout)
+    }
+
+    /// Returns the settings of `server` and the resources of its host.
+    pub fn report(&self, server: &Server, timeout: Duration) -> ClientResult<NodeReport> {
+        self.send_once(server, &RawRequest::get("/cluster/node"), timeout)
+    }
+
+    /// Fetches [`Client::status`] from all servers concurrently. Results are in server order.
+    pub fn statuses(&self, timeout: Duration) -> Vec<Result<ClusterStatus, ClientError>> {
+        std::thread::scope(|scope| {
+            let spawn = |server| scope.spawn(move || self.status(server, timeout));
+            let threads: Vec<_> = self.servers.iter().map(spawn).collect();
+            let joined = threads.into_iter().map(|thread| thread.join());
+            joined.map(|status| status.unwrap_or(Err(ClientError::Stopped))).collect()
+        })
+    }
+
+    /// Streams the whole ledger of `server` to `sink`. Returns the number of bytes written. There
+    /// is no timeout once the response has begun.
+    ///
+    /// This is an admin request. It uses the node's admin token if `server` runs on this host.
+    ///
+    /// # Errors
+    /// The request fails, the connection breaks, or `sink` cannot be written.
+    pub fn ledger(
+        &self,
+        server: &Server,
+        consistency: Consistency,
+        sink: &mut dyn std::io::Write,
+    ) -> ClientResult<u64> {
+        let path = format!("/api/ledger?consistency={consistency}");
+        let timeout = self.policy.attempt_timeout;
+        let open = |server: &Server, token| {
+            transport::stream(&self.agent, server.url(), &path, token, timeout)
+        };
+        let mut body = match open(server, None) {
+            Err(error @ ClientError::Rejected { status: 401 | 403, .. }) => {
+                let node = self.status(server, timeout).ok().and_then(|status| status.node);
+                let relay =
+                    self.servers.relays.iter().find(|relay| Some(&relay.node) == node.as_ref());
+                let relay = relay.ok_or(error)?;
+                open(&relay.server, Some(&relay.token))?
+            }
+            result => result?,
+        };
+        std::io::copy(&mut body, sink).map_err(|error| ClientError::NoResponse {
+            server: server.to_string(),
+            cause: format!("truncated body: {}", transport::describe(&error)),
+        })
+    }
+
+    /// Sends one request to one server, without retries.
+    fn send_once<T: serde::de::DeserializeOwned>(
+        &self,
+        server: &Server,
+        request: &RawRequest,
+        timeout: Duration,
+    ) -> ClientResult<T> {
+        transport::send(&self.agent, server.url(), request, timeout)?.json()
+    }
+
+    /// Tries the servers in turn until success, a permanent error, or the retry policy's limits.
+    fn send<T>(
+        &self,
+        first: usize,
+        request: &RawRequest,
+        parse: impl Fn(RawResponse) -> ClientResult<T>,
+    ) -> RetryResult<T> {
+        let started = clock::now();
+        let deadline = started + self.policy.total_timeout;
+        let mut backoff_until = vec![None; self.servers.len()];
+        let mut attempts: u32 = 0;
+        let mut outcome_unknown = false;
+        let mut last = ClientError::Stopped;
+        let mut refused_since = started;
+        let watchdog = self.on_slow.clone().map(Watchdog::start);
+        while !self.stop.is_triggered()
+            && attempts < self.policy.attempts_max
+            && self.outage().is_none()
+        {
+            let now = clock::now();
+            let remaining = deadline.saturating_duration_since(now);
+            if remaining.is_zero() {
+                break;
+            }
+            let choice =
+                next_attempt(first + attempts as usize, &self.server_states(&backoff_until), now);
+            if !choice.wait.is_zero() {
+                if choice.wait >= remaining || self.stop.wait(choice.wait) {
+                    break;
+                }
+                continue;
+            }
+            let server_index = choice.server;
+            let server = self.servers.nth(server_index).url();
+            if let Some(watchdog) = watchdog.as_ref().filter(|_| attempts == 0) {
+                watchdog.set_message(format!("waiting for {server}"));
+            }
+            attempts += 1;
+            let timeout = self.policy.attempt_timeout.min(remaining);
+            let response = transport::send(&self.agent, server, request, timeout);
+            if let Ok(RawResponse { queue_delay: Some(busy), .. }) = &response {
+                self.lock_states()[server_index].queue_delay = Some((*busy, clock::now()));
+            }
+            let durability = response.as_ref().ok().and_then(|response| response.durability);
+            let result = response.and_then(&parse);
+            let is_unreachable = result.as_ref().is_err_and(ClientError::is_unreachable);
+            self.lock_states()[server_index].unreachable_until =
+                is_unreachable.then(|| clock::now() + UNREACHABLE_COOLDOWN);
+            let error = match result {
+                Ok(value) => {
+                    let elapsed = clock::now() - started;
+                    return Ok(Response { value, server_index, attempts, elapsed, durability });
+                }
+                Err(error) => error,
+            };
+            outcome_unknown |= error.outcome_unknown();
+            if let Some(wait) = error.retry_after() {
+                backoff_until[server_index] = Some(clock::now() + backoff(wait));
+            }
+            if matches!(error, ClientError::Untrusted { .. }) {
+                // Trust errors are permanent, so skip this server for the rest of the request.
+                backoff_until[server_index] = Some(deadline);
+            }
+            let refused = matches!(error, ClientError::NotSent { .. });
+            if let Some(watchdog) = &watchdog {
+                watchdog.set_message(error.retry_message());
+            }
+            if !refused {
+                refused_since = clock::now();
+            }
+            self.detect_outage(&error, started, refused_since);
+            last = error;
+            if !last.is_retryable() {
+                break;
+            }
+            self.stop.wait(jittered(retry_delay(attempts), 0.5).min(remaining));
+        }
+        let last = self.outage().cloned().unwrap_or(last);
+        Err(RetryError { last, attempts, elapsed: clock::now() - started, outcome_unknown })
+    }
+
+    /// Opens the circuit breaker once an outage exceeds [`RetryPolicy::outage_timeout`].
+    ///
+    /// `started` is when the request began. `refused_since` is when connections began to fail.
+    fn detect_outage(&self, error: &ClientError, started: Instant, refused_since: Instant) {
+        let Some(timeout) = self.policy.outage_timeout else { return };
+        if matches!(error, ClientError::NotSent { .. }) && refused_since.elapsed() >= timeout {
+            self.outage.get_or_init(|| error.clone());
+        } else if error.suggests_no_quorum() && started.elapsed() >= timeout {
+            let statuses: Vec<_> =
+                self.statuses(QUORUM_CHECK_TIMEOUT).into_iter().flatten().collect();
+            let best = statuses.iter().max_by_key(|status| (status.quorum, status.term));
+            if let Some(status) = best.filter(|status| !status.quorum) {
+                self.outage.get_or_init(|| ClientError::no_quorum(status));
+            }
+        }
+    }
+
+    /// Returns the shared server states, merged with this request's backoffs.
+    fn server_states(&self, backoff_until: &[Option<Instant>]) -> Vec<ServerState> {
+        let mut states = self.lock_states().clone();
+        for (state, until) in states.iter_mut().zip(backoff_until) {
+            state.backoff_until = *until;
+        }
+        states
+    }
+
+    /// Picks between server `first` and a random other one, favouring the shorter queue.
+    pub fn pick_server(&self, first: usize) -> usize {
+        pick_of_two(first, &self.lock_states(), clock::now(), rand::random())
+    }
+
+    fn lock_states(&self) -> MutexGuard<'_, Vec<ServerState>> {
+        self.states.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl std::fmt::Debug for Client {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Client").field("servers", &self.servers).finish_non_exhaustive()
+    }
+}
+
+/// Returns true if `status` shows a leader elected after `old_term`, including a re-elected
+/// `old_leader`.
+pub fn shows_new_leader(status: &ClusterStatus, old_leader: &str, old_term: Term) -> bool {
+    let Some(leader) = &status.leader_id else { return false };
+    let is_reelected = |node: &NodeStatus| {
+        node.id == *leader && node.role == Role::Leader && node.term > old_term.0
+    };
+    let is_new = leader.as_str() != old_leader || status.nodes.iter().any(is_reelected);
+    status.term > old_term.0 && is_new
+}
+
+#[cfg(test)]
+mod tests;

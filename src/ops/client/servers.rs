@@ -1,0 +1,259 @@
+//! Parses `--servers`: the addresses of the nodes.
+
+use std::str::FromStr;
+
+use derive_more::Display;
+use itertools::Itertools as _;
+use stegcluster_api::ident::NodeName;
+use stegcluster_host::auth::RootCerts;
+use ureq::http::Uri;
+
+use super::token::Token;
+
+/// An invalid server address.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ParseServerError {
+    #[error("{0:?} is not a server; write HOST:PORT, https://HOST:PORT or http://HOST:PORT")]
+    Malformed(String),
+    #[error("{0:?}: only https:// and http:// are supported")]
+    Scheme(String),
+    #[error("{0:?} has no port; write HOST:PORT, for instance {0}:8081")]
+    NoPort(String),
+    #[error("no server given")]
+    None,
+}
+
+/// The client address of one node. Prints as its URL. Servers with the same URL are equal.
+#[derive(Debug, Clone, Display)]
+#[display("{url}")]
+pub struct Server {
+    /// `http(s)://HOST:PORT`, with an optional reverse proxy path and no trailing slash.
+    url: String,
+    /// True if the user wrote no scheme.
+    bare: bool,
+}
+
+impl Server {
+    /// Returns the base URL, without a trailing slash.
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Returns `HOST:PORT`.
+    pub fn address(&self) -> &str {
+        self.url.split('/').nth(2).unwrap_or(&self.url)
+    }
+
+    /// Returns the server with `https://`, unless the user wrote a scheme.
+    fn default_to_https(self) -> Self {
+        if self.bare {
+            Self { url: format!("https://{}", self.address()), bare: false }
+        } else {
+            self
+        }
+    }
+}
+
+impl PartialEq for Server {
+    fn eq(&self, other: &Self) -> bool {
+        self.url == other.url
+    }
+}
+
+impl Eq for Server {}
+
+impl FromStr for Server {
+    type Err = ParseServerError;
+
+    fn from_str(text: &str) -> Result<Self, ParseServerError> {
+        let text = text.trim();
+        let (scheme, address, bare) = match text.split_once("://") {
+            Some((scheme @ ("http" | "https"), address)) => (scheme, address, false),
+            Some(_) => return Err(ParseServerError::Scheme(text.to_owned())),
+            None => ("http", text, true),
+        };
+        let address = address.trim_end_matches('/');
+        let malformed = || ParseServerError::Malformed(text.to_owned());
+        let url = format!("{scheme}://{address}");
+        let uri: Uri = url.parse().map_err(|_| malformed())?;
+        let authority = uri.authority().ok_or_else(malformed)?;
+        let path = address.strip_prefix(authority.as_str()).ok_or_else(malformed)?;
+        if address.contains(['@', '?', '#'])
+            || (bare && !path.is_empty())
+            || authority.host().is_empty()
+        {
+            return Err(malformed());
+        }
+        match authority.port_u16() {
+            Some(0) => Err(malformed()),
+            Some(_) => Ok(Self { url, bare }),
+            None if bare => Err(ParseServerError::NoPort(text.to_owned())),
+            None if authority.as_str() != authority.host() => Err(malformed()),
+            None => {
+                let port = if scheme == "https" { 443 } else { 80 };
+                Ok(Self { url: format!("{scheme}://{authority}:{port}{path}"), bare })
+            }
+        }
+    }
+}
+
+/// A node on this host that accepts this user's admin requests, and forwards them to its peers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AdminRelay {
+    pub node: NodeName,
+    pub server: Server,
+    /// The node's local admin token, which is never sent to another server.
+    pub token: Token,
+}
+
+/// The servers in the given order, without duplicates. There is at least one.
+#[derive(Debug, Clone, PartialEq, Eq, Display)]
+#[display("{}", list.iter().join(", "))]
+pub struct Servers {
+    list: Vec<Server>,
+    pub(super) token: Option<Token>,
+    /// The CAs that `https://` servers are checked against.
+    pub(super) roots: Option<RootCerts>,
+    pub(super) relays: Vec<AdminRelay>,
+}
+
+impl Servers {
+    /// Creates a list without credentials, dropping duplicates.
+    ///
+    /// # Errors
+    /// [`ParseServerError::None`] if `servers` is empty.
+    pub fn new(servers: impl IntoIterator<Item = Server>) -> Result<Self, ParseServerError> {
+        let list = dedup(servers);
+        if list.is_empty() {
+            Err(ParseServerError::None)
+        } else {
+            Ok(Self { list, token: None, roots: None, relays: Vec::new() })
+        }
+    }
+
+    /// Returns the servers that match `predicate`, or all servers if none matches.
+    pub fn filter(&self, mut predicate: impl FnMut(&Server) -> bool) -> Self {
+        let list = self.iter().filter(|server| predicate(server)).cloned().collect_vec();
+        if list.is_empty() { self.clone() } else { Self { list, ..self.clone() } }
+    }
+
+    /// Returns a list of `servers` with this list's credentials, or `None` if `servers` is empty.
+    pub fn with_list(&self, servers: impl IntoIterator<Item = Server>) -> Option<Self> {
+        let list = dedup(servers);
+        (!list.is_empty()).then(|| Self { list, ..self.clone() })
+    }
+
+    /// Sends admin requests through `relays`.
+    pub fn with_relays(self, relays: Vec<AdminRelay>) -> Self {
+        Self { relays, ..self }
+    }
+
+    /// Sets the token that is sent with every request.
+    pub fn with_token(self, token: Option<Token>) -> Self {
+        Self { token, ..self }
+    }
+
+    /// Accepts `https://` servers only if their certificate is signed by one of `roots`. Servers
+    /// that were written without a scheme now use `https://`.
+    pub fn with_roots(self, roots: RootCerts) -> Self {
+        let list = dedup(self.list.into_iter().map(Server::default_to_https));
+        Self { list, roots: Some(roots), ..self }
+    }
+
+    /// Switches `other` to `https://` if it has no explicit scheme and this list has a CA.
+    pub fn default_to_https(&self, other: Server) -> Server {
+        if self.roots.is_some() { other.default_to_https() } else { other }
+    }
+
+    /// Returns the number of servers.
+    pub fn len(&self) -> usize {
+        self.list.len()
+    }
+
+    /// Always false: there is at least one server.
+    pub fn is_empty(&self) -> bool {
+        self.list.is_empty()
+    }
+
+    /// Iterates over the servers in order.
+    pub fn iter(&self) -> std::slice::Iter<'_, Server> {
+        self.list.iter()
+    }
+
+    /// Returns the server at `index`, wrapping around.
+    pub fn nth(&self, index: usize) -> &Server {
+        &self.list[index % self.list.len()]
+    }
+}
+
+fn dedup(servers: impl IntoIterator<Item = Server>) -> Vec<Server> {
+    servers.into_iter().unique_by(|server| server.url.clone()).collect()
+}
+
+impl FromStr for Servers {
+    type Err = ParseServerError;
+
+    /// Parses a comma-separated list.
+    fn from_str(text: &str) -> Result<Self, ParseServerError> {
+        let parts = text.split(',').filter(|part| !part.trim().is_empty());
+        Self::new(parts.map(str::parse).collect::<Result<Vec<Server>, _>>()?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scheme_is_optional() {
+        let servers: Servers =
+            "127.0.0.1:8081, http://n2.example:8082/,http://[::1]:8083,http://127.0.0.1:8081"
+                .parse()
+                .unwrap();
+        let urls: Vec<&str> = servers.iter().map(Server::url).collect();
+        assert_eq!(urls, ["http://127.0.0.1:8081", "http://n2.example:8082", "http://[::1]:8083"]);
+        assert_eq!(servers.nth(4).address(), "n2.example:8082");
+    }
+
+    #[test]
+    fn url_of_a_proxy_may_have_a_path_and_no_port() {
+        let server: Server = "https://example.org/steg/".parse().unwrap();
+        assert_eq!(server.url(), "https://example.org:443/steg");
+        assert_eq!(server.address(), "example.org:443");
+        for bad in ["http://a:99999", "http://a/x?y"] {
+            assert!(bad.parse::<Server>().is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn scheme_or_ca_enables_https() {
+        let servers: Servers = "a:1,http://b:2,https://c:3,https://a:1".parse().unwrap();
+        let urls =
+            |servers: &Servers| servers.iter().map(|s| s.url().to_owned()).collect::<Vec<_>>();
+        let given = ["http://a:1", "http://b:2", "https://c:3", "https://a:1"];
+        assert_eq!(urls(&servers), given);
+        assert_eq!(servers.default_to_https("d:4".parse().unwrap()).url(), "http://d:4");
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("ca.pem");
+        let (_, ca) = stegcluster_host::auth::issue::CertAuthority::new("test", 1).unwrap();
+        std::fs::write(&file, ca.cert).unwrap();
+        let servers = servers.with_roots(RootCerts::read(&file).unwrap());
+        assert_eq!(urls(&servers), ["https://a:1", "http://b:2", "https://c:3"]);
+        assert_eq!(servers.nth(2).address(), "c:3");
+        assert_eq!(servers.default_to_https("d:4".parse().unwrap()).url(), "https://d:4");
+    }
+
+    #[test]
+    fn invalid_servers_are_rejected() {
+        let error = |text: &str| text.parse::<Server>().unwrap_err();
+        assert!(matches!(error("ftp://a:1"), ParseServerError::Scheme(_)));
+        assert!(matches!(error("localhost"), ParseServerError::NoPort(_)));
+        for bad in ["", "http://", "a b:1", "a:1/x", "a:0", "a:99999", "u@a:1", ":1"] {
+            assert!(matches!(
+                error(bad),
+                ParseServerError::Malformed(_) | ParseServerError::NoPort(_)
+            ));
+        }
+        assert_eq!(" , ".parse::<Servers>(), Err(ParseServerError::None));
+    }
+}

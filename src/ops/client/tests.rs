@@ -1,0 +1,300 @@
+//! Tests the client against mock servers on loopback.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::Mutex;
+
+use stegcluster_api::ident::NodeName;
+
+use super::*;
+
+/// How a [`MockServer`] handles a request.
+#[derive(Clone)]
+enum MockAction {
+    Respond(String),
+    /// Reads the request, then closes the connection without a response.
+    HangUp,
+}
+
+fn respond(status: &str, headers: &str, body: &str) -> MockAction {
+    let length = body.len();
+    MockAction::Respond(format!(
+        "HTTP/1.1 {status}\r\ncontent-length: {length}\r\n{headers}\r\n{body}"
+    ))
+}
+
+/// Handles each request with the next scripted action, and repeats the last one.
+struct MockServer {
+    server: Server,
+    requests: Arc<Mutex<Vec<String>>>,
+    stop: StopSignal,
+    address: std::net::SocketAddr,
+}
+
+impl MockServer {
+    fn start(actions: Vec<MockAction>) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let requests = Arc::new(Mutex::new(Vec::new()));
+        let stop = StopSignal::new();
+        let (received, stopped) = (requests.clone(), stop.clone());
+        std::thread::spawn(move || {
+            for stream in listener.incoming() {
+                if stopped.is_triggered() {
+                    return;
+                }
+                let mut stream = stream.unwrap();
+                let index = received.lock().unwrap().len();
+                let Some(request) = read_request(&mut stream) else { continue };
+                received.lock().unwrap().push(request);
+                match &actions[index.min(actions.len() - 1)] {
+                    MockAction::Respond(text) => {
+                        let text = text.replacen("\r\n", "\r\nconnection: close\r\n", 1);
+                        stream.write_all(text.as_bytes()).unwrap();
+                    }
+                    MockAction::HangUp => {}
+                }
+            }
+        });
+        let server = address.to_string().parse().unwrap();
+        Self { server, requests, stop, address }
+    }
+
+    fn requests(&self) -> Vec<String> {
+        self.requests.lock().unwrap().clone()
+    }
+}
+
+impl Drop for MockServer {
+    fn drop(&mut self) {
+        self.stop.trigger();
+        let _ = TcpStream::connect(self.address);
+    }
+}
+
+fn read_request(stream: &mut TcpStream) -> Option<String> {
+    let mut reader = BufReader::new(stream);
+    let mut head = String::new();
+    let mut length = 0;
+    loop {
+        let mut line = String::new();
+        reader.read_line(&mut line).ok().filter(|read| *read > 0)?;
+        if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
+            length = value.trim().parse().unwrap();
+        }
+        head.push_str(&line);
+        if line == "\r\n" {
+            break;
+        }
+    }
+    let mut body = vec![0; length];
+    reader.read_exact(&mut body).ok()?;
+    Some(head + &String::from_utf8_lossy(&body))
+}
+
+fn dead_server() -> Server {
+    // The listener is dropped, so the port refuses connections.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.local_addr().unwrap().to_string().parse().unwrap()
+}
+
+fn client(servers: &[&Server]) -> Client {
+    let servers = Servers::new(servers.iter().map(|server| (*server).clone())).unwrap();
+    let policy =
+        RetryPolicy { total_timeout: Duration::from_millis(500), ..RetryPolicy::default() };
+    Client::new(servers, policy, StopSignal::new())
+}
+
+fn id() -> RecordId {
+    "key-1".parse().unwrap()
+}
+
+fn record_json() -> String {
+    let digest = "0".repeat(64);
+    format!(
+        r#"{{"id":"key-1","time_ms":1,"node":"n1","method":"lsb","secret_bytes":0,"cover_bytes":0,
+            "stego_bytes":0,"cover_sha256":"{digest}","stego_sha256":"{digest}",
+            "durability":"quorum","time":"1970-01-01T00:00:00Z"}}"#
+    )
+}
+
+#[test]
+fn a_retry_goes_to_another_server_with_the_same_key() {
+    let silent = MockServer::start(vec![MockAction::HangUp]);
+    let busy = MockServer::start(vec![respond("503 Service Unavailable", "", "busy")]);
+    let good = MockServer::start(vec![respond("200 OK", "", &record_json())]);
+    let client = client(&[&silent.server, &busy.server, &good.server]);
+    let response = client.commit(0, &id()).unwrap();
+    assert_eq!(response.attempts, 3);
+    assert_eq!(response.server_index, 2);
+    assert_eq!(response.value.id, id());
+    for mock in [&silent, &busy, &good] {
+        let requests = mock.requests();
+        assert_eq!(requests.len(), 1);
+        assert!(requests[0].to_ascii_lowercase().contains("idempotency-key: key-1\r\n"));
+    }
+}
+
+#[test]
+fn dead_server_is_skipped_by_later_requests() {
+    let good = MockServer::start(vec![respond("200 OK", "", &record_json())]);
+    let dead = dead_server();
+    let client = client(&[&dead, &good.server]);
+    assert_eq!(client.commit(0, &id()).unwrap().attempts, 2);
+    assert_eq!(client.commit(0, &id()).unwrap().attempts, 1);
+}
+
+#[test]
+fn permanent_error_is_not_retried() {
+    let body = r#"{"error":"wrong passphrase","code":"no_payload"}"#;
+    let strict = MockServer::start(vec![respond("422 Unprocessable Content", "", body)]);
+    let client = client(&[&strict.server]);
+    let error = client.extract_bytes(0, b"x", Some("p")).unwrap_err();
+    assert_eq!((error.attempts, error.outcome_unknown), (1, false));
+    assert_eq!(error.to_string(), format!("{}: 422: wrong passphrase", strict.server));
+}
+
+#[test]
+fn untrusted_server_does_not_abort_retries() {
+    let rejection = respond("503 Service Unavailable", "retry-after: 0\r\n", "busy");
+    let busy = MockServer::start(vec![rejection, respond("200 OK", "", &record_json())]);
+    // The client has no CA, so it trusts no https:// server.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let untrusted = format!("https://{}", listener.local_addr().unwrap()).parse().unwrap();
+    let response = client(&[&busy.server, &untrusted]).commit(0, &id()).unwrap();
+    assert_eq!((response.attempts, response.server_index), (3, 0));
+}
+
+#[test]
+fn outcome_is_unknown_only_if_the_write_was_sent() {
+    let silent = MockServer::start(vec![MockAction::HangUp]);
+    let error = client(&[&silent.server]).commit(0, &id()).unwrap_err();
+    assert!(error.outcome_unknown && error.attempts > 1, "{error}");
+    assert!(matches!(error.last, ClientError::NoResponse { .. }));
+
+    let error = client(&[&dead_server()]).commit(0, &id()).unwrap_err();
+    assert!(!error.outcome_unknown);
+    assert!(error.to_string().contains("connection refused"), "{error}");
+}
+
+#[test]
+fn retry_after_beyond_the_deadline_fails_fast() {
+    let busy =
+        MockServer::start(vec![respond("429 Too Many Requests", "retry-after: 60\r\n", "{}")]);
+    let error = client(&[&busy.server]).commit(0, &id()).unwrap_err();
+    assert_eq!(error.attempts, 1);
+    assert!(error.elapsed < Duration::from_millis(400));
+    assert!(!error.outcome_unknown);
+}
+
+#[test]
+fn stopped_client_sends_nothing() {
+    let good = MockServer::start(vec![respond("200 OK", "", &record_json())]);
+    let servers = Servers::new([good.server.clone()]).unwrap();
+    let stop = StopSignal::new();
+    let client = Client::new(servers, RetryPolicy::default(), stop.clone());
+    stop.trigger();
+    let error = client.commit(0, &id()).unwrap_err();
+    assert_eq!((error.attempts, error.last), (0, ClientError::Stopped));
+    assert!(good.requests().is_empty());
+}
+
+#[test]
+fn a_stopped_client_abandons_its_request_and_does_not_retry() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let servers: Servers = listener.local_addr().unwrap().to_string().parse().unwrap();
+    let stop = StopSignal::new();
+    let client = Client::new(servers, RetryPolicy::default(), stop.clone());
+    // The server accepts the connection and never responds.
+    let silent = std::thread::spawn(move || {
+        let connection = listener.accept().unwrap();
+        stop.trigger();
+        (listener, connection)
+    });
+    let error = client.commit(0, &id()).unwrap_err();
+    assert_eq!(error.attempts, 1);
+    assert!(error.elapsed < RetryPolicy::default().attempt_timeout, "{error}");
+    drop(silent.join());
+}
+
+#[test]
+fn parse_error_names_the_server() {
+    let broken = MockServer::start(vec![respond("200 OK", "", "<html>")]);
+    let client = client(&[&broken.server]);
+    let error = client.status(&broken.server, Duration::from_secs(1)).unwrap_err();
+    assert!(matches!(error, ClientError::BadResponse { .. }));
+    assert!(error.to_string().starts_with(broken.server.url()));
+}
+
+#[test]
+fn an_embed_sends_its_fields_and_its_key() {
+    let good = MockServer::start(vec![respond("200 OK", "", "png")]);
+    let client = client(&[&good.server]);
+    let request = EmbedRequest {
+        name: None,
+        secret: b"the secret",
+        cover: Some(b"the cover"),
+        passphrase: Some("pass"),
+        method: None,
+        bits: Some(2),
+        format: OutputFormat::Jpeg,
+        keep_metadata: Some(true),
+        report: true,
+    };
+    assert_eq!(client.embed_image(0, &id(), &request).unwrap().value, b"png");
+    let sent = good.requests().remove(0);
+    assert!(sent.starts_with("POST /api/embed HTTP/1.1\r\n"));
+    let parts = [
+        "accept: image/*",
+        "name=\"format\"\r\n\r\njpeg",
+        "name=\"bits\"",
+        "the secret",
+        "the cover",
+        "name=\"passphrase\"",
+        "name=\"keep_metadata\"\r\n\r\ntrue",
+        "name=\"report\"\r\n\r\ntrue",
+        "key-1",
+    ];
+    for part in parts {
+        assert!(sent.contains(part), "{part} is not in {sent}");
+    }
+    assert!(!sent.contains("name=\"method\""));
+}
+
+#[test]
+fn ids_are_escaped_in_paths() {
+    let good = MockServer::start(vec![respond("200 OK", "", &record_json())]);
+    let client = client(&[&good.server]);
+    client.record(0, &"a?b#c%d".parse().unwrap()).unwrap();
+    assert!(good.requests()[0].starts_with("GET /api/records/a%3Fb%23c%25d "));
+    let after: RecordId = "x&y".parse().unwrap();
+    let path = page(&RecordFilter::default(), Some(&after), 10, Consistency::Stale).path;
+    assert_eq!(path, "/api/records?limit=10&consistency=stale&after=x%26y");
+}
+
+#[test]
+fn a_new_leader_needs_a_higher_term() {
+    let status = |leader: &str, term| ClusterStatus {
+        leader_id: leader.parse::<NodeName>().ok(),
+        term,
+        ..ClusterStatus::default()
+    };
+    assert!(shows_new_leader(&status("n2", 6), "n1", Term(5)));
+    assert!(!shows_new_leader(&status("n2", 5), "n1", Term(5)));
+    assert!(!shows_new_leader(&status("n1", 6), "n1", Term(5)));
+    assert!(!shows_new_leader(&status("", 6), "n1", Term(5)));
+}
+
+#[test]
+fn fails_fast_if_no_server_accepts_a_connection() {
+    let policy = RetryPolicy { outage_timeout: Some(Duration::ZERO), ..RetryPolicy::default() };
+    let servers = Servers::new([dead_server()]).unwrap();
+    let error = Client::new(servers, policy, StopSignal::new()).commit(0, &id()).unwrap_err();
+    assert_eq!(error.attempts, 1);
+    // A server that accepts the connection is retried.
+    let silent = MockServer::start(vec![MockAction::HangUp, respond("200 OK", "", &record_json())]);
+    let servers = Servers::new([silent.server.clone()]).unwrap();
+    let policy = RetryPolicy { outage_timeout: Some(Duration::from_secs(5)), ..policy };
+    let response = Client::new(servers, policy, StopSignal::new()).commit(0, &id()).unwrap();
+    assert_eq!(response.attempts, 2);
+}

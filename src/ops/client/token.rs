@@ -1,0 +1,75 @@
+//! The access token that is sent with each request, if the nodes need one.
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use stegcluster_api::limits::{TOKEN_BYTES_MAX, TOKEN_BYTES_MIN};
+use stegcluster_host::auth::access::is_token;
+use ureq::http::header::{AUTHORIZATION, HeaderValue};
+use ureq::http::{Request, Response};
+use ureq::middleware::{Middleware, MiddlewareNext};
+use ureq::{Body, SendBody};
+use zeroize::Zeroizing;
+
+/// A malformed token. The error omits the input, which may be secret.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a token has {TOKEN_BYTES_MIN} to {TOKEN_BYTES_MAX} letters, digits and -._~+/=")]
+pub struct InvalidToken;
+
+/// A bearer token (RFC 6750). Wiped from memory when dropped; `Debug` does not show it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Token(Arc<Zeroizing<String>>);
+
+impl FromStr for Token {
+    type Err = InvalidToken;
+
+    /// Ignores white space around the token, such as the end of a line.
+    fn from_str(text: &str) -> Result<Self, InvalidToken> {
+        let text = text.trim();
+        is_token(text).then(|| Self(Arc::new(Zeroizing::new(text.to_owned())))).ok_or(InvalidToken)
+    }
+}
+
+impl fmt::Debug for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Token([hidden])")
+    }
+}
+
+impl Token {
+    /// Returns the value of the `Authorization` header.
+    pub(super) fn bearer(&self) -> String {
+        format!("Bearer {}", self.0.as_str())
+    }
+}
+
+impl Middleware for Token {
+    fn handle(
+        &self,
+        mut request: Request<SendBody>,
+        next: MiddlewareNext,
+    ) -> Result<Response<Body>, ureq::Error> {
+        let value = Zeroizing::new(self.bearer());
+        if let Ok(mut value) = HeaderValue::from_str(&value) {
+            value.set_sensitive(true);
+            request.headers_mut().entry(AUTHORIZATION).or_insert(value);
+        }
+        next.handle(request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn token_is_validated_and_redacted() {
+        let token: Token = " abcdefghijklmnop-._~+/=\n".parse().unwrap();
+        assert_eq!(token.0.as_str(), "abcdefghijklmnop-._~+/=");
+        assert_eq!(format!("{token:?}"), "Token([hidden])");
+        for bad in ["", "short", "with a space in the middle", "0123456789abcdef\u{e9}"] {
+            assert_eq!(bad.parse::<Token>(), Err(InvalidToken), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Sends one request to one server, without retries.
+
+use std::io;
+use std::time::Duration;
+
+use stegcluster_api::codec::{BUSY_MS, DURABILITY};
+use stegcluster_api::limits::BODY_BYTES_MAX;
+use stegcluster_api::record::Durability;
+use stegcluster_host::auth::tls_errors;
+use stegcluster_host::net::dial::DialError;
+use ureq::http::Response;
+use ureq::unversioned::transport::DefaultConnector;
+use ureq::{Agent, Body, RequestBuilder, Timeout};
+
+use super::resolver::{CachedResolver, DnsMiddleware};
+use super::servers::Servers;
+use super::stop::StopSignal;
+use super::tls::{HandshakeConnector, UntrustedServer, tls_config};
+use super::{ClientError, ClientResult, Token};
+
+/// Maximum response size: a PNG in base64 can be many times as large as the JPEG in its request.
+const RESPONSE_BYTES_MAX: u64 = 16 * BODY_BYTES_MAX;
+/// Idle connection limit, per server and in total. Up to 1000 drill clients share one pool.
+const IDLE_CONNECTIONS_MAX: usize = 1024;
+/// Size of a connection's read buffer and of its write buffer. They are small, because a load test
+/// may have thousands of connections.
+const BUFFER_BYTES: usize = 32 * 1024;
+
+/// A request that can be sent to any server.
+pub(crate) struct RawRequest {
+    /// The path with its query. Begins with a slash.
+    pub path: String,
+    /// Names in lower case.
+    pub headers: Vec<(&'static str, String)>,
+    /// `None` for a GET.
+    pub body: Option<Vec<u8>>,
+}
+
+impl RawRequest {
+    pub fn get(path: impl Into<String>) -> Self {
+        Self { path: path.into(), headers: Vec::new(), body: None }
+    }
+
+    pub fn post(path: impl Into<String>, content_type: &str, body: Vec<u8>) -> Self {
+        let headers = vec![("content-type", content_type.to_owned())];
+        Self { path: path.into(), headers, body: Some(body) }
+    }
+
+    pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.headers.push((name, value.into()));
+        self
+    }
+
+    fn prepare<B>(&self, mut request: RequestBuilder<B>, timeout: Duration) -> RequestBuilder<B> {
+        for (name, value) in &self.headers {
+            request = request.header(*name, value);
+        }
+        request.config().timeout_global(Some(timeout)).build()
+    }
+}
+
+/// A 2xx response.
+pub(crate) struct RawResponse {
+    pub server: String,
+    /// Durability of the record, for responses that return a raw image.
+    pub durability: Option<Durability>,
+    /// The job queue delay that the server reported, if any.
+    pub queue_delay: Option<Duration>,
+    pub body: Vec<u8>,
+}
+
+impl RawResponse {
+    /// Parses the body as JSON. Fails with [`ClientError::BadResponse`] if it is not a valid `T`.
+    pub fn json<T: serde::de::DeserializeOwned>(self) -> Result<T, ClientError> {
+        serde_json::from_slice(&self.body).map_err(|error| ClientError::BadResponse {
+            server: self.server,
+            cause: error.to_string(),
+        })
+    }
+}
+
+/// Returns a pooled HTTP agent that uses the CAs and token in `servers`, without proxies or
+/// redirects. Triggering `stop` aborts all current and future requests.
+pub fn agent(connect_timeout: Duration, servers: &Servers, stop: &StopSignal) -> Agent {
+    let config = Agent::config_builder()
+        .input_buffer_size(BUFFER_BYTES)
+        .output_buffer_size(BUFFER_BYTES)
+        .http_status_as_error(false)
+        .max_redirects(0)
+        .max_redirects_will_error(false)
+        // Nodes are on the local network, which a proxy for the Internet cannot reach.
+        .proxy(None)
+        .tls_config(tls_config(servers.roots.as_ref()))
+        .timeout_connect(Some(connect_timeout))
+        .middleware(DnsMiddleware::new(connect_timeout, servers, stop))
+        .max_idle_connections(IDLE_CONNECTIONS_MAX)
+        .max_idle_connections_per_host(IDLE_CONNECTIONS_MAX)
+        .user_agent(concat!("stegcluster/", env!("CARGO_PKG_VERSION")));
+    let config = match &servers.token {
+        Some(token) => config.middleware(token.clone()),
+        None => config,
+    };
+    let has_roots = servers.roots.is_some();
+    let connector = HandshakeConnector { connector: DefaultConnector::default(), has_roots };
+    let agent = Agent::with_parts(config.build(), connector, CachedResolver);
+    let handle = agent.clone();
+    stop.on_trigger(move || handle.shutdown());
+    agent
+}
+
+/// Sends `request` once to the base URL `server`.
+pub fn send(
+    agent: &Agent,
+    server: &str,
+    request: &RawRequest,
+    timeout: Duration,
+) -> Result<RawResponse, ClientError> {
+    let url = format!("{server}{}", request.path);
+    let result = match &request.body {
+        None => request.prepare(agent.get(url), timeout).call(),
+        Some(body) => request.prepare(agent.post(url), timeout).send(&body[..]),
+    };
+    let response = check_status(server, result)?;
+    let value = header::<String>(&response, DURABILITY);
+    let durability = value.and_then(|value| serde_json::from_value(value.into()).ok());
+    let queue_delay = header(&response, BUSY_MS).map(Duration::from_millis);
+    let body = read_body(server, response)?;
+    Ok(RawResponse { server: server.to_owned(), durability, queue_delay, body })
+}
+
+/// Sends a GET, and returns the body of the response as a stream. Only the response's head must
+/// arrive within `timeout`. `token` overrides the agent's token.
+pub fn stream(
+    agent: &Agent,
+    server: &str,
+    path: &str,
+    token: Option<&Token>,
+    timeout: Duration,
+) -> ClientResult<impl io::Read + use<>> {
+    let mut request = agent.get(format!("{server}{path}"));
+    if let Some(token) = token {
+        request = request.header("authorization", token.bearer());
+    }
+    let request = request.config().timeout_recv_response(Some(timeout)).build();
+    Ok(check_status(server, request.call())?.into_body().into_reader())
+}
+
+/// Turns everything but a 2xx response into an error.
+fn check_status(
+    server: &str,
+    result: Result<Response<Body>, ureq::Error>,
+) -> ClientResult<Response<Body>> {
+    let response = result.map_err(|error| classify(server, &error))?;
+    let status = response.status();
+    if status.is_success() {
+        return Ok(response);
+    }
+    // `Retry-After` may also be a date (RFC 9110, section 10.2.3), which we ignore.
+    let retry_after = header(&response, "retry-after").map(Duration::from_secs);
+    Err(ClientError::rejected(server, status.as_u16(), retry_after, &read_body(server, response)?))
+}
+
+/// Reads the whole body. A truncated body counts as no response, regardless of the status.
+fn read_body(server: &str, response: Response<Body>) -> ClientResult<Vec<u8>> {
+    let body = response.into_body().into_with_config().limit(RESPONSE_BYTES_MAX);
+    body.read_to_vec().map_err(|error| classify(server, &error))
+}
+
+fn header<T: std::str::FromStr>(response: &Response<Body>, name: &str) -> Option<T> {
+    response.headers().get(name)?.to_str().ok()?.trim().parse().ok()
+}
+
+/// Classifies a ureq error by whether the request may have reached the server.
+fn classify(server: &str, error: &ureq::Error) -> ClientError {
+    let not_sent = |cause| ClientError::NotSent { server: server.to_owned(), cause };
+    let untrusted = |cause| ClientError::Untrusted { server: server.to_owned(), cause };
+    let unknown = |cause| ClientError::NoResponse { server: server.to_owned(), cause };
+    match error {
+        ureq::Error::Io(error) => match (error.get_ref(), error.kind()) {
+            (Some(cause), _) if cause.is::<UntrustedServer>() => untrusted(cause.to_string()),
+            (Some(cause), _) if cause.is::<DialError>() => not_sent(cause.to_string()),
+            // A server that demands a client certificate has not executed the request.
+            _ if tls_errors::is_certificate_missing(error) => {
+                untrusted("the server requires a node certificate; is this a Raft port?".into())
+            }
+            // These two kinds happen only while connecting. Others may also mean that an open
+            // connection broke.
+            (_, io::ErrorKind::ConnectionRefused | io::ErrorKind::AddrNotAvailable) => {
+                not_sent(describe(error))
+            }
+            _ => unknown(describe(error)),
+        },
+        ureq::Error::Timeout(Timeout::Connect) => not_sent("connection timed out".into()),
+        ureq::Error::Timeout(Timeout::Resolve) => not_sent("timed out".into()),
+        ureq::Error::Timeout(_) => unknown("timed out".into()),
+        ureq::Error::HostNotFound | ureq::Error::ConnectionFailed | ureq::Error::BadUri(_) => {
+            not_sent(error.to_string())
+        }
+        _ => unknown(error.to_string()),
+    }
+}
+
+/// Describes common errors in plain words, without the operating system's error number.
+pub(super) fn describe(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
+        io::ErrorKind::ConnectionReset => "connection reset".to_owned(),
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::BrokenPipe => "connection closed".to_owned(),
+        io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => "timed out".to_owned(),
+        _ => error.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::{AlertDescription, Error};
+
+    use super::*;
+
+    #[test]
+    fn outcome_is_unknown_after_most_tls_errors() {
+        let convert =
+            |error: Error| classify("https://a:1", &ureq::Error::Io(io::Error::other(error)));
+        assert!(convert(Error::DecryptError).outcome_unknown());
+        assert!(convert(Error::AlertReceived(AlertDescription::InternalError)).outcome_unknown());
+        let rejected = convert(Error::AlertReceived(AlertDescription::CertificateRequired));
+        assert!(matches!(rejected, ClientError::Untrusted { .. }), "{rejected}");
+    }
+}

@@ -1,0 +1,51 @@
+//! Saves the artifacts of a failed drill: the history, every node's ledger, the report with its
+//! seed, and the logs of local nodes.
+
+use std::io::{self, BufWriter, Write};
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use serde_json::json;
+use stegcluster_host::clock;
+
+use super::{DrillRun, DrillTarget};
+
+/// Writes the artifacts to a new directory in `parent` and returns its path. The data of local
+/// nodes is kept in place, at the path in `nodes-dir.txt`.
+///
+/// # Errors
+/// The directory cannot be written.
+pub fn save(parent: &Path, run: &DrillRun, target: &mut DrillTarget) -> io::Result<PathBuf> {
+    if let DrillTarget::Local(fleet) = target {
+        // Keep the nodes' data even if writing the artifacts fails.
+        fleet.keep_dir();
+    }
+    let name = format!("stegcluster-drill-{}-{}", run.report.seed, clock::unix_ms());
+    let dir = parent.join(name);
+    std::fs::create_dir_all(&dir)?;
+    write_jsonl(&dir.join("history.jsonl"), run.operations.iter())?;
+    for (index, ledger) in run.ledgers.iter().enumerate() {
+        let entries = ledger.entries.iter().map(|(id, digest)| json!({"id": id, "digest": digest}));
+        write_jsonl(&dir.join(format!("ledger-{}.jsonl", index + 1)), entries)?;
+    }
+    let report = serde_json::to_vec_pretty(&run.report)?;
+    std::fs::write(dir.join("report.json"), report)?;
+    if let DrillTarget::Local(fleet) = target {
+        for index in 0..fleet.len() {
+            let log = format!("{}.log", fleet.name(index));
+            std::fs::copy(fleet.dir().join(&log), dir.join(&log))?;
+        }
+        let nodes = format!("{}\n", fleet.dir().display());
+        std::fs::write(dir.join("nodes-dir.txt"), nodes)?;
+    }
+    Ok(dir)
+}
+
+fn write_jsonl<T: Serialize>(file: &Path, values: impl Iterator<Item = T>) -> io::Result<()> {
+    let mut out = BufWriter::new(std::fs::File::create(file)?);
+    for value in values {
+        serde_json::to_writer(&mut out, &value)?;
+        out.write_all(b"\n")?;
+    }
+    out.flush()
+}

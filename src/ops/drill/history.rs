@@ -1,0 +1,272 @@
+//! The drill's history: the invocation, completion and result of every client operation.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use serde::Serialize;
+use stegcluster_api::ident::RecordId;
+use stegcluster_api::ledger_check::AckedWrite;
+use stegcluster_host::clock::{self, Instant};
+use stegcluster_types::Digest;
+
+/// Number of recent ids that readers pick from. Small, so that new records are read often.
+const RECENT_MAX: usize = 24;
+
+/// The kind of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum OpKind {
+    /// Embed a secret in an image, and store its record.
+    Embed,
+    /// Store a record without an image.
+    Commit,
+    /// Read a record linearizably.
+    Read,
+}
+
+/// The role of the client that sent a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ClientRole {
+    /// A writer that generates load.
+    Load,
+    /// The drill itself, to measure the failover.
+    Probe,
+    /// A client that reads what the others write.
+    Reader,
+}
+
+/// The result of an operation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(tag = "outcome", rename_all = "lowercase")]
+pub enum OpResult {
+    /// An acknowledged write. `local` marks a solo mode write, which other nodes may see only
+    /// later.
+    Ok { digest: Digest, local: bool },
+    /// A successful read. `digest` is `None` if the record does not exist.
+    Found { digest: Option<Digest> },
+    /// A write that definitely had no effect, or any failed read.
+    Failed { cause: String },
+    /// The client does not know whether the operation took effect.
+    Unknown { cause: String },
+}
+
+/// One operation of one client.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct Operation {
+    pub role: ClientRole,
+    /// Index of the server used. `None` for a failed load write, which may have tried several.
+    pub server: Option<usize>,
+    pub kind: OpKind,
+    pub id: RecordId,
+    /// Time since the start of the drill, serialized in microseconds.
+    #[serde(rename = "invoked_us", serialize_with = "micros")]
+    pub invoked: Duration,
+    #[serde(rename = "completed_us", serialize_with = "micros")]
+    pub completed: Duration,
+    /// Number of requests sent.
+    pub attempts: u32,
+    #[serde(flatten)]
+    pub result: OpResult,
+}
+
+impl Operation {
+    /// Returns true for an acknowledged load write.
+    pub(super) fn is_acked_load(&self) -> bool {
+        self.role == ClientRole::Load && matches!(self.result, OpResult::Ok { .. })
+    }
+}
+
+fn micros<S: serde::Serializer>(time: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_u64(u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
+}
+
+/// An in-flight operation.
+#[derive(Debug, Clone)]
+pub(super) struct Invocation {
+    role: ClientRole,
+    kind: OpKind,
+    pub id: RecordId,
+    pub invoked: Instant,
+}
+
+/// Numbers of load writes, by outcome.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct WriteCounts {
+    pub ok: u64,
+    /// Does not include writes of unknown outcome.
+    pub failed: u64,
+    /// Writes that may or may not have taken effect.
+    pub unknown: u64,
+    /// Writes that needed more than one attempt, regardless of outcome.
+    pub retried: u64,
+}
+
+impl WriteCounts {
+    fn count(&mut self, op: &Operation) {
+        self.retried += u64::from(op.attempts > 1);
+        match op.result {
+            OpResult::Ok { .. } | OpResult::Found { .. } => self.ok += 1,
+            OpResult::Failed { .. } => self.failed += 1,
+            OpResult::Unknown { .. } => self.unknown += 1,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct HistoryState {
+    operations: Vec<Operation>,
+    counts: WriteCounts,
+    recent: VecDeque<RecordId>,
+}
+
+/// The operation log that all clients of a drill share.
+#[derive(Debug)]
+pub struct History {
+    started: Instant,
+    state: Mutex<HistoryState>,
+}
+
+impl Default for History {
+    fn default() -> Self {
+        Self { started: clock::now(), state: Mutex::default() }
+    }
+}
+
+impl History {
+    fn lock(&self) -> MutexGuard<'_, HistoryState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records an invocation. Call this just before sending the request.
+    pub(super) fn invoke(&self, role: ClientRole, kind: OpKind, id: RecordId) -> Invocation {
+        if kind != OpKind::Read {
+            let mut state = self.lock();
+            if state.recent.len() == RECENT_MAX {
+                state.recent.pop_front();
+            }
+            state.recent.push_back(id.clone());
+        }
+        Invocation { role, kind, id, invoked: clock::now() }
+    }
+
+    /// Records a completion. Call this just after the response arrives.
+    pub(super) fn complete(
+        &self,
+        op: Invocation,
+        server: Option<usize>,
+        attempts: u32,
+        result: OpResult,
+    ) {
+        let now = clock::now();
+        let since = |at: Instant| at.saturating_duration_since(self.started);
+        let Invocation { role, kind, id, invoked } = op;
+        let (invoked, completed) = (since(invoked), since(now));
+        let op = Operation { role, server, kind, id, invoked, completed, attempts, result };
+        let mut state = self.lock();
+        if role == ClientRole::Load {
+            state.counts.count(&op);
+        }
+        state.operations.push(op);
+    }
+
+    /// Returns one of the newest records. `pick` gets the number of records and returns an index.
+    pub(super) fn recent(&self, pick: impl FnOnce(u64) -> u64) -> Option<RecordId> {
+        let state = self.lock();
+        let index = pick(state.recent.len() as u64) as usize;
+        state.recent.get(index).cloned()
+    }
+
+    /// Returns the outcome counts of the load writes so far.
+    pub fn counts(&self) -> WriteCounts {
+        self.lock().counts
+    }
+
+    /// Returns all completed operations, in completion order.
+    pub fn operations(&self) -> Vec<Operation> {
+        self.lock().operations.clone()
+    }
+
+    /// Returns when the first workload write sent at or after `from` was acknowledged.
+    pub(super) fn first_response(&self, from: Instant) -> Option<Instant> {
+        let since = from.saturating_duration_since(self.started);
+        let state = self.lock();
+        let is_acked = |op: &&Operation| op.is_acked_load() && op.invoked >= since;
+        let first = state.operations.iter().filter(is_acked).map(|op| op.completed).min();
+        first.map(|completed| self.started + completed)
+    }
+
+    /// Returns the longest interval without an acknowledged workload write. Considers all intervals
+    /// that end after `from`, including the one from the last acknowledgement until now.
+    pub(super) fn longest_gap(&self, from: Instant) -> Duration {
+        let state = self.lock();
+        let acked = state.operations.iter().filter(|op| op.is_acked_load());
+        let acked = acked.map(|op| self.started + op.completed);
+        longest_gap(acked.chain([clock::now()]).collect(), from).unwrap_or_default()
+    }
+}
+
+/// Returns the longest gap between consecutive `acks` that ends after `from`. Without an earlier
+/// ack, the first gap starts at `from`.
+pub(super) fn longest_gap(mut acks: Vec<Instant>, from: Instant) -> Option<Duration> {
+    if acks.iter().all(|ack| *ack > from) {
+        acks.push(from);
+    }
+    acks.sort_unstable();
+    let pairs = acks.windows(2).filter(|pair| pair[1] > from);
+    pairs.map(|pair| pair[1] - pair[0]).max()
+}
+
+/// Returns every record whose write was acknowledged.
+pub fn acked(operations: &[Operation]) -> Vec<AckedWrite> {
+    let acked = |op: &Operation| match op.result {
+        OpResult::Ok { digest, .. } => Some(AckedWrite { id: op.id.clone(), digest }),
+        OpResult::Found { .. } | OpResult::Failed { .. } | OpResult::Unknown { .. } => None,
+    };
+    operations.iter().filter_map(acked).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_load_is_counted_and_every_acknowledgement_is_kept() {
+        let history = History::default();
+        let id = |text: &str| text.parse::<RecordId>().unwrap();
+        let digest = Digest::sha256(b"x");
+        let ok = OpResult::Ok { digest, local: false };
+        let started = clock::now();
+        for (role, name, attempts, result) in [
+            (ClientRole::Load, "a", 2, ok.clone()),
+            (ClientRole::Load, "b", 1, OpResult::Unknown { cause: "reset".into() }),
+            (ClientRole::Probe, "c", 1, ok.clone()),
+            (ClientRole::Probe, "d", 1, OpResult::Failed { cause: "no".into() }),
+        ] {
+            let op = history.invoke(role, OpKind::Commit, id(name));
+            history.complete(op, Some(0), attempts, result);
+        }
+        let counts = history.counts();
+        assert_eq!(counts, WriteCounts { ok: 1, failed: 0, unknown: 1, retried: 1 });
+        let writes = acked(&history.operations());
+        assert_eq!(writes, ["a", "c"].map(|name| AckedWrite { id: id(name), digest }));
+        assert!(history.first_response(started).is_some());
+        assert_eq!(history.first_response(clock::now()), None);
+        assert_eq!(history.recent(|len| len - 1), Some(id("d")));
+        let line = serde_json::to_value(&history.operations()[1]).unwrap();
+        assert_eq!((&line["role"], &line["outcome"]), (&"load".into(), &"unknown".into()));
+    }
+
+    #[test]
+    fn gap_counts_from_the_last_ack_before_the_fault() {
+        let start = clock::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        assert_eq!(
+            longest_gap(vec![at(90), at(110), at(155), at(150)], at(115)),
+            Some(at(40) - start)
+        );
+        assert_eq!(longest_gap(vec![at(30)], at(10)), Some(at(20) - start));
+        assert_eq!(longest_gap(vec![at(5)], at(10)), None);
+    }
+}

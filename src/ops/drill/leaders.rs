@@ -1,0 +1,84 @@
+//! Checks Raft's election safety: each term has at most one leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use stegcluster_api::cluster::ClusterStatus;
+use stegcluster_host::observe::events::EventKind;
+
+use crate::client::events::ReceivedEvent;
+
+/// The leaders that nodes have reported for each term.
+#[derive(Debug, Default)]
+pub(super) struct LeaderHistory {
+    by_term: Mutex<BTreeMap<u64, BTreeSet<String>>>,
+}
+
+impl LeaderHistory {
+    fn by_term(&self) -> MutexGuard<'_, BTreeMap<u64, BTreeSet<String>>> {
+        self.by_term.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn record(&self, term: u64, leader: &str) {
+        self.by_term().entry(term).or_default().insert(leader.to_owned());
+    }
+
+    /// Records the leader reported in `status`.
+    pub fn record_status(&self, status: &ClusterStatus) {
+        if let Some(leader) = &status.leader_id {
+            self.record(status.term, leader.as_str());
+        }
+    }
+
+    /// Records the leaders reported in `events`.
+    pub fn record_events(&self, events: &[ReceivedEvent]) {
+        for ReceivedEvent { event, .. } in events {
+            if let EventKind::LeaderChanged { leader: Some(leader) } = &event.change {
+                self.record(event.term.0, leader.as_str());
+            }
+        }
+    }
+
+    /// Returns the highest term in which a leader was seen.
+    pub fn highest_term(&self) -> u64 {
+        self.by_term().last_key_value().map_or(0, |(term, _)| *term)
+    }
+
+    /// Returns the number of terms that had a leader.
+    pub fn terms(&self) -> u64 {
+        self.by_term().len() as u64
+    }
+
+    /// Returns a message for each term that had more than one leader.
+    pub fn conflicts(&self) -> Vec<String> {
+        let by_term = self.by_term();
+        let conflicts = by_term.iter().filter(|(_, leaders)| leaders.len() > 1);
+        let message = |(term, leaders): (&u64, &BTreeSet<String>)| {
+            let leaders: Vec<&str> = leaders.iter().map(String::as_str).collect();
+            format!("term {term} had {} leaders: {}", leaders.len(), leaders.join(", "))
+        };
+        conflicts.map(message).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status(term: u64, leader: Option<&str>) -> ClusterStatus {
+        let leader_id = leader.and_then(|leader| leader.parse().ok());
+        ClusterStatus { term, leader_id, ..ClusterStatus::default() }
+    }
+
+    #[test]
+    fn detects_two_leaders_in_one_term() {
+        let leaders = LeaderHistory::default();
+        for (term, leader) in [(1, Some("n1")), (2, None), (2, Some("n2")), (2, Some("n2"))] {
+            leaders.record_status(&status(term, leader));
+        }
+        assert_eq!(leaders.conflicts(), Vec::<String>::new());
+        assert_eq!((leaders.highest_term(), leaders.terms()), (2, 2));
+        leaders.record_status(&status(2, Some("n3")));
+        assert_eq!(leaders.conflicts(), ["term 2 had 2 leaders: n2, n3"]);
+    }
+}

@@ -1,0 +1,506 @@
+//! Runs local nodes as real processes: starts, kills and stops them, and waits for them. It uses
+//! only the command line of `serve` and the public API. See [`Fleet`].
+//!
+//! No process is left behind: dropping the fleet, even in a panic, kills and reaps every node.
+
+use std::ffi::OsString;
+use std::fs::OpenOptions;
+use std::io;
+use std::net::{Ipv4Addr, TcpListener};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use stegcluster_api::cluster::ClusterStatus;
+use stegcluster_api::ident::NodeName;
+use stegcluster_host::auth::issue::{self, CertAuthority};
+use stegcluster_host::auth::{CredentialError, RootCerts};
+use stegcluster_host::clock::{self, Instant};
+use stegcluster_host::datadir::SECRET_FILE;
+
+use crate::client::{Client, RetryPolicy, Server, Servers, StopSignal};
+
+/// Interval between status checks. It is short compared to the times that a drill measures.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the certificates of a fleet are valid: longer than any drill.
+const CERT_VALIDITY_DAYS: u32 = 30;
+/// The range of the nodes' listen ports. It lies below Linux's ephemeral ports, so that an outgoing
+/// connection cannot occupy a stopped node's port and prevent its restart.
+const PORTS: std::ops::Range<u16> = 10_240..32_240;
+/// How many random ports to try for each port needed.
+const PORT_TRIES: usize = 200;
+/// Maximum number of nodes. The memory of one machine sets the limit.
+pub const NODES_MAX: usize = 9;
+
+/// Local nodes could not be started, or did not reach the expected state.
+#[derive(Debug, thiserror::Error)]
+pub enum FleetError {
+    #[error("{requested} local nodes: 1 to {max} can be started")]
+    Size { requested: usize, max: usize },
+    #[error("cannot locate the current binary: {0}")]
+    Binary(#[source] io::Error),
+    #[error("cannot write to {}: {cause}", dir.display())]
+    Dir { dir: PathBuf, cause: io::Error },
+    /// Certificates could not be created.
+    #[error(transparent)]
+    Issue(#[from] issue::IssueError),
+    #[error(transparent)]
+    Trust(#[from] CredentialError),
+    #[error("no free ports on 127.0.0.1: {0}")]
+    Ports(#[source] io::Error),
+    #[error("cannot run {}: {cause}", binary.display())]
+    Start { binary: PathBuf, cause: io::Error },
+    #[error("{0} is not running")]
+    NotRunning(NodeName),
+    #[error("{0} is still running")]
+    Running(NodeName),
+    /// A node exited unexpectedly.
+    #[error("{node} exited unexpectedly ({status}); the end of its log:\n{log_tail}")]
+    Exited { node: NodeName, status: ExitStatus, log_tail: String },
+    /// `statuses` describes the last status of each node.
+    #[error("timed out after {timeout:?}, waiting for {what}: {}", statuses.join("; "))]
+    Timeout { what: String, timeout: Duration, statuses: Vec<String> },
+    #[error("stopped while waiting")]
+    Stopped,
+}
+
+/// The settings of a fleet.
+#[derive(Debug, Clone)]
+pub struct FleetConfig {
+    /// Number of nodes, 1 to [`NODES_MAX`].
+    pub nodes: usize,
+    /// The `stegcluster` binary to run. Defaults to the current executable.
+    pub binary: Option<PathBuf>,
+    /// Gives each node a TLS certificate from a CA that is made for this fleet.
+    pub tls: bool,
+    /// Arguments for each `serve`, after the fleet's own flags.
+    pub extra_args: Vec<OsString>,
+}
+
+impl FleetConfig {
+    /// Configures `nodes` nodes that run the current binary, without TLS.
+    pub fn new(nodes: usize) -> Self {
+        Self { nodes, binary: None, tls: false, extra_args: Vec::new() }
+    }
+}
+
+/// One node: its addresses, its log file, and its process while it runs.
+#[derive(Debug)]
+struct LocalNode {
+    name: NodeName,
+    server: Server,
+    raft_address: String,
+    log: PathBuf,
+    process: Option<Child>,
+}
+
+/// Nodes `n1`, `n2`, ... on loopback. Their temporary directory is deleted with the fleet.
+#[derive(Debug)]
+pub struct Fleet {
+    nodes: Vec<LocalNode>,
+    binary: PathBuf,
+    extra_args: Vec<OsString>,
+    tls: bool,
+    client: Client,
+    // `Drop` kills the nodes before this directory is removed.
+    dir: tempfile::TempDir,
+}
+
+impl Fleet {
+    /// Chooses ports and creates the directory. Starts no node yet.
+    ///
+    /// # Errors
+    /// The number of nodes is invalid, no ports are free, or the directory or the certificates
+    /// cannot be created.
+    pub fn new(config: FleetConfig, stop: &StopSignal) -> Result<Self, FleetError> {
+        if !(1..=NODES_MAX).contains(&config.nodes) {
+            return Err(FleetError::Size { requested: config.nodes, max: NODES_MAX });
+        }
+        let binary = match config.binary {
+            Some(binary) => binary,
+            None => std::env::current_exe().map_err(FleetError::Binary)?,
+        };
+        let dir = tempfile::Builder::new()
+            .prefix("stegcluster-")
+            .tempdir()
+            .map_err(|cause| FleetError::Dir { dir: std::env::temp_dir(), cause })?;
+        let ports = free_ports(2 * config.nodes).map_err(FleetError::Ports)?;
+        let node = |(index, ports): (usize, &[u16])| {
+            let name = format!("n{}", index + 1);
+            let address = format!("127.0.0.1:{}", ports[0]);
+            LocalNode {
+                log: dir.path().join(format!("{name}.log")),
+                name: name.parse().expect("n and a number is a node name"),
+                server: address.parse().expect("an IP address and a port are a server"),
+                raft_address: format!("127.0.0.1:{}", ports[1]),
+                process: None,
+            }
+        };
+        let nodes: Vec<LocalNode> = ports.chunks_exact(2).enumerate().map(node).collect();
+        let servers = Servers::new(nodes.iter().map(|node| node.server.clone()))
+            .expect("there is at least one node");
+        let servers = match config.tls {
+            true => servers.with_roots(issue_certs(dir.path(), &nodes)?),
+            false => servers,
+        };
+        let client = Client::new(servers, RetryPolicy::default(), stop.clone());
+        Ok(Self { nodes, binary, extra_args: config.extra_args, tls: config.tls, client, dir })
+    }
+
+    /// Returns the nodes' client addresses, in the order of the nodes.
+    pub fn servers(&self) -> &Servers {
+        self.client.servers()
+    }
+
+    /// Returns the number of nodes, running or not.
+    pub fn len(&self) -> usize {
+        self.nodes.len()
+    }
+
+    /// Always false: a fleet has at least one node.
+    pub fn is_empty(&self) -> bool {
+        self.nodes.is_empty()
+    }
+
+    /// Returns the name of node `index`.
+    pub fn name(&self, index: usize) -> &NodeName {
+        &self.nodes[index].name
+    }
+
+    /// Returns the `HOST:PORT` at which the other nodes reach node `index`.
+    pub fn raft_address(&self, index: usize) -> &str {
+        &self.nodes[index].raft_address
+    }
+
+    /// Returns the directory with the nodes' data, logs (`n1.log`) and certificates (`tls`).
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// Keeps the directory when the fleet is dropped.
+    pub fn keep_dir(&mut self) {
+        self.dir.disable_cleanup(true);
+    }
+
+    /// Returns the process id of node `index` while it runs.
+    pub fn pid(&self, index: usize) -> Option<u32> {
+        self.nodes[index].process.as_ref().map(Child::id)
+    }
+
+    /// Starts every node that is not running.
+    ///
+    /// # Errors
+    /// See [`Fleet::start`].
+    pub fn start_all(&mut self) -> Result<(), FleetError> {
+        (0..self.nodes.len()).try_for_each(|index| self.start(index).map(|_| ()))
+    }
+
+    /// Starts node `index` and returns the time of the start. A restarted node keeps its data.
+    /// Does nothing if the node is running.
+    ///
+    /// # Errors
+    /// The binary cannot be run, or the log file cannot be opened.
+    pub fn start(&mut self, index: usize) -> Result<Instant, FleetError> {
+        let started = clock::now();
+        if self.nodes[index].process.is_some() {
+            return Ok(started);
+        }
+        let mut command = self.command(index)?;
+        let process = command
+            .spawn()
+            .map_err(|cause| FleetError::Start { binary: self.binary.clone(), cause })?;
+        self.nodes[index].process = Some(process);
+        Ok(started)
+    }
+
+    /// Kills node `index` with SIGKILL, waits until the process is gone, and returns the time of
+    /// the kill.
+    ///
+    /// # Errors
+    /// The node is not running.
+    pub fn kill(&mut self, index: usize) -> Result<Instant, FleetError> {
+        let node = &mut self.nodes[index];
+        let mut process = node.process.take().ok_or(FleetError::NotRunning(node.name.clone()))?;
+        let killed = clock::now();
+        // An error means that the process has already exited. `wait` reaps it either way.
+        let _ = process.kill();
+        let _ = process.wait();
+        Ok(killed)
+    }
+
+    /// Empties the data directory of node `index`, so that it starts as a new node. Keeps the
+    /// cluster's secret, as an operator would.
+    ///
+    /// # Errors
+    /// The node is running, or the directory cannot be emptied.
+    pub fn wipe(&mut self, index: usize) -> Result<(), FleetError> {
+        let node = &self.nodes[index];
+        if node.process.is_some() {
+            return Err(FleetError::Running(node.name.clone()));
+        }
+        let dir = self.dir.path().join(node.name.as_str());
+        let secret = dir.join(SECRET_FILE);
+        // There is no secret file if the nodes use certificates or a configured secret.
+        let bytes = std::fs::read(&secret).ok();
+        let result = std::fs::remove_dir_all(&dir).and_then(|()| match bytes {
+            Some(bytes) => std::fs::create_dir(&dir).and_then(|()| std::fs::write(&secret, bytes)),
+            None => Ok(()),
+        });
+        result.map_err(|cause| FleetError::Dir { dir, cause })
+    }
+
+    /// Pauses node `index` with SIGSTOP and returns the time of the signal. The process does
+    /// nothing until [`Fleet::thaw`], but the kernel still accepts connections for it.
+    ///
+    /// # Errors
+    /// The node is not running.
+    pub fn freeze(&mut self, index: usize) -> Result<Instant, FleetError> {
+        let pid = self.running_pid(index)?;
+        let frozen = self.signal(index, Signal::STOP)?;
+        // `NOWAIT` leaves an exited process for `try_wait` or `wait` to reap.
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        let _ = waitid(WaitId::Pid(pid), options);
+        Ok(frozen)
+    }
+
+    /// Resumes node `index` after [`Fleet::freeze`] and returns the time of the signal. Does
+    /// nothing if the node is not paused.
+    ///
+    /// # Errors
+    /// The node is not running.
+    pub fn thaw(&mut self, index: usize) -> Result<Instant, FleetError> {
+        self.signal(index, Signal::CONT)
+    }
+
+    /// Sends SIGTERM to node `index` and returns the time of the signal. Call [`Fleet::await_exit`]
+    /// to wait for the process.
+    ///
+    /// # Errors
+    /// The node is not running.
+    pub fn terminate(&mut self, index: usize) -> Result<Instant, FleetError> {
+        self.signal(index, Signal::TERM)
+    }
+
+    /// Waits for node `index` to exit, and kills it after `timeout`. Returns true for exit code 0.
+    ///
+    /// # Errors
+    /// The node is not running.
+    pub fn await_exit(&mut self, index: usize, timeout: Duration) -> Result<bool, FleetError> {
+        let node = &mut self.nodes[index];
+        let process = node.process.as_mut().ok_or(FleetError::NotRunning(node.name.clone()))?;
+        let exited = || process.try_wait().ok()?;
+        if let Some(status) = poll_until(clock::now() + timeout, &StopSignal::new(), exited) {
+            node.process = None;
+            return Ok(status.success());
+        }
+        self.kill(index)?;
+        Ok(false)
+    }
+
+    /// Calls [`Fleet::terminate`] and then [`Fleet::await_exit`].
+    ///
+    /// # Errors
+    /// The node is not running.
+    pub fn stop(&mut self, index: usize, timeout: Duration) -> Result<bool, FleetError> {
+        self.terminate(index)?;
+        self.await_exit(index, timeout)
+    }
+
+    /// Sends `signal` and returns the time at which it was sent.
+    fn signal(&self, index: usize, signal: Signal) -> Result<Instant, FleetError> {
+        let pid = self.running_pid(index)?;
+        let at = clock::now();
+        // Ignore errors: `check_alive` reports a process that has exited. The pid cannot have been
+        // reused, because the process is not reaped yet.
+        let _ = kill_process(pid, signal);
+        Ok(at)
+    }
+
+    fn running_pid(&self, index: usize) -> Result<Pid, FleetError> {
+        let pid = self.nodes[index].process.as_ref().map(Pid::from_child);
+        pid.ok_or_else(|| FleetError::NotRunning(self.name(index).clone()))
+    }
+
+    /// Polls all nodes until their statuses satisfy `condition`, and returns them in node order.
+    /// Unresponsive nodes are `None`. `what` describes the condition in the timeout error.
+    ///
+    /// # Errors
+    /// The wait timed out, a node exited unexpectedly, or `stop` was triggered.
+    pub fn wait(
+        &mut self,
+        what: &str,
+        timeout: Duration,
+        stop: &StopSignal,
+        mut condition: impl FnMut(&[Option<ClusterStatus>]) -> bool,
+    ) -> Result<Vec<Option<ClusterStatus>>, FleetError> {
+        let deadline = clock::now() + timeout;
+        loop {
+            self.check_alive()?;
+            let statuses: Vec<Option<ClusterStatus>> =
+                self.client.statuses(STATUS_TIMEOUT).into_iter().map(Result::ok).collect();
+            if condition(&statuses) {
+                return Ok(statuses);
+            }
+            if clock::now() >= deadline {
+                let what = what.to_owned();
+                let statuses = statuses.iter().map(|status| describe(status.as_ref())).collect();
+                return Err(FleetError::Timeout { what, timeout, statuses });
+            }
+            if stop.wait(POLL_INTERVAL) {
+                return Err(FleetError::Stopped);
+            }
+        }
+    }
+
+    /// Waits until all nodes run as one cluster with one leader.
+    ///
+    /// # Errors
+    /// See [`Fleet::wait`].
+    pub fn wait_formed(&mut self, timeout: Duration, stop: &StopSignal) -> Result<(), FleetError> {
+        self.wait("all nodes to follow one leader", timeout, stop, is_stable).map(|_| ())
+    }
+
+    /// Returns an error if a node has exited unexpectedly.
+    fn check_alive(&mut self) -> Result<(), FleetError> {
+        for node in &mut self.nodes {
+            let Some(process) = &mut node.process else { continue };
+            if let Ok(Some(status)) = process.try_wait() {
+                node.process = None;
+                let log_tail = log_tail(&node.log);
+                return Err(FleetError::Exited { node: node.name.clone(), status, log_tail });
+            }
+        }
+        Ok(())
+    }
+
+    fn command(&self, index: usize) -> Result<Command, FleetError> {
+        let node = &self.nodes[index];
+        let dir_error = |cause| FleetError::Dir { dir: node.log.clone(), cause };
+        let out =
+            OpenOptions::new().create(true).append(true).open(&node.log).map_err(dir_error)?;
+        let err = out.try_clone().map_err(dir_error)?;
+        let peer = |node: &LocalNode| {
+            let raft_port = node.raft_address.rsplit(':').next().unwrap_or_default();
+            format!("{}={}/{raft_port}", node.name, node.server.address())
+        };
+        let mut command = Command::new(&self.binary);
+        command.args(["serve", "--id", node.name.as_str(), "--listen", node.server.address()]);
+        command.args(["--raft-listen", &node.raft_address, "--log-format", "text", "--temporary"]);
+        command.arg("--data-dir").arg(self.dir.path().join(node.name.as_str()));
+        if self.nodes.len() > 1 {
+            let peers: Vec<String> = self.nodes.iter().map(peer).collect();
+            command.args(["--peers", &peers.join(",")]);
+        }
+        if self.tls {
+            command.arg("--tls-dir").arg(tls_dir(self.dir.path(), node));
+        }
+        command.args(&self.extra_args);
+        for (name, _) in std::env::vars_os() {
+            // The caller's own configuration must not reach the nodes.
+            if name.as_encoded_bytes().starts_with(b"STEGCLUSTER_") {
+                command.env_remove(name);
+            }
+        }
+        // Use a separate process group, so that Ctrl-C reaches only the parent, which then stops
+        // the nodes.
+        command.process_group(0).current_dir(self.dir.path());
+        command.stdin(Stdio::null()).stdout(out).stderr(err);
+        Ok(command)
+    }
+}
+
+impl Drop for Fleet {
+    fn drop(&mut self) {
+        // Kill all nodes before reaping any, so that survivors do not start elections.
+        for process in self.nodes.iter_mut().filter_map(|node| node.process.as_mut()) {
+            let _ = process.kill();
+        }
+        for mut process in self.nodes.iter_mut().filter_map(|node| node.process.take()) {
+            let _ = process.wait();
+        }
+    }
+}
+
+/// Calls `poll` until it returns a value. Returns `None` at `deadline` or when stopped.
+pub(super) fn poll_until<T>(
+    deadline: Instant,
+    stop: &StopSignal,
+    mut poll: impl FnMut() -> Option<T>,
+) -> Option<T> {
+    while clock::now() < deadline {
+        let value = poll();
+        if value.is_some() || stop.wait(POLL_INTERVAL) {
+            return value;
+        }
+    }
+    None
+}
+
+/// Returns `count` different free ports on loopback.
+fn free_ports(count: usize) -> io::Result<Vec<u16>> {
+    let free = || {
+        let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
+        let listener = (0..PORT_TRIES).find_map(|_| bind(rand::random_range(PORTS)).ok());
+        listener.map_or_else(|| bind(0), Ok)
+    };
+    // Keep each port bound until all are found, so that none is chosen twice.
+    let listeners = (0..count).map(|_| free()).collect::<io::Result<Vec<TcpListener>>>()?;
+    listeners.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
+}
+
+fn tls_dir(dir: &Path, node: &LocalNode) -> PathBuf {
+    dir.join("tls").join(node.name.as_str())
+}
+
+/// Creates a CA and a certificate for each node. Returns the CA certificate that clients need.
+fn issue_certs(dir: &Path, nodes: &[LocalNode]) -> Result<RootCerts, FleetError> {
+    let (ca, issued) = CertAuthority::new("local", CERT_VALIDITY_DAYS)?;
+    for node in nodes {
+        let issued = ca.node(&node.name, &[], CERT_VALIDITY_DAYS)?;
+        issue::write_node(&tls_dir(dir, node), ca.cert(), &issued)?;
+    }
+    // Save the CA key for issuing more certificates. Only this fleet trusts the CA.
+    let dir = dir.join("tls");
+    let (cert, key) = (dir.join(issue::CA_CERT), dir.join(issue::CA_KEY));
+    issue::write_new(&key, issued.key.as_bytes(), 0o600)?;
+    issue::write_new(&cert, issued.cert.as_bytes(), 0o644)?;
+    Ok(RootCerts::read(&cert)?)
+}
+
+/// Returns true if every node responds, is a voter and follows the same leader in the same term.
+pub fn is_stable(statuses: &[Option<ClusterStatus>]) -> bool {
+    let mut responses = statuses.iter().flatten();
+    let Some(first) = responses.next() else { return false };
+    let same = |status: &ClusterStatus| {
+        status.leader_id.is_some()
+            && status.leader_id == first.leader_id
+            && status.term == first.term
+            && status.cluster_uuid == first.cluster_uuid
+            && status.quorum
+            && (status.healthy || status.nodes.len() > statuses.len())
+    };
+    let voters = first.nodes.iter().filter(|node| node.voter && node.healthy).count();
+    statuses.iter().all(|status| status.as_ref().is_some_and(same)) && voters >= statuses.len()
+}
+
+/// Summarises a status for a timeout error.
+fn describe(status: Option<&ClusterStatus>) -> String {
+    let Some(status) = status else { return "no response".to_owned() };
+    let leader = status.leader_id.as_ref().map_or("none", NodeName::as_str);
+    let node = status.node.as_ref().map_or("?", NodeName::as_str);
+    format!("{node}: leader {leader}, term {}, quorum {}", status.term, status.quorum)
+}
+
+/// Returns the last three lines of a node's log.
+fn log_tail(log: &Path) -> String {
+    let text = std::fs::read(log).unwrap_or_default();
+    let text = String::from_utf8_lossy(&text);
+    let lines: Vec<&str> = text.lines().rev().take(3).collect();
+    lines.into_iter().rev().collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests;

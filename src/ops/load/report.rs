@@ -1,0 +1,149 @@
+//! The report of `bench` (schema 1).
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use stegcluster_host::clock::{self, Instant, millis};
+
+use super::histogram::Percentiles;
+use super::meter::{GroupStats, LoadStats, RequestCounts};
+use super::monitor::LeaderMonitor;
+use super::plan::LoadPlan;
+use super::timeline::TimeBucket;
+use crate::client::Client;
+
+/// The report that `bench --json` writes.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+pub struct BenchReport {
+    pub schema: u32,
+    /// Version of the binary.
+    pub version: String,
+    /// When measurement started, in milliseconds since the Unix epoch.
+    pub started_unix_ms: u64,
+    pub mode: String,
+    /// The load model, `closed` or `open`. See [`generator`](super::generator).
+    pub model: String,
+    pub clients: usize,
+    /// The target request rate of an open loop.
+    pub rate_rps: Option<f64>,
+    pub warm_up_s: f64,
+    /// Finished requests, without the warm-up.
+    pub requests: u64,
+    #[serde(flatten)]
+    pub counts: RequestCounts,
+    /// Fraction of requests that failed, 0 to 1.
+    pub error_rate: f64,
+    pub duration_s: f64,
+    pub throughput_rps: f64,
+    pub latency_ms: Percentiles,
+    /// In an open loop: latency from when a request was sent, without the wait for a free client.
+    /// Compare this, not `latency_ms`, with the latency of a closed loop.
+    pub service_ms: Option<Percentiles>,
+    /// In an open loop: time from when a request was due until it was sent.
+    pub send_delay_ms: Option<Percentiles>,
+    pub max_gap_ms: f64,
+    pub per_node: BTreeMap<String, GroupReport>,
+    pub by_mode: BTreeMap<String, GroupReport>,
+    /// Elections during the run. Each new term counts as one election.
+    pub elections: u64,
+    pub leader_changes: Vec<LeaderChangeReport>,
+    pub timeline: Vec<TimeBucket>,
+    pub secret_bytes: usize,
+    /// Number of files given with `--cover`.
+    pub covers: usize,
+    pub secrets: usize,
+    pub method: Option<String>,
+    pub seed: u64,
+    pub servers: Vec<String>,
+    /// True if Ctrl-C ended the run early.
+    pub interrupted: bool,
+    /// The first few distinct failures, and how often each occurred.
+    pub failures: BTreeMap<String, u64>,
+}
+
+/// Statistics for one mode or one node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+pub struct GroupReport {
+    pub ok: u64,
+    pub failed: u64,
+    pub latency_ms: Percentiles,
+}
+
+impl From<&GroupStats> for GroupReport {
+    fn from(stats: &GroupStats) -> Self {
+        Self { ok: stats.ok, failed: stats.failed, latency_ms: stats.latency.percentiles() }
+    }
+}
+
+/// A node became leader.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+pub struct LeaderChangeReport {
+    /// Seconds since measurement started. Negative during the warm-up.
+    pub t_s: f64,
+    pub leader: String,
+    pub term: u64,
+}
+
+impl BenchReport {
+    /// Builds the report of a finished load test.
+    pub fn new(
+        client: &Client,
+        plan: &LoadPlan,
+        totals: &LoadStats,
+        monitor: &LeaderMonitor,
+        interrupted: bool,
+    ) -> Self {
+        let named =
+            |(server, stats): (&usize, &GroupStats)| (monitor.name(client, *server), stats.into());
+        let by_mode = totals.by_mode.iter().map(|(mode, stats)| (mode.to_string(), stats.into()));
+        let open = plan.rate_rps.is_some();
+        let age_ms = clock::now().saturating_duration_since(totals.started).as_millis() as u64;
+        let RequestCounts { ok, failed, .. } = totals.counts;
+        let (requests, duration_s) = (ok + failed, totals.duration().as_secs_f64());
+        Self {
+            schema: 1,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            started_unix_ms: clock::unix_ms().saturating_sub(age_ms),
+            mode: plan.mix.to_string(),
+            model: if open { "open" } else { "closed" }.to_owned(),
+            clients: plan.clients,
+            rate_rps: plan.rate_rps,
+            warm_up_s: plan.warm_up.as_secs_f64(),
+            requests,
+            counts: totals.counts,
+            error_rate: failed as f64 / requests.max(1) as f64,
+            duration_s,
+            throughput_rps: if duration_s > 0.0 { ok as f64 / duration_s } else { 0.0 },
+            latency_ms: totals.latency.percentiles(),
+            service_ms: open.then(|| totals.service.percentiles()),
+            send_delay_ms: open.then(|| totals.send_delay.percentiles()),
+            max_gap_ms: millis(totals.longest_gap()),
+            per_node: totals.per_server.iter().map(named).collect(),
+            by_mode: by_mode.collect(),
+            elections: monitor.elections(),
+            leader_changes: changes(monitor, totals.started),
+            timeline: totals.seconds.rows(),
+            secret_bytes: plan.secret_bytes,
+            covers: plan.corpus.covers.len(),
+            secrets: plan.corpus.secrets.len(),
+            method: plan.corpus.method.map(|method| method.to_string()),
+            seed: plan.seed,
+            servers: client.servers().iter().map(|server| server.url().to_owned()).collect(),
+            interrupted,
+            failures: totals.failures.iter().cloned().collect(),
+        }
+    }
+}
+
+fn changes(monitor: &LeaderMonitor, started: Instant) -> Vec<LeaderChangeReport> {
+    let since = |at: Instant| match at.checked_duration_since(started) {
+        Some(after) => after.as_secs_f64(),
+        None => -(started - at).as_secs_f64(),
+    };
+    let report = |change: &super::monitor::LeaderChange| LeaderChangeReport {
+        t_s: since(change.at),
+        leader: change.leader.clone(),
+        term: change.term,
+    };
+    monitor.changes.iter().map(report).collect()
+}

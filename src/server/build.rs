@@ -1,0 +1,41 @@
+//! Gzips the dashboard's assets.
+
+use std::error::Error;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use flate2::{Compression, GzBuilder};
+
+const DASHBOARD: &str = "http/dashboard";
+
+fn main() -> Result<(), Box<dyn Error>> {
+    println!("cargo::rerun-if-changed=build.rs");
+
+    let out_dir = PathBuf::from(std::env::var("OUT_DIR")?).join("page");
+    std::fs::create_dir_all(&out_dir)?;
+    let mut files = Vec::new();
+    for dir in ["page", "page/vendor"] {
+        let dir = Path::new(DASHBOARD).join(dir);
+        println!("cargo::rerun-if-changed={}", dir.display());
+        for entry in std::fs::read_dir(&dir)? {
+            files.push(entry?.path());
+        }
+    }
+    files.retain(|file| file.extension().is_some_and(|kind| kind != "LICENSE"));
+    files.sort();
+    let entries =
+        files.iter().map(|file| compress(file, &out_dir)).collect::<Result<String, _>>()?;
+    std::fs::write(out_dir.join("files.rs"), format!("&[{entries}]"))?;
+    Ok(())
+}
+
+/// Gzips `file` with a zero mtime, for reproducible builds. Returns its `Asset` as Rust source.
+fn compress(file: &Path, out_dir: &Path) -> Result<String, Box<dyn Error>> {
+    println!("cargo::rerun-if-changed={}", file.display());
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    let out = std::fs::File::create(out_dir.join(format!("{name}.gz")))?;
+    let mut gzip = GzBuilder::new().mtime(0).write(out, Compression::best());
+    gzip.write_all(&std::fs::read(file)?)?;
+    gzip.finish()?;
+    Ok(format!("Asset {{ name: {name:?}, gzip: include_bytes!(\"{name}.gz\") }},"))
+}

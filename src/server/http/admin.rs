@@ -1,0 +1,174 @@
+//! Admin handlers: fault injection, leadership transfer, membership changes and restore from a
+//! backup. `auth` authorizes the requests.
+
+use stegcluster_api::cluster::{
+    AdminResponse, FailRequest, FormClusterRequest, MembersRequest, RestoreRequest,
+    RestoreResponse, TransferRequest, WatermarkKeysRequest,
+};
+use stegcluster_api::erasure::{ForgetRequest, ForgetResponse};
+use stegcluster_api::ident::TokenName;
+use stegcluster_api::limits::{RECORDS_PAGE_MAX, RESTORE_BYTES_MAX};
+use stegcluster_api::record::Record;
+
+use super::body::Upload;
+use super::error::HttpError;
+use super::filters::{self, AdminRequest};
+use super::{HttpResult, multipart, reply};
+use crate::service::admin::{AdminError, AdminOp};
+use crate::service::{ServiceError, WorkKind};
+
+/// Restores records from a backup.
+///
+/// Adds the records that the ledger lacks, in order. Skips a record that would change whom a copy
+/// traces to. Adds nothing if a record is invalid. Safe to repeat. The body has at most 1000
+/// records, in the format of `GET /api/ledger`.
+#[utoipa::path(
+    post, path = "/admin/records", operation_id = "restore_records", tag = "Admin",
+    request_body(content((String = "application/jsonl"))),
+    responses(
+        (status = 200, description = "The counts and conflicts.", body = RestoreResponse),
+        (status = 500),
+    ),
+)]
+pub async fn records(admin: AdminRequest, upload: Upload) -> HttpResult {
+    let mut permit = filters::admit(&admin.service, &upload, WorkKind::Other).await?;
+    let body = multipart::read_body(&upload, Some(&mut permit), RESTORE_BYTES_MAX as u64).await?;
+    let lines = body.split(|byte| *byte == b'\n').enumerate();
+    let lines = lines.filter(|(_, line)| !line.is_empty());
+    let parse = |(number, line): (usize, &[u8])| {
+        serde_json::from_slice::<Record>(line)
+            .map_err(|error| HttpError::BadRequest(format!("line {}: {error}", number + 1)))
+    };
+    let records = lines.map(parse).collect::<Result<Vec<_>, _>>()?;
+    if records.len() > RECORDS_PAGE_MAX {
+        let cause = format!("a request may have at most {RECORDS_PAGE_MAX} records");
+        return Err(HttpError::BadRequest(cause));
+    }
+    let by = admin.by.as_ref().map(TokenName::as_str);
+    tracing::info!(records = records.len(), by, "restoring records from a backup");
+    Ok(reply::ok(&admin.service.restore(records).await?))
+}
+
+/// Restores watermark keys from a backup.
+///
+/// The watermarks of the backup can then be traced. New watermarks never use a restored
+/// key. Safe to repeat.
+#[utoipa::path(
+    post, path = "/admin/mark-keys", tag = "Admin", request_body = WatermarkKeysRequest,
+    responses((status = 200, description = "Done.", body = AdminResponse), (status = 500)),
+)]
+pub async fn watermark_keys(admin: AdminRequest, upload: Upload) -> HttpResult {
+    let mut permit = filters::admit(&admin.service, &upload, WorkKind::Other).await?;
+    let body = multipart::read_body(&upload, Some(&mut permit), RESTORE_BYTES_MAX as u64).await?;
+    let request = serde_json::from_slice(&body).map_err(HttpError::invalid("body"))?;
+    let keys = admin.service.restore_watermark_keys(&request).await?;
+    let by = admin.by.as_ref().map(TokenName::as_str);
+    tracing::info!(keys, by, "restored watermark keys from a backup");
+    let node = admin.service.deps().node.clone();
+    let done = "the watermark keys are in the ledger".to_owned();
+    Ok(reply::ok(&AdminResponse { node, done, transfer: None }))
+}
+
+/// Erases a recipient's name.
+///
+/// Erases the name, and every title that contains it, from the ledger. Then waits until each member
+/// has rewritten its files. Check `complete` in the response. Safe to repeat.
+#[utoipa::path(
+    post, path = "/admin/forget", tag = "Admin", request_body = ForgetRequest,
+    responses(
+        (status = 200, description = "What was erased.", body = ForgetResponse),
+        (status = 500),
+    ),
+)]
+pub async fn forget(admin: AdminRequest, request: ForgetRequest) -> HttpResult {
+    Ok(reply::ok(&admin.service.forget(request.recipient, admin.by).await?))
+}
+
+/// Injects a fault into a node.
+///
+/// A request that targets another node is forwarded.
+#[utoipa::path(
+    post, path = "/admin/fail", tag = "Admin", request_body = FailRequest,
+    responses((status = 200, description = "Done.", body = AdminResponse)),
+)]
+pub async fn fail(admin: AdminRequest, request: FailRequest) -> HttpResult {
+    execute(admin, AdminOp::Fail(request)).await
+}
+
+/// Ends the injected faults of a node.
+///
+/// A request that targets another node is forwarded.
+#[utoipa::path(
+    post, path = "/admin/restore", tag = "Admin", request_body = Option<RestoreRequest>,
+    responses((status = 200, description = "Done.", body = AdminResponse)),
+)]
+pub async fn restore(admin: AdminRequest, request: RestoreRequest) -> HttpResult {
+    execute(admin, AdminOp::Restore(request)).await
+}
+
+/// Bootstraps a cluster without some of the configured nodes.
+///
+/// Accepted by any node that waits for the others. Use this only for nodes that will never start
+/// and never belonged to a cluster. If such a node has records, the new cluster cannot reach them.
+/// Responds with 400 and changes nothing if a reachable node belongs to a cluster, if a node in
+/// `without` is reachable, or if no majority of the configured nodes takes part.
+#[utoipa::path(
+    post, path = "/admin/form", tag = "Admin", request_body = FormClusterRequest,
+    responses((status = 200, description = "Done.", body = AdminResponse)),
+)]
+pub async fn form(admin: AdminRequest, request: FormClusterRequest) -> HttpResult {
+    execute(admin, AdminOp::Form(request)).await
+}
+
+/// Removes a member, or makes a learner a voter.
+///
+/// Accepted by any node; followers forward the request to the leader. A removed member can never
+/// rejoin with its old data directory. Responds with 400 and changes nothing if there is no such
+/// member, if it is the leader, or if the remaining reachable voters are not a majority.
+#[utoipa::path(
+    post, path = "/admin/members", tag = "Admin", request_body = MembersRequest,
+    responses((status = 200, description = "Done.", body = AdminResponse), (status = 307)),
+)]
+pub async fn members(admin: AdminRequest, request: MembersRequest) -> HttpResult {
+    execute(admin, AdminOp::Members(request)).await
+}
+
+/// Transfers leadership to another node.
+///
+/// Accepted by any node; followers forward the request to the leader. Responds once the new leader
+/// is elected. Without `to`, picks the reachable voter with a healthy disk and the most up-to-date
+/// log. Responds with 400 if `to` is not a voter, and with 503 if no target is eligible. After a
+/// 503 the leader is unchanged, unless the message states otherwise.
+#[utoipa::path(
+    post, path = "/admin/transfer-leader", tag = "Admin", request_body = Option<TransferRequest>,
+    responses((status = 200, description = "Done.", body = AdminResponse), (status = 307)),
+)]
+pub async fn transfer_leader(admin: AdminRequest, request: TransferRequest) -> HttpResult {
+    execute(admin, AdminOp::TransferLeader(request)).await
+}
+
+/// Executes an operation. Redirects to the leader on [`AdminError::NotLeader`].
+async fn execute(admin: AdminRequest, operation: AdminOp) -> HttpResult {
+    let node = &admin.service.deps().node;
+    match admin.service.execute(operation, admin.by).await {
+        Ok(outcome) => Ok(reply::ok(&AdminResponse {
+            node: outcome.by.unwrap_or_else(|| node.clone()),
+            done: outcome.message,
+            transfer: outcome.transfer,
+        })),
+        Err(ServiceError::Admin(AdminError::NotLeader)) => {
+            let status = admin.service.status();
+            // A node that has just lost the leadership must not redirect clients to itself.
+            let is_remote = status.leader_id.as_ref() != Some(node);
+            let address = status.leader_address.clone().filter(|_| is_remote);
+            let target = address.as_ref().zip(admin.redirect_path);
+            Err(HttpError::NotLeader {
+                leader: status.leader_id.clone(),
+                // A URL without a scheme uses the scheme of the request (RFC 3986, section 4.2).
+                redirect: target.map(|(address, path)| format!("//{address}{}", path.as_str())),
+                address,
+            })
+        }
+        Err(error) => Err(error.into()),
+    }
+}

@@ -1,0 +1,117 @@
+//! Handlers for status, health checks and metrics.
+
+use http::StatusCode;
+use serde::Serialize;
+use stegcluster_api::cluster::{ClusterStatus, NodeReport};
+use stegcluster_api::ident::NodeName;
+use utoipa::ToSchema;
+
+use super::error::HttpError;
+use super::{HttpResult, reply};
+use crate::service::Service;
+
+#[derive(Serialize, ToSchema)]
+struct Liveness {
+    #[schema(pattern = "^ok$")]
+    status: &'static str,
+    node: NodeName,
+    version: &'static str,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Readiness {
+    #[schema(pattern = "^ready$")]
+    status: &'static str,
+    #[schema(required)]
+    leader: Option<NodeName>,
+    /// True in solo mode, where records are acknowledged with `local` durability.
+    solo: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Leadership {
+    #[schema(pattern = "^leader$")]
+    status: &'static str,
+    node: NodeName,
+}
+
+/// Returns the state of the cluster, as this node sees it.
+#[utoipa::path(
+    method(get, head), path = "/cluster/status", tag = "Cluster",
+    responses(
+        (status = 200, description = "At most one status interval old.", body = ClusterStatus),
+    ),
+)]
+pub async fn status(service: Service) -> HttpResult {
+    service.record_status_read();
+    Ok(reply::ok(&*service.status()))
+}
+
+/// Returns this node's settings and the resources of its machine.
+#[utoipa::path(
+    method(get, head), path = "/cluster/node", tag = "Cluster",
+    responses((status = 200, description = "The node's report.", body = NodeReport)),
+)]
+pub async fn node(service: Service) -> HttpResult {
+    Ok(reply::ok(&service.node_report().await))
+}
+
+/// Checks that the process is alive.
+#[utoipa::path(
+    method(get, head), path = "/healthz", tag = "Health",
+    responses((status = 200, description = "The check succeeded.", body = Liveness)),
+)]
+pub async fn healthz(service: Service) -> HttpResult {
+    let node = service.deps().node.clone();
+    Ok(reply::ok(&Liveness { status: "ok", node, version: env!("CARGO_PKG_VERSION") }))
+}
+
+/// Checks that this node can serve, with a quorum or in solo mode.
+#[utoipa::path(
+    method(get, head), path = "/readyz", tag = "Health",
+    responses((status = 200, description = "The node can serve.", body = Readiness)),
+)]
+pub async fn readyz(service: Service) -> HttpResult {
+    let status = service.status();
+    let node = &service.deps().node;
+    let unhealthy = status.nodes.iter().any(|own| own.id == *node && !own.healthy);
+    if (status.quorum && !unhealthy) || service.is_solo() {
+        let leader = status.leader_id.clone();
+        Ok(reply::ok(&Readiness { status: "ready", leader, solo: !status.quorum }))
+    } else {
+        Err(HttpError::NotReady)
+    }
+}
+
+/// Checks that this node is the leader.
+///
+/// For load balancers. A 503 response names the leader, if one is known. A node in solo mode
+/// also responds with 503. Otherwise a load balancer could send all requests to one side of a
+/// partition.
+#[utoipa::path(
+    method(get, head), path = "/leaderz", tag = "Health",
+    responses((status = 200, description = "The check succeeded.", body = Leadership)),
+)]
+pub async fn leaderz(service: Service) -> HttpResult {
+    if service.is_leader() {
+        return Ok(reply::ok(&Leadership { status: "leader", node: service.deps().node.clone() }));
+    }
+    let status = service.status();
+    Err(HttpError::NotLeader {
+        leader: status.leader_id.clone(),
+        address: status.leader_address.clone(),
+        redirect: None,
+    })
+}
+
+/// Returns the metrics as Prometheus text.
+#[utoipa::path(
+    method(get, head), path = "/metrics", tag = "Health",
+    responses((status = 200, description = "Text exposition format 0.0.4.", body = String)),
+)]
+pub async fn metrics(service: Service) -> HttpResult {
+    let deps = service.deps();
+    deps.metrics.sync_traffic(&deps.traffic);
+    let text = deps.metrics.render();
+    Ok(reply::bytes(StatusCode::OK, "text/plain; version=0.0.4", text.into()))
+}

@@ -1,0 +1,437 @@
+//! Maps errors to HTTP statuses and error codes. All variants are matched without `_`, so that a
+//! new error cannot become a 500 by accident. Begin with [`respond`].
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use http::StatusCode;
+use stegcluster_api::ident::NodeName;
+use stegcluster_api::limits;
+use stegcluster_api::problem::{Code, CoverSize, Problem};
+use stegcluster_cluster::solo::JournalError;
+use stegcluster_cluster::store::StoreError;
+use stegcluster_cluster::submit::SubmitError;
+use stegcluster_host::auth::access::Role;
+use stegcluster_host::net::conn_limit::ConnLimitError;
+use stegcluster_imaging::ImageError;
+use stegcluster_stego::StegoError;
+use stegcluster_watermark::WatermarkError;
+
+use super::reply::{self, Response};
+use crate::service::ServiceError;
+use crate::service::admin::AdminError;
+
+/// `WWW-Authenticate` of every 401 (RFC 6750, section 3).
+pub const CHALLENGE: &str = "Bearer realm=\"stegcluster\"";
+
+/// Why a request failed.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum HttpError {
+    #[error(transparent)]
+    Service(#[from] ServiceError),
+    /// The request is malformed. The message names the invalid part.
+    #[error("{0}")]
+    BadRequest(String),
+    #[error("the request body is larger than {} bytes", limits::BODY_BYTES_MAX)]
+    BodyTooLarge,
+    #[error(
+        "the request body did not arrive within {} s, or came at less than {} bytes in {} s",
+        limits::BODY_READ_TIMEOUT.as_secs(),
+        limits::BODY_MIN_RATE.bytes_min,
+        limits::BODY_MIN_RATE.window.as_secs()
+    )]
+    BodyTooSlow,
+    #[error("the path and query have more than {} bytes", limits::TARGET_BYTES_MAX)]
+    TargetTooLong,
+    /// Too many streams are open.
+    #[error("{}", match .0 {
+        ConnLimitError::Total => "all streams of this node are in use; try again shortly",
+        ConnLimitError::PerClient => "too many streams from this address; close one first",
+    })]
+    TooManyStreams(ConnLimitError),
+    #[error(
+        "admin requests are accepted only from a host on which a member runs; run `stegcluster` \
+         there, as root or as the node's user. For other hosts, start the nodes with --tokens or \
+         --remote-admin"
+    )]
+    NotLocal,
+    #[error(
+        "admin requests from a web page need this node's admin token; it is in {} on the node's machine",
+        file.display()
+    )]
+    NoAdminToken { file: PathBuf },
+    #[error("this route needs a token with the role {needed}: Authorization: Bearer TOKEN")]
+    NoToken { needed: Role },
+    #[error("this node does not know this token")]
+    UnknownToken,
+    #[error("too many wrong tokens came from this address; try again in {} s", wait.as_secs() + 1)]
+    AuthRateLimited { wait: Duration },
+    #[error("this token has the role {has}; this route needs {needed}")]
+    InsufficientRole { has: Role, needed: Role },
+    #[error(
+        "this web page is not from a node of this cluster; open the dashboard at an address that \
+         `stegcluster status` shows"
+    )]
+    ForeignOrigin,
+    #[error(
+        "{host} is not a name of this node; use its IP address, localhost, or its name in --peers. With \
+         --tokens, any name is accepted. Behind a proxy, set public_url"
+    )]
+    UnknownHost { host: String },
+    #[error("this node was paused by POST /admin/fail; use another node, or POST /admin/restore")]
+    Faulted,
+    #[error("unknown path; GET /openapi.json lists the routes")]
+    NoSuchPath,
+    #[error("this path allows only {allowed}; GET /openapi.json lists the routes")]
+    WrongMethod { allowed: &'static str },
+    #[error("send the body as multipart/form-data")]
+    NotMultipart,
+    #[error("this node is not the leader")]
+    NotLeader { leader: Option<NodeName>, address: Option<String>, redirect: Option<String> },
+    #[error("this node cannot serve: it has no quorum, or is unhealthy; see `stegcluster status`")]
+    NotReady,
+}
+
+impl warp::reject::Reject for HttpError {}
+
+impl HttpError {
+    /// Returns a function that turns a parser's error into a 400 that names `part` of the request.
+    pub fn invalid<E: std::fmt::Display>(part: &str) -> impl Fn(E) -> Self {
+        move |error| Self::BadRequest(format!("{part}: {error}"))
+    }
+}
+
+/// Returns `Retry-After` in seconds. `queue` is the expected wait for a codec thread.
+fn retry_after_s(error: &HttpError, code: Code, queue: Duration) -> u64 {
+    let wait = match error {
+        HttpError::AuthRateLimited { wait } => *wait,
+        HttpError::Service(ServiceError::Admin(_)) => Duration::ZERO,
+        HttpError::Service(_) if code == Code::Busy => queue,
+        _ => Duration::ZERO,
+    };
+    (wait.as_secs() + u64::from(wait.subsec_nanos() > 0)).clamp(1, limits::RETRY_AFTER_S_MAX)
+}
+
+/// Returns the status and the error code.
+fn classify(error: &HttpError) -> (StatusCode, Code) {
+    use StatusCode as S;
+    match error {
+        HttpError::Service(error) => classify_service(error),
+        HttpError::BadRequest(_) => (S::BAD_REQUEST, Code::BadRequest),
+        HttpError::BodyTooLarge => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
+        HttpError::BodyTooSlow => (S::REQUEST_TIMEOUT, Code::RequestTimeout),
+        HttpError::TargetTooLong => (S::URI_TOO_LONG, Code::TooLarge),
+        HttpError::TooManyStreams(ConnLimitError::Total) => (S::SERVICE_UNAVAILABLE, Code::Busy),
+        HttpError::AuthRateLimited { .. } => (S::TOO_MANY_REQUESTS, Code::Busy),
+        HttpError::TooManyStreams(ConnLimitError::PerClient) => (S::TOO_MANY_REQUESTS, Code::Busy),
+        HttpError::NotLocal
+        | HttpError::ForeignOrigin
+        | HttpError::UnknownHost { .. }
+        | HttpError::InsufficientRole { .. } => (S::FORBIDDEN, Code::Forbidden),
+        HttpError::NoAdminToken { .. } | HttpError::NoToken { .. } | HttpError::UnknownToken => {
+            (S::UNAUTHORIZED, Code::Unauthorized)
+        }
+        HttpError::Faulted => (S::SERVICE_UNAVAILABLE, Code::Faulted),
+        HttpError::NoSuchPath => (S::NOT_FOUND, Code::NotFound),
+        HttpError::WrongMethod { .. } => (S::METHOD_NOT_ALLOWED, Code::MethodNotAllowed),
+        HttpError::NotMultipart => (S::BAD_REQUEST, Code::BadRequest),
+        HttpError::NotLeader { redirect: Some(_), .. } => (S::TEMPORARY_REDIRECT, Code::NotLeader),
+        HttpError::NotLeader { redirect: None, .. } => (S::SERVICE_UNAVAILABLE, Code::NotLeader),
+        HttpError::NotReady => (S::SERVICE_UNAVAILABLE, Code::NotReady),
+    }
+}
+
+fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
+    use StatusCode as S;
+    match error {
+        ServiceError::QueueTimeout { .. } => (S::SERVICE_UNAVAILABLE, Code::Busy),
+        ServiceError::MemoryLimit { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
+        ServiceError::IdempotencyConflict { .. } => (S::CONFLICT, Code::IdempotencyConflict),
+        ServiceError::RecordNotFound { .. } | ServiceError::NoSuchImage { .. } => {
+            (S::NOT_FOUND, Code::NotFound)
+        }
+        ServiceError::WrongSecret
+        | ServiceError::NoSecret
+        | ServiceError::SecretFileChanged { .. }
+        | ServiceError::InvalidRecord(_)
+        | ServiceError::WatermarkKey(_)
+        | ServiceError::UnknownKey { .. } => (S::BAD_REQUEST, Code::BadRequest),
+        ServiceError::Stego(error) => classify_stego(error),
+        ServiceError::Image(error) | ServiceError::Watermark(WatermarkError::Image(error)) => {
+            classify_image(error)
+        }
+        ServiceError::Watermark(WatermarkError::TooSmall { .. }) => {
+            (S::UNPROCESSABLE_ENTITY, Code::ImageTooSmall)
+        }
+        ServiceError::Watermark(
+            WatermarkError::Unreadable { .. } | WatermarkError::TransparentJpeg,
+        ) => (S::UNPROCESSABLE_ENTITY, Code::CannotMark),
+        ServiceError::UnknownOriginal { .. } => (S::UNPROCESSABLE_ENTITY, Code::UnknownOriginal),
+        ServiceError::Panicked => (S::INTERNAL_SERVER_ERROR, Code::Internal),
+        ServiceError::Stopping
+        | ServiceError::Submit(
+            SubmitError::NotReady
+            | SubmitError::Stopped
+            | SubmitError::Draining { .. }
+            | SubmitError::Journal(JournalError::Closed),
+        )
+        | ServiceError::Admin(
+            AdminError::Unavailable(_) | AdminError::Unconfirmed(_) | AdminError::Stopped,
+        ) => (S::SERVICE_UNAVAILABLE, Code::NotReady),
+        ServiceError::Submit(SubmitError::Journal(JournalError::Full { .. })) => {
+            (S::SERVICE_UNAVAILABLE, Code::JournalFull)
+        }
+        ServiceError::Submit(
+            SubmitError::NoQuorum { .. } | SubmitError::Unhealthy { .. } | SubmitError::Solo,
+        ) => (S::SERVICE_UNAVAILABLE, Code::NoQuorum),
+        ServiceError::Submit(SubmitError::Journal(JournalError::Store(error)))
+        | ServiceError::Store(error) => classify_store(error),
+        ServiceError::Admin(AdminError::Rejected(_)) => (S::BAD_REQUEST, Code::BadRequest),
+        ServiceError::Admin(AdminError::NotLeader) => (S::SERVICE_UNAVAILABLE, Code::NotLeader),
+        ServiceError::Admin(AdminError::Busy) => (S::SERVICE_UNAVAILABLE, Code::Busy),
+    }
+}
+
+fn classify_store(error: &StoreError) -> (StatusCode, Code) {
+    match error {
+        StoreError::Io(_)
+        | StoreError::Full(_)
+        | StoreError::Locked(_)
+        | StoreError::Corrupt { .. }
+        | StoreError::Lost { .. } => (StatusCode::INTERNAL_SERVER_ERROR, Code::Internal),
+    }
+}
+
+fn classify_image(error: &ImageError) -> (StatusCode, Code) {
+    use StatusCode as S;
+    match error {
+        ImageError::NotAnImage { .. }
+        | ImageError::Unsupported { .. }
+        | ImageError::Corrupt { .. } => (S::UNSUPPORTED_MEDIA_TYPE, Code::NotAnImage),
+        ImageError::TooManyPixels { .. }
+        | ImageError::SideTooLong { .. }
+        | ImageError::TooLarge { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
+        ImageError::Encoding { .. } => (S::UNPROCESSABLE_ENTITY, Code::CannotMark),
+        ImageError::DecoderUnavailable { .. } => (S::SERVICE_UNAVAILABLE, Code::Busy),
+    }
+}
+
+fn classify_stego(error: &StegoError) -> (StatusCode, Code) {
+    use StatusCode as S;
+    match error {
+        StegoError::Image(error) => classify_image(error),
+        StegoError::UnsuitableJpeg { .. } => (S::UNSUPPORTED_MEDIA_TYPE, Code::NotAnImage),
+        StegoError::SecretTooLarge { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
+        StegoError::OutOfMemory => (S::SERVICE_UNAVAILABLE, Code::Busy),
+        StegoError::CoverTooSmall { .. } => (S::PAYLOAD_TOO_LARGE, Code::CoverTooSmall),
+        StegoError::NoPayload | StegoError::UnsupportedVersion { .. } => {
+            (S::UNPROCESSABLE_ENTITY, Code::NoPayload)
+        }
+        StegoError::UnsupportedMethod
+        | StegoError::CoverNotJpeg
+        | StegoError::FormatMismatch { .. }
+        | StegoError::UnsupportedBits { .. }
+        | StegoError::OneBitOnly { .. }
+        | StegoError::PassphraseLength { .. } => (S::BAD_REQUEST, Code::BadRequest),
+    }
+}
+
+/// Turns an error into a response, with details that help the client to act. `queue` is the
+/// expected wait for a codec thread.
+pub fn respond(error: &HttpError, queue: Duration) -> Response {
+    let (status, code) = classify(error);
+    if status == StatusCode::INTERNAL_SERVER_ERROR {
+        tracing::error!(cause = %error, "a request failed");
+    }
+    let mut problem = Problem::new(code, error.to_string());
+    let mut header = None;
+    match error {
+        HttpError::Service(ServiceError::Stego(StegoError::CoverTooSmall {
+            method: _,
+            needed_bytes,
+            available_bytes,
+            fits,
+            larger,
+        })) => {
+            problem.needed_bytes = Some(*needed_bytes);
+            problem.available_bytes = Some(*available_bytes);
+            problem.fits = Some(fits.clone());
+            problem.cover_size_needed = larger.map(|(width, height)| CoverSize { width, height });
+        }
+        HttpError::Service(
+            ServiceError::Stego(StegoError::SecretTooLarge { bytes, max_bytes })
+            | ServiceError::MemoryLimit { bytes, max_bytes },
+        ) => {
+            problem.needed_bytes = Some(*bytes);
+            problem.available_bytes = Some(*max_bytes);
+        }
+        HttpError::Service(ServiceError::Submit(SubmitError::NoQuorum { leader, .. })) => {
+            problem.current_leader.clone_from(leader);
+        }
+        HttpError::NotLeader { leader, address, redirect } => {
+            problem.current_leader.clone_from(leader);
+            problem.leader_address.clone_from(address);
+            header = redirect.as_ref().map(|target| ("location", target.as_str()));
+        }
+        HttpError::WrongMethod { allowed } => header = Some(("allow", allowed)),
+        _ if status == StatusCode::UNAUTHORIZED => header = Some(("www-authenticate", CHALLENGE)),
+        _ => {}
+    }
+    let mut response = reply::json(status, &problem);
+    if let Some((name, value)) = header {
+        reply::header(&mut response, name, value);
+    }
+    if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
+        reply::header(&mut response, "retry-after", retry_after_s(error, code, queue));
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use http::header::{LOCATION, RETRY_AFTER};
+    use stegcluster_api::cluster::NodeCondition;
+    use stegcluster_types::{Method, MethodCapacity};
+
+    use super::*;
+
+    fn too_small() -> StegoError {
+        let (method, capacity_bytes, safe_bytes) = (Method::Lsb, 99, None);
+        let fits = vec![MethodCapacity { method, bits: 2, capacity_bytes, safe_bytes }];
+        let (needed_bytes, available_bytes, larger) = (70, 50, Some((40, 30)));
+        StegoError::CoverTooSmall { method, needed_bytes, available_bytes, fits, larger }
+    }
+
+    fn not_leader(redirect: Option<&str>) -> HttpError {
+        HttpError::NotLeader {
+            leader: Some("n2".parse().unwrap()),
+            address: Some("127.0.0.1:8082".into()),
+            redirect: redirect.map(str::to_owned),
+        }
+    }
+
+    /// Returns the status, and whether the response has `Retry-After`.
+    fn status_and_retry(error: &HttpError) -> (u16, bool) {
+        let response = respond(error, Duration::ZERO);
+        (response.status().as_u16(), response.headers().contains_key(RETRY_AFTER))
+    }
+
+    #[test]
+    fn request_errors_map_to_statuses() {
+        for (error, status, retry) in [
+            (HttpError::BadRequest("x".into()), 400, false),
+            (HttpError::NotMultipart, 400, false),
+            (HttpError::NoAdminToken { file: "admin.token".into() }, 401, false),
+            (HttpError::NoToken { needed: Role::Read }, 401, false),
+            (HttpError::UnknownToken, 401, false),
+            (HttpError::NotLocal, 403, false),
+            (HttpError::ForeignOrigin, 403, false),
+            (HttpError::InsufficientRole { has: Role::Read, needed: Role::Admin }, 403, false),
+            (HttpError::NoSuchPath, 404, false),
+            (HttpError::WrongMethod { allowed: "GET" }, 405, false),
+            (HttpError::BodyTooSlow, 408, false),
+            (HttpError::BodyTooLarge, 413, false),
+            (HttpError::TargetTooLong, 414, false),
+            (HttpError::TooManyStreams(ConnLimitError::Total), 503, true),
+            (HttpError::TooManyStreams(ConnLimitError::PerClient), 429, true),
+            (HttpError::Faulted, 503, true),
+            (HttpError::NotReady, 503, true),
+            (not_leader(Some("http://127.0.0.1:8082/admin/restore")), 307, false),
+            (not_leader(None), 503, true),
+        ] {
+            assert_eq!(status_and_retry(&error), (status, retry), "{error:?}");
+        }
+    }
+
+    #[test]
+    fn service_errors_map_to_statuses() {
+        let id: stegcluster_api::ident::RecordId = "some".parse().unwrap();
+        let waited = Duration::from_secs(8);
+        for (error, status, retry) in [
+            (ServiceError::QueueTimeout { timeout: waited }, 503, true),
+            (ServiceError::MemoryLimit { bytes: 2, max_bytes: 1 }, 413, false),
+            (StegoError::OutOfMemory.into(), 503, true),
+            (WatermarkError::TooSmall { width: 1, height: 1 }.into(), 422, false),
+            (WatermarkError::Image(ImageError::TooLarge { max_bytes: 1 }).into(), 413, false),
+            (ServiceError::IdempotencyConflict { id: id.clone() }, 409, false),
+            (ServiceError::UnknownOriginal { sha256: Default::default() }, 422, false),
+            (ServiceError::RecordNotFound { id }, 404, false),
+            (ServiceError::NoSuchImage { index: "50".into(), count: 50 }, 404, false),
+            (SubmitError::NotReady.into(), 503, true),
+            (SubmitError::Stopped.into(), 503, true),
+            (SubmitError::NoQuorum { waited, leader: None }.into(), 503, true),
+            (SubmitError::Unhealthy { condition: NodeCondition::StuckDisk }.into(), 503, true),
+            (SubmitError::Solo.into(), 503, true),
+            (SubmitError::Draining { records: 1 }.into(), 503, true),
+            (SubmitError::Journal(JournalError::Full { records: 1, bytes: 1 }).into(), 503, true),
+            (SubmitError::Journal(StoreError::Io("x".into()).into()).into(), 500, false),
+            (AdminError::Rejected("x".into()).into(), 400, false),
+            (AdminError::Unavailable("x".into()).into(), 503, true),
+            (AdminError::NotLeader.into(), 503, true),
+            (AdminError::Busy.into(), 503, true),
+            (AdminError::Stopped.into(), 503, true),
+            (ServiceError::Stopping, 503, true),
+            (ServiceError::Panicked, 500, false),
+        ] {
+            let error = HttpError::Service(error);
+            assert_eq!(status_and_retry(&error), (status, retry), "{error:?}");
+        }
+    }
+
+    #[test]
+    fn codec_errors_map_to_statuses() {
+        for (error, status) in [
+            (ImageError::NotAnImage { cause: "x".into() }.into(), 415),
+            (ImageError::TooManyPixels { pixels: 2, max: 1 }.into(), 413),
+            (ImageError::TooLarge { max_bytes: 1 }.into(), 413),
+            (StegoError::SecretTooLarge { bytes: 2, max_bytes: 1 }, 413),
+            (too_small(), 413),
+            (StegoError::NoPayload, 422),
+            (StegoError::UnsupportedVersion { version: 9 }, 422),
+            (StegoError::UnsupportedMethod, 400),
+            (StegoError::UnsupportedBits { bits: 9 }, 400),
+            (StegoError::OneBitOnly { method: Method::Spread, bits: 2 }, 400),
+            (StegoError::PassphraseLength { bytes: 2, max_bytes: 1 }, 400),
+        ] {
+            let error = HttpError::Service(error.into());
+            assert_eq!(status_and_retry(&error), (status, false), "{error:?}");
+        }
+    }
+
+    #[test]
+    fn retry_after_matches_the_queue() {
+        let busy = HttpError::Service(ServiceError::QueueTimeout { timeout: Duration::ZERO });
+        let after = |error: &HttpError, queue_s: f64| {
+            let response = respond(error, Duration::from_secs_f64(queue_s));
+            response.headers()[RETRY_AFTER].to_str().unwrap().to_owned()
+        };
+        let values = [0.0, 1.0, 1.2, 7.0, 1000.0].map(|queue_s| after(&busy, queue_s));
+        assert_eq!(values, ["1", "1", "2", "7", "30"]);
+        assert_eq!(after(&HttpError::NotReady, 7.0), "1");
+    }
+
+    async fn problem(error: HttpError) -> Problem {
+        use http_body_util::BodyExt;
+        let body = respond(&error, Duration::ZERO).into_body().collect().await.unwrap().to_bytes();
+        serde_json::from_slice(&body).unwrap()
+    }
+
+    #[tokio::test]
+    async fn error_for_a_small_cover_contains_the_sizes() {
+        let problem = problem(HttpError::Service(too_small().into())).await;
+        assert_eq!(problem.code, Code::CoverTooSmall);
+        assert_eq!((problem.needed_bytes, problem.available_bytes), (Some(70), Some(50)));
+        assert_eq!(problem.fits.unwrap()[0].capacity_bytes, 99);
+        assert_eq!(problem.cover_size_needed, Some(CoverSize { width: 40, height: 30 }));
+    }
+
+    #[tokio::test]
+    async fn a_redirect_names_the_leader() {
+        let target = "http://127.0.0.1:8082/admin/transfer-leader";
+        let error = not_leader(Some(target));
+        assert_eq!(respond(&error, Duration::ZERO).headers()[LOCATION], target);
+        let problem = problem(error).await;
+        assert_eq!(problem.current_leader, Some("n2".parse().unwrap()));
+        assert_eq!(problem.leader_address.as_deref(), Some("127.0.0.1:8082"));
+    }
+}

@@ -1,0 +1,181 @@
+//! The warp filters that extract the arguments of handlers. They reject with an [`HttpError`], and
+//! are boxed to keep the compile time low.
+//!
+//! [`ClientService`] adds itself to a request's extensions only after `auth` has authorized the
+//! request. Handlers get the [`Service`] only from there, so no route can skip the checks.
+
+use std::future::ready;
+
+use http::{HeaderMap, HeaderValue, Method};
+use serde::de::DeserializeOwned;
+use stegcluster_api::codec::{DURABILITY, IDEMPOTENCY_KEY, TEST_RUN};
+use stegcluster_api::ident::{RecordId, TokenName};
+use stegcluster_api::record::Durability;
+use stegcluster_host::net::conn_limit::ConnPermit;
+use utoipa::{IntoParams, ToSchema};
+use warp::filters::BoxedFilter;
+use warp::path::FullPath;
+use warp::{Filter, Rejection};
+
+use super::body::Upload;
+use super::error::HttpError;
+use super::forms::{FieldNames, field_names};
+use super::multipart::{self, Fields, UNDECLARED_BYTES};
+use super::{ClientService, HttpResult};
+use crate::service::{Permit, Service, WorkKind};
+
+pub use warp::header::headers_cloned as headers;
+
+/// Largest JSON body, in bytes.
+const JSON_BYTES_MAX: u64 = 16 * 1024;
+
+/// The fields of a multipart form, and the reservation of their memory.
+pub type Form = (Fields, Permit);
+
+/// The headers of a request that writes a record.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+pub struct WriteOptions {
+    /// The record's id, chosen by the client. Requests with the same id and input give one record.
+    #[param(rename = "Idempotency-Key", nullable = false)]
+    pub id: Option<RecordId>,
+    /// With `quorum`, a node in solo mode responds with 503 instead of acknowledging locally.
+    #[param(rename = "X-Durability", required = false, default = "local")]
+    pub min_durability: Durability,
+    /// Makes the record a test record of this run: see `/api/test-runs/{run}/end`. Choose a random
+    /// id for each run. `/api/mark` rejects this header.
+    #[param(rename = "X-Test-Run", nullable = false)]
+    pub test_run: Option<RecordId>,
+    /// The name of the request's token.
+    #[param(ignore)]
+    pub by: Option<TokenName>,
+}
+
+/// The common arguments of admin handlers.
+pub struct AdminRequest {
+    pub service: Service,
+    /// The name of the request's token.
+    pub by: Option<TokenName>,
+    /// The path for a redirect to the leader. `None` behind a proxy, whose clients cannot reach the
+    /// leader's own address.
+    pub redirect_path: Option<FullPath>,
+}
+
+/// Adapts `result` for [`Filter::and_then`].
+fn or_reject<T>(result: HttpResult<T>) -> std::future::Ready<Result<T, Rejection>> {
+    ready(result.map_err(warp::reject::custom))
+}
+
+/// Matches the methods in `allowed`, which has the syntax of `Allow` (RFC 9110, section 10.2.1).
+pub fn allow(allowed: &'static str) -> BoxedFilter<()> {
+    let check = move |method: Method| {
+        let is_allowed = allowed.split(", ").any(|name| method == name);
+        or_reject(is_allowed.then_some(()).ok_or(HttpError::WrongMethod { allowed }))
+    };
+    warp::method().and_then(check).untuple_one().boxed()
+}
+
+/// Extracts the connection's [`ClientService`].
+pub fn connection() -> impl Filter<Extract = (ClientService,), Error = Rejection> + Copy {
+    warp::ext::get()
+}
+
+/// Extracts the [`Service`], even while the node is paused.
+pub fn service() -> BoxedFilter<(Service,)> {
+    connection().map(|connection: ClientService| connection.context.service.clone()).boxed()
+}
+
+/// Like [`service`], but rejects the request while the node is paused.
+pub fn unpaused_service() -> BoxedFilter<(Service,)> {
+    let check = |ClientService { context, .. }| {
+        or_reject(context.pause.check().map(|()| context.service.clone()))
+    };
+    connection().and_then(check).boxed()
+}
+
+/// Acquires a permit for a streaming response. Rejects if too many streams are open.
+pub fn stream_permit() -> BoxedFilter<(ConnPermit,)> {
+    let acquire = |ClientService { context, client, .. }| {
+        or_reject(context.streams.acquire(client.ip()).map_err(HttpError::TooManyStreams))
+    };
+    connection().and_then(acquire).boxed()
+}
+
+/// Like [`warp::query()`], but the error names the invalid parameter.
+pub fn query<T: DeserializeOwned + Send + 'static>() -> BoxedFilter<(T,)> {
+    let parse = |query: String| {
+        or_reject(serde_urlencoded::from_str(&query).map_err(HttpError::invalid("the query")))
+    };
+    warp::query::raw().or(warp::any().map(String::new)).unify().and_then(parse).boxed()
+}
+
+/// Extracts [`WriteOptions`]. Rejects invalid headers with 400.
+pub fn write_options() -> BoxedFilter<(WriteOptions,)> {
+    let parse = |headers: HeaderMap, by| {
+        let id_in =
+            |name: &str| headers.get(name).map(|id| id.to_str().unwrap_or_default().parse());
+        let id =
+            id_in(IDEMPOTENCY_KEY).transpose().map_err(HttpError::invalid("Idempotency-Key"))?;
+        let test_run = id_in(TEST_RUN).transpose().map_err(HttpError::invalid("X-Test-Run"))?;
+        let min_durability = match headers.get(DURABILITY).map(HeaderValue::as_bytes) {
+            None | Some(b"local") => Durability::Local,
+            Some(b"quorum") => Durability::Quorum,
+            _ => return Err(HttpError::BadRequest("X-Durability is `quorum` or `local`".into())),
+        };
+        Ok(WriteOptions { id, min_durability, test_run, by })
+    };
+    headers().and(warp::ext::optional()).map(parse).and_then(or_reject).boxed()
+}
+
+/// Extracts an [`AdminRequest`].
+pub fn admin_request() -> BoxedFilter<(AdminRequest,)> {
+    let collect = |service, by, path, headers: HeaderMap| {
+        let redirect_path = (!headers.contains_key("x-forwarded-for")).then_some(path);
+        AdminRequest { service, by, redirect_path }
+    };
+    service().and(warp::ext::optional()).and(warp::path::full()).and(headers()).map(collect).boxed()
+}
+
+/// Extracts the unread body stream. [`warp::body::stream`] would take the body away from
+/// [`ClientService`], which must drain it after a rejection.
+pub fn upload() -> BoxedFilter<(Upload,)> {
+    warp::ext::get().boxed()
+}
+
+/// Extracts a small JSON body. Bypasses admission control, so it works on an overloaded node.
+pub fn json<T: DeserializeOwned + Send + 'static>() -> BoxedFilter<(T,)> {
+    upload().then(|upload| read_json(upload, None)).and_then(or_reject).boxed()
+}
+
+/// Like [`json`], but an empty body gives the default.
+pub fn optional_json<T: DeserializeOwned + Default + Send + 'static>() -> BoxedFilter<(T,)> {
+    upload().then(|upload| read_json(upload, Some(T::default()))).and_then(or_reject).boxed()
+}
+
+async fn read_json<T: DeserializeOwned>(upload: Upload, empty: Option<T>) -> HttpResult<T> {
+    let body = multipart::read_body(&upload, None, JSON_BYTES_MAX).await?;
+    match empty {
+        Some(default) if body.is_empty() => Ok(default),
+        _ => serde_json::from_slice(&body).map_err(HttpError::invalid("body")),
+    }
+}
+
+/// Extracts a multipart form with the fields of `T`: see [`read_form`].
+pub fn form<T: ToSchema>() -> BoxedFilter<(Form,)> {
+    let known = field_names::<T>();
+    let read = move |service, upload| read_form(service, upload, known.clone());
+    service().and(upload()).then(read).and_then(or_reject).boxed()
+}
+
+/// Waits until the node has memory for the form, then reads it. `known` lists the allowed fields.
+pub async fn read_form(service: Service, upload: Upload, known: FieldNames) -> HttpResult<Form> {
+    let boundary = upload.boundary().ok_or(HttpError::NotMultipart)?;
+    let mut permit = admit(&service, &upload, WorkKind::Codec).await?;
+    let known: Vec<&str> = known.iter().map(String::as_str).collect();
+    Ok((Fields::read(&upload, boundary, &mut permit, &known).await?, permit))
+}
+
+/// Waits until the node has memory for the body.
+pub async fn admit(service: &Service, upload: &Upload, kind: WorkKind) -> HttpResult<Permit> {
+    Ok(service.admit(kind, upload.declared_bytes()?.unwrap_or(UNDECLARED_BYTES)).await?)
+}

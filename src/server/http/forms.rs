@@ -1,0 +1,124 @@
+//! The schemas of the multipart forms. Each schema is both the description of a form and the list
+//! of fields that the server accepts. Handlers read the values from `multipart::Fields`.
+
+#![expect(dead_code, reason = "only the derived schemas are used")]
+
+use std::sync::Arc;
+
+use stegcluster_api::record::{Recipient, Title};
+use stegcluster_types::{Background, CopyFormat, Method, OutputFormat};
+use utoipa::ToSchema;
+use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
+
+/// The fields that a form accepts.
+pub type FieldNames = Arc<[String]>;
+
+/// Returns the property names in the schema of `T`.
+pub fn field_names<T: ToSchema>() -> FieldNames {
+    let RefOr::T(Schema::Object(form)) = T::schema() else { unreachable!("a form is a struct") };
+    form.properties.into_keys().collect()
+}
+
+/// Returns the schema of the `method` parameter.
+pub fn method_schema() -> ObjectBuilder {
+    let methods = [Method::Lsb, Method::Spread, Method::Adaptive, Method::Jpeg];
+    let default = "Default: `jpeg` for a JPEG. Otherwise `adaptive` if encrypted, or else `lsb`.";
+    let string = ObjectBuilder::new().schema_type(Type::String).description(Some(default));
+    string.enum_values(Some(methods.map(|method| method.to_string())))
+}
+
+/// The bytes of a file.
+#[derive(ToSchema)]
+#[schema(format = Binary, content_media_type = "application/octet-stream")]
+pub struct Binary(String);
+
+#[derive(ToSchema)]
+pub struct EmbedForm {
+    /// The secret. The file's name is embedded with it.
+    file: Binary,
+    /// An image in any format that `mark` reads. If absent, the default cover is used, and enlarged as needed.
+    cover: Option<Binary>,
+    /// Encrypts the secret. Without a passphrase, the secret is not encrypted.
+    #[schema(max_length = 1024)]
+    passphrase: Option<String>,
+    #[schema(schema_with = method_schema)]
+    method: Option<Method>,
+    /// `auto` returns a JPEG for a JPEG cover, otherwise a PNG. An unencrypted secret that exceeds
+    /// the JPEG's capacity falls back to PNG, with a warning. `jpeg` requires a JPEG cover and the
+    /// `jpeg` method.
+    #[schema(default = OutputFormat::default, nullable = false)]
+    format: Option<OutputFormat>,
+    /// Low bits of each colour sample to use. More than 1 only with `lsb`. Default: 1, or more in
+    /// the default cover if the secret needs them.
+    #[schema(minimum = 1, maximum = 4)]
+    bits: Option<u8>,
+    /// Whether to keep the cover's text, camera data (such as the location) and dates. Default:
+    /// true for a JPEG, false for a PNG. A retry must send the same value.
+    keep_metadata: Option<bool>,
+    /// Also report the changes, and what steganalysis would find (`quality`). Needs a JSON
+    /// response. This takes about as long as decoding and encoding both images.
+    #[schema(default = false)]
+    report: Option<bool>,
+}
+
+#[derive(ToSchema)]
+pub struct ExtractForm {
+    /// The stego image.
+    file: Binary,
+    /// The passphrase of the embed, if it had one.
+    #[schema(max_length = 1024)]
+    passphrase: Option<String>,
+}
+
+#[derive(ToSchema)]
+pub struct MarkForm {
+    /// The image: JPEG, PNG, WebP, HEIC, AVIF, JPEG XL, TIFF, GIF or BMP, at least 256 pixels on
+    /// the long side. Below 512 pixels the watermark is weak.
+    file: Binary,
+    /// The recipient of this copy, as one line. The ledger stores this name.
+    r#for: Recipient,
+    /// Names the image in the ledger. Default: the file's name, without its directory.
+    #[schema(nullable = false)]
+    title: Option<Title>,
+    #[schema(default = CopyFormat::default, nullable = false)]
+    format: Option<CopyFormat>,
+    /// Fills transparent areas. By default they stay transparent.
+    #[schema(nullable = false)]
+    background: Option<Background>,
+    /// By default a copy keeps colour profile, orientation, credit, caption and camera settings.
+    /// True also keeps the GPS position. False keeps only colour profile and orientation. Previews
+    /// are always removed.
+    keep_metadata: Option<bool>,
+}
+
+#[derive(ToSchema)]
+pub struct TraceForm {
+    /// The image.
+    file: Binary,
+    /// The unchanged file from which the copies were made. It makes the search much more sensitive.
+    /// Repeat the field for several candidates. An unknown one gets a warning.
+    #[schema(max_items = 16)]
+    original: Option<Vec<Binary>>,
+}
+
+#[derive(ToSchema)]
+pub struct CapacityForm {
+    /// An image in any format that `mark` reads.
+    cover: Binary,
+    #[schema(schema_with = method_schema)]
+    method: Option<Method>,
+    /// Low bits of each colour sample to use. More than 1 only with `lsb`.
+    #[schema(minimum = 1, maximum = 4, default = 1)]
+    bits: Option<u8>,
+    /// True to get the capacity for a secret with a passphrase.
+    #[schema(default = false)]
+    encrypted: Option<bool>,
+}
+
+#[derive(ToSchema)]
+pub struct CompareForm {
+    /// The stego image.
+    file: Binary,
+    /// If absent, the default cover is used.
+    cover: Option<Binary>,
+}

@@ -1,0 +1,464 @@
+//! Handlers for embed, extract, mark, trace, capacity, compare and commit, and for the built-in
+//! images.
+
+use std::fmt::Display;
+
+use http::{HeaderMap, StatusCode};
+use itertools::Itertools as _;
+use serde::{Deserialize, Serialize};
+use stegcluster_api::codec::{EmbedResponse, ExtractResponse, MarkResponse, RecordView, copy_name};
+use stegcluster_api::ident::{NodeName, RecordId};
+use stegcluster_api::limits::BODY_BYTES_MAX;
+use stegcluster_api::percent_encode;
+use stegcluster_api::record::{Durability, Title};
+use stegcluster_api::trace::TraceResponse;
+use stegcluster_cluster::submit::Receipt;
+use stegcluster_host::clock;
+use stegcluster_imaging::metadata::MetadataPolicy;
+use stegcluster_stego::{Passphrase, StegoImage, sniff_mime};
+use stegcluster_types::{CapacityResponse, Digest, Format, Method, OutputFormat, Robustness};
+use stegcluster_watermark::CopyOptions;
+use utoipa::{IntoParams, ToSchema};
+
+use super::body::Upload;
+use super::error::HttpError;
+use super::filters::{self, Form, WriteOptions};
+use super::forms::{
+    self, Binary, CapacityForm, CompareForm, EmbedForm, ExtractForm, MarkForm, TraceForm,
+};
+use super::multipart::{self, Fields};
+use super::records::ReadQuery;
+use super::reply::Response;
+use super::{HttpResult, reply};
+use crate::service::{
+    EmbedRequest, EmbedResult, ExtractResult, MarkRequest, MarkResult, Service, ServiceError,
+    TraceRequest, WorkKind,
+};
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct CapacityQuery {
+    #[param(schema_with = forms::method_schema)]
+    method: Option<Method>,
+    /// Low bits of each colour sample to use. More than 1 only with `lsb`.
+    #[param(minimum = 1, maximum = 4, default = 1)]
+    bits: Option<u8>,
+    /// True to get the capacity for a secret with a passphrase.
+    #[serde(default)]
+    encrypted: bool,
+}
+
+/// Response to `POST /api/commit`.
+#[derive(Serialize, ToSchema)]
+struct CommitResponse {
+    #[serde(flatten)]
+    record: RecordView,
+    /// True if the ledger already had a record with this id.
+    replayed: bool,
+}
+
+fn passphrase(fields: &mut Fields) -> Result<Option<Passphrase>, HttpError> {
+    let text = fields.text("passphrase")?.filter(|text| !text.is_empty());
+    Ok(text.map(Passphrase::new).transpose().map_err(ServiceError::Stego)?)
+}
+
+/// Returns a `Content-Disposition` value with `filename*` (RFC 6266, section 4.1). Plain ASCII
+/// names also get `filename`, for clients that only support that parameter.
+fn attachment(name: &str) -> String {
+    let plain = name.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"\\%".contains(&byte));
+    let fallback = if plain { format!(" filename=\"{name}\";") } else { String::new() };
+    format!("attachment;{fallback} filename*=UTF-8\'\'{}", percent_encode(name))
+}
+
+/// Adds the record's metadata to an image response.
+fn record_headers(response: &mut Response, service: &Service, receipt: &Receipt) {
+    reply::header(response, "x-request-id", &receipt.record.id);
+    reply::header(response, "x-node", &service.deps().node);
+    reply::header(response, "x-durability", receipt.durability);
+    reply::header(response, "x-stego-sha256", receipt.record.stego_sha256);
+    reply::header(response, "x-replayed", receipt.replayed);
+}
+
+fn warning_header(response: &mut Response, warnings: &[impl Display]) {
+    if !warnings.is_empty() {
+        // Headers are ASCII.
+        let text = warnings.iter().join("; ").replace(|c: char| !(' '..='~').contains(&c), "?");
+        reply::header(response, "x-warning", text);
+    }
+}
+
+/// Embeds a file in an image and commits its record to the ledger.
+///
+/// Any node can process the request; only the record goes to the leader. A request may queue for up
+/// to 30 seconds by default. Send `Accept: image/*` to get the raw image, with the metadata in
+/// headers. A client that accepts only `image/png` gets a PNG. After 503 `no_quorum` the outcome is
+/// unknown: retry with the same `Idempotency-Key`. After `solo_after` without a quorum, a node
+/// acknowledges records with `local` durability.
+///
+/// Responds once the record is on disk: on a quorum, or on this node if the durability is `local`.
+#[utoipa::path(
+    post, path = "/api/embed", tag = "Images", params(WriteOptions),
+    request_body(content = inline(EmbedForm), content_type = "multipart/form-data"),
+    responses(
+        (status = 200, description = "The stego image. JSON has fields instead of headers.",
+            content((EmbedResponse), (Binary = "image/png"), (Binary = "image/jpeg")),
+            headers(
+                ("x-request-id" = RecordId, description = "The record's id."),
+                ("x-node" = NodeName, description = "The node that did the work."),
+                ("x-durability" = Durability, description = "The durability of the record."),
+                ("x-stego-sha256" = Digest, description = "SHA-256 of the image."),
+                ("x-replayed" = bool, description = "True if the ledger already had this id."),
+                ("x-secret-size-bytes" = u64, description = "Size of the secret."),
+                ("x-cover-width" = u32, description = "Pixels."),
+                ("x-cover-height" = u32, description = "Pixels."),
+                ("x-cover-channels" = u8, description = "Colour channels that carry payload."),
+                ("x-lsb-per-channel" = u8, description = "Low bits used in each sample, 1 to 4."),
+                ("x-method" = Method, description = "The method."),
+                ("x-capacity-bytes" = u64, description = "The capacity of the cover."),
+                ("x-warning" = String, description = "The warnings, joined by semicolons."),
+            )),
+        (status = 409),
+    ),
+)]
+pub async fn embed(
+    service: Service,
+    options: WriteOptions,
+    headers: HeaderMap,
+    (mut fields, permit): Form,
+) -> HttpResult {
+    let WriteOptions { id, min_durability, test_run, by } = options;
+    let [png, jpeg, bytes] = ["image/png", "image/jpeg", "application/octet-stream"]
+        .map(|media_type| reply::prefers(&headers, media_type));
+    let as_image = png || jpeg || bytes;
+    // A client that accepts PNG but not JPEG gets a PNG.
+    let default = if png && !jpeg && !bytes { OutputFormat::Png } else { OutputFormat::Auto };
+    let request = EmbedRequest {
+        id,
+        name: fields.file_name("file"),
+        secret: fields.required("file")?,
+        cover: fields.file("cover")?,
+        passphrase: passphrase(&mut fields)?,
+        method: fields.parsed("method")?,
+        format: fields.parsed("format")?.unwrap_or(default),
+        bits: fields.parsed("bits")?,
+        metadata: MetadataPolicy::from_keep(fields.parsed("keep_metadata")?),
+        min_durability,
+        report: fields.parsed("report")?.unwrap_or(false),
+        by,
+        test_run,
+        as_json: !as_image,
+    };
+    if as_image && request.report {
+        let cause = "a report requires JSON: omit `report`, or accept application/json";
+        return Err(HttpError::BadRequest(cause.into()));
+    }
+    let embedded = service.embed(request, permit).await?;
+    if as_image {
+        return Ok(image_response(&service, embedded));
+    }
+    let Receipt { record, replayed, durability } = embedded.receipt;
+    let StegoImage { file, warnings, cover_info, .. } = embedded.stego;
+    let body = EmbedResponse {
+        request_id: record.id,
+        node: service.deps().node.clone(),
+        method: record.method,
+        cover_info,
+        secret_size_bytes: record.secret_bytes,
+        format: Format::for_method(record.method),
+        warnings: warnings.iter().map(ToString::to_string).collect(),
+        payload_size_bytes: record.stego_bytes,
+        stego_image_b64: None,
+        durability,
+        sha256: record.stego_sha256,
+        replayed,
+        quality: embedded.quality,
+    };
+    let body = service.blocking(move || reply::json_with_base64(&body, "stego_image_b64", &file));
+    Ok(reply::json_with_guard(body.await, embedded.memory))
+}
+
+fn image_response(service: &Service, embedded: EmbedResult) -> Response {
+    let EmbedResult { receipt, stego, memory, .. } = embedded;
+    let StegoImage { file, warnings, cover_info, .. } = stego;
+    let media_type = Format::for_method(receipt.record.method).media_type();
+    let mut response = reply::bytes(StatusCode::OK, media_type, reply::with_guard(file, memory));
+    warning_header(&mut response, &warnings);
+    record_headers(&mut response, service, &receipt);
+    reply::header(&mut response, "x-secret-size-bytes", receipt.record.secret_bytes);
+    reply::header(&mut response, "x-cover-width", cover_info.width);
+    reply::header(&mut response, "x-cover-height", cover_info.height);
+    reply::header(&mut response, "x-cover-channels", cover_info.channels);
+    reply::header(&mut response, "x-lsb-per-channel", cover_info.lsb_per_channel);
+    reply::header(&mut response, "x-method", receipt.record.method);
+    reply::header(&mut response, "x-capacity-bytes", cover_info.capacity_bytes);
+    response
+}
+
+/// Extracts the secret from an image.
+///
+/// Works on any node, with or without a quorum. A missing payload, a corrupt payload and a wrong
+/// passphrase are deliberately indistinguishable. Send `Accept: application/octet-stream` to get
+/// the raw secret.
+#[utoipa::path(
+    post, path = "/api/extract", tag = "Images",
+    request_body(content = inline(ExtractForm), content_type = "multipart/form-data"),
+    responses(
+        (status = 200, description = "The secret. JSON has fields instead of headers.",
+            content((ExtractResponse), (Binary = "application/octet-stream")),
+            headers(
+                ("x-request-id" = RecordId, description = "A new id for this response."),
+                ("x-recovered-mime" = String, description = "Guessed from the first bytes."),
+                ("content-disposition" = String, description = "Has the file name, if it is known."),
+            )),
+        (status = 422),
+    ),
+)]
+pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpResult {
+    let (mut fields, permit) = form;
+    let image = fields.required("file")?;
+    let passphrase = passphrase(&mut fields)?;
+    let extracted = service.extract(image, passphrase, permit).await?;
+    let ExtractResult { secret, name, mime, memory } = extracted;
+    let request_id: RecordId = clock::uuid_v7().into();
+    if reply::prefers(&headers, "application/octet-stream") {
+        let secret = reply::with_guard(secret, memory);
+        let mut response = reply::bytes(StatusCode::OK, "application/octet-stream", secret);
+        reply::header(&mut response, "x-request-id", request_id);
+        reply::header(&mut response, "x-recovered-mime", mime);
+        // Force a download, so that browsers never render extracted HTML under our origin.
+        let disposition = name.as_deref().map_or_else(|| "attachment".to_owned(), attachment);
+        reply::header(&mut response, "content-disposition", disposition);
+        return Ok(response);
+    }
+    let body = ExtractResponse {
+        request_id,
+        recovered_size_bytes: secret.len() as u64,
+        recovered_mime: mime.to_owned(),
+        recovered_name: name,
+        recovered_b64: String::new(),
+    };
+    let body = service.blocking(move || reply::json_with_base64(&body, "recovered_b64", &secret));
+    Ok(reply::json_with_guard(body.await, memory))
+}
+
+/// Creates a watermarked copy of an image for one recipient.
+///
+/// `POST /api/trace` identifies the copy even after scaling, cropping or a screenshot. Returns the
+/// raw image, unless the client prefers `application/json`. Further copies of the same image are
+/// faster. Watermarks are not secret: comparing copies reveals their differences. After 503
+/// `no_quorum` the outcome is unknown: retry with the same `Idempotency-Key`.
+///
+/// Responds once the record is on disk: on a quorum, or on this node if the durability is `local`.
+/// The node checks the watermark first, and responds with 422 `cannot_mark` if it is unreadable. A
+/// JPEG keeps its format and quality.
+#[utoipa::path(
+    post, path = "/api/mark", tag = "Images", params(WriteOptions),
+    request_body(content = inline(MarkForm), content_type = "multipart/form-data"),
+    responses(
+        (status = 200, description = "The copy. JSON has fields instead of headers.",
+            content(
+                (MarkResponse), (Binary = "image/png"), (Binary = "image/jpeg"),
+                (Binary = "image/webp"),
+            ),
+            headers(
+                ("x-request-id" = RecordId, description = "The record's id."),
+                ("x-node" = NodeName, description = "The node that did the work."),
+                ("x-durability" = Durability, description = "The durability of the record."),
+                ("x-stego-sha256" = Digest, description = "SHA-256 of the image."),
+                ("x-replayed" = bool, description = "True if the ledger already had this id."),
+                ("x-robustness" = Robustness, description = "The result of the checks."),
+                ("x-warning" = String, description = "The warnings, joined by semicolons."),
+                ("content-disposition" = String, description = "A file name like `photo.press.jpg`."),
+            )),
+        (status = 409), (status = 422),
+    ),
+)]
+pub async fn mark(
+    service: Service,
+    options: WriteOptions,
+    headers: HeaderMap,
+    (mut fields, permit): Form,
+) -> HttpResult {
+    let WriteOptions { id, min_durability, test_run: None, by } = options else {
+        let cause = "a watermarked copy always needs a real record; omit X-Test-Run";
+        return Err(HttpError::BadRequest(cause.into()));
+    };
+    let as_json = reply::prefers_json(&headers);
+    let file_name = fields.file_name("file");
+    let missing = || HttpError::BadRequest("the field `for` is missing: name the recipient".into());
+    let image = fields.required("file")?;
+    let recipient = fields.parsed("for")?.ok_or_else(missing)?;
+    let title = fields.parsed("title")?.or_else(|| Title::from_file_name(file_name.as_ref()?));
+    let options = CopyOptions {
+        format: fields.parsed("format")?.unwrap_or_default(),
+        background: fields.parsed("background")?,
+        metadata: MetadataPolicy::from_keep(fields.parsed("keep_metadata")?),
+    };
+    let request = MarkRequest { id, image, recipient, title, options, min_durability, as_json, by };
+    let MarkResult { receipt, file, robustness, checks, warnings, memory } =
+        service.mark(request, permit).await?;
+    let media_type = sniff_mime(&file);
+    if as_json {
+        let body = MarkResponse {
+            record: receipt.record.into(),
+            durability: receipt.durability,
+            replayed: receipt.replayed,
+            media_type: media_type.to_owned(),
+            robustness,
+            checks,
+            warnings,
+            image_b64: String::new(),
+        };
+        let json = move || reply::json_with_base64(&body, "image_b64", &file);
+        return Ok(reply::json_with_guard(service.blocking(json).await, memory));
+    }
+    let mut response = reply::bytes(StatusCode::OK, media_type, reply::with_guard(file, memory));
+    record_headers(&mut response, &service, &receipt);
+    reply::header(&mut response, "x-robustness", robustness);
+    warning_header(&mut response, &warnings);
+    if let Some((name, recipient)) =
+        file_name.zip(receipt.record.mark.and_then(|mark| mark.recipient))
+    {
+        let name = copy_name(&name, &recipient, media_type);
+        reply::header(&mut response, "content-disposition", attachment(&name));
+    }
+    Ok(response)
+}
+
+/// Finds the recipients of an image.
+///
+/// Locates recorded images in the file, and scores all their copies. `records` holds exactly those
+/// who are named. `leads` holds what is not proved, with the next step. A watermark survives
+/// scaling, cropping, rotation, recompression and screenshots.
+///
+/// Add the original to trace a small, photographed or attacked leak:
+/// `curl -F file=@leaked.png -F original=@photo.jpg http://127.0.0.1:8081/api/trace`. The node
+/// responds with 422 `unknown_original` if no copy was marked from any of the originals.
+///
+/// The search is linearizable by default. With `consistency=stale` it reads only this node's
+/// records, and also works in solo mode.
+#[utoipa::path(
+    post, path = "/api/trace", tag = "Images", params(ReadQuery),
+    request_body(content(
+        (inline(TraceForm) = "multipart/form-data"),
+        (Binary = "image/png"), (Binary = "image/jpeg"), (Binary = "application/octet-stream"),
+    )),
+    responses(
+        (status = 200, description = "The verdict, with its evidence.", body = TraceResponse),
+        (status = 422),
+    ),
+)]
+pub async fn trace(service: Service, query: ReadQuery, upload: Upload) -> HttpResult {
+    let (image, originals, permit) = if upload.boundary().is_some() {
+        let known = forms::field_names::<TraceForm>();
+        let (mut fields, permit) = filters::read_form(service.clone(), upload, known).await?;
+        (fields.required("file")?, fields.files("original")?, permit)
+    } else {
+        let mut permit = filters::admit(&service, &upload, WorkKind::Codec).await?;
+        let image = multipart::read_body(&upload, Some(&mut permit), BODY_BYTES_MAX).await?;
+        (image, Vec::new(), permit)
+    };
+    let request = TraceRequest { image, originals, consistency: query.consistency };
+    Ok(reply::ok(&service.trace(request, permit).await?))
+}
+
+/// Returns the capacity of the default cover.
+#[utoipa::path(
+    get, path = "/api/capacity", tag = "Images", params(CapacityQuery),
+    responses((status = 200, description = "The capacity by method.", body = CapacityResponse)),
+)]
+pub async fn default_capacity(service: Service, query: CapacityQuery) -> HttpResult {
+    let CapacityQuery { method, bits, encrypted } = query;
+    Ok(reply::ok(&service.default_capacity(method, bits, encrypted).await?))
+}
+
+/// Returns the capacity of a cover.
+#[utoipa::path(
+    post, path = "/api/capacity", tag = "Images",
+    request_body(content = inline(CapacityForm), content_type = "multipart/form-data"),
+    responses((status = 200, description = "The capacity by method.", body = CapacityResponse)),
+)]
+pub async fn capacity(service: Service, (mut fields, permit): Form) -> HttpResult {
+    let cover = fields.required("cover")?;
+    let (method, bits) = (fields.parsed("method")?, fields.parsed("bits")?);
+    let encrypted = fields.parsed("encrypted")?.unwrap_or(false);
+    Ok(reply::ok(&service.capacity(cover, method, bits, encrypted, permit).await?))
+}
+
+/// Compares an image with its cover.
+///
+/// The node decodes both images itself, because JPEG decoders differ slightly in their output.
+///
+/// Each pixel of the result is the largest change of its colour samples, at most 255.
+#[utoipa::path(
+    post, path = "/api/compare", tag = "Images",
+    request_body(content = inline(CompareForm), content_type = "multipart/form-data"),
+    responses(
+        (status = 200, description = "A grey image of the same size.",
+            content((Binary = "image/png")),
+            headers(
+                ("x-changed-samples" = u64, description = "Number of colour samples that differ."),
+                ("x-psnr-db" = f64, description = "PSNR of the colour samples. Absent if equal."),
+            )),
+    ),
+)]
+pub async fn compare(service: Service, (mut fields, permit): Form) -> HttpResult {
+    let image = fields.required("file")?;
+    let cover = fields.file("cover")?;
+    let (changes, memory) = service.compare(cover, image, permit).await?;
+    let mismatch = "the image and the cover differ in size or channels";
+    let changes = changes.ok_or_else(|| HttpError::BadRequest(mismatch.into()))?;
+    let map = reply::with_guard(changes.map, memory);
+    let mut response = reply::bytes(StatusCode::OK, "image/png", map);
+    reply::header(&mut response, "x-changed-samples", changes.samples);
+    if let Some(psnr_db) = changes.psnr_db {
+        reply::header(&mut response, "x-psnr-db", format!("{psnr_db:.3}"));
+    }
+    Ok(response)
+}
+
+/// Commits a record without an image.
+///
+/// Benchmarks and drills use this route with `X-Test-Run`. The request's body is ignored.
+#[utoipa::path(
+    post, path = "/api/commit", tag = "Ledger", params(WriteOptions),
+    responses(
+        (status = 200, description = "The record, after it was acknowledged.",
+            body = CommitResponse),
+        (status = 409),
+    ),
+)]
+pub async fn commit(service: Service, options: WriteOptions) -> HttpResult {
+    let receipt =
+        service.commit(options.id, options.min_durability, options.by, options.test_run).await?;
+    let Receipt { mut record, replayed, durability } = receipt;
+    // Report the current durability. The stored field of a record from solo mode still says `local`
+    // after replication.
+    record.durability = durability;
+    Ok(reply::ok(&CommitResponse { record: record.into(), replayed }))
+}
+
+/// Returns the default cover, which is used for requests without a cover.
+#[utoipa::path(
+    get, path = "/api/cover", tag = "Images",
+    responses((status = 200, description = "The file, unchanged.", content((Binary = "image/*")))),
+)]
+pub async fn cover(service: Service) -> HttpResult {
+    let cover = service.deps().default_cover.clone();
+    let media_type = sniff_mime(&cover);
+    let mut response = reply::bytes(StatusCode::OK, media_type, cover);
+    // The cover is an arbitrary file. `sandbox` stops browsers from running it under our origin.
+    reply::header(&mut response, "content-security-policy", "sandbox");
+    Ok(response)
+}
+
+/// Returns a built-in test image.
+#[utoipa::path(
+    get, path = "/api/dataset/{index}", tag = "Images", params(("index" = u8, Path, maximum = 49)),
+    responses((status = 200, description = "The image.", content((Binary = "image/png")))),
+)]
+pub async fn dataset(index: String, service: Service) -> HttpResult {
+    let png = service.dataset(&index).await?;
+    Ok(reply::bytes(StatusCode::OK, "image/png", png))
+}

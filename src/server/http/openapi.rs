@@ -1,0 +1,200 @@
+//! Generates the OpenAPI description from the handlers' annotations and the types in `api`.
+//! [`description`] then adds the security requirements and the common error responses.
+
+use std::io::Read;
+use std::sync::LazyLock;
+
+use http::{HeaderMap, Method};
+use serde_json::{Value, json};
+use stegcluster_api::cluster::TrafficReport;
+use stegcluster_api::codec::BUSY_MS;
+use stegcluster_api::limits::RETRY_AFTER_S_MAX;
+use stegcluster_api::problem::{Code, Problem};
+use stegcluster_host::observe::events::Event;
+use utoipa::{OpenApi, ToSchema};
+
+use super::dashboard::{self, Asset};
+use super::error::{CHALLENGE, HttpError};
+use super::{
+    CODEC_ROUTES, HttpResult, admin, auth, cluster, events, images, keys, origin, records,
+    test_runs,
+};
+use crate::service::Service;
+
+#[derive(OpenApi)]
+#[openapi(
+    info(description = "Watermarks images, embeds files in images, and keeps a replicated ledger of \
+        the results. The body of an error is a `Problem`. An unknown path gets 404. An unsupported \
+        method gets 405, and `Allow` lists the supported ones. A node that was paused on purpose \
+        responds with 503, except on `/admin`, `/healthz`, `/metrics`, `/cluster/node` and \
+        `/cluster/status`. Invalid HTTP and contradictory lengths get 400, and a head of more than \
+        16 KiB or 100 fields gets 431. Both have no body, and close the connection. If too many \
+        connections are open, a new one gets 503, or 429 if its address has too many."),
+    servers((url = ".")),
+    tags(
+        (name = "Images", description = "Embed, extract, mark, trace, compare and measure."),
+        (name = "Ledger", description = "The ledger's records."),
+        (name = "Cluster", description = "The state of the cluster and its nodes."),
+        (name = "Health", description = "For load balancers and monitoring."),
+        (name = "Admin", description = "Needs a token, except for local non-browser clients."),
+        (name = "Dashboard", description = "The dashboard and this description."),
+    ),
+    paths(
+        images::embed, images::extract, images::mark, images::trace, images::default_capacity,
+        images::capacity, images::compare, images::commit, images::cover, images::dataset,
+        records::page, records::record, records::export, events::events,
+        cluster::status, cluster::node, cluster::healthz, cluster::readyz, cluster::leaderz,
+        cluster::metrics, admin::fail, admin::restore, admin::form, admin::forget, admin::members,
+        admin::transfer_leader, admin::records, admin::watermark_keys,
+        keys::list, keys::rotate,
+        dashboard::index, dashboard::file, openapi,
+        test_runs::test_records, test_runs::test_record, test_runs::end_test_run,
+    ),
+    components(schemas(Problem, Event, TrafficReport)),
+)]
+struct ApiDoc;
+
+const TOKEN: &str = "A token from the file given with `--tokens`. Without such a file, admin routes \
+    take the token in `admin.token` in the node's data directory. `x-role` is the role that a route \
+    needs: `monitor`, `read`, `embed` or `admin`. Each role includes the previous ones.";
+const BUSY: &str = "How many milliseconds a large job would now wait for a codec thread. Also sent \
+    with JSON. A client that knows several nodes can choose the least busy one.";
+
+/// Returns this description.
+#[utoipa::path(
+    method(get, head), path = "/openapi.json", tag = "Dashboard",
+    responses((status = 200, description = "OpenAPI 3.1.", body = Object), (status = 304)),
+)]
+pub async fn openapi(service: Service, headers: HeaderMap) -> HttpResult {
+    static GZIP: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        let (text, mut gzip) = (format!("{:#}", description()), Vec::new());
+        let mut encoder = flate2::read::GzEncoder::new(text.as_bytes(), Default::default());
+        encoder.read_to_end(&mut gzip).expect("reading from memory cannot fail");
+        gzip
+    });
+    let file = Asset { name: "openapi.json", gzip: &GZIP };
+    let policy = origin::content_security_policy(&service.status(), service.scheme());
+    dashboard::serve(&file, &dashboard::etag(std::slice::from_ref(&file)), &headers, policy)
+}
+
+/// Returns the whole description as JSON.
+pub fn description() -> Value {
+    let mut api = json!(ApiDoc::openapi());
+    for (path, operations) in entries(&mut api["paths"]) {
+        for (method, operation) in entries(operations) {
+            let method = method.to_uppercase().parse().expect("paths contain only methods");
+            complete(operation, &method, path);
+        }
+    }
+    api["components"]["responses"] = shared_responses();
+    api["components"]["securitySchemes"]["token"] =
+        json!({ "type": "http", "scheme": "bearer", "description": TOKEN });
+    forbid_optional_nulls(&mut api);
+    api
+}
+
+fn entries(object: &mut Value) -> impl Iterator<Item = (&String, &mut Value)> {
+    object.as_object_mut().into_iter().flatten()
+}
+
+/// Adds the security requirement and error responses that an operation's path and inputs imply.
+/// Every response other than 200 becomes a reference to [`shared_responses`].
+fn complete(operation: &mut Value, method: &Method, path: &str) {
+    let role = auth::required_role(method, path);
+    if let Some(role) = role {
+        operation["security"] = json!([{}, { "token": [] }]);
+        operation["x-role"] = json!(role);
+    }
+    let form = operation.pointer_mut("/requestBody/content/multipart~1form-data/schema");
+    let has_form = form.is_some();
+    if let Some(form) = form {
+        form["additionalProperties"] = false.into();
+    }
+    // An optional body may be absent, but not null.
+    if let Some(body) = operation.pointer_mut("/requestBody/content/application~1json/schema")
+        && body["oneOf"][1]["type"] == "null"
+    {
+        *body = body["oneOf"][0].take();
+    }
+    let rules: [(bool, &[u16]); _] = [
+        (role.is_some(), &[401, 403, 429]),
+        (operation.get("parameters").is_some(), &[400, 414]),
+        (operation.get("requestBody").is_some(), &[400, 408, 413]),
+        (has_form, &[415]),
+        (path.contains('{'), &[404]),
+        (path.starts_with("/api/"), &[500]),
+        (!["/healthz", "/cluster/node", "/cluster/status"].contains(&path), &[503]),
+    ];
+    let responses = &mut operation["responses"];
+    for status in rules.iter().filter(|(applies, _)| *applies).flat_map(|(_, statuses)| *statuses) {
+        responses[status.to_string()] = Value::Null;
+    }
+    for (status, response) in entries(responses).filter(|(status, _)| *status != "200") {
+        *response = json!({ "$ref": format!("#/components/responses/{status}") });
+    }
+    if CODEC_ROUTES.contains(&path.replace("/api/", "api_").as_str()) {
+        responses["200"]["headers"][BUSY_MS] =
+            json!({ "description": BUSY, "schema": { "type": "integer", "minimum": 0 } });
+    }
+    if method == Method::HEAD {
+        responses["200"] = json!({ "description": "The headers of the same GET request." });
+        let id = &mut operation["operationId"];
+        *id = format!("{}_head", id.as_str().unwrap_or_default()).into();
+    }
+}
+
+/// Returns all responses other than 200, by status.
+fn shared_responses() -> Value {
+    use Code::*;
+    let (slow, long) = (HttpError::BodyTooSlow.to_string(), HttpError::TargetTooLong.to_string());
+    let errors: [(u16, &[Code], &str); _] = [
+        (307, &[NotLeader], "send the same request to the leader, at `Location`"),
+        (400, &[BadRequest], "the request is malformed, and the message names the wrong part"),
+        (401, &[Unauthorized], "the token is missing or unknown"),
+        (403, &[Forbidden], "a foreign web page, an insufficient role, or a remote admin request"),
+        (404, &[NotFound], "there is no such record, image or file"),
+        (408, &[RequestTimeout], &slow),
+        (409, &[IdempotencyConflict], "the id belongs to another record"),
+        (413, &[TooLarge, CoverTooSmall], "an input exceeds a limit, the memory or the capacity"),
+        (414, &[TooLarge], &long),
+        (415, &[NotAnImage], "the file is not a readable image"),
+        (422, &[NoPayload, ImageTooSmall, CannotMark, UnknownOriginal], "the image is unsuitable"),
+        (429, &[Busy], "too many streams, connections or wrong tokens came from this client"),
+        (500, &[Internal], "a bug, or a disk that cannot be read"),
+        (503, &[Busy, NotReady, NoQuorum, JournalFull, NotLeader, Faulted], "retry later"),
+    ];
+    let mut responses = json!({ "304": { "description": "`If-None-Match` has the current tag." } });
+    for (status, codes, cause) in errors {
+        let codes: Vec<_> = codes.iter().map(|code| format!("`{code}`")).collect();
+        let response = &mut responses[status.to_string()];
+        response["description"] = format!("{}: {cause}.", codes.join(" or ")).into();
+        response["content"]["application/json"]["schema"]["$ref"] =
+            format!("#/components/schemas/{}", Problem::name()).into();
+    }
+    let seconds = json!({ "type": "integer", "minimum": 1, "maximum": RETRY_AFTER_S_MAX });
+    for (status, header, schema) in [
+        ("307", "Location", json!({ "type": "string", "format": "uri-reference" })),
+        ("401", "WWW-Authenticate", json!({ "type": "string", "const": CHALLENGE })),
+        ("429", "Retry-After", seconds.clone()),
+        ("503", "Retry-After", seconds),
+    ] {
+        responses[status]["headers"][header]["schema"] = schema;
+    }
+    responses
+}
+
+/// Removes `null` from the types of optional properties. utoipa makes every `Option` nullable, but
+/// we omit `None` unless the field has `#[schema(required)]`.
+fn forbid_optional_nulls(value: &mut Value) {
+    let required = value["required"].as_array().cloned().unwrap_or_default();
+    let properties = value.get_mut("properties").into_iter().flat_map(entries);
+    for (_, property) in properties.filter(|(name, _)| !required.contains(&json!(name))) {
+        if property["type"][1] == "null" {
+            property["type"] = property["type"][0].take();
+        } else if property["oneOf"][1]["type"] == "null" {
+            *property = property["oneOf"][0].take();
+        }
+    }
+    value.as_array_mut().into_iter().flatten().for_each(forbid_optional_nulls);
+    entries(value).for_each(|(_, child)| forbid_optional_nulls(child));
+}

@@ -1,0 +1,241 @@
+//! CORS (WHATWG Fetch) and the dashboard's Content Security Policy.
+//!
+//! The dashboard connects to all nodes, so that it survives the failure of the node that served it.
+//! The allowed origins are therefore those of the cluster's members.
+
+use std::net::{IpAddr, Ipv6Addr};
+
+use http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, HOST, HeaderMap, HeaderValue, ORIGIN, VARY};
+use http::request::Parts;
+use http::{Method, StatusCode, Uri};
+use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
+
+use super::reply::{self, Response};
+
+/// Request headers that a page may set.
+const ALLOWED_HEADERS: &str = "accept, authorization, content-type, idempotency-key, last-event-id, x-durability, \
+     x-requested-with, x-test-run";
+const ALLOWED_METHODS: &str = "GET, HEAD, POST";
+/// How long a browser may cache a preflight response, in seconds.
+const MAX_AGE_S: &str = "600";
+/// Response headers that a page may read, besides the CORS-safelisted ones.
+const EXPOSED_HEADERS: &str = "content-disposition, location, retry-after, www-authenticate, \
+     x-busy-ms, x-capacity-bytes, x-changed-samples, x-cover-channels, x-cover-height, x-cover-width, \
+     x-durability, x-lsb-per-channel, x-method, x-node, x-psnr-db, x-recovered-mime, \
+     x-replayed, x-request-id, x-robustness, x-secret-size-bytes, x-stego-sha256, x-warning";
+
+/// Where a request comes from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Origin {
+    /// The request has no `Origin` header.
+    NonBrowser,
+    /// A page from a node of this cluster, with the value of its `Origin` header.
+    Page(HeaderValue),
+    Foreign,
+}
+
+/// Returns where a request comes from. `status` lists the known nodes, and `node_scheme` is the URL
+/// scheme under which browsers reach them: `http` or `https`.
+pub fn classify(headers: &HeaderMap, status: &ClusterStatus, node_scheme: &str) -> Origin {
+    let Some(origin) = headers.get(ORIGIN) else { return Origin::NonBrowser };
+    let Some((scheme, addr)) = origin.to_str().ok().and_then(HostPort::parse_origin) else {
+        return Origin::Foreign;
+    };
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok());
+    let own =
+        host.and_then(|host| HostPort::parse(host, default_port(scheme))) == Some(addr.clone());
+    let is_node = |node: &NodeStatus| HostPort::new(&node.ip, node.http_port) == addr;
+    let member = || scheme == node_scheme && status.nodes.iter().any(is_node);
+    // Behind a proxy that rewrites `Host`, the dashboard is recognised by a custom header. Other
+    // sites cannot send this header, because their CORS preflight fails.
+    let dashboard = headers.get("x-requested-with").is_some_and(|value| value == "stegcluster");
+    if own || dashboard || member() { Origin::Page(origin.clone()) } else { Origin::Foreign }
+}
+
+/// Returns the `Origin` header if the request comes from a page at `public_url`.
+pub fn match_public_url(headers: &HeaderMap, public_url: &Uri) -> Option<Origin> {
+    let origin = headers.get(ORIGIN)?;
+    let (scheme, addr) = HostPort::parse_origin(origin.to_str().ok()?)?;
+    let public = HostPort::parse(public_url.authority()?.as_str(), default_port(scheme))?;
+    (public_url.scheme_str() == Some(scheme) && addr == public)
+        .then(|| Origin::Page(origin.clone()))
+}
+
+/// A host and port in normalised form.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct HostPort {
+    host: String,
+    port: u16,
+}
+
+/// Returns the default port of a scheme, which browsers leave out.
+fn default_port(scheme: &str) -> u16 {
+    if scheme == "https" { 443 } else { 80 }
+}
+
+impl HostPort {
+    fn new(host: &str, port: u16) -> Self {
+        let host = host.trim_start_matches('[').trim_end_matches(']').to_ascii_lowercase();
+        // Treat `localhost` like `127.0.0.1`: people type the name, while the configuration has the
+        // address.
+        let host = match host.as_str() {
+            "localhost" => "127.0.0.1".to_owned(),
+            other => other.parse::<Ipv6Addr>().map_or(host, |ip| ip.to_string()),
+        };
+        Self { host, port }
+    }
+
+    /// Parses `HOST` or `HOST:PORT`, as in the `Host` header.
+    fn parse(text: &str, default_port: u16) -> Option<Self> {
+        let authority: http::uri::Authority = text.parse().ok()?;
+        if authority.as_str().contains('@') || authority.host().is_empty() {
+            return None;
+        }
+        Some(Self::new(authority.host(), authority.port_u16().unwrap_or(default_port)))
+    }
+
+    /// Parses `SCHEME://HOST[:PORT]`, as browsers write an origin (RFC 6454, section 6.1).
+    fn parse_origin(text: &str) -> Option<(&'static str, Self)> {
+        let (scheme, rest) = text.split_once("://")?;
+        let scheme = ["http", "https"].into_iter().find(|known| *known == scheme)?;
+        Some((scheme, Self::parse(rest, default_port(scheme))?))
+    }
+}
+
+/// Returns the `Host` name if it could be used for DNS rebinding. IP addresses, local names and the
+/// names of cluster members are safe.
+pub fn unknown_host(headers: &HeaderMap, status: &ClusterStatus) -> Option<String> {
+    let host = headers.get(HOST)?.to_str().unwrap_or_default();
+    let name = HostPort::parse(host, 0).map_or_else(|| host.to_owned(), |addr| addr.host);
+    // A name without a dot is safe, because nobody on the Internet can own it.
+    let known = !name.contains('.')
+        || name.parse::<IpAddr>().is_ok()
+        || name.ends_with(".localhost")
+        || status.nodes.iter().any(|node| node.ip.eq_ignore_ascii_case(&name));
+    (!known).then_some(name)
+}
+
+/// Responds to a CORS preflight request. Returns `None` for other requests.
+pub fn preflight(head: &Parts) -> Option<Response> {
+    let is_preflight = head.method == Method::OPTIONS
+        && head.headers.contains_key("access-control-request-method");
+    is_preflight.then(|| {
+        let mut response = Response::default();
+        *response.status_mut() = StatusCode::NO_CONTENT;
+        reply::header(&mut response, "access-control-allow-methods", ALLOWED_METHODS);
+        reply::header(&mut response, "access-control-allow-headers", ALLOWED_HEADERS);
+        reply::header(&mut response, "access-control-max-age", MAX_AGE_S);
+        response
+    })
+}
+
+/// Adds headers that let the page read the response.
+pub fn add_cors_headers(response: &mut Response, origin: &Origin) {
+    let headers = response.headers_mut();
+    // Always set `Vary`, so that caches do not reuse the response for another origin.
+    headers.append(VARY, HeaderValue::from_static("origin"));
+    let Origin::Page(origin) = origin else { return };
+    headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
+    reply::header(response, "access-control-expose-headers", EXPOSED_HEADERS);
+}
+
+/// Returns the dashboard's Content Security Policy: same-origin resources, no inline scripts, and
+/// connections only to this server and the known nodes.
+pub fn content_security_policy(status: &ClusterStatus, scheme: &str) -> String {
+    let mut nodes = String::new();
+    // Skip host names with special characters, which could inject text into the policy.
+    let plain = |node: &&NodeStatus| {
+        let mut bytes = node.ip.bytes();
+        bytes.all(|byte| byte.is_ascii_alphanumeric() || b".-:_".contains(&byte))
+    };
+    for node in status.nodes.iter().filter(plain) {
+        let ip = &node.ip;
+        let host = if ip.contains(':') { format!("[{ip}]") } else { ip.clone() };
+        nodes.push_str(&format!(" {scheme}://{host}:{}", node.http_port));
+    }
+    format!(
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data: blob:; \
+         connect-src 'self'{nodes}; base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status(addresses: &[&str]) -> ClusterStatus {
+        let node = |address: &&str| NodeStatus::unknown("n1".parse().unwrap(), address, "x:1");
+        ClusterStatus { nodes: addresses.iter().map(node).collect(), ..ClusterStatus::default() }
+    }
+
+    #[test]
+    fn pages_of_members_are_accepted_and_others_are_foreign() {
+        let status = status(&["10.0.0.1:8081", "127.0.0.1:8082", "[fd00::1]:8083"]);
+        for (host, origin, is_allowed) in [
+            // Pages of this node itself, under any name.
+            ("n1.example:8081", "http://n1.example:8081", true),
+            ("N1.example:8081", "http://n1.example:8081", true),
+            ("n1.example", "http://n1.example", true),
+            ("n1.example", "https://n1.example", true),
+            ("n1.example:443", "https://n1.example", true),
+            ("[::1]:8081", "http://[::1]:8081", true),
+            // Pages of other members, under their addresses.
+            ("10.0.0.1:8081", "http://127.0.0.1:8082", true),
+            ("10.0.0.1:8081", "http://localhost:8082", true),
+            ("10.0.0.1:8081", "http://[fd00:0::1]:8083", true),
+            ("127.0.0.1:8082", "http://10.0.0.1:8081", true),
+            // Foreign pages.
+            ("10.0.0.1:8081", "https://10.0.0.1:8082", false),
+            ("10.0.0.1:8081", "https://127.0.0.1:8082", false),
+            ("10.0.0.1:8081", "http://10.0.0.1", false),
+            ("10.0.0.1:8081", "http://10.0.0.1:8082", false),
+            ("10.0.0.1:8081", "http://evil.example", false),
+            ("10.0.0.1:8081", "http://10.0.0.1:8081@evil.example", false),
+            ("10.0.0.1:8081", "null", false),
+            ("10.0.0.1:8081", "file://", false),
+            ("10.0.0.1:8081", "", false),
+        ] {
+            let headers = [(HOST, host), (ORIGIN, origin)];
+            let headers =
+                HeaderMap::from_iter(headers.map(|(name, value)| (name, value.parse().unwrap())));
+            let actual = classify(&headers, &status, "http");
+            let expected = if is_allowed {
+                Origin::Page(HeaderValue::from_str(origin).unwrap())
+            } else {
+                Origin::Foreign
+            };
+            assert_eq!(actual, expected, "{origin} at {host}");
+        }
+        assert_eq!(classify(&HeaderMap::new(), &status, "http"), Origin::NonBrowser);
+        // If the nodes use TLS, a page that was loaded without TLS is foreign.
+        let at = |origin: &str| HeaderMap::from_iter([(ORIGIN, origin.parse().unwrap())]);
+        let (safe, plain) = ("https://127.0.0.1:8082", "http://127.0.0.1:8082");
+        assert!(matches!(classify(&at(safe), &status, "https"), Origin::Page(_)));
+        assert_eq!(classify(&at(plain), &status, "https"), Origin::Foreign);
+    }
+
+    #[test]
+    fn unknown_host_names_are_reported() {
+        let status = status(&["stego1.example:8081"]);
+        for (host, is_unknown) in [
+            ("127.0.0.1:8081", false),
+            ("[::1]:8081", false),
+            ("localhost", false),
+            ("n1:8081", false),
+            ("Stego1.Example:8081", false),
+            ("evil.example:8081", true),
+            ("127.0.0.1.evil.example", true),
+        ] {
+            let headers = HeaderMap::from_iter([(HOST, host.parse().unwrap())]);
+            assert_eq!(unknown_host(&headers, &status).is_some(), is_unknown, "{host}");
+        }
+    }
+
+    #[test]
+    fn policy_allows_connections_to_known_nodes() {
+        let policy = content_security_policy(&status(&["10.0.0.1:8081", "[fd00::1]:8083"]), "http");
+        let directive = "connect-src 'self' http://10.0.0.1:8081 http://[fd00::1]:8083;";
+        assert!(policy.contains(directive), "{policy}");
+        assert!(!content_security_policy(&ClusterStatus::default(), "http").contains("http"));
+    }
+}

@@ -1,0 +1,126 @@
+//! Handlers that read the ledger: a single record, a page of records, or all of them.
+
+use std::fmt::Display;
+use std::str::FromStr;
+
+use futures_util::stream;
+use percent_encoding::percent_decode_str;
+use serde::Deserialize;
+use stegcluster_api::codec::{Consistency, RecordView, RecordsResponse};
+use stegcluster_api::filter::{RecordFilter, Since};
+use stegcluster_api::ident::RecordId;
+use stegcluster_api::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX, SEARCH_BYTES_MAX};
+use stegcluster_api::record::Recipient;
+use stegcluster_host::clock;
+use stegcluster_host::net::conn_limit::ConnPermit;
+use stegcluster_types::Digest;
+use utoipa::IntoParams;
+
+use super::error::HttpError;
+use super::{HttpResult, reply};
+use crate::service::{ListRequest, Service};
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct PageQuery {
+    /// The value of `next` on the previous page. An id that this node does not have gives 404.
+    #[param(value_type = Option<RecordId>)]
+    after: Option<String>,
+    #[param(minimum = 1, maximum = 1000, default = 100)]
+    limit: Option<usize>,
+    #[serde(default)]
+    #[param(default = Consistency::default)]
+    consistency: Consistency,
+    /// Only the copies for this recipient. Compares the whole name, and ignores case.
+    #[serde(rename = "for")]
+    #[param(value_type = Option<Recipient>)]
+    recipient: Option<String>,
+    /// Only the records whose original or resulting file has this SHA-256. For an original, also
+    /// the copies that were made from its copies.
+    #[param(value_type = Option<Digest>)]
+    image: Option<String>,
+    /// Only the records since a date (`2026-03-01`, in UTC), since an RFC 3339 time, or within a
+    /// duration (`7d`, `12h`).
+    since: Option<String>,
+    /// Searches for a part of the title, a prefix of the id, a digest or the recipient, or the exact
+    /// node or method. This uses no index. One request scans at most 20,000 records, so follow `next`
+    /// even if the page is empty.
+    #[param(max_length = 256)]
+    q: Option<String>,
+}
+
+/// The query of routes whose only parameter is `consistency`.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ReadQuery {
+    #[serde(default)]
+    #[param(default = Consistency::default)]
+    pub consistency: Consistency,
+}
+
+/// Returns a page of the ledger, newest first.
+///
+/// A record must match all given filters.
+#[utoipa::path(
+    get, path = "/api/records", tag = "Ledger", params(PageQuery),
+    responses((status = 200, description = "The page.", body = RecordsResponse), (status = 404)),
+)]
+pub async fn page(service: Service, query: PageQuery) -> HttpResult {
+    let after = parse("after", query.after)?;
+    let since = query.since.map(|text| Since::parse(&text, clock::unix_ms()));
+    let filter = RecordFilter {
+        recipient: parse::<Recipient>("for", query.recipient)?,
+        image: parse::<Digest>("image", query.image)?,
+        since: since.transpose().map_err(HttpError::invalid("since"))?,
+    };
+    let limit = query.limit.unwrap_or(RECORDS_PAGE);
+    if !(1..=RECORDS_PAGE_MAX).contains(&limit) {
+        return Err(HttpError::BadRequest(format!("limit must be 1 to {RECORDS_PAGE_MAX}")));
+    }
+    let text = query.q.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
+    if text.as_ref().is_some_and(|text| text.len() > SEARCH_BYTES_MAX) {
+        return Err(HttpError::BadRequest(format!("q may have at most {SEARCH_BYTES_MAX} bytes")));
+    }
+    let permit = service.page_permit().await?;
+    let request = ListRequest { filter, text, after, limit, consistency: query.consistency };
+    Ok(reply::json_with_guard(reply::to_json(&service.records(request).await?), permit))
+}
+
+/// Parses a query parameter. Unlike serde, names the parameter in the error.
+fn parse<T: FromStr<Err: Display>>(
+    name: &str,
+    text: Option<String>,
+) -> Result<Option<T>, HttpError> {
+    text.map(|text| text.parse()).transpose().map_err(HttpError::invalid(name))
+}
+
+/// Exports a snapshot of the whole ledger.
+///
+/// JSON lines: a header, one line per record in commit order, and a last line with the number of
+/// records and the CRC-32 of all previous lines. A missing last line indicates truncation.
+/// A stale export includes the node's journal. Responds with 400 if the keys cannot be sealed.
+#[utoipa::path(
+    get, path = "/api/ledger", tag = "Ledger", params(ReadQuery),
+    responses((status = 200, description = "The ledger.", content((String = "application/jsonl")))),
+)]
+pub async fn export(service: Service, query: ReadQuery, permit: ConnPermit) -> HttpResult {
+    let mut chunks = service.export(query.consistency).await?;
+    let chunks = stream::poll_fn(move |task| {
+        let _permit = &permit;
+        chunks.poll_recv(task)
+    });
+    Ok(reply::stream("application/jsonl", chunks))
+}
+
+/// Returns one record.
+#[utoipa::path(
+    get, path = "/api/records/{id}", tag = "Ledger", params(("id" = RecordId, Path), ReadQuery),
+    responses((status = 200, description = "The record.", body = RecordView)),
+)]
+pub async fn record(id: String, service: Service, query: ReadQuery) -> HttpResult {
+    let id = percent_decode_str(&id).decode_utf8_lossy().parse();
+    let record = service.record(id.map_err(HttpError::invalid("id"))?, query.consistency).await?;
+    Ok(reply::ok(&RecordView::from(record)))
+}

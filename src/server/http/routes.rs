@@ -1,0 +1,131 @@
+//! The routes of the client port, as warp filters. Each one matches a path and its methods,
+//! extracts the handler's arguments from left to right (see `filters`), and runs the handler.
+
+use std::future::ready;
+use std::sync::LazyLock;
+
+use stegcluster_host::clock;
+use warp::filters::BoxedFilter;
+use warp::{Filter, Rejection, path};
+
+use super::error::HttpError;
+use super::filters::{
+    admin_request, allow, connection, form, headers, json, optional_json, query, service,
+    stream_permit, unpaused_service, upload, write_options,
+};
+use super::forms::{CapacityForm, CompareForm, EmbedForm, ExtractForm, MarkForm};
+use super::images::{capacity, commit, compare, default_capacity, embed, extract, mark, trace};
+use super::reply::Response;
+use super::test_runs::{end_test_run, test_record, test_records};
+use super::{
+    ClientService, HttpResult, NO_ROUTE, admin, cluster, dashboard, events, images, keys, openapi,
+    records,
+};
+
+/// A filter that yields a metrics label and a handler's result. Rejects only on a path mismatch.
+type Route = BoxedFilter<((&'static str, HttpResult),)>;
+
+/// The router for all authorized requests.
+pub static ROUTES: LazyLock<BoxedFilter<(Response,)>> = LazyLock::new(|| {
+    let not_found = warp::any().map(|| (NO_ROUTE, Err(HttpError::NoSuchPath))).boxed();
+    let routes = all().rfold(not_found, |later, route| route.or(later).unify().boxed());
+    let finish = |started, connection: ClientService, (route, result)| {
+        connection.context.finish(route, result, started)
+    };
+    warp::any().map(clock::now).and(connection()).and(routes).map(finish).boxed()
+});
+
+/// Returns one route for each path, in the order in which warp tries them.
+pub fn all() -> impl DoubleEndedIterator<Item = Route> {
+    api_routes().into_iter().chain(node_routes()).chain(admin_routes())
+}
+
+fn api_routes() -> Vec<Route> {
+    let get = || allow("GET").and(unpaused_service()).boxed();
+    let post = || allow("POST").and(unpaused_service()).boxed();
+    let write = || post().and(write_options()).boxed();
+    let embed = write().and(headers()).and(form::<EmbedForm>()).then(embed);
+    let extract = post().and(headers()).and(form::<ExtractForm>()).then(extract);
+    let mark = write().and(headers()).and(form::<MarkForm>()).then(mark);
+    let trace = post().and(query()).and(upload()).then(trace);
+    let compare = post().and(form::<CompareForm>()).then(compare);
+    let default_capacity = warp::get().and(unpaused_service()).and(query()).then(default_capacity);
+    let capacity = warp::post().and(unpaused_service()).and(form::<CapacityForm>()).then(capacity);
+    let capacity = allow("GET, POST").and(default_capacity.or(capacity).unify());
+    let record = path!("api" / "records" / String).and(get()).and(query());
+    let export = get().and(query()).and(stream_permit()).then(records::export);
+    let run = || path!("api" / "test-runs" / String / ..).boxed();
+    vec![
+        route("api_commit", path!("api" / "commit").and(write()).then(commit)),
+        route("api_embed", path!("api" / "embed").and(embed)),
+        route("api_extract", path!("api" / "extract").and(extract)),
+        route("api_mark", path!("api" / "mark").and(mark)),
+        route("api_trace", path!("api" / "trace").and(trace)),
+        route("api_capacity", path!("api" / "capacity").and(capacity)),
+        route("api_compare", path!("api" / "compare").and(compare)),
+        route("api_cover", path!("api" / "cover").and(get()).then(images::cover)),
+        route("api_dataset", path!("api" / "dataset" / String).and(get()).then(images::dataset)),
+        route("api_keys", path!("api" / "keys").and(get()).and(query()).then(keys::list)),
+        route("api_records", path!("api" / "records").and(get()).and(query()).then(records::page)),
+        route("api_record", record.then(records::record)),
+        route("test_run", run().and(path!("records")).and(get()).and(query()).then(test_records)),
+        route("test_run", run().and(path!("records" / String)).and(get()).then(test_record)),
+        route("test_run", run().and(path!("end")).and(post()).then(end_test_run)),
+        route("ledger", path!("api" / "ledger").and(export)),
+    ]
+}
+
+fn node_routes() -> Vec<Route> {
+    let get = || allow("GET, HEAD").and(unpaused_service()).boxed();
+    let even_if_paused = || allow("GET, HEAD").and(service()).boxed();
+    let with_headers = || get().and(headers()).boxed();
+    let events = with_headers().and(query()).and(stream_permit()).then(events::events);
+    vec![
+        route("events", path!("cluster" / "events").and(events)),
+        route("node", path!("cluster" / "node").and(even_if_paused()).then(cluster::node)),
+        route("status", path!("cluster" / "status").and(even_if_paused()).then(cluster::status)),
+        route("healthz", path!("healthz").and(even_if_paused()).then(cluster::healthz)),
+        route("readyz", path!("readyz").and(get()).then(cluster::readyz)),
+        route("leaderz", path!("leaderz").and(get()).then(cluster::leaderz)),
+        route("metrics", path!("metrics").and(even_if_paused()).then(cluster::metrics)),
+        route("dashboard", path::end().and(with_headers()).then(dashboard::index)),
+        route("dashboard", path!("page" / String).and(with_headers()).then(dashboard::file)),
+        route("dashboard", path!("openapi.json").and(with_headers()).then(openapi::openapi)),
+    ]
+}
+
+fn admin_routes() -> Vec<Route> {
+    let post = |name: &'static str| {
+        let path = path("admin").and(path(name)).and(path::end());
+        path.and(allow("POST")).and(admin_request()).boxed()
+    };
+    vec![
+        route("admin", post("fail").and(json()).then(admin::fail)),
+        route("admin", post("forget").and(json()).then(admin::forget)),
+        route("admin", post("form").and(json()).then(admin::form)),
+        route("admin", post("mark-keys").and(upload()).then(admin::watermark_keys)),
+        route("admin", post("members").and(json()).then(admin::members)),
+        route("admin", post("records").and(upload()).then(admin::records)),
+        route("admin", post("restore").and(optional_json()).then(admin::restore)),
+        route("admin", post("rotate-key").and(optional_json()).then(keys::rotate)),
+        route("admin", post("transfer-leader").and(optional_json()).then(admin::transfer_leader)),
+    ]
+}
+
+/// Labels the result of `filter`. Converts [`HttpError`] rejections into results, so that warp
+/// tries no other route once the path has matched.
+fn route<F>(label: &'static str, filter: F) -> Route
+where
+    F: Filter<Extract = (HttpResult,), Error = Rejection> + Send + Sync + 'static,
+{
+    filter
+        .map(move |result| (label, result))
+        .or_else(move |rejection: Rejection| {
+            ready(match rejection.find::<HttpError>().cloned() {
+                Some(error @ HttpError::WrongMethod { .. }) => Ok(((NO_ROUTE, Err(error)),)),
+                Some(error) => Ok(((label, Err(error)),)),
+                None => Err(rejection),
+            })
+        })
+        .boxed()
+}

@@ -1,0 +1,10 @@
+//! A node: the client operations, their HTTP API, and the database. Begin with [`node::serve`].
+//!
+//! This is the only crate in which images and the cluster meet, and the only one that links
+//! RocksDB.
+
+mod http;
+pub mod node;
+pub mod pool;
+pub mod rocks;
+mod service;

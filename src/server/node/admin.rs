@@ -1,0 +1,487 @@
+//! Executes admin requests. A fault is injected on its target node. Leadership and membership
+//! changes are forwarded to the leader. Begin with [`run`].
+
+use std::process::Command;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use itertools::Itertools as _;
+use rustix::process::{Signal, getpid, kill_process};
+use stegcluster_api::cluster::{
+    Direction, FailRequest, FaultAction, FormClusterRequest, MembersAction, MembersRequest,
+};
+use stegcluster_api::ident::{NodeName, TokenName};
+use stegcluster_cluster::bootstrap::BootstrapError;
+use stegcluster_cluster::peer::link::{Lane, Link};
+use stegcluster_cluster::peer::routes::{Access, Rejection, Routes};
+use stegcluster_cluster::raft::{Consensus, MembersError, TransferError};
+use stegcluster_cluster::replica::Replica;
+use stegcluster_host::clock;
+use stegcluster_host::net::faults::IsolatedPeer;
+use stegcluster_host::observe::events::EventKind;
+use tokio::sync::{mpsc, watch};
+
+use super::restart::{RestartRequest, reexec_after};
+use super::scrub::Scrubber;
+use crate::http::PauseGate;
+use crate::service::admin::{AdminError, AdminHandle, AdminJob, AdminOp, AdminOutcome};
+
+/// The route for admin requests that target this node. It bypasses injected network faults, so that
+/// a request can clear them.
+const ADMIN_ROUTE: &str = "/node/admin";
+/// Timeout for a request that is forwarded to its target node.
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// The route for admin requests that only the leader can execute.
+const LEADER_ROUTE: &str = "/node/leader-admin";
+/// Timeout for a forwarded leadership transfer, which takes a few seconds at most.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(6);
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(65);
+/// How long a request waits for a leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+const LEADER_BACKOFF: Duration = Duration::from_millis(20);
+
+/// Maximum number of concurrent admin requests. They run concurrently because a membership change
+/// can take a minute.
+const CONCURRENCY_MAX: usize = 16;
+
+/// Delay that lets the response reach the operator before the process exits or freezes.
+const RESPONSE_GRACE: Duration = Duration::from_millis(20);
+const FREEZE_DEFAULT_MS: u64 = 2000;
+const SLOW_DEFAULT_MS: u64 = 800;
+/// Default duration of the disk-full fault. It must expire, because a node with a full disk accepts
+/// no admin requests.
+const FULL_DEFAULT_MS: u64 = 5000;
+/// Upper bound for a freeze, a disk-full fault, a write delay and a restart delay.
+const FAULT_MS_MAX: u64 = 600_000;
+
+/// An admin operation, and the name of the token that authorised it.
+type ForwardedRequest = (AdminOp, Option<TokenName>);
+type AdminResult = Result<AdminOutcome, AdminError>;
+
+/// The subsystem that a fault affects. Faults with the same scope are cleared together.
+#[derive(Debug, Clone, Copy)]
+enum FaultScope {
+    Clients,
+    Peers,
+    Disk,
+}
+
+/// Executes admin requests on this node. Clones share their state.
+#[derive(Clone)]
+pub struct AdminExecutor {
+    replica: Replica,
+    pub scrubber: Scrubber,
+    pause: PauseGate,
+    restart: RestartRequest,
+    /// One channel per [`FaultScope`]. Sending on it cancels the expiry timers of that scope's
+    /// faults.
+    superseded: [watch::Sender<()>; 3],
+}
+
+/// Adds the routes for admin requests that peers forward.
+pub fn mount(routes: &mut Routes, replica: &Replica, operator: &AdminHandle) {
+    let (me, operator) = (replica.config.id.clone(), operator.clone());
+    routes.json(ADMIN_ROUTE, Access::Members, move |envelope, (op, by): ForwardedRequest| {
+        let (me, operator) = (me.clone(), operator.clone());
+        async move {
+            // Never forward twice: misconfigured nodes could form a loop.
+            if op.node() != Some(&me) {
+                return Ok(Err(AdminError::Rejected(format!("this node is {me}"))));
+            }
+            tracing::info!(peer = %envelope.from, "received an admin request for this node");
+            Ok::<AdminResult, _>(operator.execute(op, by).await)
+        }
+    });
+    routes.bypass_faults(ADMIN_ROUTE);
+    let replica = replica.clone();
+    routes.json(LEADER_ROUTE, Access::Members, move |envelope, op: AdminOp| {
+        let replica = replica.clone();
+        async move {
+            let consensus =
+                replica.consensus.get().ok_or_else(|| Rejection::unavailable("still starting"))?;
+            tracing::info!(peer = %envelope.from, "received an admin request for the leader");
+            Ok::<AdminResult, _>(run_as_leader(&replica, consensus, &op).await)
+        }
+    });
+}
+
+/// Executes admin requests until the node stops.
+pub async fn run(executor: AdminExecutor, mut jobs: mpsc::Receiver<AdminJob>) {
+    let jobs = stream::poll_fn(move |task| jobs.poll_recv(task));
+    jobs.for_each_concurrent(CONCURRENCY_MAX, |job| executor.execute(job)).await;
+}
+
+/// Forwards an admin request to the node `name`, and returns its response.
+async fn forward<O: serde::Serialize>(
+    link: &Link,
+    name: &NodeName,
+    path: &str,
+    request: &O,
+    timeout: Duration,
+) -> AdminResult {
+    let response = link.call::<_, AdminResult>(path, request, timeout).await;
+    response.unwrap_or_else(|error| {
+        // The request may still be executed, for example when a frozen node resumes.
+        Err(AdminError::Unavailable(format!("{name} did not acknowledge the request: {error}")))
+    })
+}
+
+/// Executes a leader-only operation locally, or forwards it. Waits up to [`LEADER_TIMEOUT`] for a
+/// leader.
+async fn run_on_leader(replica: &Replica, op: &AdminOp, timeout: Duration) -> AdminResult {
+    let Some(consensus) = replica.consensus.get() else {
+        let reason = "this node does not belong to a cluster yet";
+        return Err(AdminError::Unavailable(reason.to_owned()));
+    };
+    let deadline = clock::now() + LEADER_TIMEOUT;
+    loop {
+        let mut response = run_as_leader(replica, consensus, op).await;
+        let view = consensus.view();
+        let leader = view.leader_member().filter(|leader| leader.raft_id != consensus.me());
+        if let (Err(AdminError::NotLeader), Some(leader)) = (&response, leader) {
+            let link = replica.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Service);
+            response = forward(&link, &leader.name, LEADER_ROUTE, op, timeout).await;
+        }
+        match response {
+            // An election is in progress, or this node's view is stale.
+            Err(AdminError::NotLeader) if clock::now() < deadline => {
+                tokio::time::sleep(LEADER_BACKOFF).await;
+            }
+            response => return response,
+        }
+    }
+}
+
+/// Executes a leader-only operation. Fails if this node is not the leader.
+async fn run_as_leader(replica: &Replica, consensus: &Consensus, op: &AdminOp) -> AdminResult {
+    match op {
+        AdminOp::TransferLeader(request) => transfer(replica, consensus, request.to.as_ref()).await,
+        AdminOp::Members(MembersRequest { action: MembersAction::Remove, node }) => {
+            consensus.remove(node).await?;
+            Ok(format!("{node} was removed").into())
+        }
+        AdminOp::Members(MembersRequest { action: MembersAction::Promote, node }) => {
+            consensus.promote(node).await?;
+            Ok(format!("{node} is a voter").into())
+        }
+        AdminOp::Fail(_) | AdminOp::Restore(_) | AdminOp::Form(_) | AdminOp::ConfirmErasure(_) => {
+            Err(AdminError::Rejected("this request is not for the leader".to_owned()))
+        }
+    }
+}
+
+async fn transfer(replica: &Replica, consensus: &Consensus, to: Option<&NodeName>) -> AdminResult {
+    let transferred = consensus.transfer_leadership(to).await.inspect_err(|error| {
+        if *error != TransferError::NotLeader {
+            tracing::warn!(cause = %error, "the requested leadership transfer failed");
+        }
+    })?;
+    let (from, to, term) = (&transferred.old_leader, &transferred.new_leader, transferred.term);
+    let message = if from == to {
+        format!("{to} is already the leader in term {term}")
+    } else {
+        replica.report_transfer(&transferred, "admin request");
+        format!("{from} transferred leadership to {to} in term {term}")
+    };
+    Ok(AdminOutcome { message, transfer: Some(transferred), by: None })
+}
+
+/// Forms the cluster without some of the configured nodes.
+async fn form(replica: &Replica, request: &FormClusterRequest) -> AdminResult {
+    let without = request.without.iter().join(", ");
+    match replica.bootstrap().form_without(&request.without).await {
+        Ok(()) => Ok(format!(
+            "a cluster was formed without {without}; if {without} has records of an older cluster, \
+             the new cluster cannot read them"
+        )
+        .into()),
+        Err(BootstrapError::Rejected(reason)) => Err(AdminError::Rejected(reason)),
+        Err(error) => Err(AdminError::Unavailable(error.to_string())),
+    }
+}
+
+impl From<TransferError> for AdminError {
+    fn from(error: TransferError) -> Self {
+        match error {
+            TransferError::NotLeader => Self::NotLeader,
+            // A retry cannot succeed.
+            TransferError::NoSuchVoter { .. } => Self::Rejected(error.to_string()),
+            other => Self::Unavailable(other.to_string()),
+        }
+    }
+}
+
+impl From<MembersError> for AdminError {
+    fn from(error: MembersError) -> Self {
+        match error {
+            MembersError::NotLeader => Self::NotLeader,
+            MembersError::Busy | MembersError::Lagging { .. } | MembersError::Failed(_) => {
+                Self::Unavailable(error.to_string())
+            }
+            other => Self::Rejected(other.to_string()),
+        }
+    }
+}
+
+impl AdminExecutor {
+    /// Creates an executor with no active faults.
+    pub fn new(replica: Replica, pause: PauseGate, restart: RestartRequest) -> Self {
+        let scrubber = Scrubber::new(replica.clone());
+        Self { replica, scrubber, pause, restart, superseded: Default::default() }
+    }
+
+    async fn execute(&self, AdminJob { operation: op, by, reply }: AdminJob) {
+        let replica = &self.replica;
+        let request = serde_json::to_string(&op).unwrap_or_default();
+        let by_name = by.as_ref().map(TokenName::as_str);
+        tracing::info!(request, by = by_name, "executing an admin request");
+        let other = op.node().filter(|node| **node != replica.config.id);
+        let result = match (&op, other) {
+            (_, Some(node)) => self.run_on_node(node, &(&op, &by)).await,
+            (AdminOp::Fail(request), None) => self.inject_fault(request).map(Into::into),
+            (AdminOp::Restore(_), None) => {
+                self.restore();
+                tracing::warn!("restored: serving clients and peers again");
+                Ok("serving clients and peers again".to_owned().into())
+            }
+            (AdminOp::TransferLeader(_), None) => {
+                run_on_leader(replica, &op, TRANSFER_TIMEOUT).await
+            }
+            (AdminOp::Members(_), None) => run_on_leader(replica, &op, MEMBERS_TIMEOUT).await,
+            (AdminOp::Form(request), None) => form(replica, request).await,
+            (AdminOp::ConfirmErasure(step), None) => {
+                self.scrubber.confirm(*step).await.map(|()| "confirmed".to_owned().into())
+            }
+        };
+        let started = result.is_ok() && other.is_none();
+        // Sending fails if the operator has disconnected. The operation still takes effect.
+        let _ = reply.send(result);
+        if let (true, AdminOp::Fail(request)) = (started, op) {
+            // A supervised node leaves the restart to its supervisor.
+            let downtime = request.restart_after_ms.filter(|_| !replica.config.supervise);
+            let downtime = downtime.map(Duration::from_millis);
+            if request.action == FaultAction::Term {
+                self.restart.get_or_init(|| downtime);
+            }
+            signal_self(request.action, downtime).await;
+        }
+    }
+
+    /// Forwards an admin request to its target node.
+    async fn run_on_node(&self, node: &NodeName, request: &impl serde::Serialize) -> AdminResult {
+        let IsolatedPeer { name, raft_addr } = self.target(node)?;
+        let link = self.replica.links.to(raft_addr, Lane::Admin);
+        let outcome = forward(&link, &name, ADMIN_ROUTE, request, ADMIN_TIMEOUT).await?;
+        Ok(AdminOutcome { by: Some(name), ..outcome })
+    }
+
+    /// Looks up a peer: a member, or a configured node that is not a member yet.
+    fn target(&self, name: &NodeName) -> Result<IsolatedPeer, AdminError> {
+        let view = self.replica.views.borrow();
+        let member = view.members.iter().find(|member| member.name == *name);
+        let configured = || self.replica.config.peers.iter().find(|peer| peer.name == *name);
+        let addr = member.map(|member| member.raft_addr.clone());
+        let addr = addr.or_else(|| configured().map(|peer| peer.raft_addr.clone()));
+        let unknown = || AdminError::Rejected(format!("{name} is not a peer of this node"));
+        Ok(IsolatedPeer { name: name.clone(), raft_addr: addr.ok_or_else(unknown)? })
+    }
+
+    fn restore(&self) {
+        for superseded in &self.superseded {
+            superseded.send_replace(());
+        }
+        self.replica.links.faults().restore();
+        self.pause.resume();
+        self.replica.disk.restore();
+        self.replica.emit(EventKind::Restored { node: self.replica.config.id.clone() });
+    }
+
+    fn inject_fault(&self, request: &FailRequest) -> Result<String, AdminError> {
+        if request.delay_ms.is_some() && request.action != FaultAction::DiskSlow {
+            let reason = "delay_ms can be given for disk-slow only";
+            return Err(AdminError::Rejected(reason.into()));
+        }
+        if let Some(ms) = request.restart_after_ms {
+            check_duration("the wait before a restart", ms)?;
+            if !matches!(request.action, FaultAction::Crash | FaultAction::Term) {
+                let reason = "restart_after_ms can be given for crash and term only";
+                return Err(AdminError::Rejected(reason.into()));
+            }
+        }
+        let is_partial = !request.peers.is_empty() || request.direction.is_some();
+        if is_partial && request.action != FaultAction::Isolate {
+            let reason = "peers and direction can be given for isolate only";
+            return Err(AdminError::Rejected(reason.into()));
+        }
+        let (gate, disk) = (self.replica.links.faults(), &self.replica.disk);
+        let message = match request.action {
+            FaultAction::Crash => "crashing now".into(),
+            FaultAction::Freeze => {
+                let ms = request.duration_ms.unwrap_or(FREEZE_DEFAULT_MS);
+                thaw_later(check_duration("a freeze", ms)?)?;
+                format!("frozen for {ms} ms")
+            }
+            FaultAction::Pause => {
+                self.pause.pause();
+                self.restore_after(FaultScope::Clients, request.duration_ms);
+                "responding to clients with 503 until restored".into()
+            }
+            FaultAction::Isolate => self.isolate(request)?,
+            FaultAction::DiskStall => {
+                disk.stall();
+                self.restore_after(FaultScope::Disk, request.duration_ms);
+                "the database's writes hang until restored".into()
+            }
+            FaultAction::DiskSlow => {
+                let ms = request.delay_ms.unwrap_or(SLOW_DEFAULT_MS);
+                disk.slow_down(Duration::from_millis(check_duration("a delay", ms)?));
+                self.restore_after(FaultScope::Disk, request.duration_ms);
+                format!("each write of the database takes {ms} ms longer until restored")
+            }
+            FaultAction::DiskFull => {
+                let ms = request.duration_ms.unwrap_or(FULL_DEFAULT_MS);
+                disk.fill(Duration::from_millis(check_duration("a full disk", ms)?));
+                self.restore_after(FaultScope::Disk, Some(ms));
+                format!("simulating a full disk for {ms} ms")
+            }
+            FaultAction::Term => "stopping for a restart".into(),
+            FaultAction::Deafen => {
+                gate.refuse_connections();
+                self.restore_after(FaultScope::Peers, request.duration_ms);
+                "refusing new peer connections until restored".into()
+            }
+        };
+        let action = request.action.to_string();
+        tracing::warn!(cause = %action, "injecting a fault");
+        self.replica.emit(EventKind::Fault { node: self.replica.config.id.clone(), action });
+        Ok(message)
+    }
+
+    /// Starts a timer that clears the faults of `scope` after `ms`. A later call for the same scope
+    /// cancels the timer. If `ms` is `None`, the faults last until an operator clears them.
+    fn restore_after(&self, scope: FaultScope, ms: Option<u64>) {
+        let superseded = &self.superseded[scope as usize];
+        superseded.send_replace(());
+        let Some(ms) = ms else { return };
+        let (executor, mut superseded) = (self.clone(), superseded.subscribe());
+        self.replica.rt.spawn_until_stop("fault expiry", async move {
+            let duration = Duration::from_millis(ms);
+            if tokio::time::timeout(duration, superseded.changed()).await.is_ok() {
+                return;
+            }
+            match scope {
+                FaultScope::Clients => executor.pause.resume(),
+                FaultScope::Peers => executor.replica.links.faults().restore(),
+                FaultScope::Disk => executor.replica.disk.restore(),
+            }
+            tracing::warn!("the fault has expired");
+            executor.replica.emit(EventKind::Restored { node: executor.replica.config.id.clone() });
+        });
+    }
+
+    fn isolate(&self, request: &FailRequest) -> Result<String, AdminError> {
+        let gate = self.replica.links.faults();
+        let direction = request.direction.unwrap_or_default();
+        let peers = if request.peers.is_empty() {
+            gate.block_all(direction);
+            "all peers".to_owned()
+        } else {
+            let targets = request.peers.iter().map(|name| self.target(name));
+            gate.block_peers(targets.collect::<Result<_, _>>()?, direction);
+            request.peers.iter().join(", ")
+        };
+        self.restore_after(FaultScope::Peers, request.duration_ms);
+        let traffic = match direction {
+            Direction::In => "incoming traffic of",
+            Direction::Out => "outgoing traffic to",
+            Direction::Both => "all traffic with",
+        };
+        Ok(format!("dropping {traffic} {peers} until restored"))
+    }
+}
+
+fn check_duration(what: &str, ms: u64) -> Result<u64, AdminError> {
+    if ms <= FAULT_MS_MAX {
+        return Ok(ms);
+    }
+    Err(AdminError::Rejected(format!("{what} may last at most {FAULT_MS_MAX} ms")))
+}
+
+/// Starts a second process that wakes this one after `ms`, because a frozen process cannot wake
+/// itself.
+fn thaw_later(ms: u64) -> Result<(), AdminError> {
+    let rejected = |error: std::io::Error| AdminError::Rejected(format!("cannot freeze: {error}"));
+    let binary = std::env::current_exe().map_err(rejected)?;
+    let pid = getpid().as_raw_nonzero().to_string();
+    let mut thaw = Command::new(binary);
+    thaw.args(["_thaw", &pid, &ms.to_string()]);
+    let mut child = thaw.spawn().map_err(rejected)?;
+    // Reap the child process, to avoid a zombie.
+    let reaper = std::thread::Builder::new().name("thaw".into());
+    reaper.spawn(move || child.wait()).map_err(rejected)?;
+    Ok(())
+}
+
+async fn signal_self(action: FaultAction, downtime: Option<Duration>) {
+    let signal = match action {
+        FaultAction::Crash => Signal::KILL,
+        FaultAction::Freeze => Signal::STOP,
+        FaultAction::Term => Signal::TERM,
+        FaultAction::Pause
+        | FaultAction::Isolate
+        | FaultAction::DiskStall
+        | FaultAction::DiskSlow
+        | FaultAction::DiskFull
+        | FaultAction::Deafen => return,
+    };
+    tokio::time::sleep(RESPONSE_GRACE).await;
+    if let (FaultAction::Crash, Some(downtime)) = (action, downtime) {
+        let cause = reexec_after(downtime);
+        tracing::error!(%cause, "this node cannot restart itself, so it does not crash");
+    } else if let Err(error) = kill_process(getpid(), signal) {
+        tracing::error!(cause = %error, "the process could not signal itself");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::unjoined_replica;
+    use super::*;
+
+    fn executor(replica: Replica) -> AdminExecutor {
+        AdminExecutor::new(replica, PauseGate::default(), RestartRequest::default())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_request_does_not_delay_others() {
+        let dir = tempfile::tempdir().unwrap();
+        // The peer accepts connections, but never responds.
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let replica = unjoined_replica(dir.path(), silent.local_addr().unwrap().to_string());
+        let (operator, jobs) = AdminHandle::channel(2);
+        replica.rt.clone().spawn_until_stop("operations", run(executor(replica), jobs));
+        let form = AdminOp::Form(FormClusterRequest { without: Default::default() });
+        let mut forming = Box::pin(operator.execute(form, None));
+        assert!(futures_util::poll!(&mut forming).is_pending());
+        operator.execute(AdminOp::Restore(Default::default()), None).await.unwrap();
+        assert!(futures_util::poll!(&mut forming).is_pending());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn fault_is_not_ended_by_the_timer_of_an_earlier_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let executor = executor(unjoined_replica(dir.path(), "127.0.0.1:1".to_owned()));
+        let pause = |duration_ms| {
+            let request = FailRequest { duration_ms, ..FailRequest::new(FaultAction::Pause) };
+            executor.inject_fault(&request).unwrap();
+        };
+        pause(Some(1000));
+        executor.restore();
+        pause(None);
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert!(executor.pause.is_paused());
+        pause(Some(1000));
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert!(!executor.pause.is_paused());
+    }
+}

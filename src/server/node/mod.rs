@@ -1,0 +1,471 @@
+//! Assembles a node: opens its ports and files, starts its tasks, and stops them in reverse order.
+//! Begin with [`serve`].
+
+mod admin;
+pub mod recover;
+mod rejoin;
+pub mod restart;
+mod runtimes;
+pub mod salvage;
+mod scrub;
+mod security;
+pub mod signals;
+mod status;
+#[cfg(test)]
+mod testing;
+mod usage;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use restart::RestartRequest;
+use runtimes::Runtimes;
+use security::NodeCredentials;
+use status::StatusPublisher;
+use stegcluster_api::limits;
+use stegcluster_cluster::peer::routes::Routes;
+use stegcluster_cluster::replica::{NodeError, Replica};
+use stegcluster_cluster::store::{Disk, Store, WatchedStore};
+use stegcluster_host::auth::access::AccessControl;
+use stegcluster_host::clock;
+use stegcluster_host::config::ServeConfig;
+use stegcluster_host::datadir::{DataDir, DataDirError, make_private, old_copies};
+use stegcluster_host::net::faults::FaultGate;
+use stegcluster_host::net::handshake::PortSecurity;
+use stegcluster_host::net::min_rate::RatePolicy;
+use stegcluster_host::net::serve::ServeLimits;
+use stegcluster_host::net::{self, ListenError, ReservedPort, TcpListener};
+use stegcluster_host::observe::warnings::Warnings;
+use stegcluster_host::rt::{self, ClientRt};
+use stegcluster_imaging::cache::CoverCache;
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use crate::http::PauseGate;
+use crate::pool::Pool;
+use crate::service::admin::AdminHandle;
+use crate::service::{NodeSettings, RequestStats, Service, ServiceDeps, body_share};
+
+/// Capacity of the admin request queue. Further requests are rejected.
+const OPERATIONS_MAX: usize = 16;
+/// How long shutdown waits for other threads to release the database.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+const CLOSE_POLL: Duration = Duration::from_millis(1);
+/// How long a starting node waits for a leader before it opens its client port anyway.
+const LEADER_TIMEOUT: Duration = Duration::from_millis(300);
+const TOKEN_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Shutdown timeout for the client runtime. Must exceed `limits::DRAIN_TIMEOUT`.
+const CLIENT_STOP_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// Why a node exited without an error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExitReason {
+    /// The node was stopped, and should stay down.
+    Stopped,
+    /// A drill stopped the node, and its supervisor should restart it.
+    Restart,
+}
+
+/// Runs a node until it is stopped (SIGINT, SIGTERM) or fails. If the disk is full, the node stops
+/// serving, waits for free space, and then restarts itself. If its data is corrupt, it restarts
+/// itself and rejoins the cluster as a new member.
+///
+/// # Errors
+/// See [`NodeError`].
+pub fn serve(config: ServeConfig) -> Result<ExitReason, NodeError> {
+    let stop = CancellationToken::new();
+    let signalled = stop.clone();
+    signals::on_stop(move || signalled.cancel(), signals::log_sighup)
+        .map_err(|error| NodeError::Signals(error.to_string()))?;
+    let (disk, restart) = (Disk::default(), RestartRequest::default());
+    if let Some(cause) = check_corruption(&config)?
+        && rejoin::rejoin(&config, &cause, &stop)? == rejoin::RejoinOutcome::Stopped
+    {
+        return Ok(ExitReason::Stopped);
+    }
+    let (dir, single_node) = (config.data_dir.clone(), config.peers.is_empty());
+    match run_until(config, &stop, &disk, &restart) {
+        Ok(()) => {
+            let Some(downtime) = restart.get() else { return Ok(ExitReason::Stopped) };
+            if let Some(cause) = downtime.map(restart::reexec_after) {
+                tracing::error!(%cause, "this node cannot restart");
+            }
+            Ok(ExitReason::Restart)
+        }
+        Err(NodeError::DiskFull { dir }) => {
+            if restart::wait_for_space(&dir, &disk, &stop) {
+                tracing::error!(cause = %restart::reexec(), "this node cannot restart");
+                return Err(NodeError::DiskFull { dir });
+            }
+            Ok(ExitReason::Stopped)
+        }
+        Err(error) => {
+            let Some(cause) = error.corruption() else { return Err(error) };
+            DataDir::mark_corrupt(&dir, &cause)?;
+            if single_node {
+                return Err(NodeError::Corrupt { dir, cause });
+            }
+            // Rejoin in a new process, because old threads may still use the directory.
+            tracing::error!(%cause, "this node's data is corrupt; restarting to rejoin");
+            tracing::error!(cause = %restart::reexec(), "this node cannot restart");
+            Err(NodeError::Corrupt { dir, cause })
+        }
+    }
+}
+
+/// Returns the cause if the data directory is corrupt.
+///
+/// # Errors
+/// The directory is locked. Failing here saves startup from waiting for the lock a second time.
+/// Other errors are ignored, because startup reports them later.
+fn check_corruption(config: &ServeConfig) -> Result<Option<String>, DataDirError> {
+    if !config.data_dir.join(stegcluster_host::datadir::IDENTITY_FILE).exists() {
+        return Ok(None);
+    }
+    match DataDir::open(&config.data_dir, &config.id) {
+        Err(error @ DataDirError::Corrupt { .. }) => Ok(Some(error.to_string())),
+        Err(error @ DataDirError::Locked { .. }) => Err(error),
+        _ => Ok(None),
+    }
+}
+
+fn run_until(
+    config: ServeConfig,
+    stop: &CancellationToken,
+    disk: &Disk,
+    restart: &RestartRequest,
+) -> Result<(), NodeError> {
+    let credentials = NodeCredentials::read(&config)?;
+    let datadir = Arc::new(DataDir::open(&config.data_dir, &config.id)?);
+    // Hold the directory lock until the database is closed. Otherwise the next process could get
+    // the lock and then fail to open the database.
+    let locked = Arc::clone(&datadir);
+    let cover = read_cover(&config)?;
+    let runtimes = Runtimes::start().map_err(NodeError::Runtime)?;
+    let mut store = None;
+    let result = runtimes.block_on(async {
+        let node =
+            Node::open(&config, &runtimes, datadir, (cover, credentials), disk, &mut store).await?;
+        node.run(&config, stop, restart).await
+    });
+    let disk_failed = result.as_ref().is_err_and(NodeError::is_disk);
+    if let (true, Some(store)) = (disk_failed, &store) {
+        // Leak the store: its threads still run while the process exits, and closing it then would
+        // abort (see `close`).
+        Box::leak(Box::new(Arc::clone(store)));
+    }
+    if matches!(result, Err(NodeError::DiskStuck { .. })) {
+        // Tasks that wait for the stuck disk would never finish.
+        runtimes.abandon();
+        runtimes::kill_later();
+    } else if disk_failed {
+        // Exit immediately, so that peers fail over quickly. Pending writes are useless now.
+        runtimes.abandon();
+    } else {
+        runtimes.stop();
+        drop(runtimes);
+        if let Some(store) = store {
+            close(&store);
+        }
+    }
+    drop(locked);
+    result
+}
+
+/// Logs the data directory's full path, and makes the directory private.
+fn prepare_data_dir(config: &ServeConfig, datadir: &DataDir) {
+    let path = std::path::absolute(datadir.path()).unwrap_or_else(|_| config.data_dir.clone());
+    let dir = path.display();
+    if datadir.identity().cluster_uuid.is_none() && config.peers.is_empty() {
+        tracing::info!(%dir, "creating a new, empty ledger; to use an existing one, set --data-dir");
+    } else {
+        tracing::info!(%dir, "opened the data directory");
+    }
+    match make_private(&path) {
+        Ok(false) => {}
+        Ok(true) => tracing::info!(%dir, "removed other users' access to the data directory"),
+        Err(cause) => tracing::warn!(
+            %dir, %cause,
+            "other users may have access to the data directory; run chmod -R go= on it as root"
+        ),
+    }
+}
+
+/// Waits until the caller holds the last reference to the database. Otherwise another thread could
+/// close it during process exit, when RocksDB's globals are already destroyed, causing an abort.
+fn close(store: &Arc<dyn Store>) {
+    let deadline = clock::now() + CLOSE_TIMEOUT;
+    while Arc::strong_count(store) > 1 {
+        if clock::now() >= deadline {
+            tracing::warn!("the database is still in use: exiting without closing it");
+            return;
+        }
+        rt::sleep_blocking(CLOSE_POLL);
+    }
+}
+
+fn read_cover(config: &ServeConfig) -> Result<Bytes, NodeError> {
+    let Some(file) = &config.cover else {
+        return Ok(Bytes::from_static(stegcluster_stego::default_cover()));
+    };
+    let invalid = |cause: String| NodeError::Cover { file: file.clone(), cause };
+    let cover = std::fs::read(file).map_err(|error| invalid(error.to_string()))?;
+    stegcluster_stego::capacity(&cover, None, None, false)
+        .map_err(|error| invalid(error.to_string()))?;
+    Ok(cover.into())
+}
+
+/// A node whose files and ports are open, but which does not serve yet.
+struct Node {
+    replica: Replica,
+    runtimes: Runtimes,
+    /// `None` if no peers are configured.
+    raft_listener: Option<TcpListener>,
+    client_port: ReservedPort,
+    pool: Pool,
+    cover: Bytes,
+    access: AccessControl,
+    credentials: NodeCredentials,
+}
+
+impl Node {
+    async fn open(
+        config: &ServeConfig,
+        runtimes: &Runtimes,
+        datadir: Arc<DataDir>,
+        (cover, credentials): (Bytes, NodeCredentials),
+        disk: &Disk,
+        // Set once the database is open, so that the caller can close it even after an error.
+        database: &mut Option<Arc<dyn Store>>,
+    ) -> Result<Self, NodeError> {
+        // Open the ports first: a port in use is the most common mistake, and nothing has been
+        // written yet.
+        let raft_listener = match config.peers.is_empty() {
+            true => None,
+            false => Some(net::listen(config.raft_listen, "Raft port").await?),
+        };
+        let client_port = net::reserve(config.listen, "client port").await?;
+        let (settings, opened) = (config.clone(), Arc::clone(&datadir));
+        runtimes.raft.blocking(move || prepare_data_dir(&settings, &opened)).await;
+        let (opened, watched) = (Arc::clone(&datadir), disk.clone());
+        let store = runtimes.raft.blocking(move || open_store(&opened, watched)).await?;
+        *database = Some(Arc::clone(&store));
+        let (settings, rt) = (config.clone(), runtimes.raft.clone());
+        let opening = move || Replica::open(&settings, rt, store, datadir);
+        let mut replica = runtimes.raft.blocking(opening).await?;
+        replica.disk = disk.clone();
+        warn_about_config(config, &replica.warnings);
+        let (settings, warnings) = (config.clone(), replica.warnings.clone());
+        let opening =
+            move || AccessControl::open(settings.tokens.as_deref(), &settings.data_dir, warnings);
+        let access = runtimes.client.blocking(opening).await?;
+        replica.links = replica.links.clone().with_trust(credentials.peers.clone());
+        let metrics = Arc::clone(&replica.metrics);
+        let memory_bytes = config.request_bytes() - body_share(config.request_bytes());
+        let pool = Pool::new(config.codec_threads, memory_bytes, metrics);
+        let runtimes = runtimes.clone();
+        Ok(Self { replica, runtimes, raft_listener, client_port, pool, cover, access, credentials })
+    }
+
+    async fn run(
+        self,
+        config: &ServeConfig,
+        stop: &CancellationToken,
+        restart: &RestartRequest,
+    ) -> Result<(), NodeError> {
+        let replica = self.replica.clone();
+        let stats = RequestStats::default();
+        let pause = PauseGate::default();
+        let credentials = self.credentials.clone();
+        let publisher =
+            StatusPublisher::new(replica.clone(), stats.clone(), pause.clone(), credentials);
+        let reload =
+            self.credentials.clone().reload_loop(replica.rt.clone(), Arc::clone(&replica.metrics));
+        replica.rt.spawn_until_stop("certificates", reload);
+        let mut routes = Routes::default();
+        let (operator, operations) = AdminHandle::channel(OPERATIONS_MAX);
+        replica.mount(&mut routes);
+        admin::mount(&mut routes, &replica, &operator);
+        publisher.mount(&mut routes);
+        replica.rt.spawn_until_stop("status", publisher.clone().publish());
+
+        let executor = admin::AdminExecutor::new(replica.clone(), pause.clone(), restart.clone());
+        executor.scrubber.start(&mut routes);
+        replica.rt.spawn_until_stop("operations", admin::run(executor, operations));
+        watch_free_space(replica.disk.clone(), &config.data_dir, replica.rt.token().clone())
+            .map_err(NodeError::Runtime)?;
+        let clients = self.runtimes.client.clone();
+        let (port, listen_error) =
+            self.serve_ports(routes, operator, &publisher, stats, pause, config);
+        let result = tokio::select! {
+            result = replica.run(stop) => result,
+            Ok(error) = listen_error => Err(NodeError::Listen(error)),
+        };
+        if !result.as_ref().is_err_and(NodeError::is_disk) {
+            replica.transfer_leadership("this node stops").await;
+            tracing::info!("stopping");
+            port.cancel();
+            // Stop Raft last, because unfinished client requests must still be forwarded to the new
+            // leader.
+            if tokio::time::timeout(CLIENT_STOP_TIMEOUT, clients.stop()).await.is_err() {
+                tracing::warn!("some requests did not finish in time");
+            }
+            return replica.shutdown().await.and(result);
+        }
+        publisher.send_last_status().await;
+        result
+    }
+
+    /// Starts serving both ports. Cancelling the returned token closes the client port. The
+    /// receiver gets the error if the client port could not be opened.
+    fn serve_ports(
+        self,
+        routes: Routes,
+        admin: AdminHandle,
+        publisher: &StatusPublisher,
+        stats: RequestStats,
+        pause: PauseGate,
+        config: &ServeConfig,
+    ) -> (CancellationToken, oneshot::Receiver<ListenError>) {
+        let (status, status_reads) = publisher.subscribe();
+        let mut views = self.replica.views.subscribe();
+        self.replica.start(self.raft_listener, routes);
+        let client_rt = self.runtimes.client.clone();
+        let memory_pressure = self.pool.memory_pressure();
+        let service = Service::new(ServiceDeps {
+            rt: client_rt.clone(),
+            node: config.id.clone(),
+            ledger: Arc::new(self.replica.ledger()),
+            pool: self.pool,
+            default_cover: self.cover,
+            covers: CoverCache::new(config.cover_cache_mib << 20),
+            body_bytes: body_share(config.request_bytes()),
+            queue_timeout: config.queue_timeout,
+            metrics: self.replica.metrics,
+            stats,
+            status,
+            status_reads,
+            admin,
+            events: self.replica.events,
+            traffic: self.replica.links.traffic().clone(),
+            info: NodeSettings {
+                settings: config.shared_settings(),
+                secret_file: security::secret_file(config),
+                public_url: config.public_url.as_ref().and_then(|url| url.parse().ok()),
+                data_dir: std::path::absolute(&config.data_dir)
+                    .unwrap_or_else(|_| config.data_dir.clone()),
+            },
+            secret: self.credentials.secret.clone(),
+            ca: config.security.tls.as_ref().map(|files| files.ca.clone()),
+        });
+        let clients = ServeLimits {
+            connections_max: config.connections_max.min(net::connection_budget()),
+            connections_per_client_max: config.connections_per_client_max,
+            buffer_bytes: limits::CLIENT_BUFFER_BYTES,
+            header_read_max: limits::HEADER_READ_TIMEOUT,
+            min_write_rate: Some(RatePolicy { rate: limits::RESPONSE_MIN_RATE, memory_pressure }),
+            linger: limits::LINGER,
+            drain_max: limits::DRAIN_TIMEOUT,
+        };
+        let stop = client_rt.token().child_token();
+        let access = self.access;
+        if access.requires_tokens() {
+            client_rt.spawn_until_stop("tokens", reload_tokens(access.clone(), client_rt.clone()));
+        }
+        tracing::info!(
+            node = %config.id, listen = %config.listen, raft_listen = %config.raft_listen,
+            "node started"
+        );
+        let page = format!("{}://{}/", service.scheme(), config.advertise);
+        if access.requires_tokens() {
+            tracing::info!("the dashboard is at {page}; it requires a token");
+        } else {
+            let file = access.local_token_path().display();
+            tracing::info!(
+                "the dashboard is at {page}; to control nodes there, use the token in {file}"
+            );
+        }
+        let (failed, listen_error) = oneshot::channel();
+        let (port, stopped, remote_admin) = (self.client_port, stop.clone(), config.remote_admin);
+        let security = PortSecurity::Clients(self.credentials.tls);
+        client_rt.spawn("client port", async move {
+            // Wait for a leader before listening, so that clients use other nodes instead of
+            // waiting on this one.
+            let has_leader = views.wait_for(|view| view.is_committing());
+            let _ = tokio::time::timeout(LEADER_TIMEOUT, has_leader).await;
+            match port.listen() {
+                Ok(listener) => {
+                    let factory = crate::http::make_service(service, pause, access, remote_admin);
+                    let gate = FaultGate::default();
+                    net::serve::serve(listener, &gate, security, clients, stopped, factory).await;
+                }
+                // Sending fails if the node is already stopping.
+                Err(error) => drop(failed.send(error)),
+            }
+        });
+        (stop, listen_error)
+    }
+}
+
+/// Reloads the operator's tokens whenever their file changes.
+///
+/// # Cancel safety
+/// Safe: it only waits and reads.
+async fn reload_tokens(access: AccessControl, rt: ClientRt) {
+    loop {
+        tokio::time::sleep(TOKEN_POLL_INTERVAL).await;
+        let access = access.clone();
+        rt.blocking(move || access.reload()).await;
+    }
+}
+
+/// Sets warnings about risky settings.
+fn warn_about_config(config: &ServeConfig, warnings: &Warnings) {
+    if config.remote_admin && config.tokens.is_none() {
+        let message = "any machine that reaches the client port can make this node fail or \
+                       transfer leadership (--remote-admin)";
+        warnings.set("remote_admin", message.to_owned());
+    }
+}
+
+/// Polls the free disk space on a separate thread, because `statvfs` may hang on a stuck disk.
+fn watch_free_space(disk: Disk, dir: &Path, stop: CancellationToken) -> std::io::Result<()> {
+    let dir = dir.to_owned();
+    let poll = move || {
+        while !stop.is_cancelled() {
+            let interval = disk.poll_space(&dir);
+            disk.sleep(interval);
+        }
+    };
+    std::thread::Builder::new().name("disk-space".into()).spawn(poll).map(drop)
+}
+
+/// Opens the database. After a quarantine, also salvages the old journal.
+fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError> {
+    let salvage_dir = datadir.salvage_dir();
+    let store = {
+        use crate::rocks::{RequiredFiles, RocksStore};
+        // After corruption, the node begins with an empty database.
+        let exists = datadir.identity().cluster_uuid.is_some() && salvage_dir.is_none();
+        let required = RequiredFiles { store: exists, seq_file: exists };
+        RocksStore::open_requiring(&datadir.store(), required)
+            .map_err(|cause| NodeError::Store { dir: datadir.store(), cause })?
+    };
+    // Unused: simulations pass their own store to `Replica`.
+    let store = Arc::new(WatchedStore::new(store, disk));
+    if let Some(salvage_dir) = salvage_dir {
+        rejoin::salvage_journal(&salvage_dir, &*store)
+            .map_err(|cause| NodeError::from_store(datadir.path(), &cause))?;
+        datadir.clear_marker()?;
+    }
+    // Ignore errors: the list is informational, and other code reports an unreadable disk.
+    for dir in old_copies(datadir.path()).unwrap_or_default() {
+        tracing::warn!(
+            dir = %dir.display(),
+            "this directory has an old copy of the ledger; delete it when it is no longer needed"
+        );
+    }
+    Ok(store)
+}

@@ -1,0 +1,171 @@
+//! Turns one stopped node into a new cluster, after a permanent loss of quorum.
+//! Begin with [`SurvivingNode`]. For a corrupt data directory, see [`super::salvage`].
+//!
+//! The node gets a new cluster UUID. If lost nodes come back, they belong to another cluster: they
+//! cannot vote in the new one, and get no messages from it.
+//!
+//! The identity is written first, and Raft's state second. After a crash between the two, the node
+//! belongs to the new cluster but still has the old members, so it has no quorum and can do no
+//! harm. Running the recovery again completes it.
+
+use std::io;
+use std::ops::ControlFlow;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use stegcluster_api::ident::ClusterUuid;
+use stegcluster_cluster::bootstrap;
+use stegcluster_cluster::ledger::export::export;
+use stegcluster_cluster::raft::recover::{RaftSummary, inspect, rewrite};
+use stegcluster_cluster::replica::NodeError;
+use stegcluster_cluster::store::{Column, Durability, Store, StoreError};
+use stegcluster_cluster::view::Member;
+use stegcluster_host::datadir::{self, DataDir, Identity, copy};
+
+/// The locked data directory of a stopped node, and its contents.
+pub struct SurvivingNode {
+    datadir: DataDir,
+    pub identity: Identity,
+    pub summary: RaftSummary,
+}
+
+/// The result of a recovery.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RecoveryReport {
+    pub cluster: ClusterUuid,
+    /// A copy of the directory from before the recovery.
+    pub backup: PathBuf,
+    pub summary: RaftSummary,
+}
+
+/// Why a directory cannot be recovered.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoverError {
+    #[error("{} is not a data directory: it has no {}", .0.display(), datadir::IDENTITY_FILE)]
+    NotDataDir(PathBuf),
+    #[error("{node} belongs to no cluster yet; if its data is corrupt, use --accept-corruption")]
+    NoCluster { node: String },
+    #[error("the log of {node} does not list it as a member: it was removed, or never joined")]
+    NotMember { node: String },
+    #[error("{node} is already a single-node cluster; start it, or use --accept-corruption")]
+    SingleNode { node: String },
+    #[error(
+        "{}: the data is beyond repair ({cause}); restore a backup into an empty directory",
+        dir.display()
+    )]
+    Unrecoverable { dir: PathBuf, cause: StoreError },
+    #[error("the directory cannot be copied to {}: {cause}; see --backup", to.display())]
+    Backup { to: PathBuf, cause: io::Error },
+    #[error("{} belongs to user {uid}; run this command with sudo -u '#{uid}'", dir.display())]
+    OtherUser { dir: PathBuf, uid: u32 },
+    #[error("{} is unreadable; give the node's name with --id", .0.display())]
+    UnknownName(PathBuf),
+    #[error("{0}; to keep the readable records, use --accept-corruption")]
+    Corrupt(String),
+    #[error(transparent)]
+    Node(NodeError),
+}
+
+impl<E: Into<NodeError>> From<E> for RecoverError {
+    fn from(error: E) -> Self {
+        let error = error.into();
+        error.corruption().map_or(Self::Node(error), Self::Corrupt)
+    }
+}
+
+impl SurvivingNode {
+    /// Locks the directory and verifies its store. Changes nothing.
+    ///
+    /// # Errors
+    /// A node is using the directory, it is corrupt, or there is nothing to recover in it.
+    pub fn open(path: &Path) -> Result<Self, RecoverError> {
+        check_owner(path)?;
+        let identity = DataDir::peek(path)?;
+        let identity = identity.ok_or_else(|| RecoverError::NotDataDir(path.to_owned()))?;
+        let datadir = DataDir::open(path, &identity.node)?;
+        if identity.cluster_uuid.is_none() {
+            return Err(RecoverError::NoCluster { node: identity.node.to_string() });
+        }
+        let summary = open(&datadir.store(), OpenMode::Read).and_then(|store| verify(&*store));
+        let summary = summary.map_err(|cause| store_error(&datadir, cause))?;
+        let survivor = Self { datadir, identity, summary };
+        survivor.me()?;
+        Ok(survivor)
+    }
+
+    /// Returns this node's entry in the member list.
+    ///
+    /// # Errors
+    /// The node is not a member, or is the only member.
+    pub fn me(&self) -> Result<&Member, RecoverError> {
+        let node = self.identity.node.to_string();
+        let me = self.summary.members.iter().find(|m| Some(m.raft_id) == self.identity.raft_id);
+        match me {
+            None => Err(RecoverError::NotMember { node }),
+            Some(_) if self.summary.members.len() == 1 => Err(RecoverError::SingleNode { node }),
+            Some(me) => Ok(me),
+        }
+    }
+
+    /// Copies the directory to `backup`, then makes this node the only member of a new cluster.
+    ///
+    /// # Errors
+    /// The disk failed. If the copy is incomplete, nothing is changed.
+    pub fn recover(self, backup: &Path) -> Result<RecoveryReport, RecoverError> {
+        let me = Member { voter: true, ..self.me()?.clone() };
+        copy(self.datadir.path(), backup)
+            .map_err(|cause| RecoverError::Backup { to: backup.to_owned(), cause })?;
+        let cluster = bootstrap::force_new_cluster(&self.datadir, &me)?;
+        let failed = |cause| store_error(&self.datadir, cause);
+        let opened = open(&self.datadir.store(), OpenMode::Write).map_err(failed)?;
+        let batch = rewrite(&*opened, &me).map_err(failed)?;
+        opened.write(batch, Durability::Synced).map_err(failed)?;
+        let summary = inspect(&*opened).map_err(failed)?;
+        Ok(RecoveryReport { cluster, backup: backup.to_owned(), summary })
+    }
+}
+
+/// Checks every entry and the hash chain, and returns Raft's state. RocksDB finds a corrupt block
+/// only when it is read.
+pub(super) fn verify(store: &dyn Store) -> Result<RaftSummary, StoreError> {
+    for column in Column::ALL {
+        store.scan(column, &[], &[u8::MAX], &mut |_, _| ControlFlow::Continue(()))?;
+    }
+    export(store, &mut |_| true)?;
+    inspect(store)
+}
+
+/// Fails if `path` belongs to another user, whose node could not read the files that we write.
+pub(super) fn check_owner(path: &Path) -> Result<(), RecoverError> {
+    match path.join(datadir::STORE_DIR).metadata().map(|metadata| metadata.uid()) {
+        Ok(uid) if uid != rustix::process::geteuid().as_raw() => {
+            Err(RecoverError::OtherUser { dir: path.to_owned(), uid })
+        }
+        _ => Ok(()),
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum OpenMode {
+    Read,
+    Write,
+    Create,
+}
+
+pub(super) fn open(dir: &Path, mode: OpenMode) -> Result<Box<dyn Store>, StoreError> {
+    use stegcluster_cluster::store::{Disk, WatchedStore};
+
+    use crate::rocks::{RequiredFiles, RocksStore};
+    let store = match mode {
+        OpenMode::Read => RocksStore::open_read_only(dir)?,
+        OpenMode::Write => {
+            RocksStore::open_requiring(dir, RequiredFiles { store: true, seq_file: false })?
+        }
+        OpenMode::Create => RocksStore::open(dir)?,
+    };
+    Ok(Box::new(WatchedStore::new(store, Disk::default())))
+}
+
+fn store_error(datadir: &DataDir, cause: StoreError) -> NodeError {
+    NodeError::Store { dir: datadir.store(), cause }
+}

@@ -1,0 +1,193 @@
+//! Rejoins the cluster as a new member after data loss or a disk rollback. Begin with [`rejoin`].
+//!
+//! The node must not vote under its old Raft id: it may have lost a vote or acknowledged entries.
+//! It requests a new id, which a majority commits without this node's vote. Only then does it
+//! quarantine the old data and start empty.
+//!
+//! A rejoining node never bootstraps a cluster. Otherwise a majority of corrupt nodes could agree
+//! on an empty ledger.
+//!
+//! Undrained solo-mode records exist only on this node, so the readable ones are salvaged into the
+//! new journal.
+
+use std::path::Path;
+use std::time::Duration;
+
+use stegcluster_api::ident::{FORMAT_OLDEST, InstanceUuid};
+use stegcluster_cluster::bootstrap::{self, BootstrapError, JoinGrant, JoinRequest};
+use stegcluster_cluster::peer::envelope::LocalPeer;
+use stegcluster_cluster::peer::link::LinkPool;
+use stegcluster_cluster::replica::NodeError;
+use stegcluster_cluster::solo;
+use stegcluster_cluster::store::{Store, StoreError};
+use stegcluster_host::clock;
+use stegcluster_host::config::ServeConfig;
+use stegcluster_host::datadir::{Identity, QuarantinedDir, STORE_DIR};
+use stegcluster_host::net::faults::FaultGate;
+use tokio_util::sync::CancellationToken;
+
+use super::runtimes::Runtimes;
+use super::salvage::carve_journal;
+use super::security::NodeCredentials;
+
+/// Delay between requests for a new Raft id.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between log messages while waiting.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The result of [`rejoin`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RejoinOutcome {
+    /// The directory now belongs to a new member, which can start.
+    Rejoined,
+    /// The node was stopped before it could rejoin.
+    Stopped,
+}
+
+/// Quarantines corrupt data and installs a new identity. Blocks until the peers have a quorum.
+///
+/// # Errors
+/// No peers are configured, the credentials are unreadable, or the disk failed or had too many
+/// incidents.
+pub fn rejoin(
+    config: &ServeConfig,
+    cause: &str,
+    stop: &CancellationToken,
+) -> Result<RejoinOutcome, NodeError> {
+    let mut quarantine = QuarantinedDir::open(&config.data_dir, cause)?;
+    let (dir, cause) = (config.data_dir.clone(), quarantine.cause().to_owned());
+    if config.peers.is_empty() {
+        return Err(NodeError::Corrupt { dir, cause });
+    }
+    if quarantine.has_too_many_incidents()? {
+        return Err(NodeError::BadDisk { dir, times: quarantine.incidents()? + 1, cause });
+    }
+    if !quarantine.has_new_id() {
+        let Some(identity) = request_identity(config, &quarantine, stop)? else {
+            return Ok(RejoinOutcome::Stopped);
+        };
+        quarantine.set_new_identity(identity)?;
+    }
+    let quarantine_dir = quarantine.finish()?;
+    tracing::warn!(
+        dir = %quarantine_dir.display(), %cause,
+        "quarantined the corrupt data; rejoining as a new member"
+    );
+    Ok(RejoinOutcome::Rejoined)
+}
+
+/// Requests a new Raft id until the cluster assigns one. Returns `None` if `stop` is cancelled.
+fn request_identity(
+    config: &ServeConfig,
+    quarantine: &QuarantinedDir,
+    stop: &CancellationToken,
+) -> Result<Option<Identity>, NodeError> {
+    let runtimes = Runtimes::start().map_err(NodeError::Runtime)?;
+    let instance = InstanceUuid(clock::uuid_v4());
+    let join = JoinRequest {
+        name: config.id.clone(),
+        instance,
+        http_addr: config.advertise.clone(),
+        raft_addr: config.raft_advertise.clone(),
+        raft_id: None,
+    };
+    let links = LinkPool::new(
+        runtimes.raft.clone(),
+        LocalPeer::new(config.id.clone()),
+        FaultGate::default(),
+    )
+    .with_trust(NodeCredentials::read(config)?.peers);
+    let addrs: Vec<String> = config.peers.iter().map(|peer| peer.raft_addr.clone()).collect();
+    let requesting = async {
+        let mut logged_at = None;
+        loop {
+            let rejection = match bootstrap::request_raft_id(&links, &join, &addrs).await {
+                Ok(JoinGrant { cluster, raft_id, .. })
+                    if quarantine.cluster().is_none_or(|ours| ours == cluster) =>
+                {
+                    return Identity {
+                        format: FORMAT_OLDEST,
+                        node: config.id.clone(),
+                        instance,
+                        cluster_uuid: Some(cluster),
+                        raft_id: Some(raft_id),
+                    };
+                }
+                Ok(JoinGrant { cluster, .. }) => {
+                    let reason = format!("the other nodes belong to another cluster, {cluster}");
+                    BootstrapError::Rejected(reason)
+                }
+                Err(error) => error,
+            };
+            if logged_at.is_none_or(|at: clock::Instant| at.elapsed() >= LOG_INTERVAL) {
+                logged_at = Some(clock::now());
+                tracing::error!(
+                    dir = %config.data_dir.display(), cause = %quarantine.cause(), %rejection,
+                    "this node's data is corrupt: it waits for a quorum of its peers to rejoin as \
+                     a new member. If they have none, see `stegcluster recover --help`"
+                );
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    };
+    let identity = runtimes.block_on(stop.run_until_cancelled(requesting));
+    runtimes.stop();
+    Ok(identity)
+}
+
+/// Copies the journal from the quarantined `salvage_dir` to `store`. Read errors are only logged,
+/// because the original data is kept. May block on the disk.
+///
+/// # Errors
+/// The disk is full, or `store` could not be written. Try again at the next start.
+pub fn salvage_journal(salvage_dir: &Path, store: &dyn Store) -> Result<(), StoreError> {
+    let (records, read) = match carve_journal(&salvage_dir.join(STORE_DIR)) {
+        Ok(journal) => solo::salvage(&journal, store)?,
+        Err(error) => (0, Err(error)),
+    };
+    match read {
+        Ok(()) => tracing::warn!(
+            records, dir = %salvage_dir.display(),
+            "salvaged the intact solo-mode records; any in a corrupt block are lost"
+        ),
+        Err(error) => tracing::error!(
+            records, dir = %salvage_dir.display(), cause = %error,
+            "solo-mode records may be lost: part of the corrupt data is unreadable"
+        ),
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_cluster::store::{Batch, Column, Disk, Durability};
+    use stegcluster_fixtures::records::record;
+    use stegcluster_host::datadir::DataDir;
+
+    use super::super::open_store;
+    use super::*;
+
+    #[test]
+    fn salvage_is_retried_after_a_full_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = |disk| {
+            let datadir = DataDir::open(dir.path(), &"n1".parse().unwrap()).unwrap();
+            (open_store(&datadir, disk), datadir.salvage_dir().is_some(), datadir.identity())
+        };
+        let (store, _, previous) = open(Disk::default());
+        let mut batch = Batch::default();
+        batch.put_json(Column::Journal, *b"ra", "a record", &record("a", "a")).unwrap();
+        store.unwrap().write(batch, Durability::Synced).unwrap();
+
+        let mut quarantine = QuarantinedDir::open(dir.path(), "a bad block").unwrap();
+        let instance = InstanceUuid(clock::uuid_v4());
+        quarantine.set_new_identity(Identity { instance, ..previous }).unwrap();
+        quarantine.finish().unwrap();
+        let full = Disk::default();
+        full.fill(Duration::from_secs(3600));
+        let (result, pending, _) = open(full);
+        assert!(matches!(result, Err(NodeError::DiskFull { .. })) && pending);
+        let (store, pending, _) = open(Disk::default());
+        assert!(store.unwrap().get(Column::Journal, b"ra").unwrap().is_some() && !pending);
+    }
+}

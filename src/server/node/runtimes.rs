@@ -1,0 +1,117 @@
+//! The two tokio runtimes of a node: one for Raft, and one with lower priority for clients.
+
+use std::time::Duration;
+
+use rustix::process::{Signal, getpid, kill_process};
+use stegcluster_host::rt::{self, ClientRt, RaftRt};
+use tokio::runtime::{Builder, Runtime};
+
+/// Two threads are enough for Raft and the messages of peers. More would only add context switches.
+const RAFT_THREADS_MAX: usize = 2;
+/// Raft uses a single thread on machines with at most this many cores. Measured on two cores, one
+/// thread gave up to 20 % more commits than two threads, and used a sixth less CPU when idle.
+const FEW_CORES: usize = 2;
+const CLIENT_THREADS: usize = 2;
+/// Niceness added to the client runtime's threads: when all cores are busy, Raft goes first.
+#[cfg(target_os = "linux")]
+const CLIENT_NICENESS: i32 = 5;
+/// How long shutdown waits for tasks.
+const STOP_TIMEOUT: Duration = Duration::from_secs(6);
+/// How long the process may take to exit if threads hang. Then it is killed.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The Raft and client runtimes, shared between clones.
+#[derive(Clone)]
+pub struct Runtimes {
+    pub raft: RaftRt,
+    pub client: ClientRt,
+    owned: std::sync::Arc<OwnedRuntimes>,
+}
+
+struct OwnedRuntimes {
+    raft: Runtime,
+    /// Keeps the client runtime alive.
+    _client: Runtime,
+}
+
+impl Runtimes {
+    /// Starts both runtimes.
+    ///
+    /// # Errors
+    /// The threads cannot be started.
+    pub fn start() -> std::io::Result<Self> {
+        let raft = Builder::new_multi_thread()
+            .worker_threads(raft_threads())
+            .thread_name("raft")
+            .enable_all()
+            .build()?;
+        let client = Builder::new_multi_thread()
+            .worker_threads(CLIENT_THREADS)
+            .thread_name("client")
+            .on_thread_start(lower_priority)
+            .enable_all()
+            .build()?;
+        Ok(Self {
+            raft: RaftRt::new(raft.handle().clone()),
+            client: ClientRt::new(client.handle().clone()),
+            owned: std::sync::Arc::new(OwnedRuntimes { raft, _client: client }),
+        })
+    }
+
+    /// Runs `future` on the Raft runtime, and blocks the current thread until it is done.
+    pub fn block_on<F: Future>(&self, future: F) -> F::Output {
+        self.owned.raft.block_on(future)
+    }
+
+    /// Stops the client tasks, then the Raft tasks.
+    pub fn stop(&self) {
+        let stopping = async {
+            self.client.stop().await;
+            self.raft.stop().await;
+        };
+        if self.block_on(async { tokio::time::timeout(STOP_TIMEOUT, stopping).await }).is_err() {
+            tracing::warn!("some tasks did not finish in time");
+        }
+    }
+
+    /// Cancels all tasks without waiting for them, since threads may hang in the kernel.
+    pub fn abandon(&self) {
+        // This also closes the ports and connections, so peers notice immediately that this node is
+        // gone.
+        self.client.token().cancel();
+        self.raft.token().cancel();
+        #[allow(clippy::mem_forget, reason = "a runtime that is dropped waits for its threads")]
+        std::mem::forget(self.clone());
+    }
+}
+
+/// Returns the number of Raft threads for the available cores.
+fn raft_threads() -> usize {
+    // If the number of cores is unknown, assume a large machine.
+    match std::thread::available_parallelism() {
+        Ok(cores) if cores.get() <= FEW_CORES => 1,
+        Ok(_) | Err(_) => RAFT_THREADS_MAX,
+    }
+}
+
+/// Kills this process after [`EXIT_TIMEOUT`], in case it hangs in `exit`, where libraries wait for
+/// their threads.
+pub fn kill_later() {
+    let killer = std::thread::Builder::new().name("last-resort".into()).spawn(|| {
+        rt::sleep_blocking(EXIT_TIMEOUT);
+        let _ = kill_process(getpid(), Signal::KILL);
+    });
+    if let Err(error) = killer {
+        tracing::error!(cause = %error, "if this process hangs at exit, nothing will kill it");
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn lower_priority() {
+    // Ignore errors: the priority is only an optimization.
+    let thread = rustix::thread::gettid();
+    let _ = rustix::process::setpriority_process(Some(thread), CLIENT_NICENESS);
+}
+
+#[cfg(not(target_os = "linux"))]
+fn lower_priority() {}

@@ -1,0 +1,200 @@
+//! Removes erased names from this node's files, and confirms that for all members. Begin with
+//! [`Scrubber`].
+//!
+//! An erasure only overwrites records. The old values remain in the Raft log and in RocksDB's
+//! files. So each node that applies an erasure purges its log and compacts its store. A node that
+//! was down, or that crashed meanwhile, does this when it is back.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use itertools::Itertools as _;
+use serde::{Deserialize, Serialize};
+use stegcluster_api::limits::SCRUB_TIMEOUT;
+use stegcluster_cluster::ledger::apply::LedgerState;
+use stegcluster_cluster::peer::link::Lane;
+use stegcluster_cluster::peer::routes::{Access, Routes};
+use stegcluster_cluster::raft::Consensus;
+use stegcluster_cluster::replica::Replica;
+use stegcluster_cluster::store::{Batch, Column, Durability, StoreError, load};
+use stegcluster_cluster::view::Member;
+use stegcluster_host::clock;
+use stegcluster_host::datadir::old_copies;
+use tokio::sync::Notify;
+
+use crate::service::admin::{AdminError, ErasureStep};
+
+const ROUTE: &str = "/node/scrub";
+/// Stores the number of erasures that this node's files no longer contain.
+const SCRUBBED_KEY: &[u8] = b"node/scrubbed";
+const SCRUBBED: &str = "the number of scrubbed erasures";
+/// How often a node looks for new erasures.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a member is asked for its progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long to wait for a member that is unreachable or not ready.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// A member's response to a request to scrub.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum ScrubProgress {
+    Done,
+    Running,
+    /// The reason, as a sentence without its subject.
+    Blocked(String),
+}
+
+/// Scrubs this node's files. Clones share their state.
+#[derive(Clone)]
+pub struct Scrubber {
+    replica: Replica,
+    /// The highest log index that an operator waits for.
+    requested: Arc<AtomicU64>,
+    /// The log index up to which this process has scrubbed.
+    finished: Arc<AtomicU64>,
+    wake: Arc<Notify>,
+}
+
+impl Scrubber {
+    /// Creates a scrubber. Starts nothing yet.
+    pub fn new(replica: Replica) -> Self {
+        Self { replica, requested: Arc::default(), finished: Arc::default(), wake: Arc::default() }
+    }
+
+    /// Adds the peer route, and starts the background task.
+    pub fn start(&self, routes: &mut Routes) {
+        let this = self.clone();
+        routes.json(ROUTE, Access::Members, move |_, index: Option<u64>| {
+            let this = this.clone();
+            async move { Ok(this.progress(index).await) }
+        });
+        let this = self.clone();
+        self.replica.rt.spawn_until_stop("scrub", async move {
+            loop {
+                let _ = tokio::time::timeout(CHECK_INTERVAL, this.wake.notified()).await;
+                let Some(consensus) = this.replica.consensus.get() else { continue };
+                if let Err(cause) = this.scrub_if_needed(consensus).await {
+                    tracing::warn!(%cause, "cannot remove erased names from the disk yet");
+                }
+            }
+        });
+    }
+
+    async fn scrub_if_needed(&self, consensus: &Consensus) -> Result<(), StoreError> {
+        let (rt, store) = (&self.replica.rt, self.replica.store());
+        let read = move || {
+            let scrubbed = load(&*store, Column::Meta, SCRUBBED_KEY, SCRUBBED)?.unwrap_or(0_u64);
+            Ok::<_, StoreError>((LedgerState::load(&*store)?.erasures, scrubbed))
+        };
+        let (erasures, scrubbed) = rt.blocking(read).await?;
+        if erasures == scrubbed && self.has_finished(self.requested.load(Ordering::Relaxed)) {
+            return Ok(());
+        }
+        // If Raft has stopped, the node reports the cause and exits.
+        let Ok(index) = consensus.purge_log().await else { return Ok(()) };
+        let store = self.replica.store();
+        let compact = move || {
+            let is_clean = store.compact()?;
+            if is_clean {
+                let mut batch = Batch::default();
+                batch.put_json(Column::Meta, SCRUBBED_KEY, SCRUBBED, &erasures)?;
+                store.write(batch, Durability::Synced)?;
+            }
+            Ok::<_, StoreError>(is_clean)
+        };
+        if rt.blocking(compact).await? {
+            self.finished.store(index, Ordering::Relaxed);
+            tracing::info!(index, "removed erased names from the disk");
+        }
+        Ok(())
+    }
+
+    fn has_finished(&self, index: u64) -> bool {
+        self.finished.load(Ordering::Relaxed) >= index
+    }
+
+    /// Requests a scrub up to the log `index`, and returns its progress. Without an index, only
+    /// checks that the journal is drained.
+    async fn progress(&self, index: Option<u64>) -> ScrubProgress {
+        if self.replica.journal.real_records() > 0 {
+            return ScrubProgress::Blocked("has not drained its solo journal".into());
+        }
+        let Some(index) = index else { return ScrubProgress::Done };
+        if self.replica.views.borrow().applied < index {
+            return ScrubProgress::Blocked("has not applied the erasure".into());
+        }
+        if !self.has_finished(index) {
+            if self.requested.fetch_max(index, Ordering::Relaxed) < index {
+                self.wake.notify_one();
+            }
+            return ScrubProgress::Running;
+        }
+        let dir = self.replica.config.data_dir.clone();
+        ScrubProgress::Blocked(match self.replica.rt.blocking(move || old_copies(&dir)).await {
+            Ok(copies) if copies.is_empty() => return ScrubProgress::Done,
+            Ok(copies) => {
+                let paths = copies.iter().map(|path| path.display()).join(", ");
+                format!("has old copies of its data; delete {paths}")
+            }
+            Err(error) => format!("cannot look for old copies of its data: {error}"),
+        })
+    }
+
+    /// Waits until every member has completed `step`, for all that this node has applied.
+    ///
+    /// # Errors
+    /// [`AdminError::Unconfirmed`] lists the members that did not.
+    pub async fn confirm(&self, step: ErasureStep) -> Result<(), AdminError> {
+        let consensus = self.replica.consensus.get().ok_or(AdminError::Stopped)?;
+        let index = match step {
+            ErasureStep::Drain => None,
+            ErasureStep::Scrub => Some(consensus.applied_index().await),
+        };
+        let index =
+            index.transpose().map_err(|error| AdminError::Unavailable(error.to_string()))?;
+        let view = consensus.view();
+        let failures = view.members.iter().map(|member| async {
+            let reason =
+                self.wait_for(member, member.raft_id == consensus.me(), index).await.err()?;
+            Some((member.name.clone(), reason))
+        });
+        let failures = join_all(failures).await;
+        if failures.iter().all(Option::is_none) {
+            return Ok(());
+        }
+        Err(AdminError::Unconfirmed(failures.into_iter().flatten().collect()))
+    }
+
+    async fn wait_for(
+        &self,
+        member: &Member,
+        is_me: bool,
+        index: Option<u64>,
+    ) -> Result<(), String> {
+        let started = clock::now();
+        let mut last_running = started;
+        while started.elapsed() < SCRUB_TIMEOUT {
+            let progress = if is_me {
+                self.progress(index).await
+            } else {
+                let links = &self.replica.links;
+                let link = links.to_member(member.raft_id, &member.raft_addr, Lane::Service);
+                let response = link.call(ROUTE, &index, MEMBER_TIMEOUT).await;
+                response.unwrap_or_else(|error| {
+                    ScrubProgress::Blocked(format!("is unreachable: {error}"))
+                })
+            };
+            match progress {
+                ScrubProgress::Done => return Ok(()),
+                ScrubProgress::Running => last_running = clock::now(),
+                ScrubProgress::Blocked(_) if last_running.elapsed() < MEMBER_TIMEOUT => {}
+                ScrubProgress::Blocked(reason) => return Err(reason),
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Err("is still rewriting its files, or waits for a running backup".into())
+    }
+}

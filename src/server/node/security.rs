@@ -1,0 +1,160 @@
+//! The node's certificates and cluster secret: reads them at the start, reloads certificates when
+//! they change, and warns the operator about problems with them. Begin with [`NodeCredentials`].
+
+use std::path::PathBuf;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::{Duration, UNIX_EPOCH};
+
+use stegcluster_cluster::bootstrap::stored_secret;
+use stegcluster_cluster::replica::NodeError;
+use stegcluster_host::auth::tls::ReloadOutcome;
+use stegcluster_host::auth::{ClusterSecret, CredentialError, Keyring, PeerAuth, SecretText, Tls};
+use stegcluster_host::config::ServeConfig;
+use stegcluster_host::datadir::SECRET_FILE;
+use stegcluster_host::observe::metrics::Metrics;
+use stegcluster_host::rt::RaftRt;
+
+/// How often to check whether the certificates have changed. The files are small, and a separate
+/// thread reads them.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Warnings are logged again after this many certificate checks, which is about once a day.
+const POLLS_PER_REMINDER: u32 = 43_200;
+
+/// Returns the absolute path of the configured secret, or else of the generated one.
+pub fn secret_file(config: &ServeConfig) -> PathBuf {
+    let configured = config.security.secret_file.clone();
+    let file = configured.unwrap_or_else(|| config.data_dir.join(SECRET_FILE));
+    std::path::absolute(&file).unwrap_or(file)
+}
+
+/// Reads the secret that the cluster generated, if there is one yet.
+fn generated_secret(config: &ServeConfig) -> Result<Keyring, CredentialError> {
+    let file = config.data_dir.join(SECRET_FILE);
+    let keyring = Keyring::default();
+    let secret = match stored_secret(&config.data_dir) {
+        None if file.exists() => Some(SecretText::read(&file)?),
+        secret => secret.filter(|_| file.exists() || config.security.tls.is_none()),
+    };
+    if let Some(secret) = secret {
+        if let Err(cause) = secret.repair(&file) {
+            tracing::warn!(%cause, "{} is corrupt, and cannot be repaired", file.display());
+        }
+        keyring.set(&secret);
+    }
+    Ok(keyring)
+}
+
+/// The certificates and secrets that this node uses, and warnings about them. Clones share their
+/// state.
+#[derive(Clone, Default)]
+pub struct NodeCredentials {
+    pub peers: PeerAuth,
+    /// The cluster's secret. If nodes have certificates, there may be no secret.
+    pub secret: Keyring,
+    /// The node's certificates, if it has any.
+    pub tls: Option<Tls>,
+    /// Warnings that stay the same while the node runs.
+    fixed: Arc<Vec<String>>,
+    warnings: Arc<RwLock<Vec<String>>>,
+}
+
+impl NodeCredentials {
+    /// Reads the certificates or the secret that `config` names.
+    ///
+    /// # Errors
+    /// A file cannot be read or is invalid.
+    pub fn read(config: &ServeConfig) -> Result<Self, NodeError> {
+        let security = &config.security;
+        let mut fixed = Vec::new();
+        let tls = match &security.tls {
+            Some(files) => Some(Tls::read(config.id.clone(), files.clone())?),
+            None => None,
+        };
+        let secret = match &security.secret_file {
+            Some(file) => {
+                let (secret, warning) = ClusterSecret::read(file)?;
+                fixed.extend(warning);
+                let old = config.data_dir.join(SECRET_FILE);
+                if old.exists()
+                    && ClusterSecret::read_matching(&old, &secret.fingerprint()).is_err()
+                {
+                    tracing::info!(
+                        "{} is no longer in use; keep it for the backups that were made with it",
+                        old.display()
+                    );
+                }
+                Keyring::configured(secret)
+            }
+            None => generated_secret(config)?,
+        };
+        let peers = match &tls {
+            Some(tls) => PeerAuth::Tls(tls.clone()),
+            None => PeerAuth::Secret(secret.clone()),
+        };
+        if security.core_dumps {
+            let warning =
+                "core_dumps is on: passphrases and keys can be read in this process's memory";
+            fixed.push(warning.to_owned());
+        }
+        let credentials =
+            Self { peers, secret, tls, fixed: Arc::new(fixed), warnings: Arc::default() };
+        credentials.update_warnings();
+        for warning in credentials.warnings() {
+            tracing::warn!("{warning}");
+        }
+        Ok(credentials)
+    }
+
+    /// Returns the current warnings, for the node's status.
+    pub fn warnings(&self) -> Vec<String> {
+        self.warnings.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Recomputes the warnings, and returns those that were not present before.
+    fn update_warnings(&self) -> Vec<String> {
+        let mut current = self.fixed.to_vec();
+        current.extend(self.tls.iter().flat_map(Tls::warnings));
+        let mut known = self.warnings.write().unwrap_or_else(PoisonError::into_inner);
+        // Ignore the remaining time in "expires in ...". Otherwise the same warning would seem new
+        // each time.
+        let prefix = |warning: &String| warning.split(" expires ").next().map(str::to_owned);
+        let prefixes: Vec<_> = known.iter().map(prefix).collect();
+        let mut new = current.clone();
+        new.retain(|warning| !prefixes.contains(&prefix(warning)));
+        *known = current;
+        new
+    }
+
+    /// Reloads certificates when they change and publishes their expiry, until the node stops.
+    pub async fn reload_loop(self, rt: RaftRt, metrics: Arc<Metrics>) {
+        let Some(tls) = self.tls.clone() else { return };
+        let mut polls = 0_u32;
+        loop {
+            for (label, expiry) in tls.expiries() {
+                let seconds = expiry.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+                let gauges = &metrics.certificate_expiry_timestamp_seconds;
+                gauges.with_label_values(&[label]).set(seconds as i64);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let shared = tls.clone();
+            match rt.blocking(move || shared.reload()).await {
+                ReloadOutcome::Unchanged => {}
+                ReloadOutcome::Renewed(info) => tracing::info!(
+                    nodes = ?info.nodes.iter().map(|name| name.as_str()).collect::<Vec<_>>(),
+                    until = %humantime::format_rfc3339_seconds(info.not_after),
+                    "reloaded the certificates; new connections use them"
+                ),
+                ReloadOutcome::Rejected(error) => tracing::error!(
+                    cause = %error, "the new certificates cannot be used; the old ones stay in use"
+                ),
+            }
+            polls = polls.wrapping_add(1);
+            let new = self.update_warnings();
+            let to_log =
+                if polls.is_multiple_of(POLLS_PER_REMINDER) { self.warnings() } else { new };
+            for warning in to_log {
+                tracing::warn!("{warning}");
+            }
+        }
+    }
+}

@@ -1,0 +1,602 @@
+//! This node's view of the cluster status. It polls its peers several times a second while the
+//! status is being read, and once a second otherwise. Begin with [`StatusPublisher::publish`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use stegcluster_api::cluster::{
+    AuthMode, ClusterStatus, NodeCondition, NodeMode, NodeStatus, Role, secret_mismatch, split_addr,
+};
+use stegcluster_api::ident::{NodeName, RaftId, Term};
+use stegcluster_cluster::detector::Liveness;
+use stegcluster_cluster::peer::PeerError;
+use stegcluster_cluster::peer::link::Lane;
+use stegcluster_cluster::peer::routes::{Access, Routes};
+use stegcluster_cluster::raft::Consensus;
+use stegcluster_cluster::replica::Replica;
+use stegcluster_cluster::view::LeaderView;
+use stegcluster_host::auth::ClusterSecret;
+use stegcluster_host::clock;
+use stegcluster_host::observe::activity::ActivityFlag;
+use stegcluster_host::observe::events::EventKind;
+use tokio::sync::watch;
+
+use super::security::NodeCredentials;
+use super::usage::update_usage;
+use crate::http::PauseGate;
+use crate::service::RequestStats;
+
+const STATUS: &str = "/node/status";
+/// The route for a node's final status before it exits.
+const LAST_STATUS: &str = "/node/last-status";
+/// Timeout for sending the final status. It is short, because it delays the failover.
+const LAST_STATUS_TIMEOUT: Duration = Duration::from_millis(50);
+/// How long fast polling continues after the status was last read.
+const READER_WINDOW: Duration = Duration::from_secs(3);
+/// The fast poll interval: used while the status is being read, a peer is unresponsive, or there is
+/// no leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL_IDLE: Duration = Duration::from_secs(1);
+const POLL_TIMEOUT: Duration = Duration::from_millis(300);
+/// A peer that does not respond for this long is shown as unhealthy.
+const UNHEALTHY_AFTER: Duration = Duration::from_millis(500);
+/// How long fast polling continues after a peer stops responding. Limited, because the peer may
+/// never come back.
+const FAST_POLL_WINDOW: Duration = Duration::from_secs(2);
+/// Sampling interval for CPU and memory use while the status is being read.
+const USAGE_INTERVAL: Duration = Duration::from_secs(1);
+const USAGE_INTERVAL_IDLE: Duration = Duration::from_secs(5);
+
+/// The latest poll results for one peer.
+#[derive(Debug, Clone, Default)]
+struct PeerStatus {
+    status: Option<NodeStatus>,
+    received_at: Option<clock::Instant>,
+    /// When the oldest outstanding request was sent.
+    pending_since: Option<clock::Instant>,
+    refused: bool,
+    /// Round-trip time of the last successful request.
+    rtt: Option<Duration>,
+    /// Why the last request failed.
+    last_error: Option<String>,
+    /// The failure detector declared the peer dead, and it has not responded since.
+    dead: bool,
+}
+
+type PeerMap = BTreeMap<NodeName, PeerStatus>;
+
+/// The current leader, and when this node first saw it.
+#[derive(Debug, Clone, Copy)]
+struct LeaderTenure {
+    leader: RaftId,
+    term: Term,
+    /// Milliseconds since the Unix epoch.
+    since_ms: u64,
+}
+
+/// Collects and publishes the cluster status. Clones share their state.
+#[derive(Clone)]
+pub struct StatusPublisher {
+    replica: Replica,
+    stats: RequestStats,
+    pause: PauseGate,
+    credentials: NodeCredentials,
+    /// Tracks recent reads of the status.
+    readers: ActivityFlag,
+    started: clock::Instant,
+    tenure: Arc<Mutex<Option<LeaderTenure>>>,
+    peers: Arc<Mutex<PeerMap>>,
+    published: watch::Sender<Arc<ClusterStatus>>,
+}
+
+impl StatusPublisher {
+    /// Creates the publisher, with an initial status in which all peers are unknown.
+    pub fn new(
+        replica: Replica,
+        stats: RequestStats,
+        pause: PauseGate,
+        credentials: NodeCredentials,
+    ) -> Self {
+        let publisher = Self {
+            replica,
+            stats,
+            pause,
+            credentials,
+            readers: ActivityFlag::new(READER_WINDOW),
+            started: clock::now(),
+            tenure: Arc::default(),
+            peers: Arc::default(),
+            published: watch::Sender::default(),
+        };
+        let own = publisher.own_status();
+        publisher.published.send_replace(Arc::new(publisher.cluster_status(own, &BTreeMap::new())));
+        publisher
+    }
+
+    /// Returns a channel with the latest status, and an [`ActivityFlag`] to notify on each read.
+    pub fn subscribe(&self) -> (watch::Receiver<Arc<ClusterStatus>>, ActivityFlag) {
+        (self.published.subscribe(), self.readers.clone())
+    }
+
+    /// Adds the routes that serve this node's status and receive a peer's final status.
+    pub fn mount(&self, routes: &mut Routes) {
+        let publisher = self.clone();
+        routes.json(STATUS, Access::Joiners, move |_, (): ()| {
+            let own = publisher.own_status();
+            async move { Ok(own) }
+        });
+        let publisher = self.clone();
+        routes.json(LAST_STATUS, Access::Members, move |envelope, last: NodeStatus| {
+            publisher.peers().entry(envelope.from).or_default().status = Some(last);
+            async { Ok(()) }
+        });
+    }
+
+    fn peers(&self) -> MutexGuard<'_, PeerMap> {
+        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Pushes the final status to all peers, so that they learn why this node exits.
+    pub async fn send_last_status(&self) {
+        let own = self.own_status();
+        let requests = self.peer_addrs().into_values().map(|(_, addr)| {
+            let link = self.replica.links.to(addr, Lane::Service);
+            let own = &own;
+            async move { link.call::<_, ()>(LAST_STATUS, own, LAST_STATUS_TIMEOUT).await }
+        });
+        // Ignore errors: a node that misses the message still notices that this one is gone.
+        futures_util::future::join_all(requests).await;
+    }
+
+    /// Publishes a status after each poll, and whenever the leader, the detector's verdict, solo
+    /// mode or this node's condition changes. Runs until the node stops.
+    pub async fn publish(self) {
+        let (responded, responses) = watch::channel(());
+        // Run concurrently, so that an unresponsive peer does not delay a leader update.
+        tokio::select! {
+            () = self.poll_peers(&responded) => {}
+            () = self.sample_usage() => {}
+            () = self.publish_changes(responses) => {}
+        }
+    }
+
+    async fn sample_usage(&self) {
+        let mut activations = self.readers.subscribe();
+        loop {
+            let metrics = Arc::clone(&self.replica.metrics);
+            self.replica.rt.blocking(move || update_usage(&metrics)).await;
+            let sampled_at = clock::now();
+            if !self.readers.is_active() {
+                // Ignore the result: a timeout is normal, and `self` keeps the channel open.
+                let _ = tokio::time::timeout(USAGE_INTERVAL_IDLE, activations.changed()).await;
+            }
+            tokio::time::sleep_until(sampled_at + USAGE_INTERVAL).await;
+        }
+    }
+
+    /// Polls all peers concurrently at regular intervals. Also polls immediately when the leader
+    /// changes or a reader appears.
+    async fn poll_peers(&self, responded: &watch::Sender<()>) {
+        let mut activations = self.readers.subscribe();
+        let mut polled_at = clock::now();
+        let mut due_at = polled_at;
+        let mut views = self.replica.views.subscribe();
+        let mut tenure = None;
+        let mut requests = FuturesUnordered::new();
+        let mut in_flight = BTreeSet::new();
+        loop {
+            let due = tokio::select! {
+                () = tokio::time::sleep_until(due_at) => true,
+                activated = activations.changed() => activated.is_ok(),
+                changed = views.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                    let view = views.borrow_and_update();
+                    tenure.replace((view.leader, view.term)) != tenure
+                }
+                Some(name) = requests.next() => {
+                    in_flight.remove(&name);
+                    responded.send_replace(());
+                    due_at = polled_at + self.poll_interval();
+                    false
+                }
+            };
+            if due {
+                let others = self.peer_addrs();
+                let names = others.iter().map(|(name, (_, addr))| (addr.clone(), name.clone()));
+                self.replica.links.traffic().set_names(names.collect());
+                for (name, (_, addr)) in others {
+                    if in_flight.insert(name.clone()) {
+                        requests.push(self.poll_peer(name, addr));
+                    }
+                }
+                polled_at = clock::now();
+                due_at = polled_at + self.poll_interval();
+            }
+        }
+    }
+
+    fn poll_interval(&self) -> Duration {
+        let peers = self.peers();
+        let is_pending = |peer: &PeerStatus| {
+            peer.pending_since.is_some_and(|since| since.elapsed() < FAST_POLL_WINDOW)
+        };
+        let healthy =
+            self.replica.views.borrow().leader.is_some() && !peers.values().any(is_pending);
+        if healthy && !self.readers.is_active() { POLL_INTERVAL_IDLE } else { POLL_INTERVAL }
+    }
+
+    async fn publish_changes(&self, mut responses: watch::Receiver<()>) {
+        let mut views = self.replica.views.subscribe();
+        let mut verdicts = self.replica.verdict.subscribe();
+        let mut solo = self.replica.solo.subscribe();
+        let mut conditions = self.replica.health.subscribe();
+        let mut healthy: BTreeMap<NodeName, bool> = BTreeMap::new();
+        loop {
+            let changed = tokio::select! {
+                responded = responses.changed() => responded,
+                changed = views.changed() => changed,
+                changed = verdicts.changed() => changed,
+                changed = solo.changed() => changed,
+                changed = conditions.changed() => changed,
+            };
+            if changed.is_err() {
+                return;
+            }
+            self.mark_dead_leader();
+            self.update_warnings();
+            let known = self.peers().clone();
+            let status = self.cluster_status(self.own_status(), &known);
+            healthy.retain(|name, _| {
+                let known = status.nodes.iter().any(|node| node.id == *name);
+                if !known {
+                    // This fails only if there is no such metric.
+                    let _ = self.replica.metrics.peer_healthy.remove_label_values(&[name.as_str()]);
+                }
+                known
+            });
+            let metrics = &self.replica.metrics;
+            metrics.cluster_healthy.set(i64::from(status.healthy));
+            metrics.cluster_quorum.set(i64::from(status.quorum));
+            metrics.cluster_can_lose.set(i64::from(status.can_lose));
+            for node in &status.nodes {
+                let gauge = metrics.peer_healthy.with_label_values(&[node.id.as_str()]);
+                gauge.set(i64::from(node.healthy));
+                if healthy.insert(node.id.clone(), node.healthy) == Some(!node.healthy) {
+                    self.report_health(node);
+                }
+            }
+            self.published.send_replace(Arc::new(status));
+        }
+    }
+
+    fn update_warnings(&self) {
+        let Some(consensus) = self.replica.consensus.get() else { return };
+        if let Some(leader) = consensus.diverged_from() {
+            let warning = format!(
+                "the ledgers have diverged: this node has acknowledged records that {leader} \
+                 lacks. Keep its data directory, and see \"Diverged ledgers\" in RUNBOOK.md"
+            );
+            self.replica.warnings.set("diverged", warning);
+        }
+        let peers = consensus.mtu_black_holes();
+        if peers.is_empty() {
+            return self.replica.warnings.clear("mtu");
+        }
+        let peers = peers.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ");
+        let warning =
+            format!("large messages to {peers} are lost, small ones arrive: check the MTU");
+        self.replica.warnings.set("mtu", warning);
+    }
+
+    /// Reports a change of a node's health to the log and the events.
+    fn report_health(&self, node: &NodeStatus) {
+        let peer = &node.id;
+        match node.condition.filter(|condition| *condition != NodeCondition::Healthy) {
+            Some(NodeCondition::NotReplicating) if *peer == self.replica.config.id => {
+                tracing::warn!("the leader reports that this node does not replicate");
+            }
+            // The watchdog and the admin executor log this node's other problems.
+            _ if *peer == self.replica.config.id => {}
+            _ if node.healthy => tracing::info!(%peer, "the node is healthy"),
+            _ if !node.responds => tracing::warn!(%peer, "the node does not respond"),
+            Some(cause) => tracing::warn!(%peer, %cause, "the node is unhealthy"),
+            None => tracing::warn!(%peer, cause = %node.mode, "the node is unhealthy"),
+        }
+        self.replica.emit(EventKind::HealthChanged { node: peer.clone(), healthy: node.healthy });
+    }
+
+    /// Marks the leader as dead if the failure detector says so, even if the leader responded to
+    /// the last status request.
+    fn mark_dead_leader(&self) {
+        let Some(leader) = self.replica.verdict.dead_leader() else { return };
+        let name = self.replica.views.borrow().member(leader).map(|member| member.name.clone());
+        if let Some(name) = name {
+            let mut peers = self.peers();
+            peers.entry(name).or_default().dead = true;
+        }
+    }
+
+    /// Returns the names and the HTTP and Raft addresses of all other nodes: members, and
+    /// configured nodes that are not members yet.
+    fn peer_addrs(&self) -> BTreeMap<NodeName, (String, String)> {
+        let (config, view) = (&self.replica.config, self.replica.views.borrow());
+        let members = view.members.iter().map(|it| (&it.name, &it.http_addr, &it.raft_addr));
+        // A member's addresses replace the configured ones.
+        let others = config.nodes().chain(members).filter(|(name, ..)| **name != config.id);
+        others.map(|(name, http, raft)| (name.clone(), (http.clone(), raft.clone()))).collect()
+    }
+
+    /// Polls one peer, stores the result, and returns the peer's name.
+    async fn poll_peer(&self, name: NodeName, addr: String) -> NodeName {
+        let link = self.replica.links.to(addr, Lane::Service);
+        let sent_at = clock::now();
+        self.peers().entry(name.clone()).or_default().pending_since.get_or_insert(sent_at);
+        let response = link.call::<_, NodeStatus>(STATUS, &(), POLL_TIMEOUT).await;
+        let rtt = Some(sent_at.elapsed());
+        let mut peers = self.peers();
+        let entry = peers.entry(name.clone()).or_default();
+        entry.refused = matches!(response, Err(PeerError::Refused { .. }));
+        match response {
+            Ok(status) if status.id != name => {
+                entry.refused = true;
+                entry.last_error = Some(format!("{} now belongs to {}", link.addr(), status.id));
+            }
+            Ok(status) => {
+                let received_at = Some(clock::now());
+                let status = Some(status);
+                *entry = PeerStatus { status, received_at, rtt, ..PeerStatus::default() };
+            }
+            Err(error) => entry.last_error = Some(error.to_string()),
+        }
+        name
+    }
+
+    fn mode(&self, consensus: Option<&Consensus>, view: &LeaderView) -> NodeMode {
+        if self.pause.is_paused() {
+            return NodeMode::Faulted;
+        }
+        // Report solo mode even if an injected network fault caused it, because clients need to
+        // know.
+        if self.replica.solo.is_on() {
+            return NodeMode::Solo;
+        }
+        if self.replica.links.faults().is_isolated() {
+            return NodeMode::Faulted;
+        }
+        let voter = is_voter(view);
+        match consensus {
+            None => NodeMode::Forming,
+            Some(_) if voter => NodeMode::Normal,
+            Some(_) => NodeMode::Joining,
+        }
+    }
+
+    fn own_status(&self) -> NodeStatus {
+        let view = Arc::clone(&self.replica.views.borrow());
+        let consensus = self.replica.consensus.get();
+        let config = &self.replica.config;
+        let mut own =
+            NodeStatus::unknown(config.id.clone(), &config.advertise, &config.raft_advertise);
+        own.mode = self.mode(consensus, &view);
+        let condition = self.replica.health.condition();
+        let disk_healthy = matches!(condition, NodeCondition::Healthy | NodeCondition::NoQuorum);
+        own.healthy = own.mode != NodeMode::Faulted && disk_healthy;
+        own.responds = true;
+        own.condition = Some(condition);
+        if let Some(consensus) = consensus {
+            (own.role, own.quorum_ack_ms) = consensus.role();
+            own.write_age_ms =
+                consensus.writing_since().map(|since| clock::millis(since.elapsed()));
+            own.transferring = consensus.is_transferring();
+            if !self.has_quorum(&view) {
+                own.denied = consensus.denials();
+            }
+            let head = consensus.head();
+            (own.records, own.ledger_head) = (head.records, Some(head.hash));
+        }
+        own.last_log = view.last_log;
+        own.raft_id = view.me.map(|me| me.0);
+        own.voter = own.mode == NodeMode::Normal || (own.mode == NodeMode::Solo && is_voter(&view));
+        own.term = view.term.0;
+        own.leader = view.leader_member().map(|leader| leader.name.clone());
+        if own.mode == NodeMode::Solo {
+            // A solo node reports itself as leader. The exception is a node that has not joined a
+            // cluster yet but can reach a peer.
+            let responds =
+                |peer: &PeerStatus| peer.received_at.is_some() && peer.last_error.is_none();
+            let waits = consensus.is_none() && self.peers().values().any(responds);
+            own.role = if waits { Role::Unknown } else { Role::Leader };
+            own.leader = None;
+        }
+        own.journal = self.replica.journal.size().records;
+        // Do not publish the fingerprint of a secret that authenticates peers.
+        let secret = self.credentials.secret.secret().filter(|_| self.credentials.tls.is_some());
+        own.secret_fingerprint = secret.map(ClusterSecret::fingerprint);
+        own.test_records = self.replica.metrics.test_records.get().unsigned_abs();
+        own.commit = view.committed;
+        own.applied = view.applied;
+        own.last_contact_ms = Some(0.0);
+        own.fsync_p99_ms = quantile_ms(&self.replica.metrics.raft_fsync_seconds, 0.99);
+        own.detector = Some(self.replica.verdict.liveness().into());
+        let usage = |resource| self.replica.metrics.process_percent.with_label_values(&[resource]);
+        (own.cpu_pct, own.mem_pct) = (usage("cpu").get(), usage("memory").get());
+        own.qps_1m = self.stats.qps_1m();
+        own.p95_ms = self.stats.p95_ms();
+        own.uptime_s = self.started.elapsed().as_secs_f64();
+        own.version = env!("CARGO_PKG_VERSION").to_owned();
+        own
+    }
+
+    /// Builds the cluster status. The leader and the voters come from this node's Raft view.
+    fn cluster_status(&self, own: NodeStatus, peers: &PeerMap) -> ClusterStatus {
+        let view = Arc::clone(&self.replica.views.borrow());
+        // A solo node reports no leader, even if it still receives heartbeats.
+        let leader = view.leader_member().filter(|_| own.mode != NodeMode::Solo);
+        let mut nodes = vec![own];
+        for (name, (http_addr, raft_addr)) in self.peer_addrs() {
+            let peer = peers.get(&name).cloned().unwrap_or_default();
+            nodes.push(peer_status(name, &http_addr, &raft_addr, peer, &view));
+        }
+        nodes.sort_by(|a, b| a.id.cmp(&b.id));
+        match secret_mismatch(&nodes) {
+            Some(warning) => self.replica.warnings.set("secrets", warning),
+            None => self.replica.warnings.clear("secrets"),
+        }
+        let commit = nodes.iter().map(|node| node.commit).max().unwrap_or(0);
+        for node in &mut nodes {
+            node.lag = commit.saturating_sub(node.applied);
+            if node.healthy && node.mode != NodeMode::Solo && view.is_stalled(&node.id) {
+                (node.healthy, node.condition) = (false, Some(NodeCondition::NotReplicating));
+            }
+        }
+        let voters_up = nodes.iter().filter(|node| node.voter && node.healthy).count();
+        let quorum = self.has_quorum(&view);
+        let spare = |voters: usize| voters.saturating_sub(view.quorum_size()) as u32;
+        // Also count the healthy voters, because the leader's figure may not reflect a recent
+        // failure.
+        let can_lose = if quorum { view.can_lose().min(spare(voters_up)) } else { 0 };
+        let is_healthy =
+            |node: &NodeStatus| node.healthy && node.voter && node.mode != NodeMode::Solo;
+        let healthy =
+            quorum && can_lose == spare(view.voters().count()) && nodes.iter().all(is_healthy);
+        let config = &self.replica.config;
+        let advertised = view.is_leader().then_some(&config.advertise);
+        ClusterStatus {
+            cluster_name: config.cluster_name.clone(),
+            cluster_uuid: self.replica.links.sender().cluster(),
+            node: Some(config.id.clone()),
+            term: view.term.0,
+            leader_id: leader.map(|leader| leader.name.clone()),
+            leader_address: leader.map(|leader| advertised.unwrap_or(&leader.http_addr).clone()),
+            leader_since_ms: self.leader_since(leader.map(|leader| leader.raft_id), view.term),
+            quorum,
+            can_lose,
+            healthy,
+            warnings: [self.credentials.warnings(), self.replica.warnings.list()].concat(),
+            access: if config.tokens.is_some() { AuthMode::Tokens } else { AuthMode::Open },
+            nodes,
+        }
+    }
+
+    fn leader_since(&self, leader: Option<RaftId>, term: Term) -> Option<u64> {
+        let leader = leader?;
+        let mut tenure = self.tenure.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = tenure.filter(|tenure| (tenure.leader, tenure.term) == (leader, term));
+        let now =
+            known.unwrap_or_else(|| LeaderTenure { leader, term, since_ms: clock::unix_ms() });
+        *tenure = Some(now);
+        Some(now.since_ms)
+    }
+
+    fn has_quorum(&self, view: &LeaderView) -> bool {
+        let replica = &self.replica;
+        if replica.links.faults().is_isolated() || replica.solo.is_on() || !view.is_committing() {
+            return false;
+        }
+        let Some(consensus) = replica.consensus.get() else { return false };
+        let lease_ms = replica.config.timings.election_timeout_max_ms as f64;
+        if view.is_leader() {
+            let stuck = replica.health.condition() == NodeCondition::StuckDisk;
+            let acked = consensus.role().1.is_some_and(|ms| ms < lease_ms);
+            return !stuck && (view.voters().count() <= 1 || acked);
+        }
+        let dead = matches!(replica.verdict.liveness(), Liveness::Dead(_));
+        let recent = replica.contact.age().is_some_and(|age| clock::millis(age) < lease_ms);
+        view.leader.is_some() && !dead && recent
+    }
+}
+
+/// Returns true if this node is a voter.
+fn is_voter(view: &LeaderView) -> bool {
+    view.me.and_then(|me| view.member(me)).is_some_and(|member| member.voter)
+}
+
+fn peer_status(
+    name: NodeName,
+    http_addr: &str,
+    raft_addr: &str,
+    peer: PeerStatus,
+    view: &LeaderView,
+) -> NodeStatus {
+    let age = peer.received_at.map(|at| at.elapsed());
+    let in_time = peer.pending_since.is_none_or(|since| since.elapsed() < UNHEALTHY_AFTER);
+    let mut node =
+        peer.status.unwrap_or_else(|| NodeStatus::unknown(name.clone(), http_addr, raft_addr));
+    (node.ip, node.http_port) = split_addr(http_addr);
+    node.last_contact_ms = age.map(clock::millis);
+    node.rtt_ms = peer.rtt.map(clock::millis);
+    node.last_error = peer.last_error;
+    node.responds = !peer.refused && !peer.dead && in_time && age.is_some();
+    node.healthy &= node.responds;
+    let member = view.members.iter().find(|member| member.name == name);
+    node.voter = member.is_some_and(|member| member.voter);
+    // Use the peer's self-reported Raft id only while the membership is unknown.
+    let known = view.members.is_empty().then_some(node.raft_id).flatten();
+    node.raft_id = member.map(|member| member.raft_id.0).or(known);
+    let leads = member.is_some_and(|member| view.leader == Some(member.raft_id));
+    if leads {
+        node.role = Role::Leader;
+    } else if !node.healthy {
+        node.role = Role::Unknown;
+    } else if node.role == Role::Leader && view.leader.is_some() && node.term <= view.term.0 {
+        // The peer sent this status before the current leader was elected.
+        node.role = Role::Follower;
+    }
+    node
+}
+
+/// Returns the quantile in milliseconds, rounded up to the bound of its bucket. `None` if there are
+/// no samples, or if the quantile is above the last bound.
+fn quantile_ms(histogram: &prometheus::Histogram, quantile: f64) -> Option<f64> {
+    use prometheus::core::Metric;
+    let metric = histogram.metric();
+    let histogram = metric.get_histogram();
+    let rank = histogram.get_sample_count() as f64 * quantile;
+    if histogram.get_sample_count() == 0 {
+        return None;
+    }
+    let bucket =
+        histogram.get_bucket().iter().find(|bucket| bucket.cumulative_count() as f64 >= rank);
+    bucket.map(|bucket| bucket.upper_bound() * 1e3)
+}
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_cluster::view::Member;
+
+    use super::super::testing::unjoined_replica;
+    use super::*;
+
+    #[tokio::test]
+    async fn removed_node_leaves_the_metrics() {
+        let dir = tempfile::tempdir().unwrap();
+        let replica = unjoined_replica(dir.path(), "127.0.0.1:1".to_owned());
+        let (views, metrics) = (replica.views.clone(), Arc::clone(&replica.metrics));
+        let status = StatusPublisher::new(
+            replica,
+            Default::default(),
+            Default::default(),
+            NodeCredentials::default(),
+        );
+        let (_responded, responses) = watch::channel(());
+        let mut publishing = Box::pin(status.publish_changes(responses));
+        assert!(futures_util::poll!(&mut publishing).is_pending());
+        let joined = Member {
+            raft_id: RaftId(9),
+            name: "n9".parse().unwrap(),
+            http_addr: "127.0.0.1:2".to_owned(),
+            raft_addr: "127.0.0.1:3".to_owned(),
+            voter: true,
+        };
+        for (members, shown) in [(vec![joined], true), (vec![], false)] {
+            views.send_replace(Arc::new(LeaderView { members, ..LeaderView::default() }));
+            assert!(futures_util::poll!(&mut publishing).is_pending());
+            assert_eq!(metrics.render().contains("peer_healthy{peer=\"n9\"}"), shown);
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! Fixtures for the tests of a node.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use stegcluster_cluster::replica::Replica;
+use stegcluster_cluster::store::MemoryStore;
+use stegcluster_host::config::PeerConfig;
+use stegcluster_host::config::resolve::{Layers, resolve};
+use stegcluster_host::datadir::DataDir;
+use stegcluster_host::rt::RaftRt;
+
+/// Opens the replica of node n1, which belongs to no cluster yet. Its peer n2 has the address
+/// `raft_addr`.
+pub fn unjoined_replica(dir: &Path, raft_addr: String) -> Replica {
+    let mut config = resolve(&Layers::default()).unwrap().config;
+    let http_addr = "127.0.0.1:1".to_owned();
+    config.peers = vec![PeerConfig { name: "n2".parse().unwrap(), http_addr, raft_addr }];
+    let datadir = Arc::new(DataDir::open(dir, &config.id).unwrap());
+    let rt = RaftRt::new(tokio::runtime::Handle::current());
+    Replica::open(&config, rt, Arc::new(MemoryStore::default()), datadir).unwrap()
+}

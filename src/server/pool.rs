@@ -1,0 +1,702 @@
+//! Low-priority threads for CPU-heavy work: codecs and Argon2. Begin with [`Pool::run`].
+//!
+//! A job is queued until a thread and enough memory are free, or until its timeout expires.
+//!
+//! Small and large jobs wait in separate queues, called lanes, which share CPU time equally. In a
+//! pool with several threads, one is reserved for small jobs. The pool measures the time per unit
+//! of work to estimate queueing delays.
+//!
+//! The threads run with nice +10 on Linux, so that heartbeats are not delayed even when all cores
+//! are busy embedding.
+
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use stegcluster_api::limits::SMALL_JOB_PIXELS_MAX;
+use stegcluster_host::clock;
+use stegcluster_host::observe::metrics::Metrics;
+use tokio::sync::oneshot;
+
+/// The work and the memory that a job needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct JobCost {
+    /// Estimated CPU time. One unit is the time to decode and compress one pixel.
+    pub work: u64,
+    /// Memory that the job reserves, in bytes. See [`Reservation`].
+    pub bytes: u64,
+}
+
+/// Why a job returned no result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum PoolError {
+    /// The job did not start before its timeout.
+    #[error("no codec thread was free in time")]
+    TimedOut,
+    /// The job did not run: it needs more memory than the whole pool has.
+    #[error("the job needs more than {max_bytes} bytes of memory")]
+    TooLarge { max_bytes: u64 },
+    #[error("the job panicked")]
+    Panicked,
+    #[error("the codec threads are stopping")]
+    Stopped,
+}
+
+/// A handle to the threads. Dropping the last clone has the same effect as [`Pool::shutdown`].
+#[derive(Debug, Clone)]
+pub struct Pool {
+    owner: Arc<StopOnDrop>,
+}
+
+/// Stops the threads when the last handle is dropped. The threads themselves hold only `PoolState`.
+#[derive(Debug)]
+struct StopOnDrop {
+    shared: Arc<PoolState>,
+}
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        self.shared.stop();
+    }
+}
+
+/// A queued job. Returns false if it did not run, because its caller has stopped waiting.
+type Job = Box<dyn FnOnce(Reservation, &Metrics) -> bool + Send>;
+
+struct PoolState {
+    queue: Mutex<JobQueue>,
+    /// Notified when a job arrives, memory is released, or the pool stops.
+    changed: Condvar,
+    metrics: Arc<Metrics>,
+    /// True while a job is waiting for memory. The server then disconnects slow clients sooner,
+    /// because their unsent responses hold memory.
+    memory_pressure: Arc<AtomicBool>,
+}
+
+/// Memory reserved for a job. Released on drop.
+#[derive(Debug)]
+pub struct Reservation {
+    shared: Arc<PoolState>,
+    lane: usize,
+    bytes: u64,
+}
+
+impl Reservation {
+    /// Tries to reserve `bytes` more. Returns false if the pool has too little free memory.
+    pub fn try_grow(&mut self, bytes: u64) -> bool {
+        let mut queue = self.shared.lock();
+        let fits = queue.reserved.iter().sum::<u64>().saturating_add(bytes) <= queue.memory_bytes;
+        if fits {
+            queue.reserved[self.lane] += bytes;
+            self.bytes += bytes;
+        }
+        fits
+    }
+
+    /// Shrinks the reservation to at most `bytes`.
+    pub fn shrink(&mut self, bytes: u64) {
+        let excess = self.bytes.saturating_sub(bytes);
+        if excess > 0 {
+            self.shared.lock().reserved[self.lane] -= excess;
+            self.bytes -= excess;
+            self.shared.changed.notify_all();
+        }
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.shrink(0);
+    }
+}
+
+struct QueuedJob {
+    id: u64,
+    cost: JobCost,
+    job: Job,
+}
+
+/// Removes a job from the queue on drop, unless it has started. An abandoned large job could
+/// otherwise block small jobs while it waits for memory.
+struct DequeueOnDrop<'a> {
+    shared: &'a PoolState,
+    id: u64,
+}
+
+impl Drop for DequeueOnDrop<'_> {
+    fn drop(&mut self) {
+        let mut queue = self.shared.lock();
+        let Some(removed) = queue.remove(self.id) else { return };
+        self.shared.metrics.codec_queue.dec();
+        drop(queue);
+        count(&self.shared.metrics, "abandoned");
+        self.shared.changed.notify_all();
+        // Drop the job outside the lock: its destructor may run any code.
+        drop(removed);
+    }
+}
+
+/// Waiting jobs of one size class, oldest first.
+#[derive(Default)]
+struct Lane {
+    jobs: VecDeque<QueuedJob>,
+    /// Total work of the queued jobs.
+    work: u64,
+    /// Virtual time: the total work that this lane has started. The lane with the lower value goes
+    /// next (start-time fair queueing; Goyal, Vin and Cheng 1996).
+    served: u64,
+}
+
+#[derive(Default)]
+struct JobQueue {
+    /// Lane 0 is for small jobs, lane 1 for large ones.
+    lanes: [Lane; 2],
+    last_id: u64,
+    /// Number of running large jobs.
+    large_running: usize,
+    /// Total work of the running jobs.
+    running: u64,
+    threads: usize,
+    /// Memory for all jobs together.
+    memory_bytes: u64,
+    /// Memory that is reserved by the jobs of each lane, in bytes. This includes finished jobs
+    /// whose results are still in use.
+    reserved: [u64; 2],
+    /// Moving average of the time per unit of work, in nanoseconds.
+    unit_ns: f64,
+    stopped: bool,
+}
+
+/// First estimate of `unit_ns`, before any job was measured: 20 million pixels per second.
+const UNIT_NS_INITIAL: f64 = 50.0;
+/// Time constant of the `unit_ns` average. A job's weight is its duration divided by this value.
+const EWMA_WINDOW_S: f64 = 2.0;
+/// A job that needs more than 1/16 of the memory is a large one.
+const LARGE_JOB_DIVISOR: u64 = 16;
+/// Small jobs together may use 1/4 of the memory, and large jobs the rest.
+const SMALL_LANE_DIVISOR: u64 = 4;
+
+impl JobQueue {
+    fn lane_of(&self, cost: JobCost) -> usize {
+        let large =
+            cost.work > SMALL_JOB_PIXELS_MAX || cost.bytes > self.memory_bytes / LARGE_JOB_DIVISOR;
+        usize::from(large)
+    }
+
+    /// Returns how many threads may run large jobs: all but one, if there are several.
+    fn large_threads(&self) -> usize {
+        self.threads.saturating_sub(1).max(1)
+    }
+
+    /// Estimates how long a new large job would wait.
+    fn estimated_wait(&self) -> Duration {
+        let [small, large] = [0, 1].map(|lane| self.lanes[lane].work);
+        // If no thread is available, add the running jobs, which are half done on average.
+        let is_busy = self.large_running >= self.large_threads();
+        let large = large + if is_busy { self.running / 2 } else { 0 };
+        // Small and large jobs share CPU time equally, so small jobs can at most double the wait.
+        let shared = (large + small.min(large)) as f64 / self.threads.max(1) as f64;
+        let large_only = large as f64 / self.large_threads() as f64;
+        Duration::from_nanos((large_only.max(shared) * self.unit_ns) as u64)
+    }
+
+    /// Returns whether there is enough memory for the first job of a lane.
+    fn fits(&self, lane: usize) -> bool {
+        let Some(first) = self.lanes[lane].jobs.front() else { return true };
+        let small = self.memory_bytes / SMALL_LANE_DIVISOR;
+        let share = if lane == 0 { small } else { self.memory_bytes - small };
+        let reserved = self.reserved[lane];
+        // A job may exceed its lane's memory share if no other job of that lane holds memory.
+        (reserved == 0 || reserved + first.cost.bytes <= share)
+            && self.reserved[0] + self.reserved[1] + first.cost.bytes <= self.memory_bytes
+    }
+
+    /// Returns the next job and its lane, if a job may start now.
+    fn next(&mut self) -> Option<(usize, QueuedJob)> {
+        let has_thread = self.large_running < self.large_threads();
+        let has_jobs = |lane: usize| !self.lanes[lane].jobs.is_empty();
+        // Hold back small jobs, so that they cannot starve a large job of memory.
+        let starving = has_jobs(1) && self.reserved[1] == 0 && !self.fits(1);
+        let ready =
+            [has_jobs(0) && self.fits(0) && !starving, has_jobs(1) && self.fits(1) && has_thread];
+        let lane = match ready {
+            [true, true] => usize::from(self.lanes[1].served < self.lanes[0].served),
+            [true, false] => 0,
+            [false, true] => 1,
+            [false, false] => return None,
+        };
+        let next = self.lanes[lane].jobs.pop_front()?;
+        let JobCost { work, bytes } = next.cost;
+        self.lanes[lane].work -= work;
+        self.lanes[lane].served += work;
+        self.running += work;
+        self.large_running += lane;
+        self.reserved[lane] += bytes;
+        Some((lane, next))
+    }
+
+    fn push(&mut self, job: QueuedJob) {
+        let lane = self.lane_of(job.cost);
+        // Advance an idle lane's virtual time to that of the other lane. Otherwise it would
+        // monopolise the threads until it had caught up.
+        if self.lanes[lane].jobs.is_empty() {
+            self.lanes[lane].served = self.lanes[lane].served.max(self.lanes[1 - lane].served);
+        }
+        self.lanes[lane].work += job.cost.work;
+        self.lanes[lane].jobs.push_back(job);
+    }
+
+    /// Removes a job if it is still queued.
+    fn remove(&mut self, id: u64) -> Option<QueuedJob> {
+        self.lanes.iter_mut().find_map(|lane| {
+            let at = lane.jobs.iter().position(|job| job.id == id)?;
+            let removed = lane.jobs.remove(at)?;
+            lane.work -= removed.cost.work;
+            Some(removed)
+        })
+    }
+
+    fn finish(&mut self, lane: usize, work: u64, elapsed: Option<Duration>) {
+        self.running -= work;
+        self.large_running -= lane;
+        let Some(elapsed) = elapsed else { return };
+        let weight = (elapsed.as_secs_f64() / EWMA_WINDOW_S).clamp(0.001, 0.5);
+        let unit_ns = elapsed.as_nanos() as f64 / work as f64;
+        self.unit_ns += (unit_ns - self.unit_ns) * weight;
+    }
+}
+
+impl std::fmt::Debug for PoolState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PoolState").finish_non_exhaustive()
+    }
+}
+
+impl Pool {
+    /// Starts `threads` threads whose jobs share `memory_bytes` of memory.
+    ///
+    /// If a thread cannot be started, this is logged, and the pool works with the others. If none
+    /// can be started, every job gets [`PoolError::Stopped`].
+    pub fn new(threads: usize, memory_bytes: u64, metrics: Arc<Metrics>) -> Self {
+        let queue =
+            JobQueue { threads, memory_bytes, unit_ns: UNIT_NS_INITIAL, ..JobQueue::default() };
+        let shared = Arc::new(PoolState {
+            queue: Mutex::new(queue),
+            changed: Condvar::new(),
+            metrics,
+            memory_pressure: Arc::default(),
+        });
+        let mut started = 0;
+        for number in 0..threads {
+            let worker = Arc::clone(&shared);
+            let thread = std::thread::Builder::new().name(format!("codec-{number}"));
+            match thread.spawn(move || worker.work()) {
+                Ok(_) => started += 1,
+                Err(error) => tracing::error!(cause = %error, "failed to start a codec thread"),
+            }
+        }
+        if started == 0 {
+            shared.stop();
+        }
+        Self { owner: Arc::new(StopOnDrop { shared }) }
+    }
+
+    /// Estimates how long a new large job would wait for a thread.
+    pub fn estimated_wait(&self) -> Duration {
+        self.owner.shared.lock().estimated_wait()
+    }
+
+    /// Returns a flag that is true while a job waits for memory that other jobs hold.
+    pub fn memory_pressure(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.owner.shared.memory_pressure)
+    }
+
+    /// Runs `job` on a codec thread and returns its result. The job may release its [`Reservation`]
+    /// early, or return it with the result.
+    ///
+    /// # Errors
+    /// [`PoolError::TimedOut`] if the job does not start within `timeout`. Every error except
+    /// [`PoolError::Panicked`] means that the job did not run.
+    ///
+    /// # Cancel safety
+    /// The future may be dropped at any time. A waiting job is then removed. A running job
+    /// runs to completion, and its result is dropped.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        cost: JobCost,
+        timeout: Duration,
+        job: impl FnOnce(Reservation) -> T + Send + 'static,
+    ) -> Result<T, PoolError> {
+        let (started_tx, started) = oneshot::channel();
+        let (reply_tx, reply_rx) = oneshot::channel();
+        let job: Job = Box::new(move |memory, metrics| {
+            if reply_tx.is_closed() || started_tx.send(()).is_err() {
+                count(metrics, "abandoned");
+                return false;
+            }
+            let timer = metrics.codec_seconds.start_timer();
+            let outcome =
+                catch_unwind(AssertUnwindSafe(|| job(memory))).map_err(|_| PoolError::Panicked);
+            timer.observe_duration();
+            count(metrics, if outcome.is_ok() { "ok" } else { "error" });
+            // This fails if the caller has stopped waiting, which is fine.
+            drop(reply_tx.send(outcome));
+            true
+        });
+        let cost = JobCost { work: cost.work.max(1), ..cost };
+        let guard = self.owner.shared.push(cost, job)?;
+        if tokio::time::timeout(timeout, started).await.is_err() {
+            return Err(PoolError::TimedOut);
+        }
+        drop(guard);
+        // If the pool stops, it drops the queued jobs and their senders.
+        reply_rx.await.unwrap_or(Err(PoolError::Stopped))
+    }
+
+    /// Stops the pool without waiting. Running jobs finish and return their results. Queued and
+    /// later jobs get [`PoolError::Stopped`].
+    pub fn shutdown(&self) {
+        self.owner.shared.stop();
+    }
+}
+
+fn count(metrics: &Metrics, outcome: &str) {
+    metrics.codec_jobs_total.with_label_values(&[outcome]).inc();
+}
+
+impl PoolState {
+    /// Ignores poisoning: code under this lock panics only when out of memory, and even then the
+    /// queue stays consistent.
+    fn lock(&self) -> MutexGuard<'_, JobQueue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn push(&self, cost: JobCost, job: Job) -> Result<DequeueOnDrop<'_>, PoolError> {
+        let mut queue = self.lock();
+        if queue.stopped {
+            return Err(PoolError::Stopped);
+        }
+        if cost.bytes > queue.memory_bytes {
+            return Err(PoolError::TooLarge { max_bytes: queue.memory_bytes });
+        }
+        queue.last_id += 1;
+        let id = queue.last_id;
+        queue.push(QueuedJob { id, cost, job });
+        self.metrics.codec_queue.inc();
+        drop(queue);
+        // Wake all threads: a single one might not be allowed to take this job.
+        self.changed.notify_all();
+        Ok(DequeueOnDrop { shared: self, id })
+    }
+
+    /// Waits for the next job. Returns `None` when the pool has stopped.
+    fn pop(&self) -> Option<(usize, QueuedJob)> {
+        let mut queue = self.lock();
+        loop {
+            let next = queue.next();
+            self.memory_pressure.store(!queue.fits(0) || !queue.fits(1), Ordering::Relaxed);
+            if next.is_some() {
+                self.metrics.codec_queue.dec();
+                return next;
+            }
+            if queue.stopped {
+                return None;
+            }
+            queue = self.changed.wait(queue).unwrap_or_else(PoisonError::into_inner);
+        }
+    }
+
+    fn work(self: Arc<Self>) {
+        lower_priority();
+        while let Some((lane, QueuedJob { cost, job, .. })) = self.pop() {
+            let memory = Reservation { shared: Arc::clone(&self), lane, bytes: cost.bytes };
+            let started = clock::now();
+            // The job catches its own panics. But dropping its result may panic too, and must not
+            // end this thread.
+            let ran = catch_unwind(AssertUnwindSafe(|| job(memory, &self.metrics)));
+            let elapsed = ran.unwrap_or(false).then(|| started.elapsed());
+            self.lock().finish(lane, cost.work, elapsed);
+            if lane == 1 {
+                self.changed.notify_one();
+            }
+        }
+    }
+
+    fn stop(&self) {
+        let mut queue = self.lock();
+        queue.stopped = true;
+        let jobs = std::mem::take(&mut queue.lanes);
+        self.metrics.codec_queue.set(0);
+        drop(queue);
+        self.changed.notify_all();
+        // Drop the jobs outside the lock: their destructors may run any code.
+        drop(jobs);
+    }
+}
+
+/// Lowers the priority of the current thread only. On Linux, niceness is per thread, although POSIX
+/// defines it per process. On other systems the priority stays the same.
+pub(crate) fn lower_priority() {
+    #[cfg(target_os = "linux")]
+    if let Err(error) = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 10) {
+        tracing::debug!(cause = %error, "failed to lower the thread's priority");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use super::*;
+
+    /// Much longer than any test needs. Only a failing test waits this long.
+    const TIMEOUT: Duration = Duration::from_secs(10);
+
+    const SMALL: JobCost = JobCost { work: 1000, bytes: 0 };
+    const LARGE: JobCost = JobCost { work: SMALL_JOB_PIXELS_MAX * 4, bytes: 0 };
+
+    fn pool(threads: usize) -> (Pool, Arc<Metrics>) {
+        let metrics = Arc::new(Metrics::new());
+        (Pool::new(threads, 1600, Arc::clone(&metrics)), metrics)
+    }
+
+    fn jobs(metrics: &Metrics, outcome: &str) -> u64 {
+        metrics.codec_jobs_total.with_label_values(&[outcome]).get()
+    }
+
+    /// Occupies one thread until the returned sender is dropped or used.
+    async fn occupy(
+        pool: &Pool,
+        cost: JobCost,
+    ) -> (mpsc::SyncSender<()>, impl Future<Output = Result<(), PoolError>> + use<>) {
+        let (started_tx, started_rx) = oneshot::channel();
+        let (release_tx, release_rx) = mpsc::sync_channel(1);
+        let handle = pool.clone();
+        let mut busy = Box::pin(async move {
+            handle
+                .run(cost, TIMEOUT, move |_| {
+                    started_tx.send(()).ok();
+                    release_rx.recv_timeout(TIMEOUT).ok();
+                })
+                .await
+        });
+        assert!(futures_util::poll!(&mut busy).is_pending());
+        started_rx.await.unwrap();
+        (release_tx, busy)
+    }
+
+    #[tokio::test]
+    async fn runs_jobs_on_named_threads() {
+        let (pool, metrics) = pool(1);
+        let name =
+            pool.run(SMALL, TIMEOUT, |_| std::thread::current().name().map(str::to_owned)).await;
+        assert_eq!(name, Ok(Some("codec-0".to_owned())));
+        assert_eq!((jobs(&metrics, "ok"), metrics.codec_queue.get()), (1, 0));
+        assert_eq!(metrics.codec_seconds.get_sample_count(), 1);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn only_codec_threads_are_nice() {
+        fn niceness() -> i32 {
+            rustix::process::getpriority_process(Some(rustix::thread::gettid())).unwrap()
+        }
+        let before = niceness();
+        let (pool, _) = pool(1);
+        assert_eq!(pool.run(SMALL, TIMEOUT, |_| niceness()).await, Ok((before + 10).min(19)));
+        assert_eq!(niceness(), before);
+    }
+
+    #[tokio::test]
+    async fn queued_job_times_out() {
+        let (pool, metrics) = pool(1);
+        let (release, busy) = occupy(&pool, SMALL).await;
+        let mut waiting = Box::pin(pool.run(SMALL, TIMEOUT, |_| 7));
+        assert!(futures_util::poll!(&mut waiting).is_pending());
+        assert_eq!(metrics.codec_queue.get(), 1);
+        let timed_out = pool.run(SMALL, Duration::from_millis(1), |_| 8).await;
+        assert_eq!(timed_out, Err(PoolError::TimedOut));
+        drop(release);
+        assert_eq!(busy.await, Ok(()));
+        assert_eq!(waiting.await, Ok(7));
+        assert_eq!(pool.run(SMALL, TIMEOUT, |_| ()).await, Ok(()));
+        assert_eq!(jobs(&metrics, "abandoned"), 1);
+    }
+
+    #[tokio::test]
+    async fn job_waits_for_memory_while_small_jobs_run() {
+        let (pool, _) = pool(2);
+        let cost = |bytes| JobCost { work: 1, bytes };
+        let first = pool.run(cost(1000), TIMEOUT, |memory| memory).await.unwrap();
+        let mut second = Box::pin(pool.run(cost(1000), TIMEOUT, |memory| memory));
+        assert!(futures_util::poll!(&mut second).is_pending());
+        for _ in 0..3 {
+            assert_eq!(pool.run(cost(100), TIMEOUT, |_| 1).await, Ok(1));
+        }
+        assert!(futures_util::poll!(&mut second).is_pending());
+        assert!(pool.memory_pressure().load(Ordering::Relaxed));
+        drop(first);
+        let mut second = second.await.unwrap();
+        assert!(second.try_grow(600) && !second.try_grow(1));
+        second.shrink(200);
+        // A single job may use all the memory.
+        let mut all = Box::pin(pool.run(cost(1600), TIMEOUT, |_| 2));
+        assert!(futures_util::poll!(&mut all).is_pending());
+        drop(second);
+        assert_eq!(all.await, Ok(2));
+        let too_large = pool.run(cost(1601), TIMEOUT, |_| 3).await;
+        assert_eq!(too_large, Err(PoolError::TooLarge { max_bytes: 1600 }));
+    }
+
+    #[tokio::test]
+    async fn abandoned_large_job_does_not_keep_small_ones_waiting() {
+        let (pool, metrics) = pool(2);
+        let cost = |bytes| JobCost { work: 1, bytes };
+        let memory = pool.run(cost(100), TIMEOUT, |memory| memory).await.unwrap();
+        let mut large = Box::pin(pool.run(cost(1600), TIMEOUT, |_| ()));
+        let mut small = Box::pin(pool.run(cost(100), TIMEOUT, |_| 1));
+        assert!(futures_util::poll!(&mut large).is_pending());
+        assert!(futures_util::poll!(&mut small).is_pending());
+        drop(large);
+        assert_eq!(small.await, Ok(1));
+        assert_eq!((jobs(&metrics, "abandoned"), metrics.codec_queue.get()), (1, 0));
+        drop(memory);
+    }
+
+    #[tokio::test]
+    async fn panic_fails_only_its_own_job() {
+        let (pool, metrics) = pool(1);
+        let panicked: Result<(), _> =
+            pool.run(SMALL, TIMEOUT, |_| panic!("a codec bug, on purpose")).await;
+        assert_eq!(panicked, Err(PoolError::Panicked));
+        assert_eq!(pool.run(SMALL, TIMEOUT, |_| 1).await, Ok(1));
+        assert_eq!((jobs(&metrics, "error"), jobs(&metrics, "ok")), (1, 1));
+    }
+
+    #[tokio::test]
+    async fn abandoned_job_is_skipped() {
+        let (pool, metrics) = pool(1);
+        let (release, busy) = occupy(&pool, SMALL).await;
+        let ran = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&ran);
+        let mut waiting =
+            Box::pin(pool.run(SMALL, TIMEOUT, move |_| flag.store(true, Ordering::SeqCst)));
+        assert!(futures_util::poll!(&mut waiting).is_pending());
+        drop(waiting);
+        drop(release);
+        assert_eq!(busy.await, Ok(()));
+        // A single thread runs jobs in order: when this job is done, the dropped one has been
+        // skipped.
+        assert_eq!(pool.run(SMALL, TIMEOUT, |_| ()).await, Ok(()));
+        assert!(!ran.load(Ordering::SeqCst));
+        assert_eq!(jobs(&metrics, "abandoned"), 1);
+    }
+
+    /// Queues `jobs` for a single busy thread, then returns their names in the order in which they
+    /// ran.
+    async fn order(jobs: &[(u64, &'static str)]) -> Vec<&'static str> {
+        let (pool, _) = pool(1);
+        let (release, busy) = occupy(&pool, SMALL).await;
+        let ran = Arc::new(Mutex::new(Vec::new()));
+        let waiting = jobs.iter().map(|(work, name)| {
+            let (ran, name) = (Arc::clone(&ran), *name);
+            Box::pin(pool.run(JobCost { work: *work, bytes: 0 }, TIMEOUT, move |_| {
+                ran.lock().unwrap().push(name)
+            }))
+        });
+        let mut waiting: Vec<_> = waiting.collect();
+        for job in &mut waiting {
+            assert!(futures_util::poll!(job).is_pending());
+        }
+        drop(release);
+        busy.await.unwrap();
+        for job in waiting {
+            job.await.unwrap();
+        }
+        ran.lock().unwrap().clone()
+    }
+
+    #[tokio::test]
+    async fn small_jobs_overtake_large_ones_but_do_not_starve_them() {
+        let large = SMALL_JOB_PIXELS_MAX + 1;
+        let small = SMALL_JOB_PIXELS_MAX / 2;
+        let jobs =
+            [(large, "L"), (large, "L"), (small, "s"), (small, "s"), (small, "s"), (small, "s")];
+        let ran = order(&jobs).await;
+        assert_eq!(ran.concat(), "sLssLs".to_owned(), "{ran:?}");
+    }
+
+    #[tokio::test]
+    async fn one_thread_stays_free_of_large_jobs() {
+        let (pool, _) = pool(2);
+        let (release_tx, release_rx) = mpsc::sync_channel::<()>(1);
+        let mut first = Box::pin(pool.run(LARGE, TIMEOUT, move |_| {
+            release_rx.recv_timeout(TIMEOUT).ok();
+        }));
+        assert!(futures_util::poll!(&mut first).is_pending());
+        let mut second = Box::pin(pool.run(LARGE, TIMEOUT, |_| 2));
+        assert!(futures_util::poll!(&mut second).is_pending());
+        // These jobs would hang if both threads ran large jobs.
+        for _ in 0..10 {
+            assert_eq!(pool.run(SMALL, TIMEOUT, |_| 1).await, Ok(1));
+        }
+        assert!(futures_util::poll!(&mut second).is_pending());
+        drop(release_tx);
+        assert_eq!((first.await, second.await), (Ok(()), Ok(2)));
+    }
+
+    #[tokio::test]
+    async fn pool_estimates_the_waiting_time() {
+        let (pool, _) = pool(1);
+        let (release, busy) = occupy(&pool, SMALL).await;
+        // About 1.5 s each, by the pool's first estimate.
+        let slow = JobCost { work: 30_000_000, bytes: 0 };
+        let mut jobs: Vec<_> = (0..2).map(|_| Box::pin(pool.run(slow, TIMEOUT, |_| ()))).collect();
+        for job in &mut jobs {
+            assert!(futures_util::poll!(job).is_pending());
+        }
+        assert!(pool.estimated_wait() > Duration::from_secs(2));
+        drop(release);
+        busy.await.unwrap();
+        for job in jobs {
+            job.await.unwrap();
+        }
+        // The thread sends the result before it updates the queue's totals.
+        while pool.estimated_wait() > Duration::ZERO {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    #[tokio::test]
+    async fn running_large_job_counts_as_waiting_time() {
+        let (pool, _) = pool(2);
+        let (release, busy) = occupy(&pool, LARGE).await;
+        assert!(pool.estimated_wait() > Duration::from_millis(50), "{:?}", pool.estimated_wait());
+        drop(release);
+        busy.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn shutdown_wakes_all_callers() {
+        let (pool, metrics) = pool(1);
+        let (release, busy) = occupy(&pool, SMALL).await;
+        let mut waiting = Box::pin(pool.run(SMALL, TIMEOUT, |_| 7));
+        assert!(futures_util::poll!(&mut waiting).is_pending());
+        pool.shutdown();
+        assert_eq!(waiting.await, Err(PoolError::Stopped));
+        assert_eq!(pool.run(SMALL, TIMEOUT, |_| 8).await, Err(PoolError::Stopped));
+        drop(release);
+        assert_eq!(busy.await, Ok(()), "a running job still returns its result");
+        assert_eq!(metrics.codec_queue.get(), 0);
+    }
+
+    #[tokio::test]
+    async fn pool_without_threads_rejects_jobs() {
+        let (pool, _) = pool(0);
+        assert_eq!(pool.run(SMALL, TIMEOUT, |_| ()).await, Err(PoolError::Stopped));
+    }
+}

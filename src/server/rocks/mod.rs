@@ -1,0 +1,342 @@
+//! The store for real nodes, based on RocksDB. Begin with [`RocksStore::open`].
+//!
+//! All columns share one write-ahead log. So a synced write also makes all earlier writes durable,
+//! in every column.
+//!
+//! By default (`kPointInTimeRecovery`), RocksDB ends the log at the first unreadable record. After
+//! a flipped bit, it would silently drop all later writes, although they were acknowledged. For
+//! example, a node could forget its vote and vote twice. So opening a store takes these steps:
+//!
+//! 1. `wal` removes the records that a crash left incomplete, and reports other corruption.
+//! 2. RocksDB reads the log. It reports any bad checksum, and accepts only an incomplete last
+//!    record (`kTolerateCorruptedTailRecords`, without recycled logs). It also compares the sizes
+//!    of older logs with its manifest (`track_and_verify_wals_in_manifest`).
+//! 3. The store must reach the sequence number that `durable_seq` recorded.
+//!
+//! Recovered data is written to a new file and synced before the store opens
+//! (`avoid_flush_during_recovery` is off). After a failed fsync, the kernel's cache may contain
+//! bytes that are not on the disk, so a readable log is not necessarily durable.
+
+mod carve;
+mod durable_seq;
+#[cfg(test)]
+mod tests;
+mod wal;
+
+use std::fs::File;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use rocksdb::properties::MIN_LOG_NUMBER_TO_KEEP;
+use rocksdb::{
+    BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
+    CompactOptions, DB, DBRecoveryMode, Direction, IteratorMode, Options, ReadOptions,
+    SnapshotWithThreadMode, WriteBatch, WriteOptions,
+};
+
+pub use self::carve::carve;
+use stegcluster_cluster::store::{
+    Batch, Column, Durability, Reader, Result, Store, StoreError, Visitor, WriteOp,
+};
+use stegcluster_host::rt::sleep_blocking;
+
+use self::durable_seq::SeqFile;
+
+/// Size of the block cache, which all columns share. It can be small, because records are small and
+/// are mostly read soon after they were written.
+const BLOCK_CACHE_BYTES: usize = 16 * 1024 * 1024;
+const WRITE_BUFFER_BYTES: usize = 8 * 1024 * 1024;
+/// Attempts to open a store read-only before the error is returned.
+const READ_ATTEMPTS: u32 = 3;
+/// Limit for the total size of the write-ahead log files, so that opening is quick.
+const WAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+/// Classifies an error of RocksDB.
+fn store_error(error: rocksdb::Error) -> StoreError {
+    match error.kind() {
+        rocksdb::ErrorKind::Corruption => StoreError::corrupt("the database", error),
+        // The manifest or a file that it lists is missing.
+        _ if error.as_ref().contains("No such file") => StoreError::corrupt("the database", error),
+        // Our options are constant, so the files have a wrong version or lack a column.
+        rocksdb::ErrorKind::InvalidArgument | rocksdb::ErrorKind::NotSupported => {
+            StoreError::corrupt("the database", error)
+        }
+        _ if error.as_ref().contains("lock") && error.as_ref().contains("LOCK") => {
+            StoreError::Locked(error.into_string())
+        }
+        // The Rust binding does not pass on the status code for a full disk, so compare
+        // RocksDB's message.
+        _ if error.as_ref().contains("No space left on device") => {
+            StoreError::Full(error.into_string())
+        }
+        _ => StoreError::Io(error.into_string()),
+    }
+}
+
+/// The files that must already exist when the store is opened.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RequiredFiles {
+    /// Require the database, instead of creating it if it is missing.
+    pub store: bool,
+    /// Require the file with the last durable sequence number. `node::recover` sets this to false.
+    pub seq_file: bool,
+}
+
+/// A [`Store`] on RocksDB, with one column family per [`Column`].
+pub struct RocksStore {
+    db: DB,
+    /// Locked during each write, so that the sequence number after a synced write is exact. This
+    /// costs nothing, since RocksDB also writes one batch at a time. `None` if the store is open
+    /// read-only.
+    seq_file: Option<Mutex<SeqFile>>,
+}
+
+impl RocksStore {
+    /// Opens the store in `dir`. Creates it if neither the store nor its sequence file exists.
+    ///
+    /// # Errors
+    /// The store is locked by another process, unreadable, corrupt or incomplete.
+    pub fn open(dir: &Path) -> Result<Self> {
+        Self::open_requiring(dir, RequiredFiles::default())
+    }
+
+    /// Like [`Self::open`], but fails if a `required` file is missing.
+    ///
+    /// # Errors
+    /// Same as [`Self::open`]. A missing file is reported as [`StoreError::Corrupt`].
+    pub fn open_requiring(dir: &Path, required: RequiredFiles) -> Result<Self> {
+        let seq_path = durable_seq::path_for(dir);
+        let durable = durable_seq::read(&seq_path)?;
+        if required.seq_file && durable.is_none() {
+            let cause = format!("{} is missing", seq_path.display());
+            return Err(StoreError::corrupt("the sequence file", cause));
+        }
+        wal::recover(dir, durable.as_ref(), || Self::first_live_log(dir))?;
+        let create = !required.store && durable.is_none();
+        let (options, columns) =
+            Self::options(create, DBRecoveryMode::TolerateCorruptedTailRecords);
+        let db = DB::open_cf_descriptors(&options, dir, columns).map_err(store_error)?;
+        let found = db.latest_sequence_number();
+        if let Some(durable) = durable.filter(|durable| durable.writes > found) {
+            return Err(StoreError::Lost { expected: durable.writes, found });
+        }
+        let seq_file = SeqFile::open(&seq_path, found)?;
+        Ok(Self { db, seq_file: Some(Mutex::new(seq_file)) })
+    }
+
+    /// Returns the number of the oldest write-ahead log file that the database still needs. `dir`
+    /// may also contain older, obsolete ones.
+    fn first_live_log(dir: &Path) -> Result<u64> {
+        let store = Self::read_only(dir, DBRecoveryMode::SkipAnyCorruptedRecord)?;
+        let number = store.db.property_int_value(MIN_LOG_NUMBER_TO_KEEP).map_err(store_error)?;
+        Ok(number.unwrap_or(0))
+    }
+
+    /// Opens the store in `dir` read-only, and changes nothing.
+    ///
+    /// # Errors
+    /// The store does not exist, is unreadable, or is corrupt.
+    pub fn open_read_only(dir: &Path) -> Result<Self> {
+        Self::read_only(dir, DBRecoveryMode::TolerateCorruptedTailRecords)
+    }
+
+    fn read_only(dir: &Path, mode: DBRecoveryMode) -> Result<Self> {
+        wal::check_types(dir)?;
+        let mut attempt = 1;
+        loop {
+            // `options` must keep `track_and_verify_wals_in_manifest` on: without it, RocksDB
+            // crashes here if the manifest names a log.
+            let (options, columns) = Self::options(false, mode);
+            // `false`: accept an existing write-ahead log, and read it too.
+            match DB::open_cf_descriptors_read_only(&options, dir, columns, false) {
+                Ok(db) => return Ok(Self { db, seq_file: None }),
+                // A running node may have deleted a log since the manifest was read.
+                Err(_) if attempt < READ_ATTEMPTS => attempt += 1,
+                Err(error) => return Err(store_error(error)),
+            }
+        }
+    }
+
+    fn options(
+        create: bool,
+        mode: DBRecoveryMode,
+    ) -> (Options, [ColumnFamilyDescriptor; Column::ALL.len()]) {
+        let mut options = Options::default();
+        options.create_if_missing(create);
+        options.create_missing_column_families(create);
+        options.set_wal_recovery_mode(mode);
+        options.set_track_and_verify_wals_in_manifest(true);
+        options.set_max_total_wal_size(WAL_BYTES_MAX);
+        // One background thread for flushes and one for compactions, since machines often have two
+        // cores.
+        options.set_max_background_jobs(2);
+        options.set_keep_log_file_num(4);
+        options.set_max_log_file_size(1024 * 1024);
+        options.set_max_open_files(512);
+        options.set_bytes_per_sync(1024 * 1024);
+        let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
+        let columns = Column::ALL.map(|column| {
+            let mut options = Options::default();
+            let mut blocks = BlockBasedOptions::default();
+            blocks.set_block_cache(&cache);
+            blocks.set_bloom_filter(10.0, false);
+            options.set_block_based_table_factory(&blocks);
+            options.set_write_buffer_size(WRITE_BUFFER_BYTES);
+            // `carve` needs uncompressed tables.
+            options.set_compression_type(rocksdb::DBCompressionType::None);
+            ColumnFamilyDescriptor::new(column.name(), options)
+        });
+        (options, columns)
+    }
+
+    fn column(&self, column: Column) -> &ColumnFamily {
+        self.db.cf_handle(column.name()).expect("every column was opened with the store")
+    }
+
+    /// Lists the database's files with this extension, except empty ones.
+    fn files(&self, extension: &str) -> Result<Vec<PathBuf>> {
+        let mut files = Vec::new();
+        for entry in self.db.path().read_dir().map_err(|error| self.io_error(&error))? {
+            let path = entry.map_err(|error| self.io_error(&error))?.path();
+            let is_empty = path.metadata().is_ok_and(|file| file.len() == 0);
+            if path.extension().is_some_and(|found| found == extension) && !is_empty {
+                files.push(path);
+            }
+        }
+        Ok(files)
+    }
+
+    fn io_error(&self, error: &std::io::Error) -> StoreError {
+        StoreError::Io(format!("{}: {error}", self.db.path().display()))
+    }
+
+    fn scan_with(
+        &self,
+        mut options: ReadOptions,
+        column: Column,
+        (from, to): (&[u8], &[u8]),
+        visit: &mut Visitor<'_>,
+    ) -> Result<()> {
+        options.set_iterate_lower_bound(from);
+        options.set_iterate_upper_bound(to);
+        let mode = IteratorMode::From(from, Direction::Forward);
+        for item in self.db.iterator_cf_opt(self.column(column), options, mode) {
+            let (key, value) = item.map_err(store_error)?;
+            if let ControlFlow::Break(()) = visit(&key, &value) {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Reader for RocksStore {
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        self.db.get_cf(self.column(column), key).map_err(store_error)
+    }
+
+    fn scan(&self, column: Column, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<()> {
+        self.scan_with(ReadOptions::default(), column, (from, to), visit)
+    }
+}
+
+struct RocksSnapshot<'a> {
+    store: &'a RocksStore,
+    snapshot: SnapshotWithThreadMode<'a, DB>,
+}
+
+impl Reader for RocksSnapshot<'_> {
+    fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        self.snapshot.get_cf(self.store.column(column), key).map_err(store_error)
+    }
+
+    fn scan(&self, column: Column, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<()> {
+        let mut options = ReadOptions::default();
+        options.set_snapshot(&self.snapshot);
+        self.store.scan_with(options, column, (from, to), visit)
+    }
+}
+
+impl Store for RocksStore {
+    fn write(&self, batch: Batch, durability: Durability) -> Result<()> {
+        let mut raw = WriteBatch::default();
+        for write in batch.into_writes() {
+            match write {
+                WriteOp::Put { column, key, value } => raw.put_cf(self.column(column), key, value),
+                WriteOp::Delete { column, key } => raw.delete_cf(self.column(column), key),
+                WriteOp::DeleteRange { column, from, to } => {
+                    raw.delete_range_cf(self.column(column), from, to);
+                }
+            }
+        }
+        let mut options = WriteOptions::default();
+        let Some(seq_file) = &self.seq_file else {
+            return Err(StoreError::Io("this store is open for reading only".into()));
+        };
+        options.set_sync(durability == Durability::Synced);
+        let seq_file = seq_file.lock().unwrap_or_else(PoisonError::into_inner);
+        self.db.write_opt(raw, &options).map_err(store_error)?;
+        match durability {
+            Durability::Synced => seq_file.record(self.db.latest_sequence_number()),
+            Durability::Buffered => Ok(()),
+        }
+    }
+
+    fn view(&self, read: &mut dyn FnMut(&dyn Reader) -> Result<()>) -> Result<()> {
+        read(&RocksSnapshot { store: self, snapshot: self.db.snapshot() })
+    }
+
+    fn compact(&self) -> Result<bool> {
+        let now = self.db.latest_sequence_number();
+        let has_no_older_view = || {
+            // The property is 0 if there is no snapshot.
+            let oldest = self
+                .db
+                .property_int_value("rocksdb.oldest-snapshot-sequence")
+                .map_err(store_error)?;
+            Ok(oldest.is_some_and(|oldest| oldest == 0 || oldest >= now))
+        };
+        if !wait_for_readers(has_no_older_view)? {
+            return Ok(false);
+        }
+        let mut old_files = self.files("log")?;
+        for column in Column::ALL {
+            self.db.flush_cf(self.column(column)).map_err(store_error)?;
+        }
+        old_files.extend(self.files("sst")?);
+        let mut options = CompactOptions::default();
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        for column in Column::ALL {
+            self.db.compact_range_cf_opt(
+                self.column(column),
+                None::<&[u8]>,
+                None::<&[u8]>,
+                &options,
+            );
+        }
+        // The binding returns no errors from a compaction, so check its effect.
+        if !wait_for_readers(|| Ok(!old_files.iter().any(|file| file.exists())))? {
+            return Ok(false);
+        }
+        let torn = self.db.path().join(wal::TORN_FILE);
+        if torn.exists() {
+            std::fs::remove_file(torn).map_err(|error| self.io_error(&error))?;
+        }
+        // Make the deletions durable.
+        File::open(self.db.path()).and_then(|dir| dir.sync_all()).map_err(|e| self.io_error(&e))?;
+        Ok(true)
+    }
+}
+
+/// Polls `is_done` for about a second, which is enough for any read but an export.
+fn wait_for_readers(is_done: impl Fn() -> Result<bool>) -> Result<bool> {
+    for _ in 0..100 {
+        if is_done()? {
+            return Ok(true);
+        }
+        sleep_blocking(Duration::from_millis(10));
+    }
+    Ok(false)
+}

@@ -1,0 +1,101 @@
+//! Streams backups, and restores their records. `keys` restores their watermark keys.
+
+use std::io;
+
+use bytes::Bytes;
+use stegcluster_api::cluster::RestoreResponse;
+use stegcluster_api::codec::Consistency;
+use stegcluster_api::record::Record;
+use stegcluster_cluster::ledger::backup::BackupInput;
+use stegcluster_cluster::ledger::{Command, Outcome, RestoreStatus};
+use stegcluster_host::auth::ClusterSecret;
+use stegcluster_host::clock;
+use tokio::sync::mpsc;
+
+use super::{Result, Service, ServiceError};
+
+/// Number of export chunks (about 256 KiB each) to buffer before applying backpressure.
+const CHUNKS_MAX: usize = 4;
+
+/// A chunk of an export stream.
+pub type ExportChunk = io::Result<Bytes>;
+
+impl Service {
+    /// Streams a backup of this node's ledger, journal and keys. A linearizable export first waits
+    /// for the read barrier, which drains the journal. Dropping the receiver cancels the export.
+    ///
+    /// # Errors
+    /// The read barrier failed, or the keys cannot be sealed. After a later failure, the stream
+    /// ends with an error.
+    pub async fn export(&self, consistency: Consistency) -> Result<mpsc::Receiver<ExportChunk>> {
+        let known = self.ledger_view(consistency).await?;
+        if !self.watermark_keys().await?.is_empty() {
+            self.check_secret_file().await?;
+        }
+        let (secret, solo) = (self.deps().secret.secret().cloned(), self.deps().ledger.journal());
+        let template =
+            Record::blank(clock::uuid_v7().into(), self.deps().node.clone(), clock::unix_ms());
+        let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
+        let rt = self.deps().rt.clone();
+        self.deps().rt.spawn("export", async move {
+            rt.produce(sender, move |send| {
+                // Read the journal first, so that a concurrent drain cannot cause a miss.
+                let journal = known.pending().collect();
+                let journal_key = solo.and_then(|solo| solo.watermark_key().cloned());
+                let input = BackupInput { secret, journal, journal_key, template };
+                let mut write = |chunk: Vec<u8>| send(Ok(chunk.into()));
+                if let Err(error) = known.committed().backup(input, &mut write) {
+                    tracing::error!(cause = %error, "failed to export the ledger");
+                    send(Err(error.into()));
+                }
+            })
+            .await;
+        });
+        Ok(chunks)
+    }
+
+    /// Checks that the file that an operator would keep still has the secret in this node's memory.
+    async fn check_secret_file(&self) -> Result<()> {
+        let (keyring, file) = (self.deps().secret.clone(), self.deps().info.secret_file.clone());
+        self.blocking(move || {
+            let fingerprint = keyring.secret().ok_or(ServiceError::NoSecret)?.fingerprint();
+            // An operator may pass the secret through a pipe or a temporary file.
+            if keyring.is_configured() && !file.is_file() {
+                return Ok(());
+            }
+            let read = ClusterSecret::read_matching(&file, &fingerprint).map(drop);
+            read.map_err(|error| ServiceError::SecretFileChanged { cause: error.to_string() })
+        })
+        .await
+    }
+
+    /// Adds the `records` that the ledger lacks, in order; see
+    /// [`stegcluster_cluster::ledger::restore`]. Safe to repeat, and to cancel.
+    ///
+    /// # Errors
+    /// A record is invalid, and none was added. Or there is no quorum, and a prefix of the records
+    /// may be in the ledger.
+    pub async fn restore(&self, mut records: Vec<Record>) -> Result<RestoreResponse> {
+        records.iter().try_for_each(Record::validate)?;
+        // The read waits for the drain, so the state machine sees the copies in this node's journal.
+        let ledger = self.ledger_view(Consistency::Linearizable).await?;
+        let erase = move || ledger.committed().repeat_erasures(&mut records).map(|()| records);
+        let records = self.blocking(erase).await?;
+        let ids: Vec<_> = records.iter().map(|record| record.id.clone()).collect();
+        let commands = records.into_iter().map(|record| Command::Restore { record });
+        let outcomes = self.propose(commands.collect()).await?;
+        let head = self.read(Consistency::Stale, |known| known.committed().head()).await?.hash;
+        let mut response = RestoreResponse { head, ..RestoreResponse::default() };
+        for (original, outcome) in ids.into_iter().zip(outcomes) {
+            match outcome {
+                Outcome::Restored { id, status } if status != RestoreStatus::Conflict => {
+                    response.added += u64::from(status == RestoreStatus::Added);
+                    response.present += u64::from(status == RestoreStatus::Present);
+                    response.renamed.extend((id != original).then_some((original, id)));
+                }
+                _ => response.conflicts.push(original),
+            }
+        }
+        Ok(response)
+    }
+}

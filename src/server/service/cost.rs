@@ -1,0 +1,214 @@
+//! Estimates the memory and CPU work of a job before it starts. The estimates use only image
+//! headers, and assume worst-case content.
+//!
+//! Measured peak memory for 3000x2000 RGB images, in bytes per pixel:
+//! - Embed into a PNG: 9 (`lsb`), 11 (`spread`), 20 (`adaptive`). A report adds 3.6, and a cover of
+//!   pure noise adds 5 to 6.
+//! - Extract: 3.5 (PNG), 6.5 (JPEG).
+//!
+//! Unlike the estimates, these peaks include freed pages that the allocator retains.
+
+use stegcluster_imaging::decode::ImageInfo;
+use stegcluster_types::Method;
+use stegcluster_watermark::CopyOptions;
+
+use crate::pool::JobCost;
+
+/// Fixed overhead of every job: digests, keys and the ledger record.
+const BASE_WORK: u64 = 20_000;
+/// Memory and work for watermark detection, excluding the image's decoding.
+const SEARCH_BYTES: u64 = 88 << 20;
+const SEARCH_PIXELS: u64 = 10_000_000;
+/// The most pixels that are kept of one original.
+const ORIGINAL_PIXELS_MAX: u64 = 1750 * 1750;
+/// Memory for calibrating a watermark, which uses at most 1800x1800 pixels.
+const PLANNING_BYTES_MAX: u64 = 17 * 1800 * 1800;
+/// Memory and work for checking a watermark, which uses at most 1024x1024 pixels.
+const CHECK_BYTES_MAX: u64 = 16 << 20;
+const CHECK_PIXELS: u64 = 2_000_000;
+/// The work of reading a header in a child process.
+pub(super) const PROBE_WORK: u64 = 100_000;
+
+/// Estimates an embed of `secret_bytes` by `method`, which uses `bits` low bits of each sample.
+pub(super) fn embed(
+    cover: &ImageInfo,
+    secret_bytes: u64,
+    method: Method,
+    bits: u8,
+    encrypted: bool,
+    report: bool,
+) -> JobCost {
+    if method == Method::Jpeg {
+        return jpeg_embed(cover, secret_bytes, encrypted, report);
+    }
+    let raster = cover.raster_bytes;
+    // The `*_work` values are per pixel, in sixteenths of a `JobCost::work` unit.
+    let (decoding, decoding_work) =
+        if cover.pixels_cached { (0, 0) } else { (cover.decoding_bytes, 16) };
+    // An unencrypted payload that fits in the top 1/64 of the image is cheap: the raster is not
+    // copied, and the remaining rows come compressed from the cache. The PNG encoder's memory is
+    // still counted, in case of a cache miss.
+    let carriers = secret_bytes.saturating_mul(8) / u64::from(bits.max(1));
+    let is_at_top = !encrypted && carriers < cover.carriers / 64;
+    let encoding = encoding_bytes(raster);
+    // Embedding buffers are not counted, because they are freed before PNG encoding starts. The
+    // exception is the cost map of `adaptive`.
+    let (embedding, embedding_work) = match method {
+        Method::Spread => (raster + encoding, 32),
+        Method::Adaptive => (raster + encoding + 2 * cover.carriers, 112),
+        _ if is_at_top => (encoding, if cover.pixels_cached { 1 } else { 12 }),
+        _ => (raster + encoding, 12),
+    };
+    let (reporting, reporting_work) = if report { (4 * raster, 128) } else { (0, 0) };
+    JobCost {
+        bytes: decoding + embedding + reporting + secret_bytes + key_bytes(encrypted),
+        work: BASE_WORK + cover.pixels * (decoding_work + embedding_work + reporting_work) / 16,
+    }
+}
+
+/// Estimates an embed into the coefficients of a JPEG.
+fn jpeg_embed(cover: &ImageInfo, secret_bytes: u64, encrypted: bool, report: bool) -> JobCost {
+    let (pixels, raster) = (cover.pixels, cover.raster_bytes);
+    // Coefficients take two bytes each. Computing their embedding costs takes four per sample.
+    let reading = if cover.dct_cached { 0 } else { 3 * raster + 5 * pixels + 2 * cover.file_bytes };
+    // Add memory for the new coefficients, the trellis, and the output file (at most `raster`
+    // bytes, or the cover with its metadata).
+    let output = (2 * raster).max(3 * cover.file_bytes);
+    let bytes = reading + 4 * pixels + output + secret_bytes + key_bytes(encrypted);
+    let reporting = if report { 6 * raster } else { 0 };
+    let work = pixels * if cover.dct_cached { 1 } else { 2 } + pixels * if report { 8 } else { 0 };
+    let jpeg = JobCost { bytes: bytes + reporting, work: BASE_WORK + work };
+    // A JPEG holds at least one secret byte per 8x8 block. A larger unencrypted secret may be
+    // embedded in a PNG instead, so the estimate must then allow for both formats.
+    if encrypted || secret_bytes < pixels / 64 {
+        return jpeg;
+    }
+    let png = embed(cover, secret_bytes, Method::Lsb, 1, encrypted, report);
+    JobCost { bytes: jpeg.bytes.max(png.bytes), work: jpeg.work.max(png.work) }
+}
+
+/// Estimates the cost of computing the safe capacity and checking for JPEG artifacts.
+pub(super) fn capacity(image: &ImageInfo) -> JobCost {
+    JobCost { bytes: image.decoding_bytes, work: BASE_WORK + image.pixels / 2 }
+}
+
+/// Estimates an extraction that reads the whole image.
+pub(super) fn extract(image: &ImageInfo, encrypted: bool) -> JobCost {
+    JobCost {
+        bytes: image.decoding_bytes + 5 * image.carriers + key_bytes(encrypted),
+        work: BASE_WORK + image.pixels,
+    }
+}
+
+/// Estimates the cost of watermarking, with the check of the copy. `is_cached` is true if the
+/// prepared image is cached. The job has phases, and needs the memory of the largest.
+pub(super) fn mark(image: &ImageInfo, options: &CopyOptions, is_cached: bool) -> JobCost {
+    let (pixels, raster, file) = (image.pixels, image.raster_bytes, image.file_bytes);
+    // The two layers and the mask are interpolated to the image's width, for either orientation.
+    let rows = 4700 * u64::from(image.width.max(image.height));
+    let planning = 2 * pixels + (2 * pixels).max(PLANNING_BYTES_MAX.min(17 * pixels));
+    let (host, decoding, copying, work) = match image.coefficient_bytes {
+        // The check decodes the copy's luma coefficients and samples.
+        Some(coefficients) if options.keeps_jpeg() => {
+            (coefficients + file, coefficients + 4 * file, 2 * file + 3 * pixels, 1)
+        }
+        _ => {
+            let encoding = raster + encoding_bytes(raster).max(10 * pixels);
+            (raster + file, image.decoding_bytes.max(2 * raster), encoding, 4)
+        }
+    };
+    // The mask of a graphic has 2 bytes per pixel.
+    let copying = copying + 2 * pixels + CHECK_BYTES_MAX.min(16 * pixels);
+    let bytes = if is_cached { copying } else { decoding.max(host + planning.max(copying)) };
+    let work = BASE_WORK + pixels * work + if is_cached { 0 } else { 2 * pixels + CHECK_PIXELS };
+    JobCost { bytes: bytes + rows, work }
+}
+
+/// Estimates a trace with `keys` keys. The images are downscaled first, so most of the work is
+/// independent of their size. The `originals` are decoded one by one, before the image.
+pub(super) fn trace(image: &ImageInfo, originals: &[ImageInfo], keys: u64) -> JobCost {
+    let decoding = |image: &ImageInfo| match image.coefficient_bytes {
+        // Only the luma is decoded.
+        Some(_) => 3 * image.pixels + 3 * image.file_bytes + 256 * u64::from(image.width),
+        None => image.decoding_bytes.max(image.raster_bytes + image.pixels),
+    };
+    // A transparent original is kept on two backgrounds.
+    let kept = |it: &ImageInfo| it.pixels.min(ORIGINAL_PIXELS_MAX) * if it.is_jpeg { 1 } else { 2 };
+    let phases = originals.iter().map(|original| decoding(original) + 4 * ORIGINAL_PIXELS_MAX);
+    let bytes = phases.fold(decoding(image).max(2 * image.pixels + SEARCH_BYTES), u64::max);
+    let (count, pixels) =
+        (originals.len() as u64, originals.iter().map(|it| it.pixels).sum::<u64>());
+    JobCost {
+        bytes: bytes + originals.iter().map(kept).sum::<u64>(),
+        work: BASE_WORK + image.pixels + pixels + SEARCH_PIXELS * (keys + count),
+    }
+}
+
+/// Estimates a comparison of two images: both are decoded, and the map of changes has one byte
+/// per pixel.
+pub(super) fn compare(cover: &ImageInfo, image: &ImageInfo) -> JobCost {
+    let pixels = cover.pixels + image.pixels;
+    let map_bytes = image.pixels + encoding_bytes(image.pixels);
+    let bytes = cover.decoding_bytes + image.decoding_bytes + map_bytes;
+    JobCost { bytes, work: BASE_WORK + pixels }
+}
+
+/// Returns the memory for key derivation (Argon2id uses 19 MiB).
+fn key_bytes(encrypted: bool) -> u64 {
+    if encrypted { 20 << 20 } else { 0 }
+}
+
+/// Returns the memory for encoding a PNG, excluding its raster. For incompressible data, the `png`
+/// crate buffers both a deflate stream (up to 12 bits per byte) and an uncompressed fallback.
+pub(super) fn encoding_bytes(raster_bytes: u64) -> u64 {
+    raster_bytes * 5 / 2
+}
+
+/// Returns the memory for a response with a file of `file_bytes`. A JSON response also holds the
+/// file as base64 while it is written.
+pub(super) fn response_bytes(file_bytes: u64, as_json: bool) -> u64 {
+    if as_json { file_bytes + file_bytes / 3 * 4 + 4096 } else { file_bytes }
+}
+
+/// Raises `cost.bytes` to at least the memory that the response needs. Assumes an output file as
+/// large as the raster.
+pub(super) fn with_response(cost: JobCost, cover: &ImageInfo, as_json: bool) -> JobCost {
+    JobCost { bytes: cost.bytes.max(response_bytes(cover.raster_bytes, as_json)), ..cost }
+}
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_imaging::decode::Shape;
+
+    use super::*;
+
+    fn photo(is_cached: bool) -> ImageInfo {
+        let shape = Shape { colours: 3, ..Shape::grey(2000, 1000) };
+        ImageInfo { pixels_cached: is_cached, ..ImageInfo::new(&shape, true) }
+    }
+
+    #[test]
+    fn cached_cover_costs_less_and_adaptive_costs_more() {
+        let estimate = |cached, method| embed(&photo(cached), 1000, method, 1, false, false);
+        let (new, cached) = (estimate(false, Method::Lsb), estimate(true, Method::Lsb));
+        assert!(cached.work * 20 < new.work && cached.bytes < new.bytes);
+        let adaptive = estimate(true, Method::Adaptive);
+        assert!(adaptive.work > new.work && adaptive.bytes > 15 * 2_000_000);
+        let large = embed(&photo(true), 700_000, Method::Lsb, 1, false, false);
+        assert!(large.work > 10 * cached.work && large.bytes > cached.bytes + 6_000_000);
+        let report = embed(&photo(true), 1000, Method::Lsb, 1, false, true);
+        assert!(report.work > new.work);
+    }
+
+    #[test]
+    fn nothing_overflows() {
+        let shape =
+            Shape { width: 1 << 14, height: 1 << 14, colours: 3, alpha: true, sample_bytes: 2 };
+        let huge = ImageInfo { is_jpeg: true, ..ImageInfo::new(&shape, false) };
+        for method in [Method::Lsb, Method::Spread, Method::Adaptive, Method::Jpeg] {
+            let estimate = embed(&huge, 64 << 20, method, 4, true, true);
+            assert!(estimate.bytes < 1 << 36, "{estimate:?}");
+        }
+        assert!(extract(&huge, true).bytes < 1 << 35);
+    }
+}

@@ -1,0 +1,231 @@
+//! Embeds a secret in a cover, and commits a record before responding.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use stegcluster_api::ident::{RecordId, TokenName};
+use stegcluster_api::record::{Durability, Record};
+use stegcluster_cluster::submit::Receipt;
+use stegcluster_host::clock;
+use stegcluster_imaging::decode::CoverFile;
+use stegcluster_imaging::metadata::MetadataPolicy;
+use stegcluster_stego::{Codec, CoverFit, EmbedParams, Passphrase, StegoImage, analysis};
+use stegcluster_types::analysis::StegoQuality;
+use stegcluster_types::{Digest, Method, OutputFormat};
+
+use super::{Permit, Result, Service, cost};
+use crate::pool::Reservation;
+
+/// Maximum file size for the digest cache. A lookup compares whole files, which would block the
+/// async runtime for larger ones.
+const CACHED_FILE_BYTES_MAX: usize = 1 << 20;
+
+/// A request to embed a file.
+pub struct EmbedRequest {
+    /// The idempotency key. A retry with the same key and input returns the same image and record.
+    pub id: Option<RecordId>,
+    pub secret: Bytes,
+    /// The secret's file name. It is embedded with the secret and stored nowhere else.
+    pub name: Option<String>,
+    /// `None` selects the default cover, enlarged as needed.
+    pub cover: Option<Bytes>,
+    pub passphrase: Option<Passphrase>,
+    /// Defaults to `jpeg` for a JPEG; otherwise to `adaptive` with a passphrase, and `lsb` without.
+    /// A very large secret in the default cover always uses `lsb`.
+    pub method: Option<Method>,
+    pub format: OutputFormat,
+    /// LSBs to use per sample. Defaults to 1, or more for a large secret in the default cover.
+    pub bits: Option<u8>,
+    /// The weakest durability that the client accepts.
+    pub min_durability: Durability,
+    /// Which of the cover's metadata the stego image keeps.
+    pub metadata: MetadataPolicy,
+    /// Whether to compute a [`StegoQuality`] report.
+    pub report: bool,
+    /// True if the response is JSON, which needs extra memory for base64.
+    pub as_json: bool,
+    /// The name of the client's token, if the node requires tokens.
+    pub by: Option<TokenName>,
+    /// If set, the record is a test record of this run.
+    pub test_run: Option<RecordId>,
+}
+
+/// An acknowledged embed.
+#[derive(Debug)]
+pub struct EmbedResult {
+    pub receipt: Receipt,
+    pub stego: StegoImage,
+    /// Present if a report was requested.
+    pub quality: Option<StegoQuality>,
+    /// The memory reserved for the response.
+    pub memory: Reservation,
+}
+
+/// The result of the work on the codec thread.
+struct EmbedOutput {
+    stego: StegoImage,
+    stego_sha256: Digest,
+    quality: Option<StegoQuality>,
+    memory: Reservation,
+}
+
+/// The selected cover and embedding parameters.
+struct CoverChoice {
+    cover: Bytes,
+    sha256: Digest,
+    /// True for the default cover, which anyone can compare with the stego image.
+    is_common: bool,
+    method: Option<Method>,
+    bits: Option<u8>,
+}
+
+impl Service {
+    /// Embeds the secret and commits its record. Cancellation has no side effects until the record
+    /// is submitted; after that, the commit continues in the background.
+    ///
+    /// # Errors
+    /// A codec or pool error means that nothing was committed. After a ledger error the outcome is
+    /// unknown, and a retry with the same id is safe.
+    pub async fn embed(&self, request: EmbedRequest, permit: Permit) -> Result<EmbedResult> {
+        let id = request.id.clone().unwrap_or_else(|| clock::uuid_v7().into());
+        let (secret_bytes, min_durability) = (request.secret.len() as u64, request.min_durability);
+        let (by, test_run) = (request.by.clone(), request.test_run.clone());
+        let choice = self.choose_cover(&request, permit.timeout()).await?;
+        let (cover_bytes, cover_sha256) = (choice.cover.len() as u64, choice.sha256);
+        let output = self.run_embed(request, choice, id.clone(), permit.timeout()).await?;
+        // Release the body's memory before waiting for the commit.
+        drop(permit);
+        let EmbedOutput { stego, stego_sha256, quality, memory } = output;
+        let record = Record {
+            method: stego.method,
+            secret_bytes,
+            cover_bytes,
+            stego_bytes: stego.file.len() as u64,
+            cover_sha256,
+            stego_sha256,
+            by,
+            test_run,
+            pdq: stego.pdq,
+            ..Record::blank(id, self.deps().node.clone(), clock::unix_ms())
+        };
+        let receipt = self.submit(record, min_durability).await?;
+        Ok(EmbedResult { receipt, stego, quality, memory })
+    }
+
+    /// Updates the metrics of the cover cache.
+    pub(super) fn update_cache_metrics(&self) {
+        let metrics = &self.deps().metrics;
+        let stats = self.deps().covers.take_stats();
+        let lookups = |outcome| metrics.cover_lookups_total.with_label_values(&[outcome]);
+        lookups("hit").inc_by(stats.hits);
+        lookups("miss").inc_by(stats.misses);
+        metrics.covers_evicted_total.inc_by(stats.evictions);
+        metrics.covers.set(stats.entries as i64);
+        metrics.covers_bytes.set(stats.bytes as i64);
+    }
+
+    /// Returns the client's cover, or the default cover enlarged to fit the secret. The cover is
+    /// not enlarged for JPEG output, because enlarging produces a PNG.
+    async fn choose_cover(&self, request: &EmbedRequest, timeout: Duration) -> Result<CoverChoice> {
+        let encrypted = request.passphrase.is_some();
+        let (method, bits) = (request.method, request.bits);
+        let wants_jpeg = request.format == OutputFormat::Jpeg || method == Some(Method::Jpeg);
+        let Some(cover) = request.cover.clone() else {
+            if wants_jpeg {
+                let (cover, sha256) = self.default_cover(0, timeout).await?;
+                return Ok(CoverChoice { cover, sha256, is_common: true, method, bits });
+            }
+            let cover = self.deps().default_cover.clone();
+            let size = request.secret.len() as u64;
+            let name = request.name.clone();
+            let fit = move || {
+                stegcluster_stego::fit(&cover, size, name.as_deref(), method, bits, encrypted)
+            };
+            let CoverFit { steps, method, bits } =
+                self.offload_if_large(self.deps().default_cover.len(), fit).await?;
+            let (cover, sha256) = self.default_cover(steps, timeout).await?;
+            let (method, bits) = (Some(method), Some(bits));
+            return Ok(CoverChoice { cover, sha256, is_common: true, method, bits });
+        };
+        let sha256 = self.digest(&cover).await;
+        let is_common = sha256 == self.inner.default_cover_sha256;
+        Ok(CoverChoice { cover, sha256, is_common, method, bits })
+    }
+
+    /// Returns the SHA-256 of an upload, using a cache. Covers often repeat, and comparing bytes is
+    /// ten times faster than hashing them.
+    pub(super) async fn digest(&self, image: &Bytes) -> Digest {
+        let cached = self.inner.digests.get(&image.len());
+        if let Some((_, sha256)) = cached.filter(|(file, _)| file == image) {
+            return sha256;
+        }
+        let file = image.clone();
+        let sha256 = self.offload_if_large(image.len(), move || Digest::sha256(&file)).await;
+        if image.len() <= CACHED_FILE_BYTES_MAX {
+            // Copy the file, because it may be a slice of a much larger body.
+            self.inner.digests.insert(image.len(), (Bytes::copy_from_slice(image), sha256));
+        }
+        sha256
+    }
+
+    /// Embeds the secret on a codec thread.
+    async fn run_embed(
+        &self,
+        request: EmbedRequest,
+        choice: CoverChoice,
+        id: RecordId,
+        timeout: Duration,
+    ) -> Result<EmbedOutput> {
+        let cover = CoverFile { bytes: &choice.cover, sha256: choice.sha256 };
+        let info = match self.inner.codec.probe_cached(&cover) {
+            Some(info) => info,
+            None => self.probe(&choice.cover).await?,
+        };
+        let (encrypted, as_json) = (request.passphrase.is_some(), request.as_json);
+        let CoverChoice { method, bits, .. } = choice;
+        let method =
+            stegcluster_stego::method_for(info.is_jpeg, method, bits, request.format, encrypted)?;
+        let bits = bits.unwrap_or(1);
+        let secret_bytes = request.secret.len() as u64;
+        let cost = cost::embed(&info, secret_bytes, method, bits, encrypted, request.report);
+        let cost = cost::with_response(cost, &info, as_json);
+        let codec = Arc::clone(&self.inner.codec);
+        let job = move |mut memory: Reservation| {
+            let (stego, stego_sha256, quality) = embed_blocking(&codec, &request, &choice, &id)?;
+            drop((request, choice));
+            memory.shrink(cost::response_bytes(stego.file.len() as u64, as_json));
+            Ok(EmbedOutput { stego, stego_sha256, quality, memory })
+        };
+        let output = self.run_job(cost, timeout, job).await;
+        self.update_cache_metrics();
+        output?
+    }
+}
+
+fn embed_blocking(
+    codec: &Codec,
+    request: &EmbedRequest,
+    choice: &CoverChoice,
+    id: &RecordId,
+) -> Result<(StegoImage, Digest, Option<StegoQuality>)> {
+    let params = EmbedParams {
+        cover: CoverFile { bytes: &choice.cover, sha256: choice.sha256 },
+        secret: &request.secret,
+        name: request.name.as_deref(),
+        passphrase: request.passphrase.as_ref(),
+        method: choice.method,
+        format: request.format,
+        bits: choice.bits,
+        seed: id.as_str().as_bytes(),
+        metadata: request.metadata,
+        is_common: choice.is_common,
+    };
+    let stego = codec.embed(&params)?;
+    let stego_sha256 = Digest::sha256(&stego.file);
+    let payload_bits = request.secret.len() as u64 * 8;
+    // Measure the encoded file, so that the report describes exactly what the client receives.
+    let compare = || analysis::compare(&choice.cover, &stego.file, payload_bits);
+    let quality = request.report.then(compare).transpose()?;
+    Ok((stego, stego_sha256, quality))
+}

@@ -1,0 +1,86 @@
+//! Service errors. Each variant is a situation that a client can act on.
+
+use std::time::Duration;
+
+use stegcluster_api::ident::RecordId;
+use stegcluster_api::record::{InvalidRecord, KeyId};
+use stegcluster_cluster::store::StoreError;
+use stegcluster_cluster::submit::SubmitError;
+use stegcluster_host::auth::WatermarkKeyError;
+use stegcluster_imaging::ImageError;
+use stegcluster_stego::StegoError;
+use stegcluster_types::Digest;
+use stegcluster_watermark::WatermarkError;
+
+use super::admin::AdminError;
+
+/// The result of a service operation.
+pub type Result<T, E = ServiceError> = std::result::Result<T, E>;
+
+fn mib(bytes: u64) -> u64 {
+    bytes.div_ceil(1 << 20)
+}
+
+/// Why an operation failed. `http::error` maps each variant to a status.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum ServiceError {
+    /// The node was busy with other requests. This request had no effect.
+    #[error("this node was busy for {} s; try again, or use another node", timeout.as_secs())]
+    QueueTimeout { timeout: Duration },
+    /// The request needs more memory than one request may use on this node.
+    #[error(
+        "this request needs about {} MiB of memory, and this node allows {} MiB; send a smaller \
+         image, or raise memory_mib", mib(*bytes), mib(*max_bytes)
+    )]
+    MemoryLimit { bytes: u64, max_bytes: u64 },
+    #[error("the id {id} belongs to another embed; use a new Idempotency-Key")]
+    IdempotencyConflict { id: RecordId },
+    #[error(
+        "this cluster's secret does not decrypt the watermark keys; retry with --secret-file and \
+         the secret that the backup was made with"
+    )]
+    WrongSecret,
+    #[error(
+        "this node has no secret to seal the watermark keys with, so a backup could not trace \
+         copies; start all nodes with the same --secret-file"
+    )]
+    NoSecret,
+    #[error(
+        "no file has the secret that seals the watermark keys ({cause}); put the file back, or \
+         restart all nodes with a new --secret-file"
+    )]
+    SecretFileChanged { cause: String },
+    #[error(transparent)]
+    InvalidRecord(#[from] InvalidRecord),
+    #[error(transparent)]
+    WatermarkKey(#[from] WatermarkKeyError),
+    #[error("there is no watermark key {id}; see `stegcluster keys list`")]
+    UnknownKey { id: KeyId },
+    /// The ledger knows none of a trace's originals. `sha256` is that of the first.
+    #[error(
+        "no copy was marked from this original (SHA-256 {sha256}); send the unchanged file that \
+         was marked, or trace without an original"
+    )]
+    UnknownOriginal { sha256: Digest },
+    #[error("there is no record {id}")]
+    RecordNotFound { id: RecordId },
+    #[error("there are {count} built-in images, numbered from 0; there is no {index}")]
+    NoSuchImage { index: String, count: u8 },
+    #[error(transparent)]
+    Image(#[from] ImageError),
+    #[error(transparent)]
+    Stego(#[from] StegoError),
+    #[error(transparent)]
+    Watermark(#[from] WatermarkError),
+    /// If a record was submitted, its outcome is unknown. A retry with the same id is safe.
+    #[error(transparent)]
+    Submit(#[from] SubmitError),
+    #[error("this node's ledger cannot be read: {0}")]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Admin(#[from] AdminError),
+    #[error("this node is stopping")]
+    Stopping,
+    #[error("internal error: the request panicked; see this node's log")]
+    Panicked,
+}

@@ -1,0 +1,80 @@
+//! Extracts the secret from an image, and compares images. Neither uses the ledger, so both work
+//! on any node, with or without a quorum.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use stegcluster_stego::analysis::{self, ChangeMap};
+use stegcluster_stego::{Passphrase, Secret};
+
+use super::{Permit, Result, Service, cost};
+use crate::pool::Reservation;
+
+/// An extracted secret. Does not implement `Debug`, which would leak it.
+pub struct ExtractResult {
+    pub secret: Bytes,
+    /// The secret's file name, if one was embedded.
+    pub name: Option<String>,
+    /// Guessed from the secret's first bytes.
+    pub mime: &'static str,
+    /// The memory reserved for the response.
+    pub memory: Reservation,
+}
+
+impl Service {
+    /// Extracts the secret from `image` on a codec thread.
+    ///
+    /// # Errors
+    /// The pool rejected the job, or the codec found no secret.
+    ///
+    /// # Cancel safety
+    /// Safe: it changes nothing.
+    pub async fn extract(
+        &self,
+        image: Bytes,
+        passphrase: Option<Passphrase>,
+        permit: Permit,
+    ) -> Result<ExtractResult> {
+        let info = self.probe(&image).await?;
+        let cost = cost::extract(&info, passphrase.is_some());
+        let codec = Arc::clone(&self.inner.codec);
+        let job = move |mut memory: Reservation| {
+            let mut reserve = |bytes| memory.try_grow(bytes);
+            let extracted = codec.extract_bounded(&image, passphrase.as_ref(), &mut reserve)?;
+            let Secret { name, bytes: secret } = extracted;
+            let mime = stegcluster_stego::sniff_mime(&secret);
+            drop(image);
+            // Keep memory for a JSON response, which holds the secret both raw and in base64.
+            memory.shrink(cost::response_bytes(secret.len() as u64, true));
+            Ok(ExtractResult { secret: secret.into(), name, mime, memory })
+        };
+        self.run_job(cost, permit.timeout(), job).await?
+    }
+
+    /// Returns where `image` differs from `cover` (or the default cover), or `None` if their
+    /// dimensions or channels differ. Hold the reservation until the response is sent.
+    ///
+    /// # Errors
+    /// The pool rejected the job, or an image cannot be read.
+    pub async fn compare(
+        &self,
+        cover: Option<Bytes>,
+        image: Bytes,
+        permit: Permit,
+    ) -> Result<(Option<ChangeMap>, Reservation)> {
+        let after = self.probe(&image).await?;
+        let cover = match cover {
+            Some(cover) => cover,
+            None => {
+                let (default, other) = (self.deps().default_cover.clone(), image.clone());
+                let probe = move || stegcluster_stego::steps_between(&default, &other);
+                let steps = self.blocking(probe).await?.unwrap_or_default();
+                self.default_cover(steps, permit.timeout()).await?.0
+            }
+        };
+        let before = self.probe(&cover).await?;
+        let cost = cost::compare(&before, &after);
+        let compare = move |memory| Ok((analysis::changes(&cover, &image)?, memory));
+        self.run_job(cost, permit.timeout(), compare).await?
+    }
+}

@@ -1,0 +1,164 @@
+//! Lists and searches records, newest first. Begin with [`Service::records`].
+
+use stegcluster_api::codec::{Consistency, RecordView, RecordsResponse};
+use stegcluster_api::filter::RecordFilter;
+use stegcluster_api::ident::RecordId;
+use stegcluster_api::limits::{RECORDS_PAGE_MAX, SEARCH_RECORDS_MAX};
+use stegcluster_api::record::Record;
+use stegcluster_cluster::solo::KnownRecords;
+use stegcluster_types::Digest;
+
+use super::{Result, Service, ServiceError};
+
+/// A request for one page of records.
+#[derive(Debug, Clone, Default)]
+pub struct ListRequest {
+    pub filter: RecordFilter,
+    /// Matches a part of the title, a prefix of the id, a digest or the recipient, or the exact node
+    /// or method. An exact id or image digest returns only that record.
+    pub text: Option<String>,
+    /// The `next` of the previous page.
+    pub after: Option<RecordId>,
+    /// The page size, from 1 to [`RECORDS_PAGE_MAX`].
+    pub limit: usize,
+    pub consistency: Consistency,
+}
+
+/// The records of a page, and the cursor for the next page.
+type CursorPage = (Vec<Record>, Option<RecordId>);
+
+impl Service {
+    /// Returns a page of records, newest first. A text search scans at most [`SEARCH_RECORDS_MAX`]
+    /// records, so even its empty page may have a `next` cursor.
+    ///
+    /// # Errors
+    /// [`ServiceError::RecordNotFound`] if `after` is unknown, or the read barrier or the store
+    /// failed.
+    pub async fn records(&self, request: ListRequest) -> Result<RecordsResponse> {
+        let ListRequest { filter, text, after, limit, consistency } = request;
+        let ledger = self.ledger_view(consistency).await?;
+        let read = move || {
+            let load = |id| ledger.get(&id)?.ok_or(ServiceError::RecordNotFound { id });
+            let after = after.map(load).transpose()?;
+            let (records, next) = match text {
+                None => list(&ledger, &filter, after.as_ref(), limit)?,
+                Some(text) => search(&ledger, &filter, &text, after, limit)?,
+            };
+            let records = records.into_iter().map(RecordView::from).collect();
+            Ok(RecordsResponse { records, next, total: ledger.count()?, consistency })
+        };
+        self.deps().rt.blocking(read).await
+    }
+}
+
+fn list(
+    ledger: &KnownRecords,
+    filter: &RecordFilter,
+    after: Option<&Record>,
+    limit: usize,
+) -> Result<CursorPage> {
+    // Read one extra record to detect whether there is a next page.
+    let mut records = ledger.list(filter, after, limit + 1)?;
+    let has_more = records.len() > limit;
+    records.truncate(limit);
+    let next = records.last().filter(|_| has_more).map(|record| record.id.clone());
+    Ok((records, next))
+}
+
+fn search(
+    ledger: &KnownRecords,
+    filter: &RecordFilter,
+    text: &str,
+    mut after: Option<Record>,
+    limit: usize,
+) -> Result<CursorPage> {
+    let exact = match (text.parse::<RecordId>(), text.parse::<Digest>()) {
+        (_, Ok(digest)) => ledger.by_stego_digest(&digest)?,
+        (Ok(id), _) => ledger.get(&id)?,
+        _ => None,
+    };
+    if let Some(record) = exact.filter(|record| filter.matches(record)) {
+        return Ok((if after.is_none() { vec![record] } else { Vec::new() }, None));
+    }
+    let (lowercase, mut found) = (text.to_lowercase(), Vec::new());
+    for _ in 0..SEARCH_RECORDS_MAX / RECORDS_PAGE_MAX {
+        let (mut page, next) = list(ledger, filter, after.as_ref(), RECORDS_PAGE_MAX)?;
+        for record in page.iter().filter(|record| matches(record, text, &lowercase)) {
+            found.push(record.clone());
+            if found.len() == limit {
+                return Ok((found, Some(record.id.clone())));
+            }
+        }
+        if next.is_none() {
+            return Ok((found, None));
+        }
+        after = page.pop();
+    }
+    Ok((found, after.map(|record| record.id)))
+}
+
+/// Returns true if `record` matches `text`. Case-insensitive fields are compared with `lowercase`.
+fn matches(record: &Record, text: &str, lowercase: &str) -> bool {
+    let recipient = record.mark.as_ref().and_then(|mark| mark.recipient.as_ref());
+    let title = record.mark.as_ref().and_then(|mark| mark.title.as_ref());
+    record.id.as_str().starts_with(text)
+        || record.node.as_str() == text
+        || record.method.to_string() == lowercase
+        || record.stego_sha256.to_string().starts_with(lowercase)
+        || record.cover_sha256.to_string().starts_with(lowercase)
+        || recipient.is_some_and(|name| name.as_str().to_lowercase().starts_with(lowercase))
+        || title.is_some_and(|title| title.as_str().to_lowercase().contains(lowercase))
+}
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_api::ident::NodeName;
+    use stegcluster_fixtures::records::record;
+
+    use super::*;
+    use crate::service::testing::TestService;
+
+    /// Returns the ids that a search finds, and whether there is more to search.
+    async fn search(
+        fixture: &TestService,
+        query: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> (String, bool) {
+        let after = after.map(|after| after.parse().unwrap());
+        let request = ListRequest { text: Some(query.into()), after, limit, ..Default::default() };
+        let page = fixture.service.records(request).await.unwrap();
+        let ids: Vec<&str> = page.records.iter().map(|view| view.record.id.as_str()).collect();
+        (ids.join(" "), page.next.is_some())
+    }
+
+    #[tokio::test]
+    async fn records_are_found_by_id_digest_node_and_method() {
+        let fixture = TestService::new();
+        for (id, content, node) in [("a1", "x", "n1"), ("a2", "y", "n2"), ("b1", "z", "n1")] {
+            let node: NodeName = node.parse().unwrap();
+            let record = Record { node, ..record(id, content) };
+            fixture.ledger.insert(record).await;
+        }
+        let digest = record("a2", "y").stego_sha256.to_string();
+        for (query, expected) in [
+            ("a1", "a1"),
+            ("a", "a2 a1"),
+            ("n1", "b1 a1"),
+            (&digest, "a2"),
+            (&digest[..12], "a2"),
+            (&digest[..12].to_uppercase(), "a2"),
+            ("nothing", ""),
+        ] {
+            assert_eq!(
+                search(&fixture, query, None, 10).await,
+                (expected.into(), false),
+                "{query}"
+            );
+        }
+        assert_eq!(search(&fixture, "n1", None, 1).await, ("b1".into(), true));
+        assert_eq!(search(&fixture, "n1", Some("b1"), 10).await, ("a1".into(), false));
+        let method = record("a1", "x").method.to_string();
+        assert_eq!(search(&fixture, &method, None, 10).await.0, "b1 a2 a1");
+    }
+}

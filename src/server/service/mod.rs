@@ -1,0 +1,315 @@
+//! The client operations: embed, extract, mark, trace and ledger access. Each is a method of
+//! [`Service`].
+//!
+//! This layer is independent of HTTP and Raft. Image processing runs on the [`Pool`], records go
+//! through [`LedgerAccess`], and admin requests go to the [`AdminHandle`].
+
+pub mod admin;
+mod admission;
+mod backup;
+mod copies;
+mod cost;
+mod covers;
+mod embed;
+mod erasure;
+mod error;
+mod extract;
+mod keys;
+mod listing;
+mod mark;
+mod records;
+mod stats;
+mod test_runs;
+#[cfg(test)]
+pub(crate) mod testing;
+#[cfg(test)]
+mod tests;
+mod trace;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+
+pub use self::admission::{Permit, WorkKind, body_share};
+pub use self::embed::{EmbedRequest, EmbedResult};
+pub use self::error::{Result, ServiceError};
+pub use self::extract::ExtractResult;
+pub use self::listing::ListRequest;
+pub use self::mark::{MarkRequest, MarkResult};
+pub use self::stats::{NodeSettings, RequestStats};
+pub use self::trace::TraceRequest;
+
+use stegcluster_api::cluster::{ClusterStatus, NodeMode};
+use stegcluster_api::ident::{NodeName, TokenName};
+use stegcluster_api::limits;
+use stegcluster_cluster::submit::LedgerAccess;
+use stegcluster_host::auth::Keyring;
+use stegcluster_host::observe::activity::ActivityFlag;
+use stegcluster_host::observe::events::EventBus;
+use stegcluster_host::observe::metrics::Metrics;
+use stegcluster_host::observe::traffic::TrafficCounters;
+use stegcluster_host::rt::ClientRt;
+use stegcluster_imaging::cache::CoverCache;
+use stegcluster_imaging::decode::{self, ImageInfo};
+use stegcluster_stego::Codec;
+use stegcluster_types::{CapacityResponse, Digest, Method};
+
+use self::admin::{AdminHandle, AdminOp, AdminOutcome};
+use self::admission::AdmissionController;
+use self::mark::WatermarkCodecs;
+use crate::pool::{JobCost, Pool, PoolError, Reservation};
+
+/// Files up to this size are hashed and probed on the async thread, which takes about 20 µs.
+const INLINE_BYTES_MAX: usize = 32 * 1024;
+/// Capacity of the digest cache.
+const DIGESTS_MAX: usize = 8;
+
+/// The dependencies of a [`Service`], assembled by `node`.
+pub struct ServiceDeps {
+    /// Runs the service's own tasks. Cancelling its token also ends open event streams.
+    pub rt: ClientRt,
+    pub node: NodeName,
+    /// Access to the ledger. A real node uses `FallbackLedger`.
+    pub ledger: Arc<dyn LedgerAccess>,
+    pub pool: Pool,
+    /// The cover for requests without one.
+    pub default_cover: Bytes,
+    /// The cover cache, which embeds and watermarks share.
+    pub covers: CoverCache,
+    /// Memory for the bodies of all requests together. The pool has its own memory.
+    pub body_bytes: u64,
+    /// How long a request may queue before it fails with [`ServiceError::QueueTimeout`].
+    pub queue_timeout: Duration,
+    pub metrics: Arc<Metrics>,
+    /// Request rate and latency. Written by `http`, and read by `node` for the status.
+    pub stats: RequestStats,
+    pub status: watch::Receiver<Arc<ClusterStatus>>,
+    /// Tracks status reads. `node` refreshes the status more often while it has readers.
+    pub status_reads: ActivityFlag,
+    pub admin: AdminHandle,
+    pub events: EventBus,
+    /// Counts the messages that this node sends to its peers.
+    pub traffic: TrafficCounters,
+    pub info: NodeSettings,
+    /// The cluster secret, which encrypts the watermark keys in backups.
+    pub secret: Keyring,
+    /// The file with the nodes' CA certificate; `None` where clients use plain HTTP.
+    pub ca: Option<PathBuf>,
+}
+
+/// The operations that this node offers to clients. Cheap to clone.
+#[derive(Clone)]
+pub struct Service {
+    inner: Arc<ServiceState>,
+}
+
+struct ServiceState {
+    deps: ServiceDeps,
+    default_cover_sha256: Digest,
+    /// Held while a name is being erased.
+    erasing: tokio::sync::Mutex<()>,
+    admission: Arc<AdmissionController>,
+    page_permits: Arc<Semaphore>,
+    /// Recently received images and their digests. The key is the length of the file.
+    digests: quick_cache::sync::Cache<usize, (Bytes, Digest)>,
+    codec: Arc<Codec>,
+    watermarks: Arc<WatermarkCodecs>,
+}
+
+impl Service {
+    /// Creates the service. Hashing a large default cover blocks for about 100 ms.
+    pub fn new(deps: ServiceDeps) -> Self {
+        let inner = ServiceState {
+            default_cover_sha256: Digest::sha256(&deps.default_cover),
+            admission: AdmissionController::new(deps.body_bytes, deps.queue_timeout),
+            page_permits: Arc::new(Semaphore::new(limits::CONCURRENT_PAGES_MAX)),
+            digests: quick_cache::sync::Cache::new(DIGESTS_MAX),
+            codec: Arc::new(Codec::new(deps.covers.clone())),
+            watermarks: Arc::default(),
+            erasing: tokio::sync::Mutex::default(),
+            deps,
+        };
+        Self { inner: Arc::new(inner) }
+    }
+
+    /// Waits until a request with a body of `bytes` may start. Call this before reading the body,
+    /// and keep the permit as long as the body is in memory.
+    ///
+    /// # Errors
+    /// [`ServiceError::QueueTimeout`], [`ServiceError::MemoryLimit`].
+    pub async fn admit(&self, kind: WorkKind, bytes: u64) -> Result<Permit> {
+        let permit = self.inner.admission.admit(kind, bytes).await;
+        self.deps().metrics.requests_held_bytes.set(self.inner.admission.reserved_bytes() as i64);
+        permit
+    }
+
+    /// Waits until this request may read a page of the ledger. Keep the permit until the page is
+    /// sent. A page takes up to a megabyte, so the number of pages in memory is limited.
+    ///
+    /// # Errors
+    /// [`ServiceError::QueueTimeout`]
+    pub async fn page_permit(&self) -> Result<OwnedSemaphorePermit> {
+        let timeout = self.deps().queue_timeout;
+        let waiting = Arc::clone(&self.inner.page_permits).acquire_owned();
+        let permit = tokio::time::timeout(timeout, waiting).await;
+        // The semaphore is never closed.
+        permit
+            .map_err(|_| ServiceError::QueueTimeout { timeout })?
+            .map_err(|_| ServiceError::Stopping)
+    }
+
+    /// Estimates how long a new large job would wait for a codec thread.
+    pub fn estimated_wait(&self) -> Duration {
+        self.deps().pool.estimated_wait()
+    }
+
+    /// Updates the rejection metric if `error` is a queue timeout or an exceeded memory limit.
+    pub fn count_rejected(&self, error: &ServiceError) {
+        let reason = match error {
+            ServiceError::QueueTimeout { .. } => "timeout",
+            ServiceError::MemoryLimit { .. } => "size",
+            _ => return,
+        };
+        self.deps().metrics.requests_rejected_total.with_label_values(&[reason]).inc();
+    }
+
+    /// Runs `job` on a codec thread, once a thread and the needed memory are free.
+    async fn run_job<T: Send + 'static>(
+        &self,
+        cost: JobCost,
+        timeout: Duration,
+        job: impl FnOnce(Reservation) -> T + Send + 'static,
+    ) -> Result<T> {
+        self.deps().pool.run(cost, timeout, job).await.map_err(|error| match error {
+            PoolError::TimedOut => {
+                ServiceError::QueueTimeout { timeout: self.deps().queue_timeout }
+            }
+            PoolError::TooLarge { max_bytes } => {
+                ServiceError::MemoryLimit { bytes: cost.bytes, max_bytes }
+            }
+            PoolError::Panicked => ServiceError::Panicked,
+            PoolError::Stopped => ServiceError::Stopping,
+        })
+    }
+
+    /// Runs `job` inline for a small file, otherwise on a blocking thread. Even parsing a header
+    /// can be slow, because megabytes of metadata may precede it.
+    async fn offload_if_large<T: Send + 'static>(
+        &self,
+        file_bytes: usize,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        if file_bytes <= INLINE_BYTES_MAX { job() } else { self.blocking(job).await }
+    }
+
+    /// Parses an image's header, for cost estimation.
+    async fn probe(&self, image: &Bytes) -> Result<ImageInfo> {
+        let (file_bytes, child_bytes) = (image.len(), decode::probe_bytes(image));
+        let image = image.clone();
+        let probe = move || decode::probe(&image);
+        // A child process counts against the memory limit.
+        let Some(bytes) = child_bytes else {
+            return Ok(self.offload_if_large(file_bytes, probe).await?);
+        };
+        let cost = JobCost { bytes, work: cost::PROBE_WORK };
+        Ok(self.run_job(cost, self.deps().queue_timeout, move |_| probe()).await??)
+    }
+
+    /// Returns the default cover's capacity with each method, without enlargement.
+    ///
+    /// # Errors
+    /// The image cannot be read.
+    pub async fn default_capacity(
+        &self,
+        method: Option<Method>,
+        bits: Option<u8>,
+        encrypted: bool,
+    ) -> Result<CapacityResponse> {
+        let cover = self.deps().default_cover.clone();
+        // The default cover uses the `jpeg` method only on explicit request.
+        let method = method.unwrap_or(stegcluster_stego::default_method(encrypted));
+        let job = move || stegcluster_stego::capacity(&cover, Some(method), bits, encrypted);
+        Ok(self.offload_if_large(self.deps().default_cover.len(), job).await?)
+    }
+
+    /// Returns a cover's maximum and safe capacity with each method.
+    ///
+    /// # Errors
+    /// The pool rejected the job, or the image cannot be read.
+    pub async fn capacity(
+        &self,
+        cover: Bytes,
+        method: Option<Method>,
+        bits: Option<u8>,
+        encrypted: bool,
+        permit: Permit,
+    ) -> Result<CapacityResponse> {
+        let info = self.probe(&cover).await?;
+        let job = move |_| stegcluster_stego::safe_capacity(&cover, method, bits, encrypted);
+        Ok(self.run_job(cost::capacity(&info), permit.timeout(), job).await??)
+    }
+
+    /// Returns the URL scheme of this cluster's nodes: `https` or `http`.
+    pub fn scheme(&self) -> &'static str {
+        if self.deps().ca.is_some() { "https" } else { "http" }
+    }
+
+    /// Returns the cluster as this node sees it now.
+    pub fn status(&self) -> Arc<ClusterStatus> {
+        Arc::clone(&self.deps().status.borrow())
+    }
+
+    /// Records a status read, which temporarily raises the status refresh rate.
+    pub fn record_status_read(&self) {
+        self.deps().status_reads.touch();
+    }
+
+    /// Returns whether this node leads a cluster that has a quorum.
+    pub fn is_leader(&self) -> bool {
+        let status = self.deps().status.borrow();
+        status.quorum && status.leader_id.as_ref() == Some(&self.deps().node)
+    }
+
+    /// Returns whether this node is in solo mode and healthy.
+    pub fn is_solo(&self) -> bool {
+        let status = self.deps().status.borrow();
+        let own = status.nodes.iter().find(|node| node.id == self.deps().node);
+        own.is_some_and(|own| own.mode == NodeMode::Solo && own.healthy)
+    }
+
+    /// Sends an admin operation to the node and waits for the outcome.
+    ///
+    /// # Errors
+    /// [`ServiceError::Admin`]
+    pub async fn execute(&self, operation: AdminOp, by: Option<TokenName>) -> Result<AdminOutcome> {
+        // Refresh the status faster, so that the effect is visible promptly.
+        self.record_status_read();
+        Ok(self.deps().admin.execute(operation, by).await?)
+    }
+
+    /// Runs `job` on a blocking thread, for slow work such as encoding megabytes as base64.
+    pub async fn blocking<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> T {
+        self.deps().rt.blocking(job).await
+    }
+
+    /// Returns the service's dependencies.
+    pub fn deps(&self) -> &ServiceDeps {
+        &self.inner.deps
+    }
+
+    /// Runs `work` to completion even if this future is dropped.
+    async fn detached<T: Send + 'static>(
+        &self,
+        name: &'static str,
+        work: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> Result<T> {
+        // Joining fails if the task panicked (already logged) or the runtime shut down.
+        let joined = self.deps().rt.spawn(name, work).await;
+        joined.unwrap_or_else(|error| {
+            Err(if error.is_panic() { ServiceError::Panicked } else { ServiceError::Stopping })
+        })
+    }
+}

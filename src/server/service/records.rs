@@ -1,0 +1,104 @@
+//! Reads and commits records. Reads are linearizable by default.
+
+use stegcluster_api::codec::Consistency;
+use stegcluster_api::ident::{RecordId, TokenName};
+use stegcluster_api::record::{Durability, Record};
+use stegcluster_cluster::solo::KnownRecords;
+use stegcluster_cluster::store::StoreError;
+use stegcluster_cluster::submit::{Receipt, SubmitError};
+use stegcluster_host::clock;
+
+use super::{Result, Service, ServiceError};
+
+impl Service {
+    /// Returns the record with this id.
+    ///
+    /// # Errors
+    /// [`ServiceError::RecordNotFound`], or the read barrier or the store failed.
+    pub async fn record(&self, id: RecordId, consistency: Consistency) -> Result<Record> {
+        let key = id.clone();
+        let found = self.read(consistency, move |ledger| ledger.get(&key)).await?;
+        found.ok_or(ServiceError::RecordNotFound { id })
+    }
+
+    /// Runs `read` against the local ledger on a blocking thread. A linearizable read first waits
+    /// for the read barrier. A stale read also sees the solo journal.
+    pub(super) async fn read<T: Send + 'static>(
+        &self,
+        consistency: Consistency,
+        read: impl FnOnce(&KnownRecords) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T> {
+        let ledger = self.ledger_view(consistency).await?;
+        Ok(self.deps().rt.blocking(move || read(&ledger)).await?)
+    }
+
+    /// Returns this node's copy of the ledger, once the copy is as fresh as `consistency` requires.
+    pub(super) async fn ledger_view(&self, consistency: Consistency) -> Result<KnownRecords> {
+        if consistency == Consistency::Linearizable {
+            self.deps().ledger.barrier().await?;
+        }
+        let ledger = self.deps().ledger.ledger().ok_or(SubmitError::NotReady)?;
+        let stale = consistency == Consistency::Stale;
+        let journal = if stale { self.deps().ledger.journal() } else { None };
+        Ok(KnownRecords::new(ledger, journal))
+    }
+
+    /// Stores `record` with at least `min_durability`, or returns the existing record with the same
+    /// id. Runs to completion even if this future is dropped.
+    ///
+    /// # Errors
+    /// [`ServiceError::IdempotencyConflict`] if the existing record describes another embed. After
+    /// a ledger error, the outcome is unknown, and a retry with the same id is safe.
+    pub(super) async fn submit(
+        &self,
+        record: Record,
+        min_durability: Durability,
+    ) -> Result<Receipt> {
+        let receipt = self.put(record.clone(), min_durability).await?;
+        let expected = Record { id: receipt.record.id.clone(), ..record };
+        if !receipt.record.is_same_embed(&expected) {
+            return Err(ServiceError::IdempotencyConflict { id: expected.id });
+        }
+        Ok(receipt)
+    }
+
+    /// Like [`Self::submit`], but leaves the comparison with an existing record to the caller.
+    ///
+    /// Idempotency keys are scoped to their token: this never returns another token's record. If
+    /// another token has the id, the record gets the id from [`Record::scoped_to_token`].
+    pub(super) async fn put(&self, record: Record, min_durability: Durability) -> Result<Receipt> {
+        let service = self.clone();
+        self.detached("record", async move {
+            let (ledger, by) = (&service.deps().ledger, record.by.clone());
+            let mut receipt = ledger.put(record.clone(), min_durability).await?;
+            if receipt.record.by != by {
+                receipt = ledger.put(record.scoped_to_token(), min_durability).await?;
+            }
+            if receipt.record.by != by {
+                return Err(ServiceError::IdempotencyConflict { id: receipt.record.id });
+            }
+            Ok(receipt)
+        })
+        .await
+    }
+
+    /// Commits a record without an image. Runs to completion even if this future is dropped.
+    ///
+    /// # Errors
+    /// After a ledger error, the outcome is unknown, and a retry with the same id is safe.
+    pub async fn commit(
+        &self,
+        id: Option<RecordId>,
+        min_durability: Durability,
+        by: Option<TokenName>,
+        test_run: Option<RecordId>,
+    ) -> Result<Receipt> {
+        let id = id.unwrap_or_else(|| clock::uuid_v7().into());
+        let record = Record {
+            by,
+            test_run,
+            ..Record::blank(id, self.deps().node.clone(), clock::unix_ms())
+        };
+        self.submit(record, min_durability).await
+    }
+}

@@ -1,0 +1,179 @@
+//! A service with a ledger in memory, for the tests of this module and of `http`.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use stegcluster_api::cluster::ClusterStatus;
+use stegcluster_api::ident::RecordId;
+use stegcluster_api::record::{Durability as Recorded, Record};
+use stegcluster_cluster::ledger::apply::{Applier, LedgerState};
+use stegcluster_cluster::ledger::query::Ledger;
+use stegcluster_cluster::ledger::{Command, Outcome};
+use stegcluster_cluster::solo::Journal;
+use stegcluster_cluster::store::{Durability, MemoryStore, Store};
+use stegcluster_cluster::submit::{LedgerAccess, LedgerFuture, Receipt, SubmitError};
+use stegcluster_host::auth::{ClusterSecret, Keyring};
+use stegcluster_host::observe::activity::ActivityFlag;
+use stegcluster_host::observe::events::EventBus;
+use stegcluster_host::observe::metrics::Metrics;
+use stegcluster_host::observe::traffic::TrafficCounters;
+use stegcluster_host::rt::ClientRt;
+use stegcluster_imaging::cache::CoverCache;
+use tokio::sync::{mpsc, watch};
+
+use super::admin::{AdminHandle, AdminJob};
+use super::{RequestStats, Service, ServiceDeps};
+use crate::pool::Pool;
+
+/// A cluster of one node that commits immediately. It uses the real `apply` on a store in memory.
+#[derive(Default)]
+pub(crate) struct MemoryLedger {
+    store: Arc<MemoryStore>,
+    write_lock: Mutex<()>,
+    /// While true, every commit and every barrier fails.
+    pub(crate) without_quorum: AtomicBool,
+    /// If set, each commit waits for a permit of this semaphore.
+    pub(crate) permits: Option<tokio::sync::Semaphore>,
+}
+
+impl MemoryLedger {
+    fn check(&self) -> Result<(), SubmitError> {
+        if self.without_quorum.load(Ordering::SeqCst) {
+            return Err(SubmitError::NoQuorum { waited: Duration::ZERO, leader: None });
+        }
+        Ok(())
+    }
+
+    fn apply(&self, command: Command) -> Outcome {
+        let _guard = self.write_lock.lock().unwrap();
+        let store = &*self.store;
+        let mut applier = Applier::new(store, LedgerState::load(store).unwrap());
+        let outcome = applier.apply(command).unwrap();
+        store.write(applier.finish().unwrap().0, Durability::Synced).unwrap();
+        outcome
+    }
+
+    pub(crate) async fn insert(&self, record: Record) {
+        LedgerAccess::put(self, record, Recorded::Quorum).await.unwrap();
+    }
+
+    pub(crate) fn records(&self) -> Vec<Record> {
+        Ledger::new(self.store.clone()).page(None, 1000).unwrap().0
+    }
+}
+
+impl LedgerAccess for MemoryLedger {
+    fn put(&self, record: Record, _min_durability: Recorded) -> LedgerFuture<'_, Receipt> {
+        Box::pin(async move {
+            self.check()?;
+            if let Some(permits) = &self.permits {
+                permits.acquire().await.map_err(|_| SubmitError::Stopped)?.forget();
+            }
+            match self.apply(Command::Put { record }) {
+                Outcome::Put { record, replayed } => {
+                    Ok(Receipt { record, replayed, durability: Recorded::Quorum })
+                }
+                other => panic!("a put had the outcome {other:?}"),
+            }
+        })
+    }
+
+    fn propose(&self, commands: Vec<Command>) -> LedgerFuture<'_, Vec<Outcome>> {
+        Box::pin(async move {
+            self.check()?;
+            Ok(commands.into_iter().map(|command| self.apply(command)).collect())
+        })
+    }
+
+    fn barrier(&self) -> LedgerFuture<'_, ()> {
+        Box::pin(async move { self.check() })
+    }
+
+    fn end_test_run(&self, run: RecordId) -> LedgerFuture<'_, u64> {
+        Box::pin(async move {
+            self.check()?;
+            match self.apply(Command::EndTestRun { run }) {
+                Outcome::TestRunEnded { records } => Ok(records),
+                other => panic!("ending a run had the outcome {other:?}"),
+            }
+        })
+    }
+
+    fn ledger(&self) -> Option<Ledger> {
+        Some(Ledger::new(self.store.clone()))
+    }
+
+    fn journal(&self) -> Option<Journal> {
+        None
+    }
+}
+
+/// A service on node `n1`, with the other ends of its channels.
+pub(crate) struct TestService {
+    pub(crate) service: Service,
+    pub(crate) ledger: Arc<MemoryLedger>,
+    pub(crate) status: watch::Sender<Arc<ClusterStatus>>,
+    /// Keeps the admin channel open.
+    _operations: mpsc::Receiver<AdminJob>,
+    pub(crate) rt: ClientRt,
+    pub(crate) pool: Pool,
+}
+
+impl TestService {
+    /// Builds a service that runs on the current runtime.
+    pub(crate) fn new() -> Self {
+        Self::with_ledger(MemoryLedger::default())
+    }
+
+    pub(crate) fn with_ledger(ledger: MemoryLedger) -> Self {
+        let ledger = Arc::new(ledger);
+        let metrics = Arc::new(Metrics::new());
+        let pool = Pool::new(1, 192 * 1024 * 1024, Arc::clone(&metrics));
+        let rt = ClientRt::new(tokio::runtime::Handle::current());
+        let node: stegcluster_api::ident::NodeName = "n1".parse().unwrap();
+        let (status, status_rx) = watch::channel(Arc::new(ClusterStatus {
+            node: Some(node.clone()),
+            ..ClusterStatus::default()
+        }));
+        let (admin, operations) = AdminHandle::channel(4);
+        let service = Service::new(ServiceDeps {
+            rt: rt.clone(),
+            node: node.clone(),
+            ledger: ledger.clone(),
+            pool: pool.clone(),
+            default_cover: default_cover(),
+            covers: CoverCache::new(64 * 1024 * 1024),
+            body_bytes: 64 * 1024 * 1024,
+            queue_timeout: Duration::from_secs(10),
+            metrics,
+            stats: RequestStats::default(),
+            status: status_rx,
+            status_reads: ActivityFlag::new(Duration::from_secs(3)),
+            admin,
+            events: EventBus::new(node),
+            traffic: TrafficCounters::default(),
+            info: super::NodeSettings::default(),
+            secret: Keyring::configured(ClusterSecret::from_bytes(&[b's'; 64]).unwrap()),
+            ca: None,
+        });
+        Self { service, ledger, status, _operations: operations, rt, pool }
+    }
+
+    /// Publishes a status with this leader. `None` means no quorum.
+    pub(crate) fn set_leader(&self, leader: Option<&str>) {
+        self.status.send_modify(|status| {
+            let status = Arc::make_mut(status);
+            status.term = 3;
+            status.quorum = leader.is_some();
+            status.leader_id = leader.map(|leader| leader.parse().unwrap());
+            status.leader_address = leader.map(|_| "127.0.0.1:9999".into());
+        });
+    }
+}
+
+/// Returns a small cover, to keep the tests fast.
+pub(crate) fn default_cover() -> Bytes {
+    stegcluster_imaging::synthetic::dataset(0).unwrap()
+}

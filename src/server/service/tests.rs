@@ -1,0 +1,238 @@
+//! Tests of the use cases with a ledger in memory.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use stegcluster_api::codec::Consistency;
+use stegcluster_api::record::Durability;
+use stegcluster_api::trace::MatchKind;
+use stegcluster_cluster::submit::SubmitError;
+use stegcluster_fixtures::images::noise;
+use stegcluster_imaging::ImageError;
+use stegcluster_imaging::metadata::MetadataPolicy;
+use stegcluster_stego::{Passphrase, StegoError};
+use stegcluster_types::{Digest, Method, OutputFormat};
+use tokio::sync::Semaphore;
+
+use super::testing::{MemoryLedger, TestService};
+use super::{EmbedRequest, Permit, Service, ServiceError, WorkKind};
+
+async fn admit(service: &Service) -> Permit {
+    service.admit(WorkKind::Codec, 0).await.unwrap()
+}
+
+fn request(id: Option<&str>, secret: &'static [u8]) -> EmbedRequest {
+    EmbedRequest {
+        id: id.map(|id| id.parse().unwrap()),
+        secret: Bytes::from_static(secret),
+        cover: None,
+        passphrase: None,
+        method: Some(Method::Lsb),
+        format: OutputFormat::Auto,
+        bits: Some(1),
+        min_durability: Durability::Local,
+        metadata: MetadataPolicy::Drop,
+        report: false,
+        as_json: false,
+        by: None,
+        test_run: None,
+        name: None,
+    }
+}
+
+fn blind(image: Bytes) -> super::TraceRequest {
+    super::TraceRequest { image, originals: Vec::new(), consistency: Consistency::Linearizable }
+}
+
+#[tokio::test]
+async fn embed_is_recorded_and_can_be_extracted() {
+    let fixture = TestService::new();
+    let service = &fixture.service;
+    let mut with_passphrase = request(None, b"attack at dawn");
+    with_passphrase.passphrase = Some(Passphrase::new("open".into()).unwrap());
+    let embedded = service.embed(with_passphrase, admit(service).await).await.unwrap();
+    assert_eq!(embedded.receipt.record.durability, Durability::Quorum);
+    let png = embedded.stego.file.clone();
+    assert_eq!(embedded.receipt.record.stego_sha256, Digest::sha256(&png));
+    assert_eq!(fixture.ledger.records(), std::slice::from_ref(&embedded.receipt.record));
+
+    let passphrase = Passphrase::new("open".into()).unwrap();
+    let permit = admit(service).await;
+    let extracted = service.extract(png.clone(), Some(passphrase), permit).await.unwrap();
+    assert_eq!(extracted.secret, "attack at dawn");
+    let wrong = service.extract(png.clone(), None, admit(service).await).await;
+    assert!(matches!(wrong, Err(ServiceError::Stego(StegoError::NoPayload))));
+
+    let permit = admit(service).await;
+    let traced = service.trace(blind(png), permit).await.unwrap();
+    assert_eq!(
+        (traced.matched, traced.records),
+        (MatchKind::Exact, vec![embedded.receipt.record.into()])
+    );
+}
+
+#[tokio::test]
+async fn report_is_returned_only_on_request() {
+    let fixture = TestService::new();
+    let service = &fixture.service;
+    let embed = async |report| {
+        let request = EmbedRequest { report, ..request(None, b"attack at dawn") };
+        service.embed(request, admit(service).await).await
+    };
+    assert_eq!(embed(false).await.unwrap().quality, None);
+    let embedded = embed(true).await.unwrap();
+    let quality = embedded.quality.unwrap();
+    // 16 bytes of header and 14 of secret are 240 bits. About half of the samples already have the
+    // right bit.
+    assert!((60..180).contains(&quality.changed_samples), "{quality:?}");
+    assert!(quality.psnr_db.unwrap() > 80.0, "{quality:?}");
+    let pixels = embedded.stego.cover_info.width * embedded.stego.cover_info.height;
+    assert_eq!(quality.bits_per_pixel, 14.0 * 8.0 / f64::from(pixels));
+}
+
+#[tokio::test]
+async fn the_same_id_gives_one_record_and_the_same_image() {
+    let fixture = TestService::new();
+    let service = &fixture.service;
+    let embed =
+        async |secret| service.embed(request(Some("key-1"), secret), admit(service).await).await;
+    let first = embed(b"secret").await.unwrap();
+    let again = embed(b"secret").await.unwrap();
+    assert_eq!((first.receipt.replayed, again.receipt.replayed), (false, true));
+    assert_eq!(
+        (&first.stego.file, &first.receipt.record),
+        (&again.stego.file, &again.receipt.record)
+    );
+    // The second embed found the cover and its compressed rows in the cache.
+    let lookups = &service.deps().metrics.cover_lookups_total;
+    let counted = ["miss", "hit"].map(|outcome| lookups.with_label_values(&[outcome]).get());
+    assert_eq!(counted, [2, 2]);
+    assert!(service.deps().metrics.covers_bytes.get() > 0);
+    let other = embed(b"another secret").await;
+    assert!(matches!(other, Err(ServiceError::IdempotencyConflict { .. })));
+    let commit =
+        service.commit(Some("key-1".parse().unwrap()), Durability::Local, None, None).await;
+    assert!(matches!(commit, Err(ServiceError::IdempotencyConflict { .. })));
+    assert_eq!(fixture.ledger.records().len(), 1);
+}
+
+#[tokio::test]
+async fn empty_image_matches_no_record() {
+    let fixture = TestService::new();
+    let service = &fixture.service;
+    service.commit(None, Durability::Local, None, None).await.unwrap();
+    let permit = admit(service).await;
+    let traced = service.trace(blind(Bytes::new()), permit).await;
+    assert!(matches!(traced, Err(ServiceError::Image(ImageError::NotAnImage { .. }))));
+}
+
+#[tokio::test]
+async fn disconnected_client_leaves_a_complete_record() {
+    let mut ledger = MemoryLedger::default();
+    ledger.permits = Some(Semaphore::new(0));
+    let fixture = TestService::with_ledger(ledger);
+    let service = &fixture.service;
+    let mut commit =
+        Box::pin(service.commit(Some("key-1".parse().unwrap()), Durability::Local, None, None));
+    assert!(futures_util::poll!(&mut commit).is_pending());
+    drop(commit);
+    fixture.ledger.permits.as_ref().unwrap().add_permits(1);
+    // Waits for every task of the service.
+    fixture.rt.stop().await;
+    assert_eq!(fixture.ledger.records().len(), 1);
+}
+
+#[tokio::test]
+async fn without_a_quorum_only_stale_reads_succeed() {
+    let fixture = TestService::new();
+    let service = &fixture.service;
+    let id = "key-1".parse().unwrap();
+    let committed = service.commit(Some(id), Durability::Local, None, None).await.unwrap().record;
+    fixture.ledger.without_quorum.store(true, Ordering::SeqCst);
+    let rejected = service.record(committed.id.clone(), Consistency::Linearizable).await;
+    assert!(matches!(rejected, Err(ServiceError::Submit(SubmitError::NoQuorum { .. }))));
+    let stale = service.record(committed.id.clone(), Consistency::Stale).await.unwrap();
+    assert_eq!(stale, committed);
+    let rejected = service.embed(request(None, b"x"), admit(service).await).await;
+    assert!(matches!(rejected, Err(ServiceError::Submit(SubmitError::NoQuorum { .. }))));
+}
+
+#[tokio::test]
+async fn pages_end_exactly_at_the_last_record() {
+    let fixture = TestService::new();
+    let service = &fixture.service;
+    for number in 0..4 {
+        let id = format!("r{number}").parse().unwrap();
+        service.commit(Some(id), Durability::Local, None, None).await.unwrap();
+    }
+    let mut after = None;
+    let mut sizes = Vec::new();
+    loop {
+        let request = super::ListRequest { after, limit: 2, ..Default::default() };
+        let page = service.records(request).await.unwrap();
+        assert_eq!(page.total, 4);
+        sizes.push(page.records.len());
+        after = page.next;
+        if after.is_none() {
+            break;
+        }
+    }
+    assert_eq!(sizes, [2, 2]);
+}
+
+#[tokio::test]
+async fn dataset_caches_images_and_validates_the_index() {
+    let fixture = TestService::new();
+    let first = fixture.service.dataset("7").await.unwrap();
+    let again = fixture.service.dataset("7").await.unwrap();
+    assert_eq!(first.as_ptr(), again.as_ptr(), "made once");
+    for bad in ["50", "-1", "x", "300"] {
+        let rejected = fixture.service.dataset(bad).await;
+        assert!(matches!(rejected, Err(ServiceError::NoSuchImage { .. })), "{bad}");
+    }
+}
+
+#[tokio::test]
+async fn large_secret_enlarges_only_the_default_cover() {
+    let fixture = TestService::new();
+    let service = &fixture.service;
+    let available = service.default_capacity(None, None, false).await.unwrap().cover.capacity_bytes;
+    // Random bytes, because compression cannot make them smaller.
+    let secret = noise(1, available as usize * 3 + 1);
+    let mut large = request(None, b"");
+    (large.secret, large.bits, large.method) = (secret.clone().into(), None, None);
+    large.cover = Some(service.deps().default_cover.clone());
+    let rejected = service.embed(large, admit(service).await).await;
+    let Err(ServiceError::Stego(StegoError::CoverTooSmall {
+        needed_bytes, available_bytes, ..
+    })) = rejected
+    else {
+        panic!("{rejected:?}");
+    };
+    assert_eq!((needed_bytes, available_bytes), (available * 3 + 1, available));
+    assert!(fixture.ledger.records().is_empty());
+
+    let mut large = request(None, b"");
+    (large.secret, large.bits, large.method) = (secret.clone().into(), None, None);
+    let embedded = service.embed(large, admit(service).await).await.unwrap();
+    let (image, permit) = (embedded.stego.file, admit(service).await);
+    let changes = service.compare(None, image.clone(), permit).await.unwrap().0;
+    assert!(changes.is_some(), "the enlarged cover is found again");
+    let extracted = service.extract(image, None, admit(service).await).await.unwrap();
+    assert!(extracted.secret == secret);
+}
+
+#[tokio::test]
+async fn digest_cache_compares_every_byte_and_is_bounded() {
+    let fixture = TestService::new();
+    for length in (5000..5030).chain([2 << 20]) {
+        for changed in [0, 0, 2500, length - 1] {
+            let mut file = vec![0; length];
+            file[changed] = 1;
+            assert_eq!(Digest::sha256(&file), fixture.service.digest(&file.clone().into()).await);
+        }
+        let digests = &fixture.service.inner.digests;
+        assert_eq!(digests.contains_key(&length), length < 1 << 20);
+        assert!(digests.len() <= super::DIGESTS_MAX);
+    }
+}

@@ -1,0 +1,391 @@
+//! Traces a file to the copies from which it was made. Begin with [`Service::trace`].
+
+use bytes::Bytes;
+use itertools::Itertools as _;
+use stegcluster_api::codec::Consistency;
+use stegcluster_api::record::{ChainHead, Record, WatermarkId};
+use stegcluster_api::trace::{
+    CopyScore, DetectionMode, Lead, LeadKind, MatchKind, TraceGeometry, TraceResponse, TracedImage,
+};
+use stegcluster_cluster::solo::KnownRecords;
+use stegcluster_imaging::ImageError;
+use stegcluster_types::Digest;
+use stegcluster_watermark::{
+    CopyIndex as _, Effort, Findings, Geometry, LocatedImage, Original, Outcome, Query, Stray,
+    SuspectImage,
+};
+
+use super::copies::{FAMILY_MAX, LedgerCopies};
+use super::{Permit, Result, Service, ServiceError, cost};
+use crate::pool::Reservation;
+
+/// The most similar images that a response lists.
+const SIMILAR_MAX: usize = 10;
+/// The most scores that a response lists for one image.
+const SCORES_MAX: usize = 1000;
+/// A fingerprint with a lower score than this looks absent, not weak.
+const NOISE_SCORE_MAX: f32 = 3.0;
+const IS_ORIGINAL: &str = "this file is the original";
+
+/// A request to trace an image.
+pub struct TraceRequest {
+    pub image: Bytes,
+    /// Files from which copies may have been made.
+    pub originals: Vec<Bytes>,
+    pub consistency: Consistency,
+}
+
+/// A file and its SHA-256.
+type HashedFile = (Bytes, Digest);
+
+impl Service {
+    /// Looks up the exact file, and searches the image for watermarks.
+    ///
+    /// # Errors
+    /// The read barrier or the store failed, or an image cannot be decoded, or no original is known.
+    pub async fn trace(&self, request: TraceRequest, permit: Permit) -> Result<TraceResponse> {
+        let TraceRequest { image, originals, consistency } = request;
+        let sha256 = self.digest(&image).await;
+        let mut hashed = Vec::new();
+        for original in originals {
+            hashed.push((original.clone(), self.digest(&original).await));
+        }
+        let index = self.copy_index(self.ledger_view(consistency).await?).await?;
+        // Records without an image have the digest of an empty file. An empty request must not
+        // match them.
+        let digest = (!image.is_empty()).then_some(sha256);
+        let (index, lookup) = self
+            .blocking(move || Lookup::new(&index, digest, hashed).map(|lookup| (index, lookup)))
+            .await?;
+        let Lookup { head, exact, is_trusted, originals, unknown } = lookup;
+        let searched = if exact.is_some() && index.keys() == 0 {
+            Ok(response(sha256))
+        } else {
+            let id = exact.as_ref().and_then(|record| Some(record.mark.as_ref()?.id));
+            self.search((image, sha256), originals, id, index, permit).await
+        };
+        let mut traced = match (exact, searched) {
+            (None, searched) => searched?,
+            (Some(record), Ok(traced)) => with_exact_record(traced, record, is_trusted),
+            (_, Err(error @ ServiceError::Image(ImageError::DecoderUnavailable { .. }))) => {
+                return Err(error);
+            }
+            // A file that cannot be decoded has no readable watermark.
+            (Some(record), Err(ServiceError::Image(_))) => {
+                with_exact_record(response(sha256), record, is_trusted)
+            }
+            (Some(record), Err(error @ ServiceError::MemoryLimit { .. })) if is_trusted => {
+                let warnings = vec![format!("the file was not searched for watermarks: {error}")];
+                with_exact_record(TraceResponse { warnings, ..response(sha256) }, record, true)
+            }
+            (_, Err(error)) => return Err(error),
+        };
+        traced.warnings.extend(unknown.iter().map(ToString::to_string));
+        Ok(TraceResponse { head, ..traced })
+    }
+
+    /// Searches the image on a codec thread. `exact` is the watermark of the record of this file.
+    async fn search(
+        &self,
+        (image, sha256): HashedFile,
+        originals: Vec<HashedFile>,
+        exact: Option<WatermarkId>,
+        index: LedgerCopies,
+        permit: Permit,
+    ) -> Result<TraceResponse> {
+        let mut infos = Vec::new();
+        for (original, _) in &originals {
+            infos.push(self.probe(original).await?);
+        }
+        let cost = cost::trace(&self.probe(&image).await?, &infos, index.keys() as u64);
+        let search = move |_: Reservation| {
+            let given: Vec<Digest> = originals.iter().map(|(_, sha256)| *sha256).collect();
+            let open = |(file, sha256): HashedFile| Original::open(&file, sha256);
+            let originals: Vec<_> = originals.into_iter().map(open).try_collect()?;
+            let suspect = SuspectImage::open(&image)?;
+            drop(image);
+            let (exact, effort) = (exact.map(|id| id.0), Effort::Full);
+            let query = Query { suspect: &suspect, originals: &originals, exact, effort };
+            describe(
+                &stegcluster_watermark::trace(&index, query)?,
+                &suspect,
+                sha256,
+                &given,
+                &index,
+            )
+        };
+        self.run_job(cost, permit.timeout(), search).await?
+    }
+}
+
+/// What the ledger says about the files of a request.
+struct Lookup {
+    head: ChainHead,
+    /// The record with the digest of the traced file.
+    exact: Option<Record>,
+    /// False if that record may come from a backup, which can claim any digest.
+    is_trusted: bool,
+    /// The originals from which copies were marked.
+    originals: Vec<HashedFile>,
+    /// An error for each other original.
+    unknown: Vec<ServiceError>,
+}
+
+impl Lookup {
+    fn new(index: &LedgerCopies, digest: Option<Digest>, given: Vec<HashedFile>) -> Result<Self> {
+        let (mut originals, mut unknown) = (Vec::new(), Vec::new());
+        for (file, sha256) in given.into_iter().unique_by(|(_, sha256)| *sha256) {
+            match index.copy_of(sha256)? {
+                Some(_) => originals.push((file, sha256)),
+                None => unknown.push(ServiceError::UnknownOriginal { sha256 }),
+            }
+        }
+        if let Some(error) = unknown.first().filter(|_| originals.is_empty()) {
+            return Err(error.clone());
+        }
+        let (ledger, committed) = (&index.ledger, index.ledger.committed());
+        let exact = digest.map(|digest| ledger.by_stego_digest(&digest)).transpose()?.flatten();
+        let is_restored = exact.as_ref().map(|it| committed.may_be_restored(it)).transpose()?;
+        let is_trusted = is_restored == Some(false);
+        Ok(Self { head: committed.head()?, exact, is_trusted, originals, unknown })
+    }
+}
+
+fn response(sha256: Digest) -> TraceResponse {
+    TraceResponse {
+        sha256,
+        matched: MatchKind::None,
+        records: Vec::new(),
+        chance: None,
+        leads: Vec::new(),
+        images: Vec::new(),
+        file_record: None,
+        size: None,
+        head: ChainHead::default(),
+        ledger_empty: false,
+        warnings: Vec::new(),
+    }
+}
+
+/// Adds the `record` that has the traced file's digest. Unless it `is_trusted`, the image overrules
+/// it: by the watermark of somebody else, or by being an original.
+fn with_exact_record(mut traced: TraceResponse, record: Record, is_trusted: bool) -> TraceResponse {
+    let is_named = traced.records.iter().any(|named| named.record.id == record.id);
+    let is_original = traced.leads.iter().any(|lead| lead.kind == LeadKind::Original);
+    let is_overruled = match record.mark {
+        Some(_) => !is_named && !is_trusted && (traced.is_traced() || is_original),
+        // The cover of a stego image may have been a watermarked copy.
+        None => traced.is_traced(),
+    };
+    if is_overruled {
+        return TraceResponse { file_record: Some(record.into()), ..traced };
+    }
+    let mark = record.mark.as_ref().map(|mark| mark.id);
+    traced.leads.retain(|lead| lead.mark.is_some() && lead.mark != mark);
+    traced.records.extend((!is_named).then(|| record.into()));
+    TraceResponse { matched: MatchKind::Exact, ledger_empty: false, ..traced }
+}
+
+/// Turns the `findings` in `suspect`, whose file has this digest, into a response. `originals` has
+/// the digests of the originals that were used.
+fn describe(
+    findings: &Findings,
+    suspect: &SuspectImage,
+    sha256: Digest,
+    originals: &[Digest],
+    index: &LedgerCopies,
+) -> Result<TraceResponse> {
+    let ledger = &index.ledger;
+    let warnings = suspect.warnings.iter().map(ToString::to_string).collect();
+    let mut traced = TraceResponse { size: Some(suspect.size()), warnings, ..response(sha256) };
+    if findings.is_incomplete {
+        let warning = "the search stopped at its limit; crop the file, and trace each part";
+        traced.warnings.push(warning.to_owned());
+    }
+    let mut named = Vec::new();
+    for image in &findings.images {
+        describe_image(image, ledger, &mut traced, &mut named)?;
+    }
+    traced.records = in_chain_order(named).into_iter().map(Into::into).collect();
+    let is_named =
+        |lead: &Lead| findings.named().any(|(it, _)| Some(WatermarkId(it.id)) == lead.mark);
+    traced.leads.retain(|lead| !is_named(lead));
+    for &(id, stray) in &findings.strays {
+        traced.leads.push(stray_lead(WatermarkId(id), stray, originals, ledger)?);
+    }
+    if traced.records.is_empty()
+        && let Some(record) = index.copy_of(sha256)?
+    {
+        traced.leads.retain(|lead| lead.kind != LeadKind::Similar);
+        traced.leads.push(lead(LeadKind::Original, record, IS_ORIGINAL));
+    } else if traced.records.is_empty() && traced.leads.is_empty() {
+        let similar = ledger.similar(&|known| suspect.pdq().distance(known), SIMILAR_MAX)?;
+        let describe = |record: Record| {
+            let next_step = next_step(originals.contains(&record.cover_sha256));
+            let message = "a recorded image looks similar, but no watermark was found";
+            match record.mark {
+                _ if record.cover_sha256 == sha256 => lead(LeadKind::Original, record, IS_ORIGINAL),
+                Some(_) => lead(LeadKind::Similar, record, format!("{message}; {next_step}")),
+                None => lead(LeadKind::Similar, record, message),
+            }
+        };
+        traced.leads.extend(similar.into_iter().unique_by(|it| it.cover_sha256).map(describe));
+        traced.ledger_empty = traced.leads.is_empty() && ledger.count()? == 0;
+    }
+    Ok(TraceResponse { matched: verdict(&traced), ..traced })
+}
+
+/// Returns the strongest kind of match in `traced`.
+fn verdict(traced: &TraceResponse) -> MatchKind {
+    let has = |kind| traced.leads.iter().any(|lead| lead.kind == kind);
+    if !traced.records.is_empty() {
+        MatchKind::Mark
+    } else if has(LeadKind::Forgery) {
+        MatchKind::Forgery
+    } else if has(LeadKind::Unconfirmed) || has(LeadKind::Unrecorded) {
+        MatchKind::Lead
+    } else if traced.leads.is_empty() {
+        MatchKind::None
+    } else {
+        MatchKind::Similar
+    }
+}
+
+/// Adds `image` and its leads to `traced`, and its named copies with their scores to `named`.
+fn describe_image(
+    image: &LocatedImage,
+    ledger: &KnownRecords,
+    traced: &mut TraceResponse,
+    named: &mut Vec<(f32, Record)>,
+) -> Result<()> {
+    let next_step = next_step(image.is_informed);
+    let (mut scores, mut newest, leads_before) = (Vec::new(), None::<Record>, traced.leads.len());
+    let is_anybody_named = image.named().next().is_some();
+    for copy in image.scores.copies.iter().take(SCORES_MAX) {
+        let Some(record) = ledger.by_watermark(WatermarkId(copy.id))? else { continue };
+        let mut chances = None;
+        if let Outcome::Named { chance, chance_if_forged } = copy.outcome {
+            chances = Some((chance, chance_if_forged));
+            traced.chance = Some(traced.chance.map_or(chance, |other| other.max(chance)));
+            named.push((copy.fingerprint, record.clone()));
+        }
+        let unproved = unproved(copy, is_anybody_named, next_step);
+        traced.leads.extend(unproved.map(|(kind, message)| lead(kind, record.clone(), message)));
+        scores.push(CopyScore {
+            record: record.id.clone(),
+            recipient: record.mark.as_ref().and_then(|mark| mark.recipient.clone()),
+            fingerprint: copy.fingerprint,
+            pattern: copy.pattern,
+            named: copy.is_named(),
+            chance: chances.map(|chances| chances.0),
+            chance_if_forged: chances.map(|chances| chances.1),
+        });
+        // The copy with the best score would look like a suspect.
+        newest = newest.into_iter().chain([record]).max_by_key(|record| record.time_ms);
+    }
+    let Some((mark, newest)) = newest.and_then(|it| Some((it.mark.clone()?, it))) else {
+        return Ok(());
+    };
+    if !is_anybody_named && traced.leads.len() == leads_before {
+        let message =
+            format!("the file shows a recorded image, but nobody's fingerprint; {next_step}");
+        traced.leads.push(lead(LeadKind::Similar, newest, message));
+    }
+    if image.scores.copies.len() >= FAMILY_MAX {
+        let warning = format!("only the newest {FAMILY_MAX} copies of an image were scored");
+        traced.warnings.push(warning);
+    }
+    let Geometry { outline, corners, part, scale, degrees, is_mirrored, aspect } = image.geometry;
+    traced.images.push(TracedImage {
+        original_sha256: image.original,
+        title: mark.title,
+        width: mark.width,
+        height: mark.height,
+        detection: if image.is_informed { DetectionMode::Informed } else { DetectionMode::Blind },
+        view: TraceGeometry { part, scale, degrees, mirrored: is_mirrored, aspect, corners },
+        outline,
+        similarity: image.similarity.into(),
+        copies: image.scores.copies.len() as u64,
+        threshold: image.scores.threshold,
+        confirmation_threshold: image.scores.confirmation_threshold,
+        scores,
+    });
+    Ok(())
+}
+
+fn next_step(has_original: bool) -> &'static str {
+    match has_original {
+        true => "look for a larger or less edited version of the leak",
+        false => "pass --original, or crop to the image",
+    }
+}
+
+/// Returns the lead for a copy whose scores are no coincidence, but do not name it.
+fn unproved(
+    copy: &stegcluster_watermark::CopyScore,
+    is_another_named: bool,
+    next_step: &str,
+) -> Option<(LeadKind, String)> {
+    match copy.outcome {
+        Outcome::Unconfirmed if is_another_named && copy.fingerprint < NOISE_SCORE_MAX => {
+            let message = "a periodic pattern without its fingerprint is in an image that was \
+                           made from another copy";
+            Some((LeadKind::Forgery, message.to_owned()))
+        }
+        Outcome::Unconfirmed => {
+            let message = "a periodic pattern, which can be forged, points at a copy whose \
+                           fingerprint is too weak";
+            Some((LeadKind::Unconfirmed, format!("{message}; {next_step}")))
+        }
+        Outcome::Faint => {
+            let message = "a fingerprint is so faint that somebody may have transferred it";
+            Some((LeadKind::Unconfirmed, message.to_owned()))
+        }
+        Outcome::Named { .. } | Outcome::Absent => None,
+    }
+}
+
+fn lead(kind: LeadKind, record: Record, message: impl Into<String>) -> Lead {
+    let has_watermark = !matches!(kind, LeadKind::Similar | LeadKind::Original);
+    let mark = record.mark.as_ref().map(|mark| mark.id).filter(|_| has_watermark);
+    Lead { kind, mark, record: Some(record.into()), message: message.into() }
+}
+
+fn stray_lead(
+    id: WatermarkId,
+    stray: Stray,
+    originals: &[Digest],
+    ledger: &KnownRecords,
+) -> Result<Lead> {
+    let Some(record) = ledger.by_watermark(id)?.filter(|_| stray != Stray::Unrecorded) else {
+        let message = "the watermark is one of this cluster, but the ledger has no record of it; \
+                       the copy may be newer than a restored backup, or forged";
+        let (kind, message) = (LeadKind::Unrecorded, message.to_owned());
+        return Ok(Lead { kind, mark: Some(id), record: None, message });
+    };
+    let next_step = next_step(originals.contains(&record.cover_sha256));
+    Ok(if stray == Stray::WrongImage {
+        let message = "the file has a watermark, but does not show the image that it belongs to";
+        let message = format!("{message}; if that image was heavily edited, {next_step}");
+        lead(LeadKind::Forgery, record, message)
+    } else {
+        let message = "the file has a watermark, but too little of it matches the image that it \
+                       belongs to; it was heavily edited, or forged";
+        lead(LeadKind::Unconfirmed, record, format!("{message}; {next_step}"))
+    })
+}
+
+/// Orders records by descending score, except that a copy comes after its parents.
+fn in_chain_order(mut named: Vec<(f32, Record)>) -> Vec<Record> {
+    named.sort_by(|a, b| b.0.total_cmp(&a.0));
+    let records = named.into_iter().map(|(_, record)| record);
+    let mut waiting: Vec<Record> = records.unique_by(|record| record.id.clone()).collect();
+    let mut ordered = Vec::new();
+    while !waiting.is_empty() {
+        let is_waiting = |id| waiting.iter().any(|it| it.mark.as_ref().map(|it| it.id) == Some(id));
+        let is_next = |record: &Record| !record.parents().iter().any(|it| is_waiting(it.id));
+        // Only forged records can form a cycle.
+        ordered.push(waiting.remove(waiting.iter().position(is_next).unwrap_or(0)));
+    }
+    ordered
+}

@@ -1,0 +1,76 @@
+//! Steganalysis: detects least significant bit (LSB) replacement, and measures embedding
+//! distortion.
+//!
+//! The estimators are independent of our payload format. [`estimates`] runs them all; each has its
+//! own file with its formulas and source.
+
+mod plane;
+mod quadratic;
+mod quality;
+mod rs;
+mod sample_pairs;
+#[cfg(test)]
+mod tests;
+mod verdict;
+mod ws;
+
+pub use self::quality::{ChangeMap, changes, compare};
+
+use stegcluster_imaging::decode::{Image, ImageFile, is_jpeg};
+use stegcluster_imaging::{ImageError, jpeg_artifacts};
+use stegcluster_types::analysis::{Analysis, RateEstimate, RateEstimates, Verdict};
+
+use self::plane::Plane;
+
+/// Decodes an image file and estimates its LSB embedding rate, in time linear in the number of
+/// samples.
+///
+/// # Errors
+/// If the image cannot be decoded.
+pub fn analyze(file: &[u8]) -> Result<Analysis, ImageError> {
+    let image = ImageFile::open(file)?.decode()?;
+    let shape = image.shape;
+    Ok(Analysis {
+        width: shape.width,
+        height: shape.height,
+        channels: shape.colours,
+        bits_per_sample: shape.sample_bytes * 8,
+        was_jpeg: !is_jpeg(file) && jpeg_artifacts::was_jpeg(&image),
+        estimates: estimates(&image),
+    })
+}
+
+/// Runs each estimator on each colour channel.
+pub(crate) fn estimates(image: &Image) -> RateEstimates {
+    let (mut sample_pairs, mut rs, mut ws, mut residuals) =
+        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for channel in 0..usize::from(image.shape.colours) {
+        let plane = Plane::from_channel(image, channel);
+        sample_pairs.push(sample_pairs::rate(&plane));
+        rs.push(rs::rate(&plane));
+        let rows = ws::rows(&plane);
+        ws.push(ws::rate(&rows));
+        residuals.push(rows);
+    }
+    let mut estimates = RateEstimates {
+        sample_pairs: combine(sample_pairs),
+        rs: combine(rs),
+        ws: combine(ws),
+        ws_error: mean(&residuals.iter().map(|rows| ws::std_error(rows)).collect::<Vec<_>>()),
+        ws_from_top: ws::sequential_rate(&residuals),
+        verdict: Verdict::Nothing,
+        likely_rate: None,
+    };
+    (estimates.verdict, estimates.likely_rate) = verdict::classify(&estimates);
+    estimates
+}
+
+fn combine(channels: Vec<f64>) -> RateEstimate {
+    RateEstimate { rate: mean(&channels), channels }
+}
+
+/// Returns the mean of per-channel values. This is also valid for standard errors, because the
+/// channels' noise is strongly correlated.
+fn mean(channels: &[f64]) -> f64 {
+    channels.iter().sum::<f64>() / channels.len() as f64
+}

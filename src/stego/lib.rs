@@ -1,0 +1,435 @@
+//! Steganography: embeds secrets in images and extracts them.
+//!
+//! The input and output are bytes in memory: no async, no files, no network. Callers run this code
+//! on a codec thread (`pool`). Begin reading with [`Codec`]. `docs/FORMAT.md` describes the layout
+//! of a payload.
+//!
+//! # Example
+//! ```
+//! use stegcluster_types::OutputFormat;
+//! use stegcluster_imaging::self::{cache::CoverCache, decode::CoverFile, metadata::MetadataPolicy};
+//! use stegcluster_stego::self::{Codec, EmbedParams, Passphrase, StegoError, default_cover};
+//!
+//! let codec = Codec::new(CoverCache::new(16 << 20));
+//! let passphrase = Passphrase::new("correct horse".to_owned())?;
+//! let stego = codec.embed(&EmbedParams {
+//!     cover: CoverFile::new(default_cover()),
+//!     secret: b"Meet at noon.",
+//!     name: None,
+//!     passphrase: Some(&passphrase),
+//!     method: None,
+//!     format: OutputFormat::Auto,
+//!     bits: None,
+//!     seed: b"the id of the record",
+//!     metadata: MetadataPolicy::Auto,
+//!     is_common: true,
+//! })?;
+//!
+//! assert_eq!(codec.extract(&stego.file, Some(&passphrase))?.bytes, b"Meet at noon.");
+//! assert_eq!(codec.extract(&stego.file, None), Err(StegoError::NoPayload));
+//! # Ok::<(), StegoError>(())
+//! ```
+
+pub mod analysis;
+mod cache;
+pub(crate) mod capacity;
+pub(crate) mod embed;
+mod enlarge;
+mod error;
+mod extract;
+pub mod limits;
+pub(crate) mod method;
+pub(crate) mod payload;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+
+use bytes::Bytes;
+
+pub use self::enlarge::{CoverFit, STEPS_PER_DOUBLING, enlarge, fit, steps_between};
+pub use self::error::StegoError;
+pub use self::payload::compress::{Secret, sanitise_name};
+pub use self::payload::keys::Passphrase;
+pub use self::payload::mime::sniff_mime;
+
+use stegcluster_imaging::cache::CoverCache;
+use stegcluster_imaging::decode::{CoverFile, ImageFile, ImageInfo, RowReader, Shape, is_jpeg};
+use stegcluster_imaging::jpeg_artifacts;
+use stegcluster_imaging::loss::Loss;
+use stegcluster_imaging::metadata::{self, MetadataPolicy};
+use stegcluster_types::{
+    CapacityResponse, CoverInfo, Method, MethodCapacity, OutputFormat, PdqHash,
+};
+
+use self::cache::PixelCover;
+use self::capacity::{Capacity, EmbedPlan};
+use self::error::Result;
+use self::method::jpeg::{self, JpegCover, JpegParams};
+use self::method::lsb;
+use self::payload::compress;
+use self::payload::envelope::{self, PayloadDescriptor};
+use self::payload::keys::MasterKey;
+
+/// The parameters of [`Codec::embed`].
+#[derive(Debug, Clone, Copy)]
+pub struct EmbedParams<'a> {
+    pub cover: CoverFile<'a>,
+    /// At most [`limits::SECRET_BYTES_MAX`] bytes; may be empty.
+    pub secret: &'a [u8],
+    /// A file name to embed with the secret.
+    pub name: Option<&'a str>,
+    /// If given, the secret is encrypted and authenticated. With `spread` and `adaptive` the
+    /// passphrase also decides where in the image the payload is.
+    pub passphrase: Option<&'a Passphrase>,
+    /// `None` means `jpeg` for a JPEG. For other covers it means `adaptive` with a passphrase and
+    /// `lsb` without.
+    pub method: Option<Method>,
+    pub format: OutputFormat,
+    /// Low bits of each colour sample to use: 1 to 4 for `lsb`, 1 for the other methods. `None`
+    /// means 1.
+    pub bits: Option<u8>,
+    /// The record's id. Equal parameters give the same result, byte for byte, on every node. A
+    /// different seed gives different encryption keys.
+    pub seed: &'a [u8],
+    pub metadata: MetadataPolicy,
+    /// True for a widely shared cover, such as the built-in one. Each encrypted secret then gets
+    /// its own salt.
+    pub is_common: bool,
+}
+
+/// The result of [`Codec::embed`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StegoImage {
+    /// The stego image. With the method `jpeg` it is a JPEG like the cover, otherwise a PNG of the
+    /// cover's depth and channels.
+    pub file: Bytes,
+    /// The method that was used.
+    pub method: Method,
+    pub warnings: Vec<EmbedWarning>,
+    /// The cover's dimensions, and its capacity with this method and bit count.
+    pub cover_info: CoverInfo,
+    /// The cover's perceptual hash. `None` if the cover has too little detail to be recognised.
+    pub pdq: Option<PdqHash>,
+}
+
+/// A warning for the user about a successful embed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum EmbedWarning {
+    /// The result is a PNG, because the secret does not fit into the JPEG.
+    JpegTooSmall { available_bytes: u64 },
+    /// The result is a PNG, because the coefficients of this JPEG cannot be changed.
+    JpegUnsuitable { cause: String },
+    /// The secret is so large that trained detectors may find it in this JPEG.
+    AboveSafeSize { packed_bytes: u64, safe_bytes: u64 },
+    /// Pixel changes are easy to detect, because the cover was decoded from a JPEG.
+    DecodedJpeg,
+    /// The result lacks a part of the cover.
+    Loss(Loss),
+}
+
+impl fmt::Display for EmbedWarning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Loss(loss) => loss.fmt(f),
+            Self::JpegTooSmall { available_bytes } => write!(
+                f,
+                "the result is a PNG, because the JPEG holds only {available_bytes} bytes"
+            ),
+            Self::JpegUnsuitable { cause } => {
+                write!(f, "the result is a PNG, because the JPEG cannot be changed: {cause}")
+            }
+            Self::AboveSafeSize { packed_bytes, safe_bytes } => write!(
+                f,
+                "trained detectors may notice {packed_bytes} bytes in this JPEG; {safe_bytes} are \
+                 safe"
+            ),
+            Self::DecodedJpeg => f.write_str(
+                "this PNG was made from a JPEG and reveals that it was changed; embed in the JPEG \
+                 itself, or scale the cover to 70 % first",
+            ),
+        }
+    }
+}
+
+/// Embeds and extracts secrets. Caches covers between requests.
+#[derive(Debug)]
+pub struct Codec {
+    cache: CoverCache,
+}
+
+impl Codec {
+    /// Creates a codec that stores decoded covers in `cache`.
+    pub fn new(cache: CoverCache) -> Self {
+        Self { cache }
+    }
+
+    /// Embeds `params.secret` in `params.cover`. Never changes alpha samples. The output is
+    /// identical whether or not the cover was cached.
+    ///
+    /// # Errors
+    /// If the cover is unreadable or too small, the secret is too large, or method, bits and format
+    /// conflict. Except for `jpeg`, the capacity is checked before the cover is decoded.
+    pub fn embed(&self, params: &EmbedParams<'_>) -> Result<StegoImage> {
+        let bytes = params.secret.len() as u64;
+        if bytes > limits::SECRET_BYTES_MAX {
+            return Err(StegoError::SecretTooLarge { bytes, max_bytes: limits::SECRET_BYTES_MAX });
+        }
+        let (is_jpeg, encrypted) = (is_jpeg(params.cover.bytes), params.passphrase.is_some());
+        let method = method_for(is_jpeg, params.method, params.bits, params.format, encrypted)?;
+        let plan = EmbedPlan::new(Some(method), params.bits, encrypted)?;
+        if method != Method::Jpeg {
+            return self.embed_in_pixels(params, &plan);
+        }
+        // Never fall back to PNG with a passphrase: a PNG made from a JPEG is easy to detect.
+        if encrypted || params.method.is_some() || params.format != OutputFormat::Auto {
+            return self.embed_in_jpeg(params, &plan);
+        }
+        let warning = match self.embed_in_jpeg(params, &plan) {
+            Err(StegoError::CoverTooSmall { available_bytes, .. }) => {
+                EmbedWarning::JpegTooSmall { available_bytes }
+            }
+            Err(StegoError::UnsuitableJpeg { cause }) => EmbedWarning::JpegUnsuitable { cause },
+            result => return result,
+        };
+        let plan = EmbedPlan::new(None, None, encrypted)?;
+        let mut stego = self.embed_in_pixels(params, &plan)?;
+        stego.warnings.insert(0, warning);
+        Ok(stego)
+    }
+
+    fn embed_in_jpeg(&self, params: &EmbedParams<'_>, plan: &EmbedPlan) -> Result<StegoImage> {
+        let EmbedParams { secret, name, passphrase, seed, is_common, .. } = *params;
+        let CoverFile { bytes, sha256 } = params.cover;
+        let cover = self.cache.get_or_load(sha256, || JpegCover::open(bytes))?;
+        let stego = cover.embed(&JpegParams { secret, name, passphrase, seed, is_common })?;
+        let (file, mut losses) = match params.metadata {
+            MetadataPolicy::Drop => metadata::filter_jpeg(&stego.file, MetadataPolicy::Drop),
+            MetadataPolicy::Auto | MetadataPolicy::Keep => {
+                metadata::repair_after_embed(bytes, stego.file)
+            }
+        };
+        losses.extend(cover.has_stray_data().then_some(Loss::StrayData));
+        let (packed_bytes, safe_bytes) = (stego.packed_bytes, cover.safe_bytes);
+        let is_unsafe = plan.encrypted && packed_bytes > safe_bytes;
+        let above_safe_size = EmbedWarning::AboveSafeSize { packed_bytes, safe_bytes };
+        let shape = cover.shape;
+        Ok(StegoImage {
+            file: file.into(),
+            method: plan.method,
+            warnings: warnings(is_unsafe.then_some(above_safe_size), &losses),
+            cover_info: cover_info(&shape, plan, &Capacity::new(&shape, plan)),
+            pdq: cover.pdq(),
+        })
+    }
+
+    fn embed_in_pixels(&self, params: &EmbedParams<'_>, plan: &EmbedPlan) -> Result<StegoImage> {
+        let shape = match self.cache.peek::<PixelCover>(params.cover.sha256) {
+            Some(cover) => cover.image.shape,
+            None => ImageFile::open(params.cover.bytes)?.upright_shape(),
+        };
+        let capacity = Capacity::new(&shape, plan);
+        let packed = compress::pack(params.secret, params.name, capacity.secret_bytes_max());
+        capacity.check(packed.bytes.len(), &shape, plan)?;
+        let cover =
+            self.cache.get_or_load(params.cover.sha256, || PixelCover::open(&params.cover))?;
+        let file = if plan.is_plain() {
+            let rows = embed::write_plain(&cover.image, plan.bits, &packed);
+            cover.encode_plain(rows, params.metadata, &self.cache)
+        } else {
+            let cleared = embed::without_plain_payload(&cover.image);
+            let image = cleared.as_ref().unwrap_or(&cover.image);
+            let needs_new_salt = params.is_common && params.passphrase.is_some();
+            let mut first_rows = Vec::new();
+            if needs_new_salt {
+                let rows = embed::salt_rows(&shape) as usize;
+                first_rows.extend_from_slice(&image.raster[..rows * shape.row_bytes()]);
+                embed::randomise_salt(&shape, &mut first_rows, params.seed);
+            }
+            let salted = if needs_new_salt { &first_rows } else { &image.raster };
+            let master = MasterKey::new(params.passphrase, &embed::salt(&shape, salted));
+            let descriptor = PayloadDescriptor::new(&packed, plan.method, plan.bits);
+            let ciphertext = envelope::seal(&master, params.seed, &descriptor, &packed.bytes);
+            // Compute the costs from the original cover. `without_plain_payload` changes at most
+            // one low bit, which makes no difference to them.
+            let costs = || cover.costs(&self.cache);
+            let mut rows = embed::write_ciphertext(image, costs, plan, &master, &ciphertext);
+            drop(ciphertext);
+            if needs_new_salt {
+                embed::randomise_salt(&shape, &mut rows, params.seed);
+            }
+            drop(cleared);
+            cover.encode(rows, params.metadata)
+        };
+        let is_detectable = plan.encrypted && (is_jpeg(params.cover.bytes) || cover.was_jpeg());
+        Ok(StegoImage {
+            file,
+            method: plan.method,
+            warnings: warnings(is_detectable.then_some(EmbedWarning::DecodedJpeg), &cover.losses),
+            cover_info: cover_info(&shape, plan, &capacity),
+            pdq: cover.pdq,
+        })
+    }
+
+    /// Extracts a secret that was embedded with any method.
+    ///
+    /// `passphrase` must match the one used for embedding. If it is `Some`, payloads without a
+    /// passphrase are rejected, because they are not authenticated.
+    ///
+    /// # Errors
+    /// - [`StegoError::NoPayload`] if the payload is absent or corrupt, or the passphrase is wrong.
+    /// - [`StegoError::UnsupportedVersion`] if a newer release wrote the payload.
+    /// - [`StegoError::Image`] if the image is unreadable or too large. Decoding stops after the
+    ///   payload, so later corruption may go undetected.
+    pub fn extract(&self, image: &[u8], passphrase: Option<&Passphrase>) -> Result<Secret> {
+        self.extract_bounded(image, passphrase, &mut |_| true)
+    }
+
+    /// Like [`Self::extract`], but with a memory budget for decompression. Calls `reserve` with the
+    /// number of additional bytes before each allocation.
+    ///
+    /// # Errors
+    /// Also [`StegoError::OutOfMemory`] if `reserve` returns false.
+    pub fn extract_bounded(
+        &self,
+        image: &[u8],
+        passphrase: Option<&Passphrase>,
+        reserve: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Secret> {
+        if is_jpeg(image) {
+            return jpeg::extract(image, passphrase, reserve);
+        }
+        extract::extract(&mut RowReader::open(image)?, passphrase, reserve)
+    }
+
+    /// Describes a cached cover without parsing its file. Returns `None` if neither its pixels nor
+    /// its DCT coefficients are cached.
+    pub fn probe_cached(&self, cover: &CoverFile<'_>) -> Option<ImageInfo> {
+        let pixels = self.cache.peek::<PixelCover>(cover.sha256).map(|cover| cover.image.shape);
+        let coefficients = self.cache.peek::<JpegCover>(cover.sha256).map(|cover| cover.shape);
+        Some(ImageInfo {
+            pixels_cached: pixels.is_some(),
+            dct_cached: coefficients.is_some(),
+            is_jpeg: is_jpeg(cover.bytes),
+            ..ImageInfo::new(&pixels.or(coefficients)?, pixels.is_some())
+        })
+    }
+}
+
+/// Returns the default spatial-domain method: the least detectable one with a passphrase, and the
+/// fastest one without.
+pub fn default_method(encrypted: bool) -> Method {
+    if encrypted { Method::Adaptive } else { Method::Lsb }
+}
+
+/// Selects the method for an embed. Without a passphrase, `jpeg` may later fall back to PNG output:
+/// see [`EmbedWarning`].
+///
+/// # Errors
+/// If the cover or the method conflicts with `format`.
+pub fn method_for(
+    cover_is_jpeg: bool,
+    method: Option<Method>,
+    bits: Option<u8>,
+    format: OutputFormat,
+    encrypted: bool,
+) -> Result<Method> {
+    // The `jpeg` method supports only one bit per carrier.
+    let needs_pixels = bits.is_some_and(|bits| bits != 1);
+    let method = method.unwrap_or(match format {
+        OutputFormat::Jpeg => Method::Jpeg,
+        OutputFormat::Auto if cover_is_jpeg && !needs_pixels => Method::Jpeg,
+        OutputFormat::Auto | OutputFormat::Png => default_method(encrypted),
+    });
+    let is_compatible = match format {
+        OutputFormat::Auto => true,
+        OutputFormat::Png => method != Method::Jpeg,
+        OutputFormat::Jpeg => method == Method::Jpeg,
+    };
+    if !is_compatible {
+        return Err(StegoError::FormatMismatch { method });
+    }
+    if method == Method::Jpeg && !cover_is_jpeg {
+        return Err(StegoError::CoverNotJpeg);
+    }
+    Ok(method)
+}
+
+/// Returns the capacity of `cover` in bytes, for the requested method and for all others. Parses
+/// only the header, so it does not detect corrupt image data.
+///
+/// # Errors
+/// If the method does not support `bits` or this kind of cover, or the image's header is not
+/// valid.
+pub fn capacity(
+    cover: &[u8],
+    method: Option<Method>,
+    bits: Option<u8>,
+    encrypted: bool,
+) -> Result<CapacityResponse> {
+    let is_jpeg = is_jpeg(cover);
+    let method = method_for(is_jpeg, method, bits, OutputFormat::Auto, encrypted)?;
+    let plan = EmbedPlan::new(Some(method), bits, encrypted)?;
+    let shape = ImageFile::open(cover)?.upright_shape();
+    let jpeg = is_jpeg.then(|| {
+        let plan = EmbedPlan { method: Method::Jpeg, bits: lsb::BitsPerSample::ONE, encrypted };
+        let capacity_bytes = Capacity::new(&shape, &plan).secret_bytes_max();
+        MethodCapacity { method: Method::Jpeg, bits: 1, capacity_bytes, safe_bytes: None }
+    });
+    Ok(CapacityResponse {
+        cover: cover_info(&shape, &plan, &Capacity::new(&shape, &plan)),
+        method: plan.method,
+        encrypted,
+        methods: jpeg.into_iter().chain(capacity::capacities(&shape, encrypted)).collect(),
+        was_jpeg: false,
+    })
+}
+
+/// Like [`capacity()`], but decodes the cover, and also fills in `safe_bytes` (for a JPEG) and
+/// `was_jpeg` (for other images).
+///
+/// # Errors
+/// See [`capacity()`]. Also if the cover is corrupt, or if `method` is `jpeg` and this kind of JPEG
+/// is unsupported.
+pub fn safe_capacity(
+    cover: &[u8],
+    method: Option<Method>,
+    bits: Option<u8>,
+    encrypted: bool,
+) -> Result<CapacityResponse> {
+    let mut response = capacity(cover, method, bits, encrypted)?;
+    if !is_jpeg(cover) {
+        response.was_jpeg = jpeg_artifacts::was_jpeg(&ImageFile::open(cover)?.decode()?);
+        return Ok(response);
+    }
+    match JpegCover::open(cover) {
+        Ok(jpeg) => response.methods[0].safe_bytes = Some(jpeg.safe_bytes),
+        Err(StegoError::UnsuitableJpeg { .. }) if method != Some(Method::Jpeg) => {
+            let fallback = method.unwrap_or(default_method(encrypted));
+            response = capacity(cover, Some(fallback), bits, encrypted)?;
+            response.methods.remove(0);
+        }
+        Err(error) => return Err(error),
+    }
+    Ok(response)
+}
+
+/// Returns the cover that is used if neither the request nor the node's configuration provides one.
+/// `assets/SOURCES.md` names its origin.
+pub fn default_cover() -> &'static [u8] {
+    include_bytes!("../../assets/astronaut.png")
+}
+
+fn warnings(risk: Option<EmbedWarning>, losses: &[Loss]) -> Vec<EmbedWarning> {
+    risk.into_iter().chain(losses.iter().cloned().map(EmbedWarning::Loss)).collect()
+}
+
+fn cover_info(shape: &Shape, plan: &EmbedPlan, capacity: &Capacity) -> CoverInfo {
+    CoverInfo {
+        width: shape.width,
+        height: shape.height,
+        channels: shape.colours,
+        lsb_per_channel: plan.bits.get(),
+        capacity_bytes: capacity.secret_bytes_max().min(limits::SECRET_BYTES_MAX),
+    }
+}

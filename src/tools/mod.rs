@@ -1,7 +1,0 @@
-//! Building blocks of the CLI: an HTTP client, local clusters, load tests, fault drills and charts.
-
-pub mod client;
-pub mod drill;
-pub mod fleet;
-pub(crate) mod load;
-pub mod plot;

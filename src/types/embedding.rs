@@ -1,0 +1,140 @@
+//! The methods, formats and capacities of steganography.
+
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::display_as_json;
+
+/// The embedding method.
+/// - `lsb`: Replaces the least significant bits, in order.
+/// - `spread`: Uses positions derived from a key. A value whose lowest bit is wrong changes by one
+///   (LSB matching).
+/// - `adaptive`: Concentrates changes in textured regions (syndrome-trellis codes with HILL costs).
+/// - `jpeg`: Changes coefficients of a JPEG, and returns a JPEG (syndrome-trellis codes with
+///   J-UNIWARD costs).
+/// - `mark`: A watermarked copy without a secret. Only `/api/mark` makes it.
+/// - `none`: A record without an image, for benchmarks and drills. Only `/api/commit` makes it.
+/// - `erasure`: Records that names were erased. Only `/admin/forget` makes it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Method {
+    Lsb,
+    Spread,
+    Adaptive,
+    Jpeg,
+    Mark,
+    None,
+    Erasure,
+}
+
+impl FromStr for Method {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "lsb" => Ok(Self::Lsb),
+            "spread" => Ok(Self::Spread),
+            "adaptive" => Ok(Self::Adaptive),
+            "jpeg" => Ok(Self::Jpeg),
+            other => Err(format!("unknown method {other:?}; known: lsb, spread, adaptive, jpeg")),
+        }
+    }
+}
+
+display_as_json!(Method);
+
+/// The file format of a stego image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Format {
+    Png,
+    Jpeg,
+}
+
+impl Format {
+    /// Returns the format of a stego image that was made with this method.
+    pub fn for_method(method: Method) -> Self {
+        if method == Method::Jpeg { Self::Jpeg } else { Self::Png }
+    }
+
+    /// Returns the value for `Content-Type`.
+    pub fn media_type(self) -> &'static str {
+        match self {
+            Self::Png => "image/png",
+            Self::Jpeg => "image/jpeg",
+        }
+    }
+}
+
+/// The requested format of a stego image.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum OutputFormat {
+    /// A JPEG if the cover is one, otherwise a PNG.
+    #[default]
+    Auto,
+    Png,
+    Jpeg,
+}
+
+impl FromStr for OutputFormat {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "auto" => Ok(Self::Auto),
+            "png" => Ok(Self::Png),
+            "jpeg" | "jpg" => Ok(Self::Jpeg),
+            other => Err(format!("unknown format {other:?}; known: auto, png, jpeg")),
+        }
+    }
+}
+
+display_as_json!(OutputFormat);
+
+/// The dimensions and capacity of a cover.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct CoverInfo {
+    /// Width in pixels.
+    pub width: u32,
+    /// Height in pixels.
+    pub height: u32,
+    /// Number of colour channels that carry payload. Excludes alpha.
+    pub channels: u8,
+    #[schema(maximum = 4)]
+    pub lsb_per_channel: u8,
+    /// Size in bytes of the largest secret that fits even if it cannot be compressed.
+    pub capacity_bytes: u64,
+}
+
+/// A cover's capacity with one method.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MethodCapacity {
+    pub method: Method,
+    /// Low bits used in each colour sample.
+    #[schema(minimum = 1, maximum = 4)]
+    pub bits: u8,
+    /// Size in bytes of the largest secret that fits even if it cannot be compressed.
+    pub capacity_bytes: u64,
+    /// Size in bytes of the largest secret that is likely to evade machine-learning steganalysis.
+    /// Only known for the `jpeg` method.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub safe_bytes: Option<u64>,
+}
+
+/// Response to `GET` and `POST /api/capacity`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct CapacityResponse {
+    /// Capacity with the requested method and bits.
+    #[serde(flatten)]
+    pub cover: CoverInfo,
+    pub method: Method,
+    /// True if the capacity is for a secret with a passphrase.
+    pub encrypted: bool,
+    /// The capacity with each method, the hardest to detect first.
+    pub methods: Vec<MethodCapacity>,
+    /// True if the cover is a decompressed JPEG, in which changed pixels are easy to detect.
+    pub was_jpeg: bool,
+}

@@ -1,0 +1,106 @@
+//! The options and checks of a watermarked copy.
+
+use std::str::FromStr;
+
+use serde::de::IntoDeserializer as _;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::display_as_json;
+
+/// The requested format of a watermarked copy.
+/// - `auto`: A JPEG stays a JPEG. Other lossy images become a JPEG or WebP of at most twice their
+///   size, and lossless images a PNG.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum CopyFormat {
+    #[default]
+    Auto,
+    #[serde(alias = "jpg")]
+    Jpeg,
+    Png,
+    WebP,
+}
+
+/// The colour behind the transparent pixels of an image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Background {
+    White,
+    Black,
+}
+
+impl Background {
+    /// Returns the other background.
+    pub fn opposite(self) -> Self {
+        if self == Self::White { Self::Black } else { Self::White }
+    }
+
+    /// Returns the grey level, 0 to 255.
+    pub fn level(self) -> u8 {
+        match self {
+            Self::White => u8::MAX,
+            Self::Black => 0,
+        }
+    }
+}
+
+impl FromStr for CopyFormat {
+    type Err = serde::de::value::Error;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::deserialize(text.into_deserializer())
+    }
+}
+
+impl FromStr for Background {
+    type Err = serde::de::value::Error;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::deserialize(text.into_deserializer())
+    }
+}
+
+/// A simulated change of a watermarked copy.
+/// - `none`: The copy as a viewer shows it.
+/// - `upload`: Scaled to 1,080 pixels on the long side, and saved as a JPEG of quality 70.
+/// - `brightness`: Made 5 % brighter or darker, whichever clips more pixels, and saved as a JPEG of
+///   quality 90.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Attack {
+    None,
+    Upload,
+    Brightness,
+}
+
+/// How well the watermark can be read after one attack.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct RobustnessCheck {
+    pub attack: Attack,
+    /// Present for a transparent image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub background: Option<Background>,
+    /// The correlation with the periodic pattern or with the fingerprint, whichever is lower, in
+    /// standard deviations of the noise.
+    #[schema(minimum = 0)]
+    pub score: f32,
+    /// True if the score is at least 10, which is enough to trace the copy.
+    pub detected: bool,
+}
+
+/// The verdict on a watermarked copy.
+/// - `strong`: The watermark survived every check.
+/// - `weak`: The watermark is readable, but it failed a check, or the image is small. A warning
+///   says why.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Robustness {
+    Strong,
+    Weak,
+}
+
+display_as_json!(CopyFormat);
+display_as_json!(Background);
+display_as_json!(Robustness);

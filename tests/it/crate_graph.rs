@@ -1,0 +1,46 @@
+//! Checks what each crate must not depend on, directly or through others. `docs/ARCHITECTURE.md`
+//! lists the same rules.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+const IMAGE_CODE: &[&str] = &["stegcluster-imaging", "image"];
+const NODE_CODE: &[&str] = &["stegcluster-api", "tokio", "rocksdb", "anyhow"];
+
+/// Each crate, and the groups of packages that it must not depend on.
+const FORBIDDEN: &[(&str, &[&[&str]])] = &[
+    ("types", &[IMAGE_CODE, NODE_CODE]),
+    ("imaging", &[NODE_CODE, &["stegcluster-stego", "stegcluster-watermark"]]),
+    ("stego", &[NODE_CODE, &["stegcluster-watermark"]]),
+    ("watermark", &[NODE_CODE, &["stegcluster-stego"]]),
+    ("api", &[IMAGE_CODE, &["tokio", "rocksdb", "anyhow"]]),
+    ("host", &[IMAGE_CODE, &["openraft", "rocksdb", "anyhow"]]),
+    ("cluster", &[IMAGE_CODE, &["rocksdb", "warp", "ureq", "anyhow"]]),
+    ("ops", &[IMAGE_CODE, &["openraft", "rocksdb", "clap", "indicatif", "anyhow"]]),
+    ("server", &[&["stegcluster-ops", "ureq", "indicatif", "anyhow"]]),
+];
+
+/// Returns the names of all packages that are linked into `package`, including itself.
+fn dependencies(package: &str) -> BTreeSet<String> {
+    let output = Command::new(env!("CARGO"))
+        .args(["tree", "--frozen", "--edges=normal,no-proc-macro", "--prefix=none", "--package"])
+        .arg(package)
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let tree = String::from_utf8(output.stdout).unwrap();
+    tree.lines().filter_map(|line| line.split(' ').next()).map(str::to_owned).collect()
+}
+
+#[test]
+fn no_crate_depends_on_what_it_must_not() {
+    let in_binary = dependencies("stegcluster");
+    for (name, groups) in FORBIDDEN {
+        let found = dependencies(&format!("stegcluster-{name}"));
+        for package in groups.concat() {
+            assert!(in_binary.contains(package), "the rule names an unknown package: {package}");
+            assert!(!found.contains(package), "{name} must not depend on {package}");
+        }
+    }
+}

@@ -8,7 +8,14 @@
 # Everything that is not part of RocksDB goes to the compiler as it is: $CXX, or c++.
 set -eu
 
-GROUP_FILES=86
+# A development build is one group, which needs 1.8 GB of memory. An optimised build needs more
+# memory and time for each file, so it has smaller groups.
+group_files=100
+[ "${PROFILE:-}" != debug ] || group_files=1000
+# Parts of RocksDB that the binary never calls. The linker reports it if one is needed after all.
+UNUSED='^(util/build_version|tools/|test_util/transaction|utilities/(agg_merge|backup|blob_db|cache_dump|'\
+'checkpoint|copy_engine|env_mirror|fault_injection|option_change|persistent_cache|secondary_index|'\
+'simulator_cache|sorted_run|transactions/(lock|optimistic|pessimistic|transaction|write)))'
 compiler=${CXX:-c++}
 
 source="" object="" previous=""
@@ -23,6 +30,13 @@ case $source in
   rocksdb/*) [ -f rocksdb_lib_sources.txt ] || exec $compiler "$@" ;;
   *) exec $compiler "$@" ;;
 esac
+
+# If the source file is the first of its group: one #include line for each file of the group.
+# Otherwise empty.
+group=$(grep -Ev "$UNUSED" rocksdb_lib_sources.txt | awk -v file="${source#rocksdb/}" -v size=$group_files '
+  (NR - 1) % size == 0 { wanted = $1 == file }
+  wanted { printf "#include \"rocksdb/%s\"\n", $1 }')
+[ -n "$group" ] || exec $compiler -x assembler -c /dev/null -o "$object"
 
 # clang compiles a development build in half the time that gcc takes.
 case " $* " in
@@ -40,12 +54,6 @@ while [ "$count" -gt 0 ]; do
   shift
   count=$((count - 1))
 done
-
-# If the source file is the first of its group: one #include line for each file of the group.
-# Otherwise empty.
-group=$(grep -vxF util/build_version.cc rocksdb_lib_sources.txt | awk -v file="${source#rocksdb/}" -v size=$GROUP_FILES '
-  (NR - 1) % size == 0 { wanted = $1 == file }
-  wanted { printf "#include \"rocksdb/%s\"\n", $1 }')
 
 # Cargo sets PROFILE for build scripts.
 if [ "${PROFILE:-}" != debug ]; then

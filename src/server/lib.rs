@@ -8,3 +8,6 @@ pub mod node;
 pub mod pool;
 pub mod rocks;
 mod service;
+
+#[doc(hidden)]
+pub use self::http::fuzzing;

@@ -37,6 +37,8 @@ pub(crate) mod embed;
 mod enlarge;
 mod error;
 mod extract;
+#[doc(hidden)]
+pub mod fuzzing;
 pub mod limits;
 pub(crate) mod method;
 pub(crate) mod payload;

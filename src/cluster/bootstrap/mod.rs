@@ -14,7 +14,7 @@
 
 mod acceptor;
 mod join;
-mod message;
+pub mod message;
 mod proposer;
 mod verify;
 

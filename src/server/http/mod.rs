@@ -13,6 +13,7 @@ mod error;
 mod events;
 mod filters;
 mod forms;
+pub mod fuzzing;
 mod images;
 mod keys;
 mod multipart;

@@ -5,7 +5,7 @@
 //! through [`LedgerAccess`], and admin requests go to the [`AdminHandle`].
 
 pub mod admin;
-mod admission;
+pub(crate) mod admission;
 mod backup;
 mod copies;
 mod cost;

@@ -1,4 +1,4 @@
-//! See `yaml::config`.
+//! See `config::config`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| stegcluster_fuzz::yaml::config(input));
+libfuzzer_sys::fuzz_target!(|input: &[u8]| stegcluster_fuzz::config::config(input));

@@ -1,4 +1,4 @@
-//! See `targets::decode`.
+//! See `images::decode`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| stegcluster_fuzz::targets::decode(input));
+libfuzzer_sys::fuzz_target!(|input: &[u8]| stegcluster_fuzz::images::decode(input));

@@ -1,4 +1,4 @@
-//! See `payload::payload`.
+//! See `payload`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| stegcluster_fuzz::payload::payload(input));
+libfuzzer_sys::fuzz_target!(|input: &[u8]| stegcluster_fuzz::payload(input));

@@ -1,4 +1,4 @@
-//! See `targets::png_tail`.
+//! See `images::png_tail`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| stegcluster_fuzz::targets::png_tail(input));
+libfuzzer_sys::fuzz_target!(|input: &[u8]| stegcluster_fuzz::images::png_tail(input));

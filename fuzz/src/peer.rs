@@ -4,26 +4,24 @@ use http::header::{HeaderMap, HeaderName, HeaderValue};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-use crate::api::cluster::{MembersRequest, TransferRequest};
-use crate::auth::CertNames;
-use crate::consensus::bootstrap::message::{
+use stegcluster_api::cluster::{MembersRequest, TransferRequest};
+use stegcluster_api::ident::{ClusterUuid, RaftId};
+use stegcluster_api::record::Record;
+use stegcluster_cluster::bootstrap::message::{
     AcceptRequest, Ballot, BootstrapConfig, HelloResponse, JoinRequest, JoinResponse, PaxosVote,
 };
-use crate::consensus::ledger::{Command, Outcome};
-use crate::consensus::raft::types::{SnapshotHeader, TypeConfig};
-use crate::ident::{ClusterUuid, RaftId};
-use crate::record::Record;
-use envelope::LocalPeer;
-
-#[path = "../../src/consensus/peer/envelope.rs"]
-pub mod envelope;
+use stegcluster_cluster::ledger::{Command, Outcome};
+use stegcluster_cluster::peer::envelope::LocalPeer;
+use stegcluster_cluster::raft::types::{SnapshotHeader, TypeConfig};
+use stegcluster_host::auth::CertNames;
 
 /// Reads a message. The first line contains the headers as `name:value`, separated by tabs, and the
-/// rest is the body. The body is round_trip as every type of message.
+/// rest is the body. The body is read as every type of message.
+#[inline]
 pub fn message(input: &[u8]) {
     let end = input.iter().position(|byte| *byte == b'\n').unwrap_or(input.len());
-    let (head, body) = (&input[..end], input.get(end + 1..).unwrap_or_default());
+    let head = &input[..end];
+    let body = input.get(end + 1..).unwrap_or_default();
     let mut headers = HeaderMap::new();
     for pair in head.split(|byte| *byte == b'\t') {
         let at = pair.iter().position(|byte| *byte == b':').unwrap_or(pair.len());

@@ -1,7 +1,7 @@
 //! Fuzzes configuration files.
 
-use crate::config::raw::Layer;
-use crate::config::resolve::{Layers, resolve};
+use stegcluster_host::config::raw::Layer;
+use stegcluster_host::config::resolve::{Layers, resolve};
 
 /// Reads any text as `cluster.yaml`. It must be rejected with an error message, or give a
 /// configuration that stays the same when it is printed and read again.

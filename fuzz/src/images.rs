@@ -1,12 +1,11 @@
 //! Fuzzes image decoding and PNG encoding.
 
-use crate::api::codec::OutputFormat;
-use crate::imaging::cache::CoverCache;
-use crate::imaging::decode::{CoverFile, Image, ImageFile, RowReader, Shape};
-use crate::imaging::metadata::MetadataPolicy;
-use crate::imaging::png::DeflatedTail;
-use crate::record::Method;
-use crate::stego::{Codec, EmbedParams};
+use stegcluster_imaging::cache::CoverCache;
+use stegcluster_imaging::decode::{CoverFile, Image, ImageFile, RowReader, Shape};
+use stegcluster_imaging::metadata::MetadataPolicy;
+use stegcluster_imaging::png::DeflatedTail;
+use stegcluster_stego::{Codec, EmbedParams};
+use stegcluster_types::{Method, OutputFormat};
 
 /// Larger images are not decoded, because that takes long and finds no further bugs.
 const PIXELS_MAX: u32 = 1 << 18;
@@ -15,7 +14,8 @@ const PIXELS_MAX: u32 = 1 << 18;
 /// secret must be extractable.
 pub fn decode(file: &[u8]) {
     let Ok(source) = ImageFile::open(file) else { return };
-    let (shape, upright) = (source.shape(), source.upright_shape());
+    let shape = source.shape();
+    let upright = source.upright_shape();
     if shape.width.saturating_mul(shape.height) > PIXELS_MAX {
         return;
     }
@@ -46,16 +46,19 @@ pub fn decode(file: &[u8]) {
     };
     let in_jpeg = EmbedParams { method: Some(Method::Jpeg), bits: None, ..params };
     if let Ok(stego) = Codec::new(CoverCache::new(0)).embed(&in_jpeg) {
-        let stego = stego.file;
-        assert_eq!(Codec::new(CoverCache::new(0)).extract(&stego, None).unwrap().bytes, secret);
+        assert_eq!(extract(&stego.file), secret);
     }
     let Ok(stego) = Codec::new(CoverCache::new(0)).embed(&params) else { return };
     assert!(whole.is_ok());
     let stego = stego.file;
-    assert_eq!(Codec::new(CoverCache::new(0)).extract(&stego, None).unwrap().bytes, secret);
+    assert_eq!(extract(&stego), secret);
     // Preserved metadata must not rotate the image a second time.
     let again = ImageFile::open(&stego).expect("we wrote it");
     assert_eq!((again.shape(), again.upright_shape()), (upright, upright));
+}
+
+fn extract(stego: &[u8]) -> Vec<u8> {
+    Codec::new(CoverCache::new(0)).extract(stego, None).expect("we embedded a secret").bytes
 }
 
 /// Encodes arbitrary rows above a precompressed tail. The PNG must decode to the same samples.

@@ -1,4 +1,0 @@
-//! The messages that nodes send to form a cluster.
-
-#[path = "../../src/consensus/bootstrap/message.rs"]
-pub mod message;

@@ -20,6 +20,7 @@ Needs python3, apt-get for the packages, and from PyPI sealwatch, conseal and pi
 
 import argparse
 import concurrent.futures
+import contextlib
 import http.client
 import io
 import json
@@ -27,8 +28,6 @@ import os
 import pathlib
 import platform
 import random
-import signal
-import socket
 import statistics
 import subprocess
 import sys
@@ -38,6 +37,8 @@ import warnings
 
 import numpy as np
 from PIL import Image
+
+from nodes import single_node
 
 # Photos in Debian 12's packages, all under free licences (each package's copyright file
 # names author and licence). Drawings and renderings of these packages are left out.
@@ -78,7 +79,7 @@ def main():
     print_setting(args, photos)
     if "sealwatch" in args.parts:
         agree_with_sealwatch(args, photos)
-    with Simulation(args) if args.simulate else Node(args) as embedder:
+    with open_embedder(args) as embedder:
         for colour in args.colours:
             if "estimates" in args.parts:
                 estimates(args, photos, colour, embedder)
@@ -180,42 +181,22 @@ def png(pixels):
 
 # Embedding.
 
-class Node:
-    """A single stegcluster node on this machine, in a temporary directory."""
+@contextlib.contextmanager
+def open_embedder(args):
+    if args.simulate:
+        yield Simulation(args)
+    else:
+        with single_node(args.binary) as node:
+            yield NodeEmbedder(args, node)
 
-    def __init__(self, args):
+
+class NodeEmbedder:
+    """Embeds with a single stegcluster node on this machine."""
+
+    def __init__(self, args, node):
         self.args = args
+        self.port = node.http_port
         self.random = random.Random(1)
-
-    def __enter__(self):
-        self.directory = tempfile.TemporaryDirectory()
-        with socket.socket() as free, socket.socket() as also_free:
-            for item in (free, also_free):
-                item.bind(("127.0.0.1", 0))
-            self.port, raft = (item.getsockname()[1] for item in (free, also_free))
-        self.process = subprocess.Popen(
-            [self.args.binary, "serve", "--listen", f"127.0.0.1:{self.port}",
-             "--raft-listen", f"127.0.0.1:{raft}", "--data-dir", self.directory.name + "/n1"],
-            stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        deadline = time.monotonic() + 30
-        while self.request("GET", "/readyz") != 200:
-            if self.process.poll() is not None or time.monotonic() > deadline:
-                sys.exit("the node did not start")
-            time.sleep(0.05)
-        return self
-
-    def __exit__(self, *_):
-        self.process.send_signal(signal.SIGTERM)
-        self.process.wait(30)
-        self.directory.cleanup()
-
-    def request(self, verb, path):
-        try:
-            connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
-            connection.request(verb, path)
-            return connection.getresponse().status
-        except OSError:
-            return None
 
     def embed(self, pixels, method):
         secret = self.random.randbytes(secret_bytes(self.args, pixels))
@@ -241,12 +222,6 @@ class Simulation:
     def __init__(self, args):
         self.args = args
         self.seed = 1
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        pass
 
     def embed(self, pixels, method):
         import conseal

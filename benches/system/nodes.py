@@ -1,4 +1,4 @@
-"""Starts nodes as real processes, for the other scripts in this directory."""
+"""Starts nodes as real processes, for the other scripts in this directory and for tests/e2e/outside."""
 
 import contextlib
 import hashlib
@@ -74,10 +74,14 @@ class Node:
         ]
         if peers:
             command.append(f"--peers={peers}")
+        self.spawn(command)
+
+    def spawn(self, command, cwd=None):
+        """Runs `command` as this node, without the STEGCLUSTER_ variables of the environment."""
         clean = {k: v for k, v in os.environ.items() if not k.startswith("STEGCLUSTER_")}
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                command, cwd=cwd, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
                 env={**clean, "NO_COLOR": "1"},
             )
 
@@ -165,6 +169,17 @@ class Cluster:
             for n in self.nodes
         )
         raise SystemExit(f"the cluster is not healthy after {timeout:.0f} s\n{tails}")
+
+    def terminate(self, timeout=30):
+        """Sends SIGTERM to all nodes and waits for them. Kills them and raises TimeoutExpired if one stays."""
+        started = [node for node in self.nodes if node.process]
+        try:
+            for node in started:
+                node.signal(signal.SIGTERM)
+            for node in started:
+                node.wait(timeout)
+        finally:
+            self.stop()
 
     def stop(self):
         for node in self.nodes:

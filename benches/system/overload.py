@@ -19,10 +19,9 @@ Needs only the standard library, and Linux (for /proc).
 """
 
 import argparse
+import contextlib
 import json
 import re
-import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -31,6 +30,8 @@ import time
 import urllib.error
 import urllib.request
 from pathlib import Path
+
+from nodes import Cluster
 
 ROOT = Path(__file__).resolve().parents[2]
 # Embeds with the slowest method, extracts, and commits without an image, which are small and must
@@ -47,73 +48,31 @@ WORK = {"embed": 7, "extract": 1}
 FIRST_RESPONSE_S = 4.0
 
 
-def ports(count):
-    """Returns free ports."""
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    return [s.getsockname()[1] for s in sockets]
-
-
 def get(url, timeout=5):
     with urllib.request.urlopen(url, timeout=timeout) as response:
         return response.read().decode()
 
 
-class Nodes:
-    def __init__(self, binary, directory, memory_mib):
-        numbers = ports(6)
-        self.clients, rafts = numbers[:3], numbers[3:]
-        peers = ",".join(f"n{n}=127.0.0.1:{c}/{r}"
-                         for n, (c, r) in enumerate(zip(self.clients, rafts), 1))
-        self.processes = []
-        for n, (client, raft) in enumerate(zip(self.clients, rafts), 1):
-            log = open(directory / f"n{n}.log", "w")
-            self.processes.append(subprocess.Popen(
-                [binary, "serve", f"--id=n{n}", f"--peers={peers}", f"--data-dir={directory}/n{n}",
-                 f"--listen=127.0.0.1:{client}", f"--raft-listen=127.0.0.1:{raft}",
-                 f"--memory-mib={memory_mib}"], stdout=log, stderr=log))
-        self.servers = ",".join(f"127.0.0.1:{port}" for port in self.clients)
+def latest_term(cluster):
+    return max(json.loads(get(f"{node.url}/cluster/status"))["term"] for node in cluster.nodes)
 
-    def wait_formed(self):
-        deadline = time.monotonic() + 30
-        while time.monotonic() < deadline:
-            try:
-                states = [json.loads(get(f"http://127.0.0.1:{p}/cluster/status")) for p in self.clients]
-                if all(s["quorum"] and sum(n["healthy"] and n["voter"] for n in s["nodes"]) == 3
-                       for s in states):
-                    return
-            except (OSError, ValueError):
-                pass
-            time.sleep(0.1)
-        sys.exit("the nodes formed no cluster")
 
-    def term(self):
-        return max(json.loads(get(f"http://127.0.0.1:{p}/cluster/status"))["term"]
-                   for p in self.clients)
+def memory_mib(cluster):
+    """Returns the current and the highest memory use of each node, in MiB."""
+    def read_usage(pid):
+        text = Path(f"/proc/{pid}/status").read_text()
+        return [int(re.search(rf"{key}:\s+(\d+)", text)[1]) / 1024 for key in ("VmRSS", "VmHWM")]
+    return [read_usage(node.process.pid) for node in cluster.nodes]
 
-    def memory_mib(self):
-        """Returns the current and the highest memory use of each node, in MiB."""
-        def read_usage(pid):
-            text = Path(f"/proc/{pid}/status").read_text()
-            return [int(re.search(rf"{key}:\s+(\d+)", text)[1]) / 1024 for key in ("VmRSS", "VmHWM")]
-        return [read_usage(p.pid) for p in self.processes]
 
-    def counters(self, name):
-        """Returns the sums of a metric over all nodes, by labels."""
-        sums = {}
-        for port in self.clients:
-            text = get(f"http://127.0.0.1:{port}/metrics", timeout=20)
-            for labels, value in re.findall(rf"^stegcluster_{name}{{([^}}]*)}} (\S+)$", text, re.M):
-                sums[labels] = sums.get(labels, 0) + float(value)
-        return sums
-
-    def stop(self):
-        for process in self.processes:
-            process.send_signal(signal.SIGTERM)
-        for process in self.processes:
-            try:
-                process.wait(20)
-            except subprocess.TimeoutExpired:
-                process.kill()
+def counters(cluster, name):
+    """Returns the sums of a metric over all nodes, by labels."""
+    sums = {}
+    for node in cluster.nodes:
+        text = get(f"{node.url}/metrics", timeout=20)
+        for labels, value in re.findall(rf"^stegcluster_{name}{{([^}}]*)}} (\S+)$", text, re.M):
+            sums[labels] = sums.get(labels, 0) + float(value)
+    return sums
 
 
 def bench(binary, servers, directory, name, *more):
@@ -152,51 +111,54 @@ def main():
     binary = str(Path(args.binary).resolve())
     with tempfile.TemporaryDirectory(prefix="stegcluster-overload-") as directory:
         directory = Path(directory)
-        nodes = Nodes(binary, directory, args.memory_mib)
+        cluster = Cluster(directory, 3)
         try:
-            result = measure(nodes, binary, directory, args)
+            for node in cluster.nodes:
+                cluster.start(node, binary, [f"--memory-mib={args.memory_mib}"])
+            result = measure(cluster, binary, directory, args)
         finally:
-            nodes.stop()
-        result["panics"] = sum((directory / f"n{n}.log").read_text().count("panicked") for n in (1, 2, 3))
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                cluster.terminate(timeout=20)
+        result["panics"] = sum(Path(node.log).read_text().count("panicked") for node in cluster.nodes)
     report(result, args)
 
 
-def measure(nodes, binary, directory, args):
-    nodes.wait_formed()
-    baseline = bench(binary, nodes.servers, directory, "baseline", "--clients", "8",
+def measure(cluster, binary, directory, args):
+    cluster.wait_healthy()
+    baseline = bench(binary, cluster.servers(), directory, "baseline", "--clients", "8",
                  "--warm-up", "5s", "--duration", f"{BASELINE_S}s")
     rate = baseline["throughput_rps"] * args.factor
-    before = {name: nodes.counters(name) for name in ("requests_rejected_total", "http_requests_total")}
-    term = nodes.term()
+    before = {name: counters(cluster, name) for name in ("requests_rejected_total", "http_requests_total")}
+    term = latest_term(cluster)
     memory, done = [], threading.Event()
 
     def watch():
         started = time.monotonic()
         while not done.wait(1):
             try:
-                now = nodes.memory_mib()
+                now = memory_mib(cluster)
             except (OSError, TypeError):
                 now = None
             memory.append((round(time.monotonic() - started, 1), now))
 
     watcher = threading.Thread(target=watch)
     watcher.start()
-    overload = bench(binary, nodes.servers, directory, "overload", "--rate", f"{rate:.1f}", "--no-retry",
+    overload = bench(binary, cluster.servers(), directory, "overload", "--rate", f"{rate:.1f}", "--no-retry",
                   "--clients", "1024", "--duration", f"{int(args.minutes * 60)}s")
-    first_s, first_status = first_embed(nodes.clients[0])
+    first_s, first_status = first_embed(cluster.nodes[0].http_port)
     done.set()
     watcher.join()
 
     def since(name):
-        now = nodes.counters(name)
+        now = counters(cluster, name)
         return {labels: now[labels] - before[name].get(labels, 0) for labels in sorted(now)
                 if now[labels] != before[name].get(labels, 0)}
 
     return {
         "baseline": baseline, "overload": overload, "rate_rps": rate, "memory": memory,
-        "memory_max_mib": [peak for _, peak in nodes.memory_mib()],
+        "memory_max_mib": [peak for _, peak in memory_mib(cluster)],
         "rejected": since("requests_rejected_total"), "responses": since("http_requests_total"),
-        "elections": nodes.term() - term, "first_s": first_s, "first_status": first_status,
+        "elections": latest_term(cluster) - term, "first_s": first_s, "first_status": first_status,
     }
 
 

@@ -16,7 +16,6 @@ import pathlib
 import re
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -27,11 +26,8 @@ import urllib.request
 HERE = pathlib.Path(__file__).resolve().parent
 ASSETS = HERE.parents[2] / "assets"
 
-
-def ports(count):
-    """Returns free ports."""
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    return [sock.getsockname()[1] for sock in sockets]
+sys.path.append(str(HERE.parents[2] / "benches" / "system"))
+from nodes import Cluster  # noqa: E402
 
 
 def status(server):
@@ -53,7 +49,8 @@ def wait(what, condition):
 
 def node_pids(supervisor):
     """Returns the process ids of a supervisor's nodes."""
-    text = pathlib.Path(f"/proc/{supervisor.pid}/task/{supervisor.pid}/children").read_text()
+    parent = supervisor.process.pid
+    text = pathlib.Path(f"/proc/{parent}/task/{parent}/children").read_text()
     return [int(pid) for pid in text.split()]
 
 
@@ -98,9 +95,6 @@ def main():
     parser.add_argument("--photos", type=pathlib.Path, default=ASSETS)
     parser.add_argument("--requests", type=int, default=50, help="requests for each of 20 clients")
     options = parser.parse_args()
-    clients, rafts = ports(3), ports(3)
-    servers = [f"http://127.0.0.1:{port}" for port in clients]
-    peers = ",".join(f"n{n + 1}=127.0.0.1:{clients[n]}/{rafts[n]}" for n in range(3))
     with tempfile.TemporaryDirectory(prefix="stegcluster-outside-") as directory:
         directory = pathlib.Path(directory)
         photos = directory / "photos"
@@ -108,24 +102,23 @@ def main():
         for photo in options.photos.iterdir():
             if photo.suffix in (".jpg", ".png"):
                 shutil.copy(photo, photos)
-        binary, nodes = os.path.abspath(options.binary), []
-        for name in ("n1", "n2", "n3"):
-            serve = [binary, "serve", "--id", name, "--peers", peers, "--supervise"]
-            log = open(directory / f"{name}.log", "w")
-            nodes.append(subprocess.Popen(serve, cwd=directory, stdout=log, stderr=log))
+        binary = os.path.abspath(options.binary)
+        cluster = Cluster(directory, 3)
         try:
-            results = dict(check(servers, nodes, directory, photos, options.requests))
+            for node in cluster.nodes:
+                # The node finds its addresses in --peers, and uses the default data directory.
+                serve = [binary, "serve", "--id", node.name, "--peers", cluster.peers, "--supervise"]
+                node.spawn(serve, cwd=directory)
+            results = dict(check(cluster.nodes, directory, photos, options.requests))
         finally:
-            for node in nodes:
-                node.send_signal(signal.SIGTERM)
-            for node in nodes:
-                node.wait(30)
+            cluster.terminate()
     for what, passed in results.items():
         print("ok    " if passed else "FAILED", what)
     return int(not all(results.values()))
 
 
-def check(servers, nodes, directory, photos, requests):
+def check(nodes, directory, photos, requests):
+    servers = [node.url for node in nodes]
     wait("a cluster", lambda: all(status(server)["quorum"] for server in servers))
     yield from single_requests(servers[0], directory)
     term = status(servers[0])["term"]

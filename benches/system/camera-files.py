@@ -111,7 +111,7 @@ def main():
         row(name, [peak(binary, flags, route, files) for binary in args.binaries])
     rounds = [[cpu_ratios(binary, small, phone) for binary in args.binaries] for _ in range(args.rounds)]
     for index, name in enumerate(["12 MP, CPU for the first copy", "12 MP, CPU for each further copy"]):
-        row(name, [f"{statistics.median(run[index] for run in runs):.2f}" for runs in zip(*rounds)])
+        row(name, [f"{statistics.median(run[index] for run in runs):.2f}" for runs in zip(*rounds, strict=True)])
 
 
 if __name__ == "__main__":

@@ -208,16 +208,16 @@ def histograms(samples, width, dct):
             for i in range(8):
                 for x in range(samples.shape[1]):
                     down[y, x] += dct[k, i] * samples[y + i, x]
-        for l in range(8):
+        for m in range(8):
             for y in range(rows):
                 value[:] = 0
                 for i in range(8):
                     for x in range(columns):
-                        value[x] += dct[l, i] * down[y, x + i]
+                        value[x] += dct[m, i] * down[y, x + i]
                 phase = min(y % 8, 8 - y % 8)
                 for x in range(columns):
                     size = min(np.int64(abs(value[x]) / width + np.float32(0.5)), 4)
-                    counts[k * 8 + l, phase, min(x % 8, 8 - x % 8), size] += 1
+                    counts[k * 8 + m, phase, min(x % 8, 8 - x % 8), size] += 1
     return counts
 
 
@@ -271,7 +271,7 @@ def report_blocks(args):
         images = [cover, *(embed(args.binary, path, 100, seed) for path in (cover, png))]
         counts += [incompatible_blocks(np.array(Image.open(path), float), steps) for path in images]
     print("\n| 100 bytes in each of 20 photos | JPEG-incompatible blocks |\n|---|---|")
-    for name, (incompatible, blocks) in zip(["untouched", "JPEG", "PNG made from the JPEG"], counts):
+    for name, (incompatible, blocks) in zip(["untouched", "JPEG", "PNG made from the JPEG"], counts, strict=True):
         print(f"| {name} | {incompatible} of {blocks} ({incompatible / blocks:.2%}) |")
 
 

@@ -303,7 +303,7 @@ def agree_with_sealwatch(args, photos):
         planes.append(plane ^ chosen.astype(np.uint8))
     rows = [plane.reshape(1, -1)[:, :SIDE_MAX] for plane in planes]
     pairs = [abs(ours["sample_pairs"]["rate"] - sealwatch.spa.attack(row))
-             for ours, row in zip(analyze(args, rows), rows)]
+             for ours, row in zip(analyze(args, rows), rows, strict=True)]
     ours = [results["ws"]["rate"] for results in analyze(args, planes)]
     theirs = [2 * sealwatch.ws.attack(plane) for plane in planes]
     print("At a rate of 0.2, sealwatch's sample pairs and ours differ by at most "
@@ -361,12 +361,15 @@ def extract(features, pixels):
     return np.nan_to_num(np.concatenate([np.ravel(part) for part in results.values()]))
 
 
+def rate_of(item, estimator):
+    return item[estimator] if estimator == "ws_from_top" else item[estimator]["rate"]
+
+
 def threshold(args, images, owners):
     """Tests detectors that compare an estimate with a threshold. Only the threshold is trained."""
     results = {method: analyze(args, crops_of) for method, crops_of in images.items()}
     for name in [*ESTIMATORS, "ws_from_top"]:
-        value = lambda item: item[name] if name == "ws_from_top" else item[name]["rate"]
-        column = {method: np.array([[value(item)] for item in entries]) for method, entries in results.items()}
+        column = {method: np.array([[rate_of(item, name)] for item in entries]) for method, entries in results.items()}
         cells = {method: cross_validate(args, column["clean"], column[method], owners, stump)
                  for method in args.methods}
         line(args, f"{name}, best threshold", cells)
@@ -394,7 +397,10 @@ def ensemble(clean, stego):
     photos it would fit the photos instead of the embedding changes."""
     import sealwatch
     varies = (clean.std(axis=0) + stego.std(axis=0)) > 0
-    pick = lambda features: np.ascontiguousarray(features[:, varies])
+
+    def pick(features):
+        return np.ascontiguousarray(features[:, varies])
+
     trainer = sealwatch.ensemble_classifier.FldEnsembleTrainer(
         pick(clean), pick(stego), seed=1, d_sub=SUBSPACE, L=LEARNERS, verbose=0)
     classifier, _ = trainer.train()

@@ -16,6 +16,7 @@ instead: it stays connected, but does not respond. Needs python3 and etcd (Debia
 import argparse
 import asyncio
 import base64
+import functools
 import json
 import multiprocessing
 import os
@@ -278,7 +279,7 @@ async def measure(args, cluster):
         leader = await cluster.wait_healthy()
         survivors = [node for node in range(NODES) if node != leader]
         fault = cluster.freeze if args.freeze else cluster.kill
-        elapsed = await Probe(cluster, survivors).first_ack_after(lambda: fault(leader))
+        elapsed = await Probe(cluster, survivors).first_ack_after(functools.partial(fault, leader))
         if args.freeze:
             cluster.kill(leader)
         if elapsed is None:

@@ -59,10 +59,11 @@ def main():
     args = parser.parse_args()
     paths = sorted(args.photos.glob("*.jpg"))[: args.count]
     photos = [ImageOps.fit(Image.open(path).convert("RGB"), (1920, 1080)) for path in paths]
-    print("| method | cover | secret bytes | passphrase | embed, new cover | embed, cached cover | extract |\n" + "|---" * 7 + "|")
+    print("| method | cover | secret bytes | passphrase | embed, new cover | embed, cached cover | extract |")
+    print("|---" * 7 + "|")
     for case in CASES:
         with single_node(args.binary) as node:
-            times = zip(*(measure(node, photo, *case) for photo in photos))
+            times = zip(*(measure(node, photo, *case) for photo in photos), strict=True)
             cells = " | ".join(f"{statistics.median(column):.0f} ms" for column in times)
         print(f"| `{case[0]}` | {case[1]} | {case[2]:,} | {'yes' if case[3] else 'no'} | {cells} |", flush=True)
 

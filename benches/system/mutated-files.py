@@ -58,7 +58,10 @@ def mutate(rng, seed, other):
 def with_png_checksums(file):
     """Repairs the CRC of each chunk. Otherwise the decoder would reject nearly all mutants at once."""
     start = 8
-    while start + 12 <= len(file) and (end := start + 8 + int.from_bytes(file[start : start + 4], "big")) + 4 <= len(file):
+    while start + 12 <= len(file):
+        end = start + 8 + int.from_bytes(file[start : start + 4], "big")
+        if end + 4 > len(file):
+            break
         file[end : end + 4] = struct.pack(">I", zlib.crc32(file[start + 4 : end]))
         start = end + 4
     return bytes(file)
@@ -97,7 +100,8 @@ def main():
     paths = sorted(path for directory in args.directories for path in directory.rglob("*") if path.is_file())
     paths = [path for path in paths if 0 < path.stat().st_size <= SEED_BYTES_MAX]
     rng, failed = random.Random(args.seed), 0
-    print(f"seed {args.seed}\n| format | seeds | accepted | rejected | failed | slowest, s |\n|---|---|---|---|---|---|")
+    print(f"seed {args.seed}")
+    print("| format | seeds | accepted | rejected | failed | slowest, s |\n|---|---|---|---|---|---|")
     with single_node(args.binary, ["--memory-mib=512"]) as node:
         for name, suffixes in FORMATS.items():
             files = [path.read_bytes() for path in paths if path.suffix.lower() in suffixes.split()]
@@ -112,7 +116,8 @@ def main():
             failed += outcomes["failed"]
         panics = [line for line in pathlib.Path(node.log).read_text().splitlines() if "panic" in line]
         status, _ = fetch(f"{node.url}/api/commit", b"")
-    print(*panics[:10], f"{args.count * len(FORMATS):,} mutants: {failed} failed, {len(panics)} panics; the last commit got {status}", sep="\n")
+    summary = f"{args.count * len(FORMATS):,} mutants: {failed} failed, {len(panics)} panics"
+    print(*panics[:10], f"{summary}; the last commit got {status}", sep="\n")
     return 1 if failed or panics or status != 200 else 0
 
 

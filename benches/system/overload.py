@@ -183,8 +183,10 @@ def report(result, args):
         f"{overload['throughput_rps']:.1f} served/s; {goodput:.2f} of the embeds and extracts of 1x",
         f"of {overload['requests']} requests {overload['ok']} were served, {overload['failed']} rejected; "
         f"unknown {overload['unknown']}",
-        f"latency of served requests: p50 {overload['latency_ms']['p50']:.0f} ms, p99 {overload['latency_ms']['p99']:.0f} ms "
-        f"(without waiting to be sent: {overload['service_ms']['p99']:.0f} ms), longest gap {overload['max_gap_ms']:.0f} ms",
+        f"latency of served requests: p50 {overload['latency_ms']['p50']:.0f} ms, "
+        f"p99 {overload['latency_ms']['p99']:.0f} ms "
+        f"(without waiting to be sent: {overload['service_ms']['p99']:.0f} ms), "
+        f"longest gap {overload['max_gap_ms']:.0f} ms",
     ]
     for mode, part in baseline["by_mode"].items():
         lines.append(f"  1x: {mode}: {part['ok']} served in {baseline['duration_s']:.0f} s")

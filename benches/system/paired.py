@@ -84,7 +84,8 @@ def measure(binary, workload, directory):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("binaries", nargs=2, type=os.path.abspath, metavar="BINARY")
-    parser.add_argument("--only", default=",".join(["failover", "ledger", "guide", *WORKLOADS]), help="default: %(default)s")
+    parser.add_argument("--only", default=",".join(["failover", "ledger", "guide", *WORKLOADS]),
+                        help="default: %(default)s")
     parser.add_argument("--rounds", type=int, default=3)
     args = parser.parse_args()
     print("| workload | unit | old | new | ratio |\n|---|---|---|---|---|")

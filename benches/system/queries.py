@@ -146,14 +146,16 @@ def main():
             connections.append(http.client.HTTPConnection("127.0.0.1", node.http_port, timeout=60))
         set_page_cache(node, True)
         for _ in range(args.rounds):
-            for pair in zip(*map(queries, sizes)):
+            for pair in zip(*map(queries, sizes), strict=True):
                 for side, (name, query, count) in enumerate(pair):
-                    times.setdefault((name, count), ([], [], []))[side].append(query_ms(connections[side], query, count))
+                    columns = times.setdefault((name, count), ([], [], []))
+                    columns[side].append(query_ms(connections[side], query, count))
         for _ in range(args.rounds):
             set_page_cache(node, False)
             for name, query, count in queries(args.records):
                 times[name, count][2].append(query_ms(connections[1], query, count))
-    print(f"| query | results | {SMALL:,} records | {args.records:,} records | ratio | evicted |\n|---|---|---|---|---|---|")
+    print(f"| query | results | {SMALL:,} records | {args.records:,} records | ratio | evicted |")
+    print("|---|---|---|---|---|---|")
     worst = 0
     for (name, count), samples in times.items():
         small, large, evicted = map(statistics.median, samples)

@@ -56,7 +56,7 @@ def measure(args, size):
     with tempfile.TemporaryDirectory(prefix="stegcluster-scaling-") as directory:
         cluster, groups = Cluster(directory, size), []
         try:
-            for number, node in enumerate(cluster.nodes):
+            for node in cluster.nodes:
                 cluster.start(node, args.stegcluster)
             cluster.wait_healthy()
             for number, node in enumerate(cluster.nodes):
@@ -74,7 +74,7 @@ def measure(args, size):
             result = subprocess.run(load, capture_output=True, text=True)
             if result.returncode != 0:
                 raise SystemExit(result.stdout + result.stderr)
-            used = [cpu_s(n.process.pid) - b for n, b in zip(cluster.nodes, before)]
+            used = [cpu_s(n.process.pid) - b for n, b in zip(cluster.nodes, before, strict=True)]
             with open(report) as file:
                 return json.load(file), used
         finally:

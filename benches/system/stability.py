@@ -84,7 +84,7 @@ def run(args, stack):
     print(f"{args.minutes:g} min, {args.busy_loops} busy loops, "
           f"{args.loss_percent} % loss ({stop_dropping()} packets dropped)")
     stable = True
-    for binary, cluster, before, groups in zip(args.binaries, clusters, terms, zip(*writers)):
+    for binary, cluster, before, groups in zip(args.binaries, clusters, terms, zip(*writers, strict=True), strict=True):
         elections = term(cluster) - before
         stable &= elections == 0
         print(f"{'FAIL' if elections else 'PASS'} {binary}: {elections} elections")

@@ -110,7 +110,7 @@ class Etcd:
         self.ports, peers = ports[:3], ports[3:]
         cluster = ",".join(f"e{i}=http://127.0.0.1:{peer}" for i, peer in enumerate(peers))
         self.processes = []
-        for i, (port, peer) in enumerate(zip(self.ports, peers)):
+        for i, (port, peer) in enumerate(zip(self.ports, peers, strict=True)):
             with open(os.path.join(directory, f"e{i}.log"), "wb") as log:
                 self.processes.append(subprocess.Popen(
                     ["etcd", f"--name=e{i}", f"--data-dir={directory}/e{i}",

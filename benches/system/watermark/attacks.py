@@ -59,7 +59,8 @@ def mask_of(y):
 
 @functools.lru_cache(16)
 def fourier_basis(shape, unit):
-    down, across = (2 * np.pi * np.outer((np.arange(n) + 0.5) / unit, k) / 128 for n, k in zip(shape, (KY, KX)))
+    axes = zip(shape, (KY, KX), strict=False)
+    down, across = (2 * np.pi * np.outer((np.arange(n) + 0.5) / unit, k) / 128 for n, k in axes)
     return np.hstack([np.cos(down), np.sin(down)]).astype(np.float32), np.exp(1j * across).astype(np.complex64)
 
 
@@ -104,7 +105,7 @@ def wiener(image, strength):
 
 def paste_residual(image, source):
     residual = scaled(wiener_residual(source), unit_of(image) / unit_of(source))
-    residual = np.pad(residual, [(0, max(0, a - b)) for a, b in zip(image.shape, residual.shape)])
+    residual = np.pad(residual, [(0, max(0, a - b)) for a, b in zip(image.shape, residual.shape, strict=False)])
     return plus(image, 2 * residual[: image.shape[0], : image.shape[1]])
 
 
@@ -142,7 +143,7 @@ def pattern_of_id(samples, target):
         if word:
             basis[word.bit_length()] = word, used
     amplitudes, *rest = (samples[i][1] for i in eliminate(target | 1 << 64, set())[1])
-    for b, c in zip(rest[::2], rest[1::2]):
+    for b, c in zip(rest[::2], rest[1::2], strict=False):
         amplitudes = xor(amplitudes, b, c)
     return amplitudes
 
@@ -253,19 +254,22 @@ def cases(build, knowledge, photo, second, third, rng, others):
     yield chain("chain: copy marked again", ["staff"])
     yield chain("chain: saved, marked again", ["editor"], lambda copy: jpeg(copy, 95))
     yield chain("chain: the exact file", ["archive"], leak=lambda copy: copy.path.read_bytes())
-    yield chain("chain: cropped, scaled, marked again", ["designer"], lambda copy: jpeg(scaled(cropped(copy, 0.6), 0.8), 92))
+    yield chain("chain: cropped, scaled, marked again", ["designer"],
+                lambda copy: jpeg(scaled(cropped(copy, 0.6), 0.8), 92))
     yield chain("chain: three recipients", ["agency", "freelancer"])
 
     pair, both = [copies[0], second_copy], [photo, second]
     yield case("collage: halves", lambda: np.hstack([own[:, :half], image(1)[:, half:]]), copies[:2])
     yield case("collage: two images", lambda: side_by_side(own, second_copy.image()), pair, both)
-    yield Case("collage: two images on a web page", lambda: leaks.web(own, rng, others, 460, second_copy.image()), pair, both)
+    yield Case("collage: two images on a web page",
+               lambda: leaks.web(own, rng, others, 460, second_copy.image()), pair, both)
 
     yield case("remove: fold", lambda: clean)
     yield case("remove: fold, post", lambda: posted(clean))
     yield case("remove: fold, crop to 50 %, post", lambda: posted(cropped(clean, 0.5)))
     yield case("remove: fold, non-local means, bend, post", lambda: posted(bent(non_local_means(clean))))
-    yield case("remove: move pilots, known from flat images", lambda: move_pilots([p for _, p in knowledge.samples[:16]]))
+    yield case("remove: move pilots, known from flat images",
+               lambda: move_pilots([p for _, p in knowledge.samples[:16]]))
     yield case("remove: move pilots, known from photos", lambda: move_pilots(knowledge.patterns.values()))
     yield case("remove: bend", lambda: bent(own))
     yield case("denoise: Wiener", lambda: wiener(own, 1))

@@ -50,7 +50,8 @@ class Browser:
 
     def show(self, html, width, height, density=1, files=()):
         """Opens a page. In it, FILE0 stands for the URL of the first JPEG in `files`, and so on."""
-        self.call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=density, mobile=False)
+        self.call("Emulation.setDeviceMetricsOverride",
+                  width=width, height=height, deviceScaleFactor=density, mobile=False)
         page = pathlib.Path(self.directory.name, f"{self.count}.html")
         for number, file in enumerate(files):
             path = page.with_suffix(f".{number}.jpg")

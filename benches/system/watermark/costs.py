@@ -92,14 +92,15 @@ def cpu(options, running_nodes, photos, unmarked, others):
     rng, costs = generator(options.seed, "cpu"), {}
     clients = {node: Client.of(node) for node in running_nodes.values()}
     originals = [options.directory / f"2mp-{photo.name}" for photo in photos[:PHOTOS_MAX]]
-    for photo, original in zip(photos, originals):
+    for photo, original in zip(photos, originals, strict=False):
         original.write_bytes(jpeg(two_megapixels(load(photo)), 92))
     copies = {node: [client.distribute(original) for original in originals] for node, client in clients.items()}
     strangers = [two_megapixels(load(path)) for path in itertools.islice(itertools.cycle(unmarked), len(originals))]
     blind = [column for column in running_nodes if column != "original"]
     informed = [column for column in running_nodes if column == "original"]
+    original_count = len(originals)
 
-    def measure(row, columns, make, rounds=len(originals)):
+    def measure(row, columns, make, rounds=original_count):
         """`make` takes a node and the number of a round, and returns the leak and the guilty copies."""
         seconds, outcomes = collections.Counter(), collections.defaultdict(list)
         for number, original in zip(range(rounds), itertools.cycle(originals)):
@@ -164,7 +165,8 @@ def under_load(options, columns, photos, others):
             copy = Client.of(cluster.nodes[0]).distribute(photo)[0]
             files = {kind: leaks.KINDS[kind](copy.image(), rng, others) for kind in ("web-400", "feed", "screen-20")}
             files["screen-20, 12 MP"] = jpeg(resized(decode(files["screen-20"]), 4000, 3000), 85)
-            work += [(Case(kind, None, [copy], [photo]), file, column) for kind, file in files.items() for column in columns]
+            work += [(Case(kind, None, [copy], [photo]), file, column)
+                     for kind, file in files.items() for column in columns]
 
         def trace_until_deadline(number):
             client, results = Client.of(cluster.nodes[number % 3]), []

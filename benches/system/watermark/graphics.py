@@ -122,7 +122,8 @@ def sky(rng):
 def article_screenshot(rng):
     links = "".join(f"<p><a href=#>{words(rng, 3)}</a></p>" for _ in range(16))
     browser().show(
-        f"<div style='background:#f3f4f6;padding:16px 40px'><b>{words(rng, 2)}</b> <input value='{words(rng, 3)}'></div>"
+        f"<div style='background:#f3f4f6;padding:16px 40px'><b>{words(rng, 2)}</b> "
+        f"<input value='{words(rng, 3)}'></div>"
         f"<div style='display:flex;gap:40px;margin:10px 40px'><nav style='flex:0 0 240px'>{links}</nav>"
         f"<div style='font-family:serif'><h1>{words(rng, 6)}</h1>"
         f"<img src='{(ASSETS / 'astronaut.png').as_uri()}' width=300 style='float:right;margin:0 0 12px 20px'>"

@@ -51,7 +51,8 @@ def meme(image, rng, others):
     (width, height), pen = image.size, ImageDraw.Draw(image)
     for y in (0.1, 0.9):
         caption = words(rng, 3).upper()
-        pen.text((width / 2, height * y), caption, anchor="mm", font_size=width // 12, stroke_width=5, stroke_fill="black")
+        pen.text((width / 2, height * y), caption, anchor="mm", font_size=width // 12,
+                 stroke_width=5, stroke_fill="black")
     for x, y in rng.uniform(0.15, 0.85, (4, 2)):
         pen.regular_polygon((x * width, y * height, 90), 7, fill=colour(rng), outline="white", width=6)
     return jpeg(from_pil(image), 75)
@@ -79,7 +80,8 @@ def collage(image, rng, others, side=700, gap=12):
     canvas, place = np.full((2 * side + 3 * gap, 2 * side + 3 * gap, 3), 255, np.uint8), rng.integers(4)
     for i in range(4):
         x, y = gap + i % 2 * (side + gap), gap + i // 2 * (side + gap)
-        canvas[y : y + side, x : x + side] = filled(image, side, side) if i == place else unrelated(rng, others, side, side)
+        tile = filled(image, side, side) if i == place else unrelated(rng, others, side, side)
+        canvas[y : y + side, x : x + side] = tile
     return jpeg(canvas, 85)
 
 
@@ -106,7 +108,8 @@ def pipe(command, data):
 def video(image, rng, others):
     """Returns the last frame of a short 720p H.264 clip with x264's default quality."""
     frame = centred(np.zeros((720, 1280, 3), np.uint8), fitted(image, 1280, 720))
-    raw, h264 = "-f rawvideo -pix_fmt bgr24 -s 1280x720", "-c:v libx264 -threads 1 -preset veryfast -crf 23 -pix_fmt yuv420p"
+    raw = "-f rawvideo -pix_fmt bgr24 -s 1280x720"
+    h264 = "-c:v libx264 -threads 1 -preset veryfast -crf 23 -pix_fmt yuv420p"
     clip = pipe(f"ffmpeg -v error {raw} -i - {h264} -f h264 -", frame.tobytes() * 6)
     frames = pipe(f"ffmpeg -v error -i - {raw} -", clip)
     return bmp(np.frombuffer(frames[-frame.size :], np.uint8).reshape(frame.shape))
@@ -136,7 +139,8 @@ def web(image, rng, others, side, second=None):
     )
     html = (
         f"<div style='background:#234;color:white;padding:18px'>{words(rng, 14)}</div>"
-        f"<div style='display:flex;gap:50px;margin:20px 130px'><div style='width:260px'>{teasers(rng, others, 4, 260)}</div>"
+        f"<div style='display:flex;gap:50px;margin:20px 130px'>"
+        f"<div style='width:260px'>{teasers(rng, others, 4, 260)}</div>"
         f"<div style='flex:1'><h1>{words(rng, 7)}</h1><p>{words(rng, 40)}</p>{figures}{words(rng, 700)}</div>"
         f"<div style='width:320px'>{teasers(rng, others, 4, 320)}</div></div>"
     )
@@ -223,7 +227,8 @@ def camera(image, rng, others, degrees, paper=False, size=(2048, 1536)):
 
     # Vignetting, glare, sensor noise and sharpening.
     shade = cv2.resize(1 - 0.6 * distance2(centre), (w, h))
-    glare = cv2.resize(np.exp(-distance2(rng.uniform(0.2, 0.8, 2) * (w, h)) / 0.02), (w, h)) * float(rng.uniform(15, 55))
+    spot = np.exp(-distance2(rng.uniform(0.2, 0.8, 2) * (w, h)) / 0.02)
+    glare = cv2.resize(spot, (w, h)) * float(rng.uniform(15, 55))
     shot = shot * cv2.merge([shade] * 3) + cv2.merge([glare + 2.5 * rng.standard_normal((h, w), np.float32)] * 3)
     return jpeg(cv2.addWeighted(shot, 1.4, cv2.GaussianBlur(shot, (7, 7), 1.3), -0.4, 0, dtype=cv2.CV_8U), 85)
 

@@ -104,7 +104,7 @@ class Report:
     edits: list = dataclasses.field(default_factory=list)
 
     def row(self, title, cell, section, wanted=lambda row: True):
-        """Returns a table row about those rows of a section that are wanted. Failed requests must not look like a pass."""
+        """Returns a table row about the wanted rows of a section. Failed requests must not look like a pass."""
         cells = []
         for column in self.columns:
             chosen = [it for it in self.outcomes if (it.section, it.column) == (section, column) and wanted(it.row)]
@@ -125,7 +125,8 @@ class Report:
                 return ""
             if errors := sum(bool(outcome.error) for outcome in cost.outcomes):
                 return f"{errors} failed"
-            baseline = column != "baseline" and self.cpu.get((costs.NOTHING if column == "original" else row, "baseline"))
+            baseline_row = costs.NOTHING if column == "original" else row
+            baseline = column != "baseline" and self.cpu.get((baseline_row, "baseline"))
             ratio = f" = {cost.mean_ms / baseline.mean_ms:.1f} ×" if baseline else ""
             lost = sum(not outcome.is_complete for outcome in cost.outcomes)
             return f"{cost.mean_ms:.0f} ms{ratio}" + (f", {lost} of {len(cost.outcomes)} not traced" if lost else "")
@@ -158,7 +159,8 @@ class Report:
             yield attack(f"colluders named, of {count}", guilty_named, mixes.__contains__)
         title = "traced after the periodic pattern is subtracted and the image is posted"
         yield attack(title, traced, "remove: fold, post".__eq__)
-        yield attack("traced after the worst removal attack", worst_row, lambda row: row.startswith(("remove", "denoise")))
+        yield attack("traced after the worst removal attack", worst_row,
+                     lambda row: row.startswith(("remove", "denoise")))
         yield self.row("everyday leaks", traced, "leaks")
         yield self.row("simulated photos of screens and prints", traced, "leaks", leaks.CAMERA_KINDS.__contains__)
         yield self.row(f"the {len(self.edits)} ordinary edits", traced, "edits")
@@ -181,7 +183,8 @@ class Report:
             f'recipient was named. "{UNSOLVED}" is unsolved.'
         )
         print_table("Attacks", header, self.each_row(attack_details, "attribution"), note)
-        rows = [*self.each_row(self.photos_and_graphics, "leaks"), self.row("**all**", self.photos_and_graphics, "leaks")]
+        rows = [*self.each_row(self.photos_and_graphics, "leaks"),
+                self.row("**all**", self.photos_and_graphics, "leaks")]
         print_table("Everyday leaks: traced photos + graphics", header, rows, "The camera is simulated.")
         print_table("Ordinary edits", header, self.each_row(traced, "edits"))
         self.print_other_tools()
@@ -189,7 +192,8 @@ class Report:
         rows = [
             self.row("unmarked images", innocent_scores, "unmarked"),
             self.row("uninvolved recipients in attacks", innocent_scores, "attribution"),
-            self.row("the framed recipient, without the unsolved forgery", framed_scores, "attribution", UNSOLVED.__ne__),
+            self.row("the framed recipient, without the unsolved forgery", framed_scores, "attribution",
+                     UNSOLVED.__ne__),
         ]
         note = "The first two rows should be standard normal. Leaks of one photo are not independent samples."
         print_table("Fingerprint scores of innocent recipients", header, rows, note)
@@ -201,7 +205,8 @@ class Report:
     def print_other_tools(self):
         rows = [["PSNR in dB: mean (lowest)", *(mean_and_lowest(levels) for _, levels, _ in self.other_tools)]]
         for i, edit in enumerate(self.edits):
-            rows.append([edit, *(share(sum(hits[i] for hits in found), len(found)) for _, _, found in self.other_tools)])
+            shares = [share(sum(hits[i] for hits in found), len(found)) for _, _, found in self.other_tools]
+            rows.append([edit, *shares])
         note = "¹ Given the original size, which a real detector does not know."
         print_table("Other tools", [title for title, _, _ in self.other_tools], rows, note)
 
@@ -220,7 +225,8 @@ class Report:
         tested = [outcome for outcome in self.outcomes if outcome.column != "baseline"]
         wrong_count = sum(outcome.is_wrong and outcome.row != UNSOLVED for outcome in tested)
         errors = sum(bool(outcome.error) and outcome.section != "load" for outcome in tested)
-        checks = [(wrong_count, f"{wrong_count} traces named an uninvolved recipient"), (errors, f"{errors} requests failed")]
+        checks = [(wrong_count, f"{wrong_count} traces named an uninvolved recipient"),
+                  (errors, f"{errors} requests failed")]
         if self.load:
             checks += [
                 (self.load.elections, "tracing caused an election"),

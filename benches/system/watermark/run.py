@@ -151,7 +151,7 @@ class Benchmark:
     def distribute(self, originals, recipients):
         for build in self.builds:
             copies = self.each((build.client.distribute, original, recipients) for original in originals)
-            build.copies |= dict(zip(originals, copies))
+            build.copies |= dict(zip(originals, copies, strict=True))
 
     def shared_builds(self):
         if not self.builds:
@@ -166,29 +166,34 @@ class Benchmark:
         with contextlib.ExitStack() as stack:
             for node, columns in self.start(stack, "psnr"):
                 levels = list(self.each((psnr_levels, Client.of(node), photo) for photo in self.photos))
-                self.report.psnr |= {(kind, it): [each[kind] for each in levels] for kind in levels[0] for it in columns}
+                self.report.psnr |= {(kind, it): [each[kind] for each in levels]
+                                     for kind in levels[0] for it in columns}
 
     def edits(self):
-        self.collect([(try_edits, self.options, build, photo) for build in self.shared_builds() for photo in self.photos])
+        self.collect([(try_edits, self.options, build, photo)
+                      for build in self.shared_builds() for photo in self.photos])
         if self.options.baselines:
             import baselines
 
             some = [images.load(photo) for photo in self.photos[: self.options.baselines]]
-            self.report.other_tools = [baselines.column(tool, some, chosen_edits(self.options)) for tool in baselines.TOOLS]
+            self.report.other_tools = [baselines.column(tool, some, chosen_edits(self.options))
+                                       for tool in baselines.TOOLS]
 
     def leaks(self):
         options, builds = self.options, self.shared_builds()
         kinds = graphics.KINDS[-len(self.photos) :]
         drawn = list(self.each((graphics.write, kind, options.directory / "originals", options.seed) for kind in kinds))
         self.distribute(drawn, RECIPIENTS[:3])
-        self.collect([(try_leaks, options, build, source, self.others) for build in builds for source in self.photos + drawn])
+        self.collect([(try_leaks, options, build, source, self.others)
+                      for build in builds for source in self.photos + drawn])
 
     def attribution(self):
         builds, photos = self.shared_builds(), self.photos
         third = [photos[i - 2] if len(photos) > 2 else self.unrelated[0] for i in range(len(photos))]
+        learned = self.each((attacks.learn, build, photos) for build in builds)
         self.collect([
             (try_attacks, self.options, build, knowledge, photo, photos[i - 1], third[i], self.others)
-            for build, knowledge in zip(builds, self.each((attacks.learn, build, photos) for build in builds))
+            for build, knowledge in zip(builds, learned, strict=True)
             for i, photo in enumerate(photos)
         ])  # fmt: skip
 
@@ -199,7 +204,8 @@ class Benchmark:
         for i, first in enumerate(range(0, count, batch)):
             original = self.photos[(i - i // 5) % len(self.photos)]
             source = self.unrelated[i // 5 % len(self.unrelated)] if i % 5 == 4 else original
-            tasks.append((try_unmarked, self.options, builds, source, original, range(first, min(first + batch, count))))
+            numbers = range(first, min(first + batch, count))
+            tasks.append((try_unmarked, self.options, builds, source, original, numbers))
         self.collect(tasks)
 
     def cpu(self):

@@ -84,7 +84,8 @@ def judge(section, case, source, column, status, response):
     guilty, framed = [copy.record for copy in case.guilty], [copy.record for copy in case.framed]
     for record in named(response):
         if record["id"] not in guilty:
-            log(f"WRONG NAME ({column}): {section}, {case.row}, {source.name}: {record['mark']['for']} ({record['id']})")
+            log(f"WRONG NAME ({column}): {section}, {case.row}, {source.name}: "
+                f"{record['mark']['for']} ({record['id']})")
     scores = [score for image in response.get("images") or [] for score in image["scores"]]
     scores = [(score["record"], score["fingerprint"]) for score in scores if score.get("fingerprint") is not None]
     return Outcome(

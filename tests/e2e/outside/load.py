@@ -101,7 +101,8 @@ def main():
     print(json.dumps({
         "requests": total, "failed": failed, "failed_percent": round(100 * failed / total, 3),
         "per_second": round(outcomes["ok"] / elapsed, 1), "median_s": round(times[total // 2], 3),
-        "p95_s": round(times[total * 95 // 100], 3), "worst_s": round(times[-1], 3), "outcomes": outcomes.most_common(8),
+        "p95_s": round(times[total * 95 // 100], 3), "worst_s": round(times[-1], 3),
+        "outcomes": outcomes.most_common(8),
     }))
     return int(100 * failed / total > options.failed_max)
 

@@ -22,8 +22,9 @@ VENDORED = ("jemalloc", "rocksdb", "third_party", "vendor")
 
 
 def linked(target):
-    """Returns the packages that are linked into the binary, sorted."""
-    command = ["cargo", "metadata", "--locked", "--format-version=1", "--filter-platform", target]
+    """Returns the third-party packages that are linked into the binary of a release, sorted."""
+    command = ["cargo", "metadata", "--locked", "--format-version=1", "--features=jemalloc",
+               "--filter-platform", target]
     metadata = json.loads(subprocess.check_output(command))
     packages = {package["id"]: package for package in metadata["packages"]}
     nodes = {node["id"]: node for node in metadata["resolve"]["nodes"]}
@@ -37,7 +38,7 @@ def linked(target):
         for dependency in nodes[one]["deps"]:
             if any(kind["kind"] is None for kind in dependency["dep_kinds"]):
                 todo.append(dependency["pkg"])
-    seen.discard(root)
+    seen -= set(metadata["workspace_members"])
     return sorted((packages[one] for one in seen), key=lambda one: (one["name"], one["version"]))
 
 
@@ -79,7 +80,7 @@ def main():
         for file, text in texts(package):
             users.setdefault(text, []).append(f"{name} ({file})")
     print("uPlot 1.6.32: MIT; https://github.com/leeoniya/uPlot")
-    with open("src/http/dashboard/page/vendor/uPlot.LICENSE", encoding="utf-8") as text:
+    with open("src/server/http/dashboard/page/vendor/uPlot.LICENSE", encoding="utf-8") as text:
         users.setdefault(text.read().strip(), []).append("uPlot")
     with open("LICENSE", encoding="utf-8") as text:
         users.setdefault(text.read().strip(), []).append("all that may be used under Apache-2.0")

@@ -34,12 +34,13 @@ cargo deb --quiet --locked --no-build --no-strip --target $target \
 cargo generate-rpm --target $target --target-dir "$dir" \
   --output "$dist/$name-$version-1.x86_64.rpm"
 
-# cargo writes the file next to Cargo.toml. It contains the path of this directory, which sed removes.
+# cargo writes a file next to the Cargo.toml of each member of the workspace; the top one describes
+# the binary. It contains the path of this directory, which sed removes.
 sbom=$name-$version.cdx
 root=$(pwd)
-trap 'rm -f "$root/$sbom.json"' EXIT
+trap 'rm -f "$root/$sbom.json" "$root"/*/"$sbom.json" "$root"/*/*/"$sbom.json"' EXIT
 cargo cyclonedx --quiet --format json --spec-version 1.5 --target $target --no-build-deps \
-  --override-filename "$sbom"
+  --features jemalloc --override-filename "$sbom"
 sed "s|path+file://$root|path+file:///$name|g" "$sbom.json" >"$dist/$sbom.json"
 
 # The archive can be unpacked anywhere, so its directory has a name with the version.

@@ -35,7 +35,7 @@ trap 'kill "$node" 2>/dev/null || true; wait "$node" 2>/dev/null || true; rm -rf
 
 # Excluded, with the reasons:
 # - POST /admin/fail injects faults; tests/cluster tests it.
-# - GET /cluster/events never ends; src/http/tests.rs reads it.
+# - GET /cluster/events never ends; src/server/http/tests.rs reads it.
 # - positive_data_acceptance: a valid request can still fail because of its content (a broken
 #   image, an unknown record), which a schema cannot express.
 # - negative_data_rejection: all form fields are texts, so a number instead of a text is no visible

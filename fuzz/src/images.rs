@@ -2,13 +2,14 @@
 
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_imaging::decode::{CoverFile, Image, ImageFile, RowReader, Shape};
+use stegcluster_imaging::jpeg;
 use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_imaging::png::DeflatedTail;
 use stegcluster_stego::{Codec, EmbedParams};
 use stegcluster_types::{Method, OutputFormat};
 
 /// Larger images are not decoded, because that takes long and finds no further bugs.
-const PIXELS_MAX: u32 = 1 << 18;
+pub(crate) const PIXELS_MAX: u32 = 1 << 18;
 
 /// Decodes arbitrary bytes as an image. Full and row-wise decoding must agree, and an embedded
 /// secret must be extractable.
@@ -59,6 +60,16 @@ pub fn decode(file: &[u8]) {
 
 fn extract(stego: &[u8]) -> Vec<u8> {
     Codec::new(CoverCache::new(0)).extract(stego, None).expect("we embedded a secret").bytes
+}
+
+/// Decodes the luma of arbitrary bytes as a JPEG. The result must be a complete 8-bit grey image
+/// within the limit, even if the file is corrupt.
+pub fn jpeg_luma(file: &[u8]) {
+    let Ok((luma, _skipped_error)) = jpeg::decode_luma(file, PIXELS_MAX.into()) else { return };
+    let pixels = u64::from(luma.shape.width) * u64::from(luma.shape.height);
+    assert!(pixels <= PIXELS_MAX.into());
+    assert_eq!(luma.shape.pixel_bytes(), 1);
+    assert_eq!(luma.raster.len() as u64, pixels);
 }
 
 /// Encodes arbitrary rows above a precompressed tail. The PNG must decode to the same samples.

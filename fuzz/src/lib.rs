@@ -7,5 +7,6 @@ pub mod config;
 pub mod form;
 pub mod images;
 pub mod peer;
+pub mod watermark;
 
 pub use stegcluster_stego::fuzzing::payload;

@@ -1,11 +1,12 @@
 #!/bin/sh
 # Installs missing build tools: a C++ compiler, libclang, make, git and Rust.
 #
-#   packaging/setup.sh [demo] [static] [browser] [alerts]
+#   packaging/setup.sh [demo] [static] [browser] [alerts] [python]
 #
 # `demo`: also jpegtran, which crops an image in `make demo` and in the README.
 # `static`: also the static C and C++ libraries for `make static`.
 # `alerts`: also promtool, which tests the alert rules.
+# `python`: also Python with venv, into which `make check` installs ruff.
 # `browser`: also Chromium, Node, npm and nginx for the dashboard's tests. If that fails, the script still
 # succeeds, because the tests are then skipped.
 #
@@ -18,13 +19,15 @@ want_demo=no
 want_static=no
 want_browser=no
 want_alerts=no
+want_python=no
 for argument in "$@"; do
   case $argument in
     demo) want_demo=yes ;;
     static) want_static=yes ;;
     alerts) want_alerts=yes ;;
+    python) want_python=yes ;;
     browser) want_browser=yes ;;
-    *) echo "usage: packaging/setup.sh [demo] [static] [browser] [alerts]" >&2; exit 2 ;;
+    *) echo "usage: packaging/setup.sh [demo] [static] [browser] [alerts] [python]" >&2; exit 2 ;;
   esac
 done
 
@@ -81,6 +84,8 @@ have_chromium() {
   done
   return 1
 }
+
+have_python() { python3 -c 'import ensurepip, venv' 2>/dev/null; }
 
 have_nginx() { have nginx || [ -x /usr/sbin/nginx ]; }
 
@@ -150,6 +155,7 @@ package() {
     apt-get.jpegtran) echo libjpeg-turbo-progs ;;
     dnf.jpegtran) echo libjpeg-turbo-utils ;;
     brew.jpegtran) echo jpeg-turbo ;;
+    apt-get.python3) echo python3 python3-venv ;;
     dnf.compiler) echo gcc gcc-c++ ;;
     dnf.libclang) echo clang clang-devel ;;
     dnf.static_libraries) echo glibc-static libstdc++-static ;;
@@ -223,6 +229,7 @@ have_libclang || missing="$missing libclang"
 for tool in make git; do have "$tool" || missing="$missing $tool"; done
 [ $want_demo = no ] || have jpegtran || missing="$missing jpegtran"
 [ $want_static = no ] || have_static_libraries || missing="$missing static_libraries"
+[ $want_python = no ] || have_python || missing="$missing python3"
 have_rust || have rustup || have curl || missing="$missing curl ca-certificates"
 
 if [ -n "$missing" ]; then

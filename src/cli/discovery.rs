@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use anyhow::bail;
 use itertools::Itertools as _;
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
+use stegcluster_api::ident::NodeName;
 use stegcluster_host::auth::RootCerts;
 use stegcluster_host::local_node::{self, LocalNode};
 use stegcluster_host::rt::sleep_blocking;
@@ -16,7 +16,6 @@ use stegcluster_ops::client::{
 };
 
 use super::health::{self, StatusResult};
-use super::output;
 
 /// The addresses to try if no local node is discovered. Local discovery misses nodes in containers,
 /// and works only on Linux.
@@ -29,6 +28,28 @@ const STATUS_DELAY: Duration = Duration::from_millis(700);
 pub const NOT_FOUND: &str = "no node runs on this host; start one with `stegcluster serve`, or \
                              name your cluster with --servers or STEGCLUSTER_CONFIG";
 
+/// The reason why a command cannot use the discovered cluster.
+#[derive(Debug, thiserror::Error)]
+pub enum DiscoveryError {
+    #[error("{first} and {second} belong to different clusters; choose one with --servers")]
+    DifferentClusters { first: String, second: String },
+    /// No server responded.
+    #[error("cannot reach the cluster; start its nodes, or check the addresses")]
+    Unreachable(#[source] ClientError),
+    /// A request failed, or there was no server to ask.
+    #[error(transparent)]
+    Request(#[from] ClientError),
+    #[error("the cluster would lose its quorum without its leader; {advice}, or use --force")]
+    WouldLoseQuorum { advice: String },
+    /// This host cannot reach a voter that the cluster considers healthy.
+    #[error(
+        "this command must watch every node, and cannot reach {node} at {address}{}; run it on a \
+         host that can",
+        cause.as_ref().map(|cause| format!(" ({cause})")).unwrap_or_default()
+    )]
+    VoterUnreachable { node: NodeName, address: String, cause: Option<Box<ClientError>> },
+}
+
 /// The seed addresses and credentials for discovery.
 #[derive(Debug, Clone)]
 pub struct SeedServers {
@@ -36,6 +57,9 @@ pub struct SeedServers {
     pub configured: Option<Servers>,
     pub token: Option<Token>,
     pub roots: Option<RootCerts>,
+    /// Called with a server that requires a token, but did not get ours because another user may
+    /// run that server.
+    pub on_token_withheld: fn(&Server),
 }
 
 /// A discovered cluster, with the status or error of each server.
@@ -129,10 +153,7 @@ impl SeedServers {
         if self.token.is_some()
             && let Some((server, _)) = cluster.failures.iter().find(|(_, error)| needs_token(error))
         {
-            output::eprint(&format!(
-                "your token was not sent to {server}, because another user may run that node; if \
-                 you trust it, add --servers {server}"
-            ));
+            (self.on_token_withheld)(server);
         }
         cluster
     }
@@ -307,18 +328,20 @@ impl Cluster {
     ///
     /// # Errors
     /// No node sent a status, or the seeds lead to several clusters.
-    pub fn status(&self) -> anyhow::Result<&ClusterStatus> {
+    pub fn status(&self) -> Result<&ClusterStatus, DiscoveryError> {
         let mut formed = self.nodes.iter().filter(|(_, status)| status.cluster_uuid.is_some());
         if let Some((first, ours)) = formed.next()
             && let Some((second, _)) = formed.find(|(_, it)| it.cluster_uuid != ours.cluster_uuid)
         {
-            bail!("{first} and {second} belong to different clusters; choose one with --servers");
+            return Err(DiscoveryError::DifferentClusters {
+                first: first.to_string(),
+                second: second.to_string(),
+            });
         }
         self.best().ok_or_else(|| {
             let errors = self.failures.iter().map(|(_, error)| error);
             match errors.min_by_key(|error| error.is_unreachable()).cloned() {
-                Some(error) if error.is_unreachable() => anyhow::Error::from(error)
-                    .context("cannot reach the cluster; start its nodes, or check the addresses"),
+                Some(error) if error.is_unreachable() => DiscoveryError::Unreachable(error),
                 Some(error) => error.into(),
                 None => {
                     let (server, cause) = ("no cluster found".to_owned(), NOT_FOUND.to_owned());
@@ -362,7 +385,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The cluster would lose its quorum and `force` is false, or this host cannot reach a voter.
-    pub fn fault_targets(&self, force: bool) -> anyhow::Result<Servers> {
+    pub fn fault_targets(&self, force: bool) -> Result<Servers, DiscoveryError> {
         let status = self.status()?;
         let voters = status.nodes.iter().filter(|node| node.voter);
         let (healthy, unhealthy): (Vec<_>, Vec<_>) = voters.partition(|node| node.healthy);
@@ -373,13 +396,12 @@ impl Cluster {
                 true => "add nodes".to_owned(),
                 false => format!("bring back {}", names.join(", ")),
             };
-            bail!("the cluster would lose its quorum without its leader; {advice}, or use --force");
+            return Err(DiscoveryError::WouldLoseQuorum { advice });
         }
         // Prefer a node's own address, because a seed may be a load balancer.
         let own = self.seeds.with_list(healthy.iter().filter_map(|node| self.address(node)));
         let own = fetch_statuses(own, STATUS_TIMEOUT);
         let cause = own.iter().find_map(|(_, status)| status.as_ref().err());
-        let cause = cause.map(|error| format!(" ({error})")).unwrap_or_default();
         let own = own.iter().filter_map(|(server, status)| Some((server, status.as_ref().ok()?)));
         let all = own.chain(self.nodes.iter().map(|(server, status)| (server, status)));
         let mut servers = Vec::new();
@@ -387,12 +409,11 @@ impl Cluster {
             let is_node =
                 |it: &ClusterStatus| it.node.as_ref() == Some(&node.id) && self.includes(it);
             let Some((server, _)) = all.clone().find(|(_, status)| is_node(status)) else {
-                bail!(
-                    "this command must watch every node, and cannot reach {} at {}{cause}; run it \
-                     on a host that can",
-                    node.id,
-                    health::address(node, node.http_port)
-                );
+                return Err(DiscoveryError::VoterUnreachable {
+                    node: node.id.clone(),
+                    address: health::address(node, node.http_port),
+                    cause: cause.cloned().map(Box::new),
+                });
             };
             servers.push(server.clone());
         }

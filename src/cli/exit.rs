@@ -4,6 +4,8 @@ use stegcluster_cluster::replica::NodeError;
 use stegcluster_host::config::raw::ConfigError;
 use stegcluster_ops::client::{ClientError, RetryError};
 
+use super::discovery::DiscoveryError;
+
 /// A process exit code.
 pub type Code = u8;
 
@@ -57,8 +59,7 @@ pub const PAYLOAD_FOUND: Code = 3;
 
 /// Maps a command's error to its exit code.
 pub fn from_error(error: &anyhow::Error) -> Code {
-    let last = error.downcast_ref::<RetryError>().map(|error| &error.last);
-    if let Some(error) = last.or_else(|| error.downcast_ref::<ClientError>()) {
+    if let Some(error) = client_error(error) {
         return if error.is_unreachable() { UNREACHABLE } else { FAILED };
     }
     match error.downcast_ref::<NodeError>() {
@@ -68,6 +69,22 @@ pub fn from_error(error: &anyhow::Error) -> Code {
         Some(NodeError::Removed { .. }) => REMOVED,
         None if error.is::<ConfigError>() => USAGE,
         Some(_) | None => FAILED,
+    }
+}
+
+/// Returns the error of the request that made a command fail, if any.
+fn client_error(error: &anyhow::Error) -> Option<&ClientError> {
+    if let Some(error) = error.downcast_ref::<RetryError>() {
+        return Some(&error.last);
+    }
+    match error.downcast_ref::<DiscoveryError>() {
+        Some(DiscoveryError::Unreachable(error) | DiscoveryError::Request(error)) => Some(error),
+        Some(
+            DiscoveryError::DifferentClusters { .. }
+            | DiscoveryError::WouldLoseQuorum { .. }
+            | DiscoveryError::VoterUnreachable { .. },
+        ) => None,
+        None => error.downcast_ref(),
     }
 }
 
@@ -181,5 +198,20 @@ mod tests {
             assert!(codes.is_sorted_by(|a, b| a.0 < b.0), "{}", command.get_name());
             assert_eq!(codes[0].0, OK, "{}", command.get_name());
         }
+    }
+
+    #[test]
+    fn discovery_errors_keep_the_code_and_the_message_of_their_request() {
+        let refused = ClientError::NotSent { server: "a:1".into(), cause: "refused".into() };
+        let unreachable = anyhow::Error::from(DiscoveryError::Unreachable(refused.clone()));
+        assert_eq!(from_error(&unreachable), UNREACHABLE);
+        assert!(format!("{unreachable:#}").ends_with(&format!("addresses: {refused}")));
+
+        let request = anyhow::Error::from(DiscoveryError::Request(refused.clone()));
+        assert_eq!(from_error(&request), UNREACHABLE);
+        assert_eq!(format!("{request:#}"), refused.to_string());
+
+        let quorum = DiscoveryError::WouldLoseQuorum { advice: "add nodes".into() };
+        assert_eq!(from_error(&quorum.into()), FAILED);
     }
 }

@@ -15,7 +15,7 @@ use stegcluster_host::config::raw::{Layer, key};
 use stegcluster_host::config::resolve::CONFIG_VARIABLE;
 use stegcluster_host::rt::sleep_blocking;
 use stegcluster_ops::client::{
-    Client, ClientError, Interrupt, RetryPolicy, Servers, StopSignal, TestRun, Token,
+    Client, ClientError, Interrupt, RetryPolicy, Server, Servers, StopSignal, TestRun, Token,
 };
 use stegcluster_ops::drill::DrillTarget;
 use stegcluster_ops::fleet::{Fleet, FleetConfig};
@@ -93,8 +93,15 @@ impl AuthArgs {
             // The variable is empty, unset or not UTF-8.
             (None, Ok(_) | Err(_)) => None,
         };
-        Ok(SeedServers { configured, token, roots })
+        Ok(SeedServers { configured, token, roots, on_token_withheld: note_withheld_token })
     }
+}
+
+fn note_withheld_token(server: &Server) {
+    output::eprint(&format!(
+        "your token was not sent to {server}, because another user may run that node; if you trust \
+         it, add --servers {server}"
+    ));
 }
 
 /// The system-wide config file. `./cluster.yaml` is deliberately ignored, because an attacker could

@@ -11,6 +11,7 @@ use stegcluster_ops::drill::{
     self, DrillPlan, DrillReport, DrillTarget, FaultKind, ProgressHooks, RestartCommand, Slo,
     artifacts, chart,
 };
+use stegcluster_ops::units;
 
 use super::discovery::STATUS_TIMEOUT;
 use super::files::EscapedPath as _;
@@ -315,10 +316,10 @@ impl FaultTable {
             &number.to_string(),
             report.fault,
             &format!("{} -> {}", report.old_leader, report.new_leader.as_deref().unwrap_or("?")),
-            &output::duration(report.elect_ms),
-            &output::duration(report.first_commit_ms),
-            &output::duration(report.client_gap_ms),
-            &output::duration(report.rejoin_ms),
+            &units::duration(report.elect_ms),
+            &units::duration(report.first_commit_ms),
+            &units::duration(report.client_gap_ms),
+            &units::duration(report.rejoin_ms),
             &(report.failed + report.unknown).to_string(),
         ]);
         if verbose {

@@ -5,3 +5,4 @@ pub mod drill;
 pub mod fleet;
 pub mod load;
 pub mod plot;
+pub mod units;

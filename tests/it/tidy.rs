@@ -33,7 +33,7 @@ const LAYERS: &[(&str, Layers)] = &[
             &["replica"],
         ],
     ),
-    ("ops", &[&["client", "plot"], &["fleet", "load"], &["drill"]]),
+    ("ops", &[&["client", "plot", "units"], &["fleet", "load"], &["drill"]]),
     ("server", &[&["pool", "rocks"], &["service"], &["http"], &["node"]]),
 ];
 

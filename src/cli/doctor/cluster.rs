@@ -1,23 +1,20 @@
 //! Cluster-wide checks, based on the status and report of each node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use itertools::Itertools as _;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeReport};
 use stegcluster_api::ident::counted;
-use stegcluster_host::clock;
 use stegcluster_host::datadir::DiskSpace;
-use stegcluster_ops::client::{Client, ClientError, Server};
+use stegcluster_ops::client::ClientError;
+use stegcluster_ops::units::duration;
 
+use super::election;
+use super::findings::{Findings, Severity};
 use super::host::{FSYNCS_PER_FAILOVER, free_space, open_files};
-use super::{Findings, NodeProbe, Severity, election};
-use crate::discovery::Cluster;
+use super::probe::NodeProbe;
 use crate::health::address;
-use crate::output::duration;
 
-/// Requests per node for estimating clock skew. The sample with the lowest RTT is used.
-const CLOCK_SAMPLES: usize = 3;
 /// Warn above this clock skew, which makes record timestamps from different nodes incomparable.
 const SKEW_MAX_MS: f64 = 1000.0;
 /// Warn if the round-trip time exceeds this fraction of the failure detector's probe timeout.
@@ -25,49 +22,6 @@ const SKEW_MAX_MS: f64 = 1000.0;
 const RTT_SHARE_MAX: f64 = 0.5;
 /// An fsync on a healthy disk takes less than this.
 const FSYNC_SLOW_MS: f64 = 50.0;
-
-/// Probes all servers concurrently. `timeout` applies to each request.
-pub fn probe_all(client: &Client, cluster: &Cluster, timeout: Duration) -> Vec<NodeProbe> {
-    std::thread::scope(|scope| {
-        let servers = client.servers().iter();
-        let threads: Vec<_> = servers
-            .map(|server| scope.spawn(move || probe_node(client, cluster, server, timeout)))
-            .collect();
-        // Skip threads that panicked. The panic message has already been printed.
-        threads.into_iter().filter_map(|thread| thread.join().ok()).collect()
-    })
-}
-
-fn probe_node(client: &Client, cluster: &Cluster, server: &Server, timeout: Duration) -> NodeProbe {
-    let status = cluster.nodes.iter().find(|(known, _)| known == server);
-    let failure = cluster.failures.iter().find(|(known, _)| known == server);
-    let status = match (status, failure) {
-        (Some((_, status)), _) => Ok(status.clone()),
-        (_, Some((_, error))) if !matches!(error, ClientError::Untrusted { .. }) => {
-            Err(error.clone())
-        }
-        // Query again, because discovery discards responses from other services and clusters.
-        _ => client.status(server, timeout),
-    };
-    let mut probe =
-        NodeProbe { server: server.clone(), status, report: None, rtt_ms: None, skew_ms: None };
-    if probe.status.is_err() {
-        return probe;
-    }
-    for _ in 0..CLOCK_SAMPLES {
-        let (sent, sent_unix) = (clock::now(), clock::unix_ms());
-        let Ok(report) = client.report(server, timeout) else { break };
-        let rtt = clock::millis(sent.elapsed());
-        if probe.rtt_ms.is_none_or(|best| rtt < best) {
-            // Assume that the server read its clock in the middle of the round trip, as NTP does
-            // (RFC 5905, section 8).
-            probe.skew_ms = Some(report.time_ms as f64 - sent_unix as f64 - rtt / 2.0);
-            probe.rtt_ms = Some(rtt);
-        }
-        probe.report = Some(report);
-    }
-    probe
-}
 
 /// Runs all cluster checks, and adds their results to `findings`.
 pub fn check(probes: &[NodeProbe], findings: &mut Findings) {

@@ -4,7 +4,8 @@ use itertools::Itertools as _;
 use stegcluster_api::cluster::{ClusterStatus, DenialReason, NodeStatus};
 use stegcluster_api::ident::LogPosition;
 
-use super::{Findings, NodeProbe};
+use super::findings::Findings;
+use super::probe::NodeProbe;
 use crate::health::{Health, classify};
 
 /// Reports the leader and how many more nodes may fail, or what prevents an election.
@@ -116,7 +117,7 @@ mod tests {
     use stegcluster_api::cluster::{NodeMode, Role, VoteDenial};
     use stegcluster_api::ident::ClusterUuid;
 
-    use super::super::Severity;
+    use super::super::findings::Severity;
     use super::*;
 
     /// Returns the probe of node `name` in a leaderless three-node cluster.

@@ -8,13 +8,13 @@ use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
 use stegcluster_api::limits;
+use stegcluster_api::record::escape_invisible;
 use stegcluster_host::auth::{ClusterSecret, Tls};
 use stegcluster_host::clock;
 use stegcluster_host::config::ServeConfig;
 use stegcluster_host::datadir::{self, DataDir, DiskSpace};
 
-use super::{Findings, Severity};
-use crate::files::EscapedPath as _;
+use super::findings::{Findings, Severity};
 
 const MIB: u64 = 1024 * 1024;
 /// With less free space than this, RocksDB may be unable to write its next files.
@@ -27,7 +27,7 @@ const FSYNC_SAMPLES: usize = 50;
 /// Bytes written before each fsync, slightly more than one log entry.
 const FSYNC_BYTES: usize = 1024;
 /// Number of sequential fsyncs on the critical path of a failover.
-pub const FSYNCS_PER_FAILOVER: f64 = 5.0;
+pub(super) const FSYNCS_PER_FAILOVER: f64 = 5.0;
 /// Slower fsyncs delay every failover and every write noticeably.
 const FSYNC_SLOW_MS: f64 = 20.0;
 
@@ -115,7 +115,7 @@ fn ports(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {
 
 fn data_dir(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {
     let path = &config.data_dir;
-    let subject = format!("data directory {}", path.escaped());
+    let subject = format!("data directory {}", escaped(path));
     let id = &config.id;
     if let Some(pid) = owner {
         findings.ok(subject, format!("in use by the node itself (process {pid})"));
@@ -144,13 +144,18 @@ fn data_dir(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) 
     }
 }
 
+/// Formats a path for a finding. File names are untrusted.
+fn escaped(path: &Path) -> String {
+    escape_invisible(&path.to_string_lossy())
+}
+
 fn is_empty_dir(path: &Path) -> bool {
     let mut names = fs::read_dir(path).into_iter().flatten().flatten().map(|it| it.file_name());
     names.all(|name| name == datadir::LOCK_FILE || name == "lost+found")
 }
 
 /// Checks the free space on a node's disk.
-pub fn free_space(subject: &str, space: DiskSpace, findings: &mut Findings) {
+pub(super) fn free_space(subject: &str, space: DiskSpace, findings: &mut Findings) {
     let percent = space.free as f64 * 100.0 / space.total.max(1) as f64;
     let text = format!("{} MiB ({percent:.0} %)", space.free / MIB);
     let advice = "free some space: a node stops when its disk is full";
@@ -164,7 +169,7 @@ pub fn free_space(subject: &str, space: DiskSpace, findings: &mut Findings) {
 }
 
 /// Checks a node's open file limit. `None` means unlimited.
-pub fn open_files(subject: &str, limit: Option<u64>, findings: &mut Findings) {
+pub(super) fn open_files(subject: &str, limit: Option<u64>, findings: &mut Findings) {
     match limit {
         Some(limit) if limit < OPEN_FILES => findings.warn(
             subject,
@@ -187,7 +192,7 @@ fn disk(config: &ServeConfig, findings: &mut Findings) {
         Ok(times) => report_fsyncs(&times, config, findings),
         Err(error) => findings.problem(
             subject,
-            format!("a file in {} cannot be written: {error}", existing.escaped()),
+            format!("a file in {} cannot be written: {error}", escaped(existing)),
             "make the directory writable for this user, or name another with --data-dir",
         ),
     }

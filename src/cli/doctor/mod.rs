@@ -5,47 +5,26 @@
 
 mod cluster;
 mod election;
+mod findings;
 mod host;
+mod probe;
 
-use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use itertools::Itertools as _;
 use serde::Serialize;
-use stegcluster_api::cluster::{ClusterStatus, NodeReport, NodeStatus};
 use stegcluster_host::config::raw::ConfigError;
 use stegcluster_host::config::resolve::{self, ResolvedConfig};
 use stegcluster_host::datadir::DataDir;
-use stegcluster_ops::client::{Client, ClientError, RetryPolicy, Server, StopSignal};
+use stegcluster_ops::client::{Client, RetryPolicy, StopSignal};
 
+use self::findings::{Finding, Findings, Severity};
 use super::discovery::SeedServers;
 use super::serve::{NodeArgs, environment};
 use super::servers::{self, ServersArgs};
 use super::term::{self, Style};
 use super::{exit, output};
-
-/// The status, report and timing measurements of one server.
-#[derive(Debug)]
-pub struct NodeProbe {
-    pub server: Server,
-    pub status: Result<ClusterStatus, ClientError>,
-    /// `None` if the server did not respond, or its version does not support reports.
-    pub report: Option<NodeReport>,
-    pub rtt_ms: Option<f64>,
-    /// The server's clock minus ours.
-    pub skew_ms: Option<f64>,
-}
-
-impl NodeProbe {
-    fn name(&self) -> Option<&str> {
-        Some(self.status.as_ref().ok()?.node.as_ref()?.as_str())
-    }
-
-    fn own(&self) -> Option<&NodeStatus> {
-        self.status.as_ref().ok()?.own()
-    }
-}
 
 /// Diagnose problems on this host and in the cluster, and suggest fixes
 ///
@@ -73,72 +52,6 @@ pub struct DoctorArgs {
     /// Print JSON instead of text
     #[arg(long)]
     json: bool,
-}
-
-/// The severity of a finding, in ascending order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-enum Severity {
-    Ok,
-    /// Working, but degraded or at risk.
-    Warning,
-    /// Not working.
-    Problem,
-}
-
-impl Severity {
-    /// Returns the prefix of a finding and its colour.
-    fn label(self) -> (&'static str, Style) {
-        match self {
-            Self::Ok => ("ok", Style::Good),
-            Self::Warning => ("warn", Style::Warning),
-            Self::Problem => ("FIX", Style::Bad),
-        }
-    }
-}
-
-/// The result of one check.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-struct Finding {
-    level: Severity,
-    /// `machine` or `cluster`.
-    about: &'static str,
-    /// The subject of the check, such as `client port`.
-    subject: String,
-    text: String,
-    /// Advice for the operator.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    advice: Option<String>,
-}
-
-/// Collects findings about this machine or about the cluster.
-struct Findings {
-    about: &'static str,
-    list: Vec<Finding>,
-}
-
-impl Findings {
-    fn new(about: &'static str) -> Self {
-        Self { about, list: Vec::new() }
-    }
-
-    fn ok(&mut self, subject: impl Display, text: impl Display) {
-        self.add(Severity::Ok, subject, text);
-    }
-
-    fn warn(&mut self, subject: impl Display, text: impl Display, advice: impl Display) {
-        self.add(Severity::Warning, subject, text).advice = Some(advice.to_string());
-    }
-
-    fn problem(&mut self, subject: impl Display, text: impl Display, advice: impl Display) {
-        self.add(Severity::Problem, subject, text).advice = Some(advice.to_string());
-    }
-
-    fn add(&mut self, level: Severity, subject: impl Display, text: impl Display) -> &mut Finding {
-        let (subject, text) = (subject.to_string(), text.to_string());
-        self.list.push(Finding { level, about: self.about, subject, text, advice: None });
-        self.list.last_mut().expect("just pushed")
-    }
 }
 
 #[derive(Debug, Serialize)]
@@ -172,7 +85,7 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
         "this machine (to check its ports and disk, add the flags of `serve`)".to_owned()
     };
     let client = Client::new(discovered.all_servers(), RetryPolicy::default(), StopSignal::new());
-    let probes = cluster::probe_all(&client, &discovered, timeout);
+    let probes = probe::probe_all(&client, &discovered, timeout);
     let mut nodes = Findings::new("cluster");
     cluster::check(&probes, &mut nodes);
     let all_failed = probes.iter().all(|probe| probe.status.is_err());
@@ -242,7 +155,7 @@ fn print(report: &DoctorReport, machine: &str, cluster: &str) {
         (problems, 0) => format!("{problems} to fix"),
         (problems, warnings) => format!("{problems} to fix, {warnings} to check"),
     };
-    output::print(&format!("{}\n", term::styled(&text, report.level.label().1)));
+    output::print(&format!("{}\n", term::styled(&text, style(report.level))));
 }
 
 fn print_finding(finding: &Finding, width: usize) {
@@ -250,11 +163,28 @@ fn print_finding(finding: &Finding, width: usize) {
         let text = term::wrapped(text, width - MARGIN, 0);
         text.join(&format!("\n{}", " ".repeat(MARGIN)))
     };
-    let (label, style) = finding.level.label();
-    let label = term::styled(&format!("{label:<MARGIN$}"), style);
+    let label = label(finding.level);
+    let label = term::styled(&format!("{label:<MARGIN$}"), style(finding.level));
     let text = lines(&format!("{}: {}", finding.subject, finding.text));
     output::print(&format!("{label}{text}\n"));
     if let Some(advice) = &finding.advice {
         output::print(&format!("{:MARGIN$}{}\n", "", lines(&format!("-> {advice}"))));
+    }
+}
+
+/// Returns the prefix of a finding.
+fn label(level: Severity) -> &'static str {
+    match level {
+        Severity::Ok => "ok",
+        Severity::Warning => "warn",
+        Severity::Problem => "FIX",
+    }
+}
+
+fn style(level: Severity) -> Style {
+    match level {
+        Severity::Ok => Style::Good,
+        Severity::Warning => Style::Warning,
+        Severity::Problem => Style::Bad,
     }
 }

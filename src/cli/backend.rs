@@ -10,11 +10,11 @@ use stegcluster_imaging::cache::CoverCache;
 use stegcluster_imaging::decode::CoverFile;
 use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_ops::client::{Client, EmbedRequest};
+use stegcluster_ops::discovery::STATUS_TIMEOUT;
 use stegcluster_stego::{Codec, EmbedParams, Passphrase, StegoError, analysis};
 use stegcluster_types::analysis::StegoQuality;
 use stegcluster_types::{CapacityResponse, Digest, Format, Method, OutputFormat};
 
-use super::discovery::STATUS_TIMEOUT;
 use super::files::ReadError;
 use super::servers::ServersArgs;
 use super::{exit, output};

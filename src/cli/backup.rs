@@ -12,8 +12,8 @@ use stegcluster_api::ident::counted;
 use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
 use stegcluster_host::clock;
 use stegcluster_ops::client::{Client, ClientError, Server};
+use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
 
-use super::discovery::{Cluster, STATUS_TIMEOUT};
 use super::files::EscapedPath as _;
 use super::servers::{ServersArgs, connect, require_quorum};
 use super::{exit, files, output, verify};

@@ -3,8 +3,7 @@
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_host::config::raw::ConfigError;
 use stegcluster_ops::client::{ClientError, RetryError};
-
-use super::discovery::DiscoveryError;
+use stegcluster_ops::discovery::DiscoveryError;
 
 /// A process exit code.
 pub type Code = u8;

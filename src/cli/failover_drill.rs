@@ -6,17 +6,17 @@ use std::path::PathBuf;
 use anyhow::ensure;
 use stegcluster_api::cluster::NodeStatus;
 use stegcluster_ops::client::Interrupt;
+use stegcluster_ops::discovery::STATUS_TIMEOUT;
 use stegcluster_ops::drill::timeline::{IterationReport, Milestone, Quantiles, TimingStats};
 use stegcluster_ops::drill::{
     self, DrillPlan, DrillReport, DrillTarget, FaultKind, ProgressHooks, RestartCommand, Slo,
     artifacts, chart,
 };
+use stegcluster_ops::health::address;
 use stegcluster_ops::units;
 
-use super::discovery::STATUS_TIMEOUT;
 use super::files::EscapedPath as _;
 use super::files::is_stdio;
-use super::health::address;
 use super::servers::{TargetArgs, in_test_run, interrupt, ready_for_faults};
 use super::{exit, output, term};
 

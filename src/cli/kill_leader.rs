@@ -5,10 +5,10 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use serde::Serialize;
 use stegcluster_ops::client::Interrupt;
+use stegcluster_ops::discovery::STATUS_TIMEOUT;
 use stegcluster_ops::drill::timeline::IterationReport;
 use stegcluster_ops::drill::{self, DrillPlan, DrillTarget, FaultKind};
 
-use super::discovery::STATUS_TIMEOUT;
 use super::servers::{ServersArgs, in_test_run, interrupt, ready_for_faults};
 use super::{exit, output};
 

@@ -11,9 +11,10 @@ use stegcluster_api::cluster::{
 use stegcluster_api::ident::{NodeName, counted};
 use stegcluster_host::clock::{self, Instant};
 use stegcluster_ops::client::{Client, ClientError, Server, StopSignal};
+use stegcluster_ops::health;
 
 use super::servers::{ServersArgs, require_quorum};
-use super::{exit, health, output, status_table};
+use super::{exit, output, status_table};
 
 /// List, add, remove, promote or replace members of the cluster
 ///

@@ -17,11 +17,11 @@ use stegcluster_host::rt::sleep_blocking;
 use stegcluster_ops::client::{
     Client, ClientError, Interrupt, RetryPolicy, Server, Servers, StopSignal, TestRun, Token,
 };
+use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT, SeedServers};
 use stegcluster_ops::drill::DrillTarget;
 use stegcluster_ops::fleet::{Fleet, FleetConfig};
 use zeroize::Zeroizing;
 
-use super::discovery::{Cluster, STATUS_TIMEOUT, SeedServers};
 use super::files::{EscapedPath as _, first_line};
 use super::help::CONNECTION;
 use super::output;

@@ -4,9 +4,9 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use stegcluster_ops::client::StopSignal;
+use stegcluster_ops::discovery::{Cluster, NOT_FOUND};
+use stegcluster_ops::health::{Health, HealthReport, StatusResult, assess};
 
-use super::discovery::{Cluster, NOT_FOUND};
-use super::health::{Health, HealthReport, StatusResult, assess};
 use super::servers::{ServersArgs, interrupt};
 use super::status_table::{StyledLine, render};
 use super::term::{Screen, Style};

@@ -4,9 +4,9 @@ use itertools::Itertools as _;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus};
 use stegcluster_api::ident::counted;
 use stegcluster_ops::client::ClientError;
+use stegcluster_ops::health::{Health, HealthReport, address};
 use stegcluster_ops::units::duration;
 
-use super::health::{Health, HealthReport, address};
 use super::term::{Style, wrapped};
 
 /// A line of text and its style.

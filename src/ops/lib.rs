@@ -1,8 +1,12 @@
-//! Building blocks of the CLI: an HTTP client, local clusters, load tests, fault drills and charts.
+//! Operates a cluster from outside: an HTTP client, discovery, health checks, local clusters, load
+//! tests, fault drills and charts. This crate prints nothing, and parses no flags.
 
 pub mod client;
+pub mod discovery;
+pub mod doctor;
 pub mod drill;
 pub mod fleet;
+pub mod health;
 pub mod load;
 pub mod plot;
 pub mod units;

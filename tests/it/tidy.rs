@@ -33,7 +33,15 @@ const LAYERS: &[(&str, Layers)] = &[
             &["replica"],
         ],
     ),
-    ("ops", &[&["client", "plot", "units"], &["fleet", "load"], &["drill"]]),
+    (
+        "ops",
+        &[
+            &["client", "plot", "units"],
+            &["fleet", "health", "load"],
+            &["discovery", "drill"],
+            &["doctor"],
+        ],
+    ),
     ("server", &[&["pool", "rocks"], &["service"], &["http"], &["node"]]),
 ];
 

@@ -6,14 +6,14 @@ use itertools::Itertools as _;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeReport};
 use stegcluster_api::ident::counted;
 use stegcluster_host::datadir::DiskSpace;
-use stegcluster_ops::client::ClientError;
-use stegcluster_ops::units::duration;
 
 use super::election;
 use super::findings::{Findings, Severity};
 use super::host::{FSYNCS_PER_FAILOVER, free_space, open_files};
 use super::probe::NodeProbe;
+use crate::client::ClientError;
 use crate::health::address;
+use crate::units::duration;
 
 /// Warn above this clock skew, which makes record timestamps from different nodes incomparable.
 const SKEW_MAX_MS: f64 = 1000.0;

@@ -1,13 +1,6 @@
 //! `stegcluster doctor`: diagnoses common problems and suggests fixes, even if the cluster is down.
 //!
-//! Start at [`run`]. `host` checks this machine, `cluster` checks the reachable nodes, and
-//! `election` explains why there is no leader.
-
-mod cluster;
-mod election;
-mod findings;
-mod host;
-mod probe;
+//! Start at [`run`]. The checks are in [`stegcluster_ops::doctor`].
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,9 +11,10 @@ use stegcluster_host::config::raw::ConfigError;
 use stegcluster_host::config::resolve::{self, ResolvedConfig};
 use stegcluster_host::datadir::DataDir;
 use stegcluster_ops::client::{Client, RetryPolicy, StopSignal};
+use stegcluster_ops::discovery::SeedServers;
+use stegcluster_ops::doctor::findings::{Finding, Findings, Severity};
+use stegcluster_ops::doctor::{cluster, host, probe};
 
-use self::findings::{Finding, Findings, Severity};
-use super::discovery::SeedServers;
 use super::serve::{NodeArgs, environment};
 use super::servers::{self, ServersArgs};
 use super::term::{self, Style};

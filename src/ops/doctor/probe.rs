@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use stegcluster_api::cluster::{ClusterStatus, NodeReport, NodeStatus};
 use stegcluster_host::clock;
-use stegcluster_ops::client::{Client, ClientError, Server};
 
+use crate::client::{Client, ClientError, Server};
 use crate::discovery::Cluster;
 
 /// Requests per node for estimating clock skew. The sample with the lowest RTT is used.

@@ -4,7 +4,8 @@ use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_host::config::nodes::Endpoint;
-use stegcluster_ops::client::ClientError;
+
+use crate::client::ClientError;
 
 /// The overall health of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

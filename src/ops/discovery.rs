@@ -11,11 +11,11 @@ use stegcluster_api::ident::NodeName;
 use stegcluster_host::auth::RootCerts;
 use stegcluster_host::local_node::{self, LocalNode};
 use stegcluster_host::rt::sleep_blocking;
-use stegcluster_ops::client::{
+
+use crate::client::{
     AdminRelay, Client, ClientError, RetryPolicy, Server, Servers, StopSignal, Token,
 };
-
-use super::health::{self, StatusResult};
+use crate::health::{self, StatusResult};
 
 /// The addresses to try if no local node is discovered. Local discovery misses nodes in containers,
 /// and works only on Linux.

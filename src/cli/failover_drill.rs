@@ -17,7 +17,7 @@ use stegcluster_ops::units;
 
 use super::files::EscapedPath as _;
 use super::files::is_stdio;
-use super::servers::{TargetArgs, in_test_run, interrupt, ready_for_faults};
+use super::servers::{TargetArgs, in_test_run, interrupt};
 use super::{exit, output, term};
 
 /// The smallest cluster that survives the loss of a node.
@@ -227,7 +227,8 @@ impl FailoverDrillArgs {
             nodes.len()
         );
         let keeps_all_nodes = self.faults.iter().all(|fault| *fault == FaultKind::Transfer);
-        let servers = ready_for_faults(&cluster)?.fault_targets(self.force || keeps_all_nodes)?;
+        let ready = cluster.ready_for_faults(output::eprint)?;
+        let servers = ready.fault_targets(self.force || keeps_all_nodes)?;
         let target = DrillTarget::Remote(servers, self.restart_cmd.clone().map(RestartCommand));
         target.check_supported(&self.faults)?;
         // Prompt before installing the signal handler, so that Ctrl-C aborts the prompt.

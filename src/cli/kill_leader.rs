@@ -9,7 +9,7 @@ use stegcluster_ops::discovery::STATUS_TIMEOUT;
 use stegcluster_ops::drill::timeline::IterationReport;
 use stegcluster_ops::drill::{self, DrillPlan, DrillTarget, FaultKind};
 
-use super::servers::{ServersArgs, in_test_run, interrupt, ready_for_faults};
+use super::servers::{ServersArgs, in_test_run, interrupt};
 use super::{exit, output};
 
 /// With `--force`: how long to wait for a supervisor to restore the quorum, in milliseconds.
@@ -88,7 +88,8 @@ struct TimelineStep {
 /// # Errors
 /// There is no leader, the fault cannot be injected, or the failover times out.
 pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
-    let cluster = ready_for_faults(&args.servers.seeds()?.discover(STATUS_TIMEOUT))?;
+    let cluster = args.servers.seeds()?.discover(STATUS_TIMEOUT);
+    let cluster = cluster.ready_for_faults(output::eprint)?;
     let (status, servers) = (cluster.status()?, cluster.fault_targets(args.force)?);
     let stop = interrupt()?.graceful;
     let old = status.leader_id.as_ref().context("no node leads; see stegcluster status")?;

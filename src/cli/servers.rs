@@ -5,21 +5,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use stegcluster_api::codec::Consistency;
-use stegcluster_api::filter::RecordFilter;
-use stegcluster_api::limits::READ_TIMEOUT;
 use stegcluster_host::auth::RootCerts;
 use stegcluster_host::auth::issue::CA_CERT;
-use stegcluster_host::clock;
 use stegcluster_host::config::raw::{Layer, key};
 use stegcluster_host::config::resolve::CONFIG_VARIABLE;
-use stegcluster_host::rt::sleep_blocking;
 use stegcluster_ops::client::{
     Client, ClientError, Interrupt, RetryPolicy, Server, Servers, StopSignal, TestRun, Token,
 };
 use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT, SeedServers};
 use stegcluster_ops::drill::DrillTarget;
 use stegcluster_ops::fleet::{Fleet, FleetConfig};
+use stegcluster_ops::quorum;
 use zeroize::Zeroizing;
 
 use super::files::{EscapedPath as _, first_line};
@@ -29,11 +25,6 @@ use super::output;
 /// How long to retry while the cluster is unreachable or has no quorum. Outlasts an election, a
 /// restart and the default `solo_after`.
 pub const OUTAGE_TIMEOUT: Duration = Duration::from_secs(6);
-/// How long to wait for a node that is still starting.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
-const STARTUP_POLL: Duration = Duration::from_millis(100);
-/// Total timeout of [`require_quorum`]. Long enough for two attempts that each wait for a leader.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Which servers to use, and how to authenticate.
 #[derive(Debug, Clone, clap::Args)]
@@ -154,17 +145,7 @@ impl ServersArgs {
     /// # Errors
     /// The settings are invalid, no server responds, or the seeds belong to different clusters.
     pub fn cluster(&self) -> anyhow::Result<Cluster> {
-        let (seeds, started) = (self.seeds()?, clock::now());
-        let mut cluster = seeds.discover(STATUS_TIMEOUT);
-        while !cluster.is_reachable() && started.elapsed() < STARTUP_TIMEOUT {
-            sleep_blocking(STARTUP_POLL);
-            cluster = seeds.discover(STARTUP_TIMEOUT);
-        }
-        // Tolerate a rejected status request: the command's own requests may still be allowed.
-        if !cluster.is_reachable() || !cluster.nodes.is_empty() {
-            cluster.status()?;
-        }
-        Ok(cluster)
+        Ok(self.seeds()?.wait_for_cluster()?)
     }
 
     /// Returns a client that Ctrl-C cancels, and its stop signal.
@@ -195,55 +176,27 @@ impl ServersArgs {
     }
 }
 
-fn retry_policy(total_timeout: Duration) -> RetryPolicy {
-    RetryPolicy { total_timeout, outage_timeout: Some(OUTAGE_TIMEOUT), ..RetryPolicy::default() }
-}
-
 /// Returns a client of `servers` that Ctrl-C cancels, and its stop signal.
 ///
 /// # Errors
 /// [`interrupt`] failed.
 pub fn connect(servers: Servers, timeout: Duration) -> anyhow::Result<(Client, StopSignal)> {
     let stop = interrupt()?.graceful;
-    let client = Client::new(servers, retry_policy(timeout), stop.clone());
+    let policy = RetryPolicy {
+        total_timeout: timeout,
+        outage_timeout: Some(OUTAGE_TIMEOUT),
+        ..RetryPolicy::default()
+    };
+    let client = Client::new(servers, policy, stop.clone());
     Ok((client.on_slow_request(output::eprint), stop))
 }
 
-/// Checks for a quorum with a linearizable read. Ignores all other errors.
+/// Calls [`quorum::require`], and prints a note if the check is slow.
 ///
 /// # Errors
 /// [`ClientError::NoQuorum`].
 pub fn require_quorum(servers: &Servers, stop: &StopSignal) -> Result<(), ClientError> {
-    let policy = RetryPolicy { outage_timeout: Some(READ_TIMEOUT), ..retry_policy(QUORUM_TIMEOUT) };
-    let client = Client::new(servers.clone(), policy, stop.clone()).on_slow_request(output::eprint);
-    let read = client.records(0, &RecordFilter::default(), None, 1, Consistency::Linearizable);
-    match read.map_err(|error| error.last) {
-        Err(error @ ClientError::NoQuorum { .. }) => Err(error),
-        _ => Ok(()),
-    }
-}
-
-/// Refreshes `cluster` before fault injection. Waits briefly for voters that are catching up.
-///
-/// # Errors
-/// The cluster does not respond, or has no quorum.
-pub fn ready_for_faults(cluster: &Cluster) -> anyhow::Result<Cluster> {
-    cluster.status()?;
-    require_quorum(&cluster.servers(), &StopSignal::new())?;
-    let started = clock::now();
-    loop {
-        // Refresh, because a node may have failed or restarted since discovery.
-        let current = cluster.refresh(STATUS_TIMEOUT).settled(STATUS_TIMEOUT);
-        let status = current.status()?;
-        // After an election or a restart, `can_lose` ignores each voter until that voter has
-        // acknowledged a log entry.
-        let is_catching_up =
-            status.can_lose == 0 && current.nodes.len() > status.nodes.len() / 2 + 1;
-        if !is_catching_up || started.elapsed() >= STARTUP_TIMEOUT {
-            return Ok(current);
-        }
-        sleep_blocking(STARTUP_POLL);
-    }
+    quorum::require(servers, stop, output::eprint)
 }
 
 /// Selects the target of a benchmark or drill: a running cluster, or temporary local nodes.

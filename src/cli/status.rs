@@ -4,8 +4,8 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use stegcluster_ops::client::StopSignal;
-use stegcluster_ops::discovery::{Cluster, NOT_FOUND};
-use stegcluster_ops::health::{Health, HealthReport, StatusResult, assess};
+use stegcluster_ops::discovery::Cluster;
+use stegcluster_ops::health::{Health, HealthReport};
 
 use super::servers::{ServersArgs, interrupt};
 use super::status_table::{StyledLine, render};
@@ -60,13 +60,13 @@ pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
             let refreshed =
                 known.take().map(|it| it.refresh(timeout)).filter(Cluster::is_reachable);
             let cluster = refreshed.unwrap_or_else(|| seeds.discover(timeout));
-            let report = report(&cluster);
+            let report = cluster.health_report();
             known = Some(cluster).filter(Cluster::is_reachable);
             report
         };
         return watch(&mut poll, &interrupt()?.graceful, &args);
     }
-    let report = report(&seeds.discover(timeout).settled(timeout));
+    let report = seeds.discover(timeout).settled(timeout).health_report();
     if args.json {
         output::print(&output::json(&report)?);
     } else {
@@ -94,18 +94,6 @@ fn code(health: Health) -> exit::Code {
         Health::Conflict => exit::CONFLICT,
         Health::Unreachable => exit::UNREACHABLE,
     }
-}
-
-fn report(cluster: &Cluster) -> HealthReport {
-    let failures = cluster.failures.iter().map(|(_, error)| Err(error.clone()));
-    let results: Vec<StatusResult> = cluster.statuses().cloned().map(Ok).chain(failures).collect();
-    let mut report = assess(&results);
-    if cluster.is_absent() {
-        report.errors.push(NOT_FOUND.to_owned());
-    } else if let (Health::Conflict, Err(error)) = (report.health, cluster.status()) {
-        report.errors.push(error.to_string());
-    }
-    report
 }
 
 /// Refreshes the report until `stop` is triggered, the user quits, or stdout is closed.
@@ -157,6 +145,7 @@ mod tests {
     use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
     use stegcluster_api::ident::ClusterUuid;
     use stegcluster_ops::client::ClientError;
+    use stegcluster_ops::health::{StatusResult, assess};
 
     use super::*;
 

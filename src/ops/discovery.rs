@@ -9,13 +9,15 @@ use itertools::Itertools as _;
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::ident::NodeName;
 use stegcluster_host::auth::RootCerts;
+use stegcluster_host::clock;
 use stegcluster_host::local_node::{self, LocalNode};
 use stegcluster_host::rt::sleep_blocking;
 
 use crate::client::{
     AdminRelay, Client, ClientError, RetryPolicy, Server, Servers, StopSignal, Token,
 };
-use crate::health::{self, StatusResult};
+use crate::health::{self, Health, HealthReport, StatusResult};
+use crate::quorum;
 
 /// The addresses to try if no local node is discovered. Local discovery misses nodes in containers,
 /// and works only on Linux.
@@ -24,8 +26,11 @@ const FALLBACK_SEEDS: &str = "127.0.0.1:8081,127.0.0.1:8082,127.0.0.1:8083";
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time that a node needs to detect an unresponsive peer after a status request.
 const STATUS_DELAY: Duration = Duration::from_millis(700);
+/// How long to wait for a node that is still starting.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
+const STARTUP_POLL: Duration = Duration::from_millis(100);
 /// The error message if discovery finds no cluster.
-pub const NOT_FOUND: &str = "no node runs on this host; start one with `stegcluster serve`, or \
+const NOT_FOUND: &str = "no node runs on this host; start one with `stegcluster serve`, or \
                              name your cluster with --servers or STEGCLUSTER_CONFIG";
 
 /// The reason why a command cannot use the discovered cluster.
@@ -95,6 +100,25 @@ impl SeedServers {
                 peers.filter(|_| fallback.is_absent()).unwrap_or(fallback)
             }
         }
+    }
+
+    /// Like [`Self::discover`], but retries briefly if no server responds, because a node may be
+    /// starting.
+    ///
+    /// # Errors
+    /// No server responds, or the seeds belong to different clusters.
+    pub fn wait_for_cluster(&self) -> Result<Cluster, DiscoveryError> {
+        let started = clock::now();
+        let mut cluster = self.discover(STATUS_TIMEOUT);
+        while !cluster.is_reachable() && started.elapsed() < STARTUP_TIMEOUT {
+            sleep_blocking(STARTUP_POLL);
+            cluster = self.discover(STARTUP_TIMEOUT);
+        }
+        // Tolerate a rejected status request: the command's own requests may still be allowed.
+        if !cluster.is_reachable() || !cluster.nodes.is_empty() {
+            cluster.status()?;
+        }
+        Ok(cluster)
     }
 
     /// Returns the configured seeds or the fallback ports, without contacting them.
@@ -351,6 +375,19 @@ impl Cluster {
         })
     }
 
+    /// Combines the responses of all servers into one report.
+    pub fn health_report(&self) -> HealthReport {
+        let failures = self.failures.iter().map(|(_, error)| Err(error.clone()));
+        let results: Vec<StatusResult> = self.statuses().cloned().map(Ok).chain(failures).collect();
+        let mut report = health::assess(&results);
+        if self.is_absent() {
+            report.errors.push(NOT_FOUND.to_owned());
+        } else if let (Health::Conflict, Err(error)) = (report.health, self.status()) {
+            report.errors.push(error.to_string());
+        }
+        report
+    }
+
     /// Returns the nodes that run on this host, of any cluster.
     pub fn local_nodes(&self) -> Vec<LocalNode> {
         self.local_nodes.clone().unwrap_or_else(local_node::running)
@@ -379,6 +416,30 @@ impl Cluster {
             Some(AdminRelay { node, server, token: token.clone() })
         };
         responses.into_iter().filter_map(relay).collect()
+    }
+
+    /// Refreshes the cluster before fault injection. Waits briefly for voters that are catching up.
+    /// `on_slow_request` gets a progress message if the quorum check is slow.
+    ///
+    /// # Errors
+    /// The cluster does not respond, or has no quorum.
+    pub fn ready_for_faults(&self, on_slow_request: fn(&str)) -> Result<Self, DiscoveryError> {
+        self.status()?;
+        quorum::require(&self.servers(), &StopSignal::new(), on_slow_request)?;
+        let started = clock::now();
+        loop {
+            // Refresh, because a node may have failed or restarted since discovery.
+            let current = self.refresh(STATUS_TIMEOUT).settled(STATUS_TIMEOUT);
+            let status = current.status()?;
+            // After an election or a restart, `can_lose` ignores each voter until that voter has
+            // acknowledged a log entry.
+            let is_catching_up =
+                status.can_lose == 0 && current.nodes.len() > status.nodes.len() / 2 + 1;
+            if !is_catching_up || started.elapsed() >= STARTUP_TIMEOUT {
+                return Ok(current);
+            }
+            sleep_blocking(STARTUP_POLL);
+        }
     }
 
     /// Returns the healthy voters, which `kill-leader` and `failover-drill` must observe.

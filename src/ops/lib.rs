@@ -9,4 +9,5 @@ pub mod fleet;
 pub mod health;
 pub mod load;
 pub mod plot;
+pub mod quorum;
 pub mod units;

@@ -37,7 +37,7 @@ const LAYERS: &[(&str, Layers)] = &[
         "ops",
         &[
             &["client", "plot", "units"],
-            &["fleet", "health", "load"],
+            &["fleet", "health", "load", "quorum"],
             &["discovery", "drill"],
             &["doctor"],
         ],

@@ -1,45 +1,34 @@
-//! The command-line interface. Start at [`run`]; each subcommand has its own module. Only `cli`
-//! uses `anyhow`, and only [`exit`] defines exit codes.
+//! The command-line interface. Start at [`run`]. `cluster`, `image` and `ledger` group the commands
+//! as `--help` does, and the other modules serve all of them. Only this crate uses `anyhow`, and only
+//! [`exit`] defines exit codes.
+//!
+//! This library exists for the binary and its tests. It is not a published API.
 
-mod analyze;
-mod backend;
-mod backup;
-mod batch;
-mod bench;
-mod capacity;
-mod certs;
-mod doctor;
-mod embed;
+#![allow(rustdoc::bare_urls, reason = "some doc comments are also help texts")]
+
+mod cluster;
 pub mod exit;
-mod extract;
-mod failover_drill;
 mod files;
-mod forget;
-mod healthcheck;
 mod help;
-mod keys;
-mod kill_leader;
-mod mark;
-mod members;
+mod image;
+mod ledger;
 mod output;
 mod process;
-mod records;
-mod recover;
 pub mod reference;
-mod restore;
-mod serve;
 mod servers;
-mod status;
-mod status_table;
 mod term;
-mod trace;
-mod transfer_leader;
-mod verify;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use stegcluster_imaging::subprocess;
+
+use self::cluster::{
+    bench, certs, doctor, failover_drill, healthcheck, kill_leader, members, recover, serve,
+    status, transfer_leader,
+};
+use self::image::{analyze, capacity, embed, extract, mark, trace};
+use self::ledger::{backup, keys, records, restore, verify};
 
 /// A fault-tolerant steganography and watermarking service on Raft
 ///

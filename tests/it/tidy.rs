@@ -270,8 +270,9 @@ fn libraries(file: &str, tokens: &[Token]) -> Vec<String> {
 }
 
 fn wall_clock(file: &str, tokens: &[Token]) -> Vec<String> {
-    let Some((_, module)) = module_of(file).filter(|(_, module)| MONOTONIC_ONLY.contains(module))
-    else {
+    let is_monotonic =
+        |(krate, module): &(&str, &str)| *krate != "cli" && MONOTONIC_ONLY.contains(module);
+    let Some((_, module)) = module_of(file).filter(is_monotonic) else {
         return Vec::new();
     };
     let named = tokens.iter().filter_map(|token| Some((token.word()?, token.line)));

@@ -1,0 +1,69 @@
+//! Loads the covers and secrets for a benchmark into memory.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use stegcluster_ops::load::Corpus;
+
+use super::BenchArgs;
+use crate::files::EscapedPath as _;
+use crate::files::{self, is_image};
+use crate::image::embed::passphrase;
+
+pub(super) fn load_corpus(args: &BenchArgs) -> anyhow::Result<Corpus> {
+    let covers = read_all(&args.cover, is_image).context("--cover")?;
+    let secrets = read_all(&args.secret, |_| true).context("--secret")?;
+    Ok(Corpus {
+        covers: Arc::new(covers),
+        secrets: Arc::new(secrets),
+        passphrase: passphrase(args.passphrase_file.as_ref())?.map(|text| text.to_string()),
+        method: args.method,
+        bits: args.bits,
+    })
+}
+
+/// Reads the files in `paths`. A directory expands, non-recursively, to the files that match
+/// `filter`.
+fn read_all(paths: &[PathBuf], filter: fn(&Path) -> bool) -> anyhow::Result<Vec<Vec<u8>>> {
+    let mut inputs = Vec::new();
+    for path in paths {
+        if path.is_dir() {
+            let mut entries = files::list(path)?;
+            entries.retain(|file| file.is_file() && filter(file));
+            anyhow::ensure!(!entries.is_empty(), "no usable file in directory {}", path.escaped());
+            inputs.extend(entries);
+        } else {
+            inputs.push(path.clone());
+        }
+    }
+    inputs.iter().map(|file| files::read(file)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directories_expand_to_sorted_and_filtered_files() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["b.png", "a.JPG", "notes.txt"] {
+            std::fs::write(dir.path().join(name), name).unwrap();
+        }
+        std::fs::create_dir(dir.path().join("c.png")).unwrap();
+        let paths = [dir.path().to_owned()];
+        let covers = read_all(&paths, is_image).unwrap();
+        assert_eq!(covers, [b"a.JPG".to_vec(), b"b.png".to_vec()]);
+        assert_eq!(read_all(&paths, |_| true).unwrap().len(), 3);
+        let one = read_all(&[dir.path().join("notes.txt")], is_image).unwrap();
+        assert_eq!(one, [b"notes.txt".to_vec()]);
+    }
+
+    #[test]
+    fn errors_name_the_unreadable_path() {
+        let dir = tempfile::tempdir().unwrap();
+        let error = |path: PathBuf| format!("{:#}", read_all(&[path], is_image).unwrap_err());
+        assert!(error(dir.path().join("x")).contains("cannot read /"));
+        assert!(error(dir.path().to_owned()).contains("no usable file in directory"));
+    }
+}

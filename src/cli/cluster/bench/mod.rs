@@ -1,0 +1,310 @@
+//! `stegcluster bench`: load-tests the cluster. `files` loads the inputs, `progress` shows live
+//! statistics, and `text` and `chart` render the report.
+
+mod chart;
+mod files;
+mod progress;
+mod text;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use rustix::process::{Resource, getrlimit};
+use stegcluster_ops::client::{Client, Interrupt, RetryPolicy, StopSignal, TestRun};
+use stegcluster_ops::drill::DrillTarget;
+use stegcluster_ops::load::meter::LoadStats;
+use stegcluster_ops::load::{
+    BenchReport, LeaderMonitor, LoadError, LoadMeter, LoadMode, LoadPlan, RequestMix, fresh_prefix,
+    generator,
+};
+use stegcluster_types::Method;
+
+use crate::files::EscapedPath as _;
+use crate::files::is_stdio;
+use crate::servers::{OUTAGE_TIMEOUT, TargetArgs, in_test_run, interrupt};
+use crate::{exit, output, process};
+
+/// How long local nodes may take to form a cluster.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
+/// Default number of clients for a closed loop.
+const CLIENTS_CLOSED: u32 = 20;
+/// Default number of requests per client in a closed loop.
+const REQUESTS: u64 = 200;
+/// Default number of clients for an open loop. This is enough to keep sending 256 requests/s while
+/// the cluster stalls for one second.
+const CLIENTS_OPEN: u32 = 256;
+/// Each client is a thread. Beyond this limit, the load generator becomes the bottleneck.
+const CLIENTS_MAX: u32 = 10_000;
+/// Above this number of clients, each client sticks to one server to save connections.
+const ROUND_ROBIN_MAX: usize = 64;
+/// File descriptors reserved for other uses, such as the logs and pipes of local nodes.
+const RESERVED_FDS: u64 = 128;
+
+/// Load-test the cluster, and report latency, errors and the longest gap
+///
+/// The default is a closed loop: each client waits for a response before it sends the next request,
+/// and latency is measured from the send time. --rate selects an open loop: requests are scheduled
+/// at a fixed rate, and latency is measured from the scheduled time, which avoids coordinated
+/// omission.
+///
+/// A failed request is retried on another node with the same id, and its latency includes all
+/// attempts. Ctrl-C stops the run and prints a partial report.
+///
+/// All records are test records: they stay out of listings and backups, and are deleted afterwards.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster bench --local 3 --clients 20 --reqs 200
+  stegcluster bench --rate 500 --duration 60s --warm-up 5s --plot run.svg --json run.json
+  stegcluster bench --mode embed=70,extract=30 --cover photos/ --secret letters/ --verify")]
+pub struct BenchArgs {
+    #[command(flatten)]
+    target: TargetArgs,
+    /// Number of clients; with --rate, the maximum [default: 20; 256 with --rate]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(CLIENTS_MAX)))]
+    clients: Option<u32>,
+    /// Requests per client [default: 200, or as many as --duration allows]
+    #[arg(long, value_name = "N", conflicts_with = "rate")]
+    reqs: Option<u64>,
+    /// Run an open loop at this total number of requests per second
+    #[arg(long, value_name = "N", value_parser = parse_rate, requires = "duration")]
+    rate: Option<f64>,
+    /// Duration of the run, excluding warm-up, such as 30s or 5m
+    #[arg(long, value_name = "TIME", value_parser = nonzero_duration)]
+    duration: Option<Duration>,
+    /// Warm-up time, such as 2s; excluded from the results
+    #[arg(long, value_name = "TIME", value_parser = stegcluster_api::parse_duration, default_value = "0s")]
+    warm_up: Duration,
+    /// Request type: embed, extract, roundtrip or commit, or a mix such as embed=70,extract=30
+    #[arg(long, value_name = "MODE", default_value_t = RequestMix::from(LoadMode::Embed))]
+    mode: RequestMix,
+    /// Do not retry; count every rejection or timeout as a failure
+    #[arg(long)]
+    no_retry: bool,
+    /// Verify each result by reading it back from another node; excluded from latency
+    #[arg(long)]
+    verify: bool,
+    /// Cover image, or a directory of cover images [default: the node's default cover]
+    #[arg(long, value_name = "PATH")]
+    cover: Vec<PathBuf>,
+    /// File to embed, or a directory of files [default: random bytes]
+    #[arg(long, value_name = "PATH", conflicts_with = "secret_bytes")]
+    secret: Vec<PathBuf>,
+    /// Size of each random secret
+    #[arg(long, value_name = "BYTES", default_value_t = 1024)]
+    secret_bytes: usize,
+    /// Steganography method: lsb, spread, adaptive or jpeg [default: chosen by the node]
+    #[arg(long, value_name = "METHOD")]
+    method: Option<Method>,
+    /// Payload bits per sample, 1 to 4; only lsb supports more than 1
+    #[arg(long, value_name = "N")]
+    bits: Option<u8>,
+    /// Encrypt with the passphrase on the first line of this file
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
+    /// Seed for the random secrets
+    #[arg(long, value_name = "SEED", default_value_t = 0)]
+    seed: u64,
+    /// Also write the report as JSON; `-` is standard output
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+    /// Also write an SVG chart of throughput, latency and leader changes over time
+    #[arg(long, value_name = "FILE.svg", value_parser = output::svg_path)]
+    plot: Option<PathBuf>,
+}
+
+fn parse_rate(text: &str) -> Result<f64, String> {
+    let rate = text.parse().ok().filter(|rate: &f64| (0.001..=1e6).contains(rate));
+    rate.ok_or_else(|| "a rate is a number of requests a second, up to 1000000".to_owned())
+}
+
+fn nonzero_duration(text: &str) -> Result<Duration, String> {
+    let time = stegcluster_api::parse_duration(text).map_err(|error| error.to_string())?;
+    if time.is_zero() { Err("must be longer than 0 s".to_owned()) } else { Ok(time) }
+}
+
+/// Runs the benchmark and prints its report.
+///
+/// # Errors
+/// None: failures are printed and mapped to the exit code.
+pub fn run(args: BenchArgs) -> anyhow::Result<exit::Code> {
+    Ok(load(&args).unwrap_or_else(|error| output::fail(exit::COULD_NOT_RUN, &format!("{error:#}"))))
+}
+
+fn load(args: &BenchArgs) -> anyhow::Result<exit::Code> {
+    let interrupt = interrupt()?;
+    // Fail early if an output file is not writable, instead of after the run.
+    args.check_outputs()?;
+    let (report, totals) = measure(args, &interrupt)?;
+    if !args.json.as_deref().is_some_and(is_stdio) {
+        output::print(&text::render(&report));
+    }
+    args.write_outputs(&report, &totals)?;
+    let code =
+        if report.counts.failed > 0 || report.counts.ok == 0 { exit::FAILED } else { exit::OK };
+    Ok(code)
+}
+
+impl BenchArgs {
+    fn check_outputs(&self) -> anyhow::Result<()> {
+        let all = [&self.json, &self.plot];
+        for path in all.into_iter().flatten().filter(|path| !is_stdio(path)) {
+            let opened = std::fs::File::options().append(true).create(true).open(path);
+            opened.with_context(|| format!("cannot write {}", path.escaped()))?;
+        }
+        Ok(())
+    }
+
+    fn write_outputs(&self, report: &BenchReport, totals: &LoadStats) -> anyhow::Result<()> {
+        if let Some(path) = &self.json {
+            output::write_json(path, report)?;
+        }
+        if let Some(path) = &self.plot {
+            output::write(path, chart::figure(report, &totals.slices.rows()).svg())?;
+        }
+        Ok(())
+    }
+}
+
+fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<(BenchReport, LoadStats)> {
+    let plan = plan(args)?;
+    // Keep `target` until the load is over: dropping it stops the local nodes.
+    let mut target = match args.target.local {
+        Some(nodes) => args.target.start_local(nodes, &interrupt.graceful)?,
+        None => {
+            let cluster = args.target.servers.cluster()?;
+            cluster.status()?;
+            for node in cluster.unreachable() {
+                let id = &node.id;
+                output::eprint(&format!("{id} does not respond to this host, and gets no load"));
+            }
+            DrillTarget::Remote(cluster.servers(), None)
+        }
+    };
+    ensure_fd_limit(&plan, target.servers().len())?;
+    if let DrillTarget::Local(fleet) = &mut target {
+        output::progress("waiting for the local nodes to form a cluster");
+        fleet.wait_formed(BOOTSTRAP_TIMEOUT, &interrupt.graceful)?;
+    }
+    let attempts_max = if args.no_retry { 1 } else { u32::MAX };
+    let default = match plan.mix.has(LoadMode::Embed) || plan.mix.has(LoadMode::Extract) {
+        true => RetryPolicy::for_images(),
+        false => RetryPolicy::default(),
+    };
+    let policy = RetryPolicy { attempts_max, outage_timeout: Some(OUTAGE_TIMEOUT), ..default };
+    let client = Client::new(target.servers().clone(), policy, interrupt.forced.clone());
+    let run = TestRun::generate();
+    let client = client.with_test_run(&run);
+    in_test_run(&run, &mut target, |_| send_load(&client, &plan, interrupt))
+}
+
+fn send_load(
+    client: &Client,
+    plan: &LoadPlan,
+    interrupt: &Interrupt,
+) -> anyhow::Result<(BenchReport, LoadStats)> {
+    let mut monitor = LeaderMonitor::default();
+    monitor.poll(client);
+    anyhow::ensure!(monitor.first_term.is_some(), "no server responded: {}", client.servers());
+    let (meter, done) = (LoadMeter::start(), StopSignal::new());
+    std::thread::scope(|scope| -> Result<(), LoadError> {
+        let _guard = done.drop_guard();
+        scope.spawn(|| monitor.watch(client, &meter, &done));
+        scope.spawn(|| progress::show(&meter, &done));
+        generator::run(client, plan, &interrupt.graceful, &meter)
+    })?;
+    monitor.poll(client);
+    if let Some(outage) = client.outage() {
+        output::error(&format!("the load ended early: {outage}"));
+    }
+    let interrupted = interrupt.graceful.is_triggered();
+    let totals = meter.totals();
+    let report = BenchReport::new(client, plan, &totals, &monitor, interrupted);
+    Ok((report, totals))
+}
+
+fn plan(args: &BenchArgs) -> anyhow::Result<LoadPlan> {
+    let default = if args.rate.is_some() { CLIENTS_OPEN } else { CLIENTS_CLOSED };
+    let clients = args.clients.unwrap_or(default) as usize;
+    let default = args.duration.is_none().then_some(REQUESTS);
+    Ok(LoadPlan {
+        mix: args.mode.clone(),
+        clients,
+        requests: args.reqs.or(default),
+        duration: args.duration,
+        warm_up: args.warm_up,
+        rate_rps: args.rate,
+        sticky: clients > ROUND_ROBIN_MAX,
+        verify: args.verify,
+        secret_bytes: args.secret_bytes,
+        corpus: files::load_corpus(args)?,
+        seed: args.seed,
+        id_prefix: fresh_prefix("bench"),
+    })
+}
+
+/// Raises the open file limit, and fails if it is still too low for `plan`.
+fn ensure_fd_limit(plan: &LoadPlan, servers: usize) -> anyhow::Result<()> {
+    let per_client = if plan.sticky { 2 } else { servers.max(1) };
+    let needed = (plan.clients * per_client) as u64 + RESERVED_FDS;
+    process::raise_fd_limit();
+    let allowed = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    anyhow::ensure!(
+        allowed >= needed,
+        "{} clients need up to {needed} open files, and this process may have {allowed}; raise the \
+         limit (ulimit -Hn), or use fewer clients",
+        plan.clients
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Debug, Parser)]
+    struct TestCli {
+        #[command(flatten)]
+        bench: BenchArgs,
+    }
+
+    fn parse(line: &str) -> Result<BenchArgs, String> {
+        let args = std::iter::once("bench").chain(line.split_whitespace());
+        TestCli::try_parse_from(args).map(|line| line.bench).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_closed_loop_has_requests_or_a_duration_or_both() {
+        let plan_for = |line: &str| plan(&parse(line).unwrap()).unwrap();
+        let plain = plan_for("");
+        assert_eq!((plain.clients, plain.requests, plain.duration), (20, Some(200), None));
+        let timed = plan_for("--duration 30s --warm-up 2s");
+        assert_eq!((timed.requests, timed.duration), (None, Some(Duration::from_secs(30))));
+        assert_eq!(timed.warm_up, Duration::from_secs(2));
+        assert_eq!(plan_for("--duration 30s --reqs 7").requests, Some(7));
+        assert!(plan_for("--clients 2000").sticky && !plain.sticky);
+    }
+
+    #[test]
+    fn an_open_loop_has_a_rate_and_a_duration() {
+        let open = plan(&parse("--rate 500 --duration 1m").unwrap()).unwrap();
+        assert_eq!((open.rate_rps, open.clients, open.requests), (Some(500.0), 256, None));
+        for (line, reason) in [
+            ("--rate 500", "--duration"),
+            ("--rate 0 --duration 1s", "requests a second"),
+            ("--rate nan --duration 1s", "requests a second"),
+            ("--rate 5 --duration 1s --reqs 2", "cannot be used with"),
+            ("--duration 0s", "longer than 0 s"),
+            ("--duration 5", "time unit"),
+            ("--plot run.png", "charts are SVG files"),
+            ("--clients 0", "1..=10000"),
+            ("--mode embed=1,embed=2", "given twice"),
+            ("--secret x --secret-bytes 9", "cannot be used with"),
+        ] {
+            let error = parse(line).unwrap_err();
+            assert!(error.contains(reason), "{line}: {error}");
+        }
+    }
+}

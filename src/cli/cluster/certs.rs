@@ -1,0 +1,215 @@
+//! `stegcluster certs`: creates a private CA and issues certificates.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use stegcluster_api::ident::NodeName;
+use stegcluster_host::auth::certificates::{CertInfo, read_chain};
+use stegcluster_host::auth::issue::{self, CA_CERT, CA_KEY, CertAuthority, IssueError, IssuedCert};
+
+use crate::files::EscapedPath as _;
+use crate::{exit, output};
+
+const DEFAULT_DIR: &str = "certs";
+/// Ten years, because rotating the CA affects every node and client.
+const CA_DAYS: u32 = 3650;
+/// Node certificates are long-lived because renewal is manual. Nodes warn 30 days before expiry.
+const NODE_DAYS: u32 = 825;
+
+/// Create a CA and issue TLS certificates
+///
+/// Use this for a cluster with TLS. Each node gets its own directory, which you copy to the node's
+/// machine. Do not copy the CA's key: anybody who has it can add nodes. Existing files are never
+/// overwritten, and other users cannot read the keys.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster certs init
+  stegcluster certs node n1 --host 10.0.0.1 --host n1.example
+  stegcluster certs show certs/n1/node.pem
+  stegcluster serve --id n1 --tls-dir certs/n1 --peers ...
+  stegcluster status --servers 10.0.0.1:8081 --ca certs/ca.pem")]
+pub struct CertsArgs {
+    #[command(subcommand)]
+    action: CertsCommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum CertsCommand {
+    /// Create the cluster's CA
+    Init {
+        /// The directory to create, with ca.pem and ca.key
+        #[arg(long, value_name = "DIR", default_value = DEFAULT_DIR)]
+        dir: PathBuf,
+        /// Cluster name to include in the CA's subject
+        #[arg(long, value_name = "NAME", default_value = "stegcluster")]
+        name: String,
+        /// How long the CA is valid
+        #[arg(long, value_name = "DAYS", default_value_t = CA_DAYS, value_parser = days())]
+        days: u32,
+    },
+    /// Issue a node certificate
+    ///
+    /// The certificate contains the node's name, as stegcluster://node/NAME, which the other nodes
+    /// check. It also contains the host names and addresses that clients use for the node, and
+    /// always localhost, 127.0.0.1 and ::1.
+    Node {
+        /// The node's name, as in serve --id
+        #[arg(value_name = "NAME")]
+        name: NodeName,
+        #[command(flatten)]
+        issue: IssueArgs,
+    },
+    /// Issue a certificate for a host that is not a node, such as a reverse proxy
+    ///
+    /// Use it for tls.client_cert, or for a proxy in front of the client ports. Raft ports do not
+    /// accept it.
+    Host {
+        /// Display name of the certificate, and name of its directory
+        #[arg(value_name = "NAME")]
+        name: NodeName,
+        #[command(flatten)]
+        issue: IssueArgs,
+    },
+    /// Show the subject, hosts and validity of certificates
+    Show {
+        /// Certificates in PEM format
+        #[arg(value_name = "FILE", required = true)]
+        files: Vec<PathBuf>,
+    },
+}
+
+/// Flags that `certs node` and `certs host` share.
+#[derive(Debug, clap::Args)]
+struct IssueArgs {
+    /// A host name or an IP address that clients use for this host; may be repeated
+    #[arg(long = "host", value_name = "HOST")]
+    hosts: Vec<String>,
+    /// The directory with ca.pem and ca.key
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DIR)]
+    dir: PathBuf,
+    /// Output directory for ca.pem, node.pem and node.key [default: NAME in --dir]
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    /// How long the certificate is valid
+    #[arg(long, value_name = "DAYS", default_value_t = NODE_DAYS, value_parser = days())]
+    days: u32,
+}
+
+fn days() -> clap::builder::RangedI64ValueParser<u32> {
+    clap::value_parser!(u32).range(1..=36_500)
+}
+
+/// Runs a `certs` subcommand.
+///
+/// # Errors
+/// A file exists, or cannot be read or written.
+pub fn run(args: &CertsArgs) -> anyhow::Result<exit::Code> {
+    output::print(&match &args.action {
+        CertsCommand::Init { dir, name, days } => init(dir, name, *days)?,
+        CertsCommand::Node { name, issue } => node(name, issue)?,
+        CertsCommand::Host { name, issue } => host(name.as_str(), issue)?,
+        CertsCommand::Show { files } => show(files)?,
+    });
+    Ok(exit::OK)
+}
+
+fn init(dir: &Path, name: &str, days: u32) -> anyhow::Result<String> {
+    let (cert, key) = (dir.join(CA_CERT), dir.join(CA_KEY));
+    if let Some(existing) = [&cert, &key].into_iter().find(|file| file.exists()) {
+        return Err(IssueError::Exists(existing.clone()).into());
+    }
+    let (_, issued) = CertAuthority::new(name, days)?;
+    issue::create_dir(dir)?;
+    issue::write_new(&key, issued.key.as_bytes(), 0o600)?;
+    issue::write_new(&cert, issued.cert.as_bytes(), 0o644)?;
+    let (cert, key) = (cert.escaped(), key.escaped());
+    let is_default = dir == Path::new(DEFAULT_DIR);
+    let dir_flag = if is_default { String::new() } else { format!(" --dir {}", dir.escaped()) };
+    Ok(format!(
+        "{cert}  the CA's certificate: for every node and every client\n\
+         {key}  its key: anybody who has it can add nodes; keep it off the nodes; back it up\n\n\
+         Next, for each node, with every name and address by which clients reach it:\n  \
+         stegcluster certs node n1{dir_flag} --host 10.0.0.1 --host n1.example\n"
+    ))
+}
+
+fn node(name: &NodeName, args: &IssueArgs) -> anyhow::Result<String> {
+    let issued = issue(args, name.as_str(), |ca| ca.node(name, &args.hosts, args.days))?;
+    let CertSummary { dir, until, hosts } = issued;
+    let ca = args.dir.join(CA_CERT);
+    let mut text = format!(
+        "{dir}/  ca.pem, node.pem and node.key of {name}, valid until {until}\n  for clients: {hosts}\n\n\
+         Next, copy the directory to {name}'s machine, and start the node with it:\n  \
+         stegcluster serve --id {name} --tls-dir {dir} ...\n\
+         Clients need the CA:\n  stegcluster status --ca {} --servers ...\n",
+        ca.escaped()
+    );
+    if args.hosts.is_empty() {
+        text += "\nNo --host was given: clients on other machines will not trust this node.\n";
+    }
+    Ok(text)
+}
+
+fn host(name: &str, args: &IssueArgs) -> anyhow::Result<String> {
+    let issued = issue(args, name, |ca| ca.host(name, &args.hosts, args.days))?;
+    let CertSummary { dir, until, hosts } = issued;
+    Ok(format!(
+        "{dir}/  ca.pem, node.pem and node.key, valid until {until}\n  for: {hosts}\n\n\
+         To present this certificate to clients instead of the node's own:\n  \
+         stegcluster serve --set tls.client_cert={dir}/node.pem --set tls.client_key={dir}/node.key ...\n"
+    ))
+}
+
+/// The directory, expiry date and hosts of a newly issued certificate.
+struct CertSummary {
+    dir: String,
+    until: humantime::Rfc3339Timestamp,
+    hosts: String,
+}
+
+fn issue(
+    args: &IssueArgs,
+    name: &str,
+    sign: impl FnOnce(&CertAuthority) -> Result<IssuedCert, IssueError>,
+) -> anyhow::Result<CertSummary> {
+    let ca = CertAuthority::open(&args.dir)
+        .with_context(|| format!("no CA in {}; run stegcluster certs init", args.dir.escaped()))?;
+    let dir = args.out.clone().unwrap_or_else(|| args.dir.join(name));
+    issue::write_node(&dir, ca.cert(), &sign(&ca)?)?;
+    let chain = read_info(&dir.join(issue::NODE_CERT))?;
+    let info = chain.first().context("the new file contains no certificate")?;
+    let until = humantime::format_rfc3339_seconds(info.not_after);
+    Ok(CertSummary { dir: dir.escaped(), until, hosts: info.hosts.join(", ") })
+}
+
+fn read_info(file: &Path) -> anyhow::Result<Vec<CertInfo>> {
+    let chain = read_chain(file)?;
+    let infos = chain.iter().map(CertInfo::from_der).collect::<Result<Vec<_>, _>>();
+    infos.map_err(|cause| anyhow::anyhow!("{}: {cause}", file.escaped()))
+}
+
+fn show(files: &[PathBuf]) -> anyhow::Result<String> {
+    let mut text = String::new();
+    for file in files {
+        for info in read_info(file)? {
+            text += &format!("{}: {}\n", file.escaped(), info.subject);
+            let mut line = |label: &str, value: &str| text += &format!("  {label:<12} {value}\n");
+            let nodes: Vec<&str> = info.nodes.iter().map(NodeName::as_str).collect();
+            match (info.is_ca, nodes.is_empty()) {
+                (true, _) => line("for", "a CA"),
+                (false, true) => line("for", "no node"),
+                (false, false) => line("for", &format!("node {}", nodes.join(", "))),
+            }
+            if !info.hosts.is_empty() {
+                line("hosts", &info.hosts.join(", "));
+            }
+            line("issued by", &info.issuer);
+            let date = humantime::format_rfc3339_seconds;
+            line("valid", &format!("{} to {}", date(info.not_before), date(info.not_after)));
+            if let Some(warning) = info.warning("this") {
+                line("WARNING", &warning);
+            }
+        }
+    }
+    Ok(text)
+}

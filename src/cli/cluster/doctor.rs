@@ -1,0 +1,184 @@
+//! `stegcluster doctor`: diagnoses common problems and suggests fixes, even if the cluster is down.
+//!
+//! Start at [`run`]. The checks are in [`stegcluster_ops::doctor`].
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use itertools::Itertools as _;
+use serde::Serialize;
+use stegcluster_host::config::raw::ConfigError;
+use stegcluster_host::config::resolve::{self, ResolvedConfig};
+use stegcluster_host::datadir::DataDir;
+use stegcluster_ops::client::{Client, RetryPolicy, StopSignal};
+use stegcluster_ops::discovery::SeedServers;
+use stegcluster_ops::doctor::findings::{Finding, Findings, Severity};
+use stegcluster_ops::doctor::{cluster, host, probe};
+
+use super::serve::{NodeArgs, environment};
+use crate::servers::{self, ServersArgs};
+use crate::term::{self, Style};
+use crate::{exit, output};
+
+/// Diagnose problems on this host and in the cluster, and suggest fixes
+///
+/// First checks whether a node with the same flags can run on this host: ports, data directory,
+/// disk and limits. Then queries every node, and compares connectivity, clocks, versions, settings
+/// and disks. If there is no leader, explains why.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster doctor
+  stegcluster doctor --id n2 --config cluster.yaml
+  stegcluster doctor --servers 10.0.0.1:8081,10.0.0.2:8081,10.0.0.3:8081
+  stegcluster doctor --json | jq '.findings[] | select(.level != \"ok\")'")]
+pub struct DoctorArgs {
+    #[command(flatten)]
+    servers: ServersArgs,
+    #[command(flatten)]
+    node: NodeArgs,
+    /// The cluster.yaml of this machine [default: the file in STEGCLUSTER_CONFIG, else
+    /// /etc/stegcluster/cluster.yaml, if it exists]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Milliseconds to wait for each node
+    #[arg(long, value_name = "MS", default_value_t = 1000)]
+    timeout_ms: u64,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct DoctorReport {
+    schema: u32,
+    level: Severity,
+    findings: Vec<Finding>,
+}
+
+/// Runs all checks and prints the findings.
+///
+/// # Errors
+/// The configuration is not valid.
+pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
+    let resolved = args.resolve()?;
+    let timeout = Duration::from_millis(args.timeout_ms);
+    let discovered = args.seeds(&resolved)?.discover(timeout).settled(timeout);
+    let mut machine = Findings::new("machine");
+    // The host checks need the local node's actual settings. The resolved config is assumed to
+    // match them if node flags were given, or if its data directory is in use.
+    let is_described =
+        args.node.is_set() || DataDir::lock_holder(&resolved.config.data_dir).is_some();
+    let running = if is_described { Vec::new() } else { discovered.local_nodes() };
+    for node in &running {
+        machine.ok(format!("node at {}", node.address), "runs on this host");
+    }
+    let title = if running.is_empty() {
+        host::check(&resolved.config, &mut machine);
+        args.title(&resolved)
+    } else {
+        "this machine (to check its ports and disk, add the flags of `serve`)".to_owned()
+    };
+    let client = Client::new(discovered.all_servers(), RetryPolicy::default(), StopSignal::new());
+    let probes = probe::probe_all(&client, &discovered, timeout);
+    let mut nodes = Findings::new("cluster");
+    cluster::check(&probes, &mut nodes);
+    let all_failed = probes.iter().all(|probe| probe.status.is_err());
+    let findings = [machine.list, nodes.list].concat();
+    let level = findings.iter().map(|finding| finding.level).max().unwrap_or(Severity::Ok);
+    let report = DoctorReport { schema: 1, level, findings };
+    if args.json {
+        output::print(&output::json(&report)?);
+    } else {
+        print(&report, &title, &format!("cluster at {}", client.servers()));
+    }
+    Ok(match level {
+        _ if all_failed => exit::UNREACHABLE,
+        Severity::Ok => exit::OK,
+        Severity::Warning => exit::WARNINGS,
+        Severity::Problem => exit::PROBLEMS,
+    })
+}
+
+impl DoctorArgs {
+    fn resolve(&self) -> Result<ResolvedConfig, ConfigError> {
+        let default = Path::new(servers::SYSTEM_CONFIG);
+        let from_env =
+            std::env::var_os(resolve::CONFIG_VARIABLE).is_some_and(|path| !path.is_empty());
+        let file = self.config.as_deref().or((!from_env && default.is_file()).then_some(default));
+        resolve::load(self.node.layer()?, file, environment())
+    }
+
+    /// Returns the nodes from `--peers` or `--config`, or else the default seeds.
+    fn seeds(&self, resolved: &ResolvedConfig) -> anyhow::Result<SeedServers> {
+        let config = &resolved.config;
+        if self.servers.servers.is_some() || resolved.nodes_source.is_none() {
+            return self.servers.seeds();
+        }
+        let servers = config.nodes().map(|(_, address, _)| address).join(",").parse()?;
+        let ca = config.security.tls.as_ref().map(|tls| tls.ca.as_path());
+        self.servers.auth.seeds(Some(servers::with_ca(servers, ca)?))
+    }
+
+    fn title(&self, resolved: &ResolvedConfig) -> String {
+        let id = &resolved.config.id;
+        let hint = match (&self.node.id, resolved.config.peers.is_empty()) {
+            (None, false) => " (for another node, use --id)",
+            _ => "",
+        };
+        format!("this machine, as {id}{hint}")
+    }
+}
+
+/// Width of the severity label, including padding.
+const MARGIN: usize = 6;
+/// Output width if stdout is not a terminal.
+const WIDTH: usize = 100;
+
+fn print(report: &DoctorReport, machine: &str, cluster: &str) {
+    let width = term::columns().unwrap_or(WIDTH).max(40);
+    for (about, title) in [("machine", machine), ("cluster", cluster)] {
+        output::print(&format!("{}\n", term::wrapped(title, width, 2).join("\n")));
+        let findings = report.findings.iter().filter(|finding| finding.about == about);
+        findings.for_each(|finding| print_finding(finding, width));
+        output::print("\n");
+    }
+    let count = |level| report.findings.iter().filter(|finding| finding.level == level).count();
+    let text = match (count(Severity::Problem), count(Severity::Warning)) {
+        (0, 0) => "nothing to do".to_owned(),
+        (0, warnings) => format!("{warnings} to check"),
+        (problems, 0) => format!("{problems} to fix"),
+        (problems, warnings) => format!("{problems} to fix, {warnings} to check"),
+    };
+    output::print(&format!("{}\n", term::styled(&text, style(report.level))));
+}
+
+fn print_finding(finding: &Finding, width: usize) {
+    let lines = |text: &str| {
+        let text = term::wrapped(text, width - MARGIN, 0);
+        text.join(&format!("\n{}", " ".repeat(MARGIN)))
+    };
+    let label = label(finding.level);
+    let label = term::styled(&format!("{label:<MARGIN$}"), style(finding.level));
+    let text = lines(&format!("{}: {}", finding.subject, finding.text));
+    output::print(&format!("{label}{text}\n"));
+    if let Some(advice) = &finding.advice {
+        output::print(&format!("{:MARGIN$}{}\n", "", lines(&format!("-> {advice}"))));
+    }
+}
+
+/// Returns the prefix of a finding.
+fn label(level: Severity) -> &'static str {
+    match level {
+        Severity::Ok => "ok",
+        Severity::Warning => "warn",
+        Severity::Problem => "FIX",
+    }
+}
+
+fn style(level: Severity) -> Style {
+    match level {
+        Severity::Ok => Style::Good,
+        Severity::Warning => Style::Warning,
+        Severity::Problem => Style::Bad,
+    }
+}

@@ -1,0 +1,444 @@
+//! `stegcluster failover-drill`: injects faults under load, and verifies that no record is lost.
+
+use std::io::{self, IsTerminal as _, Write as _};
+use std::path::PathBuf;
+
+use anyhow::ensure;
+use stegcluster_api::cluster::NodeStatus;
+use stegcluster_ops::client::Interrupt;
+use stegcluster_ops::discovery::STATUS_TIMEOUT;
+use stegcluster_ops::drill::timeline::{IterationReport, Milestone, Quantiles, TimingStats};
+use stegcluster_ops::drill::{
+    self, DrillPlan, DrillReport, DrillTarget, FaultKind, ProgressHooks, RestartCommand, Slo,
+    artifacts, chart,
+};
+use stegcluster_ops::health::address;
+use stegcluster_ops::units;
+
+use crate::files::EscapedPath as _;
+use crate::files::is_stdio;
+use crate::servers::{TargetArgs, in_test_run, interrupt};
+use crate::{exit, output, term};
+
+/// The smallest cluster that survives the loss of a node.
+const NODES_MIN: usize = 3;
+/// Width of a timeline, in columns.
+const WIDTH: usize = 80;
+
+/// Inject faults under load, and verify that no record is lost
+///
+/// The drill targets the cluster that `status` shows, and prints it on the first line. On a
+/// terminal it asks for confirmation. Run it on the host of any member, as root or as the node's
+/// user; with --tokens it needs an admin token. Crashed nodes restart even without --supervise. The
+/// drill starts temporary nodes only with --local, or if no cluster is configured or running.
+///
+/// Each round injects every fault in --faults once, shuffled by the seed. At the end, the drill
+/// reads its test records from every node, checks the operation history, and deletes the records.
+/// Ctrl-C stops the drill early, with a report.
+///
+/// Leader faults: crash (SIGKILL), term (SIGTERM: transfers leadership and exits), freeze
+/// (SIGSTOP), isolate (drops peer traffic), isolate-oneway (drops it in one random direction),
+/// disk-slow (each write takes 800 ms), disk-full (writes fail for lack of space), transfer
+/// (leadership transfer). Other faults: rolling-restart (SIGTERM to each node in turn),
+/// kill-both-followers (forces the leader into solo mode) and wipe (deletes a follower's data
+/// directory). The last two need local nodes.
+///
+/// During a leader fault, the drill also sends a probe write to each surviving node every 5 ms,
+/// without waiting for responses. In the report, 1ST COMMIT is the time until a write sent after
+/// the fault is acknowledged. GAP is the longest interval without a successful client write; with
+/// --load 0, it uses the probe writes. In the JSON report, view_ms is the time from the first
+/// commit until every surviving node reports the new leader.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster failover-drill --iterations 5
+  stegcluster failover-drill --local 5 --faults all --rounds 2 --html drill.html --plot gaps.svg
+  stegcluster failover-drill --faults crash,freeze --slo 'client_gap_ms.p99<250,failed<0.1%'
+  stegcluster failover-drill --load 0 --iterations 100 --slo 'first_commit_ms<=60'
+  stegcluster failover-drill --servers 10.0.0.1:8081,10.0.0.2:8081,10.0.0.3:8081 \\
+      --restart-cmd 'ssh $STEGCLUSTER_HOST systemctl start stegcluster'")]
+pub struct FailoverDrillArgs {
+    #[command(flatten)]
+    target: TargetArgs,
+    /// Skip the confirmation prompt
+    #[arg(long, short)]
+    yes: bool,
+    /// Proceed even if losing the leader breaks the quorum
+    #[arg(long)]
+    force: bool,
+    /// Also show the stages of each failover, the medians, and the checks
+    #[arg(long, short)]
+    verbose: bool,
+    /// Number of faults
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    iterations: u32,
+    /// Inject each fault this many times, instead of --iterations
+    #[arg(long, value_name = "N", conflicts_with = "iterations", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    rounds: Option<u32>,
+    // Spelling out `std::vec::Vec` makes clap pass the whole list to `parse_faults` as one value.
+    /// The faults to cause, separated by commas, or all: crash, term, freeze, isolate,
+    /// isolate-oneway, disk-slow, disk-full, transfer, kill-both-followers, rolling-restart, wipe
+    #[arg(long, value_name = "LIST", default_value = "crash", value_parser = drill::parse_faults)]
+    faults: std::vec::Vec<FaultKind>,
+    /// Number of clients that embed during the drill; 0 for an idle cluster
+    #[arg(long, visible_alias = "clients", value_name = "CLIENTS", default_value_t = 4, value_parser = clap::value_parser!(u32).range(..=1000))]
+    load: u32,
+    /// Minimum time between two embeds of one client, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 50)]
+    pace_ms: u64,
+    /// Size of each secret
+    #[arg(long, value_name = "BYTES", default_value_t = 1024)]
+    secret_bytes: usize,
+    /// Seed for the secrets, the pauses and the order of faults
+    #[arg(long, value_name = "SEED", default_value_t = 0)]
+    seed: u64,
+    /// Let the process exit on crash and term, and restart it with this shell command.
+    /// STEGCLUSTER_NODE, STEGCLUSTER_HOST and STEGCLUSTER_PORT identify the node
+    #[arg(long, value_name = "COMMAND", conflicts_with = "local")]
+    restart_cmd: Option<String>,
+    /// Exit with 2 if an SLO is missed. Takes a comma-separated list of MEASURE[.p50|.p99|.max] <
+    /// LIMIT, such as client_gap_ms.p99<250,failed<0.1%
+    #[arg(long, value_name = "TARGETS", value_parser = Slo::parse_list)]
+    slo: Option<std::vec::Vec<Slo>>,
+    /// Also write the report as JSON; `-` is standard output
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+    /// Also draw an SVG chart of the gaps
+    #[arg(long, value_name = "FILE.svg", value_parser = output::svg_path)]
+    plot: Option<PathBuf>,
+    /// Also write the report as a single HTML file
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
+    /// Where to save the history, ledgers and logs after a safety violation
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    evidence: PathBuf,
+}
+
+/// Runs the drill and reports the result.
+///
+/// # Errors
+/// None: failures are printed and mapped to the exit code.
+pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
+    let DrillSetup { mut target, interrupt, name_width } = match args.setup() {
+        Ok(setup) => setup,
+        Err(error) => return Ok(output::fail(exit::COULD_NOT_RUN, &format!("{error:#}"))),
+    };
+    let print = |text: &str| {
+        if !args.is_json_on_stdout() {
+            output::print(text)
+        }
+    };
+    let plan = args.plan();
+    let table = FaultTable::new(&plan, &target, name_width);
+    let on_iteration = |number: u32, report: &IterationReport| {
+        print(&table.row(number, report, args.verbose));
+    };
+    let progress = |text: &str| {
+        if args.verbose {
+            output::progress(text);
+        }
+    };
+    let hooks = ProgressHooks { progress: &progress, iteration: &on_iteration };
+    let run = |target: &mut _| drill::run(target, &plan, &interrupt, &hooks);
+    let outcome = match in_test_run(&plan.test_run, &mut target, run) {
+        Ok(outcome) => outcome,
+        Err(error) => {
+            keep_nodes(&mut target);
+            return Ok(output::fail(exit::COULD_NOT_RUN, &error));
+        }
+    };
+    let report = &outcome.report;
+    print(&render(report, args.verbose));
+    let mut code = match (report.is_safe(), report.meets_slos()) {
+        (false, _) => exit::SAFETY_VIOLATED,
+        (true, false) => exit::TARGET_MISSED,
+        (true, true) if report.summary.interrupted => exit::COULD_NOT_RUN,
+        (true, true) => exit::OK,
+    };
+    if !report.is_safe() || report.summary.unfinished.is_some() {
+        match artifacts::save(&args.evidence, &outcome, &mut target) {
+            Ok(dir) => output::eprint(&format!("the evidence is in {}", dir.escaped())),
+            Err(error) => {
+                output::error(&format!("the evidence could not be saved: {error}"));
+                keep_nodes(&mut target);
+            }
+        }
+    }
+    if let Err(error) = args.write(report, &table) {
+        output::error(&format!("{error:#}"));
+        // A safety violation takes precedence over the write error.
+        code = if report.is_safe() { exit::COULD_NOT_RUN } else { exit::SAFETY_VIOLATED };
+    }
+    Ok(code)
+}
+
+/// Preserves the temporary directory of local nodes, and prints its path.
+fn keep_nodes(target: &mut DrillTarget) {
+    if let DrillTarget::Local(fleet) = target {
+        fleet.keep_dir();
+        let dir = fleet.dir().escaped();
+        output::eprint(&format!("the nodes' logs and data are in {dir}"));
+    }
+}
+
+struct DrillSetup {
+    target: DrillTarget,
+    interrupt: Interrupt,
+    /// The length of the longest node name.
+    name_width: usize,
+}
+
+/// Prompts for confirmation, and fails if the user declines.
+fn confirm(faults: u32) -> anyhow::Result<()> {
+    write!(io::stderr(), "This makes nodes of that cluster fail {faults} times. Continue? [y/N] ")?;
+    let mut line = String::new();
+    io::stdin().read_line(&mut line)?;
+    let agreed = ["y", "yes"].contains(&line.trim().to_lowercase().as_str());
+    ensure!(agreed, "cancelled; --yes skips the prompt, and --local 3 uses temporary nodes");
+    Ok(())
+}
+
+impl FailoverDrillArgs {
+    fn is_json_on_stdout(&self) -> bool {
+        self.json.as_deref().is_some_and(is_stdio)
+    }
+
+    fn print_target(&self, target: &str) {
+        let line = term::wrapped(&format!("target: {target}"), WIDTH, 2).join("\n");
+        if self.is_json_on_stdout() { output::eprint(&line) } else { output::print(&(line + "\n")) }
+    }
+
+    /// Selects and prints the drill target, and checks that it tolerates the faults.
+    fn setup(&self) -> anyhow::Result<DrillSetup> {
+        if let Some(nodes) = self.target.local {
+            return self.temporary(nodes, "--local");
+        }
+        let cluster = self.target.servers.seeds()?.discover(STATUS_TIMEOUT);
+        if cluster.is_absent() {
+            return self.temporary(NODES_MIN, "no cluster is configured or running");
+        }
+        let status = cluster.status()?;
+        let name = |node: &NodeStatus| format!("{}={}", node.id, address(node, node.http_port));
+        let nodes: Vec<String> = status.nodes.iter().map(name).collect();
+        self.print_target(&format!("cluster {}, {}", status.cluster_name, nodes.join(" ")));
+        ensure!(
+            nodes.len() >= NODES_MIN || self.force,
+            "a cluster of {} would lose its quorum without its leader; use --local 3 to drill \
+             temporary nodes, or --force",
+            nodes.len()
+        );
+        let keeps_all_nodes = self.faults.iter().all(|fault| *fault == FaultKind::Transfer);
+        let ready = cluster.ready_for_faults(output::eprint)?;
+        let servers = ready.fault_targets(self.force || keeps_all_nodes)?;
+        let target = DrillTarget::Remote(servers, self.restart_cmd.clone().map(RestartCommand));
+        target.check_supported(&self.faults)?;
+        // Prompt before installing the signal handler, so that Ctrl-C aborts the prompt.
+        if !self.yes && io::stdin().is_terminal() {
+            confirm(self.plan().iterations)?;
+        }
+        let name_width = status.nodes.iter().map(|node| node.id.as_str().len()).max().unwrap_or(0);
+        Ok(DrillSetup { target, interrupt: interrupt()?, name_width })
+    }
+
+    fn temporary(&self, nodes: usize, reason: &str) -> anyhow::Result<DrillSetup> {
+        ensure!(nodes >= NODES_MIN, "a drill needs at least {NODES_MIN} nodes; use --local 3");
+        self.print_target(&format!("{nodes} temporary nodes on this host ({reason})"));
+        let interrupt = interrupt()?;
+        // The nodes must survive the first Ctrl-C, because the drill still has to read their
+        // ledgers.
+        let target = self.target.start_local(nodes, &interrupt.forced)?;
+        Ok(DrillSetup { target, interrupt, name_width: format!("n{nodes}").len() })
+    }
+
+    fn plan(&self) -> DrillPlan {
+        let faults = self.faults.clone();
+        let in_rounds = self.rounds.map(|rounds| rounds.saturating_mul(faults.len() as u32));
+        DrillPlan {
+            iterations: in_rounds.unwrap_or(self.iterations),
+            faults,
+            clients: self.load as usize,
+            pace_ms: self.pace_ms,
+            secret_bytes: self.secret_bytes,
+            seed: self.seed,
+            slo: self.slo.clone().unwrap_or_default(),
+            downtime: DrillPlan::default().downtime.filter(|_| self.restart_cmd.is_none()),
+            ..DrillPlan::default()
+        }
+    }
+
+    /// Writes the files for `--json`, `--plot` and `--html`.
+    fn write(&self, report: &DrillReport, table: &FaultTable) -> anyhow::Result<()> {
+        if let Some(path) = &self.json {
+            output::write_json(path, report)?;
+        }
+        if let Some(path) = &self.plot {
+            output::write(path, chart::gaps(report).svg())?;
+        }
+        if let Some(path) = &self.html {
+            output::write(path, html_page(report, table))?;
+        }
+        Ok(())
+    }
+}
+
+/// A table with one row per fault. Rows are streamed, so column widths are computed up front.
+struct FaultTable {
+    number_width: usize,
+    fault_width: usize,
+    leaders_width: usize,
+}
+
+impl FaultTable {
+    const HEADER: [&str; 8] =
+        ["#", "FAULT", "LEADER", "ELECT", "1ST COMMIT", "GAP", "REJOIN", "FAILED"];
+
+    fn new(plan: &DrillPlan, target: &DrillTarget, name_width: usize) -> Self {
+        let faults = plan.faults.iter().map(|fault| target.fault_name(*fault).len());
+        Self {
+            number_width: plan.iterations.to_string().len(),
+            fault_width: faults.fold("FAULT".len(), usize::max),
+            leaders_width: 2 * name_width + " -> ".len(),
+        }
+    }
+
+    fn line(&self, cells: [&str; 8]) -> String {
+        let [number, fault, leaders, elect, commit, gap, rejoin, failed] = cells;
+        let Self { number_width, fault_width, leaders_width } = *self;
+        format!(
+            "{number:>number_width$}  {fault:fault_width$}  {leaders:leaders_width$}  {elect:>5}  \
+             {commit:>10}  {gap:>5}  {rejoin:>6}  {failed:>6}\n"
+        )
+    }
+
+    /// Renders the row for one fault. Row 1 includes the header, and `verbose` adds the timeline.
+    fn row(&self, number: u32, report: &IterationReport, verbose: bool) -> String {
+        let mut text =
+            if number == 1 { format!("\n{}", self.line(Self::HEADER)) } else { String::new() };
+        text += &self.line([
+            &number.to_string(),
+            report.fault,
+            &format!("{} -> {}", report.old_leader, report.new_leader.as_deref().unwrap_or("?")),
+            &units::duration(report.elect_ms),
+            &units::duration(report.first_commit_ms),
+            &units::duration(report.client_gap_ms),
+            &units::duration(report.rejoin_ms),
+            &(report.failed + report.unknown).to_string(),
+        ]);
+        if verbose {
+            let event = |it: &Milestone| format!("{} {}", output::ms(it.t_ms), it.label);
+            let events: Vec<String> = report.timeline.iter().map(event).collect();
+            for line in term::wrapped(&events.join(" > "), WIDTH - 4, 0) {
+                text += &format!("    {line}\n");
+            }
+        }
+        text
+    }
+}
+
+/// Returns the whole report as one HTML page, for example to attach to a ticket.
+fn html_page(report: &DrillReport, table: &FaultTable) -> String {
+    let iterations = (1..).zip(&report.iterations);
+    let mut text: String = iterations.map(|(number, one)| table.row(number, one, true)).collect();
+    text += &render(report, true);
+    let text = text.replace('&', "&amp;").replace('<', "&lt;");
+    format!(
+        "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\">\
+         <title>Failover drill</title>\n<body>\n{}\n<pre>{text}</pre>\n</body></html>\n",
+        chart::gaps(report).svg()
+    )
+}
+
+/// Renders the summary: any problems, followed by the verdict.
+fn render(report: &DrillReport, verbose: bool) -> String {
+    let summary = &report.summary;
+    let mut text = if verbose { details(report) } else { String::new() } + "\n";
+    for problem in summary.examples.iter().chain(&summary.missed).chain(&summary.unfinished) {
+        text += &format!("! {problem}\n");
+    }
+    let verdict = match report.is_safe() && report.meets_slos() {
+        false => "FAIL",
+        true if summary.interrupted => "INTERRUPTED",
+        true => "PASS",
+    };
+    let (done, planned) = (report.iterations.len(), report.config.plan.iterations);
+    let records = match summary.acked {
+        0 => "no record was checked".to_owned(),
+        acked => format!(
+            "{acked} acknowledged records on {} nodes: lost {}, duplicated {}",
+            report.config.servers.len(),
+            summary.lost,
+            summary.duplicated
+        ),
+    };
+    text + &format!("{verdict}: {done}/{planned} faults; {records}\n")
+}
+
+/// Renders the median and maximum times per fault kind, and the results of the safety checks.
+fn details(report: &DrillReport) -> String {
+    let header =
+        ["FAULT", "N", "DETECT", "ELECT", "1ST COMMIT", "GAP", "REJOIN", "FAILED", "UNKNOWN"];
+    let summary = &report.summary;
+    let mut rows: Vec<Vec<String>> = Vec::new();
+    for (fault, stats) in &summary.by_fault {
+        let same = || report.iterations.iter().filter(|iteration| iteration.fault == *fault);
+        let failed = same().map(|iteration| iteration.failed).sum();
+        let unknown = same().map(|iteration| iteration.unknown).sum();
+        rows.push(row(fault, stats.iterations, &stats.times, failed, unknown));
+    }
+    if summary.by_fault.len() > 1 {
+        let (failed, unknown) = (summary.counts.failed, summary.counts.unknown);
+        rows.push(row("all", report.iterations.len(), &summary.times, failed, unknown));
+    }
+    let mut text = "\n".to_owned() + &output::table(&header, &rows);
+    text += "times in ms from the fault: median/longest\n\n";
+    for (fault, stats) in &summary.by_fault {
+        text += &stages(fault, &stats.times);
+    }
+    text += &format!(
+        "load: ok {}, failed {}, unknown {}, retried {}; longest gap {} ms; seed {}\n",
+        summary.counts.ok,
+        summary.counts.failed,
+        summary.counts.unknown,
+        summary.counts.retried,
+        output::ms(summary.max_gap_ms),
+        report.seed
+    );
+    text += &format!(
+        "history: {} operations with {} reads, {} records not linearizable\n",
+        summary.linearizable_checked, summary.linearizable_reads, summary.linearizable_missed
+    );
+    text += &format!(
+        "leaders: {} terms led, {} of them by two nodes; spurious elections: {}\n",
+        summary.terms_led, summary.terms_conflicting, summary.spurious_elections
+    );
+    text
+}
+
+/// Formats the median time from the fault to each failover stage. Empty if there was no election.
+fn stages(fault: &str, times: &TimingStats) -> String {
+    if times["won_ms"].p50.is_none() {
+        return String::new();
+    }
+    let stages = [
+        ("suspected", times["suspected_ms"]),
+        ("declared dead", times["declared_dead_ms"]),
+        ("agreed", times["agreed_ms"]),
+        ("won", times["won_ms"]),
+        ("first commit", times["first_commit_ms"]),
+    ];
+    let measured = stages.iter().filter(|(_, spread)| spread.p50.is_some());
+    let parts: Vec<String> =
+        measured.map(|(stage, spread)| format!("{stage} {}", output::ms(spread.p50))).collect();
+    format!("{fault}, medians from the fault on: {}\n", parts.join(", "))
+}
+
+fn row(fault: &str, count: usize, times: &TimingStats, failed: u64, unknown: u64) -> Vec<String> {
+    let pair = |time: &str| match times[time] {
+        Quantiles { p50: None, .. } => "-".to_owned(),
+        Quantiles { p50, max, .. } => format!("{}/{}", output::ms(p50), output::ms(max)),
+    };
+    let mut cells = vec![fault.to_owned(), count.to_string()];
+    let columns = ["detect_ms", "elect_ms", "first_commit_ms", "client_gap_ms", "rejoin_ms"];
+    cells.extend(columns.map(pair));
+    cells.extend([failed.to_string(), unknown.to_string()]);
+    cells
+}

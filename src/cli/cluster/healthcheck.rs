@@ -1,0 +1,54 @@
+//! `stegcluster healthcheck`: probes `/readyz`, for containers that have no shell or curl.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use stegcluster_host::local_node;
+use stegcluster_ops::client::{Client, RetryPolicy, Servers, StopSignal};
+
+use crate::servers::AuthArgs;
+use crate::{exit, output};
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Check that the node on this host serves requests
+///
+/// Requests /readyz, which needs no token. The container image uses this as its health check. To
+/// check the whole cluster, use `status`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster healthcheck
+  stegcluster healthcheck https://n1.example.com:8081 --ca ca.pem")]
+pub struct HealthcheckArgs {
+    /// The node to check: HOST:PORT or a URL [default: the nodes on this host]
+    #[arg(value_name = "SERVER")]
+    server: Option<Servers>,
+    #[command(flatten)]
+    auth: AuthArgs,
+}
+
+/// Runs the check. Every failure has exit code 1, as Docker requires.
+pub fn run(args: &HealthcheckArgs) -> exit::Code {
+    match check(args) {
+        Ok(()) => exit::OK,
+        Err(error) => output::fail(exit::FAILED, &format!("{error:#}")),
+    }
+}
+
+fn check(args: &HealthcheckArgs) -> anyhow::Result<()> {
+    let seeds = args.auth.seeds(args.server.clone())?;
+    let servers = if args.server.is_some() {
+        seeds.unverified()
+    } else {
+        let nodes = local_node::running();
+        let addresses = nodes.iter().map(|node| &node.address);
+        let servers = nodes.first().and_then(|node| seeds.for_node(node, addresses));
+        servers.context("no node runs on this host")?.with_token(None)
+    };
+    let client = Client::new(servers, RetryPolicy::default(), StopSignal::new());
+    for server in client.servers().iter() {
+        client.ready(server, TIMEOUT)?;
+        output::print(&format!("{server} is ready\n"));
+    }
+    Ok(())
+}

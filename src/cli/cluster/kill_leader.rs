@@ -1,0 +1,210 @@
+//! `stegcluster kill-leader`: runs a single drill iteration, and prints the failover timeline.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use serde::Serialize;
+use stegcluster_ops::client::Interrupt;
+use stegcluster_ops::discovery::STATUS_TIMEOUT;
+use stegcluster_ops::drill::timeline::IterationReport;
+use stegcluster_ops::drill::{self, DrillPlan, DrillTarget, FaultKind};
+
+use crate::servers::{ServersArgs, in_test_run, interrupt};
+use crate::{exit, output};
+
+/// With `--force`: how long to wait for a supervisor to restore the quorum, in milliseconds.
+const NO_QUORUM_TIMEOUT_MS: u64 = 3000;
+
+/// Kill the leader, and show a timeline of the failover
+///
+/// With --signal kill, the leader exits immediately. With term, it transfers leadership first. With
+/// stop, it freezes and resumes after --stop-ms. Restarting the process is left to the node's
+/// supervisor. The command commits test records throughout, to measure when writes resume. Run it
+/// on the host of any member, as root or as the node's user. If the nodes use --tokens, it needs an
+/// admin token, and works from any host.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster kill-leader
+  stegcluster kill-leader --signal stop --wait
+  stegcluster kill-leader --servers 10.0.0.1:8081,10.0.0.2:8081,10.0.0.3:8081 --timeout-ms 5000")]
+pub struct KillLeaderArgs {
+    #[command(flatten)]
+    servers: ServersArgs,
+    /// Signal to send to the leader: kill (SIGKILL), term (SIGTERM) or stop (SIGSTOP)
+    #[arg(long, value_name = "SIGNAL", value_enum, default_value_t = KillSignal::Kill)]
+    signal: KillSignal,
+    /// Also wait until the old leader is back and has caught up
+    #[arg(long)]
+    wait: bool,
+    /// Proceed even if losing the leader breaks the quorum
+    #[arg(long)]
+    force: bool,
+    /// With --signal stop: milliseconds until the leader resumes
+    #[arg(long, value_name = "MS", default_value_t = 2000)]
+    stop_ms: u64,
+    /// Print JSON instead of the timeline
+    #[arg(long)]
+    json: bool,
+    /// Milliseconds to wait for the new leader, and with --wait for the old one
+    #[arg(long, value_name = "MS", default_value_t = 15_000)]
+    timeout_ms: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum KillSignal {
+    Kill,
+    Term,
+    Stop,
+}
+
+/// The output of `--json`. Times are relative to the fault, except `write_pause_ms`.
+#[derive(Debug, Serialize)]
+struct FailoverReport {
+    schema: u32,
+    signal: KillSignal,
+    old_leader: String,
+    old_term: u64,
+    new_leader: String,
+    term: u64,
+    elect_ms: f64,
+    /// Time until a write sent after the fault was first acknowledged.
+    first_commit_ms: Option<f64>,
+    /// The longest time between two acknowledged writes.
+    write_pause_ms: Option<f64>,
+    /// Time until the old leader had rejoined and caught up. Needs `--wait`.
+    caught_up_ms: Option<f64>,
+    timeline: Vec<TimelineStep>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+struct TimelineStep {
+    at_ms: f64,
+    label: String,
+}
+
+/// Kills the leader, waits for a new one, and prints the timeline.
+///
+/// # Errors
+/// There is no leader, the fault cannot be injected, or the failover times out.
+pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
+    let cluster = args.servers.seeds()?.discover(STATUS_TIMEOUT);
+    let cluster = cluster.ready_for_faults(output::eprint)?;
+    let (status, servers) = (cluster.status()?, cluster.fault_targets(args.force)?);
+    let stop = interrupt()?.graceful;
+    let old = status.leader_id.as_ref().context("no node leads; see stegcluster status")?;
+    let old_term = status.term;
+    let (signal, fault) = match args.signal {
+        KillSignal::Kill => ("SIGKILL", FaultKind::Crash),
+        KillSignal::Term => ("SIGTERM", FaultKind::Term),
+        KillSignal::Stop => ("SIGSTOP", FaultKind::Freeze),
+    };
+    if !args.json {
+        output::print(&format!("{signal} to {old}, leader of term {old_term}\n"));
+    }
+    let loses_quorum = status.can_lose == 0;
+    let timeout_ms = match loses_quorum && !args.wait {
+        true => args.timeout_ms.min(NO_QUORUM_TIMEOUT_MS),
+        false => args.timeout_ms,
+    };
+    let timeout = Duration::from_millis(timeout_ms);
+    let plan = DrillPlan {
+        faults: vec![fault],
+        clients: 0,
+        failover_timeout: timeout,
+        rejoin_timeout: if args.wait { timeout } else { Duration::ZERO },
+        freeze: Duration::from_millis(args.stop_ms),
+        downtime: None,
+        ..DrillPlan::default()
+    };
+    // Abort on the first Ctrl-C. Unlike the drill, this command has no final verification.
+    let interrupt = Interrupt { graceful: stop.clone(), forced: stop };
+    let mut target = DrillTarget::Remote(servers, None);
+    let (failover, _) = in_test_run(&plan.test_run, &mut target, |target| {
+        drill::fail_over(target, &plan, &interrupt, status)
+    })?;
+
+    let timeline = timeline(&failover);
+    if !args.json {
+        timeline.iter().for_each(|step| output::print(&output::step(step.at_ms, &step.label)));
+    }
+    let new_leader = failover.new_leader.zip(failover.elect_ms);
+    let (new_leader, elect_ms) = new_leader.with_context(|| match loses_quorum {
+        true => format!("no new leader: there is no quorum without {old}; start it again"),
+        false => format!("{old} is gone, and no new leader came within {timeout_ms} ms"),
+    })?;
+    let report = FailoverReport {
+        schema: 1,
+        signal: args.signal,
+        old_leader: failover.old_leader,
+        old_term,
+        new_leader,
+        term: failover.term,
+        elect_ms,
+        first_commit_ms: failover.first_commit_ms,
+        write_pause_ms: failover.client_gap_ms,
+        caught_up_ms: failover.caught_up_ms,
+        timeline,
+    };
+    output::emit(args.json, &report, summary)?;
+    ensure!(
+        !args.wait || report.caught_up_ms.is_some(),
+        "{old} did not come back within {timeout_ms} ms; a supervisor must start it again \
+         (serve --supervise, or systemd)"
+    );
+    Ok(exit::OK)
+}
+
+/// Returns the observed failover stages in chronological order.
+fn timeline(failover: &IterationReport) -> Vec<TimelineStep> {
+    let (old, stages) = (&failover.old_leader, failover.stages);
+    let new = failover.new_leader.as_deref().unwrap_or("nobody");
+    let steps = [
+        (stages.suspected_ms, format!("a node suspects that {old} is dead")),
+        (stages.declared_dead_ms, format!("{new} has evidence that {old} is dead")),
+        (stages.agreed_ms, format!("{new} stands for election")),
+        (stages.won_ms.or(failover.elect_ms), format!("{new} leads, in term {}", failover.term)),
+        (failover.first_commit_ms, "writes resume".to_owned()),
+        (failover.caught_up_ms, format!("{old} is back, and has every entry")),
+    ];
+    let observed =
+        steps.into_iter().filter_map(|(at_ms, label)| Some(TimelineStep { at_ms: at_ms?, label }));
+    let mut steps: Vec<TimelineStep> = observed.collect();
+    steps.sort_by(|a, b| a.at_ms.total_cmp(&b.at_ms));
+    steps
+}
+
+fn summary(report: &FailoverReport) -> String {
+    let FailoverReport { old_leader, old_term, new_leader, term, .. } = report;
+    let (elect, pause) = (output::ms(report.elect_ms), output::ms(report.write_pause_ms));
+    format!(
+        "{old_leader} (term {old_term}) was lost; {new_leader} leads in term {term} after {elect} ms; \
+         no write for {pause} ms\n"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeline_lists_observed_steps_in_order() {
+        let mut failover = IterationReport {
+            old_leader: "n1".to_owned(),
+            new_leader: Some("n2".to_owned()),
+            term: 3,
+            elect_ms: Some(9.0),
+            first_commit_ms: Some(8.0),
+            ..IterationReport::default()
+        };
+        failover.stages.suspected_ms = Some(2.0);
+        let steps: Vec<(f64, String)> =
+            timeline(&failover).into_iter().map(|step| (step.at_ms, step.label)).collect();
+        let expected = [
+            (2.0, "a node suspects that n1 is dead"),
+            (8.0, "writes resume"),
+            (9.0, "n2 leads, in term 3"),
+        ];
+        assert_eq!(steps, expected.map(|(at_ms, label)| (at_ms, label.to_owned())));
+    }
+}

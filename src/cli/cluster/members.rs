@@ -1,0 +1,383 @@
+//! `stegcluster members`: lists the members, and runs membership changes step by step.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use itertools::Itertools as _;
+use stegcluster_api::cluster::{
+    ClusterStatus, FormClusterRequest, MembersAction, MembersRequest, NodeMode, NodeStatus, Role,
+    TransferRequest,
+};
+use stegcluster_api::ident::{NodeName, counted};
+use stegcluster_host::clock::{self, Instant};
+use stegcluster_ops::client::{Client, ClientError, Server, StopSignal};
+use stegcluster_ops::health;
+
+use super::status_table;
+use crate::servers::{ServersArgs, require_quorum};
+use crate::{exit, output};
+
+/// List, add, remove, promote or replace members of the cluster
+///
+/// A node joins automatically if its --peers lists the cluster, and rejoins automatically after
+/// losing its disk. These commands show the progress, and make the changes that need an operator.
+/// Run them on the host of a member.
+#[derive(Debug, clap::Args)]
+#[command(
+    mut_args(|arg| arg.global(true)),
+    after_help = "Examples:
+  stegcluster members list
+  stegcluster members add n4=10.0.0.4:8081
+  stegcluster members remove n2
+  stegcluster members replace n2 n4=10.0.0.4:8081
+  stegcluster members form --without n3"
+)]
+pub struct MembersArgs {
+    #[command(flatten)]
+    servers: ServersArgs,
+    /// Seconds to wait until a change is done
+    #[arg(long, value_name = "S", default_value_t = 120)]
+    timeout_s: u64,
+    #[command(subcommand)]
+    action: MembersCommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum MembersCommand {
+    /// List the members, and the configured nodes that have not joined
+    #[command(after_help = "Examples:
+  stegcluster members list
+  stegcluster members list --json")]
+    List {
+        /// Print JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Show how to start a new node, and wait until it has joined
+    ///
+    /// The node joins automatically when it starts. This prints the `serve` command to run on its
+    /// host, then shows the progress until the node is a voter.
+    #[command(after_help = "Examples:
+  stegcluster members add n4=10.0.0.4:8081")]
+    Add {
+        /// The new node and its client address
+        #[arg(value_name = "NAME=HOST:PORT")]
+        node: NewNode,
+    },
+    /// Remove a node permanently; a leader transfers leadership first
+    #[command(after_help = "Examples:
+  stegcluster members remove n2")]
+    Remove {
+        /// The node's name
+        #[arg(value_name = "NODE")]
+        node: NodeName,
+    },
+    /// Promote a learner to voter, if that did not happen automatically
+    #[command(after_help = "Examples:
+  stegcluster members promote n4")]
+    Promote {
+        /// The node's name
+        #[arg(value_name = "NODE")]
+        node: NodeName,
+    },
+    /// Add a new node, then remove an old one, without reducing the number of running voters
+    #[command(after_help = "Examples:
+  stegcluster members replace n2 n4=10.0.0.4:8081")]
+    Replace {
+        /// The node to remove
+        #[arg(value_name = "OLD")]
+        old: NodeName,
+        /// The new node and its client address
+        #[arg(value_name = "NAME=HOST:PORT")]
+        new: NewNode,
+    },
+    /// Bootstrap a new cluster without some of its configured nodes
+    ///
+    /// Bootstrap normally waits for all configured nodes, because a missing node may hold the
+    /// records of an older cluster. Use this command only if the missing node will never start and
+    /// never belonged to a cluster. Otherwise the new cluster will lack its records. The command is
+    /// rejected if a reachable node belongs to a cluster, or if no majority is reachable.
+    #[command(after_help = "Examples:
+  stegcluster members form --without n3")]
+    Form {
+        /// The nodes that will never start
+        #[arg(long, value_name = "NODE,...", value_delimiter = ',', required = true)]
+        without: Vec<NodeName>,
+    },
+}
+
+/// A node to add, parsed from `NAME=HOST:PORT`.
+#[derive(Debug, Clone)]
+struct NewNode {
+    name: NodeName,
+    server: Server,
+}
+
+impl std::str::FromStr for NewNode {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (name, address) =
+            text.split_once('=').ok_or("write NAME=HOST:PORT, such as n4=10.0.0.4:8081")?;
+        let name = name.parse().map_err(|error| format!("{error}"))?;
+        let server = address.parse().map_err(|error| format!("{error}"))?;
+        Ok(Self { name, server })
+    }
+}
+
+/// Interval between status requests during a membership change.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Slightly longer than the server's timeout for a membership change.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
+
+/// Lists or changes the members.
+///
+/// # Errors
+/// No server is reachable, or the change is rejected or times out.
+pub fn run(args: MembersArgs) -> Result<exit::Code> {
+    let (client, stop) = args.servers.admin_client(REQUEST_TIMEOUT)?;
+    if !matches!(args.action, MembersCommand::List { .. } | MembersCommand::Form { .. }) {
+        require_quorum(client.servers(), &stop)?;
+    }
+    let client = client.with_attempt_timeout(REQUEST_TIMEOUT);
+    let timeout = Duration::from_secs(args.timeout_s);
+    let change = MemberChange { client, stop, timeout, started: clock::now() };
+    match &args.action {
+        MembersCommand::List { json } => {
+            let status = change.status()?;
+            output::emit(*json, &status.nodes, |_| table(&status))?;
+        }
+        MembersCommand::Add { node } => change.add(node, TargetRole::Voter)?,
+        MembersCommand::Remove { node } => change.remove(node)?,
+        MembersCommand::Promote { node } => change.submit(MembersAction::Promote, node)?,
+        MembersCommand::Replace { old, new } => change.replace(old, new)?,
+        MembersCommand::Form { without } => change.form(without)?,
+    }
+    Ok(exit::OK)
+}
+
+fn table(status: &ClusterStatus) -> String {
+    let row = |node: &NodeStatus| {
+        let role = match (node.voter, node.mode) {
+            _ if status.leader_id.as_ref() == Some(&node.id) => "leader",
+            (true, _) => "voter",
+            (false, mode) if mode == NodeMode::Joining || node.raft_id.is_some() => "learner",
+            (false, _) => "configured only",
+        };
+        vec![
+            node.id.to_string(),
+            node.raft_id.map_or("-".to_owned(), |id| id.to_string()),
+            role.to_owned(),
+            health::address(node, node.http_port),
+            node.raft_port.to_string(),
+            status_table::state(node),
+        ]
+    };
+    let rows: Vec<Vec<String>> = status.nodes.iter().map(row).collect();
+    output::table(&["NODE", "RAFT ID", "ROLE", "ADDRESS", "RAFT PORT", "STATE"], &rows)
+}
+
+/// The role that `add` waits for the new node to reach.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum TargetRole {
+    Learner,
+    Voter,
+}
+
+/// A membership change in progress.
+struct MemberChange {
+    client: Client,
+    stop: StopSignal,
+    timeout: Duration,
+    started: Instant,
+}
+
+impl MemberChange {
+    /// Prints a progress line with the elapsed time.
+    fn log(&self, text: &str) {
+        output::print(&output::step(clock::millis(self.started.elapsed()), text));
+    }
+
+    fn status(&self) -> Result<ClusterStatus, ClientError> {
+        let responses = self.client.statuses(STATUS_TIMEOUT);
+        if let Some((_, best)) = health::classify(&responses.iter().flatten().collect_vec()) {
+            return Ok(best.clone());
+        }
+        Err(responses.into_iter().find_map(Result::err).unwrap_or(ClientError::Stopped))
+    }
+
+    /// Polls the cluster status until `done` returns true. Fails if `done` fails or the timeout
+    /// expires. `goal` is used in the error message.
+    fn wait(&self, goal: &str, mut done: impl FnMut(&ClusterStatus) -> Result<bool>) -> Result<()> {
+        let deadline = clock::now() + self.timeout;
+        loop {
+            // Tolerate a temporarily unreachable cluster.
+            if let Ok(status) = self.status()
+                && done(&status)?
+            {
+                return Ok(());
+            }
+            ensure!(clock::now() < deadline, "{goal}: timed out; see members list");
+            ensure!(!self.stop.wait(POLL_INTERVAL), "{goal}: interrupted; see members list");
+        }
+    }
+
+    fn replace(&self, old: &NodeName, new: &NewNode) -> Result<()> {
+        // If the old node is down, it may block the new node's promotion to voter. In that case,
+        // remove the old node while the new one is still a learner.
+        if find_node(&self.status()?, old).is_some_and(|node| !node.healthy) {
+            self.add(new, TargetRole::Learner)?;
+            self.remove(old)?;
+            return self.add(new, TargetRole::Voter);
+        }
+        self.add(new, TargetRole::Voter)?;
+        self.remove(old)
+    }
+
+    fn add(&self, new: &NewNode, role: TargetRole) -> Result<()> {
+        let name = &new.name;
+        let server = &self.client.servers().default_to_https(new.server.clone());
+        if find_node(&self.status()?, name).is_some_and(|node| node.voter && node.healthy) {
+            self.log(&format!("{name} is a voter already"));
+            return Ok(());
+        }
+        let mut last_line = String::new();
+        let mut log = |text: String| {
+            if text != last_line {
+                self.log(&text);
+                last_line = text;
+            }
+        };
+        self.wait(&format!("waiting for {name} to become a voter"), |status| {
+            let own = match self.client.status(server, STATUS_TIMEOUT) {
+                Ok(own) => own,
+                Err(ClientError::NotSent { .. }) => {
+                    let start = serve_command(new, status);
+                    log(format!(
+                        "waiting for {name}; copy cluster.secret from a member's data directory to \
+                         that of {name}, and start {name} on its machine: {start}"
+                    ));
+                    return Ok(false);
+                }
+                Err(error) => {
+                    log(format!("waiting for {name}: {error}"));
+                    return Ok(false);
+                }
+            };
+            if own.node.as_ref() != Some(name) {
+                let other = own.node.as_ref().map_or("a node", NodeName::as_str);
+                bail!("{other} responds at {}, not {name}", server.address());
+            }
+            ensure!(
+                own.cluster_uuid.is_none() || own.cluster_uuid == status.cluster_uuid,
+                "{name} belongs to another cluster; start it with an empty data directory and with \
+                 this cluster in its --peers"
+            );
+            match find_node(status, name) {
+                Some(node) if node.voter && node.healthy => {
+                    log(format!("{name} is a voter; the cluster can lose {}", status.can_lose));
+                    return Ok(true);
+                }
+                Some(node) if node.voter => log(format!("{name} is a voter")),
+                Some(node) if node.role == Role::Learner || node.raft_id.is_some() => {
+                    let mut text = format!("{name} is a learner, {} entries behind", node.lag);
+                    let down = status.nodes.iter().find(|node| node.voter && !node.healthy);
+                    if let Some(down) = down.filter(|_| status.can_lose == 0) {
+                        text.push_str(&format!("; bring {} back, or remove it", down.id));
+                    }
+                    log(text);
+                    return Ok(role == TargetRole::Learner);
+                }
+                Some(_) | None => log(format!("{name} is up, and is discovering the cluster")),
+            }
+            Ok(false)
+        })
+    }
+
+    fn remove(&self, name: &NodeName) -> Result<()> {
+        let status = self.status()?;
+        let Some(node) = find_node(&status, name).filter(|node| node.raft_id.is_some()) else {
+            bail!("{name} is not a member; see members list");
+        };
+        ensure!(
+            !node.healthy || node.journal == 0,
+            "{name} holds {} from solo mode; wait until its journal is drained",
+            counted(node.journal, "record")
+        );
+        if status.leader_id.as_ref() == Some(name) {
+            self.log(&format!("{name} leads: transferring leadership first"));
+            let request = TransferRequest { to: None };
+            self.log(&self.client.transfer(&request)?.done);
+        }
+        if !node.healthy {
+            self.log(&format!(
+                "{name} does not respond, and may hold records that only it has: keep its data \
+                 directory, and start it once more; it then drains its journal and exits"
+            ));
+        }
+        self.submit(MembersAction::Remove, name)?;
+        self.wait(&format!("waiting for {name} to be removed"), |status| {
+            let removed = find_node(status, name).is_none_or(|node| !node.voter);
+            if removed {
+                self.log(&format!("{name} is removed; the cluster can lose {}", status.can_lose));
+            }
+            Ok(removed)
+        })?;
+        if node.healthy {
+            self.log(&format!("{name} stops by itself; its data directory is no longer needed"));
+        }
+        Ok(())
+    }
+
+    fn form(&self, without: &[NodeName]) -> Result<()> {
+        let request = FormClusterRequest { without: without.iter().cloned().collect() };
+        self.log(&self.client.form(&request)?.done);
+        self.wait("waiting for the new cluster to have a leader", |status| {
+            let leader = status.leader_id.as_ref().filter(|_| status.quorum);
+            if let Some(leader) = leader {
+                self.log(&format!("{leader} leads; the cluster can lose {}", status.can_lose));
+            }
+            Ok(leader.is_some())
+        })
+    }
+
+    fn submit(&self, action: MembersAction, name: &NodeName) -> Result<()> {
+        let request = MembersRequest { action, node: name.clone() };
+        self.log(&self.client.members(&request)?.done);
+        Ok(())
+    }
+}
+
+fn find_node<'a>(status: &'a ClusterStatus, name: &NodeName) -> Option<&'a NodeStatus> {
+    status.nodes.iter().find(|node| node.id == *name)
+}
+
+/// Returns the command that starts the new node on its machine.
+fn serve_command(new: &NewNode, status: &ClusterStatus) -> String {
+    let is_other_member = |node: &&NodeStatus| node.raft_id.is_some() && node.id != new.name;
+    let members = status.nodes.iter().filter(is_other_member);
+    let entry = |node: &NodeStatus| {
+        format!("{}={}/{}", node.id, health::address(node, node.http_port), node.raft_port)
+    };
+    let mut peers = members.map(entry).collect_vec();
+    peers.push(format!("{}={}", new.name, new.server.address()));
+    format!("stegcluster serve --id {} --peers {}", new.name, peers.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn start_command_keeps_the_brackets_of_ipv6_addresses() {
+        let n1 = NodeStatus::unknown("n1".parse().unwrap(), "[::1]:8081", "[::1]:5001");
+        let nodes = vec![NodeStatus { raft_id: Some(1), ..n1 }];
+        let command = serve_command(
+            &"n4=[::1]:8084".parse().unwrap(),
+            &ClusterStatus { nodes, ..ClusterStatus::default() },
+        );
+        let expected = "stegcluster serve --id n4 --peers n1=[::1]:8081/5001,n4=[::1]:8084";
+        assert_eq!(command, expected);
+    }
+}

@@ -1,0 +1,15 @@
+//! The commands that run, inspect, change and test a cluster. Each has its own module.
+//! `status_table` renders the table of `status`.
+
+pub mod bench;
+pub mod certs;
+pub mod doctor;
+pub mod failover_drill;
+pub mod healthcheck;
+pub mod kill_leader;
+pub mod members;
+pub mod recover;
+pub mod serve;
+pub mod status;
+mod status_table;
+pub mod transfer_leader;

@@ -1,0 +1,259 @@
+//! `stegcluster recover`: creates a new cluster from one surviving node after permanent quorum
+//! loss.
+
+use std::net::{TcpStream, ToSocketAddrs as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use stegcluster_api::cluster::ClusterStatus;
+use stegcluster_api::ident::{NodeName, counted};
+use stegcluster_cluster::view::Member;
+use stegcluster_host::datadir::default_copy_path;
+use stegcluster_ops::client::{Client, RetryPolicy, Server, StopSignal};
+use stegcluster_server::node::recover::SurvivingNode;
+use stegcluster_server::node::salvage::{SalvageOutcome, SalvageReport, salvage};
+
+use crate::files::EscapedPath as _;
+use crate::servers::{AuthArgs, ServersArgs};
+use crate::{exit, output, process, term};
+
+/// Create a new cluster from one surviving node after permanent quorum loss
+///
+/// Use this only if more than half of the voters are lost, including their disks. If nodes are
+/// merely stopped, start them. Stop the surviving node first. Without --majority-is-lost, this
+/// command only prints its plan. With it, the command backs up the data directory, then makes the
+/// node the only member of a new cluster, with all its log entries. Records stored only on the lost
+/// nodes are gone. Those nodes can rejoin with empty data directories. Never start them with their
+/// old data directories, which belong to the old cluster.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster recover --data-dir data/n1 --dry-run
+  stegcluster recover --data-dir data/n1 --majority-is-lost --ca ca.pem --token-file token
+  stegcluster recover --data-dir data/n1 --accept-corruption")]
+pub struct RecoverArgs {
+    /// The surviving node's data directory; if several survive, choose the one with the newest log
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// Recover now. This confirms that the majority will never come back
+    #[arg(long)]
+    majority_is_lost: bool,
+    /// Salvage a corrupt data directory: keep the readable records, report the lost ones, and form a
+    /// single-node cluster. If the other nodes have a quorum, just start the node instead, and it
+    /// repairs its data from them
+    #[arg(long, alias = "damage-is-accepted", conflicts_with_all = ["majority_is_lost", "dry_run"])]
+    accept_corruption: bool,
+    /// The node's name. Needed only if the node had peers and its identity.json is corrupt
+    #[arg(long, value_name = "NAME", requires = "accept_corruption")]
+    id: Option<NodeName>,
+    /// Only print the plan; exits with 0 if recovery is possible
+    #[arg(long, conflicts_with = "majority_is_lost")]
+    dry_run: bool,
+    /// Where to back up the data directory [default: DIR.before-recover-SECONDS]
+    #[arg(long, value_name = "DIR")]
+    backup: Option<PathBuf>,
+    #[command(flatten)]
+    auth: AuthArgs,
+}
+
+/// Timeout for checking whether another member is still running.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Prints the recovery plan, and executes it if `--majority-is-lost` is set.
+///
+/// # Errors
+/// Recovery is unsafe, was not confirmed, or failed.
+pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
+    process::restrict_umask();
+    let dir = &args.data_dir;
+    let backup = args.backup.clone().unwrap_or_else(|| default_copy_path(dir));
+    if args.accept_corruption {
+        let report = match salvage(dir, &backup, args.id.as_ref())? {
+            SalvageOutcome::Ledger(report) => describe_salvage(&report),
+            SalvageOutcome::Journal { records, has_key } => format!(
+                "solo-mode records: {records} kept; lost ones cannot be counted\n\
+                 watermark keys: {} kept\n\
+                 this node belongs to no cluster yet; start it as before\n",
+                u8::from(has_key)
+            ),
+        };
+        output::print(&format!("{}{report}", describe_copy(&backup)));
+        return Ok(exit::OK);
+    }
+    let survivor = SurvivingNode::open(dir)?;
+    output::print(&describe(dir, &survivor));
+    let peers = query_peers(&survivor, &args.auth)?;
+    peers
+        .iter()
+        .for_each(|(member, status)| output::print(&describe_peer(member, status.as_ref())));
+    check_safety(&survivor, &peers)?;
+    output::print(&plan(&backup, &survivor));
+    if args.dry_run {
+        output::print("dry run: nothing was changed\n");
+        return Ok(exit::OK);
+    }
+    ensure!(
+        args.majority_is_lost,
+        "nothing was changed; if the others will never come back, use --majority-is-lost"
+    );
+    let node = survivor.identity.node.clone();
+    let recovered = survivor.recover(&backup)?;
+    output::print(&format!(
+        "{}{node} is the only member of cluster {}, with {}; start it as before\n",
+        describe_copy(&recovered.backup),
+        recovered.cluster,
+        counted(recovered.summary.records, "record")
+    ));
+    Ok(exit::OK)
+}
+
+fn describe_copy(backup: &Path) -> String {
+    format!("copied to {}; delete the copy when you no longer need it\n", backup.escaped())
+}
+
+fn describe_salvage(report: &SalvageReport) -> String {
+    let SalvageReport { node, cluster, ledger, .. } = report;
+    let (lost, unchanged) = (ledger.lost.len(), ledger.unchanged_records);
+    let is_count_exact = report.has_last_write && ledger.has_old_head;
+    let ids = ledger.lost.iter().flatten();
+    let mut lines: Vec<String> = ids.map(|id| format!("lost record {id}")).collect();
+    if lines.len() < lost {
+        lines.push(format!("lost records with unknown ids: {}", lost - lines.len()));
+    }
+    let lost_key = |id| format!("lost watermark key {id}: its watermarks cannot be detected");
+    lines.extend(ledger.lost_keys.iter().map(lost_key));
+    if report.lost_secret {
+        lines.push("lost the cluster secret, and made a new one; old backups need the old".into());
+    }
+    let at_least = if is_count_exact { "" } else { "at least " };
+    lines.push(format!("records: {} kept, {at_least}{lost} lost", ledger.head.records));
+    if !is_count_exact {
+        lines.push(
+            "the newest records and keys may be lost: the last writes cannot be verified".into(),
+        );
+    }
+    if let Some(records) = report.journal_records {
+        lines.push(format!("solo-mode records: {records} kept; lost ones cannot be counted"));
+    }
+    lines.push(format!("watermark keys: {} kept", ledger.keys));
+    let change = match unchanged == ledger.old_records {
+        true => format!("unchanged up to record {unchanged}"),
+        false => format!("changed after record {unchanged}, so later heads no longer verify"),
+    };
+    lines.push(format!("hash chain: {change}\nhead: {}", ledger.head.hash));
+    lines.push(format!("{node} is the only member of cluster {cluster}; start it as before"));
+    if lost > 0 || !is_count_exact || !ledger.lost_keys.is_empty() {
+        lines.push("then add what is missing from your newest backup: stegcluster restore".into());
+    }
+    lines.join("\n") + "\n"
+}
+
+fn describe(dir: &Path, survivor: &SurvivingNode) -> String {
+    let (identity, survey) = (&survivor.identity, &survivor.summary);
+    let cluster = identity.cluster_uuid.map_or_else(String::new, |uuid| uuid.to_string());
+    let members: Vec<&str> = survey.members.iter().map(|m| m.name.as_str()).collect();
+    let (log, applied) = (survey.last_log, survey.applied);
+    format!(
+        "{}: {} of cluster {cluster}, term {}\n\
+         its log ends with entry {} of term {}; its ledger has {}, up to entry {}\n\
+         members by its log: {}\n",
+        dir.escaped(),
+        identity.node,
+        survey.term,
+        log.index,
+        log.term,
+        counted(survey.records, "record"),
+        applied.index,
+        members.join(", ")
+    )
+}
+
+type PeerStatuses = Vec<(Member, Option<ClusterStatus>)>;
+
+/// Fetches the status of the other members. A status is `None` if nothing listens at the member's
+/// address, or if the node there belongs to another cluster.
+///
+/// # Errors
+/// A member accepts connections, but its status request fails.
+fn query_peers(survivor: &SurvivingNode, auth: &AuthArgs) -> anyhow::Result<PeerStatuses> {
+    let seeds = ServersArgs { servers: None, auth: auth.clone() }.seeds()?;
+    let client = Client::new(seeds.unverified(), RetryPolicy::default(), StopSignal::new());
+    let (identity, members) = (&survivor.identity, &survivor.summary.members);
+    let mut peers = Vec::new();
+    for member in members.iter().filter(|member| Some(member.raft_id) != identity.raft_id) {
+        let server = client.servers().default_to_https(member.http_addr.parse()?);
+        let status = match client.status(&server, STATUS_TIMEOUT) {
+            Ok(status) => Some(status).filter(|it| it.cluster_uuid == identity.cluster_uuid),
+            Err(error) if is_listening(&server) => bail!(
+                "{} may still run, but does not report its status: {error}; if the nodes use TLS, name \
+                 their CA with --ca; if they require tokens, give one with --token-file",
+                member.name
+            ),
+            Err(_) => None,
+        };
+        peers.push((member.clone(), status));
+    }
+    Ok(peers)
+}
+
+/// Returns true if `server` accepts TCP connections.
+fn is_listening(server: &Server) -> bool {
+    let mut addresses = server.address().to_socket_addrs().into_iter().flatten();
+    addresses.any(|address| TcpStream::connect_timeout(&address, STATUS_TIMEOUT).is_ok())
+}
+
+fn describe_peer(member: &Member, status: Option<&ClusterStatus>) -> String {
+    let (name, address) = (&member.name, &member.http_addr);
+    let log = status.and_then(ClusterStatus::own).map(|own| own.last_log);
+    match log {
+        Some(log) => format!(
+            "{name} at {address}: responds; its log ends with entry {} of term {}\n",
+            log.index, log.term
+        ),
+        None => format!("{name} at {address}: no response\n"),
+    }
+}
+
+/// Fails if a quorum is still possible, or if another voter has a newer log.
+fn check_safety(survivor: &SurvivingNode, peers: &PeerStatuses) -> anyhow::Result<()> {
+    let voters = survivor.summary.members.iter().filter(|member| member.voter).count();
+    let alive = peers.iter().filter(|(member, _)| member.voter);
+    let alive: Vec<_> =
+        alive.filter_map(|(member, status)| Some((member, status.as_ref()?))).collect();
+    ensure!(
+        alive.len() < voters / 2,
+        "{} of {voters} voters respond, and with this node they are a majority: start this node, and \
+         the cluster works again",
+        alive.len()
+    );
+    let is_newer = |status: &ClusterStatus| {
+        status.own().is_some_and(|own| own.last_log > survivor.summary.last_log)
+    };
+    if let Some((member, _)) = alive.iter().find(|(_, status)| is_newer(status)) {
+        bail!("{} has a newer log than this node: recover that one instead", member.name);
+    }
+    Ok(())
+}
+
+fn plan(backup: &Path, survivor: &SurvivingNode) -> String {
+    let (node, unapplied) = (&survivor.identity.node, survivor.summary.unapplied);
+    let mut steps = vec![format!("- copy the directory to {}", backup.escaped())];
+    if unapplied > 0 {
+        steps.push(format!(
+            "- apply the last {unapplied} entries of the log to the ledger, \
+             although the lost nodes may not have agreed to them"
+        ));
+    }
+    steps.push(format!("- make {node} the only member of a new cluster"));
+    let warning = "Acknowledged records that only the lost nodes have are lost. Never start \
+                   the lost nodes with their old data directories again; with empty ones, they can \
+                   join.";
+    let width = term::columns().unwrap_or(WIDTH);
+    let mut lines = vec![String::new(), "this recovery will".to_owned()];
+    steps.iter().for_each(|step| lines.extend(term::wrapped(step, width, 2)));
+    lines.extend(term::wrapped(warning, width, 0));
+    lines.join("\n") + "\n\n"
+}
+
+/// Output width if stdout is not a terminal.
+const WIDTH: usize = 100;

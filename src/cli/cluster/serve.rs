@@ -1,0 +1,231 @@
+//! `stegcluster serve`: runs a node.
+
+use std::ffi::OsString;
+use std::io::Write as _;
+use std::path::PathBuf;
+
+use clap::Args;
+use stegcluster_host::config::raw::{ConfigError, Layer, key};
+use stegcluster_host::config::resolve;
+use stegcluster_host::local_node;
+use stegcluster_host::observe::log;
+use stegcluster_server::node::{self, ExitReason};
+
+use crate::{exit, process, term};
+
+/// A node's id, addresses and data directory. Shared by `serve` and `doctor`.
+#[derive(Debug, Args)]
+pub struct NodeArgs {
+    /// This node's name [default: n1]
+    #[arg(long, value_name = "NAME")]
+    pub id: Option<String>,
+    /// All nodes and their client addresses; this node is optional. RAFT_PORT defaults to PORT
+    /// minus 3080
+    #[arg(long, value_name = "NAME=HOST:PORT[/RAFT_PORT],...")]
+    peers: Vec<String>,
+    /// Listen address for clients [default: this node's entry in --peers, else 127.0.0.1:8081]
+    #[arg(long, value_name = "HOST:PORT")]
+    listen: Option<String>,
+    /// Listen address for peers [default: the client port minus 3080]
+    #[arg(long, value_name = "HOST:PORT")]
+    raft_listen: Option<String>,
+    /// The node's data directory [default: ./data/ID]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<String>,
+}
+
+impl NodeArgs {
+    /// Returns true if any of these flags is given.
+    pub fn is_set(&self) -> bool {
+        let flags = [&self.id, &self.listen, &self.raft_listen, &self.data_dir];
+        !self.peers.is_empty() || flags.iter().any(|flag| flag.is_some())
+    }
+
+    /// Converts these flags to a config layer.
+    ///
+    /// # Errors
+    /// The node list is invalid.
+    pub fn layer(&self) -> Result<Layer, ConfigError> {
+        let mut layer = Layer::default();
+        let peers = (!self.peers.is_empty()).then(|| self.peers.join(","));
+        let flags = [
+            ("--id", key::ID, &self.id),
+            ("--listen", key::LISTEN, &self.listen),
+            ("--raft-listen", key::RAFT_LISTEN, &self.raft_listen),
+            ("--data-dir", key::DATA_DIR, &self.data_dir),
+            ("--peers", key::NODES, &peers),
+        ];
+        set_flags(&mut layer, &flags)?;
+        Ok(layer)
+    }
+}
+
+/// A flag's name, config key and value.
+type Flag<'a> = (&'a str, &'a str, &'a Option<String>);
+
+/// Adds each flag that has a value to `layer`.
+fn set_flags(layer: &mut Layer, flags: &[Flag<'_>]) -> Result<(), ConfigError> {
+    for (flag, key, value) in flags {
+        if let Some(value) = value {
+            layer.flag(flag, key, value)?;
+        }
+    }
+    Ok(())
+}
+
+/// Run a node
+///
+/// Without peers, the node forms a single-node cluster and is ready immediately. With --peers or
+/// --config, it joins the listed nodes. If they have no cluster yet, they bootstrap one once all of
+/// them are up. After --solo-after without a quorum, a node serves in solo mode until the quorum
+/// returns.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  stegcluster serve
+  stegcluster serve --id n1 --peers n1=10.0.0.1:8081,n2=10.0.0.2:8081,n3=10.0.0.3:8081
+  stegcluster serve --id n2 --config cluster.yaml --data-dir /var/lib/stegcluster/n2
+  stegcluster serve --config cluster.yaml --print-config")]
+pub struct ServeArgs {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// A cluster.yaml with any of these settings
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Default cover, for requests that include none [default: a built-in photo]
+    #[arg(long, value_name = "FILE")]
+    cover: Option<String>,
+    /// Time without a quorum before the node enters solo mode, or `never` [default: 5s]
+    #[arg(long, value_name = "TIME")]
+    solo_after: Option<String>,
+    /// Timing preset: lan, or wan for high-latency links [default: lan]
+    #[arg(long, value_name = "PRESET")]
+    timings: Option<String>,
+    /// Restart the node after a crash
+    #[arg(long)]
+    supervise: bool,
+    /// Accept admin requests (kill-leader, failover-drill, members) from anyone who can reach the
+    /// client port. Use this only for drills in a trusted network
+    #[arg(long)]
+    remote_admin: bool,
+    /// Require client tokens. The file has one ROLE NAME TOKEN per line, where ROLE is monitor,
+    /// read, embed or admin. It is reloaded when it changes
+    #[arg(long, value_name = "FILE")]
+    tokens: Option<String>,
+    /// Enable TLS on both ports, with ca.pem, node.pem and node.key from this directory (see
+    /// `stegcluster certs`)
+    #[arg(long, value_name = "DIR")]
+    tls_dir: Option<String>,
+    /// The CA of all nodes, instead of ca.pem in --tls-dir
+    #[arg(long, value_name = "FILE")]
+    tls_ca: Option<String>,
+    /// This node's certificate, instead of node.pem in --tls-dir
+    #[arg(long, value_name = "FILE")]
+    tls_cert: Option<String>,
+    /// This node's key, instead of node.key in --tls-dir
+    #[arg(long, value_name = "FILE")]
+    tls_key: Option<String>,
+    /// File with a shared secret of at least 16 bytes, for peer authentication without certificates
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<String>,
+    /// Number of image processing threads [default: one per core]
+    #[arg(long, value_name = "NUMBER")]
+    codec_threads: Option<String>,
+    /// Memory budget in MiB; requests queue when it is exhausted [default: a quarter of the host's
+    /// memory, between 512 and 4096]
+    #[arg(long, value_name = "MIB")]
+    memory_mib: Option<String>,
+    /// Cover cache size in MiB, taken from --memory-mib; 0 disables it [default: 512, at most a
+    /// quarter of --memory-mib]
+    #[arg(long, value_name = "MIB")]
+    cover_cache_mib: Option<String>,
+    /// Log format: text or json [default: text]
+    #[arg(long, value_name = "FORMAT")]
+    log_format: Option<String>,
+    /// Log level, such as info, or per-module levels [default: info]
+    #[arg(long, value_name = "FILTER")]
+    log: Option<String>,
+    /// Set any cluster.yaml key, such as timings.probe_misses=4
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Print the effective configuration as YAML, with each value's source, and exit
+    #[arg(long)]
+    print_config: bool,
+    /// Set by `--supervise` for the node that it starts
+    #[arg(long, hide = true)]
+    supervised: bool,
+    /// Set by `--local` to exclude its nodes from local discovery
+    #[arg(long, hide = true)]
+    temporary: bool,
+}
+
+impl ServeArgs {
+    fn layer(&self) -> Result<Layer, ConfigError> {
+        let mut layer = self.node.layer()?;
+        let switch = |is_on: bool| is_on.then(|| "true".to_owned());
+        let flags = [
+            ("--cover", key::COVER, &self.cover),
+            ("--solo-after", key::SOLO_AFTER, &self.solo_after),
+            ("--timings", key::PRESET, &self.timings),
+            ("--tokens", key::TOKENS, &self.tokens),
+            ("--tls-dir", key::TLS_DIR, &self.tls_dir),
+            ("--tls-ca", key::TLS_CA, &self.tls_ca),
+            ("--tls-cert", key::TLS_CERT, &self.tls_cert),
+            ("--tls-key", key::TLS_KEY, &self.tls_key),
+            ("--secret-file", key::SECRET_FILE, &self.secret_file),
+            ("--codec-threads", key::CODEC_THREADS, &self.codec_threads),
+            ("--memory-mib", key::MEMORY_MIB, &self.memory_mib),
+            ("--cover-cache-mib", key::COVER_CACHE_MIB, &self.cover_cache_mib),
+            ("--log-format", key::LOG_FORMAT, &self.log_format),
+            ("--log", key::LOG_FILTER, &self.log),
+            ("--supervise", key::SUPERVISE, &switch(self.supervise)),
+            ("--remote-admin", key::REMOTE_ADMIN, &switch(self.remote_admin)),
+        ];
+        set_flags(&mut layer, &flags)?;
+        for assignment in &self.set {
+            layer.assignment(assignment)?;
+        }
+        Ok(layer)
+    }
+}
+
+/// Runs the node, or prints its configuration.
+///
+/// # Errors
+/// The configuration is not valid, or the node failed.
+pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
+    let resolved = resolve::load(args.layer()?, args.config.as_deref(), environment())?;
+    if args.print_config {
+        std::io::stdout().lock().write_all(resolved.to_yaml().as_bytes())?;
+        return Ok(exit::OK);
+    }
+    let config = resolved.config;
+    let colour = term::use_colour(&std::io::stderr());
+    log::init(config.log_format, &config.log_filter, colour).map_err(anyhow::Error::msg)?;
+    if !config.security.core_dumps {
+        process::disable_core_dumps();
+    }
+    process::restrict_umask();
+    process::raise_fd_limit();
+    if config.supervise && !args.supervised {
+        return process::supervise(config.listen);
+    }
+    if args.supervised {
+        process::exit_with_parent();
+    }
+    for warning in &resolved.warnings {
+        tracing::warn!("{warning}");
+    }
+    if !args.temporary {
+        local_node::announce(&config);
+    }
+    Ok(match node::serve(config)? {
+        ExitReason::Stopped => exit::OK,
+        ExitReason::Restart => exit::RESTART,
+    })
+}
+
+/// Returns the environment variables, converted lossily so that errors can show invalid UTF-8.
+pub(super) fn environment() -> Vec<(String, String)> {
+    let text = |text: OsString| text.to_string_lossy().into_owned();
+    std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect()
+}

@@ -1,0 +1,282 @@
+//! `stegcluster status`: queries all nodes concurrently, and prints a table or a live view.
+
+use std::io::{self, Write as _};
+use std::time::Duration;
+
+use stegcluster_ops::client::StopSignal;
+use stegcluster_ops::discovery::Cluster;
+use stegcluster_ops::health::{Health, HealthReport};
+
+use super::status_table::{StyledLine, render};
+use crate::servers::{ServersArgs, interrupt};
+use crate::term::{Screen, Style};
+use crate::{exit, output, term};
+
+/// The width of the output without `--wide`, in columns.
+const WIDTH: usize = 80;
+
+/// Show the leader, each node's state, and how many failures the cluster tolerates
+///
+/// Discovers the members and queries each, waiting at most --timeout-ms. A node's row is
+/// self-reported if the node responds. Disagreements between nodes are listed below the table. The
+/// output fits 80 columns; --wide shows more.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster status
+  stegcluster status --watch
+  stegcluster status --servers 10.0.0.1:8081 --wide
+  stegcluster status --json | jq .leader_id")]
+pub struct StatusArgs {
+    #[command(flatten)]
+    servers: ServersArgs,
+    /// Keep showing the status until q or Ctrl-C is pressed
+    #[arg(long, short, conflicts_with = "json")]
+    watch: bool,
+    /// With --watch: refresh interval in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 500, requires = "watch")]
+    interval_ms: u64,
+    /// Show all columns, however wide the table gets
+    #[arg(long, conflicts_with = "json")]
+    wide: bool,
+    /// Print JSON instead of the table
+    #[arg(long)]
+    json: bool,
+    /// Milliseconds to wait for each server
+    #[arg(long, value_name = "MS", default_value_t = 1000)]
+    timeout_ms: u64,
+}
+
+/// Prints the status once, or repeatedly with `--watch`.
+///
+/// # Errors
+/// The config file is invalid, or terminal I/O failed.
+pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
+    let seeds = args.servers.seeds()?;
+    let timeout = Duration::from_millis(args.timeout_ms);
+    if args.watch {
+        let mut known: Option<Cluster> = None;
+        let mut poll = || {
+            // Start from the members that responded last time, in case the seed has gone down.
+            let refreshed =
+                known.take().map(|it| it.refresh(timeout)).filter(Cluster::is_reachable);
+            let cluster = refreshed.unwrap_or_else(|| seeds.discover(timeout));
+            let report = cluster.health_report();
+            known = Some(cluster).filter(Cluster::is_reachable);
+            report
+        };
+        return watch(&mut poll, &interrupt()?.graceful, &args);
+    }
+    let report = seeds.discover(timeout).settled(timeout).health_report();
+    if args.json {
+        output::print(&output::json(&report)?);
+    } else {
+        let lines = render(&report, args.width());
+        lines.iter().for_each(|(line, style)| output::print(&(term::styled(line, *style) + "\n")));
+        for error in &report.errors {
+            let lines = term::wrapped(&format!("stegcluster: {error}"), args.width(), 2);
+            output::eprint(&lines.join("\n"));
+        }
+    }
+    Ok(code(report.health))
+}
+
+impl StatusArgs {
+    fn width(&self) -> usize {
+        if self.wide { usize::MAX } else { term::columns().unwrap_or(WIDTH).min(WIDTH) }
+    }
+}
+
+fn code(health: Health) -> exit::Code {
+    match health {
+        Health::Healthy => exit::OK,
+        Health::Degraded => exit::DEGRADED,
+        Health::NoQuorum => exit::NO_QUORUM,
+        Health::Conflict => exit::CONFLICT,
+        Health::Unreachable => exit::UNREACHABLE,
+    }
+}
+
+/// Refreshes the report until `stop` is triggered, the user quits, or stdout is closed.
+fn watch(
+    poll: &mut dyn FnMut() -> HealthReport,
+    stop: &StopSignal,
+    args: &StatusArgs,
+) -> anyhow::Result<exit::Code> {
+    let interval = Duration::from_millis(args.interval_ms);
+    let screen = term::columns().is_some().then(Screen::open).transpose()?;
+    loop {
+        let report = poll();
+        let quit = match &screen {
+            Some(screen) => {
+                screen.show(&live(&report, term::size().0.min(args.width())))?;
+                screen.wait_for_quit(interval, stop)
+            }
+            None => print_all(&report, args.width()).is_err() || stop.wait(interval),
+        };
+        if quit {
+            return Ok(code(report.health));
+        }
+    }
+}
+
+fn live(report: &HealthReport, columns: usize) -> Vec<StyledLine> {
+    let mut lines = render(report, columns);
+    lines.push((String::new(), Style::Plain));
+    for error in &report.errors {
+        lines.extend(term::wrapped(error, columns, 2).into_iter().map(|line| (line, Style::Bad)));
+    }
+    lines.push(("q quits".to_owned(), Style::Faint));
+    lines
+}
+
+/// Prints the table and a blank line. Used by `--watch` if stdout is not a terminal.
+fn print_all(report: &HealthReport, width: usize) -> io::Result<()> {
+    let mut stdout = io::stdout().lock();
+    for (line, _) in render(report, width) {
+        writeln!(stdout, "{}", output::sanitize(&line))?;
+    }
+    writeln!(stdout)
+}
+
+#[cfg(test)]
+mod tests {
+    //! Tests health assessment and table rendering.
+
+    use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
+    use stegcluster_api::ident::ClusterUuid;
+    use stegcluster_ops::client::ClientError;
+    use stegcluster_ops::health::{StatusResult, assess};
+
+    use super::*;
+
+    fn status(node: &str, role: Role, term: u64) -> ClusterStatus {
+        let own = |name: &str| {
+            let mut own = NodeStatus::unknown(name.parse().unwrap(), "127.0.0.1:1", "");
+            (own.healthy, own.mode, own.term, own.voter) = (true, NodeMode::Normal, term, true);
+            own.responds = true;
+            own.role = if name == node { role } else { Role::Follower };
+            own
+        };
+        ClusterStatus {
+            cluster_name: "test".into(),
+            cluster_uuid: Some(ClusterUuid(uuid::Uuid::from_u128(1))),
+            node: node.parse().ok(),
+            leader_id: "n1".parse().ok(),
+            term,
+            quorum: true,
+            can_lose: 1,
+            healthy: true,
+            nodes: ["n1", "n2"].map(own).into(),
+            ..ClusterStatus::default()
+        }
+    }
+
+    fn health(results: &[StatusResult]) -> Health {
+        assess(results).health
+    }
+
+    fn refused() -> ClientError {
+        let server = "http://127.0.0.1:2".to_owned();
+        ClientError::NotSent { server, cause: "connection refused".into() }
+    }
+
+    fn text(results: &[StatusResult], width: usize) -> String {
+        let lines = render(&assess(results), width);
+        lines.into_iter().map(|(line, _)| line + "\n").collect()
+    }
+
+    #[test]
+    fn node_without_a_ledger_has_not_diverged() {
+        let mut leader = status("n1", Role::Leader, 2);
+        leader.nodes[0].ledger_head = Some(stegcluster_types::Digest::default());
+        let report = assess(&[Ok(leader), Ok(status("n2", Role::Follower, 2))]);
+        assert_eq!(report.disagreements, Vec::<String>::new());
+    }
+
+    #[test]
+    fn health_combines_all_responses() {
+        let leader = || status("n1", Role::Leader, 3);
+        let follower = || status("n2", Role::Follower, 3);
+        assert_eq!(health(&[Ok(leader()), Ok(follower())]), Health::Healthy);
+        // A node that is unreachable only from this host does not degrade the cluster.
+        assert_eq!(health(&[Ok(leader()), Err(refused())]), Health::Healthy);
+        assert_eq!(health(&[Err(refused())]), Health::Unreachable);
+        let isolated = ClusterStatus { quorum: false, ..leader() };
+        assert_eq!(health(&[Ok(isolated), Err(refused())]), Health::NoQuorum);
+        assert_eq!(health(&[Ok(leader()), Ok(status("n2", Role::Leader, 3))]), Health::Conflict);
+        // Two leaders in different terms are not a conflict.
+        assert_eq!(health(&[Ok(leader()), Ok(status("n2", Role::Leader, 4))]), Health::Healthy);
+        let foreign =
+            ClusterStatus { cluster_uuid: Some(ClusterUuid(uuid::Uuid::nil())), ..follower() };
+        assert_eq!(health(&[Ok(leader()), Ok(foreign)]), Health::Conflict);
+        let (mut leader, mut follower) = (leader(), follower());
+        leader.nodes[0].ledger_head = Some(stegcluster_types::Digest::sha256(b"one"));
+        follower.nodes[1].ledger_head = Some(stegcluster_types::Digest::sha256(b"another"));
+        assert_eq!(health(&[Ok(leader), Ok(follower)]), Health::Conflict);
+    }
+
+    #[test]
+    fn table_shows_leader_and_fault_tolerance() {
+        let mut down = status("n1", Role::Leader, 3);
+        down.healthy = false;
+        down.nodes[1].healthy = false;
+        down.nodes[1].responds = false;
+        down.nodes[1].last_error = Some("127.0.0.1:2 refused the connection".into());
+        let text = text(&[Ok(down)], usize::MAX);
+        assert!(text.starts_with("DEGRADED: cluster test, leader n1, term 3, can lose 1 more\n"));
+        assert!(text.contains("n2    127.0.0.1:1  Follower  DOWN   yes"), "{text}");
+        assert!(text.ends_with("\nn2 is down: 127.0.0.1:2 refused the connection\n"), "{text}");
+    }
+
+    #[test]
+    fn columns_are_dropped_until_the_table_fits() {
+        let mut wide = status("n1", Role::Leader, 3);
+        wide.nodes[0].version = "1.2.3-with-a-long-suffix".into();
+        let results = [Ok(wide)];
+        for width in [30, 40, 60, 80, 100, 140] {
+            let text = text(&results, width);
+            let table: Vec<&str> =
+                text.lines().skip_while(|line| !line.is_empty()).skip(1).take(3).collect();
+            assert!(table.iter().all(|line| line.chars().count() <= width), "{width}:\n{text}");
+            assert!(table[0].starts_with("NODE"), "{text}");
+        }
+        let at_80 = text(&results, 80);
+        let head = at_80.lines().nth(2).unwrap();
+        for column in ["ADDRESS", "ROLE", "STATE", "TERM", "COMMIT", "LAG", "FSYNC"] {
+            assert!(head.contains(column), "{column} is missing at 80 columns: {head}");
+        }
+        assert!(text(&results, usize::MAX).contains("1.2.3-with-a-long-suffix"));
+    }
+
+    #[test]
+    fn own_status_wins_and_disagreements_are_reported() {
+        let mut leader = status("n1", Role::Leader, 3);
+        // n1's view of n2 is stale.
+        (leader.nodes[1].term, leader.nodes[1].last_contact_ms) = (2, Some(12.0));
+        leader.nodes[1].healthy = false;
+        leader.nodes[1].responds = false;
+        leader.nodes[1].last_error = Some("127.0.0.1:2 did not respond within 300 ms".into());
+        let mut other = status("n2", Role::Follower, 3);
+        other.leader_id = None;
+        other.nodes[1].commit = 77;
+        let report = assess(&[Ok(leader), Ok(other)]);
+        let n2 = &report.status.as_ref().unwrap().nodes[1];
+        assert_eq!((n2.term, n2.commit, n2.last_contact_ms), (3, 77, Some(12.0)));
+        assert_eq!(
+            report.disagreements,
+            [
+                "n1 reports that n1 leads, in term 3; n2 reports that nobody leads, in term 3",
+                "n1 cannot reach n2: 127.0.0.1:2 did not respond within 300 ms",
+            ]
+        );
+    }
+
+    #[test]
+    fn node_that_does_not_replicate_is_not_shown_as_down() {
+        let mut status = ClusterStatus { healthy: false, ..status("n1", Role::Leader, 3) };
+        status.nodes[1].healthy = false;
+        status.nodes[1].condition = Some(stegcluster_api::cluster::NodeCondition::NotReplicating);
+        let text = text(&[Ok(status)], 80);
+        assert!(text.contains("Follower  not replicating") && !text.contains("DOWN"), "{text}");
+    }
+}

@@ -1,0 +1,213 @@
+//! Renders the cluster status as a table that fits the terminal width, followed by notes.
+
+use itertools::Itertools as _;
+use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus};
+use stegcluster_api::ident::counted;
+use stegcluster_ops::client::ClientError;
+use stegcluster_ops::health::{Health, HealthReport, address};
+use stegcluster_ops::units::duration;
+
+use crate::term::{Style, wrapped};
+
+/// A line of text and its style.
+pub(super) type StyledLine = (String, Style);
+
+struct Column {
+    header: &'static str,
+    /// If the table is too wide, the columns with the highest ranks are left out first.
+    rank: u8,
+    /// Numeric columns are right-aligned.
+    numeric: bool,
+    /// True if the value needs a running node. The cell shows `-` for a node that is down.
+    live: bool,
+    cell: fn(&NodeStatus) -> String,
+}
+
+const fn text(header: &'static str, rank: u8, cell: fn(&NodeStatus) -> String) -> Column {
+    Column { header, rank, numeric: false, live: false, cell }
+}
+
+const fn number(header: &'static str, rank: u8, cell: fn(&NodeStatus) -> String) -> Column {
+    Column { header, rank, numeric: true, live: true, cell }
+}
+
+/// The columns from left to right.
+const COLUMNS: &[Column] = &[
+    text("NODE", 0, |node| node.id.to_string()),
+    text("ADDRESS", 6, |node| address(node, node.http_port)),
+    text("ROLE", 1, |node| node.role.to_string()),
+    text("STATE", 2, state),
+    text("VOTER", 9, |node| if node.voter { "yes" } else { "no" }.to_owned()),
+    number("TERM", 3, |node| node.term.to_string()),
+    number("COMMIT", 4, |node| node.commit.to_string()),
+    number("APPLIED", 14, |node| node.applied.to_string()),
+    number("LAG", 5, |node| node.lag.to_string()),
+    Column { live: false, ..number("SEEN", 10, |node| duration(node.last_contact_ms)) },
+    number("ACK", 15, |node| duration(node.quorum_ack_ms)),
+    number("FSYNC", 7, |node| duration(node.fsync_p99_ms)),
+    Column { live: true, ..text("DETECTOR", 12, detector) },
+    number("REQ/S", 8, |node| format!("{:.1}", node.qps_1m)),
+    number("P95", 11, |node| duration(node.p95_ms)),
+    number("CPU%", 16, |node| format!("{:.0}", node.cpu_pct)),
+    number("MEM%", 17, |node| format!("{:.0}", node.mem_pct)),
+    Column { live: true, ..text("VERSION", 13, |node| node.version.clone()) },
+];
+
+fn detector(node: &NodeStatus) -> String {
+    node.detector.map_or(String::new(), |state| state.to_string())
+}
+
+/// Returns the node's state in a word or two.
+pub(super) fn state(node: &NodeStatus) -> String {
+    match node.mode {
+        _ if !node.responds => "DOWN".to_owned(),
+        NodeMode::Normal if !node.healthy => node.condition.unwrap_or_default().to_string(),
+        NodeMode::Normal => "up".to_owned(),
+        NodeMode::Forming | NodeMode::Joining | NodeMode::Solo | NodeMode::Faulted => {
+            node.mode.to_string()
+        }
+    }
+}
+
+/// Renders the report, word-wrapped to `width` columns.
+pub(super) fn render(report: &HealthReport, width: usize) -> Vec<StyledLine> {
+    let (health, style) = match report.health {
+        Health::Healthy => ("healthy", Style::Good),
+        Health::Degraded => ("DEGRADED", Style::Warning),
+        Health::NoQuorum => ("NO QUORUM", Style::Bad),
+        Health::Conflict => ("CONFLICT", Style::Bad),
+        Health::Unreachable => ("UNREACHABLE", Style::Bad),
+    };
+    let Some(status) = &report.status else {
+        return vec![(format!("{health}: no server responded"), style)];
+    };
+    let header = format!("{health}: {}", summary(status));
+    let wrap =
+        |text: &str, style| wrapped(text, width, 2).into_iter().map(move |line| (line, style));
+    let mut lines: Vec<StyledLine> = wrap(&header, style).collect();
+    lines.push((String::new(), Style::Plain));
+    lines.extend(table(&status.nodes, width));
+    let longest = status.nodes.iter().filter(|node| node.ledger_head.is_some());
+    if let Some(node) = longest.max_by_key(|node| node.records)
+        && let Some(head) = node.ledger_head
+    {
+        lines.push((String::new(), Style::Plain));
+        let ledger = format!("ledger: {}, head {head}", counted(node.records, "record"));
+        lines.extend(wrap(&ledger, Style::Faint));
+    }
+    let notes: Vec<StyledLine> = notes(report, status);
+    if !notes.is_empty() {
+        lines.push((String::new(), Style::Plain));
+    }
+    lines.extend(notes.iter().flat_map(|(note, style)| wrap(note, *style)));
+    lines
+}
+
+fn summary(status: &ClusterStatus) -> String {
+    if status.cluster_uuid.is_none() {
+        let missing = status.nodes.iter().filter(|node| !node.responds);
+        let missing = missing.map(|node| node.id.as_str()).join(", ");
+        let waiting = if missing.is_empty() { "" } else { ", waiting for " };
+        return format!("cluster {} has not formed yet{waiting}{missing}", status.cluster_name);
+    }
+    let leader = status.leader_id.as_ref().map_or("none".to_owned(), ToString::to_string);
+    let quorum = match (status.quorum, status.can_lose) {
+        (false, _) => "no quorum".to_owned(),
+        (true, _) if status.nodes.len() == 1 => "a single node: no redundancy".to_owned(),
+        (true, more) => format!("can lose {more} more"),
+    };
+    let (name, term) = (&status.cluster_name, status.term);
+    format!("cluster {name}, leader {leader}, term {term}, {quorum}")
+}
+
+/// A column, its cells, and the width of the widest cell.
+type ColumnCells<'a> = (&'a Column, Vec<String>, usize);
+
+/// Spaces between two columns.
+const GAP: usize = 2;
+
+fn table(nodes: &[NodeStatus], width: usize) -> Vec<StyledLine> {
+    let fill = |column: &'static Column| -> ColumnCells<'_> {
+        let cells: Vec<String> = nodes.iter().map(|node| cell(column, node)).collect();
+        let widest = cells.iter().map(|cell| cell.chars().count()).max().unwrap_or(0);
+        (column, cells, widest.max(column.header.len()))
+    };
+    let mut columns: Vec<ColumnCells<'_>> = COLUMNS.iter().map(fill).collect();
+    while columns.len() > 1 && total_width(columns.iter()) > width {
+        let last = columns.iter().position_max_by_key(|(column, ..)| column.rank);
+        columns.remove(last.unwrap_or(0));
+    }
+    let line = |cell: &dyn Fn(&ColumnCells<'_>) -> String| {
+        let padded = columns.iter().map(|column| {
+            let (text, width) = (cell(column), column.2);
+            if column.0.numeric { format!("{text:>width$}") } else { format!("{text:<width$}") }
+        });
+        padded.collect::<Vec<_>>().join(&" ".repeat(GAP)).trim_end().to_owned()
+    };
+    let mut lines = vec![(line(&|(column, ..)| column.header.to_owned()), Style::Faint)];
+    for (row, node) in nodes.iter().enumerate() {
+        let style = match (node.healthy, node.mode) {
+            (false, _) => Style::Bad,
+            (true, NodeMode::Normal) => Style::Plain,
+            (true, _) => Style::Warning,
+        };
+        lines.push((line(&|(_, cells, _)| cells[row].clone()), style));
+    }
+    lines
+}
+
+fn total_width<'a>(columns: impl Iterator<Item = &'a ColumnCells<'a>>) -> usize {
+    columns.map(|(_, _, width)| width + GAP).sum::<usize>().saturating_sub(GAP)
+}
+
+fn cell(column: &Column, node: &NodeStatus) -> String {
+    let text = if column.live && !node.responds { String::new() } else { (column.cell)(node) };
+    if text.is_empty() { "-".to_owned() } else { text }
+}
+
+/// Returns the warnings and errors to print below the table.
+fn notes(report: &HealthReport, status: &ClusterStatus) -> Vec<StyledLine> {
+    let mut notes: Vec<StyledLine> =
+        status.warnings.iter().map(|warning| (warning.clone(), Style::Warning)).collect();
+    // Skip this hint during bootstrap, when the nodes' own warnings give better advice.
+    if report.health == Health::NoQuorum && status.cluster_uuid.is_some() {
+        notes.push((ClientError::no_quorum(status).to_string(), Style::Bad));
+    }
+    for node in &status.nodes {
+        let id = &node.id;
+        if let (false, Some(last_error)) = (node.responds, &node.last_error) {
+            notes.push((format!("{id} is down: {last_error}"), Style::Bad));
+        }
+        if let (true, Some(condition)) = (node.responds, node.condition)
+            && condition != NodeCondition::Healthy
+        {
+            notes.push((format!("{id} reports a problem: {condition}"), Style::Bad));
+        }
+        if node.transferring {
+            notes.push((format!("{id} is transferring leadership"), Style::Warning));
+        }
+        if let (true, Some(leader)) = (node.healthy, node.detector)
+            && leader.is_suspect()
+        {
+            notes.push((format!("{id}'s detector: {leader}"), Style::Warning));
+        }
+        if node.journal > 0 {
+            let records = counted(node.journal, "record");
+            let note = format!("{id}: {records} only on its disk, waiting for a quorum");
+            notes.push((note, Style::Warning));
+        }
+        for denial in &node.denied {
+            let (by, cause) = (&denial.by, &denial.cause);
+            notes.push((format!("{by} {denial} {id}: {cause}"), Style::Warning));
+        }
+    }
+    let versions = status.nodes.iter().filter(|node| node.healthy).map(|node| &node.version);
+    let versions = versions.filter(|version| !version.is_empty());
+    if !versions.clone().all_equal() {
+        let versions = versions.unique().join(", ");
+        notes.push((format!("the nodes run different versions: {versions}"), Style::Warning));
+    }
+    let disagreements = report.disagreements.iter();
+    notes.extend(disagreements.map(|text| (text.clone(), Style::Warning)));
+    notes
+}

@@ -1,0 +1,133 @@
+//! `stegcluster analyze`: runs LSB steganalysis on local images.
+
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use stegcluster_api::record::escape_invisible;
+use stegcluster_stego::analysis;
+use stegcluster_types::analysis::{Analysis, RateEstimates, Verdict};
+
+use crate::files::EscapedPath as _;
+use crate::{exit, files, output};
+
+/// Run steganalysis on images, and estimate their LSB payload
+///
+/// Needs neither the cover nor a server. Four published estimators compute the fraction of samples
+/// that carry payload bits: sample pairs, RS, weighted stego image (WS), and WS for a sequential
+/// payload. They detect LSB replacement but not LSB matching (changes by plus or minus one), so
+/// "nothing found" does not prove that an image is clean.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster analyze holiday.png
+  stegcluster analyze --json *.png | jq '.[] | select(.estimates.verdict == \"found\").file'")]
+pub struct AnalyzeArgs {
+    /// The images: PNG, JPEG, WebP or BMP
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
+    /// Print JSON instead of a table, with the estimates of each colour channel
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Serialize)]
+struct FileAnalysis {
+    file: String,
+    #[serde(flatten)]
+    analysis: Analysis,
+}
+
+/// Analyzes each file. Reports files that cannot be read, and continues with the others.
+///
+/// # Errors
+/// The result cannot be serialized to JSON.
+pub fn run(args: &AnalyzeArgs) -> anyhow::Result<exit::Code> {
+    let mut results = Vec::new();
+    let mut code = exit::OK;
+    for file in &args.files {
+        match analyze(file) {
+            Ok(analysis) => {
+                if analysis.estimates.verdict == Verdict::Found && code == exit::OK {
+                    code = exit::PAYLOAD_FOUND;
+                }
+                results.push(FileAnalysis { file: file.display().to_string(), analysis });
+            }
+            Err(error) => {
+                output::error(&format!("{error:#}"));
+                code = exit::FAILED;
+            }
+        }
+    }
+    if args.json {
+        output::print(&output::json(&results)?);
+    } else if !results.is_empty() {
+        output::print(&table(&results));
+    }
+    Ok(code)
+}
+
+fn analyze(file: &Path) -> anyhow::Result<Analysis> {
+    use anyhow::Context as _;
+    let bytes = files::read(file)?;
+    analysis::analyze(&bytes).with_context(|| file.escaped())
+}
+
+/// Headers of the columns that [`estimates_row`] appends.
+pub(super) const ESTIMATES_HEADER: &[&str] = &["PAIRS", "RS", "WS", "FROM TOP", "VERDICT"];
+
+fn table(results: &[FileAnalysis]) -> String {
+    let header = [&["FILE", "SIZE", "SAMPLES"], ESTIMATES_HEADER].concat();
+    let rows: Vec<Vec<String>> = results.iter().map(row).collect();
+    output::table(&header, &rows)
+}
+
+fn row(result: &FileAnalysis) -> Vec<String> {
+    let Analysis { width, height, channels, bits_per_sample, was_jpeg, estimates } =
+        &result.analysis;
+    let colour = if *channels == 1 { "grey" } else { "RGB" };
+    let origin = if *was_jpeg { ", was a JPEG" } else { "" };
+    let cells = vec![
+        escape_invisible(&result.file),
+        format!("{width}x{height}"),
+        format!("{colour} {bits_per_sample}-bit{origin}"),
+    ];
+    estimates_row(cells, estimates)
+}
+
+/// Returns `cells` followed by the estimates.
+pub(super) fn estimates_row(mut cells: Vec<String>, estimates: &RateEstimates) -> Vec<String> {
+    cells.extend([
+        percent(estimates.sample_pairs.rate),
+        percent(estimates.rs.rate),
+        percent(estimates.ws.rate),
+        percent(estimates.ws_from_top),
+        verdict(estimates),
+    ]);
+    cells
+}
+
+fn verdict(estimates: &RateEstimates) -> String {
+    match (estimates.verdict, estimates.likely_rate) {
+        (Verdict::Found, Some(rate)) if rate == estimates.ws_from_top => {
+            format!("about {} of samples carry bits, starting at the top", percent(rate))
+        }
+        (Verdict::Found, rate) => {
+            format!("about {} of samples carry bits", percent(rate.unwrap_or(estimates.ws.rate)))
+        }
+        (Verdict::Nothing, _) => "nothing found".to_owned(),
+        (Verdict::Doubtful, _) => "doubtful: the estimates disagree".to_owned(),
+        (Verdict::Unreadable, _) => "too few usable samples".to_owned(),
+    }
+}
+
+/// Formats a rate as a percentage, with one decimal below 10 %.
+fn percent(rate: f64) -> String {
+    let percent = rate * 100.0;
+    // Avoid `-0.0 %`.
+    if percent.abs() < 0.05 {
+        "0.0 %".to_owned()
+    } else if percent.abs() < 9.95 {
+        format!("{percent:.1} %")
+    } else {
+        format!("{percent:.0} %")
+    }
+}

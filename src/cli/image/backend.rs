@@ -1,0 +1,226 @@
+//! Embeds and extracts, either in the cluster or, with `--offline`, in this process.
+
+use anyhow::{Context as _, Result};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use stegcluster_api::ident::RecordId;
+use stegcluster_api::record::Durability;
+use stegcluster_imaging::cache::CoverCache;
+use stegcluster_imaging::decode::CoverFile;
+use stegcluster_imaging::metadata::MetadataPolicy;
+use stegcluster_ops::client::{Client, EmbedRequest};
+use stegcluster_ops::discovery::STATUS_TIMEOUT;
+use stegcluster_stego::{Codec, EmbedParams, Passphrase, StegoError, analysis};
+use stegcluster_types::analysis::StegoQuality;
+use stegcluster_types::{CapacityResponse, Digest, Format, Method, OutputFormat};
+
+use crate::files::ReadError;
+use crate::servers::ServersArgs;
+use crate::{exit, output};
+
+/// Flags that select the [`Backend`].
+#[derive(Debug, Clone, clap::Args)]
+pub struct BackendArgs {
+    #[command(flatten)]
+    servers: ServersArgs,
+    /// Run locally without a server; nothing is recorded in the ledger
+    #[arg(long)]
+    offline: bool,
+}
+
+impl BackendArgs {
+    /// Connects to the cluster, or creates a local codec for `--offline`.
+    ///
+    /// # Errors
+    /// See [`ServersArgs::client`].
+    pub fn open(&self) -> Result<Backend> {
+        if self.offline {
+            // Cache the cover, because several secrets may use the same one.
+            return Ok(Backend::Offline(Codec::new(CoverCache::new(COVER_CACHE_BYTES))));
+        }
+        Ok(Backend::Cluster(Box::new(self.servers.image_client()?)))
+    }
+}
+
+const COVER_CACHE_BYTES: u64 = 256 * 1024 * 1024;
+
+/// Embeds and extracts, in the cluster or in this process.
+pub enum Backend {
+    Cluster(Box<Client>),
+    Offline(Codec),
+}
+
+/// A stego image, and the details to print about it.
+pub struct EmbedOutput {
+    pub image: Vec<u8>,
+    pub method: Method,
+    /// Messages for the user, such as the reason for a fallback from JPEG to PNG.
+    pub warnings: Vec<String>,
+    /// Describes the record's id and durability for the user.
+    pub record_note: String,
+    pub quality: Option<StegoQuality>,
+    /// The response without the image, for `--json`.
+    pub json: Value,
+}
+
+/// An extracted secret.
+pub struct ExtractOutput {
+    pub secret: Vec<u8>,
+    pub mime: String,
+    /// The embedded file name. This is untrusted input.
+    pub name: Option<String>,
+    pub json: Value,
+}
+
+impl Backend {
+    /// Embeds `request.secret` in the cover. `id` is the record id and the random seed: the same id
+    /// gives the same image offline and in the cluster.
+    ///
+    /// # Errors
+    /// The cover is invalid or too small, or the request failed.
+    pub fn embed(&self, id: &RecordId, request: &EmbedRequest<'_>) -> Result<EmbedOutput> {
+        let client = match self {
+            Self::Cluster(client) => client,
+            Self::Offline(codec) => return embed_offline(codec, id, request),
+        };
+        let reply = client.embed(client.pick_server(0), id, request)?;
+        let server = client.servers().nth(reply.server_index);
+        let mut response = reply.value;
+        let image = response.stego_image_b64.take().context("the response has no image")?;
+        let (image, json) = (decode_base64(&image)?, serde_json::to_value(&response)?);
+        Ok(EmbedOutput {
+            image,
+            method: response.method,
+            warnings: response.warnings,
+            record_note: match response.durability {
+                Durability::Quorum => {
+                    let status = client.status(server, STATUS_TIMEOUT);
+                    let is_single = status.is_ok_and(|status| status.nodes.len() == 1);
+                    let location = if is_single { "the only node" } else { "a quorum" };
+                    format!("record {}, stored on {location}", response.request_id)
+                }
+                Durability::Local => format!(
+                    "record {}, stored only on {} until it reaches a quorum",
+                    response.request_id, response.node
+                ),
+            },
+            quality: response.quality,
+            json,
+        })
+    }
+
+    /// Extracts the secret from the stego image file `image`.
+    ///
+    /// # Errors
+    /// The image has no payload for this passphrase, or the request failed.
+    pub fn extract(&self, image: &[u8], passphrase: Option<&str>) -> Result<ExtractOutput> {
+        let (secret, mime, name, id) = match self {
+            Self::Cluster(client) => {
+                let response = client.extract(client.pick_server(0), image, passphrase)?.value;
+                let secret = decode_base64(&response.recovered_b64)?;
+                let id = Some(response.request_id);
+                (secret, response.recovered_mime, response.recovered_name, id)
+            }
+            Self::Offline(codec) => {
+                let secret = codec.extract(image, parse_passphrase(passphrase)?.as_ref())?;
+                let mime = stegcluster_stego::sniff_mime(&secret.bytes).to_owned();
+                (secret.bytes, mime, secret.name, None)
+            }
+        };
+        let json = json!({
+            "request_id": id,
+            "recovered_size_bytes": secret.len(),
+            "recovered_mime": mime,
+            "recovered_name": name,
+        });
+        Ok(ExtractOutput { secret, mime, name, json })
+    }
+
+    /// Returns the capacity of `cover`, or of the default cover, in bytes for each method.
+    ///
+    /// # Errors
+    /// The cover is invalid, or the request failed.
+    pub fn capacity(&self, cover: Option<&[u8]>, encrypted: bool) -> Result<CapacityResponse> {
+        match self {
+            Self::Cluster(client) => Ok(client.capacity(0, cover, encrypted)?.value),
+            Self::Offline(_) => {
+                let cover = cover.unwrap_or_else(|| stegcluster_stego::default_cover());
+                Ok(stegcluster_stego::safe_capacity(cover, None, None, encrypted)?)
+            }
+        }
+    }
+}
+
+/// Prints the error for `file`, and returns its exit code.
+pub fn report_error(file: &str, error: &anyhow::Error) -> exit::Code {
+    // A `ReadError` already names the file.
+    let prefix = if error.is::<ReadError>() { String::new() } else { format!("{file}: ") };
+    output::error(&format!("{prefix}{error:#}"));
+    exit::from_error(error)
+}
+
+/// Decodes a base64 field of a response.
+pub fn decode_base64(base64: &str) -> Result<Vec<u8>> {
+    STANDARD.decode(base64).context("the response is not valid base64")
+}
+
+fn parse_passphrase(passphrase: Option<&str>) -> Result<Option<Passphrase>, StegoError> {
+    passphrase.map(|text| Passphrase::new(text.to_owned())).transpose()
+}
+
+fn embed_offline(codec: &Codec, id: &RecordId, request: &EmbedRequest<'_>) -> Result<EmbedOutput> {
+    let passphrase = parse_passphrase(request.passphrase)?;
+    let (mut method, mut bits) = (request.method, request.bits);
+    let builtin;
+    let cover = match request.cover {
+        Some(cover) => cover,
+        None if request.format == OutputFormat::Jpeg || method == Some(Method::Jpeg) => {
+            return Err(StegoError::CoverNotJpeg.into());
+        }
+        None => {
+            let (cover, secret_bytes) =
+                (stegcluster_stego::default_cover(), request.secret.len() as u64);
+            let encrypted = passphrase.is_some();
+            let fit =
+                stegcluster_stego::fit(cover, secret_bytes, request.name, method, bits, encrypted)?;
+            (method, bits) = (Some(fit.method), Some(fit.bits));
+            builtin = match fit.steps {
+                0 => cover.into(),
+                steps => stegcluster_stego::enlarge(cover, steps)?,
+            };
+            &builtin
+        }
+    };
+    let params = EmbedParams {
+        cover: CoverFile { bytes: cover, sha256: Digest::sha256(cover) },
+        secret: request.secret,
+        passphrase: passphrase.as_ref(),
+        method,
+        format: request.format,
+        bits,
+        seed: id.as_str().as_bytes(),
+        metadata: MetadataPolicy::from_keep(request.keep_metadata),
+        is_common: request.cover.is_none(),
+        name: request.name,
+    };
+    let embedded = codec.embed(&params)?;
+    let image = Vec::from(embedded.file);
+    let warnings: Vec<String> = embedded.warnings.iter().map(ToString::to_string).collect();
+    let payload_bits = request.secret.len() as u64 * 8;
+    let report = || analysis::compare(cover, &image, payload_bits);
+    let quality = request.report.then(report).transpose()?;
+    let json = json!({
+        "request_id": null,
+        "method": embedded.method,
+        "cover_info": embedded.cover_info,
+        "secret_size_bytes": request.secret.len(),
+        "format": Format::for_method(embedded.method),
+        "warnings": warnings,
+        "payload_size_bytes": image.len(),
+        "sha256": Digest::sha256(&image),
+        "quality": quality,
+    });
+    let record_note = "offline, so not recorded".to_owned();
+    Ok(EmbedOutput { image, method: embedded.method, warnings, record_note, quality, json })
+}

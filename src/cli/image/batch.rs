@@ -1,0 +1,146 @@
+//! Runs a command on many images: expands directories, shows progress, and goes on after a bad
+//! file. Begin with [`Batch::new`].
+
+use std::path::{Path, PathBuf};
+
+use stegcluster_api::problem::Code;
+use stegcluster_ops::client::{ClientError, RetryError};
+
+use super::backend::report_error;
+use crate::files::{EscapedPath as _, expand, is_image, list};
+use crate::{exit, output};
+
+/// The images of one command.
+pub struct Batch {
+    images: Vec<BatchImage>,
+    /// The number of directory entries that were left out on purpose.
+    skipped: usize,
+    /// The number of images and directories with an error.
+    failed: usize,
+    /// The number of images that were not tried, because the cluster is unavailable.
+    remaining: usize,
+    code: exit::Code,
+    /// True if the user named more than one image file.
+    has_summary: bool,
+}
+
+/// One input of a [`Batch`].
+pub struct BatchImage {
+    pub path: PathBuf,
+    /// The directory argument in which the image was found.
+    pub root: Option<PathBuf>,
+}
+
+impl Batch {
+    /// Expands patterns and directories. In a directory, recognises images by their content, and
+    /// names the files that it skips.
+    ///
+    /// # Errors
+    /// A pattern is invalid or matches nothing.
+    pub fn new(args: &[PathBuf], recursive: bool) -> anyhow::Result<Self> {
+        let paths = expand(args)?;
+        let mut batch = Self {
+            images: Vec::new(),
+            skipped: 0,
+            failed: 0,
+            remaining: 0,
+            code: exit::OK,
+            has_summary: paths.len() > 1 || paths.iter().any(|path| path.is_dir()),
+        };
+        for path in paths {
+            if !path.is_dir() {
+                batch.images.push(BatchImage { path, root: None });
+                continue;
+            }
+            let before = (batch.images.len(), batch.failed);
+            batch.add_directory(&path, &path, recursive);
+            if before == (batch.images.len(), batch.failed) {
+                batch.fail(&path.escaped(), &anyhow::anyhow!("the directory has no images"));
+            }
+        }
+        Ok(batch)
+    }
+
+    /// Returns the paths of the images, until [`Self::run`] is called.
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.images.iter().map(|image| image.path.as_path())
+    }
+
+    fn add_directory(&mut self, root: &Path, dir: &Path, recursive: bool) {
+        let entries = match list(dir) {
+            Ok(entries) => entries,
+            Err(error) => return self.fail(&dir.escaped(), &error),
+        };
+        for path in entries {
+            let reason = match (path.is_dir(), path.is_symlink()) {
+                (true, false) if recursive => {
+                    self.add_directory(root, &path, recursive);
+                    continue;
+                }
+                (true, false) => "it is a directory; --recursive includes it",
+                // Links to directories could form a cycle.
+                (true, true) => "it is a link to a directory",
+                (false, _) if is_image(&path) => {
+                    self.images.push(BatchImage { path, root: Some(root.to_owned()) });
+                    continue;
+                }
+                (false, _) => "it is not an image",
+            };
+            self.skip(&path, reason);
+        }
+    }
+
+    /// Calls `process` for each image, and reports its errors. Stops early only if an error would
+    /// repeat for all other images.
+    pub fn run(&mut self, mut process: impl FnMut(&mut Self, &BatchImage) -> anyhow::Result<()>) {
+        let images = std::mem::take(&mut self.images);
+        let progress = self.has_summary.then(|| output::progress_bar(images.len()));
+        for (index, image) in images.iter().enumerate() {
+            progress.inspect(|bar| bar.set_message(image.path.escaped()));
+            if let Err(error) = process(self, image) {
+                self.fail(&image.path.escaped(), &error);
+                if affects_all_images(&error) {
+                    self.remaining = images.len() - index - 1;
+                    break;
+                }
+            }
+            progress.inspect(|bar| bar.inc(1));
+        }
+        progress.inspect(|bar| bar.finish_and_clear());
+    }
+
+    /// Reports a file that is left out on purpose.
+    pub fn skip(&mut self, path: &Path, reason: &str) {
+        self.skipped += 1;
+        output::warn(path, &format!("skipped, because {reason}"));
+    }
+
+    fn fail(&mut self, subject: &str, error: &anyhow::Error) {
+        self.failed += 1;
+        self.code = self.code.max(report_error(subject, error));
+    }
+
+    /// Prints the summary, which begins with `results`, and returns the exit code for the errors.
+    /// With `json`, the summary goes to standard error, and only if that is a terminal.
+    pub fn finish(self, results: &str, json: bool) -> exit::Code {
+        if self.has_summary {
+            let counts =
+                [(self.failed, "failed"), (self.remaining, "not tried"), (self.skipped, "skipped")];
+            let counts = counts.iter().filter(|(count, _)| *count > 0);
+            let counts: String = counts.map(|(count, what)| format!(", {count} {what}")).collect();
+            let summary = format!("{results}{counts}");
+            if json { output::progress(&summary) } else { output::print(&(summary + "\n")) }
+        }
+        self.code
+    }
+}
+
+/// Returns true if the cluster is unavailable, or rejects this client.
+fn affects_all_images(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<RetryError>().is_some_and(|RetryError { last, .. }| match last {
+        ClientError::Rejected { code: Some(Code::Unauthorized | Code::Forbidden), .. } => true,
+        ClientError::NoQuorum { .. } | ClientError::Stopped => true,
+        ClientError::NotSent { .. } | ClientError::Untrusted { .. } => true,
+        other => other.suggests_no_quorum(),
+    })
+}

@@ -1,0 +1,111 @@
+//! `stegcluster capacity`: shows the steganographic capacity of cover images.
+
+use std::path::PathBuf;
+
+use stegcluster_types::CapacityResponse;
+
+use super::backend::{BackendArgs, report_error};
+use crate::files::{EscapedPath as _, expand, read};
+use crate::{exit, output};
+
+/// Show the capacity of a cover image for each steganography method
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster capacity
+  stegcluster capacity --cover photo.jpg --passphrase
+  stegcluster capacity --offline --cover '*.jpg'")]
+pub struct CapacityArgs {
+    #[command(flatten)]
+    backend: BackendArgs,
+    /// Cover images; accepts glob patterns, and `-` for standard input [default: the node's default
+    /// cover]
+    #[arg(long, value_name = "FILE", num_args = 1..)]
+    cover: Vec<PathBuf>,
+    /// Show the capacity for a file that is encrypted with a passphrase
+    #[arg(long)]
+    passphrase: bool,
+    /// Print JSON instead of a table
+    #[arg(long)]
+    json: bool,
+}
+
+/// Prints the capacity of each cover.
+///
+/// # Errors
+/// A cover cannot be read, or the backend cannot be opened.
+pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
+    let backend = args.backend.open()?;
+    let covers = expand(&args.cover)?;
+    // `None` selects the node's default cover.
+    let covers: Vec<Option<&PathBuf>> =
+        if covers.is_empty() { vec![None] } else { covers.iter().map(Some).collect() };
+    let mut code = exit::OK;
+    for cover in &covers {
+        let bytes = cover.map(|cover| read(cover)).transpose()?;
+        let name = cover.map_or("the default cover".into(), |cover| cover.escaped());
+        match backend.capacity(bytes.as_deref(), args.passphrase) {
+            Ok(response) => {
+                if covers.len() > 1 && !args.json {
+                    output::print(&format!("{name}: "));
+                }
+                output::emit(args.json, &response, table)?;
+            }
+            Err(error) => code = report_error(&name, &error),
+        }
+    }
+    Ok(code)
+}
+
+fn table(response: &CapacityResponse) -> String {
+    let cover = &response.cover;
+    let colours = if cover.channels == 1 { "grey" } else { "colour" };
+    let mut text = format!("{} x {} pixels, {colours}\n", cover.width, cover.height);
+    text.push_str("METHOD    BITS  BYTES\n");
+    for row in &response.methods {
+        let method = row.method.to_string();
+        let safe = row.safe_bytes.map(|bytes| format!(" (up to {bytes} are hard to detect)"));
+        let (bytes, safe) = (row.capacity_bytes, safe.unwrap_or_default());
+        text.push_str(&format!("{method:<8}  {:>4}  {bytes}{safe}\n", row.bits));
+    }
+    if response.was_jpeg {
+        text.push_str(
+            "This image was a JPEG, and changed pixels are easy to detect in it. Embed in the JPEG \
+             itself, or scale this image to 70 % first.\n",
+        );
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_types::{CoverInfo, Method, MethodCapacity};
+
+    use super::*;
+
+    #[test]
+    fn the_table_lists_each_method() {
+        let cover = CoverInfo {
+            width: 40,
+            height: 30,
+            channels: 3,
+            lsb_per_channel: 1,
+            capacity_bytes: 386,
+        };
+        let row = |method, bits, capacity_bytes, safe_bytes| MethodCapacity {
+            method,
+            bits,
+            capacity_bytes,
+            safe_bytes,
+        };
+        let methods = vec![row(Method::Jpeg, 1, 120, Some(30)), row(Method::Lsb, 2, 800, None)];
+        let (method, encrypted, was_jpeg) = (Method::Lsb, false, false);
+        let response = CapacityResponse { cover, method, encrypted, methods, was_jpeg };
+        assert_eq!(
+            table(&response),
+            "40 x 30 pixels, colour\n\
+             METHOD    BITS  BYTES\n\
+             jpeg         1  120 (up to 30 are hard to detect)\n\
+             lsb          2  800\n"
+        );
+    }
+}

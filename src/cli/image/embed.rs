@@ -1,0 +1,202 @@
+//! `stegcluster embed`: embeds files in cover images.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use stegcluster_api::ident::RecordId;
+use stegcluster_host::clock;
+use stegcluster_imaging::decode::is_jpeg;
+use stegcluster_ops::client::{EmbedRequest, RetryError};
+use stegcluster_types::analysis::StegoQuality;
+use stegcluster_types::{Method, OutputFormat};
+use zeroize::Zeroizing;
+
+use super::analyze;
+use super::backend::{BackendArgs, EmbedOutput, report_error};
+use crate::files::{self, EscapedPath as _, check_overwrite, expand, is_stdio, read, targets};
+use crate::{exit, output, process};
+
+/// Embed a file in a cover image (steganography), and record it in the ledger
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster embed letter.pdf --out holiday.png
+  stegcluster embed letter.pdf --cover photo.jpg --passphrase-file key.txt --out holiday.jpg
+  stegcluster embed letter.pdf --method lsb --bits 2 --out holiday.png
+  stegcluster embed letter.pdf --cover photo.jpg --report --out holiday.jpg
+  stegcluster embed --offline 'letters/*.pdf' --out images/
+  tar cz letters | stegcluster embed - --cover photo.jpg --out - > holiday.jpg")]
+pub struct EmbedArgs {
+    #[command(flatten)]
+    backend: BackendArgs,
+    /// Files to embed; accepts glob patterns, and `-` for standard input
+    #[arg(value_name = "SECRET", required = true)]
+    secrets: Vec<PathBuf>,
+    /// Output file, or `-` for standard output. For several secrets, give an existing directory:
+    /// each stego image is named after its secret, plus .png or .jpg
+    #[arg(long, short, value_name = "FILE")]
+    out: PathBuf,
+    /// Overwrite existing files
+    #[arg(long, short)]
+    force: bool,
+    /// Cover image [default: the node's default cover]
+    #[arg(long, value_name = "FILE")]
+    cover: Option<PathBuf>,
+    /// Output format: png, jpeg (needs a JPEG cover), or auto (jpeg for a JPEG cover) [default:
+    /// from the extension of --out]
+    #[arg(long, value_name = "FORMAT")]
+    format: Option<OutputFormat>,
+    /// Steganography method: lsb (sequential low bits; fastest), spread (keyed pseudorandom
+    /// positions), adaptive (prefers textured regions) or jpeg (adaptive, in DCT coefficients)
+    /// [default: jpeg for a JPEG cover; otherwise adaptive with a passphrase, lsb without]
+    #[arg(long, value_name = "METHOD")]
+    method: Option<Method>,
+    /// Payload bits per sample, 1 to 4; only lsb supports more than 1
+    #[arg(long, value_name = "N")]
+    bits: Option<u8>,
+    /// Encrypt with the passphrase on the first line of this file
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
+    /// Id of the new record. Reuse an id to retry an embed whose outcome is unknown
+    #[arg(long, value_name = "ID")]
+    id: Option<RecordId>,
+    /// Keep the cover's metadata: text, Exif (including the location) and timestamps [default: true
+    /// for JPEG, false for PNG]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    keep_metadata: Option<bool>,
+    /// Also report distortion and steganalysis estimates
+    #[arg(long)]
+    report: bool,
+    /// Print the response as JSON, without the image
+    #[arg(long)]
+    json: bool,
+}
+
+/// Embeds each file and writes its stego image. A failure does not stop the remaining files.
+///
+/// # Errors
+/// The cover or passphrase cannot be read, an output file exists, or the backend cannot be opened.
+pub fn run(args: EmbedArgs) -> Result<exit::Code> {
+    process::disable_core_dumps();
+    let secrets = expand(&args.secrets)?;
+    let cover = args.cover.as_deref().map(read).transpose()?;
+    let format = output_format(&args)?;
+    let is_jpeg = cover.as_deref().is_some_and(is_jpeg);
+    let encrypted = args.passphrase_file.is_some();
+    let method = stegcluster_stego::method_for(is_jpeg, args.method, args.bits, format, encrypted);
+    let extension = if method == Ok(Method::Jpeg) { "jpg" } else { "png" };
+    let targets = targets(&secrets, &args.out, |name| format!("{name}.{extension}"))?;
+    if args.id.is_some() && secrets.len() != 1 {
+        anyhow::bail!("--id works with one file only, and {} are given", secrets.len());
+    }
+    targets.iter().try_for_each(|target| check_overwrite(target, args.force))?;
+    // The output falls back to PNG if the secret exceeds the JPEG capacity.
+    let may_become_png = extension == "jpg" && args.out.is_dir();
+    for target in targets.iter().filter(|_| may_become_png) {
+        check_overwrite(&target.with_extension("png"), args.force)?;
+    }
+    let backend = args.backend.open()?;
+    let passphrase = passphrase(args.passphrase_file.as_ref())?;
+    let mut code = exit::OK;
+    for (secret, target) in secrets.iter().zip(&targets) {
+        let id = args.id.clone().unwrap_or_else(|| clock::uuid_v7().into());
+        let name =
+            secret.file_name().filter(|_| !is_stdio(secret)).map(|name| name.to_string_lossy());
+        let embed = |bytes: Vec<u8>| {
+            let request = EmbedRequest {
+                secret: &bytes,
+                name: name.as_deref(),
+                cover: cover.as_deref(),
+                passphrase: passphrase.as_ref().map(|text| text.as_str()),
+                method: args.method,
+                format,
+                bits: args.bits,
+                keep_metadata: args.keep_metadata,
+                report: args.report,
+            };
+            let embedded = backend.embed(&id, &request)?;
+            let became_png = may_become_png && embedded.method != Method::Jpeg;
+            let target = if became_png { &target.with_extension("png") } else { target };
+            files::write(target, &embedded.image, args.force)?;
+            print_result(&args, &embedded, bytes.len(), target)
+        };
+        if let Err(error) = read(secret).and_then(embed) {
+            code = report_error(&secret.escaped(), &error);
+            // A retry with another id could create a second record.
+            if error.downcast_ref().is_some_and(|error: &RetryError| error.outcome_unknown) {
+                output::error(&format!("the record may exist already; repeat with --id {id}"));
+            }
+        }
+    }
+    Ok(code)
+}
+
+/// Returns `--format`, or else the format that the extension of `--out` names. Rejects an extension
+/// that would misstate the file's format.
+fn output_format(args: &EmbedArgs) -> Result<OutputFormat> {
+    let (out, requested) = (&args.out, args.format.unwrap_or_default());
+    if out.is_dir() || !files::has_image_extension(out) {
+        return Ok(requested);
+    }
+    let named = match files::extension(out).as_str() {
+        "png" => OutputFormat::Png,
+        "jpg" | "jpeg" | "jpe" | "jfif" => OutputFormat::Jpeg,
+        _ => anyhow::bail!("cannot write {}: a stego image is a .png or a .jpg", out.escaped()),
+    };
+    let agrees = requested == OutputFormat::Auto || requested == named;
+    anyhow::ensure!(agrees, "--format {requested} does not match the name {}", out.escaped());
+    Ok(named)
+}
+
+fn print_result(
+    args: &EmbedArgs,
+    embedded: &EmbedOutput,
+    size: usize,
+    target: &Path,
+) -> Result<()> {
+    let mut text = if args.json {
+        output::json(&embedded.json)?
+    } else {
+        format!(
+            "{size} bytes embedded by {} in {} ({} bytes); {}\n",
+            embedded.method,
+            target.escaped(),
+            embedded.image.len(),
+            embedded.record_note
+        )
+    };
+    if let (false, Some(quality)) = (args.json, &embedded.quality) {
+        text += &report(quality);
+    }
+    output::print_summary(target, &text);
+    for warning in &embedded.warnings {
+        output::warn(target, warning);
+    }
+    Ok(())
+}
+
+/// Renders the quality report as text.
+fn report(quality: &StegoQuality) -> String {
+    let changed = format!(
+        "{} samples changed ({:.3} %), {:.4} bits per pixel, PSNR {}\n\n",
+        quality.changed_samples,
+        quality.changed_fraction * 100.0,
+        quality.bits_per_pixel,
+        quality.psnr_db.map_or_else(|| "infinite".to_owned(), |psnr| format!("{psnr:.1} dB")),
+    );
+    let rows = [("cover", &quality.before), ("result", &quality.after)]
+        .map(|(name, estimates)| analyze::estimates_row(vec![name.to_owned()], estimates));
+    let header = [&["IMAGE"], analyze::ESTIMATES_HEADER].concat();
+    let advice: String = quality.advice.iter().map(|line| format!("\n{line}\n")).collect();
+    changed + &output::table(&header, &rows) + &advice
+}
+
+/// Reads the passphrase from the first line of a file.
+///
+/// # Errors
+/// The file cannot be read, or its first line is empty.
+pub(crate) fn passphrase(path: Option<&PathBuf>) -> Result<Option<Zeroizing<String>>> {
+    let Some(path) = path else { return Ok(None) };
+    let line = files::first_line(path)?;
+    anyhow::ensure!(!line.is_empty(), "{} has no passphrase on its first line", path.escaped());
+    Ok(Some(line))
+}

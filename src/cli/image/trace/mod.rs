@@ -1,0 +1,139 @@
+//! `stegcluster trace`: finds the recipients of leaked images. Begin with [`run`]. `originals` sends
+//! the requests, `text` words the result, and `report` turns it into a web page.
+
+mod originals;
+mod report;
+#[cfg(test)]
+mod testing;
+mod text;
+
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use stegcluster_api::codec::Consistency;
+use stegcluster_api::trace::TraceResponse;
+
+use self::originals::Originals;
+use super::batch::Batch;
+use crate::files::{self, EscapedPath as _};
+use crate::servers::ServersArgs;
+use crate::{exit, output};
+
+/// Trace a watermarked image to its recipient, even from a crop or a screenshot
+///
+/// Locates marked images in the file, and scores all their copies. Names every recipient whose
+/// copy is proved to be in the file. Anything less is labelled as a lead, and is not proof.
+///
+/// Pass --original if you can. It traces much smaller, photographed or attacked leaks.
+///
+/// Reads JPEG, PNG, WebP, HEIC, AVIF, JPEG XL, TIFF, GIF and BMP. In a directory, it recognises
+/// images by their content, and names the files that it skips.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster trace leaked.png
+  stegcluster trace leaked.png --original photo.jpg --report leak.html
+  stegcluster trace --recursive downloads/ --original photos/
+  stegcluster trace --json - < leaked.png")]
+pub struct TraceArgs {
+    #[command(flatten)]
+    servers: ServersArgs,
+    /// Images or directories; accepts glob patterns, and `-` for standard input
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
+    /// The unchanged file that was marked, or a directory of such files; may be repeated
+    #[arg(long = "original", value_name = "PATH")]
+    originals: Vec<PathBuf>,
+    /// Also search subdirectories, for images and for originals
+    #[arg(long, short)]
+    recursive: bool,
+    /// Write the evidence for one image as a self-contained web page
+    ///
+    /// The page shows the image, the scores with the recipients' names, and the records. With
+    /// --original, it also contains a small version of the original, which has no watermark.
+    #[arg(long, value_name = "FILE.html", value_parser = html_path)]
+    report: Option<PathBuf>,
+    /// Overwrite an existing report
+    #[arg(long, short, requires = "report")]
+    force: bool,
+    /// Allow a stale read from the first node that responds, even without a quorum
+    #[arg(long)]
+    stale: bool,
+    /// Print a line of JSON for each image
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Serialize)]
+struct TraceOutput<'a> {
+    file: &'a str,
+    #[serde(flatten)]
+    response: &'a TraceResponse,
+}
+
+fn html_path(text: &str) -> Result<PathBuf, &'static str> {
+    let path = PathBuf::from(text);
+    let is_html = ["html", "htm"].contains(&files::extension(&path).as_str());
+    is_html.then_some(path).ok_or("a report is a web page; use a name that ends with .html")
+}
+
+/// Traces each image. A failure does not stop the rest.
+///
+/// # Errors
+/// A pattern matches nothing, an original is unknown, or the report would overwrite a file.
+pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
+    let mut batch = Batch::new(&args.files, args.recursive)?;
+    if args.report.is_some() && batch.paths().count() != 1 {
+        return Ok(output::fail(exit::USAGE, &"--report needs exactly one image"));
+    }
+    let client = args.servers.image_client()?;
+    let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
+    let originals = Originals::find(&client, &args.originals, args.recursive, consistency)?;
+    if let Some(report) = &args.report {
+        check_report(report, batch.paths().chain(originals.paths()), args.force)?;
+    }
+    let (mut traced, mut untraced) = (0, 0);
+    batch.run(|_, image| {
+        let (path, file) = (&image.path, files::read(&image.path)?);
+        let response = originals.trace(file.len() as u64, |originals| {
+            Ok(client.trace(0, &file, originals, consistency)?.value)
+        })?;
+        let summary = text::summary(&response, !args.originals.is_empty());
+        output::print(&if args.json {
+            let file = &path.to_string_lossy();
+            serde_json::to_string(&TraceOutput { file, response: &response })? + "\n"
+        } else {
+            format!("{}: {}\n", path.escaped(), summary.join("\n  "))
+        });
+        response.warnings.iter().for_each(|warning| output::warn(path, warning));
+        if let Some(target) = &args.report {
+            let page = report::Report {
+                name: &files::base_name(path),
+                file: &file,
+                originals: &originals.read_located(&response)?,
+                response: &response,
+                summary: &summary,
+                is_stale: args.stale,
+            };
+            files::write(target, page.html().as_bytes(), args.force)?;
+            let written = format!("report written to {}", target.escaped());
+            if args.json { output::progress(&written) } else { output::print(&(written + "\n")) }
+        }
+        *(if response.is_traced() { &mut traced } else { &mut untraced }) += 1;
+        Ok(())
+    });
+    let code = batch.finish(&format!("{traced} traced, {untraced} not traced"), args.json);
+    Ok(code.max(if untraced > 0 { exit::FAILED } else { exit::OK }))
+}
+
+/// Fails if the report would overwrite an input, or without `force` any file.
+fn check_report<'a>(
+    report: &Path,
+    mut inputs: impl Iterator<Item = &'a Path>,
+    force: bool,
+) -> anyhow::Result<()> {
+    let is_input = report
+        .canonicalize()
+        .is_ok_and(|report| inputs.any(|input| input.canonicalize().is_ok_and(|it| it == report)));
+    anyhow::ensure!(!is_input, "{} is an input; choose another name", report.escaped());
+    files::check_overwrite(report, force)
+}

@@ -1,0 +1,201 @@
+//! `stegcluster backup`: downloads a backup, and checks that it restores everything.
+
+use std::fs::File;
+use std::io::{BufReader, Seek as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use stegcluster_api::cluster::{NodeStatus, secret_mismatch};
+use stegcluster_api::codec::Consistency;
+use stegcluster_api::ident::counted;
+use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
+use stegcluster_host::clock;
+use stegcluster_ops::client::{Client, ClientError, Server};
+use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
+
+use super::verify;
+use crate::files::EscapedPath as _;
+use crate::servers::{ServersArgs, connect, require_quorum};
+use crate::{exit, files, output};
+
+/// Back up the ledger and the watermark keys to a file
+///
+/// The cluster stays online. Exit code 0 means that the file and the cluster's secret restore all
+/// keys, and all records that the reachable nodes had acknowledged. If something is missing, the
+/// exit code is 1, and the rest is saved as FILE.incomplete. Run this on the host of a member, or
+/// with an admin token.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster backup --out ledger.jsonl
+  stegcluster backup --stale --servers 10.0.0.2:8081 --out n2.jsonl")]
+pub struct BackupArgs {
+    #[command(flatten)]
+    servers: ServersArgs,
+    /// Where to write the backup
+    #[arg(long, short, value_name = "FILE")]
+    out: PathBuf,
+    /// Overwrite an existing file
+    #[arg(long, short)]
+    force: bool,
+    /// Save the ledger and the journal of the first node that responds, even without a quorum
+    #[arg(long)]
+    stale: bool,
+}
+
+/// Timeout for the start of the backup stream.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to wait for the nodes to drain their journals.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+const DRAIN_POLL: Duration = Duration::from_millis(200);
+
+/// A member's state just before the backup.
+struct MemberState {
+    status: NodeStatus,
+    /// `None` if this host does not reach the member.
+    server: Option<Server>,
+    secret_file: Option<String>,
+}
+
+/// Downloads a backup and verifies it.
+///
+/// # Errors
+/// No server sent its whole ledger, or the file could not be written.
+pub fn run(args: &BackupArgs) -> Result<exit::Code> {
+    files::check_overwrite(&args.out, args.force)?;
+    let cluster = args.servers.cluster()?;
+    let (client, stop) = connect(cluster.servers().with_relays(cluster.relays()), ATTEMPT_TIMEOUT)?;
+    let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
+    let mut members = survey(&cluster, &client);
+    let is_out = |secret: &String| {
+        let [secret, out] = [Path::new(secret), &args.out].map(|path| path.canonicalize().ok());
+        out.is_some() && out == secret
+    };
+    if members.iter().flat_map(|member| &member.secret_file).any(is_out) {
+        bail!("{} is the cluster's secret; choose another --out", args.out.escaped());
+    }
+    if !args.stale {
+        require_quorum(client.servers(), &stop)?;
+        let deadline = clock::now() + DRAIN_TIMEOUT;
+        while members.iter().any(|it| it.status.responds && it.status.journal > 0)
+            && clock::now() < deadline
+            && !stop.wait(DRAIN_POLL)
+        {
+            members = survey(&cluster.refresh(STATUS_TIMEOUT), &client);
+        }
+    }
+    let context = || format!("cannot write {}", args.out.escaped());
+    // Write to a temporary file, and rename it only after verification.
+    let mut temporary = files::temp_sibling(&args.out, 0o600).with_context(context)?;
+    let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
+    // Without tokens, only a member on this host sends its ledger. But a stale backup of a named
+    // node must not come from another one.
+    let may_skip = !args.stale || args.servers.servers.is_none();
+    let should_try_next = |error: &ClientError| match error {
+        ClientError::Rejected { status: 401 | 403, .. } => may_skip,
+        error => error.is_retryable(),
+    };
+    let mut copied = Err(ClientError::Stopped);
+    for server in client.servers().iter() {
+        temporary.as_file_mut().set_len(0).with_context(context)?;
+        temporary.rewind().with_context(context)?;
+        copied = client.ledger(server, consistency, &mut temporary).map(|bytes| (server, bytes));
+        if !copied.as_ref().is_err_and(should_try_next) {
+            break;
+        }
+    }
+    let (server, bytes) = copied?;
+    temporary.as_file().sync_all().with_context(context)?;
+    let mut reader = BufReader::new(temporary.reopen().with_context(context)?);
+    let BackupSummary { header, defect } =
+        backup::read(&mut reader, &mut |_, _| anyhow::Ok(())).context("the backup is corrupt")?;
+    let (source, others): (Vec<_>, Vec<_>) =
+        members.iter().partition(|member| member.server.as_ref() == Some(server));
+    let mut problems = Vec::from_iter(defect.map(|defect| defect.to_string()));
+    problems.extend(secret_mismatch(members.iter().map(|member| &member.status)));
+    problems.extend(others.iter().filter_map(|other| missing_records(&other.status, &header)));
+
+    // An incomplete backup is better than none, but must not replace a complete one.
+    let is_complete = problems.is_empty();
+    let out = args.out.with_added_extension(if is_complete { "" } else { "incomplete" });
+    files::persist(temporary, &out, args.force || !is_complete).with_context(context)?;
+    sync_parent(&out).with_context(context)?;
+    let (records, head) =
+        (counted(header.state.head.records, "record"), verify::describe_head(&header));
+    let out = out.escaped();
+    output::print(&format!("{records}, {bytes} bytes, written to {out}; {head}\n"));
+    print_notes(&header, source.first().copied(), &others, args.stale);
+    problems.iter().for_each(|problem| output::error(&format!("incomplete backup: {problem}")));
+    Ok(if is_complete { exit::OK } else { exit::FAILED })
+}
+
+/// Returns the state of each member: from the member itself, or else as its peers last saw it.
+fn survey(cluster: &Cluster, client: &Client) -> Vec<MemberState> {
+    let reachable = cluster.nodes.iter().filter_map(|(server, status)| {
+        let (mut status, mut secret_file) = (status.own()?.clone(), None);
+        match client.report(server, STATUS_TIMEOUT) {
+            Ok(report) => {
+                (status.journal, secret_file) = (report.journal, Some(report.secret_file))
+            }
+            Err(_) => status.responds = false,
+        }
+        Some(MemberState { status, server: Some(server.clone()), secret_file })
+    });
+    let last_seen = |status| MemberState { status, server: None, secret_file: None };
+    reachable.chain(cluster.unreachable().cloned().map(last_seen)).collect()
+}
+
+/// Describes the records that `other` is known to have, and that the backup lacks.
+fn missing_records(other: &NodeStatus, header: &BackupHeader) -> Option<String> {
+    let NodeStatus { id, journal, records, .. } = other;
+    let committed = header.committed;
+    let has_other_head = other.ledger_head.is_some_and(|head| head != committed.hash);
+    let cause = if other.responds && *journal > 0 {
+        format!("it lacks {} from the journal of {id}", counted(journal, "record"))
+    } else if *records >= committed.records && has_other_head {
+        format!("the ledger of {id} has records that the backup lacks")
+    } else {
+        return None;
+    };
+    Some(format!("{cause}; reconnect the nodes, or also back up {id} with --stale and --servers"))
+}
+
+/// Says what else to keep, and what could not be checked.
+fn print_notes(
+    header: &BackupHeader,
+    source: Option<&MemberState>,
+    others: &[&MemberState],
+    stale: bool,
+) {
+    if let Some(fingerprint) = &header.secret_fingerprint {
+        let file =
+            source.and_then(|it| Some(format!("{} on {}", it.secret_file.as_ref()?, it.status.id)));
+        output::print(&format!(
+            "{}, sealed with the cluster's secret; also keep {} (fingerprint \
+             {fingerprint})\n",
+            counted(header.key_ids.len(), "watermark key"),
+            file.as_deref().unwrap_or("that secret"),
+        ));
+    }
+    // The peers may not have noticed yet that a member is down.
+    for other in others.iter().filter(|other| other.server.is_none() || !other.status.responds) {
+        output::eprint(&format!(
+            "warning: {} does not respond; if its journal has records from solo mode, the backup \
+             lacks them",
+            other.status.id
+        ));
+    }
+    if source.is_none() {
+        output::eprint("warning: the server sent no status, so other journals were not checked");
+    }
+    if stale && !others.is_empty() {
+        output::eprint(
+            "warning: this was a stale read; other nodes may have newer records or keys",
+        );
+    }
+}
+
+/// Makes the directory entry of `file` durable.
+fn sync_parent(file: &Path) -> std::io::Result<()> {
+    File::open(file.with_file_name("."))?.sync_all()
+}

@@ -1,0 +1,73 @@
+//! `stegcluster records forget`: erases a recipient's name.
+
+use anyhow::Context as _;
+use itertools::Itertools as _;
+use stegcluster_api::erasure::{ForgetRequest, ForgetResponse};
+use stegcluster_api::limits::SCRUB_TIMEOUT;
+use stegcluster_api::record::Recipient;
+
+use crate::servers::{ServersArgs, require_quorum};
+use crate::{exit, output};
+
+/// Erase a recipient's name from every node's disk and from later backups
+///
+/// This cannot be undone. Titles that contain the name are erased too. The records stay, and the
+/// hash chain still verifies. Exits 0 only after every member has confirmed that its files no
+/// longer have the name. Earlier backups keep it. Run this on the host of a member.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster records list --for anna
+  stegcluster records forget --for anna")]
+pub struct ForgetArgs {
+    /// The recipient's whole name; case does not matter
+    #[arg(long = "for", value_name = "NAME")]
+    recipient: Recipient,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
+}
+
+/// Erases the name, and reports where it may remain.
+///
+/// # Errors
+/// There is no quorum, or the request was rejected or interrupted.
+pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code> {
+    // Allow as long for the search as for the scrub.
+    let timeout = SCRUB_TIMEOUT * 2;
+    let (client, stop) = servers.admin_client(timeout)?;
+    require_quorum(client.servers(), &stop)?;
+    let request = ForgetRequest { recipient: args.recipient };
+    let response = client.with_attempt_timeout(timeout).forget(&request);
+    let response = response.context("the erasure is not confirmed")?;
+    output::emit(args.json, &response, render)?;
+    for (node, reason) in &response.unconfirmed {
+        output::error(&format!("{node} may still have the name: it {reason}"));
+    }
+    if !response.unconfirmed.is_empty() {
+        output::eprint("fix that, and repeat this command");
+    }
+    if !response.ids_with_name.is_empty() {
+        output::error(&format!(
+            "the name remains in record ids, which cannot be erased: {}; keep names out of \
+             idempotency keys",
+            response.ids_with_name.iter().join(", ")
+        ));
+    }
+    Ok(if response.complete { exit::OK } else { exit::FAILED })
+}
+
+fn render(response: &ForgetResponse) -> String {
+    let mut text = match (response.recipients, response.titles) {
+        (0, 0) => {
+            "no record has this name: it was erased before, or is spelled differently\n".into()
+        }
+        (recipients, titles) => {
+            format!("erased the name: recipients {recipients}, titles {titles}\n")
+        }
+    };
+    if response.complete {
+        text +=
+            "every member has rewritten its files; replace earlier backups, which keep the name\n";
+    }
+    text
+}

@@ -1,0 +1,88 @@
+//! `stegcluster keys`: lists and rotates the watermark keys.
+
+use std::time::Duration;
+
+use stegcluster_api::codec::Consistency;
+use stegcluster_api::keys::{KeyInfo, KeysResponse};
+
+use crate::servers::{ServersArgs, require_quorum};
+use crate::{exit, output};
+
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// List or rotate the watermark keys
+///
+/// The active key marks new copies. Retired keys are kept, so that old copies stay traceable. No
+/// command prints a key itself.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster keys list
+  stegcluster keys rotate")]
+pub struct KeysArgs {
+    #[command(subcommand)]
+    command: KeysCommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum KeysCommand {
+    /// Show the id, creation time and state of each key
+    #[command(after_help = "Examples:
+  stegcluster keys list
+  stegcluster keys list --json")]
+    List {
+        #[command(flatten)]
+        common: CommonArgs,
+        /// Allow a stale read from the first node that responds, even without a quorum
+        #[arg(long)]
+        stale: bool,
+    },
+    /// Retire the active key, and mark with a new one
+    ///
+    /// Do this if somebody else may have a node's disk. A node in solo mode uses the old key until
+    /// it reconnects. Run this on the host of a member, and make a backup afterwards.
+    #[command(after_help = "Examples:
+  stegcluster keys rotate
+  stegcluster keys rotate --json")]
+    Rotate(CommonArgs),
+}
+
+#[derive(Debug, clap::Args)]
+struct CommonArgs {
+    #[command(flatten)]
+    servers: ServersArgs,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs the subcommand, and prints the keys.
+///
+/// # Errors
+/// No server accepted the request.
+pub fn run(args: &KeysArgs) -> anyhow::Result<exit::Code> {
+    match &args.command {
+        KeysCommand::List { common, stale } => {
+            let consistency = if *stale { Consistency::Stale } else { Consistency::Linearizable };
+            let keys = common.servers.client(TIMEOUT)?.0.keys(consistency)?.value;
+            output::emit(common.json, &keys, table)?;
+        }
+        KeysCommand::Rotate(common) => {
+            let (client, stop) = common.servers.admin_client(TIMEOUT)?;
+            require_quorum(client.servers(), &stop)?;
+            let advice = "earlier backups lack the new key; run `stegcluster backup` now\n";
+            output::emit(common.json, &client.rotate_key()?, |keys| table(keys) + advice)?;
+        }
+    }
+    Ok(exit::OK)
+}
+
+fn table(response: &KeysResponse) -> String {
+    if response.keys.is_empty() {
+        return "no watermark key yet; the first mark creates one\n".to_owned();
+    }
+    let row = |key: &KeyInfo| {
+        let state = if key.active { "active" } else { "retired" };
+        vec![key.id.to_string(), key.created.clone(), state.to_owned()]
+    };
+    output::table(&["ID", "CREATED", "STATE"], &response.keys.iter().map(row).collect::<Vec<_>>())
+}

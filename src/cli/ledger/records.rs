@@ -1,0 +1,324 @@
+//! `stegcluster records`: reads the ledger.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use itertools::Itertools as _;
+use stegcluster_api::codec::{Consistency, RecordView};
+use stegcluster_api::filter::{RecordFilter, Since};
+use stegcluster_api::ident::{RecordId, counted};
+use stegcluster_api::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX};
+use stegcluster_api::record::{Erasure, Parent, Recipient, Record, Title, Watermark};
+use stegcluster_host::clock;
+use stegcluster_ops::client::Client;
+use stegcluster_types::Digest;
+
+use super::forget;
+use crate::files::EscapedPath as _;
+use crate::servers::ServersArgs;
+use crate::{exit, files, output};
+
+/// List, show or export the records in the ledger, or erase a name
+#[derive(Debug, clap::Args)]
+#[command(
+    mut_args(|arg| arg.global(true)),
+    after_help = "Examples:
+  stegcluster records list --for press --since 7d
+  stegcluster records list --image photo.jpg
+  stegcluster records list --all --json
+  stegcluster records export --out records.jsonl
+  stegcluster records get 01980f5e-0000-7000-8000-000000000000"
+)]
+pub struct RecordsArgs {
+    #[command(flatten)]
+    servers: ServersArgs,
+    #[command(subcommand)]
+    action: RecordsCommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum RecordsCommand {
+    /// List records, newest first
+    List {
+        /// Maximum number of records to list
+        #[arg(long, value_name = "N", default_value_t = RECORDS_PAGE)]
+        #[arg(value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..))]
+        limit: usize,
+        /// List every matching record
+        #[arg(long, conflicts_with = "limit")]
+        all: bool,
+        #[command(flatten)]
+        scan: ScanArgs,
+        /// Print JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Show one record
+    Get {
+        /// The record's id
+        #[arg(value_name = "ID")]
+        id: RecordId,
+        /// Allow a stale read from the first node that responds, even without a quorum
+        #[arg(long)]
+        stale: bool,
+        /// Print JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Write each record as a line of JSON, newest first
+    ///
+    /// Use this as input for jq or a database. Records are read page by page, so concurrent writes
+    /// may be missing. For a consistent snapshot that can be restored, use stegcluster backup.
+    #[command(after_help = "Examples:
+  stegcluster records export | jq -r .node | sort | uniq -c
+  stegcluster records export --out records.jsonl")]
+    Export {
+        /// Where to write the records
+        #[arg(long, short, value_name = "FILE", default_value = files::STDIO)]
+        out: PathBuf,
+        /// Overwrite an existing file
+        #[arg(long, short)]
+        force: bool,
+        #[command(flatten)]
+        scan: ScanArgs,
+    },
+    Forget(forget::ForgetArgs),
+}
+
+/// The filters, start position and read consistency of a scan.
+#[derive(Debug, clap::Args)]
+struct ScanArgs {
+    /// Only the copies for this recipient; case is ignored
+    #[arg(long = "for", value_name = "NAME")]
+    recipient: Option<Recipient>,
+    /// Only the records of this file: an original, or an unchanged copy
+    #[arg(long, value_name = "FILE")]
+    image: Option<PathBuf>,
+    /// Only the records since a date (2026-03-01, in UTC), since an RFC 3339 time, or within a
+    /// duration (7d, 12h)
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| Since::parse(text, clock::unix_ms()))]
+    since: Option<Since>,
+    /// Continue a listing after the record with this id
+    #[arg(long, value_name = "ID")]
+    after: Option<RecordId>,
+    /// Allow a stale read from the first node that responds, even without a quorum
+    #[arg(long)]
+    stale: bool,
+}
+
+impl ScanArgs {
+    /// Returns the filter. Fails if the image cannot be read.
+    fn filter(&self) -> anyhow::Result<RecordFilter> {
+        let image = self.image.as_deref().map(files::read).transpose()?;
+        let image = image.map(|bytes| Digest::sha256(&bytes));
+        Ok(RecordFilter { recipient: self.recipient.clone(), image, since: self.since })
+    }
+}
+
+/// The note for an `--image` without records.
+const NO_EXACT_MATCH: &str = "no record matches; --image finds only an original or an unchanged \
+                              copy, so try `stegcluster trace` for an edited one";
+
+/// Lists, shows or exports records.
+///
+/// # Errors
+/// No server responded, or the file could not be written.
+pub fn run(args: RecordsArgs) -> anyhow::Result<exit::Code> {
+    let connect = || args.servers.client(Duration::from_secs(30)).map(|(client, _)| client);
+    match args.action {
+        RecordsCommand::List { limit, all, scan, json } => {
+            list(&connect()?, &scan, if all { usize::MAX } else { limit }, json)?;
+        }
+        RecordsCommand::Get { id, stale, json } => {
+            let read = if stale { Client::stale_record } else { Client::record };
+            output::emit(json, &[read(&connect()?, 0, &id)?.value], |[record]| details(record))?;
+        }
+        RecordsCommand::Export { out, force, scan } => {
+            let filter = scan.filter()?;
+            let written = if files::is_stdio(&out) {
+                export(&connect()?, &scan, &filter, io::stdout().lock())
+            } else {
+                export(&connect()?, &scan, &filter, files::create(&out, force)?)
+            };
+            if matches!(written, Ok(0)) && filter.image.is_some() {
+                output::progress(NO_EXACT_MATCH);
+            }
+            let closed = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
+            match written {
+                Ok(_) if files::is_stdio(&out) => {}
+                Ok(written) => {
+                    let written = counted(written, "record");
+                    output::print(&format!("{written} written to {}\n", out.escaped()));
+                }
+                // The reader has closed the pipe, as `head` does.
+                Err(error) if error.downcast_ref().is_some_and(closed) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        RecordsCommand::Forget(forget) => return forget::run(&args.servers, forget),
+    }
+    Ok(exit::OK)
+}
+
+/// Prints up to `limit` records, and a note if there are more or none.
+fn list(client: &Client, scan: &ScanArgs, limit: usize, json: bool) -> anyhow::Result<()> {
+    let mut records = Vec::new();
+    let next = for_each_page(client, scan, &scan.filter()?, limit, |page| {
+        records.extend(page);
+        Ok(())
+    })?;
+    output::emit(json, &records, |records| table(records))?;
+    let note = if json { output::progress } else { output::eprint };
+    if let Some(next) = next {
+        note(&format!("there are more records; add --all, or continue with --after {next}"));
+    } else if records.is_empty() {
+        note(if scan.image.is_some() { NO_EXACT_MATCH } else { "no record matches" });
+    }
+    Ok(())
+}
+
+/// Reads up to `limit` records, and passes them to `sink` page by page. Returns the cursor for the
+/// remaining records, if there are any.
+fn for_each_page(
+    client: &Client,
+    scan: &ScanArgs,
+    filter: &RecordFilter,
+    limit: usize,
+    mut sink: impl FnMut(Vec<RecordView>) -> anyhow::Result<()>,
+) -> anyhow::Result<Option<RecordId>> {
+    let consistency = if scan.stale { Consistency::Stale } else { Consistency::Linearizable };
+    let (mut after, mut count, mut server) = (scan.after.clone(), 0, 0);
+    loop {
+        let size = (limit - count).min(RECORDS_PAGE_MAX);
+        let response = client.records(server, filter, after.as_ref(), size, consistency)?;
+        // Stay with one node, because stale reads differ between nodes.
+        server = response.server_index;
+        let page = response.value;
+        count += page.records.len();
+        sink(page.records)?;
+        if page.next.is_none() || count >= limit {
+            return Ok(page.next);
+        }
+        anyhow::ensure!(page.next != after, "{} repeats a page", client.servers().nth(server));
+        after = page.next;
+    }
+}
+
+/// Writes each record as a line of JSON, and returns the number of records.
+fn export(
+    client: &Client,
+    scan: &ScanArgs,
+    filter: &RecordFilter,
+    mut out: impl Write,
+) -> anyhow::Result<usize> {
+    let mut written = 0;
+    for_each_page(client, scan, filter, usize::MAX, |page| {
+        let mut lines = Vec::new();
+        for record in &page {
+            serde_json::to_writer(&mut lines, record)?;
+            lines.push(b'\n');
+        }
+        written += page.len();
+        out.write_all(&lines).context("cannot write the records")
+    })?;
+    Ok(written)
+}
+
+fn table(records: &[RecordView]) -> String {
+    let row = |RecordView { record, time }: &RecordView| {
+        let (recipient, title) = match (&record.mark, &record.erasure) {
+            (Some(mark), _) => (recipient(mark), title(mark).to_owned()),
+            (None, Some(Erasure { recipients, titles })) => {
+                let names = counted(recipients.len(), "name");
+                ("-", format!("(removed {names} and {})", counted(titles.len(), "title")))
+            }
+            (None, None) => ("-", "-".to_owned()),
+        };
+        let Record { id, node, method, .. } = record;
+        let cells = [id.as_str(), time, node.as_str(), &method.to_string(), recipient, &title];
+        cells.map(str::to_owned).into()
+    };
+    let rows: Vec<Vec<String>> = records.iter().map(row).collect();
+    output::table(&["ID", "TIME", "NODE", "METHOD", "FOR", "TITLE"], &rows)
+}
+
+fn recipient(mark: &Watermark) -> &str {
+    mark.recipient.as_ref().map_or(Recipient::ERASED, Recipient::as_str)
+}
+
+fn title(mark: &Watermark) -> &str {
+    mark.title.as_ref().map_or("-", Title::as_str)
+}
+
+/// Returns one line for each field that the record has.
+fn details(RecordView { record, time }: &RecordView) -> String {
+    let mut fields = vec![
+        ("id", record.id.to_string()),
+        ("time", time.clone()),
+        ("node", record.node.to_string()),
+        ("method", record.method.to_string()),
+    ];
+    fields.extend(record.by.as_ref().map(|token| ("token", token.to_string())));
+    if let Some(mark) = &record.mark {
+        fields.extend([("for", recipient(mark).into()), ("title", title(mark).into())]);
+        fields.push(("watermark", mark.id.to_string()));
+        fields.push(("key", mark.key.to_string()));
+        fields.extend(mark.parents.iter().map(|Parent { id, image, .. }| {
+            ("parent", format!("the copy with watermark {id}, of the original {image}"))
+        }));
+    } else if record.has_image() {
+        fields.push(("secret", counted(record.secret_bytes, "byte")));
+    }
+    if record.has_image() {
+        let file = |bytes, digest| format!("{bytes} bytes, SHA-256 {digest}");
+        fields.push(("original", file(record.cover_bytes, record.cover_sha256)));
+        fields.push(("result", file(record.stego_bytes, record.stego_sha256)));
+    }
+    if let Some(Erasure { recipients, titles }) = &record.erasure {
+        fields.extend(
+            recipients.iter().map(|id| ("erased", format!("the recipient of watermark {id}"))),
+        );
+        fields.extend(titles.iter().map(|id| ("erased", format!("the title of watermark {id}"))));
+    }
+    fields.iter().map(|(name, value)| format!("{name:<10}{value}\n")).join("")
+}
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_fixtures::records::{child_record, mark_record, record};
+    use stegcluster_types::Method;
+
+    use super::*;
+
+    #[test]
+    fn parent_is_shown() {
+        let child = child_record("b", "bob", &mark_record("a", "anna"));
+        let text = details(&child.into());
+        assert!(text.contains("parent    the copy with watermark ca978112ca1bbdca, of"), "{text}");
+    }
+
+    #[test]
+    fn erased_names_and_erasures_are_shown() {
+        let erased = mark_record("a", "anna").redacted();
+        let erasure = Some(Erasure {
+            recipients: vec![erased.mark.as_ref().unwrap().id],
+            titles: Vec::new(),
+        });
+        let erasure = Record { method: Method::Erasure, erasure, ..record("e", "") };
+        let views = [erasure, mark_record("b", "bob"), erased].map(RecordView::from);
+        let expected = "\
+ID  TIME                      NODE  METHOD   FOR       TITLE
+e   1970-01-01T00:00:00.001Z  n1    erasure  -         (removed 1 name and 0 titles)
+b   1970-01-01T00:00:00.001Z  n1    mark     bob       b.jpg
+a   1970-01-01T00:00:00.001Z  n1    mark     (erased)  -
+";
+        assert_eq!(table(&views), expected);
+        assert!(
+            details(&views[0])
+                .ends_with("erasure\nerased    the recipient of watermark ca978112ca1bbdca\n")
+        );
+        assert!(details(&views[2]).contains("for       (erased)\n"));
+    }
+}

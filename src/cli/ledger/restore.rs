@@ -1,0 +1,169 @@
+//! `stegcluster restore`: adds a backup's keys and records to a running cluster.
+
+use std::fs::File;
+use std::io::{BufReader, Seek as _};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use indicatif::ProgressBar;
+use stegcluster_api::cluster::{RestoreResponse, WatermarkKeysRequest};
+use stegcluster_api::ident::counted;
+use stegcluster_api::limits::{RECORDS_PAGE_MAX, RESTORE_BYTES_MAX};
+use stegcluster_api::record::Record;
+use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
+use stegcluster_ops::client::Client;
+
+use super::verify;
+use crate::files::EscapedPath as _;
+use crate::servers::{ServersArgs, require_quorum};
+use crate::{exit, output};
+
+/// Timeout for restoring one page of records.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Restore keys and records from a backup into a running cluster
+///
+/// The whole file is verified first. Records keep their order, so an empty cluster gets the
+/// backup's head. Existing copies keep their recipients, unless the backup records their erasure.
+/// It is safe to rerun the command after an interruption. Run this on the host of a member.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster verify ledger.jsonl
+  stegcluster restore ledger.jsonl
+  stegcluster restore ledger.jsonl --secret-file old/cluster.secret")]
+pub struct RestoreArgs {
+    #[command(flatten)]
+    servers: ServersArgs,
+    /// The file that stegcluster backup wrote
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// The secret that the backup was made with (a cluster.secret or --secret-file). Needed to
+    /// decrypt the watermark keys, unless this cluster has the same secret
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
+    /// Restore the rest even if the secret or a key is lost, or if two records claim one copy. The
+    /// exit code is still 1
+    #[arg(long)]
+    partial: bool,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
+}
+
+/// Verifies the backup, then adds its keys, and then its records.
+///
+/// # Errors
+/// The file is unreadable or corrupt, its keys cannot be decrypted, or no server accepted it.
+pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
+    let file = args.file.escaped();
+    let context = || format!("cannot read {file}");
+    let mut reader = BufReader::new(File::open(&args.file).with_context(context)?);
+    let BackupSummary { header, defect } =
+        backup::read(&mut reader, &mut |_, _| anyhow::Ok(())).context(file.clone())?;
+    reader.rewind().with_context(context)?;
+    let mut code = exit::OK;
+    let mut require = |result: Result<()>| match result {
+        Err(error) if args.partial => {
+            code = output::fail(exit::FAILED, &format!("{error:#}; restoring the rest"));
+            Ok(())
+        }
+        result => result.context("no record was restored (see --partial)"),
+    };
+    require(defect.map_or(Ok(()), Err).context(file.clone()))?;
+    let (client, stop) = args.servers.admin_client(ATTEMPT_TIMEOUT)?;
+    require_quorum(client.servers(), &stop)?;
+    let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
+    require(restore_keys(&client, &header, args))?;
+
+    let head = header.state.head;
+    // indicatif hides the bar if standard error is not a terminal.
+    let bar = ProgressBar::new(head.records);
+    let mut upload = RecordUpload::default();
+    let sent = backup::read(&mut reader, &mut |record, _| {
+        ensure!(!stop.is_triggered(), "interrupted");
+        bar.inc(1);
+        upload.push(&client, record)
+    });
+    sent.and_then(|_| upload.flush(&client)).with_context(|| {
+        format!("added at least {}; repeat the command", counted(upload.total.added, "record"))
+    })?;
+    bar.finish_and_clear();
+    output::emit(args.json, &upload.total, |total| summary(&header, total))?;
+    if upload.erased_names > 0 {
+        let names = counted(upload.erased_names, "name");
+        output::eprint(&format!("the backup records the erasure of {names}"));
+    }
+    for (id, new) in &upload.total.renamed {
+        output::eprint(&format!("record {id} has the id {new} in this ledger"));
+    }
+    for id in &upload.total.conflicts {
+        let message = format!("skipped record {id}: the ledger has another record of its copy");
+        code = output::fail(exit::FAILED, &message);
+    }
+    Ok(code)
+}
+
+/// Sends the keys. Without `--secret-file`, leaves them sealed for the cluster to decrypt.
+fn restore_keys(client: &Client, header: &BackupHeader, args: &RestoreArgs) -> Result<()> {
+    let mut request = WatermarkKeysRequest::default();
+    if let Some(file) = &args.secret_file {
+        request.plain = verify::open_keys(header, file)?.into_iter().map(String::from).collect();
+    } else {
+        (request.sealed, request.ids) = (header.watermark_keys.clone(), header.key_ids.clone());
+    }
+    client.restore_watermark_keys(&request)?;
+    Ok(())
+}
+
+fn summary(header: &BackupHeader, total: &RestoreResponse) -> String {
+    let RestoreResponse { added, present, conflicts, head, .. } = total;
+    let verdict = match *head == header.state.head.hash {
+        true => "as in the backup",
+        false => "not the backup's, because the ledger was not empty or has other records now",
+    };
+    format!(
+        "{}: {added} added, {present} already there, {} in conflict\n\
+         head {head}, {verdict}\n",
+        counted(header.state.head.records, "record"),
+        conflicts.len()
+    )
+}
+
+/// Sends records in pages, one page at a time.
+#[derive(Default)]
+struct RecordUpload {
+    /// The unsent records, as JSON lines.
+    page: Vec<u8>,
+    page_records: usize,
+    /// The number of recipients that the erasure records list.
+    erased_names: usize,
+    total: RestoreResponse,
+}
+
+impl RecordUpload {
+    fn push(&mut self, client: &Client, record: Record) -> Result<()> {
+        if let Some(erasure) = &record.erasure {
+            self.erased_names += erasure.recipients.len();
+        }
+        serde_json::to_writer(&mut self.page, &record)?;
+        self.page.push(b'\n');
+        self.page_records += 1;
+        // A valid record is far smaller than the other half.
+        if self.page_records == RECORDS_PAGE_MAX || self.page.len() > RESTORE_BYTES_MAX / 2 {
+            self.flush(client)?;
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self, client: &Client) -> Result<()> {
+        let response = client.restore_records(std::mem::take(&mut self.page))?;
+        self.page_records = 0;
+        self.total.added += response.added;
+        self.total.present += response.present;
+        self.total.conflicts.extend(response.conflicts);
+        self.total.renamed.extend(response.renamed);
+        self.total.head = response.head;
+        Ok(())
+    }
+}

@@ -1,0 +1,143 @@
+//! `stegcluster verify`: verifies the integrity of backups.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+use stegcluster_api::ident::counted;
+use stegcluster_api::record::{Record, WatermarkId};
+use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
+use stegcluster_host::auth::{ClusterSecret, WatermarkKey};
+use stegcluster_types::Digest;
+
+use crate::files::EscapedPath as _;
+use crate::{exit, files, output};
+
+/// Verify that a backup is unchanged and can be restored
+///
+/// Works without a server. A forger can recompute all hashes in the file, so also use --head for
+/// the records and --secret-file for the keys. For images, use `stegcluster trace`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster verify ledger.jsonl
+  stegcluster verify ledger.jsonl --head 5f0c... --secret-file kept/secret")]
+pub struct VerifyArgs {
+    /// Backup files; accepts glob patterns, and `-` for standard input
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
+    /// Also check that the hash chain includes this head, as printed by `status` or `backup`
+    #[arg(long, value_name = "HASH")]
+    head: Option<Digest>,
+    /// Also check that this secret decrypts the watermark keys
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
+}
+
+/// Checks each backup.
+///
+/// # Errors
+/// A pattern matches nothing.
+pub fn run(args: &VerifyArgs) -> Result<exit::Code> {
+    let mut code = exit::OK;
+    for path in files::expand(&args.files)? {
+        let file = path.escaped();
+        match check(&path, args) {
+            Ok(lines) => lines.iter().for_each(|line| output::print(&format!("{file}: {line}\n"))),
+            Err(error) => code = output::fail(exit::FAILED, &format!("{file}: {error:#}")),
+        }
+    }
+    Ok(code)
+}
+
+/// Verifies one backup. Returns lines that say what was checked, and what was not.
+fn check(path: &Path, args: &VerifyArgs) -> Result<Vec<String>> {
+    let mut reader: Box<dyn BufRead> = match files::is_stdio(path) {
+        true => Box::new(io::stdin().lock()),
+        false => Box::new(BufReader::new(File::open(path).context("cannot read it")?)),
+    };
+    let mut later = (args.head == Some(Digest::default())).then(LaterRecords::default);
+    let BackupSummary { header, defect } = backup::read(&mut reader, &mut |record, head| {
+        match &mut later {
+            Some(later) => later.add(record),
+            None => later = (args.head == Some(head.hash)).then(LaterRecords::default),
+        }
+        anyhow::Ok(())
+    })?;
+    defect.map_or(Ok(()), Err)?;
+    let records = header.state.head.records;
+    let mut lines =
+        vec![format!("{}, unchanged; {}", counted(records, "record"), describe_head(&header))];
+    if let Some(fingerprint) = &header.secret_fingerprint {
+        lines.push(match &args.secret_file {
+            Some(file) => {
+                format!("{} decrypted", counted(open_keys(&header, file)?.len(), "watermark key"))
+            }
+            None => format!(
+                "not checked: that the watermark keys decrypt; add --secret-file with the secret \
+                 whose fingerprint is {fingerprint}"
+            ),
+        });
+    }
+    if let Some(expected) = args.head {
+        let LaterRecords { count, erased, .. } = later.with_context(|| {
+            format!(
+                "its chain never had the head {expected}: it comes from another ledger, is older \
+                 than that head, or was forged"
+            )
+        })?;
+        lines.push(format!(
+            "the given head covers the first {}",
+            counted(records - count, "record")
+        ));
+        if count > 0 {
+            lines.push(format!(
+                "not covered: {}, erasing a recipient or title in {}",
+                counted(count, "later record"),
+                counted(erased.len(), "covered record")
+            ));
+        }
+    }
+    Ok(lines)
+}
+
+/// The records after the head that the operator gave.
+#[derive(Default)]
+struct LaterRecords {
+    count: u64,
+    /// Their watermarks.
+    marks: BTreeSet<WatermarkId>,
+    /// The earlier records that they erase.
+    erased: BTreeSet<WatermarkId>,
+}
+
+impl LaterRecords {
+    fn add(&mut self, record: Record) {
+        self.count += 1;
+        self.marks.extend(record.mark.map(|mark| mark.id));
+        let ids = record.erasure.into_iter().flat_map(|it| [it.recipients, it.titles]).flatten();
+        self.erased.extend(ids.filter(|id| !self.marks.contains(id)));
+    }
+}
+
+/// Names the head that an operator should write down.
+pub fn describe_head(header: &BackupHeader) -> String {
+    let committed = header.committed.hash;
+    match header.state.head.records - header.committed.records {
+        0 => format!("head {committed}"),
+        tail => format!("{} after the committed head {committed}", counted(tail, "record")),
+    }
+}
+
+/// Decrypts a backup's watermark keys.
+///
+/// # Errors
+/// `secret_file` is unreadable or has another secret, or the keys were changed.
+pub fn open_keys(header: &BackupHeader, secret_file: &Path) -> Result<Vec<WatermarkKey>> {
+    let Some(fingerprint) = &header.secret_fingerprint else { return Ok(Vec::new()) };
+    let secret = ClusterSecret::read_matching(secret_file, fingerprint)
+        .context("the watermark keys need the secret that the backup was made with")?;
+    WatermarkKey::open_all(&header.watermark_keys, &header.key_ids, &secret)
+        .context("the backup's watermark keys were changed: its secret does not decrypt them")
+}

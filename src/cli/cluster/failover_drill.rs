@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;
 
 use anyhow::ensure;
+use maud::{DOCTYPE, PreEscaped, html};
 use stegcluster_api::cluster::NodeStatus;
 use stegcluster_ops::client::Interrupt;
 use stegcluster_ops::discovery::STATUS_TIMEOUT;
@@ -339,12 +340,21 @@ fn html_page(report: &DrillReport, table: &FaultTable) -> String {
     let iterations = (1..).zip(&report.iterations);
     let mut text: String = iterations.map(|(number, one)| table.row(number, one, true)).collect();
     text += &render(report, true);
-    let text = text.replace('&', "&amp;").replace('<', "&lt;");
-    format!(
-        "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\">\
-         <title>Failover drill</title>\n<body>\n{}\n<pre>{text}</pre>\n</body></html>\n",
-        chart::gaps(report).svg()
-    )
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                title { "Failover drill" }
+            }
+            body {
+                // `plotters` escapes the text in a chart.
+                (PreEscaped(chart::gaps(report).svg()))
+                pre { (text) }
+            }
+        }
+    };
+    page.into_string() + "\n"
 }
 
 /// Renders the summary: any problems, followed by the verdict.

@@ -1,5 +1,8 @@
 //! Turns the result of a trace into one printable web page, without scripts or external resources.
-//! Begin with [`Report::html`]. Names, titles and messages are untrusted: all text passes [`escape`].
+//! Begin with [`Report::html`].
+//!
+//! Names, titles and messages are untrusted. `maud` escapes their markup. They must also pass
+//! [`escape_invisible`], because an invisible character could reorder a line.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -7,6 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use itertools::Itertools as _;
+use maud::{DOCTYPE, Markup, PreEscaped, html};
 use stegcluster_api::codec::RecordView;
 use stegcluster_api::ident::counted;
 use stegcluster_api::record::{Recipient, TIME_MS_MAX, escape_invisible};
@@ -61,32 +65,43 @@ impl Report<'_> {
     /// Returns the page. An image that cannot be decoded is replaced by a note.
     pub fn html(&self) -> String {
         let response = self.response;
-        let mut body = vec![self.header(), element("h2", "The traced file"), self.figures()];
-        for (number, image) in (1..).zip(&response.images) {
-            body.push(image_section(number, image));
-        }
-        if response.is_traced() {
-            body.push(element("h2", "Records"));
-            body.extend(response.records.iter().map(record_table));
-        }
-        if !response.warnings.is_empty() {
-            body.extend([element("h2", "Warnings"), list(&response.warnings)]);
-        }
-        body.extend([element("h2", "This trace"), self.provenance()]);
-        body.extend([element("h2", "Limits"), list(&LIMITS)]);
-        format!(
-            "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
-             <meta http-equiv=\"Content-Security-Policy\" content=\"{POLICY}\">\n\
-             <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
-             {}\n<style>\n{}</style>\n{}\n</html>\n",
-            element("title", &format!("Trace of {}", self.name)),
-            include_str!("report.css"),
-            body.join("\n"),
-        )
+        let page = html! {
+            (DOCTYPE)
+            html lang="en" {
+                head {
+                    meta charset="utf-8";
+                    meta http-equiv="Content-Security-Policy" content=(POLICY);
+                    meta name="viewport" content="width=device-width, initial-scale=1";
+                    title { "Trace of " (escape_invisible(self.name)) }
+                    style { (PreEscaped(include_str!("report.css"))) }
+                }
+                body {
+                    (self.header())
+                    h2 { "The traced file" }
+                    (self.figures())
+                    @for (number, image) in (1..).zip(&response.images) {
+                        (image_section(number, image))
+                    }
+                    @if response.is_traced() {
+                        h2 { "Records" }
+                        @for view in &response.records { (record_table(view)) }
+                    }
+                    @if !response.warnings.is_empty() {
+                        h2 { "Warnings" }
+                        (list(&response.warnings))
+                    }
+                    h2 { "This trace" }
+                    (self.provenance())
+                    h2 { "Limits" }
+                    (list(&LIMITS))
+                }
+            }
+        };
+        page.into_string() + "\n"
     }
 
     /// Returns the verdict, with the summary of the names and leads.
-    fn header(&self) -> String {
+    fn header(&self) -> Markup {
         let response = self.response;
         let copies = response.records.iter().filter(|view| view.record.mark.is_some());
         let names = copies.map(recipient).collect_vec();
@@ -100,48 +115,48 @@ impl Report<'_> {
             (false, _, MatchKind::Lead) => "Nobody is named: a lead, not proof".to_owned(),
             (false, ..) => "Nobody is named".to_owned(),
         };
-        let line = |line: &String| match line.strip_prefix("  ") {
-            Some(detail) => format!("<p class=\"detail\">{}</p>", escape(detail)),
-            None => element("p", line),
-        };
-        format!(
-            "<header class=\"{}\"><p class=\"quiet\">Trace of {}</p>{}{}</header>",
-            if response.is_traced() { "traced" } else { "untraced" },
-            escape(self.name),
-            element("h1", &verdict),
-            self.summary.iter().map(line).join("\n"),
-        )
+        html! {
+            header class=(if response.is_traced() { "traced" } else { "untraced" }) {
+                p class="quiet" { "Trace of " (escape_invisible(self.name)) }
+                h1 { (escape_invisible(&verdict)) }
+                @for line in self.summary {
+                    @if let Some(detail) = line.strip_prefix("  ") {
+                        p class="detail" { (escape_invisible(detail)) }
+                    } @else {
+                        p { (escape_invisible(line)) }
+                    }
+                }
+            }
+        }
     }
 
     /// Returns the traced file with the outline of each image, and beside it the originals.
-    fn figures(&self) -> String {
+    fn figures(&self) -> Markup {
         let images = &self.response.images;
         let outlines = |size: [u32; 2]| {
-            let outline = |(number, image): (usize, &TracedImage)| {
-                let label = (images.len() > 1).then(|| label(number, &image.outline, size));
-                polygon(&image.outline) + &label.unwrap_or_default()
-            };
-            (1..).zip(images).map(outline).join("")
+            html! {
+                @for (number, image) in (1..).zip(images) {
+                    (polygon(&image.outline))
+                    @if images.len() > 1 { (label(number, &image.outline, size)) }
+                }
+            }
         };
         let note = if images.is_empty() { "" } else { ". An outline shows where an image lies." };
         let caption = format!("{}{note}", self.name);
-        let mut figures = vec![figure(self.file, LEAK_SIDE_PIXELS_MAX, &caption, outlines)];
-        for (number, image) in (1..).zip(images) {
-            let Some(original) = self.originals.get(&image.original_sha256) else { continue };
-            let corners = image.view.corners;
-            let overlay = |[width, height]: [u32; 2]| {
-                let Some(corners) = corners else { return String::new() };
-                let outside = format!("M0,0H{width}V{height}H0Z M{}Z", points(&corners));
-                format!("<path d=\"{outside}\"/>{}", polygon(&corners))
-            };
-            let note = corners.map_or("", |_| " Parts outside the traced file are pale.");
-            let caption = format!("The original of image {number}.{note}");
-            figures.push(figure(original, ORIGINAL_SIDE_PIXELS_MAX, &caption, overlay));
+        let traced_file = figure(self.file, LEAK_SIDE_PIXELS_MAX, &caption, outlines);
+        html! {
+            div class="figures" {
+                (traced_file)
+                @for (number, image) in (1..).zip(images) {
+                    @if let Some(original) = self.originals.get(&image.original_sha256) {
+                        (original_figure(number, image, original))
+                    }
+                }
+            }
         }
-        format!("<div class=\"figures\">{}</div>", figures.join("\n"))
     }
 
-    fn provenance(&self) -> String {
+    fn provenance(&self) -> Markup {
         let TraceResponse { sha256, head, size, .. } = self.response;
         let size = size.map_or_else(String::new, |[x, y]| format!(", {x} × {y} pixels"));
         let now = UNIX_EPOCH + Duration::from_millis(clock::unix_ms().min(TIME_MS_MAX));
@@ -158,26 +173,48 @@ impl Report<'_> {
     }
 }
 
+/// Returns the original of an image, and highlights the part that the traced file shows.
+fn original_figure(number: usize, image: &TracedImage, original: &[u8]) -> Markup {
+    let corners = image.view.corners;
+    let overlay = |[width, height]: [u32; 2]| {
+        let Some(corners) = corners else { return Markup::default() };
+        let outside = format!("M0,0H{width}V{height}H0Z M{}Z", points(&corners));
+        html! {
+            path d=(outside) {}
+            (polygon(&corners))
+        }
+    };
+    let note = corners.map_or("", |_| " Parts outside the traced file are pale.");
+    let caption = format!("The original of image {number}.{note}");
+    figure(original, ORIGINAL_SIDE_PIXELS_MAX, &caption, overlay)
+}
+
 /// Returns an image with a caption. `overlay` gets its upright size, and returns SVG in its pixels.
 fn figure(
     file: &[u8],
     side_pixels_max: u32,
     caption: &str,
-    overlay: impl FnOnce([u32; 2]) -> String,
-) -> String {
+    overlay: impl FnOnce([u32; 2]) -> Markup,
+) -> Markup {
+    let caption = escape_invisible(caption);
     let content = match Preview::new(file, side_pixels_max) {
-        Ok(Preview { jpeg, source_size: [width, height] }) => format!(
-            "<svg viewBox=\"0 0 {width} {height}\" role=\"img\" aria-label=\"{}\">\
-             <svg width=\"{width}\" height=\"{height}\">\
-             <image width=\"{width}\" height=\"{height}\" preserveAspectRatio=\"none\" \
-             href=\"data:image/jpeg;base64,{}\"/>{}</svg></svg>",
-            escape(caption),
-            STANDARD.encode(jpeg),
-            overlay([width, height]),
-        ),
-        Err(error) => element("p", &format!("This image cannot be shown: {error}")),
+        Ok(Preview { jpeg, source_size: [width, height] }) => {
+            let view_box = format!("0 0 {width} {height}");
+            let url = format!("data:image/jpeg;base64,{}", STANDARD.encode(jpeg));
+            html! {
+                svg viewBox=(view_box) role="img" aria-label=(caption) {
+                    svg width=(width) height=(height) {
+                        image width=(width) height=(height) preserveAspectRatio="none" href=(url) {}
+                        (overlay([width, height]))
+                    }
+                }
+            }
+        }
+        Err(error) => html! {
+            p { "This image cannot be shown: " (escape_invisible(&error.to_string())) }
+        },
     };
-    format!("<figure>{content}{}</figure>", element("figcaption", caption))
+    html! { figure { (content) figcaption { (caption) } } }
 }
 
 fn points(corners: &[[f64; 2]; 4]) -> String {
@@ -185,21 +222,25 @@ fn points(corners: &[[f64; 2]; 4]) -> String {
 }
 
 /// Returns an outline that is visible on light and on dark pixels.
-fn polygon(corners: &[[f64; 2]; 4]) -> String {
+fn polygon(corners: &[[f64; 2]; 4]) -> Markup {
     let points = points(corners);
-    format!("<polygon class=\"halo\" points=\"{points}\"/><polygon points=\"{points}\"/>")
+    html! {
+        polygon class="halo" points=(points) {}
+        polygon points=(points) {}
+    }
 }
 
 /// Returns the number of an image, in the middle of its visible part.
-fn label(number: usize, corners: &[[f64; 2]; 4], size: [u32; 2]) -> String {
+fn label(number: usize, corners: &[[f64; 2]; 4], size: [u32; 2]) -> Markup {
     let [x, y] = [0, 1].map(|axis| {
         corners.iter().map(|corner| corner[axis].clamp(0.0, size[axis].into()) / 4.0).sum::<f64>()
     });
     let font_size = f64::from(size[0].max(size[1])) / 16.0;
-    format!("<text x=\"{x:.1}\" y=\"{y:.1}\" font-size=\"{font_size:.1}\">{number}</text>")
+    let rounded = |value: f64| format!("{value:.1}");
+    html! { text x=(rounded(x)) y=(rounded(y)) font-size=(rounded(font_size)) { (number) } }
 }
 
-fn image_section(number: usize, image: &TracedImage) -> String {
+fn image_section(number: usize, image: &TracedImage) -> Markup {
     let title = image.title.as_ref().map_or_else(String::new, |title| format!(": {title}"));
     let detection = match image.detection {
         DetectionMode::Blind => "blind: without the original",
@@ -219,14 +260,16 @@ fn image_section(number: usize, image: &TracedImage) -> String {
          names a copy. If the pattern points at the same copy, {:.1} is enough.",
         image.threshold, image.confirmation_threshold
     );
-    format!(
-        "{}{}<figure>{}{}</figure>{}",
-        element("h2", &format!("Image {number}{title}")),
-        facts(None, &rows),
-        plot(image).svg(),
-        element("figcaption", &explanation),
-        score_table(&image.scores),
-    )
+    html! {
+        h2 { "Image " (number) (escape_invisible(&title)) }
+        (facts(None, &rows))
+        figure {
+            // `plotters` escapes the text in a chart.
+            (PreEscaped(plot(image).svg()))
+            figcaption { (explanation) }
+        }
+        (score_table(&image.scores))
+    }
 }
 
 fn score_name(score: &CopyScore) -> &str {
@@ -280,7 +323,7 @@ fn plot(image: &TracedImage) -> Figure {
     }
 }
 
-fn score_table(scores: &[CopyScore]) -> String {
+fn score_table(scores: &[CopyScore]) -> Markup {
     const HEADER: [&str; 7] = [
         "Rank",
         "Recipient",
@@ -290,28 +333,31 @@ fn score_table(scores: &[CopyScore]) -> String {
         "By chance",
         "If the pattern was forged",
     ];
-    let row = |(rank, score): (usize, &CopyScore)| {
-        let cells = [
-            rank.to_string(),
-            score_name(score).to_owned(),
-            format!("{:.1}", score.fingerprint),
-            format!("{:.1}", score.pattern),
-            if score.named { "yes" } else { "no" }.to_owned(),
-            score.chance.map(odds).unwrap_or_default(),
-            score.chance_if_forged.map(odds).unwrap_or_default(),
-        ];
-        let class = if score.named { " class=\"named\"" } else { "" };
-        format!("<tr{class}>{}</tr>", cells.map(|cell| element("td", &cell)).concat())
-    };
     let listed = (1..).zip(scores).filter(|(rank, score)| *rank <= TABLE_SCORES || score.named);
-    format!(
-        "<table><caption>The best scores</caption><thead><tr>{}</tr></thead>{}</table>",
-        HEADER.map(|name| element("th", name)).concat(),
-        listed.map(row).join("\n"),
-    )
+    html! {
+        table {
+            caption { "The best scores" }
+            thead { tr { @for name in HEADER { th { (name) } } } }
+            @for (rank, score) in listed { (score_row(rank, score)) }
+        }
+    }
 }
 
-fn record_table(view: &RecordView) -> String {
+fn score_row(rank: usize, score: &CopyScore) -> Markup {
+    html! {
+        tr class=[score.named.then_some("named")] {
+            td { (rank) }
+            td { (escape_invisible(score_name(score))) }
+            td { (format!("{:.1}", score.fingerprint)) }
+            td { (format!("{:.1}", score.pattern)) }
+            td { @if score.named { "yes" } @else { "no" } }
+            td { (score.chance.map(odds).unwrap_or_default()) }
+            td { (score.chance_if_forged.map(odds).unwrap_or_default()) }
+        }
+    }
+}
+
+fn record_table(view: &RecordView) -> Markup {
     let record = &view.record;
     let token = record.by.as_ref().map_or_else(String::new, |by| format!(" with the token {by}"));
     let mut rows = vec![
@@ -334,27 +380,19 @@ fn record_table(view: &RecordView) -> String {
 }
 
 /// Returns a table with a name and a value in each row.
-fn facts(caption: Option<&str>, rows: &[(&str, String)]) -> String {
-    let row = |(name, value): &(&str, String)| {
-        format!("<tr><th scope=\"row\">{}</th>{}</tr>", escape(name), element("td", value))
-    };
-    let caption = caption.map(|caption| element("caption", caption)).unwrap_or_default();
-    format!("<table>{caption}{}</table>", rows.iter().map(row).join("\n"))
+fn facts(caption: Option<&str>, rows: &[(&str, String)]) -> Markup {
+    html! {
+        table {
+            @if let Some(caption) = caption { caption { (escape_invisible(caption)) } }
+            @for (name, value) in rows {
+                tr { th scope="row" { (name) } td { (escape_invisible(value)) } }
+            }
+        }
+    }
 }
 
-fn list(items: &[impl AsRef<str>]) -> String {
-    format!("<ul>{}</ul>", items.iter().map(|item| element("li", item.as_ref())).join("\n"))
-}
-
-fn element(tag: &'static str, text: &str) -> String {
-    format!("<{tag}>{}</{tag}>", escape(text))
-}
-
-/// Escapes text for an element or for an attribute in double quotes. Shows invisible characters,
-/// which could reorder a line.
-fn escape(text: &str) -> String {
-    let text = escape_invisible(text).replace('&', "&amp;");
-    text.replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+fn list(items: &[impl AsRef<str>]) -> Markup {
+    html! { ul { @for item in items { li { (escape_invisible(item.as_ref())) } } } }
 }
 
 #[cfg(test)]
@@ -380,8 +418,8 @@ mod tests {
         (mark.recipient, mark.title) = (HOSTILE.parse().ok(), HOSTILE.parse().ok());
         let mut response = naming(&[&[&record]]);
         response.leads = lead(LeadKind::Forgery, &record).leads;
-        response.leads[0].message = HOSTILE.into();
-        response.warnings.push(HOSTILE.into());
+        response.leads[0].message = format!("{HOSTILE}\u{202e}");
+        response.warnings.push(format!("{HOSTILE}\u{202e}"));
         let page = html(&format!("{HOSTILE}\u{202e}"), PHOTO, &response);
         assert!(!page.contains("<script") && !page.contains('\u{202e}'));
         assert!(page.contains("<h1>Made from the copy for &quot;&gt;&lt;script&gt;&amp;</h1>"));
@@ -403,7 +441,8 @@ mod tests {
         image.scores.resize(1000, other);
         let legend_dots = 4;
         assert_eq!(plot(&image).svg().matches("<circle").count(), 1000 + legend_dots);
-        assert_eq!(score_table(&image.scores).matches("<tr").count(), 1 + TABLE_SCORES);
+        let table = score_table(&image.scores).into_string();
+        assert_eq!(table.matches("<tr").count(), 1 + TABLE_SCORES);
         image.scores.clear();
         assert!(plot(&image).svg().contains("threshold: 6.5"));
     }

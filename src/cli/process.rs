@@ -4,10 +4,11 @@
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
 use std::process::{Child, Command};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use parking_lot::Mutex;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
 use stegcluster_host::rt::sleep_blocking;
 use stegcluster_host::{clock, net};
@@ -39,7 +40,7 @@ pub fn supervise(listen: SocketAddr) -> anyhow::Result<exit::Code> {
     let (stop, running) = (StopSignal::new(), Arc::new(Mutex::new(None)));
     let (stopping, child) = (stop.clone(), running.clone());
     let on_stop = move || {
-        let child = child.lock().unwrap_or_else(PoisonError::into_inner);
+        let child = child.lock();
         stopping.trigger();
         child.map(terminate);
     };
@@ -52,7 +53,7 @@ pub fn supervise(listen: SocketAddr) -> anyhow::Result<exit::Code> {
         let started = clock::now();
         let mut node = start(port.as_ref())?;
         {
-            let mut running = running.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut running = running.lock();
             let pid = running.insert(Pid::from_child(&node));
             // Forward a signal that arrived before the child was spawned.
             if stop.is_triggered() {
@@ -60,7 +61,7 @@ pub fn supervise(listen: SocketAddr) -> anyhow::Result<exit::Code> {
             }
         }
         let status = node.wait().context("cannot wait for the node")?;
-        *running.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *running.lock() = None;
 
         // A child that was killed by a signal has no exit code.
         let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::FAILED);

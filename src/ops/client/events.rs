@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use stegcluster_host::clock::{self, Instant};
 use stegcluster_host::observe::events::Event;
 use ureq::Agent;
@@ -51,7 +52,7 @@ impl EventSubscriber {
 
     /// Returns the events that arrived after `at`, in order of arrival.
     pub fn since(&self, at: Instant) -> Vec<ReceivedEvent> {
-        let events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
+        let events = self.events.lock();
         events.iter().filter(|event| event.at > at).cloned().collect()
     }
 }
@@ -85,7 +86,7 @@ fn follow(server: &Server, agent: &Agent, stop: &StopSignal, on_event: impl Fn(I
 }
 
 fn push_bounded(events: &Mutex<VecDeque<ReceivedEvent>>, event: ReceivedEvent) {
-    let mut events = events.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut events = events.lock();
     if events.len() >= BUFFERED_MAX {
         events.pop_front();
     }

@@ -18,7 +18,7 @@ mod token;
 mod transport;
 mod watchdog;
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ureq::Agent;
@@ -30,6 +30,7 @@ pub use test_run::TestRun;
 pub use token::{InvalidToken, Token};
 
 use bodies::{MultipartForm, commit, embed_form, image_form, page, record};
+use parking_lot::{Mutex, MutexGuard};
 use retry::{ServerState, backoff, jittered, next_attempt, pick_of_two, retry_delay};
 use stegcluster_api::cluster::{ClusterStatus, NodeReport, NodeStatus, Role};
 use stegcluster_api::codec::{
@@ -529,7 +530,7 @@ impl Client {
     }
 
     fn lock_states(&self) -> MutexGuard<'_, Vec<ServerState>> {
-        self.states.lock().unwrap_or_else(PoisonError::into_inner)
+        self.states.lock()
     }
 }
 

@@ -1,7 +1,9 @@
 //! Cancellation for blocking code, such as on Ctrl-C or at the end of a load test.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 type Callback = Box<dyn FnOnce() + Send>;
 
@@ -11,10 +13,16 @@ struct SignalState {
     callbacks: Vec<Callback>,
 }
 
+#[derive(Default)]
+struct SharedSignal {
+    state: Mutex<SignalState>,
+    changed: Condvar,
+}
+
 /// A one-shot cancellation signal, shared by all its clones.
 #[derive(Clone, Default)]
 pub struct StopSignal {
-    shared: Arc<(Mutex<SignalState>, Condvar)>,
+    shared: Arc<SharedSignal>,
 }
 
 impl StopSignal {
@@ -24,8 +32,7 @@ impl StopSignal {
     }
 
     fn state(&self) -> MutexGuard<'_, SignalState> {
-        // No critical section can panic midway, so poisoning is harmless.
-        self.shared.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.state.lock()
     }
 
     /// Wakes all waiters and runs the [`StopSignal::on_trigger`] callbacks.
@@ -35,7 +42,7 @@ impl StopSignal {
             state.triggered = true;
             std::mem::take(&mut state.callbacks)
         };
-        self.shared.1.notify_all();
+        self.shared.changed.notify_all();
         callbacks.into_iter().for_each(|callback| callback());
     }
 
@@ -46,9 +53,9 @@ impl StopSignal {
 
     /// Waits up to `duration` for the signal. Returns true if it was triggered.
     pub fn wait(&self, duration: Duration) -> bool {
-        let waited =
-            self.shared.1.wait_timeout_while(self.state(), duration, |state| !state.triggered);
-        waited.unwrap_or_else(PoisonError::into_inner).0.triggered
+        let mut state = self.state();
+        self.shared.changed.wait_while_for(&mut state, |state| !state.triggered, duration);
+        state.triggered
     }
 
     /// Registers `callback` to run on the triggering thread. Runs it immediately if the signal is

@@ -1,8 +1,10 @@
 //! Reports slow requests to the user, so that a command does not appear to hang.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::StopSignal;
 
@@ -25,7 +27,7 @@ impl Watchdog {
         let (shared, stop) = (Arc::clone(&message), done.clone());
         let thread = std::thread::Builder::new().name("watchdog".into()).spawn(move || {
             if !stop.wait(SLOW_THRESHOLD) {
-                hook(&shared.lock().unwrap_or_else(PoisonError::into_inner));
+                hook(&shared.lock());
             }
         });
         Self { message, done, thread: thread.ok() }
@@ -33,7 +35,7 @@ impl Watchdog {
 
     /// Sets the message to report if the request is slow.
     pub fn set_message(&self, message: String) {
-        *self.message.lock().unwrap_or_else(PoisonError::into_inner) = message;
+        *self.message.lock() = message;
     }
 }
 
@@ -54,17 +56,16 @@ mod tests {
     fn only_slow_requests_are_reported() {
         let messages = Arc::new(Mutex::new(Vec::new()));
         let sink = Arc::clone(&messages);
-        let hook: SlowRequestHook =
-            Arc::new(move |text: &str| sink.lock().unwrap().push(text.to_owned()));
+        let hook: SlowRequestHook = Arc::new(move |text: &str| sink.lock().push(text.to_owned()));
         drop(Watchdog::start(Arc::clone(&hook)));
-        assert!(messages.lock().unwrap().is_empty());
+        assert!(messages.lock().is_empty());
         let watchdog = Watchdog::start(hook);
         watchdog.set_message("waiting for http://a:1".into());
         let deadline = stegcluster_host::clock::now() + Duration::from_secs(20);
-        while messages.lock().unwrap().is_empty() && stegcluster_host::clock::now() < deadline {
+        while messages.lock().is_empty() && stegcluster_host::clock::now() < deadline {
             std::thread::yield_now();
         }
         drop(watchdog);
-        assert_eq!(*messages.lock().unwrap(), ["waiting for http://a:1"]);
+        assert_eq!(*messages.lock(), ["waiting for http://a:1"]);
     }
 }

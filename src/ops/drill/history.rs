@@ -1,9 +1,9 @@
 //! The drill's history: the invocation, completion and result of every client operation.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::ledger_check::AckedWrite;
@@ -136,7 +136,7 @@ impl Default for History {
 
 impl History {
     fn lock(&self) -> MutexGuard<'_, HistoryState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Records an invocation. Call this just before sending the request.

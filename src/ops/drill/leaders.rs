@@ -1,8 +1,8 @@
 //! Checks Raft's election safety: each term has at most one leader.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_host::observe::events::EventKind;
 
@@ -16,7 +16,7 @@ pub(super) struct LeaderHistory {
 
 impl LeaderHistory {
     fn by_term(&self) -> MutexGuard<'_, BTreeMap<u64, BTreeSet<String>>> {
-        self.by_term.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_term.lock()
     }
 
     fn record(&self, term: u64, leader: &str) {

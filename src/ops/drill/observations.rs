@@ -1,9 +1,9 @@
 //! Derives failover timings from the responses of the surviving nodes. Does no I/O; callers supply
 //! the timestamps.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use stegcluster_api::cluster::{ClusterStatus, LeaderState, Role};
 use stegcluster_api::ident::Term;
 use stegcluster_host::clock::Instant;
@@ -67,11 +67,11 @@ impl<'a> FailoverObserver<'a> {
     }
 
     pub fn finish(self) -> Observations {
-        self.state.into_inner().unwrap_or_else(PoisonError::into_inner)
+        self.state.into_inner()
     }
 
     fn lock(&self) -> MutexGuard<'_, Observations> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn update(&self, write: impl FnOnce(&mut Observations)) {

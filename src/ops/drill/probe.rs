@@ -1,9 +1,9 @@
 //! Probes the surviving nodes during a failover: polls their status, and sends open-loop writes to
 //! each of them.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use stegcluster_api::limits::SUBMIT_TIMEOUT;
 use stegcluster_host::clock::{self, Instant};
 
@@ -114,7 +114,7 @@ impl FailoverProbe<'_> {
     ) {
         loop {
             let due = {
-                let mut next = next.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut next = next.lock();
                 let due = (*next).max(clock::now());
                 *next = due + WRITE_INTERVAL;
                 due

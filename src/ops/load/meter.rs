@@ -1,9 +1,9 @@
 //! Aggregates the request samples of a load test.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use stegcluster_host::clock::{self, Instant};
 
@@ -105,7 +105,7 @@ impl LoadMeter {
     }
 
     fn lock(&self) -> MutexGuard<'_, LoadStats> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Resets all statistics except the current leader. Requests due before `started` are ignored.

@@ -38,7 +38,8 @@ pub fn grouped(root: Command) -> Command {
     for (heading, names) in GROUPS {
         let _ = writeln!(template, "{style}{heading} commands:{style:#}");
         for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
-            let (name, bold) = (command.get_name(), root.get_styles().get_literal());
+            let name = command.get_name();
+            let bold = root.get_styles().get_literal();
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
             let _ = writeln!(template, "  {bold}{name:width$}{bold:#}  {about}");
         }

@@ -37,8 +37,10 @@ const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 /// # Errors
 /// The node cannot be spawned, or the signal handler cannot be installed.
 pub fn supervise(listen: SocketAddr) -> anyhow::Result<exit::Code> {
-    let (stop, running) = (StopSignal::new(), Arc::new(Mutex::new(None)));
-    let (stopping, child) = (stop.clone(), running.clone());
+    let stop = StopSignal::new();
+    let running = Arc::new(Mutex::new(None));
+    let stopping = stop.clone();
+    let child = running.clone();
     let on_stop = move || {
         let child = child.lock();
         stopping.trigger();

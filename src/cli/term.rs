@@ -127,7 +127,8 @@ impl Screen {
 
     /// Waits up to `timeout`. Returns true if the user presses q or Escape, or `stop` is triggered.
     pub fn wait_for_quit(&self, timeout: Duration, stop: &StopSignal) -> bool {
-        let (stdin, deadline) = (io::stdin(), clock::now() + timeout);
+        let stdin = io::stdin();
+        let deadline = clock::now() + timeout;
         while !stop.is_triggered() {
             let left = deadline.saturating_duration_since(clock::now());
             if left.is_zero() {

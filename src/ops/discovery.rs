@@ -232,8 +232,13 @@ impl Cluster {
         mut accept: impl FnMut(&ClusterStatus) -> bool,
     ) -> Self {
         let responses = fetch_statuses(Some(seeds.clone()), timeout);
-        let (nodes, failures) = (Vec::new(), Vec::new());
-        let mut cluster = Self { local_nodes: None, seeds, is_fallback: false, nodes, failures };
+        let mut cluster = Self {
+            local_nodes: None,
+            seeds,
+            is_fallback: false,
+            nodes: Vec::new(),
+            failures: Vec::new(),
+        };
         for (server, response) in responses {
             if response.as_ref().ok().is_none_or(&mut accept) {
                 cluster.add(server, response);
@@ -368,7 +373,8 @@ impl Cluster {
                 Some(error) if error.is_unreachable() => DiscoveryError::Unreachable(error),
                 Some(error) => error.into(),
                 None => {
-                    let (server, cause) = ("no cluster found".to_owned(), NOT_FOUND.to_owned());
+                    let server = "no cluster found".to_owned();
+                    let cause = NOT_FOUND.to_owned();
                     ClientError::NotSent { server, cause }.into()
                 }
             }

@@ -44,8 +44,12 @@ pub fn assess(results: &[StatusResult]) -> HealthReport {
     let errors = results.iter().filter_map(|result| result.as_ref().err());
     let errors = errors.map(ToString::to_string).collect();
     let Some((health, best)) = classify(&statuses) else {
-        let (health, disagreements) = (Health::Unreachable, Vec::new());
-        return HealthReport { health, status: None, disagreements, errors };
+        return HealthReport {
+            health: Health::Unreachable,
+            status: None,
+            disagreements: Vec::new(),
+            errors,
+        };
     };
     let disagreements = disagreements(best, &statuses);
     HealthReport { health, status: Some(merged(best, &statuses)), disagreements, errors }
@@ -136,7 +140,8 @@ fn disagreements(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> Vec<Strin
                 .push(format!("{reference} reports that {ours}; {other} reports that {theirs}"));
         }
         if voters(status) != voters(best) {
-            let (ours, theirs) = (voters(best), voters(status));
+            let ours = voters(best);
+            let theirs = voters(status);
             messages.push(format!("{reference} has the voters {ours}; {other} has {theirs}"));
         }
     }

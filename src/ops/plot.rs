@@ -138,7 +138,8 @@ impl Axis {
 
     /// Returns an axis with names at x = 0, 1, 2, ...
     pub fn categorical(label: impl Into<String>, names: Vec<String>) -> Self {
-        let (min, max) = (Some(-0.6), Some(names.len().max(1) as f64 - 0.4));
+        let min = Some(-0.6);
+        let max = Some(names.len().max(1) as f64 - 0.4);
         Self { label: label.into(), names, min, max, ..Self::default() }
     }
 
@@ -148,16 +149,20 @@ impl Axis {
 
     /// Returns a scale that covers all `values`.
     fn scale(&self, values: impl Iterator<Item = f64>) -> AxisScale {
-        let (mut low, mut high) = (f64::INFINITY, f64::NEG_INFINITY);
+        let mut low = f64::INFINITY;
+        let mut high = f64::NEG_INFINITY;
         for value in values.chain(self.min).chain(self.max).filter(|value| self.can_show(*value)) {
-            (low, high) = (low.min(value), high.max(value));
+            low = low.min(value);
+            high = high.max(value);
         }
         if low > high {
-            (low, high) = (1.0, 2.0);
+            low = 1.0;
+            high = 2.0;
         }
         if self.log {
             // Leave some space, and show at least one decade.
-            (low, high) = (low / 1.3, (high * 1.3).max(low * 10.0));
+            high = (high * 1.3).max(low * 10.0);
+            low /= 1.3;
         } else if low == high {
             high += 1.0;
         }
@@ -202,7 +207,8 @@ impl Ranged for AxisScale {
         if !self.log {
             return RangedCoordf64::from(self.range()).key_points(hint);
         }
-        let (first, last) = (self.low.log10().floor() as i32, self.high.log10() as i32);
+        let first = self.low.log10().floor() as i32;
+        let last = self.high.log10() as i32;
         let factors: &[f64] = if last - first < 5 { &[1.0, 2.0, 5.0] } else { &[1.0] };
         let decade = |power| factors.iter().map(move |factor| factor * 10f64.powi(power));
         (first..=last).flat_map(decade).filter(|tick| self.range().contains(tick)).collect()
@@ -221,7 +227,8 @@ impl Figure {
     fn draw(&self, backend: SVGBackend<'_>) -> DrawResult {
         let root = backend.into_drawing_area();
         root.fill(&WHITE)?;
-        let (right, bottom) = (SIZE.0 as i32 - MARGIN, SIZE.1 as i32 - 55);
+        let right = SIZE.0 as i32 - MARGIN;
+        let bottom = SIZE.1 as i32 - 55;
         draw_text(&root, (MARGIN, 110), HPos::Left, &bold(98, INK), &self.title)?;
         draw_text(&root, (MARGIN, 205), HPos::Left, &regular(58, GREY), &self.subtitle)?;
         draw_text(&root, (right, bottom), HPos::Right, &regular(43, GREY), &self.footer)?;
@@ -243,7 +250,8 @@ impl Figure {
     fn draw_panel(&self, panel: &Panel, area: &Area<'_>, x_labels: i32) -> DrawResult {
         let line = HEADING / 2;
         draw_text(area, (0, line), HPos::Left, &bold(54, INK), &panel.y.label)?;
-        let (mut right, legend) = (area.dim_in_pixel().0 as i32, regular(49, INK));
+        let mut right = area.dim_in_pixel().0 as i32;
+        let legend = regular(49, INK);
         for series in panel.series.iter().rev() {
             // The width is only an estimate, so anchor the name at its dot.
             right -= area.estimate_text_size(&series.name, &legend)?.0 as i32 + 36;
@@ -316,7 +324,8 @@ impl Annotation {
         area: &Area<'_, Cartesian2d<AxisScale, AxisScale>>,
         labels: &mut Vec<(Range<i32>, i32)>,
     ) -> DrawResult {
-        let (xs, ys) = (area.get_x_range(), area.get_y_range());
+        let xs = area.get_x_range();
+        let ys = area.get_y_range();
         let (line, label, colour) = match self {
             Self::Vertical { x, label, colour } => ([(*x, ys.end), (*x, ys.start)], label, colour),
             Self::Horizontal { y, label, colour } => {
@@ -328,7 +337,8 @@ impl Annotation {
         let width = area.estimate_text_size(label, &style)?.0 as i32 + 16;
         let (left, top) = area.get_base_pixel();
         let (x, y) = area.map_coordinate(&line[0]);
-        let (x, right) = (x - left, area.dim_in_pixel().0 as i32);
+        let x = x - left;
+        let right = area.dim_in_pixel().0 as i32;
         // Draw the label to the right of `x` if it fits.
         let (range, text_x, anchor) = if x + width > right {
             (x - width..x, x - 16, HPos::Right)

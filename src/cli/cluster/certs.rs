@@ -114,7 +114,8 @@ pub fn run(args: &CertsArgs) -> anyhow::Result<exit::Code> {
 }
 
 fn init(dir: &Path, name: &str, days: u32) -> anyhow::Result<String> {
-    let (cert, key) = (dir.join(CA_CERT), dir.join(CA_KEY));
+    let cert = dir.join(CA_CERT);
+    let key = dir.join(CA_KEY);
     if let Some(existing) = [&cert, &key].into_iter().find(|file| file.exists()) {
         return Err(IssueError::Exists(existing.clone()).into());
     }
@@ -122,7 +123,8 @@ fn init(dir: &Path, name: &str, days: u32) -> anyhow::Result<String> {
     issue::create_dir(dir)?;
     issue::write_new(&key, issued.key.as_bytes(), 0o600)?;
     issue::write_new(&cert, issued.cert.as_bytes(), 0o644)?;
-    let (cert, key) = (cert.escaped(), key.escaped());
+    let cert = cert.escaped();
+    let key = key.escaped();
     let is_default = dir == Path::new(DEFAULT_DIR);
     let dir_flag = if is_default { String::new() } else { format!(" --dir {}", dir.escaped()) };
     Ok(format!(

@@ -369,7 +369,8 @@ fn render(report: &DrillReport, verbose: bool) -> String {
         true if summary.interrupted => "INTERRUPTED",
         true => "PASS",
     };
-    let (done, planned) = (report.iterations.len(), report.config.plan.iterations);
+    let done = report.iterations.len();
+    let planned = report.config.plan.iterations;
     let records = match summary.acked {
         0 => "no record was checked".to_owned(),
         acked => format!(
@@ -395,7 +396,8 @@ fn details(report: &DrillReport) -> String {
         rows.push(row(fault, stats.iterations, &stats.times, failed, unknown));
     }
     if summary.by_fault.len() > 1 {
-        let (failed, unknown) = (summary.counts.failed, summary.counts.unknown);
+        let failed = summary.counts.failed;
+        let unknown = summary.counts.unknown;
         rows.push(row("all", report.iterations.len(), &summary.times, failed, unknown));
     }
     let mut text = "\n".to_owned() + &output::table(&header, &rows);

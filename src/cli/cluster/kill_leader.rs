@@ -7,7 +7,7 @@ use serde::Serialize;
 use stegcluster_ops::client::Interrupt;
 use stegcluster_ops::discovery::STATUS_TIMEOUT;
 use stegcluster_ops::drill::timeline::IterationReport;
-use stegcluster_ops::drill::{self, DrillPlan, DrillTarget, FaultKind};
+use stegcluster_ops::drill::{self, DrillPlan, DrillTarget, FaultKind, IterationOutcome};
 
 use crate::servers::{ServersArgs, in_test_run, interrupt};
 use crate::{exit, output};
@@ -90,7 +90,8 @@ struct TimelineStep {
 pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
     let cluster = args.servers.seeds()?.discover(STATUS_TIMEOUT);
     let cluster = cluster.ready_for_faults(output::eprint)?;
-    let (status, servers) = (cluster.status()?, cluster.fault_targets(args.force)?);
+    let status = cluster.status()?;
+    let servers = cluster.fault_targets(args.force)?;
     let stop = interrupt()?.graceful;
     let old = status.leader_id.as_ref().context("no node leads; see stegcluster status")?;
     let old_term = status.term;
@@ -120,9 +121,10 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
     // Abort on the first Ctrl-C. Unlike the drill, this command has no final verification.
     let interrupt = Interrupt { graceful: stop.clone(), forced: stop };
     let mut target = DrillTarget::Remote(servers, None);
-    let (failover, _) = in_test_run(&plan.test_run, &mut target, |target| {
-        drill::fail_over(target, &plan, &interrupt, status)
-    })?;
+    let IterationOutcome { report: failover, .. } =
+        in_test_run(&plan.test_run, &mut target, |target| {
+            drill::fail_over(target, &plan, &interrupt, status)
+        })?;
 
     let timeline = timeline(&failover);
     if !args.json {
@@ -157,7 +159,8 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
 
 /// Returns the observed failover stages in chronological order.
 fn timeline(failover: &IterationReport) -> Vec<TimelineStep> {
-    let (old, stages) = (&failover.old_leader, failover.stages);
+    let old = &failover.old_leader;
+    let stages = failover.stages;
     let new = failover.new_leader.as_deref().unwrap_or("nobody");
     let steps = [
         (stages.suspected_ms, format!("a node suspects that {old} is dead")),
@@ -176,7 +179,8 @@ fn timeline(failover: &IterationReport) -> Vec<TimelineStep> {
 
 fn summary(report: &FailoverReport) -> String {
     let FailoverReport { old_leader, old_term, new_leader, term, .. } = report;
-    let (elect, pause) = (output::ms(report.elect_ms), output::ms(report.write_pause_ms));
+    let elect = output::ms(report.elect_ms);
+    let pause = output::ms(report.write_pause_ms);
     format!(
         "{old_leader} (term {old_term}) was lost; {new_leader} leads in term {term} after {elect} ms; \
          no write for {pause} ms\n"

@@ -113,7 +113,8 @@ fn describe_copy(backup: &Path) -> String {
 
 fn describe_salvage(report: &SalvageReport) -> String {
     let SalvageReport { node, cluster, ledger, .. } = report;
-    let (lost, unchanged) = (ledger.lost.len(), ledger.unchanged_records);
+    let lost = ledger.lost.len();
+    let unchanged = ledger.unchanged_records;
     let is_count_exact = report.has_last_write && ledger.has_old_head;
     let ids = ledger.lost.iter().flatten();
     let mut lines: Vec<String> = ids.map(|id| format!("lost record {id}")).collect();
@@ -149,10 +150,12 @@ fn describe_salvage(report: &SalvageReport) -> String {
 }
 
 fn describe(dir: &Path, survivor: &SurvivingNode) -> String {
-    let (identity, survey) = (&survivor.identity, &survivor.summary);
+    let identity = &survivor.identity;
+    let survey = &survivor.summary;
     let cluster = identity.cluster_uuid.map_or_else(String::new, |uuid| uuid.to_string());
     let members: Vec<&str> = survey.members.iter().map(|m| m.name.as_str()).collect();
-    let (log, applied) = (survey.last_log, survey.applied);
+    let log = survey.last_log;
+    let applied = survey.applied;
     format!(
         "{}: {} of cluster {cluster}, term {}\n\
          its log ends with entry {} of term {}; its ledger has {}, up to entry {}\n\
@@ -178,7 +181,8 @@ type PeerStatuses = Vec<(Member, Option<ClusterStatus>)>;
 fn query_peers(survivor: &SurvivingNode, auth: &AuthArgs) -> anyhow::Result<PeerStatuses> {
     let seeds = ServersArgs { servers: None, auth: auth.clone() }.seeds()?;
     let client = Client::new(seeds.unverified(), RetryPolicy::default(), StopSignal::new());
-    let (identity, members) = (&survivor.identity, &survivor.summary.members);
+    let identity = &survivor.identity;
+    let members = &survivor.summary.members;
     let mut peers = Vec::new();
     for member in members.iter().filter(|member| Some(member.raft_id) != identity.raft_id) {
         let server = client.servers().default_to_https(member.http_addr.parse()?);
@@ -203,7 +207,8 @@ fn is_listening(server: &Server) -> bool {
 }
 
 fn describe_peer(member: &Member, status: Option<&ClusterStatus>) -> String {
-    let (name, address) = (&member.name, &member.http_addr);
+    let name = &member.name;
+    let address = &member.http_addr;
     let log = status.and_then(ClusterStatus::own).map(|own| own.last_log);
     match log {
         Some(log) => format!(
@@ -236,7 +241,8 @@ fn check_safety(survivor: &SurvivingNode, peers: &PeerStatuses) -> anyhow::Resul
 }
 
 fn plan(backup: &Path, survivor: &SurvivingNode) -> String {
-    let (node, unapplied) = (&survivor.identity.node, survivor.summary.unapplied);
+    let node = &survivor.identity.node;
+    let unapplied = survivor.summary.unapplied;
     let mut steps = vec![format!("- copy the directory to {}", backup.escaped())];
     if unapplied > 0 {
         steps.push(format!(

@@ -116,48 +116,59 @@ fn summary(status: &ClusterStatus) -> String {
         (true, _) if status.nodes.len() == 1 => "a single node: no redundancy".to_owned(),
         (true, more) => format!("can lose {more} more"),
     };
-    let (name, term) = (&status.cluster_name, status.term);
+    let name = &status.cluster_name;
+    let term = status.term;
     format!("cluster {name}, leader {leader}, term {term}, {quorum}")
 }
 
-/// A column, its cells, and the width of the widest cell.
-type ColumnCells<'a> = (&'a Column, Vec<String>, usize);
+/// A column with its cell for each node.
+struct FilledColumn {
+    column: &'static Column,
+    cells: Vec<String>,
+    /// The width of the header or of the widest cell.
+    width: usize,
+}
 
 /// Spaces between two columns.
 const GAP: usize = 2;
 
 fn table(nodes: &[NodeStatus], width: usize) -> Vec<StyledLine> {
-    let fill = |column: &'static Column| -> ColumnCells<'_> {
+    let fill = |column: &'static Column| {
         let cells: Vec<String> = nodes.iter().map(|node| cell(column, node)).collect();
         let widest = cells.iter().map(|cell| cell.chars().count()).max().unwrap_or(0);
-        (column, cells, widest.max(column.header.len()))
+        FilledColumn { column, cells, width: widest.max(column.header.len()) }
     };
-    let mut columns: Vec<ColumnCells<'_>> = COLUMNS.iter().map(fill).collect();
-    while columns.len() > 1 && total_width(columns.iter()) > width {
-        let last = columns.iter().position_max_by_key(|(column, ..)| column.rank);
+    let mut columns: Vec<FilledColumn> = COLUMNS.iter().map(fill).collect();
+    while columns.len() > 1 && total_width(&columns) > width {
+        let last = columns.iter().position_max_by_key(|filled| filled.column.rank);
         columns.remove(last.unwrap_or(0));
     }
-    let line = |cell: &dyn Fn(&ColumnCells<'_>) -> String| {
-        let padded = columns.iter().map(|column| {
-            let (text, width) = (cell(column), column.2);
-            if column.0.numeric { format!("{text:>width$}") } else { format!("{text:<width$}") }
+    let line = |cell: &dyn Fn(&FilledColumn) -> String| {
+        let padded = columns.iter().map(|filled| {
+            let text = cell(filled);
+            let width = filled.width;
+            if filled.column.numeric {
+                format!("{text:>width$}")
+            } else {
+                format!("{text:<width$}")
+            }
         });
         padded.collect::<Vec<_>>().join(&" ".repeat(GAP)).trim_end().to_owned()
     };
-    let mut lines = vec![(line(&|(column, ..)| column.header.to_owned()), Style::Faint)];
+    let mut lines = vec![(line(&|filled| filled.column.header.to_owned()), Style::Faint)];
     for (row, node) in nodes.iter().enumerate() {
         let style = match (node.healthy, node.mode) {
             (false, _) => Style::Bad,
             (true, NodeMode::Normal) => Style::Plain,
             (true, _) => Style::Warning,
         };
-        lines.push((line(&|(_, cells, _)| cells[row].clone()), style));
+        lines.push((line(&|filled| filled.cells[row].clone()), style));
     }
     lines
 }
 
-fn total_width<'a>(columns: impl Iterator<Item = &'a ColumnCells<'a>>) -> usize {
-    columns.map(|(_, _, width)| width + GAP).sum::<usize>().saturating_sub(GAP)
+fn total_width(columns: &[FilledColumn]) -> usize {
+    columns.iter().map(|filled| filled.width + GAP).sum::<usize>().saturating_sub(GAP)
 }
 
 fn cell(column: &Column, node: &NodeStatus) -> String {
@@ -197,7 +208,8 @@ fn notes(report: &HealthReport, status: &ClusterStatus) -> Vec<StyledLine> {
             notes.push((note, Style::Warning));
         }
         for denial in &node.denied {
-            let (by, cause) = (&denial.by, &denial.cause);
+            let by = &denial.by;
+            let cause = &denial.cause;
             notes.push((format!("{by} {denial} {id}: {cause}"), Style::Warning));
         }
     }

@@ -64,7 +64,8 @@ fn table(response: &CapacityResponse) -> String {
     for row in &response.methods {
         let method = row.method.to_string();
         let safe = row.safe_bytes.map(|bytes| format!(" (up to {bytes} are hard to detect)"));
-        let (bytes, safe) = (row.capacity_bytes, safe.unwrap_or_default());
+        let safe = safe.unwrap_or_default();
+        let bytes = row.capacity_bytes;
         text.push_str(&format!("{method:<8}  {:>4}  {bytes}{safe}\n", row.bits));
     }
     if response.was_jpeg {

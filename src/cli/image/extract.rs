@@ -80,7 +80,8 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
             let text = if args.json {
                 output::json(&extracted.json)?
             } else {
-                let (bytes, mime) = (extracted.secret.len(), &extracted.mime);
+                let bytes = extracted.secret.len();
+                let mime = &extracted.mime;
                 format!("{bytes} bytes ({mime}) written to {}\n", target.escaped())
             };
             output::print_summary(&target, &text);

@@ -110,7 +110,8 @@ pub fn run(args: &MarkArgs) -> anyhow::Result<exit::Code> {
         anyhow::ensure!(out.is_dir(), "{} is not a directory", out.escaped());
     }
     let mut batch = Batch::new(&args.images, args.recursive)?;
-    let (client, names) = (args.servers.image_client()?, NameAllocator::default());
+    let client = args.servers.image_client()?;
+    let names = NameAllocator::default();
     let inputs = batch.paths().filter_map(|path| path.canonicalize().ok()).collect();
     let mut marker =
         Marker { args, client, recipients, names, inputs, marked: 0, copies: Vec::new() };
@@ -188,8 +189,9 @@ impl Marker<'_> {
         let name = name.as_deref().unwrap_or("image");
         let wanted = |recipient: &Recipient, kind: &str| dir.join(copy_name(name, recipient, kind));
         let media_types = possible_media_types(bytes, format);
-        let (recipients, mut warnings, mut blocked) =
-            (self.recipients.clone(), HashSet::new(), Vec::new());
+        let recipients = self.recipients.clone();
+        let mut warnings = HashSet::new();
+        let mut blocked = Vec::new();
         for (index, recipient) in recipients.iter().enumerate() {
             // Fail before the ledger records a copy that cannot be written.
             let paths = media_types.iter().map(|kind| self.free_path(&wanted(recipient, kind)));
@@ -278,7 +280,8 @@ fn recipients(args: &MarkArgs) -> anyhow::Result<Vec<Recipient>> {
             recipients.push(line.parse().with_context(context)?);
         }
     }
-    let (mut seen, mut repeated) = (HashSet::new(), HashSet::new());
+    let mut seen = HashSet::new();
+    let mut repeated = HashSet::new();
     recipients.retain(|recipient| {
         let is_new = seen.insert(recipient.to_string());
         if !is_new && repeated.insert(recipient.to_string()) {

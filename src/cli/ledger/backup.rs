@@ -68,7 +68,8 @@ pub fn run(args: &BackupArgs) -> Result<exit::Code> {
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     let mut members = survey(&cluster, &client);
     let is_out = |secret: &String| {
-        let [secret, out] = [Path::new(secret), &args.out].map(|path| path.canonicalize().ok());
+        let secret = Path::new(secret).canonicalize().ok();
+        let out = args.out.canonicalize().ok();
         out.is_some() && out == secret
     };
     if members.iter().flat_map(|member| &member.secret_file).any(is_out) {
@@ -120,8 +121,8 @@ pub fn run(args: &BackupArgs) -> Result<exit::Code> {
     let out = args.out.with_added_extension(if is_complete { "" } else { "incomplete" });
     files::persist(temporary, &out, args.force || !is_complete).with_context(context)?;
     sync_parent(&out).with_context(context)?;
-    let (records, head) =
-        (counted(header.state.head.records, "record"), verify::describe_head(&header));
+    let records = counted(header.state.head.records, "record");
+    let head = verify::describe_head(&header);
     let out = out.escaped();
     output::print(&format!("{records}, {bytes} bytes, written to {out}; {head}\n"));
     print_notes(&header, source.first().copied(), &others, args.stale);
@@ -132,14 +133,16 @@ pub fn run(args: &BackupArgs) -> Result<exit::Code> {
 /// Returns the state of each member: from the member itself, or else as its peers last saw it.
 fn survey(cluster: &Cluster, client: &Client) -> Vec<MemberState> {
     let reachable = cluster.nodes.iter().filter_map(|(server, status)| {
-        let (mut status, mut secret_file) = (status.own()?.clone(), None);
+        let status = status.own()?.clone();
+        let mut member = MemberState { status, server: Some(server.clone()), secret_file: None };
         match client.report(server, STATUS_TIMEOUT) {
             Ok(report) => {
-                (status.journal, secret_file) = (report.journal, Some(report.secret_file))
+                member.status.journal = report.journal;
+                member.secret_file = Some(report.secret_file);
             }
-            Err(_) => status.responds = false,
+            Err(_) => member.status.responds = false,
         }
-        Some(MemberState { status, server: Some(server.clone()), secret_file })
+        Some(member)
     });
     let last_seen = |status| MemberState { status, server: None, secret_file: None };
     reachable.chain(cluster.unreachable().cloned().map(last_seen)).collect()

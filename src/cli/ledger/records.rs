@@ -189,7 +189,9 @@ fn for_each_page(
     mut sink: impl FnMut(Vec<RecordView>) -> anyhow::Result<()>,
 ) -> anyhow::Result<Option<RecordId>> {
     let consistency = if scan.stale { Consistency::Stale } else { Consistency::Linearizable };
-    let (mut after, mut count, mut server) = (scan.after.clone(), 0, 0);
+    let mut after = scan.after.clone();
+    let mut count = 0;
+    let mut server = 0;
     loop {
         let size = (limit - count).min(RECORDS_PAGE_MAX);
         let response = client.records(server, filter, after.as_ref(), size, consistency)?;

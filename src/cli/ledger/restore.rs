@@ -110,7 +110,8 @@ fn restore_keys(client: &Client, header: &BackupHeader, args: &RestoreArgs) -> R
     if let Some(file) = &args.secret_file {
         request.plain = verify::open_keys(header, file)?.into_iter().map(String::from).collect();
     } else {
-        (request.sealed, request.ids) = (header.watermark_keys.clone(), header.key_ids.clone());
+        request.sealed = header.watermark_keys.clone();
+        request.ids = header.key_ids.clone();
     }
     client.restore_watermark_keys(&request)?;
     Ok(())

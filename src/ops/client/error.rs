@@ -61,7 +61,8 @@ impl ClientError {
         let nodes = status.nodes.iter().filter(|node| node.voter || !is_formed);
         let down: Vec<&NodeStatus> = nodes.clone().filter(|node| !node.responds).collect();
         let names = down.iter().map(|node| node.id.as_str()).collect::<Vec<_>>().join(", ");
-        let (all, up) = (nodes.clone().count(), nodes.count() - down.len());
+        let all = nodes.count();
+        let up = all - down.len();
         let needed = all / 2 + 1;
         let advice = if down.is_empty() || (is_formed && up >= needed) {
             "enough nodes respond, but they cannot commit; run `stegcluster doctor`. Until then, \

@@ -40,7 +40,9 @@ impl EventSubscriber {
         let events = Arc::new(Mutex::new(VecDeque::new()));
         let stop = StopSignal::new();
         let follow = |server: &Server| {
-            let (server, events, stop) = (server.clone(), events.clone(), stop.clone());
+            let server = server.clone();
+            let events = events.clone();
+            let stop = stop.clone();
             // The agent aborts a blocked read when `stop` is triggered.
             let agent = transport::agent(Duration::from_millis(300), servers, &stop);
             let on_event = move |at, event| push_bounded(&events, ReceivedEvent { at, event });

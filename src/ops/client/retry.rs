@@ -78,7 +78,8 @@ pub fn pick_of_two(first: usize, states: &[ServerState], now: Instant, random: f
     if !states[other].is_available(now) || states[first].queue_delay.is_none() {
         return first;
     }
-    let (first_load, other_load) = (states[first].load(now), states[other].load(now));
+    let first_load = states[first].load(now);
+    let other_load = states[other].load(now);
     let probability = first_load.as_secs_f64() / (first_load + other_load).as_secs_f64();
     if sample - (step as f64) < probability { other } else { first }
 }

@@ -30,7 +30,8 @@ impl TestRun {
 
     /// Calls `work`, and meanwhile adds a record every few seconds, so that the run does not expire.
     pub fn renew_during<T>(&self, servers: &Servers, work: impl FnOnce() -> T) -> T {
-        let (client, done) = (uninterruptible_client(servers), StopSignal::new());
+        let client = uninterruptible_client(servers);
+        let done = StopSignal::new();
         std::thread::scope(|scope| {
             let _guard = done.drop_guard();
             scope.spawn(|| {

@@ -23,8 +23,10 @@ pub(crate) struct Watchdog {
 impl Watchdog {
     /// Spawns a thread that calls `hook` after [`SLOW_THRESHOLD`]. Ignores a failure to spawn.
     pub fn start(hook: SlowRequestHook) -> Self {
-        let (message, done) = (Arc::<Mutex<String>>::default(), StopSignal::new());
-        let (shared, stop) = (Arc::clone(&message), done.clone());
+        let message = Arc::<Mutex<String>>::default();
+        let done = StopSignal::new();
+        let shared = Arc::clone(&message);
+        let stop = done.clone();
         let thread = std::thread::Builder::new().name("watchdog".into()).spawn(move || {
             if !stop.wait(SLOW_THRESHOLD) {
                 hook(&shared.lock());

@@ -20,8 +20,8 @@ const SKEW_MAX_MS: f64 = 1000.0;
 /// Warn if the round-trip time exceeds this fraction of the failure detector's probe timeout.
 /// Jitter could then make probes of a healthy leader time out.
 const RTT_SHARE_MAX: f64 = 0.5;
-/// An fsync on a healthy disk takes less than this.
-const FSYNC_SLOW_MS: f64 = 50.0;
+/// On a healthy disk, the p99 that a running node reports is less than this.
+const NODE_FSYNC_SLOW_MS: f64 = 50.0;
 
 /// Runs all cluster checks, and adds their results to `findings`.
 pub fn check(probes: &[NodeProbe], findings: &mut Findings) {
@@ -135,10 +135,10 @@ fn peer_rtts(probes: &[NodeProbe], findings: &mut Findings) {
 
 fn clocks(probes: &[NodeProbe], findings: &mut Findings) {
     let skews = probes.iter().filter_map(|probe| Some((probe.skew_ms?, probe.name()?)));
-    let Some((min, max)) = skews.minmax().into_option() else { return };
-    let skew = max.0 - min.0;
+    let Some(((min_ms, behind), (max_ms, ahead))) = skews.minmax().into_option() else { return };
+    let skew = max_ms - min_ms;
     if skew > SKEW_MAX_MS {
-        let text = format!("{} is {} ahead of {}", max.1, duration(skew), min.1);
+        let text = format!("{ahead} is {} ahead of {behind}", duration(skew));
         let advice = "run an NTP client on every machine; elections work without it, but the times \
                       in the records are wrong";
         findings.warn("clocks", text, advice);
@@ -199,7 +199,8 @@ fn warnings(probes: &[NodeProbe], findings: &mut Findings) {
 
 /// Checks a node's disk, open files, health and journal.
 fn node_health(probe: &NodeProbe, findings: &mut Findings) {
-    let (Some(name), Some(own)) = (probe.name(), probe.own()) else { return };
+    let Some(name) = probe.name() else { return };
+    let Some(own) = probe.own() else { return };
     if let Some(report) = &probe.report {
         if let (Some(free), Some(total)) = (report.disk_free_bytes, report.disk_bytes) {
             free_space(&format!("free space of {name}"), DiskSpace { free, total }, findings);
@@ -211,7 +212,7 @@ fn node_health(probe: &NodeProbe, findings: &mut Findings) {
         let subject = format!("fsync of {name}");
         // `p99` is the upper end of a histogram bucket; the true value is lower.
         let text = format!("p99 up to {}; a failover waits for five: {failover}", duration(p99));
-        if p99 > FSYNC_SLOW_MS {
+        if p99 > NODE_FSYNC_SLOW_MS {
             findings.warn(subject, text, "see what else uses this disk, or use a faster one");
         } else {
             findings.ok(subject, text);

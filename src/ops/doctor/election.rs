@@ -52,7 +52,8 @@ fn report_leader(best: &ClusterStatus, findings: &mut Findings) {
 fn report_no_leader(best: &ClusterStatus, statuses: &[&ClusterStatus], findings: &mut Findings) {
     let nodes: Vec<&NodeStatus> = statuses.iter().filter_map(|status| status.own()).collect();
     if statuses.iter().all(|status| status.cluster_uuid.is_none()) {
-        let (up, all) = (statuses.len(), best.nodes.len());
+        let up = statuses.len();
+        let all = best.nodes.len();
         let text = format!("no cluster yet: {up} of {all} configured nodes respond");
         let advice = "start all of them, each with the same list of nodes; if one of them will \
                       never start, use stegcluster members form";
@@ -66,8 +67,12 @@ fn report_no_leader(best: &ClusterStatus, statuses: &[&ClusterStatus], findings:
         voters.iter().map(|voter| &voter.id).partition(|id| nodes.iter().any(|own| own.id == **id));
     let quorum = voters.len() / 2 + 1;
     if up.len() < quorum {
-        let (up, all, down) = (up.len(), voters.len(), down.iter().join(", "));
-        let text = format!("no quorum: {up} of {all} voters respond, {quorum} are needed");
+        let down = down.iter().join(", ");
+        let text = format!(
+            "no quorum: {} of {} voters respond, {quorum} are needed",
+            up.len(),
+            voters.len()
+        );
         let advice = "if a majority of the disks is lost permanently, use stegcluster recover";
         findings.problem("leader", text, format!("start {down}; {advice}"));
         return;
@@ -82,7 +87,9 @@ fn report_no_leader(best: &ClusterStatus, statuses: &[&ClusterStatus], findings:
 fn denials(nodes: &[&NodeStatus], findings: &mut Findings) {
     for candidate in nodes {
         for denial in &candidate.denied {
-            let (by, id, term) = (&denial.by, &candidate.id, denial.term);
+            let by = &denial.by;
+            let id = &candidate.id;
+            let term = denial.term;
             let advice = match denial.reason {
                 DenialReason::NewerLog => format!(
                     "{id} lacks log entries that {by} has; find out why {by} is not elected"

@@ -65,8 +65,13 @@ impl Findings {
         subject: impl Display,
         text: impl Display,
     ) -> &mut Finding {
-        let (subject, text) = (subject.to_string(), text.to_string());
-        self.list.push(Finding { level, about: self.about, subject, text, advice: None });
+        self.list.push(Finding {
+            level,
+            about: self.about,
+            subject: subject.to_string(),
+            text: text.to_string(),
+            advice: None,
+        });
         self.list.last_mut().expect("just pushed")
     }
 }

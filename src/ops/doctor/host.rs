@@ -29,7 +29,7 @@ const FSYNC_BYTES: usize = 1024;
 /// Number of sequential fsyncs on the critical path of a failover.
 pub(super) const FSYNCS_PER_FAILOVER: f64 = 5.0;
 /// Slower fsyncs delay every failover and every write noticeably.
-const FSYNC_SLOW_MS: f64 = 20.0;
+const SAMPLE_FSYNC_SLOW_MS: f64 = 20.0;
 
 /// Checks everything that this node needs to start.
 pub fn check(config: &ServeConfig, findings: &mut Findings) {
@@ -200,7 +200,9 @@ fn disk(config: &ServeConfig, findings: &mut Findings) {
 
 fn report_fsyncs(sorted_ms: &[f64], config: &ServeConfig, findings: &mut Findings) {
     let quantile = |q: f64| sorted_ms[((sorted_ms.len() - 1) as f64 * q) as usize];
-    let (p50, p99, max) = (quantile(0.5), quantile(0.99), quantile(1.0));
+    let p50 = quantile(0.5);
+    let p99 = quantile(0.99);
+    let max = quantile(1.0);
     let failover = p50 * FSYNCS_PER_FAILOVER;
     let text = format!(
         "p50 {p50:.1}, p99 {p99:.1}, max {max:.1} ms; a failover waits for five: \
@@ -210,7 +212,7 @@ fn report_fsyncs(sorted_ms: &[f64], config: &ServeConfig, findings: &mut Finding
     if max > limit as f64 {
         let text = format!("{text}; a leader whose fsync takes {limit} ms steps down");
         findings.problem("fsync", text, "use a faster disk, or one that only this node uses");
-    } else if p99 > FSYNC_SLOW_MS {
+    } else if p99 > SAMPLE_FSYNC_SLOW_MS {
         findings.warn("fsync", text, "an SSD takes 1 to 5 ms: see what else uses this disk");
     } else {
         findings.ok("fsync", text);

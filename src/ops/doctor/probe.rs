@@ -63,7 +63,8 @@ fn probe_node(client: &Client, cluster: &Cluster, server: &Server, timeout: Dura
         return probe;
     }
     for _ in 0..CLOCK_SAMPLES {
-        let (sent, sent_unix) = (clock::now(), clock::unix_ms());
+        let sent = clock::now();
+        let sent_unix = clock::unix_ms();
         let Ok(report) = client.report(server, timeout) else { break };
         let rtt = clock::millis(sent.elapsed());
         if probe.rtt_ms.is_none_or(|best| rtt < best) {

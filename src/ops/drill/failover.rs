@@ -63,7 +63,7 @@ impl Drill<'_> {
         let restarts = matches!(kind, FaultKind::Crash | FaultKind::Term | FaultKind::DiskFull);
         let exited = restarts.then_some(timing.at);
         let rejoin = if recovered {
-            self.await_rejoin(&victim, (healed, is_up), observed.term, exited)
+            self.await_rejoin(&victim, healed, is_up, observed.term, exited)
         } else {
             None
         };
@@ -95,7 +95,8 @@ impl Drill<'_> {
             timeline.at(rejoin.caught_up, format!("{} caught up", leader.name));
         }
         let timeline = timeline.into_milestones();
-        Ok((IterationReport { timeline, ..report }, failure.map(str::to_owned)))
+        let report = IterationReport { timeline, ..report };
+        Ok(IterationOutcome { report, failure: failure.map(str::to_owned) })
     }
 
     /// Waits until `victim` has caught up with a leader of `term` or later. Returns `None` on
@@ -107,7 +108,8 @@ impl Drill<'_> {
     fn await_rejoin(
         &self,
         victim: &Server,
-        (healed, is_up): (Instant, bool),
+        healed: Instant,
+        is_up: bool,
         term: u64,
         exited: Option<Instant>,
     ) -> Option<RejoinTimes> {

@@ -162,7 +162,8 @@ impl History {
         let now = clock::now();
         let since = |at: Instant| at.saturating_duration_since(self.started);
         let Invocation { role, kind, id, invoked } = op;
-        let (invoked, completed) = (since(invoked), since(now));
+        let invoked = since(invoked);
+        let completed = since(now);
         let op = Operation { role, server, kind, id, invoked, completed, attempts, result };
         let mut state = self.lock();
         if role == ClientRole::Load {

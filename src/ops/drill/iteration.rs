@@ -32,8 +32,13 @@ const JITTER_MS: u64 = 120;
 /// Minimum time that the workload runs after a failover, before the write downtime is computed.
 const COOL_DOWN: Duration = Duration::from_millis(150);
 
-/// An iteration's report, and the reason if the drill cannot continue.
-pub(super) type IterationOutcome = (IterationReport, Option<String>);
+/// The result of one fault.
+#[derive(Debug)]
+pub struct IterationOutcome {
+    pub report: IterationReport,
+    /// The reason if the cluster did not recover.
+    pub failure: Option<String>,
+}
 
 pub(super) struct Drill<'a> {
     pub target: &'a mut DrillTarget,
@@ -144,7 +149,7 @@ impl<'a> Drill<'a> {
             };
             let kind = self.schedule.next();
             let started = clock::now();
-            let (report, failure) = match kind {
+            let IterationOutcome { report, failure } = match kind {
                 FaultKind::KillBothFollowers => self.kill_followers(&status)?,
                 FaultKind::RollingRestart => self.rolling_restart(&status)?,
                 FaultKind::Wipe => self.wipe(&status)?,

@@ -69,7 +69,8 @@ pub fn check(operations: &[Operation]) -> LinearizabilityCheck {
 /// - before the completion of every quorum write, and of every read that found the record.
 fn is_linearizable(operations: &[&Operation]) -> bool {
     let mut digests = Vec::new();
-    let (mut first_write, mut last_miss) = (Duration::MAX, Duration::ZERO);
+    let mut first_write = Duration::MAX;
+    let mut last_miss = Duration::ZERO;
     let mut visible_by = Duration::MAX;
     for op in operations {
         match &op.result {

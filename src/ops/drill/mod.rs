@@ -24,6 +24,7 @@ mod workload;
 use std::time::Duration;
 
 pub use faults::{FaultKind, parse_faults};
+pub use iteration::IterationOutcome;
 pub use plan::{DrillPlan, Slo};
 pub use report::DrillReport;
 pub use target::{DrillTarget, RestartCommand};
@@ -101,7 +102,8 @@ pub fn run(
     if is_silent {
         load_client = load_client.with_attempt_timeout(SILENT_FAULT_TIMEOUT);
     }
-    let (history, leaders) = (History::default(), LeaderHistory::default());
+    let history = History::default();
+    let leaders = LeaderHistory::default();
     let mut drill = Drill::new(target, plan, interrupt, &history, &leaders);
     (hooks.progress)("waiting for the cluster to stabilise");
     let first_term = drill.await_stable()?;
@@ -164,8 +166,7 @@ pub fn run(
     Ok(DrillRun { report, operations, ledgers })
 }
 
-/// Injects the plan's first fault into the leader, without load, and measures the failover. Also
-/// returns the reason if the cluster does not recover.
+/// Injects the plan's first fault into the leader, without load, and measures the failover.
 ///
 /// # Errors
 /// The fault could not be injected or healed.
@@ -174,8 +175,9 @@ pub fn fail_over(
     plan: &DrillPlan,
     interrupt: &Interrupt,
     status: &ClusterStatus,
-) -> Result<(IterationReport, Option<String>)> {
-    let (history, leaders) = (History::default(), LeaderHistory::default());
+) -> Result<IterationOutcome> {
+    let history = History::default();
+    let leaders = LeaderHistory::default();
     let mut drill = Drill::new(target, plan, interrupt, &history, &leaders);
     // Wait a moment for the event streams to open.
     interrupt.forced.wait(WARM_UP);

@@ -99,7 +99,7 @@ impl Drill<'_> {
             caught_up_ms,
             ..base
         };
-        Ok((report, drained.err()))
+        Ok(IterationOutcome { report, failure: drained.err() })
     }
 
     /// Waits until `survivor` is in solo mode, then writes [`SOLO_WRITES_MIN`] records to it.
@@ -213,7 +213,8 @@ impl Drill<'_> {
         let caught_up_ms = failure.is_none().then(|| timeline.ms(clock::now()));
         let rejoin_ms = failure.is_none().then_some(millis(longest));
         let report = self.build_report(&baseline, fault, timeline);
-        Ok((IterationReport { rejoin_ms, caught_up_ms, ..report }, failure))
+        let report = IterationReport { rejoin_ms, caught_up_ms, ..report };
+        Ok(IterationOutcome { report, failure })
     }
 
     /// Kills a follower, empties its data directory and starts it. It must come back as a new node.
@@ -253,7 +254,8 @@ impl Drill<'_> {
         let span = responded.zip(caught_up.as_ref().ok());
         let rejoin = span.map(|(start, end)| millis(end.saturating_duration_since(start)));
         let caught_up_ms = caught_up.as_ref().ok().map(|at| timeline.ms(*at));
-        Ok((IterationReport { rejoin_ms: rejoin, caught_up_ms, ..report }, caught_up.err()))
+        let report = IterationReport { rejoin_ms: rejoin, caught_up_ms, ..report };
+        Ok(IterationOutcome { report, failure: caught_up.err() })
     }
 
     /// Returns the Raft id that `server` reports for itself.

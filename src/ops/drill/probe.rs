@@ -51,12 +51,13 @@ impl FailoverProbe<'_> {
         stop: &StopSignal,
         fault: impl FnOnce() -> Result<FaultTime, E>,
     ) -> Result<(FaultTime, Observations), E> {
-        let (observer, done) =
-            (FailoverObserver::new(self.old, self.survivors.len()), StopSignal::new());
+        let observer = FailoverObserver::new(self.old, self.survivors.len());
+        let done = StopSignal::new();
         let next: Vec<Mutex<Instant>> =
             self.survivors.iter().map(|_| Mutex::new(clock::now())).collect();
         let timing = std::thread::scope(|scope| {
-            let (observer, done) = (&observer, &done);
+            let observer = &observer;
+            let done = &done;
             let guard = done.drop_guard();
             for (index, (server, next)) in self.survivors.iter().zip(&next).enumerate() {
                 scope.spawn(move || self.poll(index, server, observer, done));

@@ -208,7 +208,8 @@ impl DrillTarget {
         victim: &FaultTarget,
         kind: FaultKind,
     ) -> Result<Instant> {
-        let (started, index) = (clock::now(), victim.index);
+        let started = clock::now();
+        let index = victim.index;
         match (&mut *self, kind) {
             (Self::Local(fleet), FaultKind::Crash) => drop(fleet.start(index)?),
             (Self::Local(fleet), FaultKind::Term) => {

@@ -54,7 +54,8 @@ pub struct IterationReport {
 impl IterationReport {
     /// Adds the counts of the load's writes between `before` and `after`.
     pub(super) fn with_counts(self, before: WriteCounts, after: WriteCounts) -> Self {
-        let (ok, failed) = (after.ok - before.ok, after.failed - before.failed);
+        let ok = after.ok - before.ok;
+        let failed = after.failed - before.failed;
         Self { ok, failed, unknown: after.unknown - before.unknown, ..self }
     }
 }

@@ -71,7 +71,7 @@ impl Workload<'_> {
         let mut secret = vec![0; if kind == OpKind::Embed { self.plan.secret_bytes } else { 0 }];
         rng.fill(&mut secret[..]);
         let op = self.history.invoke(ClientRole::Load, kind, id.clone());
-        let (server, attempts, result) = if kind == OpKind::Embed {
+        let WriteOutcome { server, attempts, result } = if kind == OpKind::Embed {
             let request = EmbedRequest { secret: &secret, ..EmbedRequest::default() };
             classify(client.embed_image(first, &id, &request), |response| {
                 let local = response.durability == Some(Durability::Local);
@@ -102,14 +102,29 @@ impl Workload<'_> {
     }
 }
 
-/// Returns the responding server's index, the number of attempts and the operation's result.
+/// How a write ended, after all its attempts.
+struct WriteOutcome {
+    /// The index of the server that responded.
+    server: Option<usize>,
+    attempts: u32,
+    result: OpResult,
+}
+
 fn classify<T>(
     result: Result<Response<T>, RetryError>,
     acknowledged: impl FnOnce(&Response<T>) -> OpResult,
-) -> (Option<usize>, u32, OpResult) {
+) -> WriteOutcome {
     match result {
-        Ok(response) => (Some(response.server_index), response.attempts, acknowledged(&response)),
-        Err(error) => (None, error.attempts, failed(&error.last, error.outcome_unknown)),
+        Ok(response) => WriteOutcome {
+            server: Some(response.server_index),
+            attempts: response.attempts,
+            result: acknowledged(&response),
+        },
+        Err(error) => WriteOutcome {
+            server: None,
+            attempts: error.attempts,
+            result: failed(&error.last, error.outcome_unknown),
+        },
     }
 }
 

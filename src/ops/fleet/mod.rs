@@ -89,7 +89,7 @@ impl FleetConfig {
 
 /// One node: its addresses, its log file, and its process while it runs.
 #[derive(Debug)]
-struct LocalNode {
+struct FleetNode {
     name: NodeName,
     server: Server,
     raft_address: String,
@@ -100,7 +100,7 @@ struct LocalNode {
 /// Nodes `n1`, `n2`, ... on loopback. Their temporary directory is deleted with the fleet.
 #[derive(Debug)]
 pub struct Fleet {
-    nodes: Vec<LocalNode>,
+    nodes: Vec<FleetNode>,
     binary: PathBuf,
     extra_args: Vec<OsString>,
     tls: bool,
@@ -131,7 +131,7 @@ impl Fleet {
         let node = |(index, ports): (usize, &[u16])| {
             let name = format!("n{}", index + 1);
             let address = format!("127.0.0.1:{}", ports[0]);
-            LocalNode {
+            FleetNode {
                 log: dir.path().join(format!("{name}.log")),
                 name: name.parse().expect("n and a number is a node name"),
                 server: address.parse().expect("an IP address and a port are a server"),
@@ -139,7 +139,7 @@ impl Fleet {
                 process: None,
             }
         };
-        let nodes: Vec<LocalNode> = ports.chunks_exact(2).enumerate().map(node).collect();
+        let nodes: Vec<FleetNode> = ports.chunks_exact(2).enumerate().map(node).collect();
         let servers = Servers::new(nodes.iter().map(|node| node.server.clone()))
             .expect("there is at least one node");
         let servers = match config.tls {
@@ -382,7 +382,7 @@ impl Fleet {
         let out =
             OpenOptions::new().create(true).append(true).open(&node.log).map_err(dir_error)?;
         let err = out.try_clone().map_err(dir_error)?;
-        let peer = |node: &LocalNode| {
+        let peer = |node: &FleetNode| {
             let raft_port = node.raft_address.rsplit(':').next().unwrap_or_default();
             format!("{}={}/{raft_port}", node.name, node.server.address())
         };
@@ -451,12 +451,12 @@ fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     listeners.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
 }
 
-fn tls_dir(dir: &Path, node: &LocalNode) -> PathBuf {
+fn tls_dir(dir: &Path, node: &FleetNode) -> PathBuf {
     dir.join("tls").join(node.name.as_str())
 }
 
 /// Creates a CA and a certificate for each node. Returns the CA certificate that clients need.
-fn issue_certs(dir: &Path, nodes: &[LocalNode]) -> Result<RootCerts, FleetError> {
+fn issue_certs(dir: &Path, nodes: &[FleetNode]) -> Result<RootCerts, FleetError> {
     let (ca, issued) = CertAuthority::new("local", CERT_VALIDITY_DAYS)?;
     for node in nodes {
         let issued = ca.node(&node.name, &[], CERT_VALIDITY_DAYS)?;
@@ -464,7 +464,8 @@ fn issue_certs(dir: &Path, nodes: &[LocalNode]) -> Result<RootCerts, FleetError>
     }
     // Save the CA key for issuing more certificates. Only this fleet trusts the CA.
     let dir = dir.join("tls");
-    let (cert, key) = (dir.join(issue::CA_CERT), dir.join(issue::CA_KEY));
+    let cert = dir.join(issue::CA_CERT);
+    let key = dir.join(issue::CA_KEY);
     issue::write_new(&key, issued.key.as_bytes(), 0o600)?;
     issue::write_new(&cert, issued.cert.as_bytes(), 0o644)?;
     Ok(RootCerts::read(&cert)?)

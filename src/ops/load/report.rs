@@ -99,7 +99,8 @@ impl BenchReport {
         let open = plan.rate_rps.is_some();
         let age_ms = clock::now().saturating_duration_since(totals.started).as_millis() as u64;
         let RequestCounts { ok, failed, .. } = totals.counts;
-        let (requests, duration_s) = (ok + failed, totals.duration().as_secs_f64());
+        let requests = ok + failed;
+        let duration_s = totals.duration().as_secs_f64();
         Self {
             schema: 1,
             version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -143,7 +143,8 @@ enum RequestOutput {
 
 /// Describes the mismatch if `actual` differs from `secret`.
 fn mismatch(actual: &[u8], secret: &[u8]) -> Option<String> {
-    let (actual_len, expected_len) = (actual.len(), secret.len());
+    let actual_len = actual.len();
+    let expected_len = secret.len();
     (actual != secret)
         .then(|| format!("extracted {actual_len} bytes differ from the {expected_len} embedded"))
 }

@@ -206,7 +206,8 @@ fn send_load(
     let mut monitor = LeaderMonitor::default();
     monitor.poll(client);
     anyhow::ensure!(monitor.first_term.is_some(), "no server responded: {}", client.servers());
-    let (meter, done) = (LoadMeter::start(), StopSignal::new());
+    let meter = LoadMeter::start();
+    let done = StopSignal::new();
     std::thread::scope(|scope| -> Result<(), LoadError> {
         let _guard = done.drop_guard();
         scope.spawn(|| monitor.watch(client, &meter, &done));

@@ -30,7 +30,8 @@ fn message(live: &LiveStats) -> String {
     let stats = match &live.last {
         None => format!("{} done", live.ok),
         Some(second) => {
-            let (p50, p99) = (output::ms(second.p50_ms), output::ms(second.p99_ms));
+            let p50 = output::ms(second.p50_ms);
+            let p99 = output::ms(second.p99_ms);
             format!("{}/s, p50 {p50} ms, p99 {p99} ms", second.ok)
         }
     };

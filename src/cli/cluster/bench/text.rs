@@ -31,7 +31,9 @@ pub(super) fn render(report: &BenchReport) -> String {
     let elections = report.elections;
     text += &format!("longest gap without a success {gap} ms, elections {elections}\n");
     for change in report.leader_changes.iter().take(LEADER_CHANGES_MAX) {
-        let (at, leader, term) = (change.t_s, &change.leader, change.term);
+        let at = change.t_s;
+        let leader = &change.leader;
+        let term = change.term;
         text += &format!("  {leader} leads from {at:.3} s on (term {term})\n");
     }
     if report.by_mode.len() > 1 {
@@ -99,7 +101,8 @@ fn open_loop(report: &BenchReport) -> String {
 fn breakdown(header: &str, all: &BTreeMap<String, GroupReport>) -> String {
     let row = |(name, part): (&String, &GroupReport)| {
         let latency = &part.latency_ms;
-        let (ok, failed) = (part.ok.to_string(), part.failed.to_string());
+        let ok = part.ok.to_string();
+        let failed = part.failed.to_string();
         vec![name.clone(), ok, failed, ms(latency.p50), ms(latency.p99), ms(latency.max)]
     };
     let rows: Vec<Vec<String>> = all.iter().map(row).collect();

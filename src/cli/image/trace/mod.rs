@@ -91,9 +91,11 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
     if let Some(report) = &args.report {
         check_report(report, batch.paths().chain(originals.paths()), args.force)?;
     }
-    let (mut traced, mut untraced) = (0, 0);
+    let mut traced = 0;
+    let mut untraced = 0;
     batch.run(|_, image| {
-        let (path, file) = (&image.path, files::read(&image.path)?);
+        let path = &image.path;
+        let file = files::read(&image.path)?;
         let response = originals.trace(file.len() as u64, |originals| {
             Ok(client.trace(0, &file, originals, consistency)?.value)
         })?;
@@ -118,7 +120,11 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
             let written = format!("report written to {}", target.escaped());
             if args.json { output::progress(&written) } else { output::print(&(written + "\n")) }
         }
-        *(if response.is_traced() { &mut traced } else { &mut untraced }) += 1;
+        if response.is_traced() {
+            traced += 1;
+        } else {
+            untraced += 1;
+        }
         Ok(())
     });
     let code = batch.finish(&format!("{traced} traced, {untraced} not traced"), args.json);

@@ -51,7 +51,8 @@ impl Originals {
         recursive: bool,
         consistency: Consistency,
     ) -> Result<Self> {
-        let (mut known, mut skipped) = (Vec::new(), 0);
+        let mut known = Vec::new();
+        let mut skipped = 0;
         for path in files::expand(args)? {
             if path.is_dir() {
                 for file in files_in(&path, recursive)? {
@@ -65,7 +66,8 @@ impl Originals {
                 }
                 continue;
             }
-            let (name, original) = (path.escaped(), Original::read(path)?);
+            let name = path.escaped();
+            let original = Original::read(path)?;
             match original.role(client, consistency)? {
                 FileRole::Original => known.push(original),
                 FileRole::MarkedCopy => {
@@ -130,13 +132,14 @@ impl Originals {
         if batch_length(&queue, free_bytes) == queue.len() {
             return request(&queue);
         }
-        let (mut response, mut likely) = (request(&[])?, Vec::new());
+        let mut response = request(&[])?;
+        let mut likely = Vec::new();
         loop {
             let digests = likely_originals(&response);
-            let (checked, is_traced) = (likely.len(), response.is_traced());
+            let checked = likely.len();
             likely.extend(queue.extract_if(.., |original| digests.contains(&original.sha256)));
-            let is_complete =
-                is_traced && response.images.iter().all(|it| it.named().next().is_some());
+            let is_complete = response.is_traced()
+                && response.images.iter().all(|it| it.named().next().is_some());
             if likely.len() == checked && (queue.is_empty() || is_complete && checked > 0) {
                 return Ok(response);
             }
@@ -166,7 +169,8 @@ impl Original {
     /// Asks the ledger about this file. Embeds may use it too, so this may take several pages.
     fn role(&self, client: &Client, consistency: Consistency) -> Result<FileRole> {
         let filter = RecordFilter { image: Some(self.sha256), ..RecordFilter::default() };
-        let (mut role, mut after) = (FileRole::Unknown, None);
+        let mut role = FileRole::Unknown;
+        let mut after = None;
         loop {
             let page = client.records(0, &filter, after.as_ref(), RECORDS_PAGE, consistency)?.value;
             for view in page.records.iter().filter(|view| view.record.mark.is_some()) {

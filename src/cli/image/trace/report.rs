@@ -276,24 +276,50 @@ fn score_name(score: &CopyScore) -> &str {
     score.recipient.as_ref().map_or(Recipient::ERASED, Recipient::as_str)
 }
 
-/// Plots the fingerprint scores. Ranks are on a logarithmic axis, which keeps the best ones apart.
-fn plot(image: &TracedImage) -> Figure {
-    let count = image.scores.len();
-    let has_names = count <= AXIS_NAMES_MAX;
-    let (x, first_x, ends) = if has_names {
-        let chars_max = AXIS_CHARS_MAX / count.max(2);
+/// The x axis of the plot of the scores.
+struct ScoreAxis {
+    axis: Axis,
+    /// The position of the best score.
+    first_x: f64,
+    /// Where the lines of the thresholds begin and end.
+    ends: [f64; 2],
+}
+
+impl ScoreAxis {
+    fn by_name(scores: &[CopyScore]) -> Self {
+        let chars_max = AXIS_CHARS_MAX / scores.len().max(2);
         let shorten = |name: &str| match name.char_indices().nth(chars_max) {
             Some((end, _)) => format!("{}…", &name[..end]),
             None => name.to_owned(),
         };
-        let names = image.scores.iter().map(|score| shorten(score_name(score))).collect();
-        (Axis::categorical("Recipient", names), 0.0, [-0.6, count.max(1) as f64 - 0.4])
-    } else {
-        (Axis::logarithmic("Copies by rank, best first"), 1.0, [1.0, count as f64])
-    };
+        let names = scores.iter().map(|score| shorten(score_name(score))).collect();
+        Self {
+            axis: Axis::categorical("Recipient", names),
+            first_x: 0.0,
+            ends: [-0.6, scores.len().max(1) as f64 - 0.4],
+        }
+    }
+
+    /// Returns a logarithmic axis, which keeps the best of `count` scores apart.
+    fn by_rank(count: usize) -> Self {
+        Self {
+            axis: Axis::logarithmic("Copies by rank, best first"),
+            first_x: 1.0,
+            ends: [1.0, count as f64],
+        }
+    }
+}
+
+/// Plots the fingerprint scores.
+fn plot(image: &TracedImage) -> Figure {
+    let count = image.scores.len();
+    let has_names = count <= AXIS_NAMES_MAX;
+    let layout =
+        if has_names { ScoreAxis::by_name(&image.scores) } else { ScoreAxis::by_rank(count) };
     let dots = |name: &str, named: bool, colour| {
         let scores = image.scores.iter().enumerate().filter(|(_, score)| score.named == named);
-        let points = scores.map(|(index, it)| (first_x + index as f64, it.fingerprint.into()));
+        let points =
+            scores.map(|(index, it)| (layout.first_x + index as f64, it.fingerprint.into()));
         let style = if named || has_names { SeriesStyle::LargeDots } else { SeriesStyle::Dots };
         Series { name: name.to_owned(), colour, style, points: points.collect() }
     };
@@ -302,7 +328,7 @@ fn plot(image: &TracedImage) -> Figure {
         name: format!("{name}: {level:.1}"),
         colour,
         style: SeriesStyle::Line,
-        points: ends.map(|x| (x, level.into())).into(),
+        points: layout.ends.map(|x| (x, level.into())).into(),
     };
     let mut panel = Panel::new(Axis { min: Some(-3.0), ..Axis::from_zero("Fingerprint score") });
     panel.series = vec![
@@ -318,7 +344,7 @@ fn plot(image: &TracedImage) -> Figure {
         title: "Scores of all recipients".to_owned(),
         subtitle: format!("{scored} scored{shown}, {} named", image.named().count()),
         footer: String::new(),
-        x,
+        x: layout.axis,
         panels: vec![panel],
     }
 }

@@ -120,7 +120,8 @@ impl Finding<'_> {
             let own = scores().filter(|score| score.record == view.record.id);
             let chance = own.filter_map(|score| score.chance_if_forged).reduce(f64::min);
             if let Some(chance) = chance.filter(|it| *it > CHANCE_MIN && !is_file(view)) {
-                let (name, odds) = (recipient(view), odds(chance));
+                let name = recipient(view);
+                let odds = odds(chance);
                 lines.push(format!("  for {name}, if the pattern was forged: {odds}{advice}"));
             }
         }

@@ -1,6 +1,6 @@
 //! The command-line interface. Start at [`run`]. `cluster`, `image` and `ledger` group the commands
-//! as `--help` does, and the other modules serve all of them. Only this crate uses `anyhow`, and only
-//! [`exit`] defines exit codes.
+//! as `--help` does, and the other modules serve all of them. Only this crate uses `anyhow`, and
+//! only [`exit`] defines exit codes.
 //!
 //! This library exists for the binary and its tests. It is not a published API.
 

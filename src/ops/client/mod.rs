@@ -77,8 +77,8 @@ impl RetryPolicy {
 }
 
 impl Default for RetryPolicy {
-    /// The attempt timeout exceeds [`stegcluster_api::limits::SUBMIT_TIMEOUT`], so that a slow commit does
-    /// not cause a retry.
+    /// The attempt timeout exceeds [`stegcluster_api::limits::SUBMIT_TIMEOUT`], so that a slow
+    /// commit does not cause a retry.
     fn default() -> Self {
         Self {
             connect_timeout: Duration::from_millis(300),

@@ -1,4 +1,5 @@
-//! Connects ureq to the DNS cache and address selection of `host::net`. See [`DnsMiddleware`].
+//! Connects ureq to the DNS cache and address selection of `stegcluster_host::net`. See
+//! [`DnsMiddleware`].
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,7 +21,7 @@ use ureq::{Body, SendBody};
 use super::servers::Servers;
 use super::stop::StopSignal;
 
-/// Runs the async functions of `host::net` on the calling thread.
+/// Runs the async functions of `stegcluster_host::net` on the calling thread.
 static RUNTIME: LazyLock<io::Result<Runtime>> =
     LazyLock::new(|| Builder::new_current_thread().enable_all().build());
 

@@ -97,7 +97,8 @@ impl CoverCache {
             .estimated_items_capacity(ENTRIES_EXPECTED)
             .build()
             .expect("all required options are set");
-        let (recorder, hasher) = (CacheStatsRecorder::default(), RandomState::new());
+        let recorder = CacheStatsRecorder::default();
+        let hasher = RandomState::new();
         let entries = Cache::with_options(options, recorder.clone(), hasher, recorder.clone());
         Self { entries: Arc::new(entries), recorder }
     }

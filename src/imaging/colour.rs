@@ -30,11 +30,13 @@ pub(super) fn store(raster: &mut [u8], index: usize, sample_bytes: u8, value: f3
 
 /// Divides the colours of each pixel by its alpha. `shape` must have alpha.
 pub(super) fn unpremultiply(raster: &mut [u8], shape: Shape) {
-    let (colours, size) = (usize::from(shape.colours), shape.sample_bytes);
+    let colours = usize::from(shape.colours);
+    let sample_bytes = shape.sample_bytes;
     for pixel in raster.chunks_exact_mut(shape.pixel_bytes()) {
-        let alpha = load(pixel, colours, size);
+        let alpha = load(pixel, colours, sample_bytes);
         if alpha > 0.0 {
-            (0..colours).for_each(|i| store(pixel, i, size, load(pixel, i, size) / alpha));
+            (0..colours)
+                .for_each(|i| store(pixel, i, sample_bytes, load(pixel, i, sample_bytes) / alpha));
         }
     }
 }
@@ -49,7 +51,9 @@ impl YuvMatrix {
 
     /// Creates a matrix from the weights of red and blue in luma (H.273, section 8.3).
     const fn from_weights(red: f32, blue: f32) -> Self {
-        let (green, cr, cb) = (1.0 - red - blue, 2.0 - 2.0 * red, 2.0 - 2.0 * blue);
+        let green = 1.0 - red - blue;
+        let cr = 2.0 - 2.0 * red;
+        let cb = 2.0 - 2.0 * blue;
         Self([[1.0, 0.0, cr], [1.0, -cb * blue / green, -cr * red / green], [1.0, cb, 0.0]])
     }
 
@@ -114,11 +118,15 @@ pub(super) fn cmyk_to_srgb(
         transform.transform(&[255; 4], &mut black)?;
     }
     let levels = compensate_black_point(black);
-    let (from, to) = (4 + usize::from(alpha), 3 + usize::from(alpha));
-    let pixels = raster.len() / from;
-    let (mut inks, mut colours) = (vec![[0; 4]; BATCH_PIXELS], vec![[0; 3]; BATCH_PIXELS]);
+    let cmyk_bytes = 4 + usize::from(alpha);
+    let rgb_bytes = 3 + usize::from(alpha);
+    let pixels = raster.len() / cmyk_bytes;
+    let mut inks = vec![[0; 4]; BATCH_PIXELS];
+    let mut colours = vec![[0; 3]; BATCH_PIXELS];
     for first in (0..pixels).step_by(BATCH_PIXELS) {
-        for (ink, pixel) in inks.iter_mut().zip(raster[first * from..].chunks_exact(from)) {
+        for (ink, pixel) in
+            inks.iter_mut().zip(raster[first * cmyk_bytes..].chunks_exact(cmyk_bytes))
+        {
             ink.copy_from_slice(&pixel[..4]);
         }
         if let Some(transform) = &transform {
@@ -130,14 +138,14 @@ pub(super) fn cmyk_to_srgb(
             }
         }
         for (index, colour) in (first..pixels).zip(&colours) {
-            raster[index * to..][..3]
+            raster[index * rgb_bytes..][..3]
                 .copy_from_slice(&colour.map(|level| levels[usize::from(level)]));
             if alpha {
-                raster[index * to + 3] = raster[index * from + 4];
+                raster[index * rgb_bytes + 3] = raster[index * cmyk_bytes + 4];
             }
         }
     }
-    raster.truncate(pixels * to);
+    raster.truncate(pixels * rgb_bytes);
     raster.shrink_to_fit();
     Ok(())
 }
@@ -238,9 +246,11 @@ impl Cicp {
         let look_up =
             |table: &[f32], value: f32| table[usize::from((value * 65535.0 + 0.5) as u16)];
         let dot = |a: [f32; 3], b: [f32; 3]| a[0] * b[0] + a[1] * b[1] + a[2] * b[2];
-        let (colours, size) = (usize::from(shape.colours), shape.sample_bytes);
+        let colours = usize::from(shape.colours);
+        let sample_bytes = shape.sample_bytes;
         for pixel in raster.chunks_exact_mut(shape.pixel_bytes()) {
-            let mut light = [0, 1, 2].map(|i| look_up(&to_light, load(pixel, i % colours, size)));
+            let mut light =
+                [0, 1, 2].map(|i| look_up(&to_light, load(pixel, i % colours, sample_bytes)));
             if is_hlg {
                 // The system gamma of a display with 1000 cd/m² (ITU-R BT.2100, table 5).
                 let gain = 1000.0 / HDR_WHITE * dot([0.2627, 0.678, 0.0593], light).powf(0.2);
@@ -251,7 +261,8 @@ impl Cicp {
             let peak = light[0].max(light[1]).max(light[2]).max(KNEE);
             let excess = (peak - KNEE) / (1.0 - KNEE);
             let gain = (KNEE + (1.0 - KNEE) * excess / (1.0 + excess)) / peak;
-            (0..colours).for_each(|i| store(pixel, i, size, look_up(&to_srgb, light[i] * gain)));
+            (0..colours)
+                .for_each(|i| store(pixel, i, sample_bytes, look_up(&to_srgb, light[i] * gain)));
         }
         Some(())
     }

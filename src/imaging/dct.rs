@@ -49,7 +49,8 @@ const fn basis(transposed: bool) -> Block {
     let mut basis = [[0.0; 8]; 8];
     let mut i = 0;
     while i < 64 {
-        let (frequency, sample) = (i / 8, i % 8);
+        let frequency = i / 8;
+        let sample = i % 8;
         let angle = if frequency == 0 { 4 } else { frequency * (2 * sample + 1) % 32 };
         let angle = if angle > 16 { 32 - angle } else { angle };
         let value = if angle > 8 { -COSINES[16 - angle] } else { COSINES[angle] };

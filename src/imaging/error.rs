@@ -68,7 +68,10 @@ impl ImageError {
 
     /// Creates an [`ImageError::Unsupported`] for a variant of a format that we read.
     pub fn unsupported(format: FileFormat, cause: impl ToString) -> Self {
-        let (cause, command) = (cause.to_string(), format.command().to_owned());
-        Self::Unsupported { format: format.to_string(), cause, command }
+        Self::Unsupported {
+            format: format.to_string(),
+            cause: cause.to_string(),
+            command: format.command().to_owned(),
+        }
     }
 }

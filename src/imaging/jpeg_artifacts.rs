@@ -62,7 +62,8 @@ fn histograms(image: &Image) -> Vec<Vec<f32>> {
         .collect();
     let mut histograms =
         vec![vec![0.0; (VALUE_MAX as f32 / BIN_WIDTH) as usize]; frequencies.len()];
-    let (wide, high) = (image.shape.width as usize / 8, image.shape.height as usize / 8);
+    let wide = image.shape.width as usize / 8;
+    let high = image.shape.height as usize / 8;
     let stride = (wide * high).div_ceil(BLOCKS_MAX).max(1);
     for block in (0..wide * high).step_by(stride) {
         let Some(samples) = luma_block(image, block % wide * 8, block / wide * 8) else {
@@ -81,7 +82,8 @@ fn histograms(image: &Image) -> Vec<Vec<f32>> {
 
 /// Returns the luma of an 8x8 block, or `None` if a sample may have been clipped.
 fn luma_block(image: &Image, left: usize, top: usize) -> Option<[[f32; 8]; 8]> {
-    let (pixel_bytes, colours) = (image.shape.pixel_bytes(), image.shape.colours);
+    let pixel_bytes = image.shape.pixel_bytes();
+    let colours = image.shape.colours;
     let mut block = [[0.0; 8]; 8];
     for (y, row) in block.iter_mut().enumerate() {
         let pixels = image.row(top + y)[left * pixel_bytes..].chunks_exact(pixel_bytes);

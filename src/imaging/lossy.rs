@@ -49,7 +49,8 @@ impl LossyFormat {
         let Some(bytes_max) = bytes_max else { return Ok(encoder(QUALITIES[0])) };
         let sample = sample(image);
         let bytes_max = bytes_max * sample.shape.pixels() / image.shape.pixels();
-        let (mut first, mut last) = (0, QUALITIES.len() - 1);
+        let mut first = 0;
+        let mut last = QUALITIES.len() - 1;
         while first < last {
             let middle = (first + last) / 2;
             if encoder(QUALITIES[middle]).encode_samples(&sample)?.len() as u64 <= bytes_max {
@@ -100,7 +101,9 @@ impl LossyEncoder {
         let mut config = webp::WebPConfig::new().map_err(|()| failed("no encoder".to_owned()))?;
         config.quality = self.quality.into();
         // The deblocking filter and coarser quantisers in textures would remove fine signals.
-        (config.filter_strength, config.sns_strength, config.method) = (0, 0, 3);
+        config.filter_strength = 0;
+        config.sns_strength = 0;
+        config.method = 3;
         let file = webp::Encoder::new(samples, layout, width, height).encode_advanced(&config);
         file.map(|file| file.to_vec()).map_err(|error| failed(format!("{error:?}")))
     }

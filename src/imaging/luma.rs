@@ -9,6 +9,12 @@ use super::simd::vectorised;
 const RANGE_BITS_MIN: u32 = 8;
 /// A 16-bit image that uses more bits than this is assumed to use all 16.
 const RANGE_BITS_MAX: u32 = 14;
+/// An image whose visible pixels have a higher mean luma gets a black background.
+const BRIGHT_LUMA: i64 = 160;
+/// [`is_stencil`] ignores pixels with a lower alpha, out of 255.
+const VISIBLE_ALPHA_MIN: u8 = 64;
+/// The largest difference in luma between the visible pixels of a stencil.
+const STENCIL_LUMA_RANGE_MAX: u8 = 16;
 
 /// Returns the sample value of white. Instruments store data of 10, 12 or 14 bits in 16-bit files,
 /// so for those this is the largest value of the bits in use.
@@ -31,11 +37,13 @@ pub fn contrasting_background(image: &Image) -> Option<Background> {
     if !image.shape.alpha {
         return None;
     }
-    let (mut is_opaque, mut brightness) = (true, 0_i64);
+    let mut is_opaque = true;
+    let mut brightness = 0_i64;
     for_each_row(image, |luma, alpha| {
         is_opaque &= alpha.iter().all(|&alpha| alpha == u8::MAX);
         let pixels = luma.iter().zip(alpha);
-        brightness += pixels.map(|(&v, &a)| (i64::from(v) - 160) * i64::from(a)).sum::<i64>();
+        brightness +=
+            pixels.map(|(&v, &a)| (i64::from(v) - BRIGHT_LUMA) * i64::from(a)).sum::<i64>();
     });
     // Most viewers have a white background, so it is preferred for middle tones.
     (!is_opaque).then_some(if brightness > 0 { Background::Black } else { Background::White })
@@ -43,14 +51,16 @@ pub fn contrasting_background(image: &Image) -> Option<Background> {
 
 /// Returns true if all visible pixels have about the same luma, so that only alpha shapes the image.
 pub fn is_stencil(image: &Image) -> bool {
-    let (mut low, mut high) = (u8::MAX, 0);
+    let mut low = u8::MAX;
+    let mut high = 0;
     for_each_row(image, |luma, alpha| {
         // The colours of nearly transparent pixels are often arbitrary.
-        for (&luma, _) in luma.iter().zip(alpha).filter(|(_, alpha)| **alpha >= 64) {
-            (low, high) = (low.min(luma), high.max(luma));
+        for (&luma, _) in luma.iter().zip(alpha).filter(|(_, alpha)| **alpha >= VISIBLE_ALPHA_MIN) {
+            low = low.min(luma);
+            high = high.max(luma);
         }
     });
-    high.saturating_sub(low) <= 16
+    high.saturating_sub(low) <= STENCIL_LUMA_RANGE_MAX
 }
 
 /// Returns the luma (ITU-R BT.601) as an 8-bit grey image. Composites transparent pixels over
@@ -101,7 +111,8 @@ fn for_each_row(image: &Image, mut visit: impl FnMut(&[u8], &[u8])) {
     let shape = image.shape;
     let channels = usize::from(shape.colours + u8::from(shape.alpha));
     let white = u32::from(white_level(image));
-    let (mut luma, mut alpha) = (vec![0; shape.width as usize], vec![255; shape.width as usize]);
+    let mut luma = vec![0; shape.width as usize];
+    let mut alpha = vec![255; shape.width as usize];
     let mut narrowed = Vec::new();
     for mut row in image.raster.chunks_exact(shape.row_bytes()) {
         if shape.sample_bytes == 2 {

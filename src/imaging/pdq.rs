@@ -182,7 +182,8 @@ fn hash_samples(width: usize, height: usize, samples: &[u8]) -> DihedralHashes {
 
 /// Hashes a decoded image of any depth.
 pub fn hash_image(image: &Image) -> DihedralHashes {
-    let (width, height) = (image.shape.width as usize, image.shape.height as usize);
+    let width = image.shape.width as usize;
+    let height = image.shape.height as usize;
     hash_samples(width, height, &to_8_bit(image))
 }
 

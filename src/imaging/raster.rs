@@ -141,7 +141,8 @@ fn reorient<const N: usize>(image: &Image, orientation: Orientation) -> Image {
     let swaps = swaps_axes(orientation);
     let shape = if swaps { Shape { width: from.height, height: from.width, ..from } } else { from };
     let stride = from.width as isize;
-    let (right, bottom) = (stride - 1, (from.height as isize - 1) * stride);
+    let right = stride - 1;
+    let bottom = (from.height as isize - 1) * stride;
     // The source index of the first pixel, and its change for a step right and a step down.
     let (origin, step_x, step_y) = match orientation {
         Orientation::NoTransforms => (0, 1, stride),

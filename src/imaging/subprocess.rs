@@ -77,7 +77,8 @@ enum Output {
 /// Like [`codecs::read_header`], but in a child process.
 pub(super) fn read_header(format: FileFormat, file: &[u8]) -> Result<Header, ImageError> {
     let memory_bytes = header_memory_bytes(file);
-    let (file_bytes, cpu_s) = (file.len(), limits::DECODER_BASE_CPU_S);
+    let file_bytes = file.len();
+    let cpu_s = limits::DECODER_BASE_CPU_S;
     let task = Task { format, file_bytes, raster_bytes: None, memory_bytes, cpu_s };
     match run(command(&task), &task, file)? {
         Output::Header(header) => Ok(header),

@@ -85,8 +85,9 @@ impl Scene {
 
     /// `crests` has the outline of three ridges. Nearer ones are lower and darker.
     fn hills(&self, y: u32, crests: &[Vec<i32>; 3]) -> Vec<[i32; 3]> {
-        let (depth, grass, haze) =
-            (self.relative_y(y), self.fractal(y, 3, 7), self.fractal(y, 8, 8));
+        let depth = self.relative_y(y);
+        let grass = self.fractal(y, 3, 7);
+        let haze = self.fractal(y, 8, 8);
         let colour = |x: usize| {
             let is_on = |&ridge: &i32| depth > 70 + ridge * 45 + crests[ridge as usize][x] / 4;
             if let Some(ridge) = (0..3).rev().find(is_on) {
@@ -109,7 +110,8 @@ impl Scene {
         let mut sums = vec![0; self.width as usize];
         for power in 1..=octaves {
             // The noise is random at the points of a grid with `2^power` pixels between them.
-            let (row, v) = (y >> power, smoothstep(y, power));
+            let row = y >> power;
+            let v = smoothstep(y, power);
             let point = |x, y| (self.hash(x, y, layer << 8 | u64::from(power)) & 255) as i32;
             let edge = |column| point(column, row) * (1024 - v) + point(column, row + 1) * v;
             let shares: Vec<i32> = (0..1 << power).map(|x| smoothstep(x, power)).collect();

@@ -14,7 +14,8 @@ use crate::raster::Shape;
 
 pub(super) fn read_header(format: FileFormat, file: &[u8]) -> Result<Header, ImageError> {
     let mut decoder = open(format, file).map_err(|error| convert(format, error))?;
-    let ((width, height), colour) = (decoder.dimensions(), decoder.color_type());
+    let (width, height) = decoder.dimensions();
+    let colour = decoder.color_type();
     let colours = if colour.has_color() { 3 } else { 1 };
     let shape = Shape { width, height, colours, alpha: colour.has_alpha(), sample_bytes: 1 };
     shape.raster_bytes()?;
@@ -58,7 +59,8 @@ fn open(format: FileFormat, file: &[u8]) -> ImageResult<Box<dyn ImageDecoder + '
 
 /// Returns true if a BMP needs a palette, but its pixels begin right after the info header.
 fn bmp_lacks_palette(file: &[u8]) -> Option<bool> {
-    let (info_bytes, bits) = (bmp_field(file, 14)?, bmp_field(file, 28)? & 0xffff);
+    let info_bytes = bmp_field(file, 14)?;
+    let bits = bmp_field(file, 28)? & 0xffff;
     Some(info_bytes >= 40 && bits <= 8 && bmp_field(file, 10)? <= 14 + info_bytes)
 }
 

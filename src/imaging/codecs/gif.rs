@@ -9,7 +9,7 @@ use crate::loss::Loss;
 use crate::raster::Shape;
 
 pub(super) fn read_header(file: &[u8]) -> Result<Header, ImageError> {
-    let (mut decoder, frame, shape) = open(file, true)?;
+    let FirstFrame { mut decoder, frame, shape } = open(file, true)?;
     let mut header = Header::new(shape, u64::from(frame.width) * u64::from(frame.height));
     // Metadata may follow the last frame. An error after the first frame does not affect us.
     while let Ok(Some(_)) = decoder.next_frame_info() {
@@ -21,7 +21,7 @@ pub(super) fn read_header(file: &[u8]) -> Result<Header, ImageError> {
 }
 
 pub(super) fn decode(file: &[u8]) -> Result<Vec<u8>, ImageError> {
-    let (mut decoder, frame, shape) = open(file, false)?;
+    let FirstFrame { mut decoder, frame, shape } = open(file, false)?;
     let mut indices = vec![0; decoder.buffer_size()];
     decoder.read_into_buffer(&mut indices).map_err(corrupt)?;
     let palette = decoder.palette().map_err(corrupt)?.as_chunks::<3>().0;
@@ -39,11 +39,15 @@ pub(super) fn decode(file: &[u8]) -> Result<Vec<u8>, ImageError> {
     Ok(raster)
 }
 
-/// Reads up to the pixels of the first frame. Returns the shape of the canvas.
-fn open(
-    file: &[u8],
-    skip_pixels: bool,
-) -> Result<(Decoder<&[u8]>, Frame<'static>, Shape), ImageError> {
+/// A file that has been read up to the pixels of its first frame.
+struct FirstFrame<'a> {
+    decoder: Decoder<&'a [u8]>,
+    frame: Frame<'static>,
+    /// The shape of the canvas.
+    shape: Shape,
+}
+
+fn open(file: &[u8], skip_pixels: bool) -> Result<FirstFrame<'_>, ImageError> {
     let mut options = DecodeOptions::new();
     options.set_color_output(ColorOutput::Indexed);
     options.skip_frame_decoding(skip_pixels);
@@ -56,7 +60,8 @@ fn open(
     let height = (u32::from(frame.top) + u32::from(frame.height)).max(decoder.height().into());
     let fills_canvas = (width, height) == (frame.width.into(), frame.height.into());
     let alpha = frame.transparent.is_some() || !fills_canvas;
-    Ok((decoder, frame, Shape { width, height, colours: 3, alpha, sample_bytes: 1 }))
+    let shape = Shape { width, height, colours: 3, alpha, sample_bytes: 1 };
+    Ok(FirstFrame { decoder, frame, shape })
 }
 
 fn corrupt(cause: impl ToString) -> ImageError {

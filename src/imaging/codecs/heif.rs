@@ -45,8 +45,9 @@ pub(super) fn read_header(format: FileFormat, file: &[u8]) -> Result<Header, Ima
         ),
     };
     // Skip unreadable metadata: the samples do not depend on it.
-    let (exif, xmp) = (heif.exif(heif.primary_id), heif.xmp(heif.primary_id));
-    header.metadata = Metadata { icc_profile, exif: exif.ok().flatten(), xmp: xmp.ok().flatten() };
+    let exif = heif.exif(heif.primary_id).ok().flatten();
+    let xmp = heif.xmp(heif.primary_id).ok().flatten();
+    header.metadata = Metadata { icc_profile, exif, xmp };
     Ok(header)
 }
 
@@ -152,7 +153,8 @@ impl View {
                 }
             }
             Property::Mirror(is_vertical) => {
-                self.is_reversed[self.across ^ usize::from(is_vertical)] ^= true;
+                let axis = if is_vertical { self.across ^ 1 } else { self.across };
+                self.is_reversed[axis] ^= true;
             }
             Property::CleanAperture { width, height, horiz_offset, vert_offset } => {
                 self.crop(self.across, width, horiz_offset)?;
@@ -175,8 +177,17 @@ impl View {
     }
 
     fn exif_orientation(&self) -> u8 {
-        let [x, y] = self.is_reversed.map(usize::from);
-        [[[1, 4], [2, 3]], [[5, 6], [8, 7]]][self.across][x][y]
+        let is_transposed = self.across == 1;
+        match (is_transposed, self.is_reversed) {
+            (false, [false, false]) => 1,
+            (false, [true, false]) => 2,
+            (false, [true, true]) => 3,
+            (false, [false, true]) => 4,
+            (true, [false, false]) => 5,
+            (true, [false, true]) => 6,
+            (true, [true, true]) => 7,
+            (true, [true, false]) => 8,
+        }
     }
 }
 
@@ -233,8 +244,8 @@ impl<'a> Container<'a> {
             items.push(source);
         }
         let colour = self.tiling(source)?;
-        let (start, size) = ([0; 2], colour.size.into());
-        let mut view = View { start, size, is_reversed: [false; 2], across: 0 };
+        let mut view =
+            View { start: [0; 2], size: colour.size.into(), is_reversed: [false; 2], across: 0 };
         for property in items.iter().rev().flat_map(|&id| self.properties(id)) {
             view.apply(property).ok_or_else(|| self.corrupt("its crop is invalid"))?;
         }
@@ -388,7 +399,8 @@ impl<'a> Container<'a> {
             let stream = self.heif.hevc_bitstream(id).map_err(|error| self.corrupt(error))?;
             Frame::from_hevc(&stream, tiling.frame_pixels_max())?
         };
-        let (size, wanted) = (frame.size(), tiling.tile_size);
+        let size = frame.size();
+        let wanted = tiling.tile_size;
         // An HEVC frame may have padding. An AV1 frame of another size would have to be scaled.
         let is_padded = !tiling.coding.is_av1 && size.0 >= wanted.0 && size.1 >= wanted.1;
         if size != wanted && !is_padded {
@@ -409,7 +421,8 @@ impl<'a> Container<'a> {
         let colours = usize::from(shape.colours);
         let channels = if is_alpha { colours..colours + 1 } else { 0..colours };
         let tile_size = [tiling.tile_size.0 as usize, tiling.tile_size.1 as usize];
-        let (start, size) = (view.start.map(|x| x as usize), view.size.map(|x| x as usize));
+        let start = view.start.map(|x| x as usize);
+        let size = view.size.map(|x| x as usize);
         for (index, &id) in tiling.tiles.iter().enumerate() {
             let origin =
                 [index % tiling.columns * tile_size[0], index / tiling.columns * tile_size[1]];

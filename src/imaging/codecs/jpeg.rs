@@ -25,12 +25,14 @@ pub(super) fn read_header(file: &[u8]) -> Result<Header, ImageError> {
     let (mut decoder, output) = open(file)?;
     let (width, height) = decoder.dimensions().unwrap_or_default();
     let colours = if output == ColorSpace::Luma { 1 } else { 3 };
-    let (width, height) = (width as u32, height as u32);
+    let width = width as u32;
+    let height = height as u32;
     let mut header =
         Header::new(Shape { width, height, colours, alpha: false, sample_bytes: 1 }, 0);
     header.is_lossy = true;
     header.orient_by_exif(decoder.exif().map(Vec::as_slice));
-    let (exif, xmp) = (decoder.exif().cloned(), decoder.xmp().cloned());
+    let exif = decoder.exif().cloned();
+    let xmp = decoder.xmp().cloned();
     header.metadata = Metadata { icc_profile: decoder.icc_profile(), exif, xmp };
 
     // An MCU is at most 32 pixels wide and high.

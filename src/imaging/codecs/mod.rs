@@ -41,8 +41,14 @@ pub(super) struct Header {
 impl Header {
     /// Describes an upright, lossless image without metadata.
     pub fn new(shape: Shape, working_bytes: u64) -> Self {
-        let (losses, metadata) = (Vec::new(), Metadata::default());
-        Self { shape, orientation: 1, is_lossy: false, losses, working_bytes, metadata }
+        Self {
+            shape,
+            orientation: 1,
+            is_lossy: false,
+            losses: Vec::new(),
+            working_bytes,
+            metadata: Metadata::default(),
+        }
     }
 
     /// Returns the size of the raster, without checking the limits.

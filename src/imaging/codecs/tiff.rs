@@ -233,7 +233,8 @@ impl<'a> Page<'a> {
     }
 
     fn palette(&mut self) -> Option<Vec<[u8; 3]>> {
-        let (map, count) = (self.numbers(Tag::ColorMap), 1 << self.bits);
+        let map = self.numbers(Tag::ColorMap);
+        let count = 1 << self.bits;
         // Some writers store 8-bit values instead of 16-bit values.
         let shift = if map.iter().all(|&value| value < 256) { 0 } else { 8 };
         let entry = |index| [0, 1, 2].map(|colour| (map[colour * count + index] >> shift) as u8);
@@ -296,7 +297,8 @@ impl<'a> Page<'a> {
         let texts = TEXT_TAGS.into_iter().filter_map(|tag| Some((tag, self.bytes(tag)?)));
         let texts: Vec<_> = texts.filter(|(_, text)| (1..=0xffff).contains(&text.len())).collect();
         let mut exif = [b"MM\0*\0\0\0\x08\0", &[texts.len() as u8][..]].concat();
-        let (mut values, start) = (Vec::new(), exif.len() + 12 * texts.len() + 4);
+        let mut values = Vec::new();
+        let start = exif.len() + 12 * texts.len() + 4;
         for (tag, text) in &texts {
             let mut field = [0; 4];
             if let Some(inline) = field.get_mut(..text.len()) {
@@ -329,7 +331,8 @@ impl<'a> Page<'a> {
 
     /// Returns the size of a full chunk after decompression.
     fn chunk_bytes(&self) -> Result<usize, ImageError> {
-        let (width, height) = (self.decoder.chunk_dimensions().0, self.chunk_rows());
+        let width = self.decoder.chunk_dimensions().0;
+        let height = self.chunk_rows();
         Shape { width, height, ..self.shape }.raster_bytes()?;
         Ok((width as usize * self.chunk_samples() * self.bits).div_ceil(8) * height as usize)
     }
@@ -362,14 +365,17 @@ impl<'a> Page<'a> {
         let mut chunk = vec![0; self.chunk_bytes()?];
         let is_reversed = self.number(Tag::FillOrder) == Some(2) && !self.is_jpeg;
         self.decoder.inner().reverses_bits = is_reversed;
-        let (chunk_width, chunk_rows) = (self.decoder.chunk_dimensions().0, self.chunk_rows());
+        let chunk_width = self.decoder.chunk_dimensions().0;
+        let chunk_rows = self.chunk_rows();
         let across = canvas.width.div_ceil(chunk_width);
         let per_plane = across * canvas.height.div_ceil(chunk_rows);
         let planes = (self.samples / self.chunk_samples()) as u32;
         for index in 0..per_plane.saturating_mul(planes) {
             self.decoder.read_chunk_bytes(index, &mut chunk).map_err(convert)?;
-            let (plane, position) = ((index / per_plane) as usize, index % per_plane);
-            let (left, top) = (position % across * chunk_width, position / across * chunk_rows);
+            let plane = (index / per_plane) as usize;
+            let position = index % per_plane;
+            let left = position % across * chunk_width;
+            let top = position / across * chunk_rows;
             let width = chunk_width.min(canvas.width - left) as usize;
             let stored = chunk.chunks_exact((width * self.chunk_samples() * self.bits).div_ceil(8));
             let rows =
@@ -384,8 +390,9 @@ impl<'a> Page<'a> {
 
     /// Copies one row of a chunk into the raster. `plane` is the index of the chunk's first sample.
     fn unpack_row(&self, stored: &[u8], plane: usize, row: &mut [u8], canvas: Shape) {
-        let (count, bits, size) =
-            (self.chunk_samples(), self.bits, usize::from(canvas.sample_bytes));
+        let count = self.chunk_samples();
+        let bits = self.bits;
+        let sample_bytes = usize::from(canvas.sample_bytes);
         let max = ((1_u32 << bits) - 1) as u16;
         let code_at = |index: usize| match bits {
             16 => u16::from_ne_bytes([stored[2 * index], stored[2 * index + 1]]),
@@ -405,7 +412,7 @@ impl<'a> Page<'a> {
                     Model::Palette(palette) if !is_alpha => {
                         pixel[..3].copy_from_slice(&palette[usize::from(code)])
                     }
-                    _ if size == 1 => pixel[channel] = ((code * scale) >> 8) as u8,
+                    _ if sample_bytes == 1 => pixel[channel] = ((code * scale) >> 8) as u8,
                     _ => pixel[2 * channel..][..2].copy_from_slice(&code.to_be_bytes()),
                 }
             }
@@ -416,8 +423,10 @@ impl<'a> Page<'a> {
 /// Reads a file as if its first image had the photometric interpretation BlackIsZero.
 struct Source<'a> {
     file: Cursor<&'a [u8]>,
-    /// The offset of the tag's value, and the bytes that replace it.
-    patch: (u64, [u8; 2]),
+    /// The file offset of the tag's value.
+    patch_offset: u64,
+    /// The bytes that replace the value.
+    patch: [u8; 2],
     /// True while we read chunks whose bytes begin with the lowest bit.
     reverses_bits: bool,
 }
@@ -440,8 +449,13 @@ impl<'a> Source<'a> {
         // Type 4 is LONG. We need the low half of the value.
         let is_long = number(entry + 2, 2)? == 4;
         let offset = entry + 4 + word + if is_long && is_big_endian { 2 } else { 0 };
-        let patch = (offset as u64, if is_big_endian { [0, 1] } else { [1, 0] });
-        let source = Self { file: Cursor::new(file), patch, reverses_bits: false };
+        let patch = if is_big_endian { [0, 1] } else { [1, 0] };
+        let source = Self {
+            file: Cursor::new(file),
+            patch_offset: offset as u64,
+            patch,
+            reverses_bits: false,
+        };
         Some((source, number(offset, 2)? as u16))
     }
 }
@@ -450,7 +464,7 @@ impl Read for Source<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let start = self.file.position();
         let count = self.file.read(buffer)?;
-        for (offset, byte) in (self.patch.0..).zip(self.patch.1) {
+        for (offset, byte) in (self.patch_offset..).zip(self.patch) {
             if let Some(index) = offset.checked_sub(start).filter(|&index| index < count as u64) {
                 buffer[index as usize] = byte;
             }

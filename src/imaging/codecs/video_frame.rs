@@ -64,7 +64,8 @@ impl Frame {
             }
             _ => ImageError::corrupt(FileFormat::Heic, error),
         })?;
-        let (matrix, is_full_range) = (frame.matrix_coeffs.into(), frame.full_range);
+        let matrix = frame.matrix_coeffs.into();
+        let is_full_range = frame.full_range;
         let chroma = frame.chroma_format;
         let planes = frame.planes.into_iter().take(if chroma == 0 { 1 } else { 3 });
         let planes = planes.enumerate().map(|(index, samples)| Plane {

@@ -14,6 +14,13 @@ pub(super) struct DecodingTable {
     pub counts: SymbolCounts,
 }
 
+/// The end of a restart interval's data.
+pub(super) struct IntervalEnd {
+    pub bits_used: usize,
+    /// True if the last byte is padded with zeros instead of ones.
+    pub zero_padding: bool,
+}
+
 /// Reads bits from entropy-coded data whose byte stuffing has been removed. The type is `Copy`, so
 /// that hot loops can keep it in registers.
 #[derive(Clone, Copy)]
@@ -79,17 +86,17 @@ impl<'a> BitReader<'a> {
         if self.bits_used() > self.data.len() * 8 { Err(CORRUPT) } else { Ok(()) }
     }
 
-    /// Returns the number of bits consumed, and whether the last byte is padded with zeros instead
-    /// of ones.
+    /// Returns where and how the data ends.
     ///
     /// # Errors
     /// The decoder read past the end of the data.
-    pub fn finish(self) -> Result<(usize, bool), JpegError> {
+    pub fn finish(self) -> Result<IntervalEnd, JpegError> {
         self.check_end()?;
-        let (bits, used) = (self.bits_used(), self.bits_used().div_ceil(8));
-        let padding = (used * 8 - bits) as u32;
-        let zeros = padding > 0 && self.data[used - 1].trailing_ones() < padding;
-        Ok((bits, zeros))
+        let bits_used = self.bits_used();
+        let bytes_used = bits_used.div_ceil(8);
+        let padding = (bytes_used * 8 - bits_used) as u32;
+        let zero_padding = padding > 0 && self.data[bytes_used - 1].trailing_ones() < padding;
+        Ok(IntervalEnd { bits_used, zero_padding })
     }
 }
 
@@ -240,7 +247,8 @@ fn decode_ac_refine(
     while k < scan.band.end {
         // Each symbol codes a run of zeros, followed by a coefficient that becomes non-zero in this
         // scan. Coefficients that an earlier scan made non-zero get one correction bit each.
-        let (mut zeros, mut value) = (64, 0);
+        let mut zeros = 64;
+        let mut value = 0;
         if *eob_run == 0 {
             let entry = reader.take_symbol(table)?;
             match entry.symbol & 15 {

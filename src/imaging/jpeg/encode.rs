@@ -237,7 +237,8 @@ pub(super) fn patch_interval(
     if let Some(luma) = scan.luma() {
         encoder.use_table(luma.ac_table);
     }
-    let (base, mut copied) = (interval.bytes.start * 8, 0);
+    let base = interval.bytes.start * 8;
+    let mut copied = 0;
     for ChangedBlock { pos, block, codes } in changed {
         encoder.copy(old, copied..codes.start - base);
         encode_ac(block, &mut encoder);
@@ -325,17 +326,17 @@ pub(super) fn encode_ac(block: &[i16; 64], sink: &mut impl SymbolSink) {
 #[derive(Default)]
 struct EobRun {
     blocks: u32,
-    /// The buffered correction bits of each block, as `(bits, count)`.
-    bits: Vec<(u64, u32)>,
+    /// The buffered correction bits of each block.
+    corrections: Vec<BitBuffer>,
     correction_bits: u32,
 }
 
 impl EobRun {
-    fn add(&mut self, bits: u64, count: u32) {
+    fn add(&mut self, corrections: BitBuffer) {
         self.blocks += 1;
-        if count > 0 {
-            self.bits.push((bits, count));
-            self.correction_bits += count;
+        if corrections.count > 0 {
+            self.corrections.push(corrections);
+            self.correction_bits += corrections.count;
         }
     }
 
@@ -344,8 +345,9 @@ impl EobRun {
         if self.blocks > 0 {
             let size = self.blocks.ilog2();
             sink.symbol((size << 4) as u8, self.blocks - (1 << size), size);
-            self.bits.drain(..).for_each(|(bits, count)| sink.bits(bits, count));
-            (self.blocks, self.correction_bits) = (0, 0);
+            self.corrections.drain(..).for_each(|BitBuffer { bits, count }| sink.bits(bits, count));
+            self.blocks = 0;
+            self.correction_bits = 0;
         }
     }
 }
@@ -390,7 +392,7 @@ fn encode_ac_first(scan: &Scan, block: &[i16; 64], run: &mut EobRun, sink: &mut 
         next = k + 1;
     }
     if next < scan.band.end {
-        run.add(0, 0);
+        run.add(BitBuffer::default());
     }
 }
 
@@ -401,30 +403,31 @@ fn encode_ac_refine(scan: &Scan, block: &[i16; 64], run: &mut EobRun, sink: &mut
     let mut next = scan.band.start;
     let mut zeros = 0;
     // Correction bits are buffered until after the next symbol.
-    let (mut bits, mut count) = (0, 0);
+    let mut corrections = BitBuffer::default();
     while let Some(k) = pop_lowest_bit(&mut coefficients) {
         zeros += k - next;
         next = k + 1;
         while zeros > 15 && k < new_end {
             run.write(sink);
             sink.symbol(0xF0, 0, 0);
-            sink.bits(bits, count);
-            (bits, count) = (0, 0);
+            sink.bits(corrections.bits, corrections.count);
+            corrections = BitBuffer::default();
             zeros -= 16;
         }
         let value = block[ZIGZAG[k]];
         if nonzero >> k & 1 == 1 {
-            bits = bits << 1 | u64::from(value.unsigned_abs() >> scan.low_bit & 1);
-            count += 1;
+            let bit = value.unsigned_abs() >> scan.low_bit & 1;
+            corrections.bits = corrections.bits << 1 | u64::from(bit);
+            corrections.count += 1;
         } else {
             run.write(sink);
             sink.symbol((zeros << 4) as u8 | 1, u32::from(value > 0), 1);
-            sink.bits(bits, count);
-            (bits, count) = (0, 0);
+            sink.bits(corrections.bits, corrections.count);
+            corrections = BitBuffer::default();
             zeros = 0;
         }
     }
-    if zeros + scan.band.end - next > 0 || count > 0 {
-        run.add(bits, count);
+    if zeros + scan.band.end - next > 0 || corrections.count > 0 {
+        run.add(corrections);
     }
 }

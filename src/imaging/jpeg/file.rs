@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::JpegError;
-use super::decode::{BitReader, DecodingTable, decode_interval};
+use super::decode::{BitReader, DecodingTable, IntervalEnd, decode_interval};
 use super::frame::{FrameHeader, RestartInterval, Scan, ScanComponent, ScanKind, ZIGZAG};
 use super::huffman::{HuffmanTable, LookupTable, SymbolCounts};
 use super::segments::{Segment, next_segment};
@@ -19,7 +19,7 @@ const EXTRA_INTERVALS_MAX: usize = 1 << 16;
 
 /// How much of a file to decode.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum ReadMode {
+pub(super) enum ParseMode {
     /// All components. Corrupt data is an error.
     #[default]
     Strict,
@@ -82,7 +82,7 @@ pub(super) struct ParsedFile {
     pub missing_eoi: Option<usize>,
     /// True if a restart interval has unused data, which usually means that it is corrupt.
     pub has_stray_data: bool,
-    /// The first error that [`ReadMode::Luma`] skipped.
+    /// The first error that [`ParseMode::Luma`] skipped.
     pub skipped_error: Option<JpegError>,
 }
 
@@ -91,7 +91,7 @@ impl ParsedFile {
     ///
     /// # Errors
     /// The file is not a JPEG, is corrupt or unsupported, or exceeds `pixels_max`.
-    pub fn read(bytes: &[u8], pixels_max: u64, mode: ReadMode) -> Result<ParsedFile, JpegError> {
+    pub fn read(bytes: &[u8], pixels_max: u64, mode: ParseMode) -> Result<ParsedFile, JpegError> {
         Parser::run(bytes, pixels_max, mode)?.finish()
     }
 
@@ -100,7 +100,7 @@ impl ParsedFile {
     /// # Errors
     /// As for [`Self::read`], or the first component is not full-resolution luma.
     pub fn read_luma_header(bytes: &[u8]) -> Result<FrameHeader, JpegError> {
-        let parser = Parser::run(bytes, u64::MAX, ReadMode::Header)?;
+        let parser = Parser::run(bytes, u64::MAX, ParseMode::Header)?;
         let frame = parser.frame.ok_or(JpegError::Truncated)?;
         frame.check_luma(parser.declares_luma).map(|()| frame)
     }
@@ -111,7 +111,7 @@ struct Parser<'a> {
     bytes: &'a [u8],
     position: usize,
     pixels_max: u64,
-    mode: ReadMode,
+    mode: ParseMode,
     has_eoi: bool,
     has_stray_data: bool,
     skipped_error: Option<JpegError>,
@@ -139,7 +139,7 @@ struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     /// Parses the segments of `bytes`.
-    fn run(bytes: &'a [u8], pixels_max: u64, mode: ReadMode) -> Result<Self, JpegError> {
+    fn run(bytes: &'a [u8], pixels_max: u64, mode: ParseMode) -> Result<Self, JpegError> {
         if !bytes.starts_with(&[0xFF, 0xD8]) {
             return Err(JpegError::NotJpeg);
         }
@@ -155,9 +155,9 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Remembers `error` in [`ReadMode::Luma`], and returns it otherwise.
+    /// Remembers `error` in [`ParseMode::Luma`], and returns it otherwise.
     fn skip_or_fail(&mut self, error: JpegError) -> Result<(), JpegError> {
-        if self.mode != ReadMode::Luma {
+        if self.mode != ParseMode::Luma {
             return Err(error);
         }
         self.skipped_error.get_or_insert(error);
@@ -200,7 +200,7 @@ impl<'a> Parser<'a> {
             0xC4 => self.read_huffman_tables(start, body)?,
             0xDA => {
                 self.read_scan(body)?;
-                return Ok(self.mode != ReadMode::Header);
+                return Ok(self.mode != ParseMode::Header);
             }
             0xDB => self.read_quant_tables(body)?,
             0xDD => match *body {
@@ -281,7 +281,8 @@ impl<'a> Parser<'a> {
         let (&count, rest) = header.split_first().ok_or(INVALID)?;
         let (list, rest) = rest.split_at_checked(usize::from(count) * 2).ok_or(INVALID)?;
         let &[band_first, band_last, bits] = rest else { return Err(INVALID) };
-        let (high_bit, mut low_bit) = (u32::from(bits >> 4), u32::from(bits & 15));
+        let high_bit = u32::from(bits >> 4);
+        let mut low_bit = u32::from(bits & 15);
         let mut band = usize::from(band_first)..usize::from(band_last) + 1;
         let kind = match (frame.progressive, band_first, high_bit) {
             (false, ..) => ScanKind::Sequential,
@@ -291,7 +292,10 @@ impl<'a> Parser<'a> {
             (true, ..) => ScanKind::AcRefine,
         };
         match kind {
-            ScanKind::Sequential => (band, low_bit) = (0..64, 0),
+            ScanKind::Sequential => {
+                band = 0..64;
+                low_bit = 0;
+            }
             ScanKind::DcFirst | ScanKind::DcRefine if band.end != 1 => return Err(INVALID),
             ScanKind::AcFirst | ScanKind::AcRefine if count != 1 => return Err(INVALID),
             _ => {}
@@ -330,14 +334,20 @@ impl<'a> Parser<'a> {
             let ac_table = table(band.end > 1, 0x10 | entry[1] & 15)?;
             components.push(ScanComponent { index, dc_table, ac_table });
         }
-        let restart_interval = self.restart_interval;
-        let (zero_padding, intervals) = (false, Vec::new());
-        Ok(Scan { kind, components, band, low_bit, restart_interval, zero_padding, intervals })
+        Ok(Scan {
+            kind,
+            components,
+            band,
+            low_bit,
+            restart_interval: self.restart_interval,
+            zero_padding: false,
+            intervals: Vec::new(),
+        })
     }
 
     fn decode_scan(&mut self, frame: &FrameHeader, mut scan: Scan) -> Result<(), JpegError> {
-        let is_strict = self.mode == ReadMode::Strict;
-        if self.mode == ReadMode::Header || !is_strict && scan.luma().is_none() {
+        let is_strict = self.mode == ParseMode::Strict;
+        if self.mode == ParseMode::Header || !is_strict && scan.luma().is_none() {
             return Ok(());
         }
         if self.coefficients.is_empty() {
@@ -389,7 +399,8 @@ impl<'a> Parser<'a> {
         let data_end = start + unstuff(&self.bytes[start..], &mut self.unstuffed);
         self.position = data_end;
         let mut bits = BitReader::new(&self.unstuffed);
-        let (tables, coefficients) = (&mut self.decoding, &mut self.coefficients);
+        let tables = &mut self.decoding;
+        let coefficients = &mut self.coefficients;
         let record_codes = |pos: usize, codes: Range<usize>| {
             if let Some(range) = self.luma_codes.get_mut(pos) {
                 *range = start * 8 + codes.start..start * 8 + codes.end;
@@ -398,15 +409,15 @@ impl<'a> Parser<'a> {
         let decoded =
             decode_interval(frame, scan, mcus, &mut bits, tables, coefficients, record_codes);
         let is_file_end = data_end + 1 >= self.bytes.len();
-        let (used, zero_padding) = decoded
+        let IntervalEnd { bits_used, zero_padding } = decoded
             .and_then(|()| bits.finish())
             .map_err(|error| if is_file_end { JpegError::Truncated } else { error })?;
         scan.zero_padding |= zero_padding;
         // Exclude trailing bytes from the interval, so that they are copied unchanged.
-        let rest = &self.unstuffed[used.div_ceil(8)..];
+        let rest = &self.unstuffed[bits_used.div_ceil(8)..];
         self.has_stray_data |= rest.iter().any(|&byte| byte != 0 && byte != 0xFF);
         let rest = rest.len() + rest.iter().filter(|&&byte| byte == 0xFF).count();
-        Ok(RestartInterval { bytes: start..data_end - rest, bits: used })
+        Ok(RestartInterval { bytes: start..data_end - rest, bits: bits_used })
     }
 
     fn finish(mut self) -> Result<ParsedFile, JpegError> {
@@ -418,7 +429,7 @@ impl<'a> Parser<'a> {
         let has_all_dc = components.iter().all(|bits| bits[0].is_some());
         if !has_all_dc || !self.has_eoi && !components.iter().all(is_complete) {
             self.skip_or_fail(JpegError::Truncated)?;
-        } else if self.mode == ReadMode::Strict && !is_complete(&components[0]) {
+        } else if self.mode == ParseMode::Strict && !is_complete(&components[0]) {
             // A change by 1 could not be stored.
             return Err(JpegError::Unsupported("its scans omit bits of the luma"));
         }

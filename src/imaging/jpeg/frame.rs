@@ -19,7 +19,8 @@ const fn zigzag_masks() -> [[u64; 256]; 8] {
     let mut masks = [[0; 256]; 8];
     let mut k = 0;
     while k < 64 {
-        let (row, column) = (ZIGZAG[k] / 8, ZIGZAG[k] % 8);
+        let row = ZIGZAG[k] / 8;
+        let column = ZIGZAG[k] % 8;
         let mut columns = 0;
         while columns < 256 {
             masks[row][columns] |= ((columns >> column & 1) as u64) << k;
@@ -128,7 +129,8 @@ impl FrameHeader {
         let &[precision, h1, h0, w1, w0, count, ref list @ ..] = header else {
             return Err(INVALID);
         };
-        let (width, height) = (u16::from_be_bytes([w1, w0]), u16::from_be_bytes([h1, h0]));
+        let width = u16::from_be_bytes([w1, w0]);
+        let height = u16::from_be_bytes([h1, h0]);
         if precision != 8 {
             return Err(JpegError::Unsupported("more than 8 bits per sample"));
         }
@@ -144,15 +146,18 @@ impl FrameHeader {
         }
 
         let sampling = |entry: &[u8]| (usize::from(entry[1] >> 4), usize::from(entry[1] & 15));
-        let (mut h_max, mut v_max) = (1, 1);
+        let mut h_max = 1;
+        let mut v_max = 1;
         for entry in list.chunks_exact(3) {
             let (h, v) = sampling(entry);
             if !(1..=4).contains(&h) || !(1..=4).contains(&v) || entry[2] > 3 {
                 return Err(INVALID);
             }
-            (h_max, v_max) = (h_max.max(h), v_max.max(v));
+            h_max = h_max.max(h);
+            v_max = v_max.max(v);
         }
-        let (width_px, height_px) = (usize::from(width), usize::from(height));
+        let width_px = usize::from(width);
+        let height_px = usize::from(height);
         let component = |entry: &[u8]| {
             let (h_factor, v_factor) = sampling(entry);
             Component {
@@ -218,7 +223,8 @@ impl FrameHeader {
 
     /// Returns the MCU range of each restart interval.
     pub fn intervals(&self, scan: &Scan) -> impl Iterator<Item = Range<usize>> + use<> {
-        let (mcus, step) = (self.mcu_count(scan), scan.restart_interval);
+        let mcus = self.mcu_count(scan);
+        let step = scan.restart_interval;
         (0..mcus).step_by(step).map(move |first| first..mcus.min(first + step))
     }
 
@@ -242,7 +248,8 @@ impl FrameHeader {
             return Ok(());
         }
         for mcu in mcus {
-            let (mcu_x, mcu_y) = (mcu % self.mcus_wide, mcu / self.mcus_wide);
+            let mcu_x = mcu % self.mcus_wide;
+            let mcu_y = mcu / self.mcus_wide;
             for (i, selector) in scan.components.iter().enumerate() {
                 let component = &self.components[selector.index];
                 for y in 0..component.v_factor {
@@ -272,7 +279,8 @@ impl Scan {
 
 impl Component {
     fn block_index(&self, x: usize, y: usize, mcus_wide: usize) -> usize {
-        let (wide, high) = (self.blocks_wide, self.blocks_high);
+        let wide = self.blocks_wide;
+        let high = self.blocks_high;
         let padded_wide = mcus_wide * self.h_factor;
         if y >= high {
             y * padded_wide + x

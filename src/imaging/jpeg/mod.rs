@@ -19,7 +19,7 @@ use encode::{
     Blocks, ChangedBlock, ScanWriter, SymbolCounter, encode_ac, encode_interval, patch_interval,
     write_interval,
 };
-use file::{ParsedFile, ReadMode, Section, TableEntry, unstuff};
+use file::{ParseMode, ParsedFile, Section, TableEntry, unstuff};
 use frame::Scan;
 use huffman::{CodeTable, HuffmanTable, SymbolCounts};
 pub use samples::{coefficient_bytes, decode_luma};
@@ -60,6 +60,14 @@ pub struct DctPlane {
 /// for DC.
 const COEFFICIENT_MAX: i16 = 1023;
 
+/// What changed coefficients do to the luma AC table of a sequential file.
+enum TableUpdate {
+    Unchanged,
+    Replaced(HuffmanTable),
+    /// All symbols must be counted again, because the original encoder chose other ones than ours.
+    NeedsRecount,
+}
+
 /// A parsed JPEG, from which many modified copies can be written.
 pub struct Jpeg {
     bytes: Vec<u8>,
@@ -74,9 +82,10 @@ impl Jpeg {
     /// # Errors
     /// If the file is corrupt, uses another coding process, or has more than `pixels_max` pixels.
     pub fn read(bytes: &[u8], pixels_max: u64) -> Result<Jpeg, JpegError> {
-        let mut file = ParsedFile::read(bytes, pixels_max, ReadMode::Strict)?;
+        let mut file = ParsedFile::read(bytes, pixels_max, ParseMode::Strict)?;
         let component = &file.frame.components[0];
-        let (blocks_wide, blocks_high) = (component.blocks_wide, component.blocks_high);
+        let blocks_wide = component.blocks_wide;
+        let blocks_high = component.blocks_high;
         let padding = file.coefficients[0].split_off(blocks_wide * blocks_high * 64);
         let values = std::mem::replace(&mut file.coefficients[0], padding);
         let luma = DctPlane { blocks_wide, blocks_high, values, steps: file.luma_steps };
@@ -131,24 +140,18 @@ impl Jpeg {
     /// [`JpegError::Uncodable`] if the caller must revert some changes.
     pub fn write(&self, changes: &[(usize, i16)]) -> Result<Vec<u8>, JpegError> {
         let changed = self.changed_blocks(changes)?;
-        let scan = self.luma_scan();
-        let table = scan.and_then(|scan| self.luma_table(scan, &changed));
-        let writer = match (scan, table) {
-            (Some((scan, _)), Some(None)) => self.patch(scan, &changed),
-            (scan, table) => {
-                let mut luma = self.luma.values.clone();
-                changes.iter().for_each(|&(pos, value)| luma[pos] = value);
-                let blocks = self.blocks(&luma, &self.file.coefficients[0]);
-                let tables = match (scan, table) {
-                    (Some((_, index)), Some(new)) => {
-                        let mut tables = vec![None; self.file.tables.len()];
-                        tables[index] = new;
-                        tables
-                    }
-                    _ => self.new_tables(&blocks, false),
-                };
-                self.encode(&blocks, &tables)
-            }
+        let recount = |blocks: &Blocks| self.new_tables(blocks, false);
+        let writer = match self.luma_scan() {
+            Some((scan, table_index)) => match self.luma_table(table_index, &changed) {
+                TableUpdate::Unchanged => self.patch(scan, &changed),
+                TableUpdate::Replaced(table) => self.encode_changed(changes, |_| {
+                    let mut tables = vec![None; self.file.tables.len()];
+                    tables[table_index] = Some(table);
+                    tables
+                }),
+                TableUpdate::NeedsRecount => self.encode_changed(changes, recount),
+            },
+            None => self.encode_changed(changes, recount),
         };
         if writer.uncodable.is_empty() {
             return Ok(writer.bytes);
@@ -180,6 +183,18 @@ impl Jpeg {
             }
         }
         self.encode(&blocks, &self.new_tables(&blocks, true)).bytes
+    }
+
+    /// Encodes the whole file with `changes`, and the Huffman tables that `new_tables` returns.
+    fn encode_changed(
+        &self,
+        changes: &[(usize, i16)],
+        new_tables: impl FnOnce(&Blocks) -> Vec<Option<HuffmanTable>>,
+    ) -> ScanWriter {
+        let mut luma = self.luma.values.clone();
+        changes.iter().for_each(|&(pos, value)| luma[pos] = value);
+        let blocks = self.blocks(&luma, &self.file.coefficients[0]);
+        self.encode(&blocks, &new_tables(&blocks))
     }
 
     fn blocks<'a>(&'a self, luma: &'a [i16], luma_padding: &'a [i16]) -> Blocks<'a> {
@@ -268,30 +283,27 @@ impl Jpeg {
     }
 
     /// Re-optimises the luma AC table by updating its symbol counts for the `changed` blocks.
-    ///
-    /// Returns `Some(None)` if the table is unchanged. Returns `None` if a full recount is needed,
-    /// because the original encoder chose different symbols than ours.
-    fn luma_table(
-        &self,
-        (_, table): (&Scan, usize),
-        changed: &[ChangedBlock],
-    ) -> Option<Option<HuffmanTable>> {
-        let table = &self.file.tables[table];
+    fn luma_table(&self, table_index: usize, changed: &[ChangedBlock]) -> TableUpdate {
+        let table = &self.file.tables[table_index];
         if !table.optimal {
-            return Some(None);
+            return TableUpdate::Unchanged;
         }
         let old_blocks = self.luma.values.as_chunks::<64>().0;
-        let (mut old, mut new) = (SymbolCounter::new(1), SymbolCounter::new(1));
+        let mut old = SymbolCounter::new(1);
+        let mut new = SymbolCounter::new(1);
         for ChangedBlock { pos, block, .. } in changed {
             encode_ac(&old_blocks[*pos], &mut old);
             encode_ac(block, &mut new);
         }
         let mut counts = table.counts;
         for (count, (old, new)) in counts.iter_mut().zip(old.counts[0].iter().zip(new.counts[0])) {
-            *count = (*count + new).checked_sub(*old)?;
+            let Some(updated) = (*count + new).checked_sub(*old) else {
+                return TableUpdate::NeedsRecount;
+            };
+            *count = updated;
         }
         let optimal = HuffmanTable::optimal(&counts);
-        Some((optimal != table.table).then_some(optimal))
+        if optimal == table.table { TableUpdate::Unchanged } else { TableUpdate::Replaced(optimal) }
     }
 
     /// Re-encodes only the `changed` blocks of a sequential file, and copies all other codes.
@@ -301,7 +313,9 @@ impl Jpeg {
             self.file.tables.iter().map(|table| CodeTable::new(&table.table)).collect();
         let mut writer = ScanWriter::default();
         writer.bytes.reserve(self.bytes.len() + self.bytes.len() / 16);
-        let (mut copied, mut rest, mut unstuffed) = (0, changed, Vec::new());
+        let mut copied = 0;
+        let mut rest = changed;
+        let mut unstuffed = Vec::new();
         for interval in &scan.intervals {
             let count = rest.partition_point(|block| block.codes.start < interval.bytes.end * 8);
             let (changed, others) = rest.split_at(count);

@@ -2,7 +2,7 @@
 //!
 //! All sums have a fixed order, so the results do not depend on the CPU.
 
-use super::file::{ParsedFile, ReadMode};
+use super::file::{ParseMode, ParsedFile};
 use super::frame::FrameHeader;
 use super::{COEFFICIENT_MAX, Jpeg, JpegError};
 use crate::dct::{decode_block, forward_dct};
@@ -24,13 +24,14 @@ pub fn coefficient_bytes(file: &[u8]) -> Option<u64> {
 /// # Errors
 /// The headers are invalid, or the first component is not full-resolution luma.
 pub fn decode_luma(file: &[u8], pixels_max: u64) -> Result<(Image, Option<JpegError>), JpegError> {
-    let file = ParsedFile::read(file, pixels_max, ReadMode::Luma)?;
+    let file = ParsedFile::read(file, pixels_max, ParseMode::Luma)?;
     file.frame.check_luma(file.declares_luma)?;
     Ok((luma_image(&file.frame, &file.coefficients[0], &file.luma_steps), file.skipped_error))
 }
 
 fn luma_image(frame: &FrameHeader, coefficients: &[i16], steps: &[u16; 64]) -> Image {
-    let (width, height) = (usize::from(frame.width), usize::from(frame.height));
+    let width = usize::from(frame.width);
+    let height = usize::from(frame.height);
     let blocks_wide = frame.components[0].blocks_wide;
     let steps = steps.map(f32::from);
     let mut raster = vec![0; width * height];
@@ -42,7 +43,8 @@ fn luma_image(frame: &FrameHeader, coefficients: &[i16], steps: &[u16; 64]) -> I
             #[inline(always)]
             || {
                 for (x, block) in blocks.iter().enumerate() {
-                    let (decoded, mut samples) = (decode_block(block, &steps), [[0; 8]; 8]);
+                    let decoded = decode_block(block, &steps);
+                    let mut samples = [[0; 8]; 8];
                     let pairs = samples.as_flattened_mut().iter_mut().zip(decoded.as_flattened());
                     for (sample, &value) in pairs {
                         *sample = round_to_i32((value + 128.0).clamp(0.0, 255.0)) as u8;
@@ -81,7 +83,8 @@ impl Jpeg {
         mut change: impl FnMut(usize, &mut [f32]),
     ) -> Result<Vec<u8>, JpegError> {
         self.file.frame.check_luma(self.file.declares_luma)?;
-        let (width, height) = (usize::from(self.width()), usize::from(self.height()));
+        let width = usize::from(self.width());
+        let height = usize::from(self.height());
         let blocks_wide = self.luma.blocks_wide;
         let factors = self.luma.steps.map(|step| 1.0 / f32::from(step));
         let mut luma = Vec::with_capacity(self.luma.values.len());
@@ -108,7 +111,8 @@ impl Jpeg {
                         for (y, row) in changes.iter_mut().enumerate() {
                             *row = band[y * blocks_wide + x];
                         }
-                        let (changes, mut block) = (forward_dct(&changes), *old);
+                        let changes = forward_dct(&changes);
+                        let mut block = *old;
                         let changes = changes.as_flattened().iter().zip(&factors);
                         for (value, (change, factor)) in block.iter_mut().zip(changes) {
                             let max = i32::from(COEFFICIENT_MAX);

@@ -160,7 +160,8 @@ fn remove_manifest(file: &mut Vec<u8>) -> bool {
     if stores.is_empty() {
         return false;
     }
-    let (mut out, mut copied) = (Vec::with_capacity(file.len()), 0);
+    let mut out = Vec::with_capacity(file.len());
+    let mut copied = 0;
     for segment in header(file).filter(|s| instance(s).is_some_and(|id| stores.contains(&id))) {
         out.extend_from_slice(&file[copied..segment.bytes.start]);
         copied = segment.bytes.end;
@@ -194,8 +195,10 @@ fn remove_manifest_link(file: &mut [u8]) -> bool {
 
 /// Returns the file offset and new value of each field of `stego`'s MPF index that may be stale.
 fn index_corrections(cover: &[u8], stego: &[u8]) -> Option<Vec<(usize, [u8; 4])>> {
-    let (index, old_base) = (MpIndex::find(stego)?, MpIndex::find(cover)?.base);
-    let (end, old_end) = (primary_end(stego), primary_end(cover));
+    let index = MpIndex::find(stego)?;
+    let old_base = MpIndex::find(cover)?.base;
+    let end = primary_end(stego);
+    let old_end = primary_end(cover);
     let correction = |entry: usize| {
         let (field, value) = match index.tiff.number(entry + 8, 4)? {
             // Only the primary image has the offset 0. Its size has changed.

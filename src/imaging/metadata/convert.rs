@@ -11,10 +11,10 @@ use flate2::read::DeflateDecoder;
 use super::chunks::{
     AncillaryChunks, Chunk, ChunkIter, matches_colour_space, write, write_profile, write_xmp,
 };
-use super::exif::{Exif, TIFF_IPTC, TIFF_PHOTOSHOP, Tiff};
+use super::exif::{Density, Exif, TIFF_IPTC, TIFF_PHOTOSHOP, Tiff};
 use super::icc::{PROFILE_BYTES_MAX, filter_profile};
 use super::iptc::Iptc;
-use super::jpeg::{Metadata, RawMetadata, frame_header, write_image};
+use super::jpeg::{FilteredMetadata, RawMetadata, frame_header, write_image};
 use super::policy::{Filter, MetadataPolicy, be32, decode_text, trim_nulls};
 use super::xmp::{Xmp, is_position};
 use crate::loss::Loss;
@@ -80,7 +80,8 @@ impl AncillaryChunks {
         let mut chunks = Self::from_parts(is_grey, raw.profile(), exif, xmp);
         let jfif = metadata.jfif.filter(|jfif| matches!(jfif[2], 1 | 2));
         let jfif = jfif.map(|[_, _, unit, x0, x1, y0, y1]| {
-            ([[x0, x1], [y0, y1]].map(|density| u16::from_be_bytes(density).into()), unit)
+            let per_unit = [[x0, x1], [y0, y1]].map(|density| u16::from_be_bytes(density).into());
+            Density { per_unit, unit }
         });
         chunks.add_density(jfif, &metadata.exif);
         chunks.add_iptc(&metadata.iptc);
@@ -99,7 +100,8 @@ impl AncillaryChunks {
         xmp: Option<Vec<u8>>,
     ) -> Option<Self> {
         let tiff = Tiff::new(file).filter(|tiff| tiff.number(2, 2) == Some(42))?;
-        let (mut filter, mut metadata) = (Filter::new(MetadataPolicy::Keep), Metadata::default());
+        let mut filter = Filter::new(MetadataPolicy::Keep);
+        let mut metadata = FilteredMetadata::default();
         metadata.exif.read(file, &mut filter);
         let value = |tag| tiff.find(4, tag)?.value;
         if let Some(datasets) = [TIFF_IPTC, TIFF_PHOTOSHOP].into_iter().find_map(value) {
@@ -111,9 +113,11 @@ impl AncillaryChunks {
         Some(chunks)
     }
 
-    /// Adds a resolution, as [`Exif::density`] returns it, adjusted for the orientation in `exif`.
-    fn add_density(&mut self, density: Option<([usize; 2], u8)>, exif: &Exif) {
-        let Some((mut densities, unit)) = density.filter(|(it, _)| !it.contains(&0)) else {
+    /// Adds a resolution, adjusted for the orientation in `exif`.
+    fn add_density(&mut self, density: Option<Density>, exif: &Exif) {
+        let Some(Density { per_unit: mut densities, unit }) =
+            density.filter(|density| !density.per_unit.contains(&0))
+        else {
             return;
         };
         if matches!(exif.orientation(), 5..=8) {
@@ -225,7 +229,8 @@ impl AncillaryChunks {
         copy_texts(&texts, &mut metadata.xmp);
         metadata.xmp.add_missing("exif:UserComment", &comments(&texts).collect::<Vec<_>>());
         let profile = metadata.profile.filter(|profile| matches_colour_space(profile, false));
-        let (exif, xmp) = (metadata.exif.to_bytes(), metadata.xmp.to_bytes(&mut filter));
+        let exif = metadata.exif.to_bytes();
+        let xmp = metadata.xmp.to_bytes(&mut filter);
         let flag = |part: &Option<Vec<u8>>, bit: u8| if part.is_some() { bit } else { 0 };
         let flags = flag(&profile, 0x20) | flag(&exif, 0x08) | flag(&xmp, 0x04);
         let Some(mut header) = extended_header(file).filter(|_| flags != 0) else {
@@ -251,8 +256,8 @@ impl AncillaryChunks {
     }
 
     /// Parses the chunks, and returns what `filter` allows.
-    fn read(&self, filter: &mut Filter) -> (Metadata, Vec<Text>) {
-        let mut metadata = Metadata::default();
+    fn read(&self, filter: &mut Filter) -> (FilteredMetadata, Vec<Text>) {
+        let mut metadata = FilteredMetadata::default();
         if let Some(content) = find(&self.colour, b"iCCP") {
             let stream = split_at_null(content).and_then(|(_, rest)| rest.get(1..));
             match stream.and_then(|stream| inflate(stream, &mut { PROFILE_BYTES_MAX })) {
@@ -277,7 +282,7 @@ fn find<'a>(chunks: &'a [u8], kind: &[u8; 4]) -> Option<&'a [u8]> {
 }
 
 /// Returns the allow-listed texts. Adds the XMP, EXIF and IPTC in text chunks to `metadata`.
-fn read_texts(chunks: &[u8], metadata: &mut Metadata, filter: &mut Filter) -> Vec<Text> {
+fn read_texts(chunks: &[u8], metadata: &mut FilteredMetadata, filter: &mut Filter) -> Vec<Text> {
     let mut texts = Vec::new();
     let mut budget = INFLATED_BYTES_MAX;
     let named = ChunkIter::new(chunks).filter_map(|chunk| {
@@ -364,7 +369,8 @@ fn raw_profile(text: &[u8]) -> Vec<u8> {
 
 /// Appends a `tEXt` chunk for plain ASCII, and an `iTXt` chunk otherwise.
 fn write_text(keyword: &str, language: &[u8], text: &str, out: &mut Vec<u8>) {
-    let (keyword, text) = (keyword.as_bytes(), text.replace('\0', " "));
+    let keyword = keyword.as_bytes();
+    let text = text.replace('\0', " ");
     if text.is_ascii() && language.is_empty() {
         write(*b"tEXt", out, |out| out.extend([keyword, b"\0", text.as_bytes()].concat()));
     } else {

@@ -77,7 +77,8 @@ impl<'a> Tiff<'a> {
         let (first, count) = ifd.unwrap_or_default();
         (0..count).map_while(move |index| {
             let at = first + index * ENTRY_BYTES;
-            let (tag, field_type) = (self.number(at, 2)? as u16, self.number(at + 2, 2)? as u16);
+            let tag = self.number(at, 2)? as u16;
+            let field_type = self.number(at + 2, 2)? as u16;
             let size = self.number(at + 4, 4)?.saturating_mul(type_bytes(field_type));
             let offset = if size <= 4 { at + 8 } else { self.number(at + 8, 4)? };
             let value = self.bytes.get(offset..).and_then(|rest| rest.get(..size));
@@ -158,6 +159,14 @@ fn classify(ifd: Ifd, tag: u16) -> Option<Class> {
     })
 }
 
+/// The resolution of an image.
+pub(super) struct Density {
+    /// Pixels per unit: horizontally, then vertically.
+    pub per_unit: [usize; 2],
+    /// As JFIF numbers it: 0 for none, 1 for inches, 2 for centimetres.
+    pub unit: u8,
+}
+
 struct Field {
     field_type: u16,
     /// In the byte order of the [`Exif`].
@@ -182,7 +191,8 @@ impl Exif {
             self.is_big_endian = tiff.is_big_endian;
         }
         let find = |pointer: usize, tag: u16| tiff.find(pointer, tag).map(|entry| entry.offset);
-        let (exif, gps) = (find(4, EXIF_POINTER), find(4, GPS_POINTER));
+        let exif = find(4, EXIF_POINTER);
+        let gps = find(4, GPS_POINTER);
         if gps.is_some_and(|pointer| has_position(tiff, pointer)) {
             filter.report(Loss::Gps);
         }
@@ -262,12 +272,11 @@ impl Exif {
         value.number(0, 4)?.checked_div(value.number(4, 4)?)
     }
 
-    /// Returns the horizontal and vertical resolution, and its unit as JFIF numbers it: 0 for none,
-    /// 1 for inches, 2 for centimetres.
-    pub fn density(&self) -> Option<([usize; 2], u8)> {
+    /// Returns the resolution, if both of its tags are valid.
+    pub fn density(&self) -> Option<Density> {
         let unit = self.primary_value(RESOLUTION_UNIT).and_then(|value| value.number(0, 2));
-        let densities = [self.resolution(X_RESOLUTION)?, self.resolution(Y_RESOLUTION)?];
-        Some((densities, unit.unwrap_or(2).clamp(1, 3) as u8 - 1))
+        let per_unit = [self.resolution(X_RESOLUTION)?, self.resolution(Y_RESOLUTION)?];
+        Some(Density { per_unit, unit: unit.unwrap_or(2).clamp(1, 3) as u8 - 1 })
     }
 
     /// Returns the value of the orientation tag, or 1 (upright) if it is missing.

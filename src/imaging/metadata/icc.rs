@@ -59,7 +59,8 @@ fn tags(profile: &[u8]) -> Vec<Tag<'_>> {
     let count = be32(profile, HEADER_BYTES).unwrap_or(0).min(TAGS_MAX);
     let table = profile.get(HEADER_BYTES + 4..).unwrap_or_default();
     for entry in table.chunks_exact(12).take(count) {
-        let (Some(start), Some(size)) = (be32(entry, 4), be32(entry, 8)) else { continue };
+        let Some(start) = be32(entry, 4) else { continue };
+        let Some(size) = be32(entry, 8) else { continue };
         let Some(data) = profile.get(start..).and_then(|rest| rest.get(..size)) else { continue };
         let needed = match data.first_chunk() {
             Some(b"XYZ ") => 20,
@@ -81,7 +82,8 @@ fn other_bytes(profile: &[u8], tags: &[Tag<'_>]) -> usize {
     let mut ranges: Vec<_> = colour.map(|tag| (tag.bytes.start, tag.bytes.end)).collect();
     ranges.sort_unstable();
     ranges.push((profile.len(), profile.len()));
-    let (mut count, mut covered) = (0, 0);
+    let mut count = 0;
+    let mut covered = 0;
     for (start, end) in ranges {
         let gap = profile.get(covered..start).unwrap_or_default();
         count += gap.iter().filter(|byte| **byte != 0).count();

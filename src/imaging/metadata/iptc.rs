@@ -41,11 +41,23 @@ const XMP_NAMES: [(u8, &str); 19] = [
     (122, "photoshop:CaptionWriter"),
 ];
 
+/// An IPTC dataset, whose value is borrowed or owned.
+struct Dataset<V> {
+    record: u8,
+    number: u8,
+    value: V,
+}
+
+/// A Photoshop image resource.
+struct Resource<'a> {
+    id: u16,
+    value: &'a [u8],
+}
+
 /// The allow-listed IPTC datasets and Photoshop resources of an image.
 #[derive(Default)]
 pub(super) struct Iptc {
-    /// The record number, dataset number and value of each dataset.
-    datasets: Vec<(u8, u8, Vec<u8>)>,
+    datasets: Vec<Dataset<Vec<u8>>>,
     dataset_bytes: usize,
     resources: BTreeMap<u16, Vec<u8>>,
 }
@@ -60,7 +72,7 @@ impl Iptc {
             return self.read_datasets(bytes, filter);
         }
         let mut rest = bytes;
-        while let Some((id, value, next)) = split_resource(rest) {
+        while let Some((Resource { id, value }, next)) = split_resource(rest) {
             rest = next;
             let is_allowed = match id {
                 IIM => {
@@ -79,7 +91,7 @@ impl Iptc {
     }
 
     fn read_datasets(&mut self, mut rest: &[u8], filter: &mut Filter) {
-        while let Some((record, number, value, next)) = split_dataset(rest) {
+        while let Some((Dataset { record, number, value }, next)) = split_dataset(rest) {
             rest = next;
             let is_full = self.dataset_bytes + 5 + value.len() > CONTAINER_BYTES_MAX;
             let is_allowed = match (record, number) {
@@ -98,7 +110,7 @@ impl Iptc {
             };
             if is_allowed {
                 self.dataset_bytes += 5 + value.len();
-                self.datasets.push((record, number, value.to_vec()));
+                self.datasets.push(Dataset { record, number, value: value.to_vec() });
             }
         }
         // A dataset is truncated.
@@ -110,12 +122,12 @@ impl Iptc {
     /// Returns the datasets, or `None` if none has text.
     pub fn to_datasets(&self) -> Option<Vec<u8>> {
         let mut out = Vec::new();
-        for (record, number, value) in &self.datasets {
+        for Dataset { record, number, value } in &self.datasets {
             out.extend([TAG_MARKER, *record, *number]);
             out.extend((value.len() as u16).to_be_bytes());
             out.extend(value);
         }
-        let has_text = |(record, number, _): &(u8, u8, _)| *record == APPLICATION && *number > 0;
+        let has_text = |dataset: &Dataset<_>| dataset.record == APPLICATION && dataset.number > 0;
         self.datasets.iter().any(has_text).then_some(out)
     }
 
@@ -141,8 +153,8 @@ impl Iptc {
         let texts = |wanted: u8| -> Vec<String> {
             let datasets = self.datasets.iter();
             datasets
-                .filter(|(record, number, _)| (*record, *number) == (APPLICATION, wanted))
-                .map(|(_, _, value)| decode_text(trim_nulls(value)))
+                .filter(|dataset| dataset.record == APPLICATION && dataset.number == wanted)
+                .map(|dataset| decode_text(trim_nulls(&dataset.value)))
                 .collect()
         };
         for (number, name) in XMP_NAMES {
@@ -159,9 +171,9 @@ impl Iptc {
     }
 }
 
-/// Returns the ID and value of the first Photoshop resource, and the bytes after it. A truncated
-/// value is returned as far as it goes.
-fn split_resource(bytes: &[u8]) -> Option<(u16, &[u8], &[u8])> {
+/// Returns the first Photoshop resource, and the bytes after it. A truncated value is returned as
+/// far as it goes.
+fn split_resource(bytes: &[u8]) -> Option<(Resource<'_>, &[u8])> {
     let [_, _, _, _, high, low, name_bytes, ..] = *bytes else { return None };
     let id = if bytes.starts_with(b"8BIM") { u16::from_be_bytes([high, low]) } else { 0 };
     let size_at = 6 + (1 + usize::from(name_bytes)).next_multiple_of(2);
@@ -170,11 +182,11 @@ fn split_resource(bytes: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     let (value, rest) = rest.split_at(size.min(rest.len()));
     // Some writers omit the padding.
     let padded = rest.strip_prefix(&[0]).filter(|_| size % 2 == 1);
-    Some((id, value, padded.unwrap_or(rest)))
+    Some((Resource { id, value }, padded.unwrap_or(rest)))
 }
 
-/// Returns the record, number and value of the first dataset, and the bytes after it.
-fn split_dataset(bytes: &[u8]) -> Option<(u8, u8, &[u8], &[u8])> {
+/// Returns the first dataset, and the bytes after it.
+fn split_dataset(bytes: &[u8]) -> Option<(Dataset<&[u8]>, &[u8])> {
     let ([TAG_MARKER, record, number, high, low], mut rest) = bytes.split_first_chunk()? else {
         return None;
     };
@@ -183,8 +195,9 @@ fn split_dataset(bytes: &[u8]) -> Option<(u8, u8, &[u8], &[u8])> {
     if size >= 0x8000 {
         let (length, after) = rest.split_at_checked(size - 0x8000)?;
         let push = |sum: usize, byte: &u8| sum.checked_mul(256)?.checked_add((*byte).into());
-        (size, rest) = (length.iter().try_fold(0, push)?, after);
+        size = length.iter().try_fold(0, push)?;
+        rest = after;
     }
     let (value, rest) = rest.split_at_checked(size)?;
-    Some((*record, *number, value, rest))
+    Some((Dataset { record: *record, number: *number, value }, rest))
 }

@@ -41,7 +41,7 @@ pub fn filter_jpeg(file: &[u8], policy: MetadataPolicy) -> (Vec<u8>, Vec<Loss>) 
 
 /// The allow-listed metadata of an image.
 #[derive(Default)]
-pub(super) struct Metadata {
+pub(super) struct FilteredMetadata {
     pub profile: Option<Vec<u8>>,
     pub exif: Exif,
     pub xmp: Xmp,
@@ -53,7 +53,7 @@ pub(super) struct Metadata {
 /// The version, unit, horizontal density and vertical density of a JFIF segment.
 pub(super) type Jfif = [u8; 7];
 
-impl Metadata {
+impl FilteredMetadata {
     /// Appends the segments that follow SOI.
     pub fn write_segments(&self, filter: &mut Filter, out: &mut Vec<u8>) {
         if let Some(jfif) = &self.jfif {
@@ -142,9 +142,10 @@ impl<'a> RawMetadata<'a> {
     }
 
     /// Returns what `filter` allows. Extended XMP is merged into the main packet.
-    pub fn filtered(&self, filter: &mut Filter) -> Metadata {
+    pub fn filtered(&self, filter: &mut Filter) -> FilteredMetadata {
         let profile = self.profile().and_then(|profile| filter_profile(&profile, filter));
-        let mut metadata = Metadata { profile, jfif: self.jfif, ..Metadata::default() };
+        let mut metadata =
+            FilteredMetadata { profile, jfif: self.jfif, ..FilteredMetadata::default() };
         // A segment without a TIFF header continues the previous one.
         for parts in self.exif.chunk_by(|_, next| Tiff::new(next).is_none()) {
             metadata.exif.read(&parts.concat(), filter);
@@ -173,7 +174,8 @@ fn join(parts: &[(usize, &[u8])]) -> Vec<u8> {
 /// Iterates over the segments of the first image, without restart markers. The last one is EOI, the
 /// SOI of the next image, or the last in a truncated file.
 fn primary_segments(file: &[u8]) -> impl Iterator<Item = Segment> {
-    let (mut position, mut has_scan) = (Some(2), false);
+    let mut position = Some(2);
+    let mut has_scan = false;
     std::iter::from_fn(move || {
         // An image between the header's segments is junk.
         let mut is_junk = false;
@@ -208,7 +210,8 @@ pub(super) fn frame_header(file: &[u8]) -> Option<&[u8]> {
 /// Appends the segments that a decoder needs, the entropy-coded data, and EOI.
 pub(super) fn write_image(file: &[u8], out: &mut Vec<u8>) {
     let header = primary_segments(file).take_while(|segment| segment.kind != SOS);
-    let (mut adobe, mut motion_jpeg) = (None, None);
+    let mut adobe = None;
+    let mut motion_jpeg = None;
     for segment in header {
         match (segment.kind, segment.content(file)) {
             // This segment names the colour transform.
@@ -265,8 +268,10 @@ pub(super) fn write_image(file: &[u8], out: &mut Vec<u8>) {
 struct PendingTables<'a>(Vec<Table<'a>>);
 
 struct Table<'a> {
-    /// The marker and the file offset of the table's segment.
-    segment: (u8, usize),
+    /// The marker of the table's segment.
+    kind: u8,
+    /// The file offset of the table's segment.
+    segment_start: usize,
     /// The class and destination, or `None` for a corrupt table or a whole segment.
     id: Option<u8>,
     bytes: &'a [u8],
@@ -288,25 +293,30 @@ impl<'a> PendingTables<'a> {
             let (bytes, rest) = content.split_at(size.min(content.len()));
             content = rest;
             if kind != DHT || id.is_none() || size > 17 {
-                self.0.retain(|table| (table.segment.0, table.id) != (kind, id));
-                self.0.push(Table { segment: (kind, segment.bytes.start), id, bytes });
+                self.0.retain(|table| table.kind != kind || table.id != id);
+                self.0.push(Table { kind, segment_start: segment.bytes.start, id, bytes });
             }
         }
     }
 
     /// Adds a segment that no later one replaces. Flushes first if one of its kind is pending.
     fn add_whole(&mut self, segment: &Segment, bytes: &'a [u8], out: &mut Vec<u8>) {
-        if self.0.iter().any(|table| table.segment.0 == segment.kind) {
+        if self.0.iter().any(|table| table.kind == segment.kind) {
             self.flush(out);
         }
-        self.0.push(Table { segment: (segment.kind, segment.bytes.start), id: None, bytes });
+        self.0.push(Table {
+            kind: segment.kind,
+            segment_start: segment.bytes.start,
+            id: None,
+            bytes,
+        });
     }
 
     /// Appends the tables, grouped into segments as in the input.
     fn flush(&mut self, out: &mut Vec<u8>) {
-        for group in self.0.chunk_by(|a, b| a.segment == b.segment) {
+        for group in self.0.chunk_by(|a, b| a.segment_start == b.segment_start) {
             let parts: Vec<_> = group.iter().map(|table| table.bytes).collect();
-            write_segment(group[0].segment.0, &parts, out);
+            write_segment(group[0].kind, &parts, out);
         }
         self.0.clear();
     }

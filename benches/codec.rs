@@ -84,8 +84,8 @@ fn end_to_end(c: &mut Criterion) {
     let secret = secret(SECRET_BYTES);
     let cover = CoverFile::new(&COVER);
     let request = params(cover, &secret);
-    let (uncached, codec) =
-        (Codec::new(CoverCache::new(0)), Codec::new(CoverCache::new(CACHE_BYTES)));
+    let uncached = Codec::new(CoverCache::new(0));
+    let codec = Codec::new(CoverCache::new(CACHE_BYTES));
     let stego = codec.embed(&request).expect("50 kB fit in the photo").file;
     let mut group = c.benchmark_group("1080p, 50 kB");
     group.bench_function("embed baseline", |b| {
@@ -99,7 +99,8 @@ fn end_to_end(c: &mut Criterion) {
             let started = clock::now();
             thread::scope(|scope| {
                 for share in [rounds / 2, rounds - rounds / 2] {
-                    let (request, codec) = (&request, &codec);
+                    let request = &request;
+                    let codec = &codec;
                     scope.spawn(move || {
                         for _ in 0..share {
                             black_box(codec.embed(black_box(request))).expect("it fits");

@@ -34,7 +34,8 @@ impl PixelCover {
     /// If the image cannot be decoded.
     pub fn open(cover: &CoverFile<'_>) -> Result<Self, ImageError> {
         let mut source = ImageFile::open(cover.bytes)?;
-        let (ancillary, losses) = (source.ancillary(), source.conversion_losses());
+        let ancillary = source.ancillary();
+        let losses = source.conversion_losses();
         let image = source.decode_upright()?;
         let pdq = pdq::hash_image(&image).hash();
         Ok(Self { image, pdq, losses, sha256: cover.sha256, ancillary, was_jpeg: OnceLock::new() })
@@ -64,7 +65,8 @@ impl PixelCover {
         metadata: MetadataPolicy,
         cache: &CoverCache,
     ) -> Bytes {
-        let (shape, chunks) = (self.image.shape, self.ancillary.chunks(metadata));
+        let shape = self.image.shape;
+        let chunks = self.ancillary.chunks(metadata);
         // The unchanged lower rows are cached in compressed form. Round up the number of top rows,
         // so that payloads of similar size share a cache entry.
         let rows = ((top.len() / shape.row_bytes()) as u32).next_power_of_two();

@@ -137,7 +137,8 @@ impl Capacity {
             .filter(|other| other.capacity_bytes >= packed_bytes && other.capacity_bytes > 0)
             .collect();
         let pixels_needed = pixels_needed(packed_bytes, shape.colours, plan);
-        let (width, height) = (shape.width, shape.height);
+        let width = shape.width;
+        let height = shape.height;
         let larger = pixels_needed.map(|pixels| scale_to(width, height, pixels));
         let method = plan.method;
         Err(StegoError::CoverTooSmall { method, needed_bytes, available_bytes, fits, larger })
@@ -161,7 +162,8 @@ fn stc_bytes(carriers: u64) -> u64 {
 
 /// Returns the capacity for each spatial-domain method, least detectable first.
 pub(crate) fn capacities(shape: &Shape, encrypted: bool) -> impl Iterator<Item = MethodCapacity> {
-    let (pixels, colours) = (shape.pixels(), shape.colours);
+    let pixels = shape.pixels();
+    let colours = shape.colours;
     EmbedPlan::all(encrypted).map(move |plan| MethodCapacity {
         method: plan.method,
         bits: plan.bits.get(),
@@ -181,7 +183,8 @@ fn pixels_needed(packed_bytes: u64, colours: u8, plan: &EmbedPlan) -> Option<u64
     };
     // Rounding makes capacity slightly non-monotonic. The binary search may therefore miss the
     // minimum by a few pixels, but its result always holds the secret.
-    let (mut low, mut high) = (0, COVER_PIXELS_MAX);
+    let mut low = 0;
+    let mut high = COVER_PIXELS_MAX;
     if !holds(high) {
         return None;
     }

@@ -129,7 +129,8 @@ pub(crate) fn write_ciphertext<C: AsRef<adaptive::CostMap>>(
     master: &MasterKey,
     ciphertext: &Ciphertext,
 ) -> Vec<u8> {
-    let (region, nonce) = (keyed_region(&cover.shape), ciphertext.nonce());
+    let region = keyed_region(&cover.shape);
+    let nonce = ciphertext.nonce();
     let Ciphertext { head, body } = ciphertext;
     match plan.method {
         Method::Spread => {

@@ -22,15 +22,26 @@ pub struct CoverFit {
 pub const STEPS_PER_DOUBLING: u32 = 4;
 /// The largest enlargement of the default cover. It holds the largest secret.
 const ENLARGED_PIXELS_MAX: u64 = 64 << 20;
-/// The `(method, bits, max pixels)` to try in order, if a request has no passphrase, method or
-/// bits. A maximum of 0 forbids enlarging.
-const PLAIN_CHOICES: [(Method, u8, u64); 3] =
-    [(Method::Lsb, 1, 0), (Method::Lsb, 2, 16 << 20), (Method::Lsb, 4, ENLARGED_PIXELS_MAX)];
-/// Like [`PLAIN_CHOICES`], but for secrets with a passphrase.
-const ENCRYPTED_CHOICES: [(Method, u8, u64); 3] = [
-    (Method::Adaptive, 1, 8 << 20),
-    (Method::Lsb, 2, 16 << 20),
-    (Method::Lsb, 4, ENLARGED_PIXELS_MAX),
+/// A method to try, and how far the cover may be enlarged for it.
+#[derive(Clone, Copy)]
+struct Candidate {
+    method: Method,
+    bits: u8,
+    /// 0 forbids enlarging.
+    pixels_max: u64,
+}
+
+/// The candidates in order, if a request has no passphrase, method or bits.
+const PLAIN_CANDIDATES: [Candidate; 3] = [
+    Candidate { method: Method::Lsb, bits: 1, pixels_max: 0 },
+    Candidate { method: Method::Lsb, bits: 2, pixels_max: 16 << 20 },
+    Candidate { method: Method::Lsb, bits: 4, pixels_max: ENLARGED_PIXELS_MAX },
+];
+/// Like [`PLAIN_CANDIDATES`], but for secrets with a passphrase.
+const ENCRYPTED_CANDIDATES: [Candidate; 3] = [
+    Candidate { method: Method::Adaptive, bits: 1, pixels_max: 8 << 20 },
+    Candidate { method: Method::Lsb, bits: 2, pixels_max: 16 << 20 },
+    Candidate { method: Method::Lsb, bits: 4, pixels_max: ENLARGED_PIXELS_MAX },
 ];
 
 /// Chooses the enlargement, method and bits for a secret and its file name. If even the largest
@@ -47,16 +58,20 @@ pub fn fit(
     encrypted: bool,
 ) -> Result<CoverFit> {
     let default = EmbedPlan::new(method, bits, encrypted)?;
-    let explicit = [(default.method, default.bits.get(), ENLARGED_PIXELS_MAX)];
-    let choices = match (method, bits, encrypted) {
-        (None, None, false) => &PLAIN_CHOICES[..],
-        (None, None, true) => &ENCRYPTED_CHOICES,
+    let explicit = [Candidate {
+        method: default.method,
+        bits: default.bits.get(),
+        pixels_max: ENLARGED_PIXELS_MAX,
+    }];
+    let candidates = match (method, bits, encrypted) {
+        (None, None, false) => &PLAIN_CANDIDATES[..],
+        (None, None, true) => &ENCRYPTED_CANDIDATES,
         _ => &explicit,
     };
     let shape = ImageFile::open(cover)?.upright_shape();
     // The name has a one-byte length prefix.
     let needed_bytes = secret_bytes + name.map_or(0, |name| 1 + name.len() as u64);
-    for &(method, bits, pixels_max) in choices {
+    for &Candidate { method, bits, pixels_max } in candidates {
         let plan = EmbedPlan::new(Some(method), Some(bits), encrypted)?;
         let fits = |&(_, pixels): &(u32, u64)| {
             Capacity::from_pixels(pixels, shape.colours, &plan).secret_bytes_max() >= needed_bytes
@@ -75,8 +90,8 @@ pub fn fit(
 /// # Errors
 /// If the header of either image is not valid.
 pub fn steps_between(cover: &[u8], image: &[u8]) -> Result<Option<u32>> {
-    let (cover, image) =
-        (ImageFile::open(cover)?.upright_shape(), ImageFile::open(image)?.upright_shape());
+    let cover = ImageFile::open(cover)?.upright_shape();
+    let image = ImageFile::open(image)?.upright_shape();
     let sizes = (0..).map(|steps| (steps, enlarged(cover, steps)));
     let mut possible = sizes.take_while(|(_, shape)| shape.pixels() <= image.pixels());
     let is_same = |shape: &Shape| (shape.width, shape.height) == (image.width, image.height);
@@ -130,7 +145,8 @@ fn mirror_right(image: &Image) -> Image {
 /// Returns the image with its mirror image below.
 fn mirror_down(image: Image) -> Image {
     let Image { mut shape, mut raster } = image;
-    let (end, row_bytes) = (raster.len(), shape.row_bytes());
+    let end = raster.len();
+    let row_bytes = shape.row_bytes();
     raster.reserve_exact(end);
     for start in (0..end).step_by(row_bytes).rev() {
         raster.extend_from_within(start..start + row_bytes);

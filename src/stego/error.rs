@@ -84,7 +84,8 @@ fn capacity_hint(method: Method, fits: &[MethodCapacity], larger: Option<&(u32, 
             Method::Jpeg => " in a PNG (a PNG made from a JPEG reveals that it was changed)",
             _ => "",
         };
-        let (method, capacity) = (fit.method, fit.capacity_bytes);
+        let method = fit.method;
+        let capacity = fit.capacity_bytes;
         hints.push(format!("use method {method}{bits}, which holds {capacity} bytes{risk}"));
     }
     if let Some((width, height)) = larger {

@@ -15,7 +15,10 @@ use super::payload::header::{HEADER_BYTES, HEADER_CARRIERS, PlainHeader};
 use super::payload::keys::{MasterKey, Passphrase};
 
 /// A decrypted body, with the flags for unpacking it.
-type Plaintext = (Vec<u8>, PackFlags);
+struct Plaintext {
+    packed: Vec<u8>,
+    flags: PackFlags,
+}
 
 /// Extracts and decrypts the payload. Tries `lsb` first, because it needs only the first rows.
 pub(crate) fn extract(
@@ -35,7 +38,9 @@ pub(crate) fn extract(
     let master = MasterKey::new(passphrase, &salt);
     for extract in [extract_lsb, extract_spread, extract_adaptive] {
         let result = extract(reader, &master);
-        match result.and_then(|(packed, flags)| compress::unpack(packed, flags, reserve)) {
+        match result
+            .and_then(|Plaintext { packed, flags }| compress::unpack(packed, flags, reserve))
+        {
             Err(StegoError::NoPayload) => {}
             result => return result,
         }
@@ -81,7 +86,7 @@ fn extract_lsb(reader: &mut RowReader<'_>, master: &MasterKey) -> Result<Plainte
     let bytes = body_bytes(&shape, &descriptor)?;
     let rows = reader.rows(shape.rows_for_carriers(start + descriptor.bits.carriers(bytes)))?;
     let body = region.layout.read(rows, start, descriptor.bits, bytes);
-    Ok((envelope::open_body(master, &head, body)?, descriptor.flags))
+    Ok(Plaintext { packed: envelope::open_body(master, &head, body)?, flags: descriptor.flags })
 }
 
 fn extract_spread(reader: &mut RowReader<'_>, master: &MasterKey) -> Result<Plaintext> {
@@ -93,7 +98,7 @@ fn extract_spread(reader: &mut RowReader<'_>, master: &MasterKey) -> Result<Plai
     let bytes = body_bytes(&shape, &descriptor)?;
     let nonce = envelope::head_nonce(&head);
     let body = spread::read_body(raster, &region, master, &nonce, &sites, bytes);
-    Ok((envelope::open_body(master, &head, body)?, descriptor.flags))
+    Ok(Plaintext { packed: envelope::open_body(master, &head, body)?, flags: descriptor.flags })
 }
 
 fn extract_adaptive(reader: &mut RowReader<'_>, master: &MasterKey) -> Result<Plaintext> {
@@ -106,7 +111,7 @@ fn extract_adaptive(reader: &mut RowReader<'_>, master: &MasterKey) -> Result<Pl
     let descriptor = envelope::open_head(master, &head, Method::Adaptive)?;
     let bytes = body_bytes(&shape, &descriptor)?;
     let body = decoder.body(master, &envelope::head_nonce(&head), bytes);
-    Ok((envelope::open_body(master, &head, body)?, descriptor.flags))
+    Ok(Plaintext { packed: envelope::open_body(master, &head, body)?, flags: descriptor.flags })
 }
 
 /// Validates the body size against the image's capacity. The size is untrusted, because anyone with

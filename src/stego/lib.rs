@@ -177,7 +177,8 @@ impl Codec {
         if bytes > limits::SECRET_BYTES_MAX {
             return Err(StegoError::SecretTooLarge { bytes, max_bytes: limits::SECRET_BYTES_MAX });
         }
-        let (is_jpeg, encrypted) = (is_jpeg(params.cover.bytes), params.passphrase.is_some());
+        let is_jpeg = is_jpeg(params.cover.bytes);
+        let encrypted = params.passphrase.is_some();
         let method = method_for(is_jpeg, params.method, params.bits, params.format, encrypted)?;
         let plan = EmbedPlan::new(Some(method), params.bits, encrypted)?;
         if method != Method::Jpeg {
@@ -212,7 +213,8 @@ impl Codec {
             }
         };
         losses.extend(cover.has_stray_data().then_some(Loss::StrayData));
-        let (packed_bytes, safe_bytes) = (stego.packed_bytes, cover.safe_bytes);
+        let packed_bytes = stego.packed_bytes;
+        let safe_bytes = cover.safe_bytes;
         let is_unsafe = plan.encrypted && packed_bytes > safe_bytes;
         let above_safe_size = EmbedWarning::AboveSafeSize { packed_bytes, safe_bytes };
         let shape = cover.shape;

@@ -42,8 +42,10 @@ pub fn analyze(file: &[u8]) -> Result<Analysis, ImageError> {
 
 /// Runs each estimator on each colour channel.
 pub(crate) fn estimates(image: &Image) -> RateEstimates {
-    let (mut sample_pairs, mut rs, mut ws, mut residuals) =
-        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut sample_pairs = Vec::new();
+    let mut rs = Vec::new();
+    let mut ws = Vec::new();
+    let mut residuals = Vec::new();
     for channel in 0..usize::from(image.shape.colours) {
         let plane = Plane::from_channel(image, channel);
         sample_pairs.push(sample_pairs::rate(&plane));

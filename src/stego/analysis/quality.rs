@@ -44,7 +44,8 @@ pub(crate) fn quality(cover: &Image, stego: &Image, payload_bits: u64) -> StegoQ
     assert_eq!(cover.shape, stego.shape, "an embed keeps its cover's shape");
     let shape = cover.shape;
     let diff = PixelDiff::between(cover, stego);
-    let (before, after) = (estimates(cover), estimates(stego));
+    let before = estimates(cover);
+    let after = estimates(stego);
     let mut advice = vec![KNOWN_COVER_ADVICE.to_owned()];
     if after.verdict == Verdict::Found && before.verdict != Verdict::Found {
         advice.push(DETECTABLE_ADVICE.to_owned());
@@ -82,7 +83,8 @@ pub fn changes(cover: &[u8], stego: &[u8]) -> Result<Option<ChangeMap>, ImageErr
         return Ok(None);
     }
     let diff = PixelDiff::between(&cover, &stego);
-    let (samples, psnr_db) = (diff.changed, diff.psnr_db(&cover.shape));
+    let samples = diff.changed;
+    let psnr_db = diff.psnr_db(&cover.shape);
     let shape = Shape { colours: 1, alpha: false, sample_bytes: 1, ..cover.shape };
     let map = png::encode(&Image { shape, raster: diff.map });
     Ok(Some(ChangeMap { map, samples, psnr_db }))
@@ -105,7 +107,8 @@ impl PixelDiff {
         let pixels = cover.raster.chunks_exact(shape.pixel_bytes());
         for (before, after) in pixels.zip(stego.raster.chunks_exact(shape.pixel_bytes())) {
             let mut largest = 0;
-            let (before, after) = (&before[..colour_bytes], &after[..colour_bytes]);
+            let before = &before[..colour_bytes];
+            let after = &after[..colour_bytes];
             for (before, after) in before.chunks_exact(depth).zip(after.chunks_exact(depth)) {
                 let delta = sample_value(before).abs_diff(sample_value(after));
                 diff.changed += u64::from(delta != 0);

@@ -31,7 +31,8 @@ impl RsCounts {
         let [a, b, c, d] = group;
         let flipped = group.map(flip);
         let [p, q, r, s] = flipped;
-        let (base, flipped_base) = (noise(group), noise(flipped));
+        let base = noise(group);
+        let flipped_base = noise(flipped);
         self.d0 += sign(noise([a, q, r, d]) - base);
         self.n0 += sign(noise([a, shifted_flip(b), shifted_flip(c), d]) - base);
         self.d1 += sign(noise([p, b, c, s]) - flipped_base);

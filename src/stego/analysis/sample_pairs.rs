@@ -30,7 +30,10 @@ struct PairCounts {
 impl PairCounts {
     fn add(&mut self, plane: &Plane, us: &[u16], vs: &[u16]) {
         // 32-bit counters are faster, and cannot overflow within one row.
-        let (mut pairs, mut x, mut y, mut close) = (0_u32, 0_u32, 0_u32, 0_u32);
+        let mut pairs = 0_u32;
+        let mut x = 0_u32;
+        let mut y = 0_u32;
+        let mut close = 0_u32;
         for (&u, &v) in us.iter().zip(vs) {
             let odd = v & 1 == 1;
             let usable = plane.is_usable(u) & plane.is_usable(v);

@@ -20,7 +20,8 @@ const ERROR_MAX: f64 = 0.05;
 /// Returns the verdict, and the embedding rate if a payload was detected.
 pub(super) fn classify(estimates: &RateEstimates) -> (Verdict, Option<f64>) {
     let ws = estimates.ws.rate;
-    let [pairs, rs] = [estimates.sample_pairs.rate, estimates.rs.rate];
+    let pairs = estimates.sample_pairs.rate;
+    let rs = estimates.rs.rate;
     if estimates.ws_from_top > 0.0 {
         return (Verdict::Found, Some(estimates.ws_from_top));
     }

@@ -69,7 +69,8 @@ fn add(sums: &mut RowSums, window: [[u16; 3]; 3]) {
     let samples = window.map(|row| row.map(f32::from));
     // `x̄ − x` for each sample.
     let flips = window.map(|row| row.map(|sample| if sample & 1 == 1 { -1.0 } else { 1.0 }));
-    let (sample, sign) = (samples[1][1], -flips[1][1]);
+    let sample = samples[1][1];
+    let sign = -flips[1][1];
     let weight = weight(&samples);
     let residual = weight * sign * (sample - prediction(&samples));
     sums.weight += f64::from(weight);
@@ -87,7 +88,8 @@ fn weight(window: &[[f32; 3]; 3]) -> f32 {
     // Compute the variance relative to one neighbour, to avoid catastrophic cancellation with
     // 16-bit samples. Exclude the centre sample: including it biases the estimate by -2 %.
     let [[nw, n, ne], [w, _, e], [sw, s, se]] = window;
-    let (mut sum, mut squares) = (0.0, 0.0);
+    let mut sum = 0.0;
+    let mut squares = 0.0;
     for sample in [n, ne, w, e, sw, s, se] {
         let difference = sample - nw;
         sum += difference;
@@ -131,23 +133,32 @@ const SIGNIFICANCE_SIGMAS: f64 = 6.0;
 /// This rules out payloads that are spread over the image.
 const TOLERANCE_SIGMAS: f64 = 3.0;
 
+/// The top rows of an image, as a candidate for the extent of a sequential payload.
+#[derive(Default)]
+struct Prefix {
+    rows: usize,
+    sums: RowSums,
+    /// The weighted sum of `residual − ¼`.
+    score: f64,
+}
+
 /// Returns the fraction of rows, from the top, that a sequential payload fills, or 0 if none is
 /// detected. `channels` holds the row sums of each channel.
 pub(super) fn sequential_rate(channels: &[Vec<RowSums>]) -> f64 {
     let count = channels.first().map_or(0, Vec::len);
     let mut prefix = RowSums::default();
-    let (mut max, mut best, mut filled) = (0.0, prefix, 0);
+    let mut best = Prefix::default();
     for y in 0..count {
         for rows in channels {
             prefix.add(&rows[y]);
         }
-        let sum = prefix.residuals - prefix.weight / 4.0;
-        if sum > max {
-            (max, best, filled) = (sum, prefix, y + 1);
+        let score = prefix.residuals - prefix.weight / 4.0;
+        if score > best.score {
+            best = Prefix { rows: y + 1, sums: prefix, score };
         }
     }
-    let deviation = best.squares.sqrt();
-    let is_significant = max > SIGNIFICANCE_SIGMAS * deviation;
-    let is_full = best.residuals + TOLERANCE_SIGMAS * deviation >= best.weight / 2.0;
-    if is_significant && is_full { filled as f64 / count as f64 } else { 0.0 }
+    let deviation = best.sums.squares.sqrt();
+    let is_significant = best.score > SIGNIFICANCE_SIGMAS * deviation;
+    let is_full = best.sums.residuals + TOLERANCE_SIGMAS * deviation >= best.sums.weight / 2.0;
+    if is_significant && is_full { best.rows as f64 / count as f64 } else { 0.0 }
 }

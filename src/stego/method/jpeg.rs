@@ -92,8 +92,16 @@ impl JpegCover {
         let jpeg = read(file)?;
         let lsbs = lsbs(&jpeg.luma().values);
         let safe_bytes = safe_bytes(&jpeg).min(Capacity::new(&shape, &PLAN).secret_bytes_max());
-        let (costs, pdq) = Default::default();
-        Ok(Self { jpeg, file_bytes: file.len(), shape, lsbs, safe_bytes, costs, pdq })
+
+        Ok(Self {
+            jpeg,
+            file_bytes: file.len(),
+            shape,
+            lsbs,
+            safe_bytes,
+            costs: OnceLock::new(),
+            pdq: OnceLock::new(),
+        })
     }
 
     /// See [`Jpeg::has_stray_data`].
@@ -144,12 +152,13 @@ impl JpegCover {
         ciphertext: &Ciphertext,
         effort: SearchEffort,
     ) -> Result<Vec<u8>> {
-        let (values, fixed) = (&self.jpeg.luma().values, changes.len());
+        let values = &self.jpeg.luma().values;
+        let salt_changes = changes.len();
         let mut costs = Cow::Borrowed(self.costs());
         for _ in 0..ATTEMPTS {
             let flips = adaptive::flips(&self.lsbs, &costs, master, ciphertext, effort);
             let flips = flips.ok_or_else(uncodable)?;
-            changes.truncate(fixed);
+            changes.truncate(salt_changes);
             changes.extend(flips.map(|(carrier, up)| {
                 let pos = carrier_pos(carrier as usize);
                 let value = values[pos];
@@ -196,7 +205,8 @@ pub(crate) fn extract(
     let decoder = decoder.ok_or(StegoError::NoPayload)?;
     let head = decoder.head();
     let descriptor = envelope::open_head(&master, &head, Method::Jpeg)?;
-    let (width, height) = (u32::from(jpeg.width()), u32::from(jpeg.height()));
+    let width = u32::from(jpeg.width());
+    let height = u32::from(jpeg.height());
     let shape = Shape { width, height, colours: 1, alpha: false, sample_bytes: 1 };
     // The size is untrusted, because anyone with the key can forge the payload's header.
     if u64::from(descriptor.body_bytes) > Capacity::new(&shape, &PLAN).body_bytes_max(HEAD_BYTES) {

@@ -70,7 +70,8 @@ impl PixelLayout {
         if self.is_dense() {
             return carrier;
         }
-        let (pixel, channel) = (carrier / self.colours, carrier % self.colours);
+        let pixel = carrier / self.colours;
+        let channel = carrier % self.colours;
         pixel * self.pixel_bytes + (channel + 1) * self.sample_bytes - 1
     }
 

@@ -26,7 +26,8 @@ struct EmbedSite {
 /// `floor(i * carriers / count)`. `count` must be at most `carriers`.
 fn stratified(key: &Key, carriers: u32, count: u32) -> impl Iterator<Item = EmbedSite> + use<> {
     let mut keystream = Keystream::new(key);
-    let (quotient, remainder) = (carriers / count.max(1), carriers % count.max(1));
+    let quotient = carriers / count.max(1);
+    let remainder = carriers % count.max(1);
     let mut end = 0;
     // The rounding error of `end`, in units of `1 / count`.
     let mut error = 0;

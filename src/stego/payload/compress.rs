@@ -39,7 +39,8 @@ impl PackFlags {
     /// Reverses [`Self::to_byte`]. Returns `None` if an unknown flag is set.
     pub fn from_byte(flags: u8) -> Option<Self> {
         let is_known = flags & !(Self::COMPRESSED | Self::NAMED) == 0;
-        let (compressed, named) = (flags & Self::COMPRESSED != 0, flags & Self::NAMED != 0);
+        let compressed = flags & Self::COMPRESSED != 0;
+        let named = flags & Self::NAMED != 0;
         is_known.then_some(Self { compressed, named })
     }
 }
@@ -122,7 +123,8 @@ pub(crate) fn unpack(bytes: Vec<u8>, flags: PackFlags, reserve: ReserveFn<'_>) -
     }
     let name = bytes.split_first().and_then(|(length, rest)| rest.get(..usize::from(*length)));
     let name = name.ok_or(StegoError::NoPayload)?;
-    let (length, name) = (name.len(), String::from_utf8_lossy(name).into_owned());
+    let length = name.len();
+    let name = String::from_utf8_lossy(name).into_owned();
     bytes.drain(..=length);
     Ok(Secret { name: sanitise_name(&name), bytes })
 }

@@ -75,11 +75,11 @@ impl PayloadDescriptor {
         if version != VERSION {
             return Err(StegoError::UnsupportedVersion { version });
         }
-        let (Some(flags), Ok(bits), true) =
-            (PackFlags::from_byte(flags), BitsPerSample::new(bits), id == method_id(method))
-        else {
+        if id != method_id(method) {
             return Err(StegoError::NoPayload);
-        };
+        }
+        let flags = PackFlags::from_byte(flags).ok_or(StegoError::NoPayload)?;
+        let bits = BitsPerSample::new(bits).map_err(|_| StegoError::NoPayload)?;
         Ok(Self { flags, method, bits, body_bytes: u32::from_be_bytes([b0, b1, b2, b3]) })
     }
 }

@@ -60,11 +60,11 @@ impl PlainHeader {
         if version != VERSION {
             return Err(StegoError::UnsupportedVersion { version });
         }
-        let (Some(flags), Ok(bits), METHOD_LSB) =
-            (PackFlags::from_byte(flags), BitsPerSample::new(bits), method)
-        else {
+        if method != METHOD_LSB {
             return Err(StegoError::NoPayload);
-        };
+        }
+        let flags = PackFlags::from_byte(flags).ok_or(StegoError::NoPayload)?;
+        let bits = BitsPerSample::new(bits).map_err(|_| StegoError::NoPayload)?;
         let header = Self { flags, bits, body_bytes: u32::from_be_bytes([b0, b1, b2, b3]) };
         Ok((header, u32::from_be_bytes([c0, c1, c2, c3])))
     }

@@ -90,7 +90,8 @@ pub(crate) struct Keystream {
 impl Keystream {
     pub fn new(key: &Key) -> Self {
         let cipher = ChaCha20::new(key.as_slice().into(), &[0; 12].into());
-        let (block, words) = (Zeroizing::new([0; 1024]), Zeroizing::new([0; 256]));
+        let block = Zeroizing::new([0; 1024]);
+        let words = Zeroizing::new([0; 256]);
         Self { cipher, block, words, pos: 256 }
     }
 
@@ -134,7 +135,8 @@ impl Passphrase {
     /// [`StegoError::PassphraseLength`] if `text` is empty or too long.
     pub fn new(text: String) -> Result<Self> {
         let text = Zeroizing::new(text);
-        let (bytes, max_bytes) = (text.len(), limits::PASSPHRASE_BYTES_MAX);
+        let bytes = text.len();
+        let max_bytes = limits::PASSPHRASE_BYTES_MAX;
         if bytes == 0 || bytes > max_bytes {
             return Err(StegoError::PassphraseLength { bytes, max_bytes });
         }

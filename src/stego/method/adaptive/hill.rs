@@ -127,15 +127,17 @@ impl SlidingWindow {
     /// Adds image row `y` to the window. `slot` selects the row buffer to store it in.
     #[inline(always)]
     fn add_row(&mut self, samples: &[u8], y: usize, slot: usize) {
-        let (row, colours) = (self.row, self.colours);
+        let row = self.row;
+        let colours = self.colours;
         let height = samples.len() / row;
         self.sums.fill(0);
         for dy in -1..=1 {
             self.add_residual(samples, reflect(y as isize + dy, height));
         }
         pad_symmetric(&mut self.sums, row, colours, 1);
-        let (left, middle, right) =
-            (&self.sums[..row], &self.sums[colours..][..row], &self.sums[2 * colours..][..row]);
+        let left = &self.sums[..row];
+        let middle = &self.sums[colours..][..row];
+        let right = &self.sums[2 * colours..][..row];
         let inverse = &mut self.inverses[slot][..row];
         let columns = &mut self.columns[RADIUS * colours..][..row];
         for i in 0..row {
@@ -152,18 +154,21 @@ impl SlidingWindow {
     /// then horizontally, which equals HILL's 3x3 filter.
     #[inline(always)]
     fn add_residual(&mut self, samples: &[u8], y: usize) {
-        let (row, colours) = (self.row, self.colours);
+        let row = self.row;
+        let colours = self.colours;
         let height = samples.len() / row;
         let line = |y: usize| &samples[y * row..][..row];
         let above = line(reflect(y as isize - 1, height));
-        let (centre, below) = (line(y), line(reflect(y as isize + 1, height)));
+        let centre = line(y);
+        let below = line(reflect(y as isize + 1, height));
         let diffs = &mut self.diffs[colours..][..row];
         for i in 0..row {
             diffs[i] = i16::from(above[i]) - 2 * i16::from(centre[i]) + i16::from(below[i]);
         }
         pad_symmetric(&mut self.diffs, row, colours, 1);
-        let (left, middle, right) =
-            (&self.diffs[..row], &self.diffs[colours..][..row], &self.diffs[2 * colours..][..row]);
+        let left = &self.diffs[..row];
+        let middle = &self.diffs[colours..][..row];
+        let right = &self.diffs[2 * colours..][..row];
         let sums = &mut self.sums[colours..][..row];
         for i in 0..row {
             sums[i] += (left[i] - 2 * middle[i] + right[i]).unsigned_abs();
@@ -184,7 +189,8 @@ impl SlidingWindow {
     /// fifteen values takes only six additions, because sums of two, four and eight are shared.
     #[inline(always)]
     fn average(&mut self, out: &mut [u16]) {
-        let (row, colours) = (self.row, self.colours);
+        let row = self.row;
+        let colours = self.colours;
         pad_symmetric(&mut self.columns, row, colours, RADIUS);
         add_shifted(&self.columns, &mut self.pairs, colours);
         add_shifted(&self.pairs, &mut self.fours, 2 * colours);
@@ -204,7 +210,9 @@ impl SlidingWindow {
 #[inline(always)]
 fn add_shifted(from: &[u32], to: &mut [u32], shift: usize) {
     let count = from.len().saturating_sub(shift);
-    let (a, b, to) = (&from[..count], &from[from.len() - count..], &mut to[..count]);
+    let a = &from[..count];
+    let b = &from[from.len() - count..];
+    let to = &mut to[..count];
     for i in 0..count {
         to[i] = a[i].wrapping_add(b[i]);
     }

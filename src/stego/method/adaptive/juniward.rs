@@ -91,12 +91,15 @@ impl WithSimd for UniwardKernel<'_> {
     #[inline(always)]
     fn with_simd<S: Simd>(self, simd: S) {
         let Self { plane, costs } = self;
-        let (width, height) = (plane.blocks_wide * 8, plane.blocks_high * 8);
+        let width = plane.blocks_wide * 8;
+        let height = plane.blocks_high * 8;
         let samples = decode(plane);
         // Pad rows to whole SIMD vectors, which have up to 16 lanes.
         let row = (width + MARGIN).next_multiple_of(16);
         let rows = || vec![vec![0.0; row]; SUPPORT];
-        let (mut low, mut high, mut weights) = (rows(), rows(), [rows(), rows(), rows()]);
+        let mut low = rows();
+        let mut high = rows();
+        let mut weights = [rows(), rows(), rows()];
         let mut line = vec![0.0; row + MARGIN];
         let mut sums = CostSums::new(plane, row);
         // A block's costs depend on `MARGIN` rows above and below it, so the first four iterations
@@ -111,7 +114,8 @@ impl WithSimd for UniwardKernel<'_> {
                 filter_row(simd, &line, &mut low[new], &mut high[new]);
             }
             for new in 0..8 {
-                let (low, high) = (&low[new..new + TAPS], &high[new..new + TAPS]);
+                let low = &low[new..new + TAPS];
+                let high = &high[new..new + TAPS];
                 let out = weights.each_mut().map(|band| band[MARGIN + new].as_mut_slice());
                 compute_weights(simd, low, high, out);
             }
@@ -157,7 +161,8 @@ fn filter_row<S: Simd>(simd: S, line: &[f32], low: &mut [f32], high: &mut [f32])
     let row = low.len();
     let taps: [&[S::f32s]; TAPS] =
         std::array::from_fn(|tap| S::as_simd_f32s(&line[tap..][..row]).0);
-    let (low, high) = (S::as_mut_simd_f32s(low).0, S::as_mut_simd_f32s(high).0);
+    let low = S::as_mut_simd_f32s(low).0;
+    let high = S::as_mut_simd_f32s(high).0;
     for (i, (low, high)) in low.iter_mut().zip(high).enumerate() {
         let mut to_low = simd.splat_f32s(0.0);
         let mut to_high = simd.splat_f32s(0.0);
@@ -166,7 +171,8 @@ fn filter_row<S: Simd>(simd: S, line: &[f32], low: &mut [f32], high: &mut [f32])
             to_low = add_product(simd, to_low, sample, LOW_PASS[tap]);
             to_high = add_product(simd, to_high, sample, HIGH_PASS[tap]);
         }
-        (*low, *high) = (to_low, to_high);
+        *low = to_low;
+        *high = to_high;
     }
 }
 
@@ -182,7 +188,8 @@ fn compute_weights<S: Simd>(simd: S, low: &[Vec<f32>], high: &[Vec<f32>], out: [
     let low: [&[S::f32s]; TAPS] = std::array::from_fn(|tap| S::as_simd_f32s(&low[tap]).0);
     let high: [&[S::f32s]; TAPS] = std::array::from_fn(|tap| S::as_simd_f32s(&high[tap]).0);
     let [low_high, high_low, high_high] = out.map(|band| S::as_mut_simd_f32s(band).0);
-    let (one, sigma) = (simd.splat_f32s(1.0), simd.splat_f32s(SIGMA));
+    let one = simd.splat_f32s(1.0);
+    let sigma = simd.splat_f32s(SIGMA);
     let weight = |value| simd.div_f32s(one, simd.add_f32s(simd.abs_f32s(value), sigma));
     for i in 0..low_high.len() {
         let mut sums = [simd.splat_f32s(0.0); 3];
@@ -214,7 +221,8 @@ struct CostSums {
 #[allow(clippy::needless_range_loop, reason = "the compiler vectorises this form")]
 impl CostSums {
     fn new(plane: &DctPlane, row: usize) -> Self {
-        let (low, high) = (wavelet_impact(&LOW_PASS), wavelet_impact(&HIGH_PASS));
+        let low = wavelet_impact(&LOW_PASS);
+        let high = wavelet_impact(&HIGH_PASS);
         let transpose = |impact: &[[f32; SUPPORT]; 8]| {
             std::array::from_fn(|value| std::array::from_fn(|freq| impact[freq][value]))
         };
@@ -241,12 +249,15 @@ impl CostSums {
         for i in 0..low_high[0].len() {
             let mut sums = [[simd.splat_f32s(0.0); 2]; FREQS];
             for value in 0..SUPPORT {
-                let (a, b, c) = (low_high[value][i], high_low[value][i], high_high[value][i]);
+                let lh = low_high[value][i];
+                let hl = high_low[value][i];
+                let hh = high_high[value][i];
                 for freq in 0..FREQS {
-                    let (low, high) = (self.low[freq][value], self.high[freq][value]);
-                    sums[freq][0] = add_product(simd, sums[freq][0], b, high);
-                    sums[freq][1] = add_product(simd, sums[freq][1], a, low);
-                    sums[freq][1] = add_product(simd, sums[freq][1], c, high);
+                    let low = self.low[freq][value];
+                    let high = self.high[freq][value];
+                    sums[freq][0] = add_product(simd, sums[freq][0], hl, high);
+                    sums[freq][1] = add_product(simd, sums[freq][1], lh, low);
+                    sums[freq][1] = add_product(simd, sums[freq][1], hh, high);
                 }
             }
             for freq in 0..FREQS {

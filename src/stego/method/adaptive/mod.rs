@@ -332,7 +332,8 @@ impl StcEncoder {
             let first = columns.len();
             for (i, cell) in cells.by_ref().take(count).enumerate() {
                 let values = cell.gather(&self.values);
-                let (mut lsbs, mut costs): (Lanes, Lanes) = ([0; LANES], [0; LANES]);
+                let mut lsbs: Lanes = [0; LANES];
+                let mut costs: Lanes = [0; LANES];
                 // `values.map` would compile to a function call for each value.
                 for (lane, value) in values.into_iter().enumerate() {
                     lsbs[lane] = value & 1;
@@ -383,7 +384,9 @@ impl StcEncoder {
 /// Returns the indices of the `width_max` cheapest columns of each message bit.
 fn cheapest_columns(widths: &[u8], costs: &[Lanes], width_max: usize) -> Vec<usize> {
     let sum = |costs: &Lanes| costs.iter().map(|&cost| u16::from(cost)).sum::<u16>();
-    let (mut kept, mut row, mut first) = (Vec::new(), Vec::new(), 0);
+    let mut kept = Vec::new();
+    let mut row = Vec::new();
+    let mut first = 0;
     for &width in widths {
         let columns = first..first + usize::from(width);
         first = columns.end;

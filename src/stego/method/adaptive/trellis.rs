@@ -66,11 +66,14 @@ impl<'a> TrellisRows<'a> {
     /// Returns the columns of each message bit, and their codes.
     #[inline(always)]
     fn iter(&self) -> impl Iterator<Item = (&'a [Lanes], &'a [u8])> + use<'a> {
-        let mut rest = (self.columns, self.codes);
+        let mut later_columns = self.columns;
+        let mut later_codes = self.codes;
         self.widths.iter().map(move |&width| {
-            let (columns, codes) = (rest.0.split_at(width.into()), rest.1.split_at(width.into()));
-            rest = (columns.1, codes.1);
-            (columns.0, codes.0)
+            let columns;
+            let codes;
+            (columns, later_columns) = later_columns.split_at(width.into());
+            (codes, later_codes) = later_codes.split_at(width.into());
+            (columns, codes)
         })
     }
 }
@@ -141,7 +144,8 @@ impl Trellis {
         if self.flips.len() < blocks {
             self.flips.resize(blocks, [[0; LANES]; STATES]);
         }
-        let (weights, flips) = (&mut *self.weights, &mut self.flips[..blocks]);
+        let weights = &mut *self.weights;
+        let flips = &mut self.flips[..blocks];
         #[cfg(target_arch = "x86_64")]
         if let Some(token) = pulp::x86::V3::try_new() {
             token.vectorize(ForwardPass { ops: Avx2Ops(token), costs, target, weights, flips });
@@ -250,7 +254,9 @@ fn process_block<E: LaneOps>(
         }
         mask <<= 2;
     }
-    if let (true, Some(cost)) = (costs.len() % 2 == 1, costs.last()) {
+    if costs.len() % 2 == 1
+        && let Some(cost) = costs.last()
+    {
         if costs.len() == 1 {
             *decisions = [[0; LANES]; STATES];
         }
@@ -276,7 +282,8 @@ fn one_column<E: LaneOps>(
     let partner = usize::from(code) % HALF;
     for state in 0..HALF {
         let other = (state ^ partner) % HALF;
-        let (x, y) = (ops.load(&low[state]), ops.load(&high[other]));
+        let x = ops.load(&low[state]);
+        let y = ops.load(&high[other]);
         let (new_x, new_y) = butterfly(ops, x, y, cost);
         ops.store(new_x, &mut low[state]);
         ops.store(new_y, &mut high[other]);
@@ -305,9 +312,13 @@ fn two_columns<E: LaneOps, const FIRST: bool>(
     let low_mask = (delta & delta.wrapping_neg()).wrapping_sub(1);
     for index in 0..HALF / 2 {
         let a = ((index & low_mask) | (index & !low_mask) << 1) % HALF;
-        let (b, c, d) = ((a ^ delta) % HALF, (a ^ partner) % HALF, (a ^ delta ^ partner) % HALF);
-        let (a0, b0) = (ops.load(&low[a]), ops.load(&low[b]));
-        let (c0, d0) = (ops.load(&high[c]), ops.load(&high[d]));
+        let b = (a ^ delta) % HALF;
+        let c = (a ^ partner) % HALF;
+        let d = (a ^ delta ^ partner) % HALF;
+        let a0 = ops.load(&low[a]);
+        let b0 = ops.load(&low[b]);
+        let c0 = ops.load(&high[c]);
+        let d0 = ops.load(&high[d]);
         let (a1, c1) = butterfly(ops, a0, c0, costs[0]);
         let (b1, d1) = butterfly(ops, b0, d0, costs[0]);
         let (a2, d2) = butterfly(ops, a1, d1, costs[1]);
@@ -359,7 +370,8 @@ fn prune(weights: &mut [Lanes; STATES], word: u32) {
     let bits: Lanes = std::array::from_fn(|lane| (word >> (LANES - 1 - lane) & 1) as u8);
     let mut min = [UNREACHABLE; LANES];
     for state in 0..HALF {
-        let (even, odd) = (weights[2 * state], weights[2 * state + 1]);
+        let even = weights[2 * state];
+        let odd = weights[2 * state + 1];
         for lane in 0..LANES {
             let kept = if bits[lane] == 0 { even[lane] } else { odd[lane] };
             weights[state][lane] = kept;

@@ -45,11 +45,15 @@ pub struct CoverCache {
 /// The cache's current size, and its counters since the last [`CoverCache::take_stats`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CacheStats {
+    /// Lookups that found their value.
     pub hits: u64,
+    /// Lookups that had to load their value.
     pub misses: u64,
     /// Includes values that were too large for the cache.
     pub evictions: u64,
+    /// The number of cached values.
     pub entries: usize,
+    /// The memory of the cached values, with a fixed overhead for each.
     pub bytes: u64,
 }
 

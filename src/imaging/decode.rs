@@ -52,6 +52,7 @@ pub struct ImageInfo {
     pub width: u32,
     /// Height in pixels, before the orientation is applied.
     pub height: u32,
+    /// `width * height`.
     pub pixels: u64,
     /// Size of the decoded samples.
     pub raster_bytes: u64,
@@ -65,6 +66,7 @@ pub struct ImageInfo {
     pub carriers: u64,
     /// True if the cover cache holds the pixels of this image.
     pub pixels_cached: bool,
+    /// True if the file is a JPEG.
     pub is_jpeg: bool,
     /// True if the cover cache holds the coefficients of this JPEG.
     pub dct_cached: bool,
@@ -336,7 +338,7 @@ fn png_metadata_bytes(file: &[u8]) -> u64 {
 }
 
 /// Creates an [`ImageError::NotAnImage`].
-pub fn not_an_image(cause: &str) -> ImageError {
+fn not_an_image(cause: &str) -> ImageError {
     ImageError::NotAnImage { cause: cause.to_owned() }
 }
 

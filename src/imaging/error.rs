@@ -13,32 +13,68 @@ pub enum ImageError {
         "this is not a readable image ({cause}); send a complete PNG, JPEG, WebP, BMP, GIF, TIFF, \
          AVIF, HEIC or JPEG XL file"
     )]
-    NotAnImage { cause: String },
+    NotAnImage {
+        /// What is wrong with the file.
+        cause: String,
+    },
     /// The format is known, but we cannot read it, or cannot read this variant of it.
     #[error("cannot read this {format} file ({cause}); convert it with `{command}`")]
-    Unsupported { format: String, cause: String, command: String },
+    Unsupported {
+        /// The name of the format.
+        format: String,
+        /// The feature that we cannot read.
+        cause: String,
+        /// A shell command that converts the file.
+        command: String,
+    },
     /// The file is truncated, or its data is invalid.
     #[error(
         "the {format} file is corrupt ({cause}); get an intact copy, or recover what is left with \
          `{}`",
         format.command()
     )]
-    Corrupt { format: FileFormat, cause: String },
+    Corrupt {
+        /// The format, as recognised by content.
+        format: FileFormat,
+        /// What is wrong with the file.
+        cause: String,
+    },
     /// The dimensions in the header exceed the limit.
     #[error("the image has {pixels} pixels, more than the {max} allowed; scale it down")]
-    TooManyPixels { pixels: u64, max: u64 },
+    TooManyPixels {
+        /// Width times height.
+        pixels: u64,
+        /// The limit, in pixels.
+        max: u64,
+    },
     /// The width or the height exceeds the limit.
     #[error("a side of the image has {pixels} pixels, more than the {max} allowed; scale it down")]
-    SideTooLong { pixels: u32, max: u32 },
+    SideTooLong {
+        /// The longer side.
+        pixels: u32,
+        /// The limit, in pixels.
+        max: u32,
+    },
     /// The decoder would need more memory than the limit.
     #[error("decoding the image takes more than the {max_bytes} bytes allowed; scale it down")]
-    TooLarge { max_bytes: u64 },
+    TooLarge {
+        /// The limit.
+        max_bytes: u64,
+    },
     /// A lossy output format cannot store this image.
     #[error("the image cannot be saved as {format}, because {cause}; use --format png")]
-    Encoding { format: String, cause: String },
+    Encoding {
+        /// The name of the output format.
+        format: String,
+        /// Why the format cannot store the image.
+        cause: String,
+    },
     /// The decoder's process did not start, or was stopped from outside. The file may be valid.
     #[error("the image decoder could not run ({cause}); try again")]
-    DecoderUnavailable { cause: String },
+    DecoderUnavailable {
+        /// What happened to the process.
+        cause: String,
+    },
 }
 
 impl From<JpegError> for ImageError {
@@ -62,12 +98,12 @@ impl ImageError {
     }
 
     /// Creates an [`ImageError::Corrupt`].
-    pub fn corrupt(format: FileFormat, cause: impl ToString) -> Self {
+    pub(crate) fn corrupt(format: FileFormat, cause: impl ToString) -> Self {
         Self::Corrupt { format, cause: cause.to_string() }
     }
 
     /// Creates an [`ImageError::Unsupported`] for a variant of a format that we read.
-    pub fn unsupported(format: FileFormat, cause: impl ToString) -> Self {
+    pub(crate) fn unsupported(format: FileFormat, cause: impl ToString) -> Self {
         Self::Unsupported {
             format: format.to_string(),
             cause: cause.to_string(),

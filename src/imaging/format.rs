@@ -10,22 +10,31 @@ pub const SNIFF_BYTES: usize = 4096;
 /// A format that we can decode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 pub enum FileFormat {
+    /// PNG, including the first frame of an APNG.
     #[display("PNG")]
     Png,
+    /// Baseline, extended sequential or progressive JPEG.
     #[display("JPEG")]
     Jpeg,
+    /// Lossy or lossless WebP.
     #[display("WebP")]
     WebP,
+    /// Windows bitmap.
     #[display("BMP")]
     Bmp,
+    /// GIF87a or GIF89a.
     #[display("GIF")]
     Gif,
+    /// TIFF or BigTIFF, but not camera RAW.
     #[display("TIFF")]
     Tiff,
+    /// AV1 in a HEIF container.
     #[display("AVIF")]
     Avif,
+    /// HEVC in a HEIF container.
     #[display("HEIC")]
     Heic,
+    /// JPEG XL, as a codestream or in a container.
     #[display("JPEG XL")]
     JpegXl,
 }

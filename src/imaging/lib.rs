@@ -1,9 +1,14 @@
-//! Reads and writes image files. `stego`, `watermark` and `steganalysis` build on this module; it
-//! depends on none of them.
+//! Decodes, encodes and hashes images, and filters their metadata. The input and output are bytes
+//! in memory.
 //!
-//! Begin with [`decode`], which turns a file into samples. It recognises the file with
-//! [`mod@format`], and runs the libraries in `codecs`, most of them in a [`subprocess`]. `png`
-//! writes samples, and `jpeg` reads and writes DCT coefficients.
+//! Begin with [`decode::ImageFile`], which turns a file into samples. It recognises the file with
+//! [`mod@format`], and runs the libraries in `codecs`. [`mod@png`] and [`lossy`] write samples, and
+//! [`jpeg`] reads and writes DCT coefficients.
+//!
+//! A program that decodes untrusted files should call [`subprocess::enable`]. Without it, all
+//! decoders run in the caller's process.
+
+#![warn(missing_docs)]
 
 pub mod cache;
 mod codecs;
@@ -26,6 +31,9 @@ mod raster;
 pub mod simd;
 pub mod subprocess;
 pub mod synthetic;
+
+pub use bytes::Bytes;
+pub use stegcluster_types::{Background, Digest, PdqHash};
 
 pub use self::error::ImageError;
 

@@ -4,22 +4,22 @@
 pub const COVER_PIXELS_MAX: u64 = 256 * 1024 * 1024;
 /// Maximum number of scans in a JPEG. Even a tiny scan can cost a pass over the whole
 /// image. Progressive files have about ten.
-pub const JPEG_SCANS_MAX: usize = 64;
+pub(crate) const JPEG_SCANS_MAX: usize = 64;
 /// Maximum memory that an image decoder may allocate.
-pub const DECODE_BYTES_MAX: u64 = 2048 * 1024 * 1024;
+pub(crate) const DECODE_BYTES_MAX: u64 = 2048 * 1024 * 1024;
 /// Maximum width and height of an image. Decoders and filters buffer whole rows.
-pub const IMAGE_SIDE_PIXELS_MAX: u32 = 256 * 1024;
+pub(crate) const IMAGE_SIDE_PIXELS_MAX: u32 = 256 * 1024;
 /// Maximum size of a colour profile, and of the EXIF or XMP data, in an image other than a PNG. A
 /// larger profile is an error. Larger EXIF or XMP data is ignored.
-pub const IMAGE_METADATA_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub(crate) const IMAGE_METADATA_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Memory for a decoder's process, in addition to what its file and its image need.
-pub const DECODER_BASE_BYTES: u64 = 24 * 1024 * 1024;
+pub(crate) const DECODER_BASE_BYTES: u64 = 24 * 1024 * 1024;
 /// CPU time for a decoder's process, in addition to what its pixels need.
-pub const DECODER_BASE_CPU_S: u64 = 5;
+pub(crate) const DECODER_BASE_CPU_S: u64 = 5;
 /// A decoder's process gets one more second of CPU time for this many pixels.
-pub const DECODER_PIXELS_PER_CPU_S: u64 = 250_000;
+pub(crate) const DECODER_PIXELS_PER_CPU_S: u64 = 250_000;
 /// A decoder's process is killed after this multiple of its CPU time has passed on the clock.
-pub const DECODER_TIMEOUT_FACTOR: u64 = 4;
+pub(crate) const DECODER_TIMEOUT_FACTOR: u64 = 4;
 
 // An image of the largest size, eight bytes a pixel, must fit the decoder's budget.
 const _: () = assert!(COVER_PIXELS_MAX * 8 <= DECODE_BYTES_MAX);

@@ -6,26 +6,37 @@ use serde::{Deserialize, Serialize};
 /// are not reported.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, derive_more::Display)]
 pub enum Loss {
+    /// All frames or pages but the first.
     #[display("the file has several frames or pages, and only the first was used")]
     Frames,
+    /// The CMYK inks, which became sRGB.
     #[display("the CMYK colours were converted to sRGB")]
     Cmyk,
+    /// The high dynamic range of the samples.
     #[display("the HDR colours were converted to standard dynamic range")]
     Hdr,
+    /// An HDR gain map.
     #[display("the HDR gain map was removed, so highlights are less bright on HDR displays")]
     GainMap,
+    /// The video of a motion photo.
     #[display("the embedded video was removed")]
     Video,
+    /// A C2PA manifest, or the link to one.
     #[display("the C2PA manifest was removed, because it no longer validates; sign the result")]
     C2pa,
+    /// The GPS position.
     #[display("the GPS position was removed; --keep-metadata keeps it")]
     Gps,
+    /// Unused data in a JPEG's scans, which suggests corruption.
     #[display("the JPEG has unused image data, so a part of it may be corrupt; look at the result")]
     StrayData,
+    /// A depth map.
     #[display("the depth map was removed, so the background blur can no longer be edited")]
     DepthMap,
+    /// A credit or caption.
     #[display("a credit or caption was removed, because it is corrupt, too long or not text")]
     Caption,
+    /// The ICC profile.
     #[display("the colour profile was removed, because it is corrupt or too large")]
     ColourProfile,
 }

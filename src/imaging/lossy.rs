@@ -19,13 +19,16 @@ pub enum LossyFormat {
     /// Has no alpha channel.
     #[display("JPEG")]
     Jpeg,
+    /// Stores alpha without loss.
     WebP,
 }
 
-/// A lossy format with its quality, 1 to 100.
+/// A lossy format with its quality.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LossyEncoder {
+    /// The format of the file.
     pub format: LossyFormat,
+    /// From 1 (smallest file) to 100 (best image).
     pub quality: u8,
 }
 

@@ -35,9 +35,9 @@ type Spectrum = [[f32; FREQS]; FREQS];
 pub struct DihedralHashes {
     /// Index 0 is the original orientation. Bit 0 of the index flips horizontally, bit 1 flips
     /// vertically, and bit 2 then transposes.
-    pub orientations: [PdqHash; 8],
+    orientations: [PdqHash; 8],
     /// The median magnitude of the DCT coefficients, in grey levels; 0.3 to 5 for photos.
-    pub quality: f32,
+    quality: f32,
 }
 
 impl DihedralHashes {
@@ -66,7 +66,8 @@ impl DihedralHashes {
         self.nearest(known).map(|(distance, _)| distance)
     }
 
-    /// Like [`Self::distance`], but also returns the index of the orientation.
+    /// Like [`Self::distance`], but also returns the orientation. Its bit 0 flips horizontally,
+    /// bit 1 flips vertically, and bit 2 then transposes.
     pub fn nearest(&self, known: &PdqHash) -> Option<(u32, usize)> {
         let distances = self.orientations.iter().map(|own| hamming_distance(own, known));
         let nearest = distances.zip(0..).min()?;

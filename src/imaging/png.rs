@@ -4,14 +4,18 @@
 //! structure does not identify stegcluster. [`DeflatedTail`] is faster, but identifiable.
 
 use bytes::Bytes;
+pub use png::Filter;
 use png::chunk::{ChunkType, IDAT};
-use png::{BitDepth, ColorType, Compression, Encoder, EncodingError, Filter, Writer};
+use png::{BitDepth, ColorType, Compression, Encoder, EncodingError, Writer};
 
 use super::cache::Cacheable;
 use super::decode::{Image, Shape};
 use super::metadata::Chunk;
 
 /// Encodes an image with its own depth and channels, and without metadata.
+///
+/// # Panics
+/// If the raster does not match its shape. The same holds for the other encoders in this module.
 pub fn encode(image: &Image) -> Bytes {
     encode_with(image, Filter::Adaptive, [])
 }

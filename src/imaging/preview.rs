@@ -12,6 +12,7 @@ const ENCODER: LossyEncoder = LossyEncoder { format: LossyFormat::Jpeg, quality:
 
 /// An upright, opaque JPEG without metadata.
 pub struct Preview {
+    /// The whole JPEG file.
     pub jpeg: Vec<u8>,
     /// The upright width and height of the file that it shows, in pixels.
     pub source_size: [u32; 2],

@@ -17,6 +17,7 @@ pub struct Shape {
     pub height: u32,
     /// Colour channels: 1 (grey) or 3.
     pub colours: u8,
+    /// True if an alpha sample follows each pixel's colours. It is not premultiplied.
     pub alpha: bool,
     /// Bytes per sample: 1 or 2.
     pub sample_bytes: u8,
@@ -83,6 +84,7 @@ impl Shape {
 /// A decoded image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Image {
+    /// Describes `raster`, which has `shape.row_bytes() * shape.height` bytes.
     pub shape: Shape,
     /// Samples in PNG's order: rows from the top, pixels from the left, channels interleaved,
     /// 16-bit samples big-endian.
@@ -91,6 +93,9 @@ pub struct Image {
 
 impl Image {
     /// Returns the samples of row `index`. Row 0 is the top row.
+    ///
+    /// # Panics
+    /// If the image has no such row.
     pub fn row(&self, index: usize) -> &[u8] {
         let row_bytes = self.shape.row_bytes();
         &self.raster[index * row_bytes..(index + 1) * row_bytes]

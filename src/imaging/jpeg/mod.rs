@@ -9,7 +9,7 @@ mod file;
 mod frame;
 mod huffman;
 mod samples;
-pub mod segments;
+pub(crate) mod segments;
 #[cfg(test)]
 mod tests;
 
@@ -27,20 +27,32 @@ pub use samples::{coefficient_bytes, decode_luma};
 /// An error from reading or writing DCT coefficients.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum JpegError {
+    /// The file does not begin with an SOI marker.
     #[error("the file is not a JPEG")]
     NotJpeg,
+    /// The file ends before the image is complete.
     #[error("the JPEG is truncated")]
     Truncated,
+    /// The file violates the standard. The text says how.
     #[error("the JPEG is corrupt: {0}")]
     Corrupt(&'static str),
+    /// The file uses a rare feature. The text names it.
     #[error("this kind of JPEG is not supported: {0}")]
     Unsupported(&'static str),
+    /// The image exceeds the caller's limit.
     #[error("the image has {pixels} pixels; at most {pixels_max} are allowed")]
-    TooLarge { pixels: u64, pixels_max: u64 },
-    /// Some changes cannot be encoded; the caller must retry without them. `positions` holds their
-    /// indices into [`DctPlane::values`], and is never empty.
+    TooLarge {
+        /// Width times height.
+        pixels: u64,
+        /// The limit that the caller gave.
+        pixels_max: u64,
+    },
+    /// Some changes cannot be encoded; the caller must retry without them.
     #[error("the JPEG has no Huffman code for {} changed coefficients", positions.len())]
-    Uncodable { positions: Vec<usize> },
+    Uncodable {
+        /// The indices of those changes in [`DctPlane::values`]. Never empty.
+        positions: Vec<usize>,
+    },
 }
 
 /// The quantised DCT coefficients of one component.
@@ -48,6 +60,7 @@ pub enum JpegError {
 pub struct DctPlane {
     /// The width in blocks, without MCU padding.
     pub blocks_wide: usize,
+    /// The height in blocks, without MCU padding.
     pub blocks_high: usize,
     /// 64 coefficients per block, with blocks in row-major order. Within a block, the index is `8 *
     /// vertical frequency + horizontal frequency`.
@@ -169,6 +182,9 @@ impl Jpeg {
 
     /// Returns the file with all luma coefficients replaced, including DC. `luma` has the layout of
     /// [`DctPlane::values`], and values from -1023 to 1023.
+    ///
+    /// # Panics
+    /// If `luma` has another length than [`DctPlane::values`].
     pub fn rewrite(&self, luma: &[i16]) -> Vec<u8> {
         assert_eq!(luma.len(), self.luma.values.len(), "the number of coefficients differs");
         let clamp = |value: &i16| *value.clamp(&-COEFFICIENT_MAX, &COEFFICIENT_MAX);

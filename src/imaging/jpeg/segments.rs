@@ -29,7 +29,7 @@ pub(crate) const COMMENT: u8 = 0xfe;
 
 /// A marker of a JPEG, with its segment if it has one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Segment {
+pub(crate) struct Segment {
     /// The second byte of the marker.
     pub kind: u8,
     /// The byte range of marker and segment. It may extend past the end of a truncated file.
@@ -50,7 +50,7 @@ pub(crate) fn is_within_scan_limit(file: &[u8]) -> bool {
 }
 
 /// Iterates over the segments after SOI, up to EOI or the first parse error.
-pub fn segments(file: &[u8]) -> impl Iterator<Item = Segment> {
+pub(crate) fn segments(file: &[u8]) -> impl Iterator<Item = Segment> {
     std::iter::successors(next_segment(file, 2), |last| match last.kind {
         EOI => None,
         _ => next_segment(file, last.bytes.end),

@@ -41,7 +41,7 @@ pub struct AncillaryChunks {
 impl AncillaryChunks {
     /// Collects the ancillary chunks of a PNG, skipping corrupt and misplaced ones. `axes_swapped`
     /// is true if the EXIF orientation swaps width and height.
-    pub fn from_png(file: &[u8], axes_swapped: bool) -> Self {
+    pub(crate) fn from_png(file: &[u8], axes_swapped: bool) -> Self {
         let mut chunks = Self::default();
         let mut seen: Vec<[u8; 4]> = Vec::new();
         for chunk in ChunkIter::new(file.strip_prefix(&SIGNATURE).unwrap_or_default()) {
@@ -70,7 +70,7 @@ impl AncillaryChunks {
     }
 
     /// Creates PNG chunks from the metadata of another format.
-    pub fn from_parts(
+    pub(crate) fn from_parts(
         is_grey: bool,
         icc_profile: Option<Vec<u8>>,
         exif: Option<Vec<u8>>,
@@ -168,10 +168,11 @@ pub(crate) fn write(kind: [u8; 4], out: &mut Vec<u8>, write_content: impl FnOnce
     out.extend_from_slice(&crc.to_be_bytes());
 }
 
-/// A PNG chunk without its length and checksum.
+/// A PNG chunk without its length and checksum. [`AncillaryChunks::chunks`] yields them for the
+/// encoders in [`crate::png`].
 pub struct Chunk<'a> {
-    pub kind: [u8; 4],
-    pub content: &'a [u8],
+    pub(crate) kind: [u8; 4],
+    pub(crate) content: &'a [u8],
     after_idat: bool,
 }
 

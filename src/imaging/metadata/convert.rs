@@ -63,7 +63,7 @@ struct Text {
 impl AncillaryChunks {
     /// Collects the metadata of a JPEG, adjusted for the upright image. Like [`Self::from_parts`],
     /// but adds the resolution, comments and IPTC datasets.
-    pub fn from_jpeg(file: &[u8], is_grey: bool) -> Self {
+    pub(crate) fn from_jpeg(file: &[u8], is_grey: bool) -> Self {
         let raw = RawMetadata::new(file);
         let mut filter = Filter::new(MetadataPolicy::Keep);
         let metadata = raw.filtered(&mut filter);
@@ -93,7 +93,7 @@ impl AncillaryChunks {
 
     /// Like [`Self::from_parts`], but takes EXIF data, IPTC datasets and the resolution from the
     /// tags of a TIFF. Returns `None` for a BigTIFF.
-    pub fn from_tiff(
+    pub(crate) fn from_tiff(
         file: &[u8],
         is_grey: bool,
         icc_profile: Option<Vec<u8>>,
@@ -196,7 +196,7 @@ impl AncillaryChunks {
 
     /// Returns the JPEG `file` with this metadata instead of its own. Leaves out a profile of
     /// another colour space. Call [`Self::filtered`] first: this function keeps a GPS position.
-    pub fn add_to_jpeg(&self, file: &[u8]) -> Vec<u8> {
+    pub(crate) fn add_to_jpeg(&self, file: &[u8]) -> Vec<u8> {
         let mut filter = Filter::new(MetadataPolicy::Keep);
         let (mut metadata, texts) = self.read(&mut filter);
         copy_texts(&texts, &mut metadata.xmp);
@@ -223,7 +223,7 @@ impl AncillaryChunks {
 
     /// Like [`Self::add_to_jpeg`], for a WebP without animation. Returns `file` unchanged if there
     /// is no metadata, or if `file` is not a WebP.
-    pub fn add_to_webp(&self, file: &[u8]) -> Vec<u8> {
+    pub(crate) fn add_to_webp(&self, file: &[u8]) -> Vec<u8> {
         let mut filter = Filter::new(MetadataPolicy::Keep);
         let (mut metadata, texts) = self.read(&mut filter);
         copy_texts(&texts, &mut metadata.xmp);

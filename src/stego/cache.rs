@@ -3,13 +3,12 @@
 
 use std::sync::{Arc, OnceLock};
 
-use ::png::Filter;
 use bytes::Bytes;
 use stegcluster_imaging::cache::{Cacheable, CoverCache};
 use stegcluster_imaging::decode::{CoverFile, Image, ImageFile, Shape};
 use stegcluster_imaging::loss::Loss;
 use stegcluster_imaging::metadata::{AncillaryChunks, MetadataPolicy};
-use stegcluster_imaging::png::{self, DeflatedTail};
+use stegcluster_imaging::png::{self, DeflatedTail, Filter};
 use stegcluster_imaging::{ImageError, jpeg_artifacts, pdq};
 use stegcluster_types::{Digest, PdqHash};
 

@@ -13,7 +13,9 @@ use super::error::Result;
 pub struct CoverFit {
     /// How much to enlarge the cover: 0 is not at all, and [`STEPS_PER_DOUBLING`] doubles its area.
     pub steps: u32,
+    /// The method to embed with.
     pub method: Method,
+    /// The bits per sample to embed with.
     pub bits: u8,
 }
 

@@ -14,9 +14,13 @@ pub enum StegoError {
     Image(#[from] ImageError),
     /// The secret exceeds [`crate::limits::SECRET_BYTES_MAX`].
     #[error("the secret has {bytes} bytes, more than the {max_bytes} allowed; split it")]
-    SecretTooLarge { bytes: u64, max_bytes: u64 },
-    /// The secret exceeds the cover's capacity, `available_bytes`. `needed_bytes` is the size of
-    /// the packed secret, plus any header bytes that do not fit.
+    SecretTooLarge {
+        /// The size of the secret.
+        bytes: u64,
+        /// The limit.
+        max_bytes: u64,
+    },
+    /// The secret exceeds the cover's capacity.
     #[error(
         "the cover holds {available_bytes} bytes, the secret needs {needed_bytes}, {} more; {}",
         needed_bytes - available_bytes,
@@ -25,7 +29,9 @@ pub enum StegoError {
     CoverTooSmall {
         /// The requested method.
         method: Method,
+        /// The size of the packed secret, plus any header bytes that do not fit.
         needed_bytes: u64,
+        /// The capacity with the requested method.
         available_bytes: u64,
         /// Methods with which this cover would hold the secret, least detectable first.
         fits: Vec<MethodCapacity>,
@@ -35,7 +41,10 @@ pub enum StegoError {
     },
     /// The file may be readable as an image, but its coefficients cannot be changed.
     #[error("cannot embed in this JPEG ({cause}); re-save it with another tool, or request a PNG")]
-    UnsuitableJpeg { cause: String },
+    UnsuitableJpeg {
+        /// What is unusual about the JPEG.
+        cause: String,
+    },
     /// JPEG output was requested for a cover in another format.
     #[error("JPEG output needs a JPEG cover; send a JPEG, or request a PNG")]
     CoverNotJpeg,
@@ -47,29 +56,48 @@ pub enum StegoError {
             Format::Jpeg => "JPEG",
         }
     )]
-    FormatMismatch { method: Method },
+    FormatMismatch {
+        /// The requested method.
+        method: Method,
+    },
     /// The payload is absent or corrupt, or the passphrase is wrong or missing. These cases share
     /// one error, so that an attacker cannot distinguish them.
     #[error("no payload found; check the passphrase (or omit it), and use the original image file")]
     NoPayload,
     /// A newer release wrote the payload.
     #[error("the payload has the unsupported format version {version}; upgrade stegcluster")]
-    UnsupportedVersion { version: u8 },
+    UnsupportedVersion {
+        /// The version in the payload's header.
+        version: u8,
+    },
     /// The caller's memory budget cannot hold the decompressed secret.
     #[error("this node has no memory left for the secret in this image; try again shortly")]
     OutOfMemory,
-    /// The method is `mark` or `none`.
+    /// The method is `mark`, `none` or `erasure`.
     #[error("this is not an embedding method; choose lsb, spread, adaptive or jpeg")]
     UnsupportedMethod,
     /// Only `lsb` supports more than one bit per sample.
     #[error("{method} uses one bit of a sample, not {bits}; omit the bits, or choose lsb")]
-    OneBitOnly { method: Method, bits: u8 },
+    OneBitOnly {
+        /// The selected method.
+        method: Method,
+        /// The requested bits per sample.
+        bits: u8,
+    },
     /// `bits` is outside 1 to 4.
     #[error("{bits} bits per sample are not supported; choose 1, 2, 3 or 4")]
-    UnsupportedBits { bits: u8 },
+    UnsupportedBits {
+        /// The requested bits per sample.
+        bits: u8,
+    },
     /// The passphrase is empty or too long.
     #[error("a passphrase must have 1 to {max_bytes} bytes, this one has {bytes}")]
-    PassphraseLength { bytes: usize, max_bytes: usize },
+    PassphraseLength {
+        /// The length of the passphrase in UTF-8.
+        bytes: usize,
+        /// The limit.
+        max_bytes: usize,
+    },
 }
 
 /// Returns advice for a cover that is too small.

@@ -1,14 +1,15 @@
 //! Steganography: embeds secrets in images and extracts them.
 //!
-//! The input and output are bytes in memory: no async, no files, no network. Callers run this code
-//! on a codec thread (`pool`). Begin reading with [`Codec`]. `docs/FORMAT.md` describes the layout
-//! of a payload.
+//! The input and output are bytes in memory: no async, no files, no network. Every call blocks
+//! its thread. Begin reading with [`Codec`]. `docs/FORMAT.md` describes the layout of a payload.
+//!
+//! A program that accepts untrusted images should call [`subprocess::enable`]. Without it, all
+//! image decoders run in the caller's process.
 //!
 //! # Example
 //! ```
-//! use stegcluster_types::OutputFormat;
-//! use stegcluster_imaging::self::{cache::CoverCache, decode::CoverFile, metadata::MetadataPolicy};
-//! use stegcluster_stego::self::{Codec, EmbedParams, Passphrase, StegoError, default_cover};
+//! use stegcluster_stego::{Codec, CoverCache, CoverFile, EmbedParams, MetadataPolicy};
+//! use stegcluster_stego::{OutputFormat, Passphrase, StegoError, default_cover};
 //!
 //! let codec = Codec::new(CoverCache::new(16 << 20));
 //! let passphrase = Passphrase::new("correct horse".to_owned())?;
@@ -30,24 +31,35 @@
 //! # Ok::<(), StegoError>(())
 //! ```
 
+#![warn(missing_docs)]
+
 pub mod analysis;
 mod cache;
-pub(crate) mod capacity;
-pub(crate) mod embed;
+mod capacity;
+mod embed;
 mod enlarge;
 mod error;
 mod extract;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod limits;
-pub(crate) mod method;
-pub(crate) mod payload;
+mod method;
+mod payload;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
 
-use bytes::Bytes;
+pub use bytes::Bytes;
+pub use stegcluster_imaging::cache::CoverCache;
+pub use stegcluster_imaging::decode::{CoverFile, ImageInfo};
+pub use stegcluster_imaging::format::FileFormat;
+pub use stegcluster_imaging::loss::Loss;
+pub use stegcluster_imaging::metadata::MetadataPolicy;
+pub use stegcluster_imaging::{ImageError, subprocess};
+pub use stegcluster_types::{
+    CapacityResponse, CoverInfo, Digest, Format, Method, MethodCapacity, OutputFormat, PdqHash,
+};
 
 pub use self::enlarge::{CoverFit, STEPS_PER_DOUBLING, enlarge, fit, steps_between};
 pub use self::error::StegoError;
@@ -55,14 +67,8 @@ pub use self::payload::compress::{Secret, sanitise_name};
 pub use self::payload::keys::Passphrase;
 pub use self::payload::mime::sniff_mime;
 
-use stegcluster_imaging::cache::CoverCache;
-use stegcluster_imaging::decode::{CoverFile, ImageFile, ImageInfo, RowReader, Shape, is_jpeg};
-use stegcluster_imaging::jpeg_artifacts;
-use stegcluster_imaging::loss::Loss;
-use stegcluster_imaging::metadata::{self, MetadataPolicy};
-use stegcluster_types::{
-    CapacityResponse, CoverInfo, Method, MethodCapacity, OutputFormat, PdqHash,
-};
+use stegcluster_imaging::decode::{ImageFile, RowReader, Shape, is_jpeg};
+use stegcluster_imaging::{jpeg_artifacts, metadata};
 
 use self::cache::PixelCover;
 use self::capacity::{Capacity, EmbedPlan};
@@ -76,6 +82,7 @@ use self::payload::keys::MasterKey;
 /// The parameters of [`Codec::embed`].
 #[derive(Debug, Clone, Copy)]
 pub struct EmbedParams<'a> {
+    /// The image file to embed in.
     pub cover: CoverFile<'a>,
     /// At most [`limits::SECRET_BYTES_MAX`] bytes; may be empty.
     pub secret: &'a [u8],
@@ -87,13 +94,15 @@ pub struct EmbedParams<'a> {
     /// `None` means `jpeg` for a JPEG. For other covers it means `adaptive` with a passphrase and
     /// `lsb` without.
     pub method: Option<Method>,
+    /// The format of the stego image. It must agree with `method`, if that is given.
     pub format: OutputFormat,
     /// Low bits of each colour sample to use: 1 to 4 for `lsb`, 1 for the other methods. `None`
     /// means 1.
     pub bits: Option<u8>,
-    /// The record's id. Equal parameters give the same result, byte for byte, on every node. A
-    /// different seed gives different encryption keys.
+    /// Any bytes that identify this embed, such as a record's id. Equal parameters give the same
+    /// result, byte for byte, on every machine. A different seed gives different encryption keys.
     pub seed: &'a [u8],
+    /// Which of the cover's metadata the stego image keeps.
     pub metadata: MetadataPolicy,
     /// True for a widely shared cover, such as the built-in one. Each encrypted secret then gets
     /// its own salt.
@@ -108,6 +117,7 @@ pub struct StegoImage {
     pub file: Bytes,
     /// The method that was used.
     pub method: Method,
+    /// What the user should know about the result.
     pub warnings: Vec<EmbedWarning>,
     /// The cover's dimensions, and its capacity with this method and bit count.
     pub cover_info: CoverInfo,
@@ -119,11 +129,22 @@ pub struct StegoImage {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EmbedWarning {
     /// The result is a PNG, because the secret does not fit into the JPEG.
-    JpegTooSmall { available_bytes: u64 },
+    JpegTooSmall {
+        /// The capacity of the JPEG.
+        available_bytes: u64,
+    },
     /// The result is a PNG, because the coefficients of this JPEG cannot be changed.
-    JpegUnsuitable { cause: String },
+    JpegUnsuitable {
+        /// What is unusual about the JPEG.
+        cause: String,
+    },
     /// The secret is so large that trained detectors may find it in this JPEG.
-    AboveSafeSize { packed_bytes: u64, safe_bytes: u64 },
+    AboveSafeSize {
+        /// The size of the secret and its name, after compression.
+        packed_bytes: u64,
+        /// The largest such size that is unlikely to be detected.
+        safe_bytes: u64,
+    },
     /// Pixel changes are easy to detect, because the cover was decoded from a JPEG.
     DecodedJpeg,
     /// The result lacks a part of the cover.
@@ -418,8 +439,7 @@ pub fn safe_capacity(
     Ok(response)
 }
 
-/// Returns the cover that is used if neither the request nor the node's configuration provides one.
-/// `assets/SOURCES.md` names its origin.
+/// Returns the built-in cover, a PNG. `assets/SOURCES.md` names its origin.
 pub fn default_cover() -> &'static [u8] {
     include_bytes!("../../assets/astronaut.png")
 }

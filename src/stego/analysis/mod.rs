@@ -1,7 +1,7 @@
 //! Steganalysis: detects least significant bit (LSB) replacement, and measures embedding
 //! distortion.
 //!
-//! The estimators are independent of our payload format. [`estimates`] runs them all; each has its
+//! The estimators are independent of our payload format. [`analyze`] runs them all; each has its
 //! own file with its formulas and source.
 
 mod plane;
@@ -14,11 +14,14 @@ mod tests;
 mod verdict;
 mod ws;
 
+pub use stegcluster_types::analysis::{
+    Analysis, RateEstimate, RateEstimates, StegoQuality, Verdict,
+};
+
 pub use self::quality::{ChangeMap, changes, compare};
 
 use stegcluster_imaging::decode::{Image, ImageFile, is_jpeg};
 use stegcluster_imaging::{ImageError, jpeg_artifacts};
-use stegcluster_types::analysis::{Analysis, RateEstimate, RateEstimates, Verdict};
 
 use self::plane::Plane;
 

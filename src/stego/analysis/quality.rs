@@ -16,10 +16,14 @@ const DETECTABLE_ADVICE: &str = "The payload is statistically detectable. A smal
 const JPEG_COVER_ADVICE: &str = "The cover was decoded from a JPEG, so changes to its pixels are \
     detectable. Embed in the JPEG itself, or scale the cover to 70 % first.";
 
-/// Decodes both files and returns their [`quality`].
+/// Decodes both files, measures the changes, and runs the estimators on both. `payload_bits` is the
+/// size of the embedded secret.
 ///
 /// # Errors
 /// If either image cannot be decoded.
+///
+/// # Panics
+/// If the upright images differ in size or sample format. An embed changes neither.
 pub fn compare(cover: &[u8], stego: &[u8], payload_bits: u64) -> Result<StegoQuality, ImageError> {
     let (before, after) = decode_pair(cover, stego)?;
     let mut quality = quality(&before, &after, payload_bits);

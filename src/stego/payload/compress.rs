@@ -50,6 +50,7 @@ impl PackFlags {
 pub struct Secret {
     /// The embedded file name. It is untrusted, so [`sanitise_name`] has been applied.
     pub name: Option<String>,
+    /// The secret, decrypted and decompressed.
     pub bytes: Vec<u8>,
 }
 

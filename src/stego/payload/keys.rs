@@ -143,6 +143,7 @@ impl Passphrase {
         Ok(Self(text))
     }
 
+    /// Returns the text as UTF-8.
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }

@@ -1,12 +1,51 @@
-//! Enlarges the default cover by mirroring it until the secret fits.
+//! Chooses a cover, and enlarges the default cover by mirroring it until the secret fits. Begin
+//! with [`choose_cover`].
+
+use std::borrow::Cow;
 
 use bytes::Bytes;
 use stegcluster_imaging::decode::{Image, ImageFile, Shape};
 use stegcluster_imaging::png;
-use stegcluster_types::Method;
+use stegcluster_types::{Method, OutputFormat};
 
 use super::capacity::{Capacity, EmbedPlan};
-use super::error::Result;
+use super::error::{Result, StegoError};
+
+/// The parts of an embed request that decide how large its cover must be.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct CoverNeeds<'a> {
+    /// The size of the secret, before compression.
+    pub secret_bytes: u64,
+    /// The file name to embed with the secret.
+    pub name: Option<&'a str>,
+    /// True if there is a passphrase.
+    pub encrypted: bool,
+    /// The requested method, if any.
+    pub method: Option<Method>,
+    /// The requested bits per sample, if any.
+    pub bits: Option<u8>,
+    /// The requested format of the stego image.
+    pub format: OutputFormat,
+}
+
+impl CoverNeeds<'_> {
+    fn wants_jpeg(&self) -> bool {
+        self.format == OutputFormat::Jpeg || self.method == Some(Method::Jpeg)
+    }
+}
+
+/// A cover, and the [`EmbedParams`](crate::EmbedParams) that depend on it.
+#[derive(Debug, Clone)]
+pub struct ChosenCover<'a> {
+    /// The whole image file.
+    pub file: Cow<'a, [u8]>,
+    /// True for the built-in cover.
+    pub is_common: bool,
+    /// The method to embed with.
+    pub method: Option<Method>,
+    /// The bits per sample to embed with.
+    pub bits: Option<u8>,
+}
 
 /// The enlargement and method with which a secret fits into the default cover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,9 +53,9 @@ pub struct CoverFit {
     /// How much to enlarge the cover: 0 is not at all, and [`STEPS_PER_DOUBLING`] doubles its area.
     pub steps: u32,
     /// The method to embed with.
-    pub method: Method,
+    pub method: Option<Method>,
     /// The bits per sample to embed with.
-    pub bits: u8,
+    pub bits: Option<u8>,
 }
 
 /// The time for an embed grows with the cover's area, so the cover should be barely large enough.
@@ -46,19 +85,46 @@ const ENCRYPTED_CANDIDATES: [Candidate; 3] = [
     Candidate { method: Method::Lsb, bits: 4, pixels_max: ENLARGED_PIXELS_MAX },
 ];
 
-/// Chooses the enlargement, method and bits for a secret and its file name. If even the largest
-/// cover is too small, `steps` is 0.
+/// Returns `cover` with the requested method and bits. Without a cover, returns the built-in one,
+/// enlarged to hold the secret. A caller that has another default cover, or caches its
+/// enlargements, calls [`fit`] and [`enlarge()`] instead.
 ///
 /// # Errors
-/// If the method does not support `bits`, or the cover's header is not valid.
-pub fn fit(
-    cover: &[u8],
-    secret_bytes: u64,
-    name: Option<&str>,
-    method: Option<Method>,
-    bits: Option<u8>,
-    encrypted: bool,
-) -> Result<CoverFit> {
+/// Only without a cover: [`StegoError::CoverNotJpeg`] for JPEG output, and the errors of [`fit`].
+pub fn choose_cover<'a>(
+    cover: Option<&'a [u8]>,
+    needs: &CoverNeeds<'_>,
+) -> Result<ChosenCover<'a>> {
+    if let Some(file) = cover {
+        let CoverNeeds { method, bits, .. } = *needs;
+        return Ok(ChosenCover { file: file.into(), is_common: false, method, bits });
+    }
+    if needs.wants_jpeg() {
+        return Err(StegoError::CoverNotJpeg);
+    }
+    let CoverFit { steps, method, bits } = fit(default_cover(), needs)?;
+    let file = match steps {
+        0 => default_cover().into(),
+        _ => Vec::from(enlarge(default_cover(), steps)?).into(),
+    };
+    Ok(ChosenCover { file, is_common: true, method, bits })
+}
+
+/// Returns the built-in cover, a PNG. `assets/SOURCES.md` names its origin.
+pub fn default_cover() -> &'static [u8] {
+    include_bytes!("../../assets/astronaut.png")
+}
+
+/// Chooses the enlargement of a default cover, and the method and bits. `steps` is 0 if even the
+/// largest cover is too small. It is also 0 for JPEG output, because enlarging produces a PNG.
+///
+/// # Errors
+/// If the method does not support the bits, or the cover's header is not valid.
+pub fn fit(cover: &[u8], needs: &CoverNeeds<'_>) -> Result<CoverFit> {
+    let CoverNeeds { secret_bytes, name, encrypted, method, bits, .. } = *needs;
+    if needs.wants_jpeg() {
+        return Ok(CoverFit { steps: 0, method, bits });
+    }
     let default = EmbedPlan::new(method, bits, encrypted)?;
     let explicit = [Candidate {
         method: default.method,
@@ -81,10 +147,10 @@ pub fn fit(
         let sizes = (0..).map(|steps| (steps, enlarged(shape, steps).pixels()));
         let mut allowed = sizes.take_while(|&(steps, pixels)| steps == 0 || pixels <= pixels_max);
         if let Some((steps, _)) = allowed.find(fits) {
-            return Ok(CoverFit { steps, method, bits });
+            return Ok(CoverFit { steps, method: Some(method), bits: Some(bits) });
         }
     }
-    Ok(CoverFit { steps: 0, method: default.method, bits: default.bits.get() })
+    Ok(CoverFit { steps: 0, method: Some(default.method), bits: Some(default.bits.get()) })
 }
 
 /// Returns the number of steps that enlarges `cover` to the size of `image`, if any.
@@ -160,35 +226,51 @@ fn mirror_down(image: Image) -> Image {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::capacity;
     use crate::limits::SECRET_BYTES_MAX;
-    use crate::{capacity, default_cover};
+
+    fn plain(secret_bytes: u64) -> CoverNeeds<'static> {
+        CoverNeeds { secret_bytes, ..CoverNeeds::default() }
+    }
+
+    #[test]
+    fn jpeg_output_needs_a_cover_that_is_not_enlarged() {
+        let needs = CoverNeeds { format: OutputFormat::Jpeg, ..plain(400_000) };
+        assert_eq!(
+            fit(default_cover(), &needs),
+            Ok(CoverFit { steps: 0, method: None, bits: None })
+        );
+        assert_eq!(choose_cover(None, &needs).err(), Some(StegoError::CoverNotJpeg));
+        assert!(!choose_cover(Some(b"own"), &needs).unwrap().is_common);
+    }
 
     #[test]
     fn every_secret_fits_into_the_built_in_cover() {
         let cover = default_cover();
         for encrypted in [false, true] {
             for secret_bytes in [0, 1000, 90_000, 400_000, 3 << 20, 20 << 20, SECRET_BYTES_MAX] {
-                let choice = fit(cover, secret_bytes, None, None, None, encrypted).unwrap();
+                let choice = fit(cover, &CoverNeeds { encrypted, ..plain(secret_bytes) }).unwrap();
                 let shape = ImageFile::open(cover).unwrap().upright_shape();
-                let plan =
-                    EmbedPlan::new(Some(choice.method), Some(choice.bits), encrypted).unwrap();
+                let plan = EmbedPlan::new(choice.method, choice.bits, encrypted).unwrap();
                 let capacity =
                     Capacity::from_pixels(enlarged(shape, choice.steps).pixels(), 3, &plan);
                 assert!(capacity.secret_bytes_max() >= secret_bytes, "{secret_bytes}: {choice:?}");
             }
         }
-        let small = fit(cover, 1000, None, None, None, false).unwrap();
-        assert_eq!(small, CoverFit { steps: 0, method: Method::Lsb, bits: 1 });
-        let explicit = fit(cover, 90_000, None, Some(Method::Spread), None, true).unwrap();
-        assert_eq!((explicit.method, explicit.bits), (Method::Spread, 1));
+        let small = fit(cover, &plain(1000)).unwrap();
+        assert_eq!(small, CoverFit { steps: 0, method: Some(Method::Lsb), bits: Some(1) });
+        let needs = CoverNeeds { method: Some(Method::Spread), encrypted: true, ..plain(90_000) };
+        let explicit = fit(cover, &needs).unwrap();
+        assert_eq!((explicit.method, explicit.bits), (Some(Method::Spread), Some(1)));
     }
 
     #[test]
     fn enlarged_cover_is_barely_large_enough() {
         let shape = ImageFile::open(default_cover()).unwrap().upright_shape();
         for secret_bytes in (200_000..3_000_000).step_by(37_000) {
-            let choice = fit(default_cover(), secret_bytes, None, None, None, false).unwrap();
-            let capacity = enlarged(shape, choice.steps).carriers() * u64::from(choice.bits) / 8;
+            let choice = fit(default_cover(), &plain(secret_bytes)).unwrap();
+            let capacity =
+                enlarged(shape, choice.steps).carriers() * u64::from(choice.bits.unwrap()) / 8;
             assert!((secret_bytes..secret_bytes * 126 / 100).contains(&capacity), "{choice:?}");
         }
     }
@@ -198,8 +280,8 @@ mod tests {
         let cover = default_cover();
         let max = capacity(cover, None, None, false).unwrap().cover.capacity_bytes;
         for (name, bits) in [(None, 1), (Some("letter.pdf"), 2)] {
-            let choice = fit(cover, max, name, None, None, false).unwrap();
-            assert_eq!(choice, CoverFit { steps: 0, method: Method::Lsb, bits });
+            let choice = fit(cover, &CoverNeeds { name, ..plain(max) }).unwrap();
+            assert_eq!(choice, CoverFit { steps: 0, method: Some(Method::Lsb), bits: Some(bits) });
         }
     }
 

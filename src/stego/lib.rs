@@ -61,7 +61,10 @@ pub use stegcluster_types::{
     CapacityResponse, CoverInfo, Digest, Format, Method, MethodCapacity, OutputFormat, PdqHash,
 };
 
-pub use self::enlarge::{CoverFit, STEPS_PER_DOUBLING, enlarge, fit, steps_between};
+pub use self::enlarge::{
+    ChosenCover, CoverFit, CoverNeeds, STEPS_PER_DOUBLING, choose_cover, default_cover, enlarge,
+    fit, steps_between,
+};
 pub use self::error::StegoError;
 pub use self::payload::compress::{Secret, sanitise_name};
 pub use self::payload::keys::Passphrase;
@@ -437,11 +440,6 @@ pub fn safe_capacity(
         Err(error) => return Err(error),
     }
     Ok(response)
-}
-
-/// Returns the built-in cover, a PNG. `assets/SOURCES.md` names its origin.
-pub fn default_cover() -> &'static [u8] {
-    include_bytes!("../../assets/astronaut.png")
 }
 
 fn warnings(risk: Option<EmbedWarning>, losses: &[Loss]) -> Vec<EmbedWarning> {

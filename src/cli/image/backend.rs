@@ -11,9 +11,11 @@ use stegcluster_imaging::decode::CoverFile;
 use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_ops::client::{Client, EmbedRequest};
 use stegcluster_ops::discovery::STATUS_TIMEOUT;
-use stegcluster_stego::{Codec, EmbedParams, Passphrase, StegoError, analysis};
+use stegcluster_stego::{
+    Codec, CoverNeeds, EmbedParams, Passphrase, StegoError, StegoImage, analysis,
+};
 use stegcluster_types::analysis::StegoQuality;
-use stegcluster_types::{CapacityResponse, Digest, Format, Method, OutputFormat};
+use stegcluster_types::{CapacityResponse, Digest, Format, Method};
 
 use crate::files::ReadError;
 use crate::servers::ServersArgs;
@@ -82,7 +84,23 @@ impl Backend {
     pub fn embed(&self, id: &RecordId, request: &EmbedRequest<'_>) -> Result<EmbedOutput> {
         let client = match self {
             Self::Cluster(client) => client,
-            Self::Offline(codec) => return embed_offline(codec, id, request),
+            Self::Offline(codec) => {
+                let passphrase = parse_passphrase(request.passphrase)?;
+                let cover = stegcluster_stego::choose_cover(request.cover, &cover_needs(request))?;
+                let stego = codec.embed(&EmbedParams {
+                    cover: CoverFile::new(&cover.file),
+                    secret: request.secret,
+                    name: request.name,
+                    passphrase: passphrase.as_ref(),
+                    method: cover.method,
+                    format: request.format,
+                    bits: cover.bits,
+                    seed: id.as_str().as_bytes(),
+                    metadata: MetadataPolicy::from_keep(request.keep_metadata),
+                    is_common: cover.is_common,
+                })?;
+                return offline_output(stego, &cover.file, request);
+            }
         };
         let reply = client.embed(client.pick_server(0), id, request)?;
         let server = client.servers().nth(reply.server_index);
@@ -169,42 +187,23 @@ fn parse_passphrase(passphrase: Option<&str>) -> Result<Option<Passphrase>, Steg
     passphrase.map(|text| Passphrase::new(text.to_owned())).transpose()
 }
 
-fn embed_offline(codec: &Codec, id: &RecordId, request: &EmbedRequest<'_>) -> Result<EmbedOutput> {
-    let passphrase = parse_passphrase(request.passphrase)?;
-    let (mut method, mut bits) = (request.method, request.bits);
-    let builtin;
-    let cover = match request.cover {
-        Some(cover) => cover,
-        None if request.format == OutputFormat::Jpeg || method == Some(Method::Jpeg) => {
-            return Err(StegoError::CoverNotJpeg.into());
-        }
-        None => {
-            let (cover, secret_bytes) =
-                (stegcluster_stego::default_cover(), request.secret.len() as u64);
-            let encrypted = passphrase.is_some();
-            let fit =
-                stegcluster_stego::fit(cover, secret_bytes, request.name, method, bits, encrypted)?;
-            (method, bits) = (Some(fit.method), Some(fit.bits));
-            builtin = match fit.steps {
-                0 => cover.into(),
-                steps => stegcluster_stego::enlarge(cover, steps)?,
-            };
-            &builtin
-        }
-    };
-    let params = EmbedParams {
-        cover: CoverFile { bytes: cover, sha256: Digest::sha256(cover) },
-        secret: request.secret,
-        passphrase: passphrase.as_ref(),
-        method,
-        format: request.format,
-        bits,
-        seed: id.as_str().as_bytes(),
-        metadata: MetadataPolicy::from_keep(request.keep_metadata),
-        is_common: request.cover.is_none(),
+fn cover_needs<'a>(request: &EmbedRequest<'a>) -> CoverNeeds<'a> {
+    CoverNeeds {
+        secret_bytes: request.secret.len() as u64,
         name: request.name,
-    };
-    let embedded = codec.embed(&params)?;
+        encrypted: request.passphrase.is_some(),
+        method: request.method,
+        bits: request.bits,
+        format: request.format,
+    }
+}
+
+/// Describes a stego image like a server's response, but without a record.
+fn offline_output(
+    embedded: StegoImage,
+    cover: &[u8],
+    request: &EmbedRequest<'_>,
+) -> Result<EmbedOutput> {
     let image = Vec::from(embedded.file);
     let warnings: Vec<String> = embedded.warnings.iter().map(ToString::to_string).collect();
     let payload_bits = request.secret.len() as u64 * 8;

@@ -10,7 +10,9 @@ use stegcluster_cluster::submit::Receipt;
 use stegcluster_host::clock;
 use stegcluster_imaging::decode::CoverFile;
 use stegcluster_imaging::metadata::MetadataPolicy;
-use stegcluster_stego::{Codec, CoverFit, EmbedParams, Passphrase, StegoImage, analysis};
+use stegcluster_stego::{
+    Codec, CoverFit, CoverNeeds, EmbedParams, Passphrase, StegoImage, analysis,
+};
 use stegcluster_types::analysis::StegoQuality;
 use stegcluster_types::{Digest, Method, OutputFormat};
 
@@ -130,22 +132,20 @@ impl Service {
     async fn choose_cover(&self, request: &EmbedRequest, timeout: Duration) -> Result<CoverChoice> {
         let encrypted = request.passphrase.is_some();
         let (method, bits) = (request.method, request.bits);
-        let wants_jpeg = request.format == OutputFormat::Jpeg || method == Some(Method::Jpeg);
+        let format = request.format;
         let Some(cover) = request.cover.clone() else {
-            if wants_jpeg {
-                let (cover, sha256) = self.default_cover(0, timeout).await?;
-                return Ok(CoverChoice { cover, sha256, is_common: true, method, bits });
-            }
             let cover = self.deps().default_cover.clone();
-            let size = request.secret.len() as u64;
+            let secret_bytes = request.secret.len() as u64;
             let name = request.name.clone();
             let fit = move || {
-                stegcluster_stego::fit(&cover, size, name.as_deref(), method, bits, encrypted)
+                let name = name.as_deref();
+                let needs = CoverNeeds { secret_bytes, name, encrypted, method, bits, format };
+                stegcluster_stego::fit(&cover, &needs)
             };
             let CoverFit { steps, method, bits } =
                 self.offload_if_large(self.deps().default_cover.len(), fit).await?;
             let (cover, sha256) = self.default_cover(steps, timeout).await?;
-            let (method, bits) = (Some(method), Some(bits));
+
             return Ok(CoverChoice { cover, sha256, is_common: true, method, bits });
         };
         let sha256 = self.digest(&cover).await;

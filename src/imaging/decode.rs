@@ -4,10 +4,12 @@
 //! Decoding preserves grey and RGB samples, and their colour profile. It expands palettes to RGB,
 //! and depths to 8 or 16 bits. It converts CMYK and HDR colours to sRGB.
 //!
-//! PNG and JPEG are decoded in this process. All other formats go through [`subprocess`].
+//! PNG and JPEG are decoded in this process. All other formats go through [`subprocess`], except
+//! in [`ImageFile::open_trusted`]. A [`ProbedFile`] lets several steps share one header.
 
 use std::io::Cursor;
 
+use bytes::Bytes;
 pub use image::metadata::Orientation;
 use itertools::Itertools as _;
 
@@ -31,12 +33,27 @@ pub struct CoverFile<'a> {
     /// SHA-256 of `bytes`. This is not checked: a wrong digest may select another cover from the
     /// cache.
     pub sha256: Digest,
+    /// The header of `bytes`, if it was read already.
+    header: Option<&'a Header>,
 }
 
 impl<'a> CoverFile<'a> {
     /// Wraps `bytes` and computes their SHA-256.
     pub fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes, sha256: Digest::sha256(bytes) }
+        Self::with_digest(bytes, Digest::sha256(bytes))
+    }
+
+    /// Wraps `bytes`, whose SHA-256 the caller knows.
+    pub fn with_digest(bytes: &'a [u8], sha256: Digest) -> Self {
+        Self { bytes, sha256, header: None }
+    }
+
+    /// Like [`ImageFile::open`], but reuses the header of a cover from [`ProbedFile::as_cover`].
+    ///
+    /// # Errors
+    /// See [`ImageFile::open`].
+    pub fn open(&self) -> Result<ImageFile<'a>, ImageError> {
+        ImageFile::reopen(self.bytes, self.header)
     }
 }
 
@@ -98,14 +115,7 @@ impl ImageInfo {
 /// # Errors
 /// If the header is not valid.
 pub fn probe(image: &[u8]) -> Result<ImageInfo, ImageError> {
-    let source = ImageFile::open(image)?;
-    Ok(ImageInfo {
-        decoding_bytes: source.decoding_bytes(),
-        coefficient_bytes: jpeg::coefficient_bytes(image),
-        file_bytes: image.len() as u64,
-        is_jpeg: is_jpeg(image),
-        ..ImageInfo::new(&source.shape(), false)
-    })
+    Ok(ImageFile::open(image)?.info())
 }
 
 /// Returns the memory limit of the child process that [`probe`] waits for, or `None` if it needs
@@ -116,12 +126,99 @@ pub fn probe_bytes(image: &[u8]) -> Option<u64> {
     (!is_in_process).then(|| subprocess::header_memory_bytes(image))
 }
 
+/// An image file and its header. It can be opened many times, on any thread, without another child
+/// process. Only a PNG's header is parsed again, because that is a part of decoding it.
+#[derive(Debug)]
+pub struct ProbedFile {
+    bytes: Bytes,
+    info: ImageInfo,
+    /// `None` for a PNG, and after [`Self::forget_header`].
+    header: Option<Header>,
+}
+
+impl ProbedFile {
+    /// Like [`probe`], but keeps the header.
+    ///
+    /// # Errors
+    /// If the header is not valid.
+    pub fn new(bytes: Bytes) -> Result<Self, ImageError> {
+        let source = ImageFile::open(&bytes)?;
+        let info = source.info();
+        let header = (source.format != FileFormat::Png).then_some(source.header);
+        Ok(Self { bytes: bytes.clone(), info, header })
+    }
+
+    /// Returns the whole file.
+    pub fn bytes(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    /// Returns what [`probe`] returns.
+    pub fn info(&self) -> &ImageInfo {
+        &self.info
+    }
+
+    /// Returns the memory of the header's metadata, which may be larger than a compressed file.
+    pub fn header_bytes(&self) -> u64 {
+        self.header.as_ref().map_or(0, |header| header.metadata.bytes())
+    }
+
+    /// Frees the header. [`Self::open`] then reads it again.
+    pub fn forget_header(&mut self) {
+        self.header = None;
+    }
+
+    /// Returns this file as a cover whose digest is `sha256`.
+    pub fn as_cover(&self, sha256: Digest) -> CoverFile<'_> {
+        CoverFile { bytes: &self.bytes, sha256, header: self.header.as_ref() }
+    }
+
+    /// Like [`ImageFile::open`], but reuses the header.
+    ///
+    /// # Errors
+    /// If the header was forgotten, and cannot be read again.
+    pub fn open(&self) -> Result<ImageFile<'_>, ImageError> {
+        ImageFile::reopen(&self.bytes, self.header.as_ref())
+    }
+
+    /// Decodes the upright image, for a caller that looks at it before it passes the file on.
+    ///
+    /// # Errors
+    /// See [`ImageFile::decode_upright`].
+    pub fn decode_upright(&self) -> Result<DecodedFile<'_>, ImageError> {
+        Ok(DecodedFile { file: self, upright: self.open()?.decode_upright()? })
+    }
+}
+
+/// A [`ProbedFile`] and its upright image.
+pub struct DecodedFile<'a> {
+    file: &'a ProbedFile,
+    upright: Image,
+}
+
+impl<'a> DecodedFile<'a> {
+    /// Returns the upright image.
+    pub fn image(&self) -> &Image {
+        &self.upright
+    }
+
+    /// Opens the file so that [`ImageFile::decode_upright`] returns the image without decoding.
+    ///
+    /// # Errors
+    /// See [`ProbedFile::open`].
+    pub fn open(self) -> Result<ImageFile<'a>, ImageError> {
+        Ok(ImageFile { upright: Some(self.upright), ..self.file.open()? })
+    }
+}
+
 /// An undecoded image file whose header is valid and within the size limits.
 pub struct ImageFile<'a> {
     file: &'a [u8],
     format: FileFormat,
     header: Header,
     decoder: Decoder<'a>,
+    /// The result of [`Self::decode_upright`], if it is known already.
+    upright: Option<Image>,
 }
 
 enum Decoder<'a> {
@@ -132,6 +229,17 @@ enum Decoder<'a> {
     Subprocess,
 }
 
+impl Decoder<'_> {
+    /// Returns the decoder for a file from an untrusted source, unless it is a PNG.
+    fn for_untrusted(format: FileFormat) -> Self {
+        if format == FileFormat::Jpeg || !subprocess::is_enabled() {
+            Self::InProcess
+        } else {
+            Self::Subprocess
+        }
+    }
+}
+
 impl<'a> ImageFile<'a> {
     /// Parses the header, without allocating the raster. May wait for a child process.
     ///
@@ -139,21 +247,49 @@ impl<'a> ImageFile<'a> {
     /// If the format is unsupported, the header is invalid, or the image exceeds the limits.
     pub fn open(file: &'a [u8]) -> Result<Self, ImageError> {
         let format = sniff(file)?;
+        Self::open_with(file, format, Decoder::for_untrusted(format))
+    }
+
+    /// Like [`Self::open`], but never starts a child process for a WebP. Use it only for a file that
+    /// this process has encoded.
+    ///
+    /// # Errors
+    /// See [`Self::open`].
+    pub fn open_trusted(file: &'a [u8]) -> Result<Self, ImageError> {
+        match sniff(file)? {
+            FileFormat::WebP => Self::open_with(file, FileFormat::WebP, Decoder::InProcess),
+            _ => Self::open(file),
+        }
+    }
+
+    /// Like [`Self::open`], but takes the `header` of an earlier call, if there is one.
+    fn reopen(file: &'a [u8], header: Option<&Header>) -> Result<Self, ImageError> {
+        let Some(header) = header.cloned() else { return Self::open(file) };
+        let format = sniff(file)?;
+        Ok(Self { file, format, header, decoder: Decoder::for_untrusted(format), upright: None })
+    }
+
+    /// Reads and checks the header. A PNG gets its own decoder in place of `decoder`.
+    fn open_with(
+        file: &'a [u8],
+        format: FileFormat,
+        decoder: Decoder<'a>,
+    ) -> Result<Self, ImageError> {
         let (header, decoder) = match format {
             FileFormat::Png => Self::open_png(file)?,
             FileFormat::Jpeg if !segments::is_within_scan_limit(file) => {
                 return Err(not_an_image(&format!("more than {} scans", limits::JPEG_SCANS_MAX)));
             }
-            _ if format == FileFormat::Jpeg || !subprocess::is_enabled() => {
-                (codecs::read_header(format, file)?, Decoder::InProcess)
+            _ if matches!(decoder, Decoder::Subprocess) => {
+                (subprocess::read_header(format, file)?, decoder)
             }
-            _ => (subprocess::read_header(format, file)?, Decoder::Subprocess),
+            _ => (codecs::read_header(format, file)?, decoder),
         };
         header.shape.raster_bytes()?;
         if header.working_bytes > limits::DECODE_BYTES_MAX {
             return Err(too_large());
         }
-        Ok(Self { file, format, header, decoder })
+        Ok(Self { file, format, header, decoder, upright: None })
     }
 
     fn open_png(bytes: &'a [u8]) -> Result<(Header, Decoder<'a>), ImageError> {
@@ -193,6 +329,21 @@ impl<'a> ImageFile<'a> {
         let frames = info.animation_control.map_or(1, |all| all.num_frames.saturating_add(extra));
         header.note(Loss::Frames, frames > 1);
         Ok((header, Decoder::Png(Box::new(reader))))
+    }
+
+    fn info(&self) -> ImageInfo {
+        ImageInfo {
+            decoding_bytes: self.decoding_bytes(),
+            coefficient_bytes: jpeg::coefficient_bytes(self.file),
+            file_bytes: self.file.len() as u64,
+            is_jpeg: is_jpeg(self.file),
+            ..ImageInfo::new(&self.shape(), false)
+        }
+    }
+
+    /// Returns the whole file.
+    pub fn bytes(&self) -> &'a [u8] {
+        self.file
     }
 
     /// Returns the format, as recognised by content.
@@ -308,6 +459,9 @@ impl<'a> ImageFile<'a> {
     /// # Errors
     /// The image data is corrupt or exceeds the memory limit.
     pub fn decode_upright(self) -> Result<Image, ImageError> {
+        if let Some(upright) = self.upright {
+            return Ok(upright);
+        }
         let orientation = self.orientation();
         Ok(apply_orientation(self.decode()?, orientation))
     }
@@ -377,13 +531,17 @@ impl<'a> RowReader<'a> {
     /// # Errors
     /// If the header is not valid.
     pub fn open(file: &'a [u8]) -> Result<Self, ImageError> {
-        let source = ImageFile::open(file)?;
+        ImageFile::open(file).map(Self::new)
+    }
+
+    /// Reads the rows of a file that is open already.
+    pub fn new(source: ImageFile<'a>) -> Self {
         let shape = source.shape();
         let mode = match source.into_rows() {
             Ok(reader) => ReadMode::Streaming(Box::new(reader)),
             Err(source) => ReadMode::Buffered(Some(source)),
         };
-        Ok(Self { shape, mode, raster: Vec::new() })
+        Self { shape, mode, raster: Vec::new() }
     }
 
     /// Returns the image's shape as stored in the file. Ignores the orientation tag.
@@ -445,6 +603,24 @@ mod tests {
             let ours = apply_orientation(Image { shape, raster: raster.clone() }, orientation);
             assert_eq!((ours.shape.width, ours.shape.height), (theirs.width(), theirs.height()));
             assert_eq!(ours.raster, theirs.into_bytes(), "orientation {tag}");
+        }
+    }
+
+    #[test]
+    fn probed_file_decodes_like_its_bytes() {
+        let files: [&[u8]; 3] = [
+            include_bytes!("codecs/testdata/turned.heic"),
+            include_bytes!("codecs/testdata/frames.png"),
+            include_bytes!("codecs/testdata/cmyk.jpg"),
+        ];
+        for file in files {
+            let expected = ImageFile::open(file).unwrap().decode_upright();
+            let mut probed = ProbedFile::new(Bytes::from_static(file)).unwrap();
+            assert_eq!(*probed.info(), probe(file).unwrap());
+            assert_eq!(probed.decode_upright().unwrap().open().unwrap().decode_upright(), expected);
+            probed.forget_header();
+            assert_eq!(probed.header_bytes(), 0);
+            assert_eq!(probed.open().unwrap().decode_upright(), expected);
         }
     }
 

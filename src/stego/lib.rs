@@ -227,7 +227,7 @@ impl Codec {
 
     fn embed_in_jpeg(&self, params: &EmbedParams<'_>, plan: &EmbedPlan) -> Result<StegoImage> {
         let EmbedParams { secret, name, passphrase, seed, is_common, .. } = *params;
-        let CoverFile { bytes, sha256 } = params.cover;
+        let CoverFile { bytes, sha256, .. } = params.cover;
         let cover = self.cache.get_or_load(sha256, || JpegCover::open(bytes))?;
         let stego = cover.embed(&JpegParams { secret, name, passphrase, seed, is_common })?;
         let (file, mut losses) = match params.metadata {

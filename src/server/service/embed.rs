@@ -177,7 +177,7 @@ impl Service {
         id: RecordId,
         timeout: Duration,
     ) -> Result<EmbedOutput> {
-        let cover = CoverFile { bytes: &choice.cover, sha256: choice.sha256 };
+        let cover = CoverFile::with_digest(&choice.cover, choice.sha256);
         let info = match self.inner.codec.probe_cached(&cover) {
             Some(info) => info,
             None => self.probe(&choice.cover).await?,
@@ -210,7 +210,7 @@ fn embed_blocking(
     id: &RecordId,
 ) -> Result<(StegoImage, Digest, Option<StegoQuality>)> {
     let params = EmbedParams {
-        cover: CoverFile { bytes: &choice.cover, sha256: choice.sha256 },
+        cover: CoverFile::with_digest(&choice.cover, choice.sha256),
         secret: &request.secret,
         name: request.name.as_deref(),
         passphrase: request.passphrase.as_ref(),

@@ -25,7 +25,7 @@ use stegcluster_types::{Background, CopyFormat, PdqHash, Robustness, RobustnessC
 
 use super::check::{check, lowest_score};
 use super::embed::{Strength, WatermarkPlan, WatermarkSignal};
-use super::suspect::decode_for_detection;
+use super::suspect::decode_own_copy;
 use super::{Embedder, ImageView, Remedy, Thumbnail, Warning, WatermarkError, graphic};
 
 /// Maximum gain that compensates for JPEG quantisation.
@@ -118,7 +118,19 @@ impl HostImage {
         options: CopyOptions,
         embedder: &Embedder,
     ) -> Result<Self, WatermarkError> {
-        let source = ImageFile::open(file)?;
+        Self::from_file(ImageFile::open(file)?, options, embedder)
+    }
+
+    /// Like [`Self::open`], for a file whose header was read already.
+    ///
+    /// # Errors
+    /// See [`Self::open`].
+    pub fn from_file(
+        source: ImageFile<'_>,
+        options: CopyOptions,
+        embedder: &Embedder,
+    ) -> Result<Self, WatermarkError> {
+        let file = source.bytes();
         let is_lossy = source.is_lossy();
         let mut warnings = Vec::new();
         let (data, stored_luma, orientation) =
@@ -166,7 +178,7 @@ impl HostImage {
         let file = self.encode(embedder.signal(&self.plan, self.strength, id))?;
         let checks = match self.ample_checks.get() {
             Some(checks) => checks.clone(),
-            None => check(embedder, &decode_for_detection(&file)?.0, id),
+            None => check(embedder, &decode_own_copy(&file)?, id),
         };
         if !checks[0].detected {
             return Err(WatermarkError::Unreadable { remedy: self.remedy(&checks) });
@@ -262,7 +274,7 @@ impl HostImage {
             }
         };
         drop(signal);
-        Ok(check(embedder, &decode_for_detection(&file)?.0, 0))
+        Ok(check(embedder, &decode_own_copy(&file)?, 0))
     }
 
     fn encode(&self, mut signal: WatermarkSignal<'_>) -> Result<Bytes, ImageError> {

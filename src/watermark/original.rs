@@ -3,7 +3,7 @@
 
 use nalgebra::{SMatrix, SVector};
 use stegcluster_imaging::ImageError;
-use stegcluster_imaging::decode::{Image, Shape};
+use stegcluster_imaging::decode::{Image, ImageFile, Shape};
 use stegcluster_imaging::luma::{contrasting_background, luma};
 use stegcluster_types::{Background, Digest};
 
@@ -54,7 +54,15 @@ impl Original {
     /// # Errors
     /// The image cannot be decoded.
     pub fn open(file: &[u8], sha256: Digest) -> Result<Self, ImageError> {
-        let image = decode_for_detection(file)?.0;
+        Self::from_file(ImageFile::open(file)?, sha256)
+    }
+
+    /// Like [`Self::open`], for a file whose header was read already.
+    ///
+    /// # Errors
+    /// The image cannot be decoded.
+    pub fn from_file(source: ImageFile<'_>, sha256: Digest) -> Result<Self, ImageError> {
+        let image = decode_for_detection(source)?.0;
         let frame = Frame { pixels: [image.shape.width as usize, image.shape.height as usize] };
         let factor = ((image.shape.pixels() as f64).sqrt() / SIDE_MAX).max(1.0);
         let factor = if factor < 1.25 { 1.0 } else { factor };

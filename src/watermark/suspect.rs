@@ -25,12 +25,30 @@ impl SuspectImage {
     /// # Errors
     /// The image cannot be decoded.
     pub fn open(file: &[u8]) -> Result<Self, ImageError> {
-        let (image, warnings) = decode_for_detection(file)?;
+        Self::from_file(ImageFile::open(file)?)
+    }
+
+    /// Like [`Self::open`], for a file whose header was read already.
+    ///
+    /// # Errors
+    /// The image cannot be decoded.
+    pub fn from_file(source: ImageFile<'_>) -> Result<Self, ImageError> {
+        let (image, warnings) = decode_for_detection(source)?;
         let luma = match image.shape.pixel_bytes() {
             1 => image,
             _ => luma(&image, contrasting_background(&image)),
         };
         Ok(Self { pdq: OnceLock::new(), luma, warnings })
+    }
+
+    /// Takes the luma of a decoded, upright image. For a JPEG, prefer [`Self::open`], which reads
+    /// the luma as the file stores it.
+    pub fn from_image(image: &Image) -> Self {
+        let luma = match image.shape.pixel_bytes() {
+            1 => image.clone(),
+            _ => luma(image, contrasting_background(image)),
+        };
+        Self { pdq: OnceLock::new(), luma, warnings: Vec::new() }
     }
 
     /// Returns the perceptual hashes. The first call computes them.
@@ -49,12 +67,19 @@ impl SuspectImage {
     }
 }
 
+/// Like [`decode_for_detection`], for a copy that this process has just encoded.
+pub(super) fn decode_own_copy(file: &[u8]) -> Result<Image, ImageError> {
+    Ok(decode_for_detection(ImageFile::open_trusted(file)?)?.0)
+}
+
 /// Returns the upright image, or only its luma if the file stores that separately.
 ///
 /// # Errors
 /// The image cannot be decoded.
-pub(super) fn decode_for_detection(file: &[u8]) -> Result<(Image, Vec<Warning>), ImageError> {
-    let source = ImageFile::open(file)?;
+pub(super) fn decode_for_detection(
+    source: ImageFile<'_>,
+) -> Result<(Image, Vec<Warning>), ImageError> {
+    let file = source.bytes();
     if jpeg::coefficient_bytes(file).is_some() {
         let (luma, error) = jpeg::decode_luma(file, COVER_PIXELS_MAX)?;
         let warnings = error.map(|error| Warning::PartlySearched(error.to_string()));

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use stegcluster_imaging::cache::{Cacheable, CoverCache};
-use stegcluster_imaging::decode::{CoverFile, Image, ImageFile, Shape};
+use stegcluster_imaging::decode::{Image, ImageFile, Shape};
 use stegcluster_imaging::loss::Loss;
 use stegcluster_imaging::metadata::{AncillaryChunks, MetadataPolicy};
 use stegcluster_imaging::png::{self, DeflatedTail, Filter};
@@ -31,13 +31,12 @@ impl PixelCover {
     ///
     /// # Errors
     /// If the image cannot be decoded.
-    pub fn open(cover: &CoverFile<'_>) -> Result<Self, ImageError> {
-        let mut source = ImageFile::open(cover.bytes)?;
+    pub fn open(mut source: ImageFile<'_>, sha256: Digest) -> Result<Self, ImageError> {
         let ancillary = source.ancillary();
         let losses = source.conversion_losses();
         let image = source.decode_upright()?;
         let pdq = pdq::hash_image(&image).hash();
-        Ok(Self { image, pdq, losses, sha256: cover.sha256, ancillary, was_jpeg: OnceLock::new() })
+        Ok(Self { image, pdq, losses, sha256, ancillary, was_jpeg: OnceLock::new() })
     }
 
     /// Returns the HILL cost of each colour sample.

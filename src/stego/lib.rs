@@ -72,6 +72,7 @@ pub use self::payload::mime::sniff_mime;
 
 use stegcluster_imaging::decode::{ImageFile, RowReader, Shape, is_jpeg};
 use stegcluster_imaging::{jpeg_artifacts, metadata};
+use stegcluster_types::analysis::StegoQuality;
 
 use self::cache::PixelCover;
 use self::capacity::{Capacity, EmbedPlan};
@@ -252,15 +253,19 @@ impl Codec {
     }
 
     fn embed_in_pixels(&self, params: &EmbedParams<'_>, plan: &EmbedPlan) -> Result<StegoImage> {
+        let mut source = None;
         let shape = match self.cache.peek::<PixelCover>(params.cover.sha256) {
             Some(cover) => cover.image.shape,
-            None => ImageFile::open(params.cover.bytes)?.upright_shape(),
+            None => source.insert(params.cover.open()?).upright_shape(),
         };
         let capacity = Capacity::new(&shape, plan);
         let packed = compress::pack(params.secret, params.name, capacity.secret_bytes_max());
         capacity.check(packed.bytes.len(), &shape, plan)?;
-        let cover =
-            self.cache.get_or_load(params.cover.sha256, || PixelCover::open(&params.cover))?;
+        let cover = self.cache.get_or_load(params.cover.sha256, || {
+            // `source` is `None` if the cover was evicted meanwhile.
+            let source = source.map_or_else(|| params.cover.open(), Ok)?;
+            PixelCover::open(source, params.cover.sha256)
+        })?;
         let file = if plan.is_plain() {
             let rows = embed::write_plain(&cover.image, plan.bits, &packed);
             cover.encode_plain(rows, params.metadata, &self.cache)
@@ -330,6 +335,43 @@ impl Codec {
         extract::extract(&mut RowReader::open(image)?, passphrase, reserve)
     }
 
+    /// Like [`Self::extract_bounded`], for a file whose header was read already.
+    ///
+    /// # Errors
+    /// See [`Self::extract_bounded`].
+    pub fn extract_from_file(
+        &self,
+        image: ImageFile<'_>,
+        passphrase: Option<&Passphrase>,
+        reserve: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Secret> {
+        if is_jpeg(image.bytes()) {
+            return jpeg::extract(image.bytes(), passphrase, reserve);
+        }
+        extract::extract(&mut RowReader::new(image), passphrase, reserve)
+    }
+
+    /// Like [`analysis::compare`], but takes the cover's pixels from the cache if they are there.
+    ///
+    /// # Errors
+    /// If either image cannot be decoded.
+    pub fn compare(
+        &self,
+        cover: &CoverFile<'_>,
+        stego: &[u8],
+        payload_bits: u64,
+    ) -> Result<StegoQuality, ImageError> {
+        match self.cache.peek::<PixelCover>(cover.sha256) {
+            Some(cached) => {
+                analysis::compare_decoded(cover.bytes, &cached.image, stego, payload_bits)
+            }
+            None => {
+                let before = cover.open()?.decode_upright()?;
+                analysis::compare_decoded(cover.bytes, &before, stego, payload_bits)
+            }
+        }
+    }
+
     /// Describes a cached cover without parsing its file. Returns `None` if neither its pixels nor
     /// its DCT coefficients are cached.
     pub fn probe_cached(&self, cover: &CoverFile<'_>) -> Option<ImageInfo> {
@@ -395,22 +437,35 @@ pub fn capacity(
     bits: Option<u8>,
     encrypted: bool,
 ) -> Result<CapacityResponse> {
-    let is_jpeg = is_jpeg(cover);
-    let method = method_for(is_jpeg, method, bits, OutputFormat::Auto, encrypted)?;
-    let plan = EmbedPlan::new(Some(method), bits, encrypted)?;
-    let shape = ImageFile::open(cover)?.upright_shape();
-    let jpeg = is_jpeg.then(|| {
+    let plan = capacity_plan(cover, method, bits, encrypted)?;
+    Ok(capacity_response(&ImageFile::open(cover)?, plan))
+}
+
+fn capacity_plan(
+    cover: &[u8],
+    method: Option<Method>,
+    bits: Option<u8>,
+    encrypted: bool,
+) -> Result<EmbedPlan> {
+    let method = method_for(is_jpeg(cover), method, bits, OutputFormat::Auto, encrypted)?;
+    EmbedPlan::new(Some(method), bits, encrypted)
+}
+
+fn capacity_response(cover: &ImageFile<'_>, plan: EmbedPlan) -> CapacityResponse {
+    let encrypted = plan.encrypted;
+    let shape = cover.upright_shape();
+    let jpeg = is_jpeg(cover.bytes()).then(|| {
         let plan = EmbedPlan { method: Method::Jpeg, bits: lsb::BitsPerSample::ONE, encrypted };
         let capacity_bytes = Capacity::new(&shape, &plan).secret_bytes_max();
         MethodCapacity { method: Method::Jpeg, bits: 1, capacity_bytes, safe_bytes: None }
     });
-    Ok(CapacityResponse {
+    CapacityResponse {
         cover: cover_info(&shape, &plan, &Capacity::new(&shape, &plan)),
         method: plan.method,
         encrypted,
         methods: jpeg.into_iter().chain(capacity::capacities(&shape, encrypted)).collect(),
         was_jpeg: false,
-    })
+    }
 }
 
 /// Like [`capacity()`], but decodes the cover, and also fills in `safe_bytes` (for a JPEG) and
@@ -425,9 +480,25 @@ pub fn safe_capacity(
     bits: Option<u8>,
     encrypted: bool,
 ) -> Result<CapacityResponse> {
-    let mut response = capacity(cover, method, bits, encrypted)?;
+    // Report conflicting parameters before an invalid header.
+    capacity_plan(cover, method, bits, encrypted)?;
+    safe_capacity_of_file(ImageFile::open(cover)?, method, bits, encrypted)
+}
+
+/// Like [`safe_capacity`], for a file whose header was read already.
+///
+/// # Errors
+/// See [`safe_capacity`].
+pub fn safe_capacity_of_file(
+    source: ImageFile<'_>,
+    method: Option<Method>,
+    bits: Option<u8>,
+    encrypted: bool,
+) -> Result<CapacityResponse> {
+    let cover = source.bytes();
+    let mut response = capacity_response(&source, capacity_plan(cover, method, bits, encrypted)?);
     if !is_jpeg(cover) {
-        response.was_jpeg = jpeg_artifacts::was_jpeg(&ImageFile::open(cover)?.decode()?);
+        response.was_jpeg = jpeg_artifacts::was_jpeg(&source.decode()?);
         return Ok(response);
     }
     match JpegCover::open(cover) {

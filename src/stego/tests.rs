@@ -1077,7 +1077,8 @@ mod hostile {
         let file = build_png(&chunks);
         let [embedded, ..] = read_all(&file);
         assert_eq!(embedded, Ok(()));
-        let cover = PixelCover::open(&CoverFile::new(&file)).unwrap();
+        let cover = PixelCover::open(ImageFile::open(&file).unwrap(), CoverFile::new(&file).sha256)
+            .unwrap();
         assert!(cover.bytes() < 22 * text.len() + (1 << 20));
         // The colour profile stays; the texts are removed.
         let len = cover.encode(Vec::new(), MetadataPolicy::Drop).len();

@@ -18,7 +18,8 @@ pub use stegcluster_types::analysis::{
     Analysis, RateEstimate, RateEstimates, StegoQuality, Verdict,
 };
 
-pub use self::quality::{ChangeMap, changes, compare};
+pub(crate) use self::quality::compare_decoded;
+pub use self::quality::{ChangeMap, changes, changes_between_files, compare};
 
 use stegcluster_imaging::decode::{Image, ImageFile, is_jpeg};
 use stegcluster_imaging::{ImageError, jpeg_artifacts};

@@ -25,18 +25,23 @@ const JPEG_COVER_ADVICE: &str = "The cover was decoded from a JPEG, so changes t
 /// # Panics
 /// If the upright images differ in size or sample format. An embed changes neither.
 pub fn compare(cover: &[u8], stego: &[u8], payload_bits: u64) -> Result<StegoQuality, ImageError> {
-    let (before, after) = decode_pair(cover, stego)?;
-    let mut quality = quality(&before, &after, payload_bits);
-    if !is_jpeg(stego) && (is_jpeg(cover) || jpeg_artifacts::was_jpeg(&before)) {
+    compare_decoded(cover, &ImageFile::open(cover)?.decode_upright()?, stego, payload_bits)
+}
+
+/// Like [`compare`], where `before` is the upright image of `cover`.
+pub(crate) fn compare_decoded(
+    cover: &[u8],
+    before: &Image,
+    stego: &[u8],
+    payload_bits: u64,
+) -> Result<StegoQuality, ImageError> {
+    // A stego PNG is already upright, while a stego JPEG keeps its cover's orientation tag.
+    let after = ImageFile::open(stego)?.decode_upright()?;
+    let mut quality = quality(before, &after, payload_bits);
+    if !is_jpeg(stego) && (is_jpeg(cover) || jpeg_artifacts::was_jpeg(before)) {
         quality.advice.push(JPEG_COVER_ADVICE.to_owned());
     }
     Ok(quality)
-}
-
-/// Decodes both files and applies their EXIF orientation. A stego PNG is already upright, while a
-/// stego JPEG keeps its cover's tag.
-fn decode_pair(cover: &[u8], stego: &[u8]) -> Result<(Image, Image), ImageError> {
-    Ok((ImageFile::open(cover)?.decode_upright()?, ImageFile::open(stego)?.decode_upright()?))
 }
 
 /// Compares a cover with the stego image made from it, and runs the estimators on both.
@@ -82,7 +87,19 @@ pub struct ChangeMap {
 /// # Errors
 /// If either image cannot be decoded.
 pub fn changes(cover: &[u8], stego: &[u8]) -> Result<Option<ChangeMap>, ImageError> {
-    let (cover, stego) = decode_pair(cover, stego)?;
+    changes_between_files(ImageFile::open(cover)?, ImageFile::open(stego)?)
+}
+
+/// Like [`changes`], for files whose headers were read already.
+///
+/// # Errors
+/// If either image cannot be decoded.
+pub fn changes_between_files(
+    cover: ImageFile<'_>,
+    stego: ImageFile<'_>,
+) -> Result<Option<ChangeMap>, ImageError> {
+    let cover = cover.decode_upright()?;
+    let stego = stego.decode_upright()?;
     if cover.shape != stego.shape {
         return Ok(None);
     }

@@ -15,7 +15,7 @@ use stegcluster_watermark::{
     CopyIndex, Detector, Effort, ParentCopy, Query, RecordedCopy, SuspectImage, Thumbnail,
 };
 
-use super::mark::WatermarkCodecs;
+use super::codecs::WatermarkCodecs;
 use super::{Result, Service};
 
 /// The most copies of one image that are scored, the newest ones. A copy whose id can be decoded is

@@ -1,7 +1,5 @@
 //! Watermarks an image for one recipient, and commits a record before responding.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -15,9 +13,7 @@ use stegcluster_cluster::submit::{Receipt, SubmitError};
 use stegcluster_host::auth::WatermarkKey;
 use stegcluster_host::clock;
 use stegcluster_types::{Digest, Method, Robustness, RobustnessCheck};
-use stegcluster_watermark::{
-    CopyIndex as _, CopyOptions, Detector, Embedder, HostImage, Key, MarkedCopy, WatermarkError,
-};
+use stegcluster_watermark::{CopyIndex as _, CopyOptions, HostImage, MarkedCopy, WatermarkError};
 
 use super::{Permit, Result, Service, ServiceError, cost};
 use crate::pool::Reservation;
@@ -50,46 +46,6 @@ pub struct MarkResult {
     pub warnings: Vec<String>,
     /// The memory reserved for the response.
     pub memory: Reservation,
-}
-
-/// How many codecs are cached. The number of keys has no limit, but their memory must have one.
-const CODECS_MAX: usize = 4;
-
-/// Caches a [`WatermarkCodec`] for each recently used key, the most recent one first.
-#[derive(Default)]
-pub(super) struct WatermarkCodecs {
-    codecs: Mutex<Vec<(WatermarkKey, Arc<WatermarkCodec>)>>,
-}
-
-/// The embedder and detector for one key. Each is built lazily, which takes a few milliseconds.
-#[derive(Default)]
-pub(super) struct WatermarkCodec {
-    embedder: OnceLock<Embedder>,
-    detector: OnceLock<Arc<Detector>>,
-}
-
-impl WatermarkCodecs {
-    /// Returns the codec for `key`, creating it on first use.
-    pub fn get(&self, key: &WatermarkKey) -> Arc<WatermarkCodec> {
-        let mut codecs = self.codecs.lock().unwrap_or_else(PoisonError::into_inner);
-        let cached = codecs.iter().position(|(existing, _)| existing == key);
-        let codec = cached.map_or_else(Arc::default, |index| codecs.remove(index).1);
-        codecs.insert(0, (key.clone(), Arc::clone(&codec)));
-        codecs.truncate(CODECS_MAX);
-        codec
-    }
-}
-
-impl WatermarkCodec {
-    /// Returns the embedder, building it on first use. `key` must be the same in every call.
-    fn embedder(&self, key: &WatermarkKey) -> &Embedder {
-        self.embedder.get_or_init(|| Embedder::new(&Key::new(*key.as_bytes())))
-    }
-
-    /// Returns the detector, building it on first use. `key` must be the same in every call.
-    pub fn detector(&self, key: &WatermarkKey) -> Arc<Detector> {
-        Arc::clone(self.detector.get_or_init(|| Detector::new(&Key::new(*key.as_bytes())).into()))
-    }
 }
 
 /// The input for one watermarked copy, apart from the watermark key.

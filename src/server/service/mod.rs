@@ -7,6 +7,7 @@
 pub mod admin;
 pub(crate) mod admission;
 mod backup;
+mod codecs;
 mod copies;
 mod cost;
 mod covers;
@@ -59,7 +60,7 @@ use stegcluster_types::{CapacityResponse, Digest, Method};
 
 use self::admin::{AdminHandle, AdminOp, AdminOutcome};
 use self::admission::AdmissionController;
-use self::mark::WatermarkCodecs;
+use self::codecs::WatermarkCodecs;
 use crate::pool::{JobCost, Pool, PoolError, Reservation};
 
 /// Files up to this size are hashed and probed on the async thread, which takes about 20 µs.

@@ -14,6 +14,8 @@ mod bit_flips;
 mod bootstrap;
 #[cfg(target_os = "linux")]
 mod commands;
+#[cfg(target_os = "linux")]
+mod decoder_processes;
 mod deployment;
 #[cfg(target_os = "linux")]
 mod disks;

@@ -196,7 +196,8 @@ impl Permit {
         Ok(())
     }
 
-    fn try_grow_to(&mut self, bytes: u64) -> bool {
+    /// Like [`Self::grow_to`], but returns false at once if the memory is not free.
+    pub(super) fn try_grow_to(&mut self, bytes: u64) -> bool {
         let more = bytes.saturating_sub(self.bytes);
         let mut state = self.limiter.lock();
         let fits = more == 0 || state.reserved_bytes + more <= self.limiter.memory_limit(self.lane);

@@ -58,17 +58,28 @@ impl LedgerCopies {
     }
 
     /// Returns true if the ledger has at least one copy.
-    pub fn has_copies(&self) -> Result<bool, StoreError> {
+    fn has_copies(&self) -> Result<bool, StoreError> {
         let keys: Vec<_> = self.keys.iter().map(WatermarkKey::id).collect();
         let is_pending = self.ledger.pending().any(|record| record.mark.is_some());
         Ok(is_pending || !self.ledger.committed().used_keys(&keys)?.is_empty())
     }
 
-    /// Searches an image file with this digest for copies. Of a chain, returns only the last copy.
-    pub fn parents_in(&self, file: &[u8], sha256: Digest) -> Result<Vec<Parent>> {
-        let suspect = SuspectImage::open(file)?;
+    /// Returns the copies that the file with this digest contains, or `None` if only a search of
+    /// its image can tell.
+    pub fn recorded_parents(&self, sha256: Digest) -> Result<Option<Vec<Parent>>, StoreError> {
+        match self.copy_of(sha256)? {
+            // Only the first copy of a file needs a search.
+            Some(sibling) => Ok(Some(sibling.parents().to_vec())),
+            None if self.has_copies()? => Ok(None),
+            None => Ok(Some(Vec::new())),
+        }
+    }
+
+    /// Searches the image of the file with this digest for copies. Of a chain, returns only the
+    /// last copy.
+    pub fn parents_in(&self, suspect: &SuspectImage, sha256: Digest) -> Result<Vec<Parent>> {
         let exact = self.ledger.by_stego_digest(&sha256)?.and_then(|it| Some(it.mark?.id.0));
-        let query = Query { suspect: &suspect, originals: &[], exact, effort: Effort::Quick };
+        let query = Query { suspect, originals: &[], exact, effort: Effort::Quick };
         let findings = stegcluster_watermark::trace(self, query)?;
         let (mut parents, mut ancestors) = (Vec::new(), Vec::new());
         for (copy, image) in findings.named() {

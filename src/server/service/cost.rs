@@ -144,6 +144,13 @@ pub(super) fn trace(image: &ImageInfo, originals: &[ImageInfo], keys: u64) -> Jo
     }
 }
 
+/// Estimates one job that first does `search`, from [`trace`], and then `copy`, from [`mark`]. The
+/// decoded image stays in memory during the search.
+pub(super) fn search_and_copy(image: &ImageInfo, search: JobCost, copy: JobCost) -> JobCost {
+    let searching = image.raster_bytes + 2 * image.pixels + SEARCH_BYTES;
+    JobCost { bytes: searching.max(search.bytes).max(copy.bytes), work: search.work + copy.work }
+}
+
 /// Estimates a comparison of two images: both are decoded, and the map of changes has one byte
 /// per pixel.
 pub(super) fn compare(cover: &ImageInfo, image: &ImageInfo) -> JobCost {
@@ -198,6 +205,15 @@ mod tests {
         assert!(large.work > 10 * cached.work && large.bytes > cached.bytes + 6_000_000);
         let report = embed(&photo(true), 1000, Method::Lsb, 1, false, true);
         assert!(report.work > new.work);
+    }
+
+    #[test]
+    fn search_and_copy_in_one_job_also_holds_the_raster() {
+        let image = photo(false);
+        let search = trace(&image, &[], 1);
+        let copy = mark(&image, &CopyOptions::default(), false);
+        let both = search_and_copy(&image, search, copy);
+        assert!(both.bytes >= search.bytes + image.raster_bytes && both.bytes >= copy.bytes);
     }
 
     #[test]

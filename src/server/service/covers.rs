@@ -50,8 +50,8 @@ impl Service {
         if let Some(cached) = cache.peek::<EnlargedCover>(key) {
             return Ok((cached.file.clone(), cached.sha256));
         }
-        let (info, doublings) =
-            (self.probe(&cover).await?, steps.div_ceil(stegcluster_stego::STEPS_PER_DOUBLING));
+        let info = *self.read_header(cover.clone()).await?.info();
+        let doublings = steps.div_ceil(stegcluster_stego::STEPS_PER_DOUBLING);
         let raster_bytes = info.raster_bytes << doublings;
         let cost = JobCost {
             work: info.pixels << doublings,

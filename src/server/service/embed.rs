@@ -8,11 +8,9 @@ use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::record::{Durability, Record};
 use stegcluster_cluster::submit::Receipt;
 use stegcluster_host::clock;
-use stegcluster_imaging::decode::CoverFile;
+use stegcluster_imaging::decode::{CoverFile, ProbedFile};
 use stegcluster_imaging::metadata::MetadataPolicy;
-use stegcluster_stego::{
-    Codec, CoverFit, CoverNeeds, EmbedParams, Passphrase, StegoImage, analysis,
-};
+use stegcluster_stego::{Codec, CoverFit, CoverNeeds, EmbedParams, Passphrase, StegoImage};
 use stegcluster_types::analysis::StegoQuality;
 use stegcluster_types::{Digest, Method, OutputFormat};
 
@@ -89,13 +87,13 @@ impl Service {
     /// # Errors
     /// A codec or pool error means that nothing was committed. After a ledger error the outcome is
     /// unknown, and a retry with the same id is safe.
-    pub async fn embed(&self, request: EmbedRequest, permit: Permit) -> Result<EmbedResult> {
+    pub async fn embed(&self, request: EmbedRequest, mut permit: Permit) -> Result<EmbedResult> {
         let id = request.id.clone().unwrap_or_else(|| clock::uuid_v7().into());
         let (secret_bytes, min_durability) = (request.secret.len() as u64, request.min_durability);
         let (by, test_run) = (request.by.clone(), request.test_run.clone());
         let choice = self.choose_cover(&request, permit.timeout()).await?;
         let (cover_bytes, cover_sha256) = (choice.cover.len() as u64, choice.sha256);
-        let output = self.run_embed(request, choice, id.clone(), permit.timeout()).await?;
+        let output = self.run_embed(request, choice, id.clone(), &mut permit).await?;
         // Release the body's memory before waiting for the commit.
         drop(permit);
         let EmbedOutput { stego, stego_sha256, quality, memory } = output;
@@ -175,12 +173,13 @@ impl Service {
         request: EmbedRequest,
         choice: CoverChoice,
         id: RecordId,
-        timeout: Duration,
+        permit: &mut Permit,
     ) -> Result<EmbedOutput> {
         let cover = CoverFile::with_digest(&choice.cover, choice.sha256);
+        let mut probed = None;
         let info = match self.inner.codec.probe_cached(&cover) {
             Some(info) => info,
-            None => self.probe(&choice.cover).await?,
+            None => *probed.insert(self.probe(choice.cover.clone(), permit).await?).info(),
         };
         let (encrypted, as_json) = (request.passphrase.is_some(), request.as_json);
         let CoverChoice { method, bits, .. } = choice;
@@ -191,26 +190,34 @@ impl Service {
         let cost = cost::embed(&info, secret_bytes, method, bits, encrypted, request.report);
         let cost = cost::with_response(cost, &info, as_json);
         let codec = Arc::clone(&self.inner.codec);
-        let job = move |mut memory: Reservation| {
-            let (stego, stego_sha256, quality) = embed_blocking(&codec, &request, &choice, &id)?;
-            drop((request, choice));
-            memory.shrink(cost::response_bytes(stego.file.len() as u64, as_json));
-            Ok(EmbedOutput { stego, stego_sha256, quality, memory })
+        let job = move |memory: Reservation| {
+            let mut output =
+                embed_blocking(&codec, &request, &choice, probed.as_ref(), &id, memory)?;
+            drop((request, choice, probed));
+            output.memory.shrink(cost::response_bytes(output.stego.file.len() as u64, as_json));
+            Ok(output)
         };
-        let output = self.run_job(cost, timeout, job).await;
+        let output = self.run_job(cost, permit.timeout(), job).await;
         self.update_cache_metrics();
         output?
     }
 }
 
+/// Embeds the secret. `probed` is the chosen cover, if its header was read.
 fn embed_blocking(
     codec: &Codec,
     request: &EmbedRequest,
     choice: &CoverChoice,
+    probed: Option<&ProbedFile>,
     id: &RecordId,
-) -> Result<(StegoImage, Digest, Option<StegoQuality>)> {
+    memory: Reservation,
+) -> Result<EmbedOutput> {
+    let cover = match probed {
+        Some(file) => file.as_cover(choice.sha256),
+        None => CoverFile::with_digest(&choice.cover, choice.sha256),
+    };
     let params = EmbedParams {
-        cover: CoverFile::with_digest(&choice.cover, choice.sha256),
+        cover,
         secret: &request.secret,
         name: request.name.as_deref(),
         passphrase: request.passphrase.as_ref(),
@@ -225,7 +232,7 @@ fn embed_blocking(
     let stego_sha256 = Digest::sha256(&stego.file);
     let payload_bits = request.secret.len() as u64 * 8;
     // Measure the encoded file, so that the report describes exactly what the client receives.
-    let compare = || analysis::compare(&choice.cover, &stego.file, payload_bits);
+    let compare = || codec.compare(&cover, &stego.file, payload_bits);
     let quality = request.report.then(compare).transpose()?;
-    Ok((stego, stego_sha256, quality))
+    Ok(EmbedOutput { stego, stego_sha256, quality, memory })
 }

@@ -33,14 +33,15 @@ impl Service {
         &self,
         image: Bytes,
         passphrase: Option<Passphrase>,
-        permit: Permit,
+        mut permit: Permit,
     ) -> Result<ExtractResult> {
-        let info = self.probe(&image).await?;
-        let cost = cost::extract(&info, passphrase.is_some());
+        let image = self.probe(image, &mut permit).await?;
+        let cost = cost::extract(image.info(), passphrase.is_some());
         let codec = Arc::clone(&self.inner.codec);
         let job = move |mut memory: Reservation| {
             let mut reserve = |bytes| memory.try_grow(bytes);
-            let extracted = codec.extract_bounded(&image, passphrase.as_ref(), &mut reserve)?;
+            let extracted =
+                codec.extract_from_file(image.open()?, passphrase.as_ref(), &mut reserve)?;
             let Secret { name, bytes: secret } = extracted;
             let mime = stegcluster_stego::sniff_mime(&secret);
             drop(image);
@@ -60,21 +61,23 @@ impl Service {
         &self,
         cover: Option<Bytes>,
         image: Bytes,
-        permit: Permit,
+        mut permit: Permit,
     ) -> Result<(Option<ChangeMap>, Reservation)> {
-        let after = self.probe(&image).await?;
+        let image = self.probe(image, &mut permit).await?;
         let cover = match cover {
             Some(cover) => cover,
             None => {
-                let (default, other) = (self.deps().default_cover.clone(), image.clone());
+                let (default, other) = (self.deps().default_cover.clone(), image.bytes().clone());
                 let probe = move || stegcluster_stego::steps_between(&default, &other);
                 let steps = self.blocking(probe).await?.unwrap_or_default();
                 self.default_cover(steps, permit.timeout()).await?.0
             }
         };
-        let before = self.probe(&cover).await?;
-        let cost = cost::compare(&before, &after);
-        let compare = move |memory| Ok((analysis::changes(&cover, &image)?, memory));
+        let cover = self.probe(cover, &mut permit).await?;
+        let cost = cost::compare(cover.info(), image.info());
+        let compare = move |memory| {
+            Ok((analysis::changes_between_files(cover.open()?, image.open()?)?, memory))
+        };
         self.run_job(cost, permit.timeout(), compare).await?
     }
 }

@@ -1,5 +1,7 @@
 //! Watermarks an image for one recipient, and commits a record before responding.
 
+use std::sync::Arc;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -12,11 +14,17 @@ use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::{Receipt, SubmitError};
 use stegcluster_host::auth::WatermarkKey;
 use stegcluster_host::clock;
-use stegcluster_types::{Digest, Method, Robustness, RobustnessCheck};
-use stegcluster_watermark::{CopyIndex as _, CopyOptions, HostImage, MarkedCopy, WatermarkError};
+use stegcluster_imaging::cache::CoverCache;
+use stegcluster_types::{Digest, Method, PdqHash, Robustness, RobustnessCheck};
+use stegcluster_watermark::{
+    CopyIndex as _, CopyOptions, Embedder, HostImage, MarkedCopy, SuspectImage, WatermarkError,
+};
 
+use super::codecs::WatermarkCodec;
+use super::copies::LedgerCopies;
+use super::upload::InspectedImage;
 use super::{Permit, Result, Service, ServiceError, cost};
-use crate::pool::Reservation;
+use crate::pool::{JobCost, Reservation};
 
 /// A request to watermark an image.
 pub struct MarkRequest {
@@ -51,8 +59,7 @@ pub struct MarkResult {
 /// The input for one watermarked copy, apart from the watermark key.
 #[derive(Clone)]
 struct WatermarkInput {
-    image: Bytes,
-    sha256: Digest,
+    upload: Arc<InspectedImage>,
     mark_id: WatermarkId,
     recipient: Recipient,
     title: Option<Title>,
@@ -65,8 +72,33 @@ struct WatermarkOutput {
     copy: MarkedCopy,
     sha256: Digest,
     mark: Watermark,
-    pdq: Option<stegcluster_types::PdqHash>,
+    pdq: Option<PdqHash>,
     memory: Reservation,
+}
+
+/// The copies that an upload already contains.
+enum Ancestry {
+    Known(Vec<Parent>),
+    /// The search needs more memory than this node has.
+    NotSearched(ServiceError),
+}
+
+/// Why a job made no copy.
+#[derive(Debug, thiserror::Error)]
+enum CopyError {
+    #[error(transparent)]
+    Watermark(#[from] WatermarkError),
+    /// The job relied on the cache, and has too little memory to load the image.
+    #[error("the image was evicted from the cache")]
+    Evicted,
+}
+
+/// What a codec thread needs to make one copy.
+struct CopyJob {
+    input: WatermarkInput,
+    key: WatermarkKey,
+    codec: Arc<WatermarkCodec>,
+    covers: CoverCache,
 }
 
 impl Service {
@@ -77,21 +109,22 @@ impl Service {
     /// # Errors
     /// A codec or pool error means that no record was committed. After a ledger error the outcome
     /// is unknown, and a retry with the same id is safe.
-    pub async fn mark(&self, request: MarkRequest, permit: Permit) -> Result<MarkResult> {
+    pub async fn mark(&self, request: MarkRequest, mut permit: Permit) -> Result<MarkResult> {
         let MarkRequest { id, image, recipient, title, options, min_durability, as_json, by } =
             request;
         let id = id.unwrap_or_else(|| clock::uuid_v7().into());
-        let (cover_bytes, cover_sha256) = (image.len() as u64, self.digest(&image).await);
         let key = self.active_watermark_key(min_durability).await?;
-        let (parents, parent_warnings) = self.find_parents(&image, cover_sha256, &permit).await?;
-        let (sha256, mark_id) = (cover_sha256, WatermarkId::from_random(clock::uuid_v4()));
-        let input = WatermarkInput { image, sha256, mark_id, recipient, title, options, as_json };
-        let output = self.make_copy(input.clone(), key, &permit).await?;
+        let upload = Arc::new(self.inspect(image, &mut permit).await?);
+        let mark_id = WatermarkId::from_random(clock::uuid_v4());
+        let input = WatermarkInput { upload, mark_id, recipient, title, options, as_json };
+        let index = Arc::new(self.copy_index(self.ledger_view(Consistency::Stale).await?).await?);
+        let (ancestry, output) = self.find_parents_and_copy(&input, key, &index, &permit).await?;
+        let (parents, parent_warnings) = self.describe_ancestry(ancestry, index).await?;
         let record = Record {
             method: Method::Mark,
-            cover_bytes,
+            cover_bytes: input.upload.file.bytes().len() as u64,
             stego_bytes: output.copy.file.len() as u64,
-            cover_sha256,
+            cover_sha256: input.upload.sha256,
             stego_sha256: output.sha256,
             by,
             pdq: output.pdq,
@@ -100,7 +133,7 @@ impl Service {
         };
         self.reject_erased(&record).await?;
         let receipt = self.put(record, min_durability).await?;
-        let (mut copy, mut memory) = (output.copy, output.memory);
+        let WatermarkOutput { mut copy, mut memory, .. } = output;
         if receipt.record.mark.as_ref().is_none_or(|mark| mark.id != mark_id) {
             // The id has an earlier record. The new copy has none, and must not leave the node.
             drop((copy, memory));
@@ -113,42 +146,101 @@ impl Service {
         Ok(MarkResult { receipt, file, robustness, checks, warnings, memory })
     }
 
-    /// Returns the copies that `image` already contains, and a warning for each.
-    async fn find_parents(
+    /// Finds the copies that the upload already contains, and makes the new copy.
+    async fn find_parents_and_copy(
         &self,
-        image: &Bytes,
-        sha256: Digest,
+        input: &WatermarkInput,
+        key: WatermarkKey,
+        index: &Arc<LedgerCopies>,
         permit: &Permit,
-    ) -> Result<(Vec<Parent>, Vec<String>)> {
-        let index = self.copy_index(self.ledger_view(Consistency::Stale).await?).await?;
-        let (ledger, image) = (index.ledger.clone(), image.clone());
-        let lookup = move || {
-            let sibling = index.copy_of(sha256)?;
-            let has_copies = sibling.is_some() || index.has_copies()?;
-            Ok::<_, StoreError>((sibling, has_copies, index))
+    ) -> Result<(Ancestry, WatermarkOutput)> {
+        let sha256 = input.upload.sha256;
+        let copies = Arc::clone(index);
+        let ancestry = match self.blocking(move || copies.recorded_parents(sha256)).await? {
+            Some(parents) => Ancestry::Known(parents),
+            None => match self.search_and_copy(input, &key, index, permit).await? {
+                Some((parents, output)) => return Ok((Ancestry::Known(parents), output)),
+                None => self.search_parents(&input.upload, index, permit).await?,
+            },
         };
-        let parents = match self.blocking(lookup).await? {
-            // Only the first copy of a file needs a search.
-            (Some(sibling), ..) => sibling.parents().to_vec(),
-            (None, false, _) => Vec::new(),
-            (None, true, index) => {
-                let cost = cost::trace(&self.probe(&image).await?, &[], index.keys() as u64);
-                let search = move |_: Reservation| index.parents_in(&image, sha256);
-                match self.run_job(cost, permit.timeout(), search).await {
-                    Err(error @ ServiceError::MemoryLimit { .. }) => {
-                        let warning =
-                            format!("the image was not searched for an earlier watermark: {error}");
-                        return Ok((Vec::new(), vec![warning]));
-                    }
-                    result => result??,
-                }
+        Ok((ancestry, self.make_copy(input, &key, permit).await?))
+    }
+
+    /// Does [`Self::search_parents`] and [`Self::make_copy`] in one job, which decodes the upload
+    /// only once. Returns `None` if that saves nothing, or needs more memory than this node has.
+    async fn search_and_copy(
+        &self,
+        input: &WatermarkInput,
+        key: &WatermarkKey,
+        index: &Arc<LedgerCopies>,
+        permit: &Permit,
+    ) -> Result<Option<(Vec<Parent>, WatermarkOutput)>> {
+        let info = input.upload.file.info();
+        // Of a JPEG, the search reads only the luma, and the copy needs all coefficients.
+        if info.is_jpeg || self.is_host_cached(input, key) {
+            return Ok(None);
+        }
+        let search_cost = cost::trace(info, &[], index.keys() as u64);
+        let copy_cost = input.cost(false);
+        let cost = cost::search_and_copy(info, search_cost, copy_cost);
+        let upload = Arc::clone(&input.upload);
+        let options = input.options;
+        let index = Arc::clone(index);
+        let copy_job = self.copy_job(input, key);
+        let job = move |mut memory: Reservation| {
+            let decoded = upload.file.decode_upright()?;
+            let suspect = SuspectImage::from_image(decoded.image());
+            let parents = index.parents_in(&suspect, upload.sha256)?;
+            drop(suspect);
+            let source = decoded.open()?;
+            memory.shrink(copy_cost.bytes);
+            let load = |embedder: &Embedder| HostImage::from_file(source, options, embedder);
+            Ok(Some((parents, copy_job.run(load, memory)?)))
+        };
+        let result = self.run_job(cost, permit.timeout(), job).await;
+        self.update_cache_metrics();
+        match result {
+            Err(ServiceError::MemoryLimit { .. }) => Ok(None),
+            result => result?,
+        }
+    }
+
+    /// Searches the upload for copies on a codec thread.
+    async fn search_parents(
+        &self,
+        upload: &Arc<InspectedImage>,
+        index: &Arc<LedgerCopies>,
+        permit: &Permit,
+    ) -> Result<Ancestry> {
+        let cost = cost::trace(upload.file.info(), &[], index.keys() as u64);
+        let upload = Arc::clone(upload);
+        let index = Arc::clone(index);
+        let search = move |_: Reservation| {
+            index.parents_in(&SuspectImage::from_file(upload.file.open()?)?, upload.sha256)
+        };
+        match self.run_job(cost, permit.timeout(), search).await {
+            Err(error @ ServiceError::MemoryLimit { .. }) => Ok(Ancestry::NotSearched(error)),
+            result => Ok(Ancestry::Known(result??)),
+        }
+    }
+
+    /// Returns the parents for the record, and the warnings about them.
+    async fn describe_ancestry(
+        &self,
+        ancestry: Ancestry,
+        index: Arc<LedgerCopies>,
+    ) -> Result<(Vec<Parent>, Vec<String>)> {
+        let parents = match ancestry {
+            Ancestry::Known(parents) if parents.is_empty() => return Ok((parents, Vec::new())),
+            Ancestry::Known(parents) => parents,
+            Ancestry::NotSearched(error) => {
+                let warning =
+                    format!("the image was not searched for an earlier watermark: {error}");
+                return Ok((Vec::new(), vec![warning]));
             }
         };
-        if parents.is_empty() {
-            return Ok((parents, Vec::new()));
-        }
         let ids: Vec<WatermarkId> = parents.iter().map(|parent| parent.id).collect();
-        let load = move || ids.into_iter().map(|id| ledger.by_watermark(id)).collect();
+        let load = move || ids.into_iter().map(|id| index.ledger.by_watermark(id)).collect();
         let records: Result<Vec<Option<Record>>, StoreError> = self.blocking(load).await;
         let warnings = records?.into_iter().filter_map(|record| record?.mark).map(|mark| {
             let recipient = mark.display_recipient();
@@ -185,58 +277,92 @@ impl Service {
     ) -> Result<WatermarkOutput> {
         let conflict = || ServiceError::IdempotencyConflict { id: record.id.clone() };
         let is_retry = |mark: &&Watermark| {
-            record.cover_sha256 == input.sha256 && mark.recipient.as_ref() == Some(&input.recipient)
+            record.cover_sha256 == input.upload.sha256
+                && mark.recipient.as_ref() == Some(&input.recipient)
         };
         let mark = record.mark.as_ref().filter(is_retry).ok_or_else(conflict)?;
         let key = self.watermark_keys().await?.into_iter().find(|key| key.id() == mark.key);
         // Only a node that lags can lack the key.
         let key = key.ok_or(SubmitError::NotReady)?;
         let input = WatermarkInput { mark_id: mark.id, ..input };
-        let output = self.make_copy(input, key, permit).await?;
+        let output = self.make_copy(&input, &key, permit).await?;
         if output.sha256 == record.stego_sha256 { Ok(output) } else { Err(conflict()) }
     }
 
     /// Creates the watermarked copy on a codec thread.
     async fn make_copy(
         &self,
-        input: WatermarkInput,
-        key: WatermarkKey,
+        input: &WatermarkInput,
+        key: &WatermarkKey,
         permit: &Permit,
     ) -> Result<WatermarkOutput> {
-        // The watermark's strength depends on the key and on the output format.
-        let CopyOptions { format, background, metadata } = input.options;
-        let variant = [format as u8, background.map_or(0, |it| 1 + it as u8), metadata as u8];
-        let cache_key = Digest::sha256_parts([&input.sha256.0[..], key.as_bytes(), &variant]);
-        let info = self.probe(&input.image).await?;
-        let mut is_cached = self.deps().covers.peek::<HostImage>(cache_key).is_some();
+        let mut is_cached = self.is_host_cached(input, key);
         loop {
-            let cost = cost::mark(&info, &input.options, is_cached);
-            let cost = cost::with_response(cost, &info, input.as_json);
-            let (codec, covers) = (self.inner.watermarks.get(&key), self.deps().covers.clone());
-            let (input, key) = (input.clone(), key.clone());
-            let job = move |memory: Reservation| {
-                let embedder = codec.embedder(&key);
-                // If the image was evicted meanwhile, this job has too little memory to load it.
-                let load = || match is_cached {
-                    true => Err(None),
-                    false => HostImage::open(&input.image, input.options, embedder).map_err(Some),
-                };
-                let host = covers.get_or_load(cache_key, load)?;
-                let copy = host.embed(embedder, input.mark_id.0).map_err(Some)?;
-                Ok::<_, Option<WatermarkError>>(input.into_output(&host, &key, copy, memory))
+            let upload = Arc::clone(&input.upload);
+            let options = input.options;
+            let load = move |embedder: &Embedder| {
+                if is_cached {
+                    return Err(CopyError::Evicted);
+                }
+                let source = upload.file.open().map_err(WatermarkError::from)?;
+                Ok(HostImage::from_file(source, options, embedder)?)
             };
-            let output = self.run_job(cost, permit.timeout(), job).await;
+            let copy_job = self.copy_job(input, key);
+            let job = move |memory: Reservation| copy_job.run(load, memory);
+            let output = self.run_job(input.cost(is_cached), permit.timeout(), job).await;
             self.update_cache_metrics();
             match output? {
                 Ok(output) => return Ok(output),
-                Err(Some(error)) => return Err(error.into()),
-                Err(None) => is_cached = false,
+                Err(CopyError::Watermark(error)) => return Err(error.into()),
+                Err(CopyError::Evicted) => is_cached = false,
             }
+        }
+    }
+
+    fn is_host_cached(&self, input: &WatermarkInput, key: &WatermarkKey) -> bool {
+        self.deps().covers.peek::<HostImage>(input.cache_key(key)).is_some()
+    }
+
+    fn copy_job(&self, input: &WatermarkInput, key: &WatermarkKey) -> CopyJob {
+        CopyJob {
+            input: input.clone(),
+            key: key.clone(),
+            codec: self.inner.watermarks.get(key),
+            covers: self.deps().covers.clone(),
         }
     }
 }
 
+impl CopyJob {
+    /// Makes the copy. Calls `load` if the prepared image is not in the cache.
+    fn run<E: From<WatermarkError>>(
+        self,
+        load: impl FnOnce(&Embedder) -> Result<HostImage, E>,
+        memory: Reservation,
+    ) -> Result<WatermarkOutput, E> {
+        let Self { input, key, codec, covers } = self;
+        let embedder = codec.embedder(&key);
+        let host = covers.get_or_load(input.cache_key(&key), || load(embedder))?;
+        let copy = host.embed(embedder, input.mark_id.0)?;
+        Ok(input.into_output(&host, &key, copy, memory))
+    }
+}
+
 impl WatermarkInput {
+    /// Returns the key of the prepared image in the cover cache.
+    fn cache_key(&self, key: &WatermarkKey) -> Digest {
+        // The watermark's strength depends on the key and on the output format.
+        let CopyOptions { format, background, metadata } = self.options;
+        let variant = [format as u8, background.map_or(0, |it| 1 + it as u8), metadata as u8];
+        Digest::sha256_parts([&self.upload.sha256.0[..], key.as_bytes(), &variant])
+    }
+
+    /// Estimates the copy and its response. `is_cached` is true if the prepared image is cached.
+    fn cost(&self, is_cached: bool) -> JobCost {
+        let info = self.upload.file.info();
+        cost::with_response(cost::mark(info, &self.options, is_cached), info, self.as_json)
+    }
+
     /// Describes `copy` for its record, and releases the memory that the response does not need.
     fn into_output(
         self,

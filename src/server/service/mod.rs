@@ -26,6 +26,7 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 mod trace;
+mod upload;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -54,7 +55,6 @@ use stegcluster_host::observe::metrics::Metrics;
 use stegcluster_host::observe::traffic::TrafficCounters;
 use stegcluster_host::rt::ClientRt;
 use stegcluster_imaging::cache::CoverCache;
-use stegcluster_imaging::decode::{self, ImageInfo};
 use stegcluster_stego::Codec;
 use stegcluster_types::{CapacityResponse, Digest, Method};
 
@@ -206,19 +206,6 @@ impl Service {
         if file_bytes <= INLINE_BYTES_MAX { job() } else { self.blocking(job).await }
     }
 
-    /// Parses an image's header, for cost estimation.
-    async fn probe(&self, image: &Bytes) -> Result<ImageInfo> {
-        let (file_bytes, child_bytes) = (image.len(), decode::probe_bytes(image));
-        let image = image.clone();
-        let probe = move || decode::probe(&image);
-        // A child process counts against the memory limit.
-        let Some(bytes) = child_bytes else {
-            return Ok(self.offload_if_large(file_bytes, probe).await?);
-        };
-        let cost = JobCost { bytes, work: cost::PROBE_WORK };
-        Ok(self.run_job(cost, self.deps().queue_timeout, move |_| probe()).await??)
-    }
-
     /// Returns the default cover's capacity with each method, without enlargement.
     ///
     /// # Errors
@@ -246,11 +233,14 @@ impl Service {
         method: Option<Method>,
         bits: Option<u8>,
         encrypted: bool,
-        permit: Permit,
+        mut permit: Permit,
     ) -> Result<CapacityResponse> {
-        let info = self.probe(&cover).await?;
-        let job = move |_| stegcluster_stego::safe_capacity(&cover, method, bits, encrypted);
-        Ok(self.run_job(cost::capacity(&info), permit.timeout(), job).await??)
+        let cover = self.probe(cover, &mut permit).await?;
+        let cost = cost::capacity(cover.info());
+        let job = move |_| {
+            stegcluster_stego::safe_capacity_of_file(cover.open()?, method, bits, encrypted)
+        };
+        Ok(self.run_job(cost, permit.timeout(), job).await??)
     }
 
     /// Returns the URL scheme of this cluster's nodes: `https` or `http`.

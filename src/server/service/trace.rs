@@ -16,6 +16,7 @@ use stegcluster_watermark::{
 };
 
 use super::copies::{FAMILY_MAX, LedgerCopies};
+use super::upload::InspectedImage;
 use super::{Permit, Result, Service, ServiceError, cost};
 use crate::pool::Reservation;
 
@@ -36,7 +37,10 @@ pub struct TraceRequest {
 }
 
 /// A file and its SHA-256.
-type HashedFile = (Bytes, Digest);
+struct HashedFile {
+    bytes: Bytes,
+    sha256: Digest,
+}
 
 impl Service {
     /// Looks up the exact file, and searches the image for watermarks.
@@ -47,8 +51,8 @@ impl Service {
         let TraceRequest { image, originals, consistency } = request;
         let sha256 = self.digest(&image).await;
         let mut hashed = Vec::new();
-        for original in originals {
-            hashed.push((original.clone(), self.digest(&original).await));
+        for bytes in originals {
+            hashed.push(HashedFile { sha256: self.digest(&bytes).await, bytes });
         }
         let index = self.copy_index(self.ledger_view(consistency).await?).await?;
         // Records without an image have the digest of an empty file. An empty request must not
@@ -62,7 +66,7 @@ impl Service {
             Ok(response(sha256))
         } else {
             let id = exact.as_ref().and_then(|record| Some(record.mark.as_ref()?.id));
-            self.search((image, sha256), originals, id, index, permit).await
+            self.search(HashedFile { bytes: image, sha256 }, originals, id, index, permit).await
         };
         let mut traced = match (exact, searched) {
             (None, searched) => searched?,
@@ -87,32 +91,33 @@ impl Service {
     /// Searches the image on a codec thread. `exact` is the watermark of the record of this file.
     async fn search(
         &self,
-        (image, sha256): HashedFile,
+        image: HashedFile,
         originals: Vec<HashedFile>,
         exact: Option<WatermarkId>,
         index: LedgerCopies,
-        permit: Permit,
+        mut permit: Permit,
     ) -> Result<TraceResponse> {
-        let mut infos = Vec::new();
-        for (original, _) in &originals {
-            infos.push(self.probe(original).await?);
+        let mut uploads = Vec::new();
+        for HashedFile { bytes, sha256 } in originals {
+            uploads.push(InspectedImage { file: self.probe(bytes, &mut permit).await?, sha256 });
         }
-        let cost = cost::trace(&self.probe(&image).await?, &infos, index.keys() as u64);
+        let HashedFile { bytes, sha256 } = image;
+        let image = self.probe(bytes, &mut permit).await?;
+        let infos: Vec<_> = uploads.iter().map(|original| *original.file.info()).collect();
+        let cost = cost::trace(image.info(), &infos, index.keys() as u64);
         let search = move |_: Reservation| {
-            let given: Vec<Digest> = originals.iter().map(|(_, sha256)| *sha256).collect();
-            let open = |(file, sha256): HashedFile| Original::open(&file, sha256);
-            let originals: Vec<_> = originals.into_iter().map(open).try_collect()?;
-            let suspect = SuspectImage::open(&image)?;
+            let given: Vec<Digest> = uploads.iter().map(|original| original.sha256).collect();
+            let open = |original: InspectedImage| {
+                Original::from_file(original.file.open()?, original.sha256)
+            };
+            let originals: Vec<_> = uploads.into_iter().map(open).try_collect()?;
+            let suspect = SuspectImage::from_file(image.open()?)?;
             drop(image);
-            let (exact, effort) = (exact.map(|id| id.0), Effort::Full);
-            let query = Query { suspect: &suspect, originals: &originals, exact, effort };
-            describe(
-                &stegcluster_watermark::trace(&index, query)?,
-                &suspect,
-                sha256,
-                &given,
-                &index,
-            )
+            let exact = exact.map(|id| id.0);
+            let query =
+                Query { suspect: &suspect, originals: &originals, exact, effort: Effort::Full };
+            let findings = stegcluster_watermark::trace(&index, query)?;
+            describe(&findings, &suspect, sha256, &given, &index)
         };
         self.run_job(cost, permit.timeout(), search).await?
     }
@@ -134,10 +139,10 @@ struct Lookup {
 impl Lookup {
     fn new(index: &LedgerCopies, digest: Option<Digest>, given: Vec<HashedFile>) -> Result<Self> {
         let (mut originals, mut unknown) = (Vec::new(), Vec::new());
-        for (file, sha256) in given.into_iter().unique_by(|(_, sha256)| *sha256) {
-            match index.copy_of(sha256)? {
-                Some(_) => originals.push((file, sha256)),
-                None => unknown.push(ServiceError::UnknownOriginal { sha256 }),
+        for file in given.into_iter().unique_by(|file| file.sha256) {
+            match index.copy_of(file.sha256)? {
+                Some(_) => originals.push(file),
+                None => unknown.push(ServiceError::UnknownOriginal { sha256: file.sha256 }),
             }
         }
         if let Some(error) = unknown.first().filter(|_| originals.is_empty()) {

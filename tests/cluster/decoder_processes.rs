@@ -1,0 +1,47 @@
+//! Counts the decoder processes that a node starts for one request. `log_spawns.c` is preloaded
+//! into the node's process, and logs each child.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use stegcluster_stego::default_cover;
+
+use crate::support::Cluster;
+
+const HEIC: &[u8] = include_bytes!("testdata/photo.heic");
+const AVIF: &[u8] = include_bytes!("testdata/photo.avif");
+
+#[test]
+fn each_upload_is_probed_once_and_decoded_once() {
+    let mut cluster = Cluster::configured(1, &[]);
+    let library = cluster.dir().join("log_spawns.so");
+    let log = cluster.dir().join("spawns");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/log_spawns.c");
+    let mut cc = Command::new("cc");
+    cc.args(["-shared", "-fPIC", "-Wall", "-o"]).arg(&library).args([source, "-ldl"]);
+    assert!(cc.status().unwrap().success(), "{source} does not compile");
+    cluster.nodes[0].env = vec![("LD_PRELOAD", library), ("SPAWN_LOG", log.clone())];
+    cluster.start(0);
+    cluster.wait_healthy();
+
+    let client = cluster.nodes[0].client.with_timeout(Duration::from_secs(120));
+    let expect = |path: &str, fields: &[(&str, &[u8])], status: u16, processes: usize| {
+        fs::write(&log, "").unwrap();
+        let reply = client.form(path, &[("accept", "application/json")], fields).unwrap();
+        assert_eq!(reply.status, status, "{path}: {}", reply.text());
+        let spawns = fs::read_to_string(&log).unwrap();
+        assert_eq!(spawns.lines().count(), processes, "{path}:\n{spawns}");
+    };
+    // Once the ledger has a copy, the first mark of each file searches it for a watermark.
+    expect("/api/mark", &[("file", default_cover()), ("for", b"anna")], 200, 0);
+    // The node checks its own WebP copies without a child.
+    expect("/api/mark", &[("file", HEIC), ("for", b"anna"), ("format", b"webp")], 200, 2);
+    // The pixels are cached now.
+    expect("/api/mark", &[("file", HEIC), ("for", b"bob"), ("format", b"webp")], 200, 1);
+    expect("/api/trace", &[("file", AVIF), ("original", HEIC)], 200, 4);
+    expect("/api/embed", &[("file", b"noon"), ("cover", HEIC), ("report", b"true")], 200, 2);
+    expect("/api/extract", &[("file", HEIC)], 422, 2);
+    expect("/api/capacity", &[("cover", HEIC)], 200, 2);
+    expect("/api/compare", &[("file", AVIF), ("cover", HEIC)], 200, 4);
+}

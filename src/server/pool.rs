@@ -11,10 +11,11 @@
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
 use stegcluster_api::limits::SMALL_JOB_PIXELS_MAX;
 use stegcluster_host::clock;
 use stegcluster_host::observe::metrics::Metrics;
@@ -86,7 +87,7 @@ pub struct Reservation {
 impl Reservation {
     /// Tries to reserve `bytes` more. Returns false if the pool has too little free memory.
     pub fn try_grow(&mut self, bytes: u64) -> bool {
-        let mut queue = self.shared.lock();
+        let mut queue = self.shared.queue.lock();
         let fits = queue.reserved.iter().sum::<u64>().saturating_add(bytes) <= queue.memory_bytes;
         if fits {
             queue.reserved[self.lane] += bytes;
@@ -99,7 +100,7 @@ impl Reservation {
     pub fn shrink(&mut self, bytes: u64) {
         let excess = self.bytes.saturating_sub(bytes);
         if excess > 0 {
-            self.shared.lock().reserved[self.lane] -= excess;
+            self.shared.queue.lock().reserved[self.lane] -= excess;
             self.bytes -= excess;
             self.shared.changed.notify_all();
         }
@@ -127,7 +128,7 @@ struct DequeueOnDrop<'a> {
 
 impl Drop for DequeueOnDrop<'_> {
     fn drop(&mut self) {
-        let mut queue = self.shared.lock();
+        let mut queue = self.shared.queue.lock();
         let Some(removed) = queue.remove(self.id) else { return };
         self.shared.metrics.codec_queue.dec();
         drop(queue);
@@ -305,7 +306,7 @@ impl Pool {
 
     /// Estimates how long a new large job would wait for a thread.
     pub fn estimated_wait(&self) -> Duration {
-        self.owner.shared.lock().estimated_wait()
+        self.owner.shared.queue.lock().estimated_wait()
     }
 
     /// Returns a flag that is true while a job waits for memory that other jobs hold.
@@ -367,14 +368,8 @@ fn count(metrics: &Metrics, outcome: &str) {
 }
 
 impl PoolState {
-    /// Ignores poisoning: code under this lock panics only when out of memory, and even then the
-    /// queue stays consistent.
-    fn lock(&self) -> MutexGuard<'_, JobQueue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn push(&self, cost: JobCost, job: Job) -> Result<DequeueOnDrop<'_>, PoolError> {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         if queue.stopped {
             return Err(PoolError::Stopped);
         }
@@ -393,7 +388,7 @@ impl PoolState {
 
     /// Waits for the next job. Returns `None` when the pool has stopped.
     fn pop(&self) -> Option<(usize, QueuedJob)> {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         loop {
             let next = queue.next();
             self.memory_pressure.store(!queue.fits(0) || !queue.fits(1), Ordering::Relaxed);
@@ -404,7 +399,7 @@ impl PoolState {
             if queue.stopped {
                 return None;
             }
-            queue = self.changed.wait(queue).unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut queue);
         }
     }
 
@@ -417,7 +412,7 @@ impl PoolState {
             // end this thread.
             let ran = catch_unwind(AssertUnwindSafe(|| job(memory, &self.metrics)));
             let elapsed = ran.unwrap_or(false).then(|| started.elapsed());
-            self.lock().finish(lane, cost.work, elapsed);
+            self.queue.lock().finish(lane, cost.work, elapsed);
             if lane == 1 {
                 self.changed.notify_one();
             }
@@ -425,7 +420,7 @@ impl PoolState {
     }
 
     fn stop(&self) {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         queue.stopped = true;
         let jobs = std::mem::take(&mut queue.lanes);
         self.metrics.codec_queue.set(0);
@@ -602,12 +597,13 @@ mod tests {
         let (pool, _) = pool(1);
         let (release, busy) = occupy(&pool, SMALL).await;
         let ran = Arc::new(Mutex::new(Vec::new()));
-        let waiting = jobs.iter().map(|(work, name)| {
-            let (ran, name) = (Arc::clone(&ran), *name);
-            Box::pin(pool.run(JobCost { work: *work, bytes: 0 }, TIMEOUT, move |_| {
-                ran.lock().unwrap().push(name)
-            }))
-        });
+        let waiting =
+            jobs.iter().map(|(work, name)| {
+                let (ran, name) = (Arc::clone(&ran), *name);
+                Box::pin(pool.run(JobCost { work: *work, bytes: 0 }, TIMEOUT, move |_| {
+                    ran.lock().push(name)
+                }))
+            });
         let mut waiting: Vec<_> = waiting.collect();
         for job in &mut waiting {
             assert!(futures_util::poll!(job).is_pending());
@@ -617,7 +613,7 @@ mod tests {
         for job in waiting {
             job.await.unwrap();
         }
-        ran.lock().unwrap().clone()
+        ran.lock().clone()
     }
 
     #[tokio::test]

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use stegcluster_api::ident::TokenName;
 use stegcluster_api::limits::{AUTH_ADDRESSES_MAX, AUTH_FAILURES_MAX, AUTH_RETRY_INTERVAL};
 use stegcluster_host::auth::access::Principal;
@@ -39,7 +39,7 @@ impl AuthLimiter {
     /// the token was valid.
     pub fn check(&self, from: IpAddr, principal: Option<&Principal>) -> Result<(), Duration> {
         let now = clock::now();
-        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.buckets.lock();
         let mut from = client_key(from);
         if buckets.len() >= AUTH_ADDRESSES_MAX && !buckets.contains_key(&from) {
             buckets.retain(|_, bucket| bucket.empty_at > now);

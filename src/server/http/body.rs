@@ -6,7 +6,7 @@
 
 use std::error::Error;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use http::HeaderMap;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Body;
+use parking_lot::Mutex;
 use stegcluster_api::limits::{MinRate, PART_HEAD_BYTES_MAX};
 use stegcluster_host::net;
 
@@ -68,6 +69,7 @@ struct PartHeaderLimit {
 /// the rest through another.
 #[derive(Clone)]
 pub struct Upload {
+    /// Locked for a single poll. There is only one reader at a time.
     reader: Arc<Mutex<BodyReader>>,
     limits: BodyLimits,
     /// The client waits for `100 Continue` before it sends (RFC 9110, section 10.1.1).
@@ -121,7 +123,7 @@ impl Upload {
     /// Returns the body as a stream of chunks.
     pub fn chunks(&self) -> impl Stream<Item = Result<Bytes, UploadError>> + Send + 'static {
         let this = self.clone();
-        stream::poll_fn(move |cx| this.lock().poll_chunk(&this.limits, cx))
+        stream::poll_fn(move |cx| this.reader.lock().poll_chunk(&this.limits, cx))
     }
 
     /// Returns the `Content-Length`, or `None` for a chunked body.
@@ -138,14 +140,14 @@ impl Upload {
     /// Sets whether the form parser now reads the header of a part (true) or its content (false).
     pub fn set_in_header(&self, in_header: bool) {
         let header = PartHeaderLimit { remaining_bytes: PART_HEAD_BYTES_MAX, has_yielded: false };
-        self.lock().part_header = in_header.then_some(header);
+        self.reader.lock().part_header = in_header.then_some(header);
     }
 
     /// Reads and drops the rest of the body. Returns true if the end was reached. Otherwise the
     /// connection cannot be reused.
     pub async fn discard_rest(&self) -> bool {
         {
-            let mut reader = self.lock();
+            let mut reader = self.reader.lock();
             match reader.state {
                 ReadState::Complete => return true,
                 // The client sends no body without a `100 Continue`.
@@ -161,11 +163,6 @@ impl Upload {
         }
         let discarding = self.chunks().all(async |chunk| chunk.is_ok());
         tokio::time::timeout(self.limits.discard_timeout, discarding).await.unwrap_or(false)
-    }
-
-    /// Locks the body for a single poll. There is only one reader at a time.
-    fn lock(&self) -> MutexGuard<'_, BodyReader> {
-        self.reader.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,9 +2,10 @@
 //! they change, and warns the operator about problems with them. Begin with [`NodeCredentials`].
 
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use parking_lot::RwLock;
 use stegcluster_cluster::bootstrap::stored_secret;
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_host::auth::tls::ReloadOutcome;
@@ -107,14 +108,14 @@ impl NodeCredentials {
 
     /// Returns the current warnings, for the node's status.
     pub fn warnings(&self) -> Vec<String> {
-        self.warnings.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.warnings.read().clone()
     }
 
     /// Recomputes the warnings, and returns those that were not present before.
     fn update_warnings(&self) -> Vec<String> {
         let mut current = self.fixed.to_vec();
         current.extend(self.tls.iter().flat_map(Tls::warnings));
-        let mut known = self.warnings.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.warnings.write();
         // Ignore the remaining time in "expires in ...". Otherwise the same warning would seem new
         // each time.
         let prefix = |warning: &String| warning.split(" expires ").next().map(str::to_owned);

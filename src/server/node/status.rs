@@ -2,11 +2,12 @@
 //! status is being read, and once a second otherwise. Begin with [`StatusPublisher::publish`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use stegcluster_api::cluster::{
     AuthMode, ClusterStatus, NodeCondition, NodeMode, NodeStatus, Role, secret_mismatch, split_addr,
 };
@@ -130,13 +131,9 @@ impl StatusPublisher {
         });
         let publisher = self.clone();
         routes.json(LAST_STATUS, Access::Members, move |envelope, last: NodeStatus| {
-            publisher.peers().entry(envelope.from).or_default().status = Some(last);
+            publisher.peers.lock().entry(envelope.from).or_default().status = Some(last);
             async { Ok(()) }
         });
-    }
-
-    fn peers(&self) -> MutexGuard<'_, PeerMap> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Pushes the final status to all peers, so that they learn why this node exits.
@@ -221,7 +218,7 @@ impl StatusPublisher {
     }
 
     fn poll_interval(&self) -> Duration {
-        let peers = self.peers();
+        let peers = self.peers.lock();
         let is_pending = |peer: &PeerStatus| {
             peer.pending_since.is_some_and(|since| since.elapsed() < FAST_POLL_WINDOW)
         };
@@ -249,7 +246,7 @@ impl StatusPublisher {
             }
             self.mark_dead_leader();
             self.update_warnings();
-            let known = self.peers().clone();
+            let known = self.peers.lock().clone();
             let status = self.cluster_status(self.own_status(), &known);
             healthy.retain(|name, _| {
                 let known = status.nodes.iter().any(|node| node.id == *name);
@@ -316,7 +313,7 @@ impl StatusPublisher {
         let Some(leader) = self.replica.verdict.dead_leader() else { return };
         let name = self.replica.views.borrow().member(leader).map(|member| member.name.clone());
         if let Some(name) = name {
-            let mut peers = self.peers();
+            let mut peers = self.peers.lock();
             peers.entry(name).or_default().dead = true;
         }
     }
@@ -335,10 +332,10 @@ impl StatusPublisher {
     async fn poll_peer(&self, name: NodeName, addr: String) -> NodeName {
         let link = self.replica.links.to(addr, Lane::Service);
         let sent_at = clock::now();
-        self.peers().entry(name.clone()).or_default().pending_since.get_or_insert(sent_at);
+        self.peers.lock().entry(name.clone()).or_default().pending_since.get_or_insert(sent_at);
         let response = link.call::<_, NodeStatus>(STATUS, &(), POLL_TIMEOUT).await;
         let rtt = Some(sent_at.elapsed());
-        let mut peers = self.peers();
+        let mut peers = self.peers.lock();
         let entry = peers.entry(name.clone()).or_default();
         entry.refused = matches!(response, Err(PeerError::Refused { .. }));
         match response {
@@ -409,7 +406,7 @@ impl StatusPublisher {
             // cluster yet but can reach a peer.
             let responds =
                 |peer: &PeerStatus| peer.received_at.is_some() && peer.last_error.is_none();
-            let waits = consensus.is_none() && self.peers().values().any(responds);
+            let waits = consensus.is_none() && self.peers.lock().values().any(responds);
             own.role = if waits { Role::Unknown } else { Role::Leader };
             own.leader = None;
         }
@@ -485,7 +482,7 @@ impl StatusPublisher {
 
     fn leader_since(&self, leader: Option<RaftId>, term: Term) -> Option<u64> {
         let leader = leader?;
-        let mut tenure = self.tenure.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tenure = self.tenure.lock();
         let known = tenure.filter(|tenure| (tenure.leader, tenure.term) == (leader, term));
         let now =
             known.unwrap_or_else(|| LeaderTenure { leader, term, since_ms: clock::unix_ms() });

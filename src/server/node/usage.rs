@@ -1,7 +1,6 @@
 //! Measures this process's use of CPU and memory.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use stegcluster_host::observe::metrics::Metrics;
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
@@ -9,7 +8,7 @@ use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 /// host memory). Returns `None` if the OS does not report them.
 pub fn update_usage(metrics: &Metrics) -> Option<()> {
     static SYSTEM: Mutex<Option<System>> = Mutex::new(None);
-    let mut system = SYSTEM.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut system = SYSTEM.lock();
     if system.is_none() {
         *system = System::new().ok();
     }

@@ -17,9 +17,10 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use stegcluster_cluster::store::{Result, StoreError};
 use stegcluster_host::rt::sleep_blocking;
@@ -186,7 +187,7 @@ impl SeqFile {
         if failed.load(Ordering::Acquire) {
             return Err(StoreError::Io(format!("{}: it could not be synced", path.display())));
         }
-        let mut durable = durable.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut durable = durable.lock();
         durable.writes = durable.writes.max(writes);
         durable.generation += 1;
         let offset = (durable.generation % SLOTS) * SLOT_BYTES as u64;
@@ -216,7 +217,7 @@ fn sync_loop(weak: &Weak<SeqFileState>) {
             return;
         }
         manifest = durable_manifest(&state.path, manifest.as_ref());
-        state.durable.lock().unwrap_or_else(PoisonError::into_inner).manifest = manifest.clone();
+        state.durable.lock().manifest = manifest.clone();
     }
 }
 

@@ -26,9 +26,9 @@ mod wal;
 use std::fs::File;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rocksdb::properties::MIN_LOG_NUMBER_TO_KEEP;
 use rocksdb::{
     BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
@@ -276,7 +276,7 @@ impl Store for RocksStore {
             return Err(StoreError::Io("this store is open for reading only".into()));
         };
         options.set_sync(durability == Durability::Synced);
-        let seq_file = seq_file.lock().unwrap_or_else(PoisonError::into_inner);
+        let seq_file = seq_file.lock();
         self.db.write_opt(raw, &options).map_err(store_error)?;
         match durability {
             Durability::Synced => seq_file.record(self.db.latest_sequence_number()),

@@ -6,9 +6,10 @@
 //! newest request then goes first, because its client is the least likely to give up.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use stegcluster_api::limits::{BODY_GROW_TIMEOUT, SMALL_BODY_BYTES_MAX};
 use stegcluster_host::clock::{self, Instant};
 use stegcluster_stego::limits::SECRET_BYTES_MAX;
@@ -101,7 +102,7 @@ impl AdmissionController {
         }
         let since = clock::now();
         let (sender, receiver) = oneshot::channel();
-        self.lock().lanes[lane].waiting.push_back(Waiter { since, bytes, sender });
+        self.state.lock().lanes[lane].waiting.push_back(Waiter { since, bytes, sender });
         self.dispatch();
         let Ok(Ok(mut permit)) = tokio::time::timeout(timeout, receiver).await else {
             return Err(ServiceError::QueueTimeout { timeout });
@@ -112,13 +113,7 @@ impl AdmissionController {
 
     /// Returns the memory that all bodies hold now.
     pub(crate) fn reserved_bytes(&self) -> u64 {
-        self.lock().reserved_bytes
-    }
-
-    /// Locks the state. Ignores poisoning, because every critical section leaves the counts
-    /// correct.
-    fn lock(&self) -> MutexGuard<'_, AdmissionState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().reserved_bytes
     }
 
     /// Returns the total body memory up to which `lane` may admit requests.
@@ -136,7 +131,7 @@ impl AdmissionController {
     }
 
     fn next(self: &Arc<Self>) -> Option<(oneshot::Sender<Permit>, Permit)> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let overdue = self.timeout.mul_f64(LIFO_THRESHOLD);
         for (lane, slots) in SLOTS.into_iter().enumerate() {
             // Drop cancelled requests, whose age would otherwise keep the queue in LIFO mode.
@@ -199,7 +194,7 @@ impl Permit {
     /// Like [`Self::grow_to`], but returns false at once if the memory is not free.
     pub(super) fn try_grow_to(&mut self, bytes: u64) -> bool {
         let more = bytes.saturating_sub(self.bytes);
-        let mut state = self.limiter.lock();
+        let mut state = self.limiter.state.lock();
         let fits = more == 0 || state.reserved_bytes + more <= self.limiter.memory_limit(self.lane);
         if fits {
             state.reserved_bytes += more;
@@ -214,7 +209,7 @@ impl Permit {
         let excess = self.bytes.saturating_sub(bytes);
         if excess > 0 {
             self.bytes -= excess;
-            self.limiter.lock().reserved_bytes -= excess;
+            self.limiter.state.lock().reserved_bytes -= excess;
             self.limiter.dispatch();
         }
     }
@@ -232,7 +227,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut state = self.limiter.lock();
+        let mut state = self.limiter.state.lock();
         state.reserved_bytes -= self.bytes;
         state.lanes[self.lane].active -= 1;
         drop(state);

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 use stegcluster_api::cluster::NodeReport;
 use stegcluster_host::clock::{self, Instant};
@@ -40,23 +41,18 @@ impl Default for RequestStats {
 impl RequestStats {
     /// Records the latency of a completed request.
     pub fn record(&self, elapsed: Duration) {
-        self.lock().record(clock::now(), elapsed);
+        self.window.lock().record(clock::now(), elapsed);
     }
 
     /// Returns the requests per second over the last minute, or over the uptime if that is shorter.
     pub fn qps_1m(&self) -> f64 {
-        self.lock().qps(clock::now())
+        self.window.lock().qps(clock::now())
     }
 
     /// Returns the 95th percentile of the last minute's latencies in milliseconds, or 0 without
     /// requests.
     pub fn p95_ms(&self) -> f64 {
-        self.lock().p95_ms(clock::now())
-    }
-
-    /// Nothing panics while this lock is held, so poisoning can be ignored.
-    fn lock(&self) -> std::sync::MutexGuard<'_, SlidingWindow> {
-        self.window.lock().unwrap_or_else(PoisonError::into_inner)
+        self.window.lock().p95_ms(clock::now())
     }
 }
 

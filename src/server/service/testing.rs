@@ -1,10 +1,11 @@
 //! A service with a ledger in memory, for the tests of this module and of `http`.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{Durability as Recorded, Record};
@@ -47,7 +48,7 @@ impl MemoryLedger {
     }
 
     fn apply(&self, command: Command) -> Outcome {
-        let _guard = self.write_lock.lock().unwrap();
+        let _guard = self.write_lock.lock();
         let store = &*self.store;
         let mut applier = Applier::new(store, LedgerState::load(store).unwrap());
         let outcome = applier.apply(command).unwrap();

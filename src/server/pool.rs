@@ -10,6 +10,7 @@
 //! are busy embedding.
 
 use std::collections::VecDeque;
+use std::ops::{Index, IndexMut};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -80,7 +81,7 @@ struct PoolState {
 #[derive(Debug)]
 pub struct Reservation {
     shared: Arc<PoolState>,
-    lane: usize,
+    lane: JobSize,
     bytes: u64,
 }
 
@@ -88,7 +89,7 @@ impl Reservation {
     /// Tries to reserve `bytes` more. Returns false if the pool has too little free memory.
     pub fn try_grow(&mut self, bytes: u64) -> bool {
         let mut queue = self.shared.queue.lock();
-        let fits = queue.reserved.iter().sum::<u64>().saturating_add(bytes) <= queue.memory_bytes;
+        let fits = queue.reserved_bytes().saturating_add(bytes) <= queue.memory_bytes;
         if fits {
             queue.reserved[self.lane] += bytes;
             self.bytes += bytes;
@@ -139,6 +140,40 @@ impl Drop for DequeueOnDrop<'_> {
     }
 }
 
+/// Selects a job's lane.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum JobSize {
+    Small,
+    Large,
+}
+
+/// One value for each lane.
+#[derive(Default)]
+struct PerLane<T> {
+    small: T,
+    large: T,
+}
+
+impl<T> Index<JobSize> for PerLane<T> {
+    type Output = T;
+
+    fn index(&self, lane: JobSize) -> &T {
+        match lane {
+            JobSize::Small => &self.small,
+            JobSize::Large => &self.large,
+        }
+    }
+}
+
+impl<T> IndexMut<JobSize> for PerLane<T> {
+    fn index_mut(&mut self, lane: JobSize) -> &mut T {
+        match lane {
+            JobSize::Small => &mut self.small,
+            JobSize::Large => &mut self.large,
+        }
+    }
+}
+
 /// Waiting jobs of one size class, oldest first.
 #[derive(Default)]
 struct Lane {
@@ -152,8 +187,7 @@ struct Lane {
 
 #[derive(Default)]
 struct JobQueue {
-    /// Lane 0 is for small jobs, lane 1 for large ones.
-    lanes: [Lane; 2],
+    lanes: PerLane<Lane>,
     last_id: u64,
     /// Number of running large jobs.
     large_running: usize,
@@ -164,7 +198,7 @@ struct JobQueue {
     memory_bytes: u64,
     /// Memory that is reserved by the jobs of each lane, in bytes. This includes finished jobs
     /// whose results are still in use.
-    reserved: [u64; 2],
+    reserved: PerLane<u64>,
     /// Moving average of the time per unit of work, in nanoseconds.
     unit_ns: f64,
     stopped: bool,
@@ -180,10 +214,15 @@ const LARGE_JOB_DIVISOR: u64 = 16;
 const SMALL_LANE_DIVISOR: u64 = 4;
 
 impl JobQueue {
-    fn lane_of(&self, cost: JobCost) -> usize {
-        let large =
+    /// Returns the memory that the jobs of both lanes have reserved.
+    fn reserved_bytes(&self) -> u64 {
+        self.reserved.small + self.reserved.large
+    }
+
+    fn lane_of(&self, cost: JobCost) -> JobSize {
+        let is_large =
             cost.work > SMALL_JOB_PIXELS_MAX || cost.bytes > self.memory_bytes / LARGE_JOB_DIVISOR;
-        usize::from(large)
+        if is_large { JobSize::Large } else { JobSize::Small }
     }
 
     /// Returns how many threads may run large jobs: all but one, if there are several.
@@ -193,10 +232,10 @@ impl JobQueue {
 
     /// Estimates how long a new large job would wait.
     fn estimated_wait(&self) -> Duration {
-        let [small, large] = [0, 1].map(|lane| self.lanes[lane].work);
+        let small = self.lanes.small.work;
         // If no thread is available, add the running jobs, which are half done on average.
         let is_busy = self.large_running >= self.large_threads();
-        let large = large + if is_busy { self.running / 2 } else { 0 };
+        let large = self.lanes.large.work + if is_busy { self.running / 2 } else { 0 };
         // Small and large jobs share CPU time equally, so small jobs can at most double the wait.
         let shared = (large + small.min(large)) as f64 / self.threads.max(1) as f64;
         let large_only = large as f64 / self.large_threads() as f64;
@@ -204,36 +243,42 @@ impl JobQueue {
     }
 
     /// Returns whether there is enough memory for the first job of a lane.
-    fn fits(&self, lane: usize) -> bool {
+    fn fits(&self, lane: JobSize) -> bool {
         let Some(first) = self.lanes[lane].jobs.front() else { return true };
-        let small = self.memory_bytes / SMALL_LANE_DIVISOR;
-        let share = if lane == 0 { small } else { self.memory_bytes - small };
+        let small_share = self.memory_bytes / SMALL_LANE_DIVISOR;
+        let share = match lane {
+            JobSize::Small => small_share,
+            JobSize::Large => self.memory_bytes - small_share,
+        };
         let reserved = self.reserved[lane];
         // A job may exceed its lane's memory share if no other job of that lane holds memory.
         (reserved == 0 || reserved + first.cost.bytes <= share)
-            && self.reserved[0] + self.reserved[1] + first.cost.bytes <= self.memory_bytes
+            && self.reserved_bytes() + first.cost.bytes <= self.memory_bytes
     }
 
     /// Returns the next job and its lane, if a job may start now.
-    fn next(&mut self) -> Option<(usize, QueuedJob)> {
+    fn next(&mut self) -> Option<(JobSize, QueuedJob)> {
         let has_thread = self.large_running < self.large_threads();
-        let has_jobs = |lane: usize| !self.lanes[lane].jobs.is_empty();
+        let has_small = !self.lanes.small.jobs.is_empty();
+        let has_large = !self.lanes.large.jobs.is_empty();
         // Hold back small jobs, so that they cannot starve a large job of memory.
-        let starving = has_jobs(1) && self.reserved[1] == 0 && !self.fits(1);
-        let ready =
-            [has_jobs(0) && self.fits(0) && !starving, has_jobs(1) && self.fits(1) && has_thread];
-        let lane = match ready {
-            [true, true] => usize::from(self.lanes[1].served < self.lanes[0].served),
-            [true, false] => 0,
-            [false, true] => 1,
-            [false, false] => return None,
+        let is_starving = has_large && self.reserved.large == 0 && !self.fits(JobSize::Large);
+        let is_small_ready = has_small && self.fits(JobSize::Small) && !is_starving;
+        let is_large_ready = has_large && self.fits(JobSize::Large) && has_thread;
+        let lane = match (is_small_ready, is_large_ready) {
+            (true, true) if self.lanes.large.served < self.lanes.small.served => JobSize::Large,
+            (true, _) => JobSize::Small,
+            (false, true) => JobSize::Large,
+            (false, false) => return None,
         };
         let next = self.lanes[lane].jobs.pop_front()?;
         let JobCost { work, bytes } = next.cost;
         self.lanes[lane].work -= work;
         self.lanes[lane].served += work;
         self.running += work;
-        self.large_running += lane;
+        if lane == JobSize::Large {
+            self.large_running += 1;
+        }
         self.reserved[lane] += bytes;
         Some((lane, next))
     }
@@ -243,7 +288,7 @@ impl JobQueue {
         // Advance an idle lane's virtual time to that of the other lane. Otherwise it would
         // monopolise the threads until it had caught up.
         if self.lanes[lane].jobs.is_empty() {
-            self.lanes[lane].served = self.lanes[lane].served.max(self.lanes[1 - lane].served);
+            self.lanes[lane].served = self.lanes.small.served.max(self.lanes.large.served);
         }
         self.lanes[lane].work += job.cost.work;
         self.lanes[lane].jobs.push_back(job);
@@ -251,7 +296,7 @@ impl JobQueue {
 
     /// Removes a job if it is still queued.
     fn remove(&mut self, id: u64) -> Option<QueuedJob> {
-        self.lanes.iter_mut().find_map(|lane| {
+        [&mut self.lanes.small, &mut self.lanes.large].into_iter().find_map(|lane| {
             let at = lane.jobs.iter().position(|job| job.id == id)?;
             let removed = lane.jobs.remove(at)?;
             lane.work -= removed.cost.work;
@@ -259,9 +304,11 @@ impl JobQueue {
         })
     }
 
-    fn finish(&mut self, lane: usize, work: u64, elapsed: Option<Duration>) {
+    fn finish(&mut self, lane: JobSize, work: u64, elapsed: Option<Duration>) {
         self.running -= work;
-        self.large_running -= lane;
+        if lane == JobSize::Large {
+            self.large_running -= 1;
+        }
         let Some(elapsed) = elapsed else { return };
         let weight = (elapsed.as_secs_f64() / EWMA_WINDOW_S).clamp(0.001, 0.5);
         let unit_ns = elapsed.as_nanos() as f64 / work as f64;
@@ -387,11 +434,12 @@ impl PoolState {
     }
 
     /// Waits for the next job. Returns `None` when the pool has stopped.
-    fn pop(&self) -> Option<(usize, QueuedJob)> {
+    fn pop(&self) -> Option<(JobSize, QueuedJob)> {
         let mut queue = self.queue.lock();
         loop {
             let next = queue.next();
-            self.memory_pressure.store(!queue.fits(0) || !queue.fits(1), Ordering::Relaxed);
+            let lacks_memory = !queue.fits(JobSize::Small) || !queue.fits(JobSize::Large);
+            self.memory_pressure.store(lacks_memory, Ordering::Relaxed);
             if next.is_some() {
                 self.metrics.codec_queue.dec();
                 return next;
@@ -413,7 +461,7 @@ impl PoolState {
             let ran = catch_unwind(AssertUnwindSafe(|| job(memory, &self.metrics)));
             let elapsed = ran.unwrap_or(false).then(|| started.elapsed());
             self.queue.lock().finish(lane, cost.work, elapsed);
-            if lane == 1 {
+            if lane == JobSize::Large {
                 self.changed.notify_one();
             }
         }

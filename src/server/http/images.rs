@@ -381,7 +381,8 @@ pub async fn default_capacity(service: Service, query: CapacityQuery) -> HttpRes
 )]
 pub async fn capacity(service: Service, (mut fields, permit): Form) -> HttpResult {
     let cover = fields.required("cover")?;
-    let (method, bits) = (fields.parsed("method")?, fields.parsed("bits")?);
+    let method = fields.parsed("method")?;
+    let bits = fields.parsed("bits")?;
     let encrypted = fields.parsed("encrypted")?.unwrap_or(false);
     Ok(reply::ok(&service.capacity(cover, method, bits, encrypted, permit).await?))
 }

@@ -67,7 +67,8 @@ const BUSY: &str = "How many milliseconds a large job would now wait for a codec
 )]
 pub async fn openapi(service: Service, headers: HeaderMap) -> HttpResult {
     static GZIP: LazyLock<Vec<u8>> = LazyLock::new(|| {
-        let (text, mut gzip) = (format!("{:#}", description()), Vec::new());
+        let text = format!("{:#}", description());
+        let mut gzip = Vec::new();
         let mut encoder = flate2::read::GzEncoder::new(text.as_bytes(), Default::default());
         encoder.read_to_end(&mut gzip).expect("reading from memory cannot fail");
         gzip
@@ -146,17 +147,18 @@ fn complete(operation: &mut Value, method: &Method, path: &str) {
 /// Returns all responses other than 200, by status.
 fn shared_responses() -> Value {
     use Code::*;
-    let (slow, long) = (HttpError::BodyTooSlow.to_string(), HttpError::TargetTooLong.to_string());
+    let too_slow = HttpError::BodyTooSlow.to_string();
+    let too_long = HttpError::TargetTooLong.to_string();
     let errors: [(u16, &[Code], &str); _] = [
         (307, &[NotLeader], "send the same request to the leader, at `Location`"),
         (400, &[BadRequest], "the request is malformed, and the message names the wrong part"),
         (401, &[Unauthorized], "the token is missing or unknown"),
         (403, &[Forbidden], "a foreign web page, an insufficient role, or a remote admin request"),
         (404, &[NotFound], "there is no such record, image or file"),
-        (408, &[RequestTimeout], &slow),
+        (408, &[RequestTimeout], &too_slow),
         (409, &[IdempotencyConflict], "the id belongs to another record"),
         (413, &[TooLarge, CoverTooSmall], "an input exceeds a limit, the memory or the capacity"),
-        (414, &[TooLarge], &long),
+        (414, &[TooLarge], &too_long),
         (415, &[NotAnImage], "the file is not a readable image"),
         (422, &[NoPayload, ImageTooSmall, CannotMark, UnknownOriginal], "the image is unsuitable"),
         (429, &[Busy], "too many streams, connections or wrong tokens came from this client"),

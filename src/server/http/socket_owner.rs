@@ -29,7 +29,8 @@ fn find(table: &str, ends: [SocketAddr; 2]) -> Option<SocketEntry> {
         if [parse(fields.nth(1)?)?, parse(fields.next()?)?] != ends {
             return None;
         }
-        let (user, inode) = (fields.nth(4)?.parse().ok()?, fields.nth(1)?.parse().ok()?);
+        let user = fields.nth(4)?.parse().ok()?;
+        let inode = fields.nth(1)?.parse().ok()?;
         // A closed socket has inode 0 and uid 0, and must not be mistaken for root's.
         (inode != 0).then_some((user, inode))
     })

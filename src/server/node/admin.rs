@@ -80,9 +80,11 @@ pub struct AdminExecutor {
 
 /// Adds the routes for admin requests that peers forward.
 pub fn mount(routes: &mut Routes, replica: &Replica, operator: &AdminHandle) {
-    let (me, operator) = (replica.config.id.clone(), operator.clone());
+    let me = replica.config.id.clone();
+    let operator = operator.clone();
     routes.json(ADMIN_ROUTE, Access::Members, move |envelope, (op, by): ForwardedRequest| {
-        let (me, operator) = (me.clone(), operator.clone());
+        let me = me.clone();
+        let operator = operator.clone();
         async move {
             // Never forward twice: misconfigured nodes could form a loop.
             if op.node() != Some(&me) {
@@ -138,7 +140,9 @@ async fn run_on_leader(replica: &Replica, op: &AdminOp, timeout: Duration) -> Ad
         let mut response = run_as_leader(replica, consensus, op).await;
         let view = consensus.view();
         let leader = view.leader_member().filter(|leader| leader.raft_id != consensus.me());
-        if let (Err(AdminError::NotLeader), Some(leader)) = (&response, leader) {
+        if let Err(AdminError::NotLeader) = &response
+            && let Some(leader) = leader
+        {
             let link = replica.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Service);
             response = forward(&link, &leader.name, LEADER_ROUTE, op, timeout).await;
         }
@@ -176,7 +180,9 @@ async fn transfer(replica: &Replica, consensus: &Consensus, to: Option<&NodeName
             tracing::warn!(cause = %error, "the requested leadership transfer failed");
         }
     })?;
-    let (from, to, term) = (&transferred.old_leader, &transferred.new_leader, transferred.term);
+    let from = &transferred.old_leader;
+    let to = &transferred.new_leader;
+    let term = transferred.term;
     let message = if from == to {
         format!("{to} is already the leader in term {term}")
     } else {
@@ -256,7 +262,7 @@ impl AdminExecutor {
         let started = result.is_ok() && other.is_none();
         // Sending fails if the operator has disconnected. The operation still takes effect.
         let _ = reply.send(result);
-        if let (true, AdminOp::Fail(request)) = (started, op) {
+        if started && let AdminOp::Fail(request) = op {
             // A supervised node leaves the restart to its supervisor.
             let downtime = request.restart_after_ms.filter(|_| !replica.config.supervise);
             let downtime = downtime.map(Duration::from_millis);
@@ -313,7 +319,8 @@ impl AdminExecutor {
             let reason = "peers and direction can be given for isolate only";
             return Err(AdminError::Rejected(reason.into()));
         }
-        let (gate, disk) = (self.replica.links.faults(), &self.replica.disk);
+        let gate = self.replica.links.faults();
+        let disk = &self.replica.disk;
         let message = match request.action {
             FaultAction::Crash => "crashing now".into(),
             FaultAction::Freeze => {
@@ -363,7 +370,8 @@ impl AdminExecutor {
         let superseded = &self.superseded[scope as usize];
         superseded.send_replace(());
         let Some(ms) = ms else { return };
-        let (executor, mut superseded) = (self.clone(), superseded.subscribe());
+        let executor = self.clone();
+        let mut superseded = superseded.subscribe();
         self.replica.rt.spawn_until_stop("fault expiry", async move {
             let duration = Duration::from_millis(ms);
             if tokio::time::timeout(duration, superseded.changed()).await.is_ok() {
@@ -435,7 +443,9 @@ async fn signal_self(action: FaultAction, downtime: Option<Duration>) {
         | FaultAction::Deafen => return,
     };
     tokio::time::sleep(RESPONSE_GRACE).await;
-    if let (FaultAction::Crash, Some(downtime)) = (action, downtime) {
+    if matches!(action, FaultAction::Crash)
+        && let Some(downtime) = downtime
+    {
         let cause = reexec_after(downtime);
         tracing::error!(%cause, "this node cannot restart itself, so it does not crash");
     } else if let Err(error) = kill_process(getpid(), signal) {

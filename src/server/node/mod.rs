@@ -79,13 +79,15 @@ pub fn serve(config: ServeConfig) -> Result<ExitReason, NodeError> {
     let signalled = stop.clone();
     signals::on_stop(move || signalled.cancel(), signals::log_sighup)
         .map_err(|error| NodeError::Signals(error.to_string()))?;
-    let (disk, restart) = (Disk::default(), RestartRequest::default());
+    let disk = Disk::default();
+    let restart = RestartRequest::default();
     if let Some(cause) = check_corruption(&config)?
         && rejoin::rejoin(&config, &cause, &stop)? == rejoin::RejoinOutcome::Stopped
     {
         return Ok(ExitReason::Stopped);
     }
-    let (dir, single_node) = (config.data_dir.clone(), config.peers.is_empty());
+    let dir = config.data_dir.clone();
+    let single_node = config.peers.is_empty();
     match run_until(config, &stop, &disk, &restart) {
         Ok(()) => {
             let Some(downtime) = restart.get() else { return Ok(ExitReason::Stopped) };
@@ -151,7 +153,7 @@ fn run_until(
         node.run(&config, stop, restart).await
     });
     let disk_failed = result.as_ref().is_err_and(NodeError::is_disk);
-    if let (true, Some(store)) = (disk_failed, &store) {
+    if disk_failed && let Some(store) = &store {
         // Leak the store: its threads still run while the process exits, and closing it then would
         // abort (see `close`).
         Box::leak(Box::new(Arc::clone(store)));
@@ -247,17 +249,21 @@ impl Node {
             false => Some(net::listen(config.raft_listen, "Raft port").await?),
         };
         let client_port = net::reserve(config.listen, "client port").await?;
-        let (settings, opened) = (config.clone(), Arc::clone(&datadir));
+        let settings = config.clone();
+        let opened = Arc::clone(&datadir);
         runtimes.raft.blocking(move || prepare_data_dir(&settings, &opened)).await;
-        let (opened, watched) = (Arc::clone(&datadir), disk.clone());
+        let opened = Arc::clone(&datadir);
+        let watched = disk.clone();
         let store = runtimes.raft.blocking(move || open_store(&opened, watched)).await?;
         *database = Some(Arc::clone(&store));
-        let (settings, rt) = (config.clone(), runtimes.raft.clone());
+        let settings = config.clone();
+        let rt = runtimes.raft.clone();
         let opening = move || Replica::open(&settings, rt, store, datadir);
         let mut replica = runtimes.raft.blocking(opening).await?;
         replica.disk = disk.clone();
         warn_about_config(config, &replica.warnings);
-        let (settings, warnings) = (config.clone(), replica.warnings.clone());
+        let settings = config.clone();
+        let warnings = replica.warnings.clone();
         let opening =
             move || AccessControl::open(settings.tokens.as_deref(), &settings.data_dir, warnings);
         let access = runtimes.client.blocking(opening).await?;
@@ -388,7 +394,9 @@ impl Node {
             );
         }
         let (failed, listen_error) = oneshot::channel();
-        let (port, stopped, remote_admin) = (self.client_port, stop.clone(), config.remote_admin);
+        let port = self.client_port;
+        let stopped = stop.clone();
+        let remote_admin = config.remote_admin;
         let security = PortSecurity::Clients(self.credentials.tls);
         client_rt.spawn("client port", async move {
             // Wait for a leader before listening, so that clients use other nodes instead of

@@ -55,7 +55,8 @@ pub fn rejoin(
     stop: &CancellationToken,
 ) -> Result<RejoinOutcome, NodeError> {
     let mut quarantine = QuarantinedDir::open(&config.data_dir, cause)?;
-    let (dir, cause) = (config.data_dir.clone(), quarantine.cause().to_owned());
+    let dir = config.data_dir.clone();
+    let cause = quarantine.cause().to_owned();
     if config.peers.is_empty() {
         return Err(NodeError::Corrupt { dir, cause });
     }

@@ -139,7 +139,9 @@ fn identify(
     name: Option<&NodeName>,
     mut members: Vec<Member>,
 ) -> Result<Member, RecoverError> {
-    if let (true, Some(config)) = (members.is_empty(), bootstrap::stored_config(path)) {
+    if members.is_empty()
+        && let Some(config) = bootstrap::stored_config(path)
+    {
         members.extend(config.founders.iter().map(Founder::to_member));
     }
     let only = members.first().filter(|_| members.len() == 1).map(|only| &only.name);
@@ -177,7 +179,8 @@ pub(super) fn carve_journal(dir: &Path) -> Result<MemoryStore, StoreError> {
         Ok(())
     })?;
     entries.sort();
-    let (mut batch, mut records) = (Batch::default(), BTreeMap::new());
+    let mut batch = Batch::default();
+    let mut records = BTreeMap::new();
     for (_, key, value) in entries {
         match serde_json::from_slice::<Record>(&value) {
             Ok(record) if record.test_run.is_some() => continue,

@@ -84,7 +84,8 @@ impl Scrubber {
     }
 
     async fn scrub_if_needed(&self, consensus: &Consensus) -> Result<(), StoreError> {
-        let (rt, store) = (&self.replica.rt, self.replica.store());
+        let rt = &self.replica.rt;
+        let store = self.replica.store();
         let read = move || {
             let scrubbed = load(&*store, Column::Meta, SCRUBBED_KEY, SCRUBBED)?.unwrap_or(0_u64);
             Ok::<_, StoreError>((LedgerState::load(&*store)?.erasures, scrubbed))

@@ -321,7 +321,8 @@ impl StatusPublisher {
     /// Returns the names and the HTTP and Raft addresses of all other nodes: members, and
     /// configured nodes that are not members yet.
     fn peer_addrs(&self) -> BTreeMap<NodeName, (String, String)> {
-        let (config, view) = (&self.replica.config, self.replica.views.borrow());
+        let config = &self.replica.config;
+        let view = self.replica.views.borrow();
         let members = view.members.iter().map(|it| (&it.name, &it.http_addr, &it.raft_addr));
         // A member's addresses replace the configured ones.
         let others = config.nodes().chain(members).filter(|(name, ..)| **name != config.id);

@@ -37,21 +37,26 @@ pub fn carve(dir: &Path, visit: &mut EntryVisitor<'_>) -> Result<bool> {
     let failed = |path: &Path, error| StoreError::Io(format!("{}: {error}", path.display()));
     let files = |extension| wal::numbered_files(dir, extension).map_err(|error| failed(dir, error));
     let read = |path: &Path| fs::read(path).map_err(|error| failed(path, error));
-    let (mut last, mut order, mut has_intact_end) = (0, SEQUENCE_END, true);
+    let mut last_sequence = 0;
     for (_, path) in files("sst")? {
         carve_table(&read(&path)?, &mut |entry| {
-            last = last.max(entry.order);
+            last_sequence = last_sequence.max(entry.order);
             visit(entry)
         })?;
     }
+    // Every entry of a log is newer than all entries of the tables.
+    let mut order = SEQUENCE_END;
+    let mut has_intact_end = true;
     for (_, path) in files("log")? {
         let log = read(&path)?;
-        last = last.max(wal::last_sequence(&log));
+        last_sequence = last_sequence.max(wal::last_sequence(&log));
         has_intact_end = carve_log(&log, &mut order, visit)?;
     }
-    let last = last.saturating_sub(u64::from(!has_intact_end));
+    if !has_intact_end {
+        last_sequence = last_sequence.saturating_sub(1);
+    }
     let durable = durable_seq::read(&durable_seq::path_for(dir)).unwrap_or_default();
-    let has_last_write = durable.is_some_and(|durable| last >= durable.writes);
+    let has_last_write = durable.is_some_and(|durable| last_sequence >= durable.writes);
     // A failed start may have mistaken corruption for a torn tail.
     let torn = dir.join(wal::TORN_FILE);
     if !has_last_write && torn.exists() {
@@ -64,11 +69,15 @@ fn carve_table(table: &[u8], visit: &mut EntryVisitor<'_>) -> Result<()> {
     // A key shares a prefix with the key before it. That key has no valid checksum if it belongs to
     // a deletion or a corrupt value. So keep every plausible key, by the offset after its entry.
     let mut unverified: BTreeMap<usize, Vec<Vec<u8>>> = BTreeMap::new();
-    let (mut intact_key, mut at) = (Vec::new(), 0);
+    let mut intact_key = Vec::new();
+    let mut at = 0;
     while at < table.len() {
-        let (mut rest, previous) = (&table[at..], unverified.remove(&at).unwrap_or_default());
+        let mut rest = &table[at..];
+        let previous = unverified.remove(&at).unwrap_or_default();
         at += 1;
-        let Some((shared, suffix, stored)) = take_table_entry(&mut rest) else { continue };
+        let Some(TableEntry { shared, suffix, stored }) = take_table_entry(&mut rest) else {
+            continue;
+        };
         let end = table.len() - rest.len();
         let prefixes = previous.iter().chain([&intact_key]).filter_map(|key| key.get(..shared));
         let keys: BTreeSet<_> = prefixes.map(|prefix| [prefix, suffix].concat()).collect();
@@ -79,7 +88,8 @@ fn carve_table(table: &[u8], visit: &mut EntryVisitor<'_>) -> Result<()> {
             };
             if let Some(entry) = verify(key, stored, u64::from_le_bytes(*trailer) >> 8) {
                 visit(entry)?;
-                (intact_key, at) = (full_key, end);
+                intact_key = full_key;
+                at = end;
                 unverified.clear();
                 break;
             }
@@ -89,24 +99,37 @@ fn carve_table(table: &[u8], visit: &mut EntryVisitor<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Returns the number of shared key bytes, the rest of the key, and the stored value.
-fn take_table_entry<'a>(bytes: &mut &'a [u8]) -> Option<(usize, &'a [u8], &'a [u8])> {
+/// An unverified entry of a table.
+struct TableEntry<'a> {
+    /// The number of key bytes that it shares with the entry before it.
+    shared: usize,
+    /// The rest of the key.
+    suffix: &'a [u8],
+    /// The value with its checksum.
+    stored: &'a [u8],
+}
+
+fn take_table_entry<'a>(bytes: &mut &'a [u8]) -> Option<TableEntry<'a>> {
     let shared = take_varint(bytes).filter(|size| *size <= KEY_BYTES_MAX)?;
     let suffix_bytes = take_varint(bytes).filter(|size| (1..=KEY_BYTES_MAX).contains(size))?;
     let value_bytes = take_varint(bytes)?;
-    Some((shared, bytes.split_off(..suffix_bytes)?, bytes.split_off(..value_bytes)?))
+    let suffix = bytes.split_off(..suffix_bytes)?;
+    Some(TableEntry { shared, suffix, stored: bytes.split_off(..value_bytes)? })
 }
 
 /// Returns true if the log is empty, or ends with an intact entry.
 fn carve_log(log: &[u8], order: &mut u64, visit: &mut EntryVisitor<'_>) -> Result<bool> {
     let joined = wal::join_fragments(log);
-    let (mut rest, mut has_intact_end) = (&joined[..], joined.is_empty());
+    let mut rest = &joined[..];
+    let mut has_intact_end = joined.is_empty();
     while let Some(tag) = rest.iter().position(|byte| *byte == PUT_TAG) {
         rest = &rest[tag + 1..];
         let mut after = rest;
         if let Some(entry) = take_log_entry(&mut after, *order) {
             visit(entry)?;
-            (rest, *order, has_intact_end) = (after, *order + 1, after.is_empty());
+            rest = after;
+            *order += 1;
+            has_intact_end = after.is_empty();
         }
     }
     Ok(has_intact_end)

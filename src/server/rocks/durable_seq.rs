@@ -166,10 +166,13 @@ impl SeqFile {
         if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
             File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
         }
-        let (dirty, broken) = (AtomicBool::new(false), AtomicBool::new(false));
-        let durable = Mutex::new(durable);
-        let state =
-            Arc::new(SeqFileState { path: path.to_owned(), file, durable, dirty, failed: broken });
+        let state = Arc::new(SeqFileState {
+            path: path.to_owned(),
+            file,
+            durable: Mutex::new(durable),
+            dirty: AtomicBool::new(false),
+            failed: AtomicBool::new(false),
+        });
         let weak = Arc::downgrade(&state);
         let thread = std::thread::Builder::new().name("store-seq".into());
         thread.spawn(move || sync_loop(&weak)).map_err(failed)?;

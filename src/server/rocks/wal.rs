@@ -147,14 +147,17 @@ fn fragments(log: &[u8]) -> impl Iterator<Item = (u8, Option<&[u8]>)> {
 
 /// Returns the sequence number of the last complete write in a possibly corrupt log, or 0.
 pub fn last_sequence(log: &[u8]) -> u64 {
-    let (mut range, mut last) = (None, 0);
+    let mut range = None;
+    let mut last = 0;
     for (kind, data) in fragments(log) {
         // No write ends with so many zeros, but a lost sector does.
         let Some(data) = data.filter(|data| !data.ends_with(&[0; 16])) else { continue };
         if matches!(kind, FULL | FIRST) {
             range = data.get(..BATCH_HEADER_BYTES).and_then(sequence_range);
         }
-        if let (FULL | LAST, Some((_, next))) = (kind, range) {
+        if matches!(kind, FULL | LAST)
+            && let Some((_, next)) = range
+        {
             last = next.saturating_sub(1);
         }
     }
@@ -221,8 +224,10 @@ enum ScanEnd {
 /// Scans all fragments, and calls `follows` with the half-open sequence range of each complete
 /// record. Stops if `follows` returns false.
 fn scan(bytes: &[u8], mut follows: impl FnMut(u64, u64) -> bool) -> ScanEnd {
-    // The offset and the leading bytes of the current, unfinished record.
-    let (mut open, mut batch_header) = (None, Vec::new());
+    // The offset of the current, unfinished record.
+    let mut open = None;
+    // The leading bytes of that record.
+    let mut batch_header = Vec::new();
     let mut at = 0;
     while at < bytes.len() {
         let left = BLOCK_BYTES - at % BLOCK_BYTES;
@@ -232,8 +237,8 @@ fn scan(bytes: &[u8], mut follows: impl FnMut(u64, u64) -> bool) -> ScanEnd {
         }
         let begin = open.unwrap_or(at);
         let Some(header) = bytes.get(at..at + HEADER_BYTES) else { return ScanEnd::Torn(begin) };
-        let (length, kind) =
-            (usize::from(u16::from_le_bytes([header[4], header[5]])), header[TYPE_OFFSET]);
+        let length = usize::from(u16::from_le_bytes([header[4], header[5]]));
+        let kind = header[TYPE_OFFSET];
         if kind == 0 && length == 0 && bytes[at..].iter().all(|byte| *byte == 0) {
             return ScanEnd::Torn(begin);
         }

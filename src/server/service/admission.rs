@@ -31,18 +31,38 @@ pub enum WorkKind {
     Other,
 }
 
-/// Maximum number of concurrent requests of each class: small images, large images, others.
-const SLOTS: [usize; 3] = [64, 32, usize::MAX];
 /// Large images leave one eighth of the memory to other requests.
 const RESERVE_DIVISOR: u64 = 8;
 /// A queue switches to LIFO once its oldest request has waited this fraction of the timeout.
 const LIFO_THRESHOLD: f64 = 2.0 / 3.0;
 
-fn lane_index(kind: WorkKind, bytes: u64) -> usize {
-    match kind {
-        WorkKind::Codec if bytes <= SMALL_BODY_BYTES_MAX => 0,
-        WorkKind::Codec => 1,
-        WorkKind::Other => 2,
+/// Requests of one class share a queue and a limit on concurrency.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RequestClass {
+    SmallImage,
+    LargeImage,
+    Other,
+}
+
+impl RequestClass {
+    /// The classes in the order in which their queues are served.
+    const ALL: [Self; 3] = [Self::SmallImage, Self::LargeImage, Self::Other];
+
+    fn of(kind: WorkKind, bytes: u64) -> Self {
+        match kind {
+            WorkKind::Codec if bytes <= SMALL_BODY_BYTES_MAX => Self::SmallImage,
+            WorkKind::Codec => Self::LargeImage,
+            WorkKind::Other => Self::Other,
+        }
+    }
+
+    /// Returns the maximum number of concurrent requests.
+    fn slots(self) -> usize {
+        match self {
+            Self::SmallImage => 64,
+            Self::LargeImage => 32,
+            Self::Other => usize::MAX,
+        }
     }
 }
 
@@ -57,7 +77,19 @@ pub(crate) struct AdmissionController {
 #[derive(Debug, Default)]
 struct AdmissionState {
     reserved_bytes: u64,
-    lanes: [WaitQueue; 3],
+    small_images: WaitQueue,
+    large_images: WaitQueue,
+    others: WaitQueue,
+}
+
+impl AdmissionState {
+    fn queue(&mut self, class: RequestClass) -> &mut WaitQueue {
+        match class {
+            RequestClass::SmallImage => &mut self.small_images,
+            RequestClass::LargeImage => &mut self.large_images,
+            RequestClass::Other => &mut self.others,
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -77,7 +109,7 @@ struct Waiter {
 #[derive(Debug)]
 pub struct Permit {
     limiter: Arc<AdmissionController>,
-    lane: usize,
+    class: RequestClass,
     bytes: u64,
     /// How long the request may still wait for a codec thread.
     timeout: Duration,
@@ -96,13 +128,13 @@ impl AdmissionController {
     /// the wait took too long.
     pub(crate) async fn admit(self: &Arc<Self>, kind: WorkKind, bytes: u64) -> Result<Permit> {
         let timeout = self.timeout;
-        let lane = lane_index(kind, bytes);
-        if bytes > self.memory_limit(lane) {
-            return Err(ServiceError::MemoryLimit { bytes, max_bytes: self.memory_limit(lane) });
+        let class = RequestClass::of(kind, bytes);
+        if bytes > self.memory_limit(class) {
+            return Err(ServiceError::MemoryLimit { bytes, max_bytes: self.memory_limit(class) });
         }
         let since = clock::now();
         let (sender, receiver) = oneshot::channel();
-        self.state.lock().lanes[lane].waiting.push_back(Waiter { since, bytes, sender });
+        self.state.lock().queue(class).waiting.push_back(Waiter { since, bytes, sender });
         self.dispatch();
         let Ok(Ok(mut permit)) = tokio::time::timeout(timeout, receiver).await else {
             return Err(ServiceError::QueueTimeout { timeout });
@@ -116,9 +148,12 @@ impl AdmissionController {
         self.state.lock().reserved_bytes
     }
 
-    /// Returns the total body memory up to which `lane` may admit requests.
-    fn memory_limit(&self, lane: usize) -> u64 {
-        if lane == 1 { self.max_bytes - self.max_bytes / RESERVE_DIVISOR } else { self.max_bytes }
+    /// Returns the total body memory up to which `class` may admit requests.
+    fn memory_limit(&self, class: RequestClass) -> u64 {
+        match class {
+            RequestClass::LargeImage => self.max_bytes - self.max_bytes / RESERVE_DIVISOR,
+            RequestClass::SmallImage | RequestClass::Other => self.max_bytes,
+        }
     }
 
     /// Admits waiting requests until a limit is reached.
@@ -133,14 +168,14 @@ impl AdmissionController {
     fn next(self: &Arc<Self>) -> Option<(oneshot::Sender<Permit>, Permit)> {
         let mut state = self.state.lock();
         let overdue = self.timeout.mul_f64(LIFO_THRESHOLD);
-        for (lane, slots) in SLOTS.into_iter().enumerate() {
+        for class in RequestClass::ALL {
             // Drop cancelled requests, whose age would otherwise keep the queue in LIFO mode.
-            let waiting = &mut state.lanes[lane].waiting;
+            let waiting = &mut state.queue(class).waiting;
             while waiting.front().is_some_and(|first| first.sender.is_closed()) {
                 waiting.pop_front();
             }
-            while state.lanes[lane].active < slots {
-                let waiting = &mut state.lanes[lane].waiting;
+            while state.queue(class).active < class.slots() {
+                let waiting = &mut state.queue(class).waiting;
                 let newest_first =
                     waiting.front().is_some_and(|first| first.since.elapsed() > overdue);
                 let next = if newest_first { waiting.pop_back() } else { waiting.pop_front() };
@@ -148,8 +183,8 @@ impl AdmissionController {
                 if next.sender.is_closed() {
                     continue;
                 }
-                if state.reserved_bytes + next.bytes > self.memory_limit(lane) {
-                    let waiting = &mut state.lanes[lane].waiting;
+                if state.reserved_bytes + next.bytes > self.memory_limit(class) {
+                    let waiting = &mut state.queue(class).waiting;
                     if newest_first {
                         waiting.push_back(next)
                     } else {
@@ -158,9 +193,10 @@ impl AdmissionController {
                     break;
                 }
                 state.reserved_bytes += next.bytes;
-                state.lanes[lane].active += 1;
-                let (limiter, timeout) = (Arc::clone(self), self.timeout);
-                return Some((next.sender, Permit { limiter, lane, bytes: next.bytes, timeout }));
+                state.queue(class).active += 1;
+                let limiter = Arc::clone(self);
+                let permit = Permit { limiter, class, bytes: next.bytes, timeout: self.timeout };
+                return Some((next.sender, permit));
             }
         }
         None
@@ -177,7 +213,7 @@ impl Permit {
     /// # Errors
     /// The same errors as for [`AdmissionController::admit`].
     pub async fn grow_to(&mut self, bytes: u64) -> Result<()> {
-        let max_bytes = self.limiter.memory_limit(self.lane);
+        let max_bytes = self.limiter.memory_limit(self.class);
         if bytes > max_bytes {
             return Err(ServiceError::MemoryLimit { bytes, max_bytes });
         }
@@ -195,7 +231,8 @@ impl Permit {
     pub(super) fn try_grow_to(&mut self, bytes: u64) -> bool {
         let more = bytes.saturating_sub(self.bytes);
         let mut state = self.limiter.state.lock();
-        let fits = more == 0 || state.reserved_bytes + more <= self.limiter.memory_limit(self.lane);
+        let fits =
+            more == 0 || state.reserved_bytes + more <= self.limiter.memory_limit(self.class);
         if fits {
             state.reserved_bytes += more;
             drop(state);
@@ -229,7 +266,7 @@ impl Drop for Permit {
     fn drop(&mut self) {
         let mut state = self.limiter.state.lock();
         state.reserved_bytes -= self.bytes;
-        state.lanes[self.lane].active -= 1;
+        state.queue(self.class).active -= 1;
         drop(state);
         self.limiter.dispatch();
     }

@@ -32,7 +32,8 @@ impl Service {
         if !self.watermark_keys().await?.is_empty() {
             self.check_secret_file().await?;
         }
-        let (secret, solo) = (self.deps().secret.secret().cloned(), self.deps().ledger.journal());
+        let secret = self.deps().secret.secret().cloned();
+        let solo = self.deps().ledger.journal();
         let template =
             Record::blank(clock::uuid_v7().into(), self.deps().node.clone(), clock::unix_ms());
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
@@ -56,7 +57,8 @@ impl Service {
 
     /// Checks that the file that an operator would keep still has the secret in this node's memory.
     async fn check_secret_file(&self) -> Result<()> {
-        let (keyring, file) = (self.deps().secret.clone(), self.deps().info.secret_file.clone());
+        let keyring = self.deps().secret.clone();
+        let file = self.deps().info.secret_file.clone();
         self.blocking(move || {
             let fingerprint = keyring.secret().ok_or(ServiceError::NoSecret)?.fingerprint();
             // An operator may pass the secret through a pipe or a temporary file.

@@ -81,7 +81,8 @@ impl LedgerCopies {
         let exact = self.ledger.by_stego_digest(&sha256)?.and_then(|it| Some(it.mark?.id.0));
         let query = Query { suspect, originals: &[], exact, effort: Effort::Quick };
         let findings = stegcluster_watermark::trace(self, query)?;
-        let (mut parents, mut ancestors) = (Vec::new(), Vec::new());
+        let mut parents = Vec::new();
+        let mut ancestors = Vec::new();
         for (copy, image) in findings.named() {
             let steps = |corner: [f64; 2]| corner.map(|v| (v * CORNER_STEPS).round() as i32);
             let corners = image.geometry.outline.map(steps);

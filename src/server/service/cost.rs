@@ -43,8 +43,8 @@ pub(super) fn embed(
     }
     let raster = cover.raster_bytes;
     // The `*_work` values are per pixel, in sixteenths of a `JobCost::work` unit.
-    let (decoding, decoding_work) =
-        if cover.pixels_cached { (0, 0) } else { (cover.decoding_bytes, 16) };
+    let decoding = if cover.pixels_cached { 0 } else { cover.decoding_bytes };
+    let decoding_work = if cover.pixels_cached { 0 } else { 16 };
     // An unencrypted payload that fits in the top 1/64 of the image is cheap: the raster is not
     // copied, and the remaining rows come compressed from the cache. The PNG encoder's memory is
     // still counted, in case of a cache miss.
@@ -59,7 +59,8 @@ pub(super) fn embed(
         _ if is_at_top => (encoding, if cover.pixels_cached { 1 } else { 12 }),
         _ => (raster + encoding, 12),
     };
-    let (reporting, reporting_work) = if report { (4 * raster, 128) } else { (0, 0) };
+    let reporting = if report { 4 * raster } else { 0 };
+    let reporting_work = if report { 128 } else { 0 };
     JobCost {
         bytes: decoding + embedding + reporting + secret_bytes + key_bytes(encrypted),
         work: BASE_WORK + cover.pixels * (decoding_work + embedding_work + reporting_work) / 16,
@@ -68,7 +69,8 @@ pub(super) fn embed(
 
 /// Estimates an embed into the coefficients of a JPEG.
 fn jpeg_embed(cover: &ImageInfo, secret_bytes: u64, encrypted: bool, report: bool) -> JobCost {
-    let (pixels, raster) = (cover.pixels, cover.raster_bytes);
+    let pixels = cover.pixels;
+    let raster = cover.raster_bytes;
     // Coefficients take two bytes each. Computing their embedding costs takes four per sample.
     let reading = if cover.dct_cached { 0 } else { 3 * raster + 5 * pixels + 2 * cover.file_bytes };
     // Add memory for the new coefficients, the trellis, and the output file (at most `raster`
@@ -100,27 +102,49 @@ pub(super) fn extract(image: &ImageInfo, encrypted: bool) -> JobCost {
     }
 }
 
+/// What watermarking needs for one kind of image.
+struct MarkPhases {
+    /// Memory for the prepared image, which all phases after decoding hold.
+    host_bytes: u64,
+    decoding_bytes: u64,
+    /// Memory for encoding and decoding one copy.
+    copying_bytes: u64,
+    work_per_pixel: u64,
+}
+
 /// Estimates the cost of watermarking, with the check of the copy. `is_cached` is true if the
 /// prepared image is cached. The job has phases, and needs the memory of the largest.
 pub(super) fn mark(image: &ImageInfo, options: &CopyOptions, is_cached: bool) -> JobCost {
-    let (pixels, raster, file) = (image.pixels, image.raster_bytes, image.file_bytes);
+    let pixels = image.pixels;
+    let raster = image.raster_bytes;
+    let file = image.file_bytes;
     // The two layers and the mask are interpolated to the image's width, for either orientation.
     let rows = 4700 * u64::from(image.width.max(image.height));
     let planning = 2 * pixels + (2 * pixels).max(PLANNING_BYTES_MAX.min(17 * pixels));
-    let (host, decoding, copying, work) = match image.coefficient_bytes {
+    let phases = match image.coefficient_bytes {
         // The check decodes the copy's luma coefficients and samples.
-        Some(coefficients) if options.keeps_jpeg() => {
-            (coefficients + file, coefficients + 4 * file, 2 * file + 3 * pixels, 1)
-        }
-        _ => {
-            let encoding = raster + encoding_bytes(raster).max(10 * pixels);
-            (raster + file, image.decoding_bytes.max(2 * raster), encoding, 4)
-        }
+        Some(coefficients) if options.keeps_jpeg() => MarkPhases {
+            host_bytes: coefficients + file,
+            decoding_bytes: coefficients + 4 * file,
+            copying_bytes: 2 * file + 3 * pixels,
+            work_per_pixel: 1,
+        },
+        _ => MarkPhases {
+            host_bytes: raster + file,
+            decoding_bytes: image.decoding_bytes.max(2 * raster),
+            copying_bytes: raster + encoding_bytes(raster).max(10 * pixels),
+            work_per_pixel: 4,
+        },
     };
     // The mask of a graphic has 2 bytes per pixel.
-    let copying = copying + 2 * pixels + CHECK_BYTES_MAX.min(16 * pixels);
-    let bytes = if is_cached { copying } else { decoding.max(host + planning.max(copying)) };
-    let work = BASE_WORK + pixels * work + if is_cached { 0 } else { 2 * pixels + CHECK_PIXELS };
+    let copying = phases.copying_bytes + 2 * pixels + CHECK_BYTES_MAX.min(16 * pixels);
+    let bytes = if is_cached {
+        copying
+    } else {
+        phases.decoding_bytes.max(phases.host_bytes + planning.max(copying))
+    };
+    let preparing_work = if is_cached { 0 } else { 2 * pixels + CHECK_PIXELS };
+    let work = BASE_WORK + pixels * phases.work_per_pixel + preparing_work;
     JobCost { bytes: bytes + rows, work }
 }
 
@@ -136,11 +160,11 @@ pub(super) fn trace(image: &ImageInfo, originals: &[ImageInfo], keys: u64) -> Jo
     let kept = |it: &ImageInfo| it.pixels.min(ORIGINAL_PIXELS_MAX) * if it.is_jpeg { 1 } else { 2 };
     let phases = originals.iter().map(|original| decoding(original) + 4 * ORIGINAL_PIXELS_MAX);
     let bytes = phases.fold(decoding(image).max(2 * image.pixels + SEARCH_BYTES), u64::max);
-    let (count, pixels) =
-        (originals.len() as u64, originals.iter().map(|it| it.pixels).sum::<u64>());
+    let searches = keys + originals.len() as u64;
+    let original_pixels: u64 = originals.iter().map(|it| it.pixels).sum();
     JobCost {
         bytes: bytes + originals.iter().map(kept).sum::<u64>(),
-        work: BASE_WORK + image.pixels + pixels + SEARCH_PIXELS * (keys + count),
+        work: BASE_WORK + image.pixels + original_pixels + SEARCH_PIXELS * searches,
     }
 }
 

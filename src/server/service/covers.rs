@@ -46,7 +46,8 @@ impl Service {
             return Ok((cover, self.inner.default_cover_sha256));
         }
         let key = [&self.inner.default_cover_sha256.0[..], &steps.to_be_bytes()];
-        let (key, cache) = (Digest::sha256_parts(key), self.deps().covers.clone());
+        let key = Digest::sha256_parts(key);
+        let cache = self.deps().covers.clone();
         if let Some(cached) = cache.peek::<EnlargedCover>(key) {
             return Ok((cached.file.clone(), cached.sha256));
         }

@@ -89,10 +89,13 @@ impl Service {
     /// unknown, and a retry with the same id is safe.
     pub async fn embed(&self, request: EmbedRequest, mut permit: Permit) -> Result<EmbedResult> {
         let id = request.id.clone().unwrap_or_else(|| clock::uuid_v7().into());
-        let (secret_bytes, min_durability) = (request.secret.len() as u64, request.min_durability);
-        let (by, test_run) = (request.by.clone(), request.test_run.clone());
+        let secret_bytes = request.secret.len() as u64;
+        let min_durability = request.min_durability;
+        let by = request.by.clone();
+        let test_run = request.test_run.clone();
         let choice = self.choose_cover(&request, permit.timeout()).await?;
-        let (cover_bytes, cover_sha256) = (choice.cover.len() as u64, choice.sha256);
+        let cover_bytes = choice.cover.len() as u64;
+        let cover_sha256 = choice.sha256;
         let output = self.run_embed(request, choice, id.clone(), &mut permit).await?;
         // Release the body's memory before waiting for the commit.
         drop(permit);
@@ -181,7 +184,8 @@ impl Service {
             Some(info) => info,
             None => *probed.insert(self.probe(choice.cover.clone(), permit).await?).info(),
         };
-        let (encrypted, as_json) = (request.passphrase.is_some(), request.as_json);
+        let encrypted = request.passphrase.is_some();
+        let as_json = request.as_json;
         let CoverChoice { method, bits, .. } = choice;
         let method =
             stegcluster_stego::method_for(info.is_jpeg, method, bits, request.format, encrypted)?;

@@ -91,7 +91,8 @@ struct NameScan {
 impl NameScan {
     /// Returns the next matches, as many as one record can list. Empty at the end.
     fn next_erasure(&mut self) -> Result<Erasure, StoreError> {
-        let (folded, mut erasure) = (self.name.folded(), Erasure::default());
+        let folded = self.name.folded();
+        let mut erasure = Erasure::default();
         // Start with a small page, because the rest of the last page is read again.
         let mut limit = Erasure::IDS_MAX;
         loop {

@@ -67,8 +67,9 @@ impl Service {
         let cover = match cover {
             Some(cover) => cover,
             None => {
-                let (default, other) = (self.deps().default_cover.clone(), image.bytes().clone());
-                let probe = move || stegcluster_stego::steps_between(&default, &other);
+                let default = self.deps().default_cover.clone();
+                let upload = image.bytes().clone();
+                let probe = move || stegcluster_stego::steps_between(&default, &upload);
                 let steps = self.blocking(probe).await?.unwrap_or_default();
                 self.default_cover(steps, permit.timeout()).await?.0
             }

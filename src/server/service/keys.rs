@@ -121,7 +121,8 @@ impl Service {
     pub(super) async fn propose(&self, commands: Vec<Command>) -> Result<Vec<Outcome>> {
         let service = self.clone();
         self.detached("propose", async move {
-            let (ledger, mut outcomes) = (&service.deps().ledger, Vec::new());
+            let ledger = &service.deps().ledger;
+            let mut outcomes = Vec::new();
             for chunk in commands.chunks(COMMANDS_MAX) {
                 outcomes.extend(ledger.propose(chunk.to_vec()).await?);
             }

@@ -80,7 +80,8 @@ fn search(
     if let Some(record) = exact.filter(|record| filter.matches(record)) {
         return Ok((if after.is_none() { vec![record] } else { Vec::new() }, None));
     }
-    let (lowercase, mut found) = (text.to_lowercase(), Vec::new());
+    let lowercase = text.to_lowercase();
+    let mut found = Vec::new();
     for _ in 0..SEARCH_RECORDS_MAX / RECORDS_PAGE_MAX {
         let (mut page, next) = list(ledger, filter, after.as_ref(), RECORDS_PAGE_MAX)?;
         for record in page.iter().filter(|record| matches(record, text, &lowercase)) {

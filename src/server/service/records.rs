@@ -69,7 +69,8 @@ impl Service {
     pub(super) async fn put(&self, record: Record, min_durability: Durability) -> Result<Receipt> {
         let service = self.clone();
         self.detached("record", async move {
-            let (ledger, by) = (&service.deps().ledger, record.by.clone());
+            let ledger = &service.deps().ledger;
+            let by = record.by.clone();
             let mut receipt = ledger.put(record.clone(), min_durability).await?;
             if receipt.record.by != by {
                 receipt = ledger.put(record.scoped_to_token(), min_durability).await?;

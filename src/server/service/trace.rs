@@ -138,7 +138,8 @@ struct Lookup {
 
 impl Lookup {
     fn new(index: &LedgerCopies, digest: Option<Digest>, given: Vec<HashedFile>) -> Result<Self> {
-        let (mut originals, mut unknown) = (Vec::new(), Vec::new());
+        let mut originals = Vec::new();
+        let mut unknown = Vec::new();
         for file in given.into_iter().unique_by(|file| file.sha256) {
             match index.copy_of(file.sha256)? {
                 Some(_) => originals.push(file),
@@ -148,7 +149,8 @@ impl Lookup {
         if let Some(error) = unknown.first().filter(|_| originals.is_empty()) {
             return Err(error.clone());
         }
-        let (ledger, committed) = (&index.ledger, index.ledger.committed());
+        let ledger = &index.ledger;
+        let committed = index.ledger.committed();
         let exact = digest.map(|digest| ledger.by_stego_digest(&digest)).transpose()?.flatten();
         let is_restored = exact.as_ref().map(|it| committed.may_be_restored(it)).transpose()?;
         let is_trusted = is_restored == Some(false);
@@ -256,35 +258,45 @@ fn verdict(traced: &TraceResponse) -> MatchKind {
     }
 }
 
+/// A copy that a trace names.
+struct NamedCopy {
+    /// The score of its fingerprint.
+    fingerprint: f32,
+    record: Record,
+}
+
 /// Adds `image` and its leads to `traced`, and its named copies with their scores to `named`.
 fn describe_image(
     image: &LocatedImage,
     ledger: &KnownRecords,
     traced: &mut TraceResponse,
-    named: &mut Vec<(f32, Record)>,
+    named: &mut Vec<NamedCopy>,
 ) -> Result<()> {
     let next_step = next_step(image.is_informed);
-    let (mut scores, mut newest, leads_before) = (Vec::new(), None::<Record>, traced.leads.len());
+    let mut scores = Vec::new();
+    let mut newest: Option<Record> = None;
+    let leads_before = traced.leads.len();
     let is_anybody_named = image.named().next().is_some();
     for copy in image.scores.copies.iter().take(SCORES_MAX) {
         let Some(record) = ledger.by_watermark(WatermarkId(copy.id))? else { continue };
-        let mut chances = None;
-        if let Outcome::Named { chance, chance_if_forged } = copy.outcome {
-            chances = Some((chance, chance_if_forged));
-            traced.chance = Some(traced.chance.map_or(chance, |other| other.max(chance)));
-            named.push((copy.fingerprint, record.clone()));
-        }
-        let unproved = unproved(copy, is_anybody_named, next_step);
-        traced.leads.extend(unproved.map(|(kind, message)| lead(kind, record.clone(), message)));
-        scores.push(CopyScore {
+        let mut score = CopyScore {
             record: record.id.clone(),
             recipient: record.mark.as_ref().and_then(|mark| mark.recipient.clone()),
             fingerprint: copy.fingerprint,
             pattern: copy.pattern,
             named: copy.is_named(),
-            chance: chances.map(|chances| chances.0),
-            chance_if_forged: chances.map(|chances| chances.1),
-        });
+            chance: None,
+            chance_if_forged: None,
+        };
+        if let Outcome::Named { chance, chance_if_forged } = copy.outcome {
+            score.chance = Some(chance);
+            score.chance_if_forged = Some(chance_if_forged);
+            traced.chance = Some(traced.chance.map_or(chance, |other| other.max(chance)));
+            named.push(NamedCopy { fingerprint: copy.fingerprint, record: record.clone() });
+        }
+        let unproved = unproved(copy, is_anybody_named, next_step);
+        traced.leads.extend(unproved.map(|(kind, message)| lead(kind, record.clone(), message)));
+        scores.push(score);
         // The copy with the best score would look like a suspect.
         newest = newest.into_iter().chain([record]).max_by_key(|record| record.time_ms);
     }
@@ -365,8 +377,8 @@ fn stray_lead(
     let Some(record) = ledger.by_watermark(id)?.filter(|_| stray != Stray::Unrecorded) else {
         let message = "the watermark is one of this cluster, but the ledger has no record of it; \
                        the copy may be newer than a restored backup, or forged";
-        let (kind, message) = (LeadKind::Unrecorded, message.to_owned());
-        return Ok(Lead { kind, mark: Some(id), record: None, message });
+        let message = message.to_owned();
+        return Ok(Lead { kind: LeadKind::Unrecorded, mark: Some(id), record: None, message });
     };
     let next_step = next_step(originals.contains(&record.cover_sha256));
     Ok(if stray == Stray::WrongImage {
@@ -381,9 +393,9 @@ fn stray_lead(
 }
 
 /// Orders records by descending score, except that a copy comes after its parents.
-fn in_chain_order(mut named: Vec<(f32, Record)>) -> Vec<Record> {
-    named.sort_by(|a, b| b.0.total_cmp(&a.0));
-    let records = named.into_iter().map(|(_, record)| record);
+fn in_chain_order(mut named: Vec<NamedCopy>) -> Vec<Record> {
+    named.sort_by(|a, b| b.fingerprint.total_cmp(&a.fingerprint));
+    let records = named.into_iter().map(|copy| copy.record);
     let mut waiting: Vec<Record> = records.unique_by(|record| record.id.clone()).collect();
     let mut ordered = Vec::new();
     while !waiting.is_empty() {

@@ -5,7 +5,7 @@
 
 mod http;
 pub mod node;
-pub mod pool;
+mod pool;
 pub mod rocks;
 mod service;
 

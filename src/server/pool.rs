@@ -46,7 +46,8 @@ pub enum PoolError {
     Stopped,
 }
 
-/// A handle to the threads. Dropping the last clone has the same effect as [`Pool::shutdown`].
+/// A handle to the threads. Dropping the last clone stops them without waiting: running jobs finish,
+/// and queued jobs get [`PoolError::Stopped`].
 #[derive(Debug, Clone)]
 pub struct Pool {
     owner: Arc<StopOnDrop>,
@@ -405,6 +406,7 @@ impl Pool {
 
     /// Stops the pool without waiting. Running jobs finish and return their results. Queued and
     /// later jobs get [`PoolError::Stopped`].
+    #[cfg(test)]
     pub fn shutdown(&self) {
         self.owner.shared.stop();
     }

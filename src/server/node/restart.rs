@@ -23,10 +23,10 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Set if an operator stopped the node for a restart. Holds the time after which the node restarts
 /// itself, or `None` if that is left to a supervisor.
-pub type RestartRequest = Arc<OnceLock<Option<Duration>>>;
+pub(super) type RestartRequest = Arc<OnceLock<Option<Duration>>>;
 
 /// Blocks until the disk of `dir` has enough free space. Returns false if `stop` is cancelled.
-pub fn wait_for_space(dir: &Path, disk: &Disk, stop: &CancellationToken) -> bool {
+pub(super) fn wait_for_space(dir: &Path, disk: &Disk, stop: &CancellationToken) -> bool {
     let limit_bytes = stegcluster_api::limits::DISK_RESUME_BYTES;
     let mut logged_at = None;
     while !stop.is_cancelled() {
@@ -47,13 +47,13 @@ pub fn wait_for_space(dir: &Path, disk: &Disk, stop: &CancellationToken) -> bool
 }
 
 /// Re-executes this binary with the same arguments. Returns only on failure.
-pub fn reexec() -> io::Error {
+pub(super) fn reexec() -> io::Error {
     exec(std::env::args_os().skip(1))
 }
 
 /// Like [`reexec`], but the node stays down for `downtime`. This is as abrupt as SIGKILL: the
 /// kernel ends all threads and closes all connections, and nothing is flushed.
-pub fn reexec_after(downtime: Duration) -> io::Error {
+pub(super) fn reexec_after(downtime: Duration) -> io::Error {
     let wait = ["_restart", &downtime.as_millis().to_string(), "--"].map(OsString::from);
     exec(wait.into_iter().chain(std::env::args_os().skip(1)))
 }

@@ -36,7 +36,7 @@ use rocksdb::{
     SnapshotWithThreadMode, WriteBatch, WriteOptions,
 };
 
-pub use self::carve::carve;
+pub(crate) use self::carve::carve;
 use stegcluster_cluster::store::{
     Batch, Column, Durability, Reader, Result, Store, StoreError, Visitor, WriteOp,
 };

@@ -32,7 +32,8 @@ impl Cacheable for EnlargedCover {
 }
 
 impl Service {
-    /// Returns the default cover after [`stego::enlarge`] with these `steps`, and its digest.
+    /// Returns the default cover after [`stegcluster_stego::enlarge`] with these `steps`, and its
+    /// digest.
     ///
     /// # Errors
     /// The pool rejected the job, or the cover cannot be read.

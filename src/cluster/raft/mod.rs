@@ -29,7 +29,7 @@ pub mod types;
 mod view;
 
 #[cfg(any(test, feature = "simulation"))]
-pub(crate) mod testing;
+pub mod testing;
 #[cfg(test)]
 #[cfg(not(feature = "simulation"))]
 mod tests;

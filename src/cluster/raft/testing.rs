@@ -50,7 +50,6 @@ pub async fn start_leader(store: Arc<dyn Store>, founders: &[Member]) -> Consens
 }
 
 /// Returns a member at an address where nobody listens.
-#[cfg(not(feature = "simulation"))]
 pub fn member(id: u64, name: &str) -> Member {
     Member {
         raft_id: stegcluster_api::ident::RaftId(id),
@@ -62,7 +61,6 @@ pub fn member(id: u64, name: &str) -> Member {
 }
 
 /// Starts `n1` as the only member of a cluster, and returns it once it leads.
-#[cfg(not(feature = "simulation"))]
 pub async fn single_node() -> Consensus {
     let store = Arc::new(crate::store::MemoryStore::default());
     let consensus = start_leader(store, &[member(1, "n1")]).await;

@@ -13,7 +13,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use stegcluster_api::record::Record;
-use stegcluster_cluster::ledger::apply::LedgerState;
+use stegcluster_cluster::ledger::state::LedgerState;
 use stegcluster_cluster::store::{Disk, WatchedStore};
 use stegcluster_host::clock;
 use stegcluster_server::rocks::RocksStore;

@@ -3,83 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{InstanceUuid, NodeName, RaftId, RecordId};
 use stegcluster_api::record::{Durability, Record, Watermark, WatermarkId};
 use stegcluster_host::auth::WatermarkKey;
 
 use super::chain::{ChainHead, encode_link};
+use super::query;
+use super::state::{LedgerState, RaftIdAssignment};
 use super::test_runs::TestRunChanges;
 use super::{Command, Outcome, keys};
-use crate::store::{Batch, Column, Reader, StoreError, encode, load, prefix_end};
-
-/// The ledger's metadata, stored under one key.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct LedgerState {
-    /// The number that prefixes all storage keys of the current ledger. It is local to this node,
-    /// and changes when a snapshot is installed.
-    #[serde(default)]
-    pub generation: u32,
-    /// The head of the hash chain.
-    pub head: ChainHead,
-    /// Counts erasures, and retries of erased records. A node scrubs its files whenever this changes.
-    #[serde(default)]
-    pub erasures: u64,
-    /// The latest `time_ms` of a restored record with an image. Later records were made here.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub restored_until_ms: Option<u64>,
-    /// The next Raft id to assign.
-    pub next_raft_id: RaftId,
-    /// The Raft ids of nodes that joined after bootstrap.
-    pub assigned: BTreeMap<InstanceUuid, RaftIdAssignment>,
-    /// Members that an operator removed.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub retired: BTreeSet<RaftId>,
-    /// The cluster's data format version, which every member supports. 0 until the first
-    /// upgrade.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub version: u32,
-    /// The first key is active: new watermarks use it. The others are retired, and only trace.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub watermark_keys: Vec<WatermarkKey>,
-}
-
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]
-fn is_zero(version: &u32) -> bool {
-    *version == 0
-}
-
-/// The Raft id and name assigned to one node instance.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RaftIdAssignment {
-    pub raft_id: RaftId,
-    pub name: NodeName,
-}
-
-pub(super) const STATE_KEY: &[u8] = b"ledger/state";
-
-impl LedgerState {
-    /// Loads the state, or returns the default for an empty store.
-    ///
-    /// # Errors
-    /// The store failed, or its data is corrupt.
-    pub fn load(reader: &dyn Reader) -> Result<Self, StoreError> {
-        Ok(load(reader, Column::Meta, STATE_KEY, "the ledger's state")?.unwrap_or_default())
-    }
-
-    /// Adds the state to `batch`. Fails only if it cannot be serialized.
-    pub fn save(&self, batch: &mut Batch) -> Result<(), StoreError> {
-        batch.put_json(Column::Meta, STATE_KEY, "the ledger's state", self)
-    }
-
-    /// Adds a second copy of the state to `batch`, for [`super::salvage`]. Call this whenever the
-    /// watermark keys change. The copy is in another column, and therefore in another table.
-    pub(super) fn save_copy(&self, batch: &mut Batch) -> Result<(), StoreError> {
-        let key = keys::state_copy(self.generation);
-        batch.put_json(Column::Ledger, key, "the ledger's state", self)
-    }
-}
+use crate::store::{Batch, Column, Reader, StoreError, encode};
 
 /// Applies commands, and collects their changes in a batch.
 pub struct Applier<'a> {
@@ -186,7 +119,7 @@ impl<'a> Applier<'a> {
     fn get(&self, id: &RecordId) -> Result<Option<Record>, StoreError> {
         match self.pending.get(id) {
             Some(record) => Ok(Some(record.clone())),
-            None => super::query::get(self.reader, self.state.generation, id),
+            None => query::get(self.reader, self.state.generation, id),
         }
     }
 
@@ -203,7 +136,7 @@ impl<'a> Applier<'a> {
             self.pending.values().filter(is_listed).map(|it| it.id.clone()).collect();
         for watermark in watermarks {
             let prefix = keys::watermark_prefix(generation, *watermark);
-            let stored = super::query::indexed(self.reader, generation, &prefix, usize::MAX)?;
+            let stored = query::indexed(self.reader, generation, &prefix, usize::MAX)?;
             ids.extend(stored.into_iter().map(|record| record.id));
         }
         for id in &ids {
@@ -257,11 +190,6 @@ pub(super) fn put_record(
         batch.put(Column::Ledger, index, Vec::new());
     }
     head
-}
-
-/// Returns the end of the range of keys that start with `prefix`.
-pub(super) fn range_end(prefix: &[u8]) -> Vec<u8> {
-    prefix_end(prefix).expect("our prefixes contain a letter, which is below 255")
 }
 
 #[cfg(test)]
@@ -329,7 +257,7 @@ pub(crate) mod tests {
         let outcomes = apply_all(&store, vec![put(&other)]);
         assert_eq!(outcomes[0], Outcome::Put { record: first.clone(), replayed: true });
         assert_eq!(LedgerState::load(&store).unwrap().head.records, 1);
-        let ledger = super::super::query::Ledger::new(std::sync::Arc::new(store));
+        let ledger = query::Ledger::new(std::sync::Arc::new(store));
         assert_eq!(ledger.get(&first.id).unwrap(), Some(first.clone()));
         assert_eq!(ledger.by_stego_digest(&first.stego_sha256).unwrap(), Some(first));
         assert_eq!(ledger.by_stego_digest(&other.stego_sha256).unwrap(), None);

@@ -13,10 +13,11 @@ use stegcluster_api::record::Record;
 #[cfg(feature = "simulation")]
 use stegcluster_host::sim::mutation::{self, Bug};
 
-use super::apply::{LedgerState, put_record};
+use super::apply::put_record;
 use super::chain::{ChainHead, head_at};
 use super::keys;
 use super::query::scan_chain;
+use super::state::LedgerState;
 use super::test_runs::{self, TestRunChanges};
 use crate::store::{Batch, Column, Durability, Reader, Store, StoreError, decode, encode, load};
 

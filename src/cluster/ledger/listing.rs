@@ -10,8 +10,8 @@ use std::ops::ControlFlow;
 use stegcluster_api::filter::{RecordFilter, Since};
 use stegcluster_api::record::Record;
 
-use super::apply::range_end;
 use super::keys;
+use super::keys::range_end;
 use super::query::{Ledger, corrupt_index, get, parse_id};
 use crate::store::{Column, StoreError, try_scan};
 

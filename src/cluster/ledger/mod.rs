@@ -11,6 +11,7 @@ pub mod listing;
 pub mod query;
 pub mod restore;
 pub mod salvage;
+pub mod state;
 mod test_runs;
 
 pub use self::command::{Command, Outcome, RestoreStatus};
@@ -28,6 +29,7 @@ pub mod keys {
     use stegcluster_api::record::Recipient;
 
     use super::{Digest, KeyId, PdqHash, Record, RecordId, WatermarkId};
+    use crate::store::prefix_end;
 
     /// Test records, by run and id: see [`super::test_runs`].
     pub const TEST_RECORD: u8 = b'T';
@@ -49,6 +51,11 @@ pub mod keys {
     /// Returns the prefix of all keys of one ledger copy: `generation` as four big-endian bytes.
     pub fn generation(generation: u32) -> Vec<u8> {
         generation.to_be_bytes().to_vec()
+    }
+
+    /// Returns the end of the range of keys that start with `prefix`.
+    pub(super) fn range_end(prefix: &[u8]) -> Vec<u8> {
+        prefix_end(prefix).expect("our prefixes contain a letter, which is below 255")
     }
 
     /// Returns the key of the second copy of the ledger's state.

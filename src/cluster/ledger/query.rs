@@ -10,8 +10,9 @@ use stegcluster_api::record::{KeyId, Record, RecordKey, WatermarkId};
 use stegcluster_host::auth::WatermarkKey;
 use stegcluster_types::{Digest, PdqHash};
 
-use super::apply::{LedgerState, range_end};
 use super::chain::{self, ChainHead};
+use super::keys::range_end;
+use super::state::LedgerState;
 use super::{keys, test_runs};
 use crate::store::{Column, Reader, Store, StoreError, decode, load, try_scan};
 

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::Record;
 
-use super::apply::{Applier, LedgerState};
+use super::apply::Applier;
 use super::query::{Ledger, get, indexed};
+use super::state::LedgerState;
 use super::{Outcome, RestoreStatus, keys};
 use crate::store::{Reader, StoreError};
 

@@ -15,9 +15,10 @@ use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{KeyId, Record, WatermarkId};
 use stegcluster_types::Digest;
 
-use super::apply::{Applier, LedgerState, STATE_KEY};
+use super::apply::Applier;
 use super::chain::{ChainHead, parse_link};
 use super::query::scan_chain;
+use super::state::{LedgerState, STATE_KEY};
 use super::{Command, keys};
 use crate::store::{Column, Durability, Result, Store, StoreError, decode, encode};
 

@@ -20,7 +20,8 @@ use super::state_machine::{AppliedState, POSITION_KEY};
 use super::types::{Entry, LogId, StoredMembership, Vote, position};
 use super::view::members_of;
 use crate::ledger::Command;
-use crate::ledger::apply::{Applier, LedgerState};
+use crate::ledger::apply::Applier;
+use crate::ledger::state::LedgerState;
 use crate::store::{Batch, Column, Reader, StoreError, load};
 use crate::view::Member;
 

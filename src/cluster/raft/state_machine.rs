@@ -17,10 +17,11 @@ use stegcluster_host::rt::RaftRt;
 use tokio::sync::{mpsc, oneshot};
 
 use super::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::ledger::apply::{Applier, LedgerState};
+use crate::ledger::apply::Applier;
 use crate::ledger::chain::ChainHead;
 use crate::ledger::export::{Importer, StagedLedger, discard, export};
 use crate::ledger::query::Ledger;
+use crate::ledger::state::LedgerState;
 use crate::ledger::{Outcome, RestoreStatus};
 use crate::store::{Batch, Column, Durability, Reader, Store, StoreError, load};
 

@@ -233,7 +233,8 @@ mod tests {
 
     use super::super::{JournalSize, KnownRecords, Receipt};
     use super::*;
-    use crate::ledger::apply::{Applier, LedgerState};
+    use crate::ledger::apply::Applier;
+    use crate::ledger::state::LedgerState;
     use crate::ledger::{Command, Outcome};
     use crate::store::{self, LogWriter, MemoryStore, Store};
 

@@ -209,7 +209,8 @@ pub(super) fn carve_journal(dir: &Path) -> Result<MemoryStore, StoreError> {
 #[cfg(test)]
 mod tests {
     use stegcluster_cluster::ledger::Command;
-    use stegcluster_cluster::ledger::apply::{Applier, LedgerState};
+    use stegcluster_cluster::ledger::apply::Applier;
+    use stegcluster_cluster::ledger::state::LedgerState;
     use stegcluster_cluster::store::Reader as _;
     use stegcluster_fixtures::records::record;
     use stegcluster_host::auth::WatermarkKey;

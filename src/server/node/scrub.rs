@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::limits::SCRUB_TIMEOUT;
-use stegcluster_cluster::ledger::apply::LedgerState;
+use stegcluster_cluster::ledger::state::LedgerState;
 use stegcluster_cluster::peer::link::Lane;
 use stegcluster_cluster::peer::routes::{Access, Routes};
 use stegcluster_cluster::raft::Consensus;

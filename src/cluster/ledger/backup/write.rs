@@ -8,11 +8,12 @@ use stegcluster_host::auth::{ClusterSecret, WatermarkKey};
 use stegcluster_types::{Digest, Method};
 
 use super::{BackupHeader, BackupState, UnlistedErasures};
-use crate::ledger::apply::{LedgerState, range_end};
 use crate::ledger::chain::parse_link;
 use crate::ledger::export::{FORMAT, Sink, write_stream};
+use crate::ledger::keys::range_end;
 use crate::ledger::query::{Ledger, get};
 use crate::ledger::restore::RestoreTarget;
+use crate::ledger::state::LedgerState;
 use crate::ledger::{RestoreStatus, keys};
 use crate::store::{Column, Reader, StoreError, try_scan};
 

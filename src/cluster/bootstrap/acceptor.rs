@@ -13,9 +13,7 @@ use super::message::{AcceptRequest, HelloResponse, JoinRequest, PaxosVote, insta
 use super::verify::{HELLO, PeerVerifier};
 use super::{Ballot, BootstrapConfig, PaxosState, STATE_FILE};
 use crate::peer::PeerError;
-use crate::peer::link::LinkPool;
 use crate::peer::routes::{Access, Rejection, Routes};
-use crate::raft::ConsensusCell;
 
 pub(super) const PREPARE: &str = "/bootstrap/prepare";
 pub(super) const ACCEPT: &str = "/bootstrap/accept";
@@ -169,13 +167,8 @@ impl PaxosAcceptor {
     }
 }
 
-/// Mounts the bootstrap and join handlers.
-pub fn mount(
-    routes: &mut Routes,
-    acceptor: &PaxosAcceptor,
-    links: &LinkPool,
-    cell: &ConsensusCell,
-) {
+/// Mounts the handlers that form a new cluster.
+pub(super) fn mount(routes: &mut Routes, acceptor: &PaxosAcceptor, verifier: &PeerVerifier) {
     let this = acceptor.clone();
     routes.json(HELLO, Access::Anyone, move |envelope, caller: Option<InstanceUuid>| {
         let mut hello = this.hello();
@@ -187,7 +180,6 @@ pub fn mount(
         hello.chosen = hello.chosen.filter(|c| !envelope.unauthenticated || is_founder(c));
         async move { Ok(hello) }
     });
-    let verifier = PeerVerifier::new(Arc::clone(&acceptor.config), links);
     let (this, peers) = (acceptor.clone(), verifier.clone());
     routes.json(PREPARE, Access::Joiners, move |envelope, (instance, ballot)| async move {
         peers.verify(&envelope, instance).await.map_err(Rejection::forbidden)?;
@@ -198,7 +190,6 @@ pub fn mount(
         peers.verify(&envelope, instance).await.map_err(Rejection::forbidden)?;
         this.vote(move |state| state.accept(&accept)).await.map_err(storage_error)
     });
-    super::join::mount(routes, acceptor, verifier, cell);
 }
 
 fn storage_error(error: DataDirError) -> Rejection {

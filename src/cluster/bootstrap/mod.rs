@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use acceptor::{BootstrapError, PaxosAcceptor, mount};
+pub use acceptor::{BootstrapError, PaxosAcceptor};
 pub use join::{maintain_membership, request_raft_id};
 pub use message::{Ballot, BootstrapConfig, Founder, JoinGrant, JoinRequest};
 pub use proposer::Bootstrap;
@@ -34,6 +34,10 @@ use stegcluster_host::clock;
 use stegcluster_host::datadir::{DataDir, DataDirError, SECRET_FILE, load_json};
 
 use self::message::instance_digest;
+use self::verify::PeerVerifier;
+use crate::peer::link::LinkPool;
+use crate::peer::routes::Routes;
+use crate::raft::ConsensusCell;
 use crate::view::Member;
 
 /// The file in the data directory that contains the [`PaxosState`].
@@ -46,6 +50,18 @@ pub struct PaxosState {
     pub accepted: Option<(Ballot, BootstrapConfig)>,
     /// The chosen value, once this node has learned it.
     pub chosen: Option<BootstrapConfig>,
+}
+
+/// Mounts the bootstrap and join handlers.
+pub fn mount(
+    routes: &mut Routes,
+    acceptor: &PaxosAcceptor,
+    links: &LinkPool,
+    cell: &ConsensusCell,
+) {
+    let verifier = PeerVerifier::new(Arc::clone(&acceptor.config), links);
+    acceptor::mount(routes, acceptor, &verifier);
+    join::mount(routes, acceptor, verifier, cell);
 }
 
 /// Returns the bootstrap config in a founder's data directory, if it is readable. It contains a

@@ -1,4 +1,5 @@
 //! Checks that `src` has no import cycles. Imports between a module and its ancestors are exempt.
+//! A path in the code, such as `super::query::get(id)`, counts as an import.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,6 +11,9 @@ use crate::tidy::{is_test_file, rust_files};
 /// For each module, the modules that it imports.
 type ImportGraph = BTreeMap<String, BTreeSet<String>>;
 
+/// The one import that may close a cycle: the simulation has a clock, and controls it.
+const EXEMPT_IMPORT: (&str, &str) = ("host::clock", "host::sim::process");
+
 #[test]
 fn no_files_import_each_other() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -17,7 +21,10 @@ fn no_files_import_each_other() {
     let files = files.iter().filter(|file| file.starts_with("src/") && !is_test_file(file));
     let texts: BTreeMap<String, String> =
         files.map(|file| (module_of(file), fs::read_to_string(root.join(file)).unwrap())).collect();
-    let cycles = cycles(&imports(&texts));
+    let mut imports = imports(&texts);
+    let (importer, imported) = EXEMPT_IMPORT;
+    imports.get_mut(importer).unwrap().remove(imported);
+    let cycles = cycles(&imports);
     assert!(cycles.is_empty(), "these import each other:\n{}", cycles.join("\n"));
 }
 
@@ -36,7 +43,7 @@ fn imports(texts: &BTreeMap<String, String>) -> ImportGraph {
     let imports_of = |(module, text): (&String, &String)| {
         let (tokens, _) = without_tests(text);
         let uses = tokens.iter().enumerate().filter(|(_, token)| token.word() == Some("use"));
-        let mut paths = Vec::new();
+        let mut paths = paths_in_code(&tokens);
         for (at, _) in uses {
             expand(&tokens[at + 1..], &mut Vec::new(), &mut paths);
         }
@@ -45,6 +52,16 @@ fn imports(texts: &BTreeMap<String, String>) -> ImportGraph {
         (module.clone(), others.collect())
     };
     texts.iter().map(imports_of).collect()
+}
+
+/// Returns every path that begins with `crate` or `super`.
+fn paths_in_code(tokens: &[Token]) -> Vec<Vec<String>> {
+    let is_joined = |left: &Token, right: &Token| {
+        left.kind == TokenKind::PathSep || right.kind == TokenKind::PathSep
+    };
+    let words = |path: &[Token]| path.iter().filter_map(Token::word).map(str::to_owned).collect();
+    let paths = tokens.chunk_by(is_joined).filter(|path| path.len() > 1);
+    paths.filter(|path| matches!(path[0].word(), Some("crate" | "super"))).map(words).collect()
 }
 
 /// Adds every path of a `use` tree to `paths`, and returns how many tokens it has read.
@@ -143,4 +160,16 @@ fn detects_cycles_through_every_form_of_import() {
     ];
     let texts = texts.map(|(module, text)| (format!("host::{module}"), text.to_owned())).into();
     assert_eq!(cycles(&imports(&texts)), ["host::a::b -> host::c -> host::a::b"]);
+}
+
+#[test]
+fn detects_cycles_through_paths_in_code() {
+    let texts = [
+        ("a", "use super::b::C;"),
+        ("b", "pub(super) fn d() { super::a::e::<u8>(); }"),
+        ("f", "use super::g::H;"),
+        ("g", "/// See [`super::f`].\npub(crate) fn i() {}"),
+    ];
+    let texts = texts.map(|(module, text)| (format!("host::{module}"), text.to_owned())).into();
+    assert_eq!(cycles(&imports(&texts)), ["host::a -> host::b -> host::a"]);
 }

@@ -250,6 +250,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(stegcluster_fixtures::proptest_config!())]
+
         /// All decisions are the same, no matter which nodes propose, which majorities take part,
         /// and which messages are lost.
         #[test]

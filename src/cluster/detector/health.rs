@@ -340,6 +340,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(stegcluster_fixtures::proptest_config!())]
+
         /// No action fires before the write has reached its limit, even if the checks are late.
         #[test]
         fn no_action_before_its_limit(

@@ -297,6 +297,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(stegcluster_fixtures::proptest_config!())]
+
         #[test]
         fn leader_in_contact_is_never_declared_dead(
             events in proptest::collection::vec(any_event(), 0..60)

@@ -211,6 +211,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(stegcluster_fixtures::proptest_config!())]
+
         #[test]
         fn runs_affect_neither_each_other_nor_real_records(
             commands in proptest::collection::vec(command(), 1..40),

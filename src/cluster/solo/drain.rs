@@ -623,7 +623,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(64))]
+        #![proptest_config(stegcluster_fixtures::proptest_config!(64))]
 
         /// The ledger holds each acknowledged record once and unchanged. If another record already
         /// has that id, the ledger holds the record under a new id made from the old one.

@@ -310,6 +310,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(stegcluster_fixtures::proptest_config!())]
+
         #[test]
         fn solo_begins_after_the_timeout_and_ends_only_by_probe(
             quorum in prop::collection::vec((any::<bool>(), any::<bool>(), 1_u64..4000), 1..40),

@@ -88,7 +88,7 @@ fn large_shapes() -> impl Strategy<Value = Shape> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(stegcluster_fixtures::proptest_config!(64))]
     #[test]
     fn any_image_round_trips(shape in shapes(), seed: u64, is_flat: bool) {
         let image = if is_flat { flat(shape) } else { photo(shape, seed) };
@@ -103,7 +103,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(stegcluster_fixtures::proptest_config!(24))]
     #[test]
     fn tail_with_other_top_rows_is_a_valid_png(
         shape in prop_oneof![shapes(), large_shapes()],

@@ -238,7 +238,7 @@ fn dimensions() -> impl Strategy<Value = (u32, u32)> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(192))]
+    #![proptest_config(stegcluster_fixtures::proptest_config!(192))]
     #[test]
     fn any_secret_round_trips(
         (width, height) in dimensions(),
@@ -291,7 +291,7 @@ fn assert_changed_by_one_at_most(before: &Image, after: &Image) {
 
 proptest! {
     // Each case runs Argon2 twice.
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(stegcluster_fixtures::proptest_config!(24))]
     #[test]
     fn encrypted_secret_needs_its_passphrase(
         words in "\\PC{1,40}",

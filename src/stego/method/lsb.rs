@@ -316,6 +316,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(stegcluster_fixtures::proptest_config!())]
+
         #[test]
         fn write_matches_the_bitwise_reference(
             layout in layouts(),

@@ -191,6 +191,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(stegcluster_fixtures::proptest_config!())]
+
         #[test]
         fn sites_ascend_and_are_distinct(
             carriers in HEAD_BITS..5000_u32,

@@ -417,7 +417,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(64))]
+        #![proptest_config(stegcluster_fixtures::proptest_config!(64))]
         #[test]
         fn flips_encode_the_message_at_minimum_cost(
             widths in prop::collection::vec(2..=20_u8, 1..24),

@@ -27,8 +27,8 @@ mod salvage;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -188,7 +188,7 @@ impl DataDir {
     }
 
     fn marker(&self) -> Option<quarantine::CorruptionMarker> {
-        self.marker.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.marker.lock().clone()
     }
 
     /// Writes a durable corruption marker. Blocks on the disk.
@@ -211,7 +211,7 @@ impl DataDir {
     /// # Errors
     /// The disk failed.
     pub fn clear_marker(&self) -> Result<()> {
-        let mut marker = self.marker.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut marker = self.marker.lock();
         if let Some(marker) = &*marker {
             marker.remove(&self.path)?;
         }
@@ -292,7 +292,7 @@ impl DataDir {
     fn lock_identity(&self) -> MutexGuard<'_, Identity> {
         // Ignore poisoning: the identity is always replaced atomically, so it is valid even after a
         // panic.
-        self.identity.lock().unwrap_or_else(PoisonError::into_inner)
+        self.identity.lock()
     }
 }
 

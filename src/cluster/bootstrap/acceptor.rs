@@ -1,9 +1,10 @@
 //! The Paxos acceptor for cluster bootstrap. The rules are pure functions on [`PaxosState`].
 //! [`PaxosAcceptor`] persists the state before it responds.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use stegcluster_api::ident::{InstanceUuid, NodeName, RaftId};
 use stegcluster_host::config::ServeConfig;
 use stegcluster_host::datadir::{DataDir, DataDirError, Identity};
@@ -105,8 +106,8 @@ impl PaxosAcceptor {
         self.lock().chosen.clone()
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, PaxosState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, PaxosState> {
+        self.state.lock()
     }
 
     /// Applies `update` to the state, and returns once the new state is durable.

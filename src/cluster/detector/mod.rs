@@ -16,9 +16,10 @@ mod scheduler_lag;
 mod suspicion_poll;
 mod timer;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 pub use self::rules::FailureKind;
@@ -52,19 +53,19 @@ pub struct LastContact {
 impl LastContact {
     /// Records a message from `leader` in `term`.
     pub fn record(&self, leader: RaftId, term: Term) {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         *last = Some((leader, term, clock::now()));
     }
 
     /// Returns when the last message arrived, if it came from `leader` in `term`.
     pub fn get(&self, leader: RaftId, term: Term) -> Option<clock::Instant> {
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = self.last.lock();
         last.and_then(|(from, in_term, at)| (from == leader && in_term == term).then_some(at))
     }
 
     /// Returns the time since the last message from any leader.
     pub fn age(&self) -> Option<Duration> {
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = self.last.lock();
         last.map(|(_, _, at)| at.elapsed())
     }
 }

@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::error::Error as StdError;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
+use parking_lot::{Mutex, RwLock};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stegcluster_api::ident::{NodeName, RaftId};
@@ -115,14 +116,14 @@ impl LinkPool {
 
     /// Requires the certificate of the peer at `addr` to be for `name`. Has no effect without TLS.
     pub fn expect_name(&self, addr: &str, name: &NodeName) {
-        let mut names = self.names.write().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.names.write();
         if names.get(addr) != Some(name) {
             names.insert(addr.to_owned(), name.clone());
         }
     }
 
     fn expected_name(&self, addr: &str) -> Option<NodeName> {
-        let names = self.names.read().unwrap_or_else(PoisonError::into_inner);
+        let names = self.names.read();
         self.addresses.owner(addr).or_else(|| names.get(addr).cloned())
     }
 
@@ -133,12 +134,12 @@ impl LinkPool {
 
     /// Returns the version of the peer at `addr`, or `None` if it has never responded.
     pub fn peer_version(&self, addr: &str) -> Option<PeerVersion> {
-        self.versions.lock().unwrap_or_else(PoisonError::into_inner).get(addr).copied()
+        self.versions.lock().get(addr).copied()
     }
 
     fn record_version(&self, addr: &str, newest: u32) {
         let version = PeerVersion { newest, at: clock::now() };
-        let mut all = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.versions.lock();
         match all.get_mut(addr) {
             Some(known) => *known = version,
             None => drop(all.insert(addr.to_owned(), version)),
@@ -180,13 +181,13 @@ impl LinkPool {
     }
 
     fn take_idle(&self, key: &(String, Lane)) -> Option<Connection> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         let connections = idle.get_mut(key)?;
         std::iter::from_fn(|| connections.pop()).find(|connection| connection.is_ready_for(&key.0))
     }
 
     fn put_idle(&self, key: (String, Lane), connection: Connection) {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         let connections = idle.entry(key).or_default();
         connections.retain(|connection| !connection.sender.is_closed());
         if connections.len() < PEER_IDLE_MAX {
@@ -215,7 +216,7 @@ impl Link {
 
     /// Returns TCP's maximum segment size on this link, if it has an idle connection.
     pub fn segment_bytes(&self) -> Option<u32> {
-        let idle = self.links.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let idle = self.links.idle.lock();
         idle.get(&(self.addr.clone(), self.lane))?.last()?.segment_bytes
     }
 
@@ -459,9 +460,8 @@ impl Link {
             .await
             .map_err(|error| self.unreachable(error))?
             .to_bytes();
-        let connection = reusable
-            .filter(|reusable| reusable.1)
-            .and_then(|reusable| reusable.0.lock().unwrap_or_else(PoisonError::into_inner).take());
+        let connection =
+            reusable.filter(|reusable| reusable.1).and_then(|reusable| reusable.0.lock().take());
         if let Some(connection) = connection {
             self.links.put_idle((self.addr.clone(), self.lane), connection);
         }

@@ -1,9 +1,10 @@
 //! Records why voters denied this node their vote, to help diagnose a cluster without a leader.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use openraft::raft::{VoteRequest, VoteResponse};
+use parking_lot::Mutex;
 use stegcluster_api::cluster::{DenialReason, VoteDenial};
 use stegcluster_api::ident::NodeName;
 
@@ -29,7 +30,7 @@ impl VoteDenials {
             Ok(response) => Some(denial_reason(request, response)),
             Err(error) => Some((DenialReason::NoResponse, error.to_string())),
         };
-        let mut by_voter = self.by_voter.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_voter = self.by_voter.lock();
         match denied {
             None => drop(by_voter.remove(voter)),
             Some((reason, cause)) => {
@@ -42,7 +43,7 @@ impl VoteDenials {
 
     /// Returns the denials, sorted by voter name.
     pub fn list(&self) -> Vec<VoteDenial> {
-        let by_voter = self.by_voter.lock().unwrap_or_else(PoisonError::into_inner);
+        let by_voter = self.by_voter.lock();
         by_voter.values().cloned().collect()
     }
 }

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, ControlFlow, RangeBounds};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use openraft::entry::RaftEntry;
 use openraft::raft::AppendEntriesRequest;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
+use parking_lot::{Mutex, MutexGuard};
 use stegcluster_api::limits::LOG_CACHE_ENTRIES_MAX;
 use stegcluster_host::rt::RaftRt;
 #[cfg(feature = "simulation")]
@@ -34,10 +35,6 @@ struct LogCache {
     recent: BTreeMap<u64, Entry>,
     /// Entries up to this index are on the disk.
     flushed: u64,
-}
-
-fn lock(cache: &Mutex<LogCache>) -> MutexGuard<'_, LogCache> {
-    cache.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// This node's Raft log and vote. All clones share them.
@@ -92,7 +89,7 @@ impl LogStore {
     }
 
     fn cache(&self) -> MutexGuard<'_, LogCache> {
-        lock(&self.cache)
+        self.cache.lock()
     }
 }
 
@@ -251,7 +248,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let cache = Arc::clone(&self.cache);
         let flushed = move |result: Result<(), StoreError>| {
             if result.is_ok() {
-                let mut cache = lock(&cache);
+                let mut cache = cache.lock();
                 cache.flushed = cache.flushed.max(last.index());
                 cache.evict();
             }

@@ -35,7 +35,7 @@ pub mod testing;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -271,7 +271,7 @@ impl Consensus {
 
     /// Returns the head of the local hash chain, without disk I/O.
     pub fn head(&self) -> ChainHead {
-        *self.head.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.head.lock()
     }
 
     /// Starts a new cluster with `founders` as its voters. Every founder may call this with the

@@ -2,7 +2,7 @@
 //! as a snapshot. Begin with [`StateMachine`].
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use futures_util::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use stegcluster_host::clock::{self, Instant};
 use stegcluster_host::observe::metrics::Metrics;
@@ -42,12 +43,12 @@ pub struct SnapshotActivity(Arc<Mutex<Option<Instant>>>);
 
 impl SnapshotActivity {
     pub(super) fn touch(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(clock::now());
+        *self.0.lock() = Some(clock::now());
     }
 
     /// Returns true if an outgoing snapshot made progress within [`IDLE_TIMEOUT`].
     pub fn is_active(&self) -> bool {
-        let last = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *self.0.lock();
         last.is_some_and(|last| last.elapsed() < IDLE_TIMEOUT)
     }
 }
@@ -110,7 +111,7 @@ impl StateMachine {
     }
 
     fn set_head(&self, head: ChainHead) {
-        *self.head.lock().unwrap_or_else(PoisonError::into_inner) = head;
+        *self.head.lock() = head;
     }
 
     async fn apply_batch(&self, entries: Vec<ApplyItem>) -> Result<(), StoreError> {

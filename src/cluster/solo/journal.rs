@@ -8,9 +8,10 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::limits::{JOURNAL_BYTES_MAX, JOURNAL_RECORDS_MAX};
@@ -361,7 +362,7 @@ type WriteReceiver = oneshot::Receiver<Result<(), StoreError>>;
 
 impl JournalInner {
     fn entries(&self) -> MutexGuard<'_, JournalIndex> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock()
     }
 
     /// Changes the entries and publishes the new size.

@@ -8,9 +8,10 @@
 //! using the store. The same applies to failed reads and corrupt data.
 
 use std::path::Path;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use stegcluster_api::limits::{DISK_LOW_BYTES, DISK_RESUME_BYTES};
 use stegcluster_host::clock::{self, Instant};
 use tokio::sync::watch;
@@ -57,7 +58,7 @@ struct DiskFaults {
 
 impl Disk {
     fn faults(&self) -> MutexGuard<'_, DiskFaults> {
-        self.shared.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.0.lock()
     }
 
     fn update(&self, update: impl FnOnce(&mut DiskFaults)) {
@@ -153,8 +154,7 @@ impl Disk {
     /// Blocks the current thread for `duration`, or until the injected faults change.
     pub fn sleep(&self, duration: Duration) {
         let (_, changed) = &*self.shared;
-        let faults = self.faults();
-        drop(changed.wait_timeout(faults, duration).unwrap_or_else(PoisonError::into_inner));
+        changed.wait_for(&mut self.faults(), duration);
     }
 
     /// Returns true if there is enough free space to restart a node whose disk was full.
@@ -178,13 +178,13 @@ impl Disk {
         let mut faults = self.faults();
         loop {
             let slow = faults.slow.map(|delay| delay.saturating_sub(started.elapsed()));
-            faults = match slow.filter(|left| !left.is_zero()) {
-                _ if faults.stalled => changed.wait(faults).unwrap_or_else(PoisonError::into_inner),
+            match slow.filter(|left| !left.is_zero()) {
+                _ if faults.stalled => changed.wait(&mut faults),
                 Some(left) => {
-                    changed.wait_timeout(faults, left).unwrap_or_else(PoisonError::into_inner).0
+                    changed.wait_for(&mut faults, left);
                 }
                 None => break,
-            };
+            }
         }
         match faults.full_until {
             Some(until) if clock::now() < until => {

@@ -2,9 +2,10 @@
 //! fsync share the next (group commit). A callback reports when a write is durable. Begin with
 //! [`LogWriter`].
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use stegcluster_api::limits::LOG_WRITER_QUEUE_MAX;
 use stegcluster_host::clock;
 use stegcluster_host::observe::metrics::Metrics;
@@ -101,7 +102,7 @@ impl LogWriter {
     }
 
     fn progress(&self) -> WriteProgress {
-        *self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.progress.lock()
     }
 
     /// Returns when the current write started, or `None` if there is none.
@@ -237,7 +238,7 @@ impl WriterThread {
     }
 
     fn update(&self, change: impl FnOnce(&mut WriteProgress)) {
-        change(&mut self.progress.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.progress.lock());
     }
 }
 

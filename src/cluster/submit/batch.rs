@@ -6,11 +6,12 @@
 //! 896).
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use http::StatusCode;
+use parking_lot::{Mutex, MutexGuard};
 use stegcluster_api::limits::SUBMIT_TIMEOUT;
 use stegcluster_api::record::{Durability, Record};
 use stegcluster_host::clock;
@@ -289,12 +290,12 @@ impl Batcher {
     }
 
     fn latency(&self) -> MutexGuard<'_, CommitLatency> {
-        self.latency.lock().unwrap_or_else(PoisonError::into_inner)
+        self.latency.lock()
     }
 
     /// Nothing panics while this lock is held, so poisoning can be ignored.
     fn queues(&self) -> MutexGuard<'_, BTreeMap<String, LeaderQueue>> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queues.lock()
     }
 }
 

@@ -7,10 +7,11 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use parking_lot::RwLock;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
@@ -100,7 +101,7 @@ impl AccessControl {
         let digest: [u8; 32] = Sha256::digest(token.as_bytes()).into();
         match &self.file {
             Some(file) => {
-                let tokens = file.tokens.read().unwrap_or_else(PoisonError::into_inner);
+                let tokens = file.tokens.read();
                 tokens.authenticate(&digest).cloned()
             }
             None => bool::from(digest.ct_eq(&self.local_digest))
@@ -116,7 +117,7 @@ impl AccessControl {
         match read(&file.path) {
             Ok(tokens) => {
                 check_permissions(&file.path, &self.warnings);
-                let mut current = file.tokens.write().unwrap_or_else(PoisonError::into_inner);
+                let mut current = file.tokens.write();
                 if *current != tokens {
                     tracing::info!("reloaded the tokens from {path}");
                     *current = tokens;

@@ -5,9 +5,10 @@
 //! that both nodes prove their names on each connection.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::SystemTime;
 
+use parking_lot::{Mutex, RwLock};
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
@@ -89,7 +90,7 @@ impl Tls {
     }
 
     fn current(&self) -> Arc<TlsConfigs> {
-        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.current.read())
     }
 
     /// Returns the configuration for the Raft port, which accepts only nodes.
@@ -136,7 +137,7 @@ impl Tls {
             Ok(digest) => match load(&self.node, &self.files) {
                 Ok(loaded) => {
                     let (_, info) = loaded.certs[0].clone();
-                    let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+                    let mut current = self.current.write();
                     *current = Arc::new(loaded);
                     ReloadOutcome::Renewed(Box::new(info))
                 }
@@ -147,7 +148,7 @@ impl Tls {
     }
 
     fn reject(&self, digest: [u8; 32], error: CredentialError) -> ReloadOutcome {
-        let mut rejected = self.rejected.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rejected = self.rejected.lock();
         let (last, count) = *rejected;
         *rejected = (digest, if digest == last { count.saturating_add(1) } else { 1 });
         // An operator replaces key and certificate one after the other, so the first failure may be

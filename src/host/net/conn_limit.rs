@@ -3,7 +3,9 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// Counts open connections or streams. Clones share their counters.
 #[derive(Debug, Clone)]
@@ -70,7 +72,7 @@ impl ConnLimiter {
 impl LimiterState {
     /// Ignores poisoning: code under this lock cannot panic half-way, so the counters are correct.
     fn lock(&self) -> MutexGuard<'_, ConnCounts> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counts.lock()
     }
 }
 

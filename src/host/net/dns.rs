@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use stegcluster_api::limits::{DNS_ADDRESSES_MAX, DNS_NAMES_MAX, DNS_TIMEOUT};
 use tokio::sync::watch;
 
@@ -118,7 +118,7 @@ pub(super) fn refusal_is_final(addr: &str, address: SocketAddr) -> bool {
 }
 
 fn entry(addr: &str) -> watch::Sender<CacheEntry> {
-    let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut cache = CACHE.lock();
     if let Some(entry) = cache.get(addr) {
         return entry.clone();
     }

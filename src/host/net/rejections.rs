@@ -1,8 +1,9 @@
 //! Throttles the logging of rejected connections, so that attackers cannot flood the log.
 
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::clock::{self, Instant};
 
@@ -33,7 +34,7 @@ impl RejectionLog {
 
     /// Counts a rejection. If a log line is due, returns the number suppressed since the last line.
     pub fn count(&self) -> Option<u64> {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         if state.logged_at.is_some_and(|last| last.elapsed() < LOG_INTERVAL) {
             state.suppressed += 1;
             return None;

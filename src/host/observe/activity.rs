@@ -1,8 +1,9 @@
 //! Tracks recent activity, so that a node can do less background work while idle.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::clock::{self, Instant};
@@ -28,7 +29,7 @@ impl ActivityFlag {
     pub fn touch(&self) {
         let now = clock::now();
         let previous = {
-            let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut last = self.last.lock();
             std::mem::replace(&mut *last, now)
         };
         if now.saturating_duration_since(previous) >= self.window {
@@ -38,7 +39,7 @@ impl ActivityFlag {
 
     /// Returns true if activity was recorded within the last `window`.
     pub fn is_active(&self) -> bool {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).elapsed() < self.window
+        self.last.lock().elapsed() < self.window
     }
 
     /// Returns a receiver that is notified on each transition from idle to active.

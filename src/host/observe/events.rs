@@ -1,8 +1,9 @@
 //! Broadcasts cluster events, such as leader changes, to subscribers. See [`EventBus`].
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{NodeName, Term};
 use stegcluster_api::limits::{EVENTS_HISTORY_MAX, EVENTS_MAX};
@@ -149,7 +150,7 @@ impl EventBus {
     pub fn emit(&self, term: Term, change: EventKind) {
         let event =
             Event { time_ms: clock::unix_ms(), reporter: self.reporter.clone(), term, change };
-        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut history = self.history.lock();
         history.last_seq += 1;
         let sequenced = SequencedEvent { seq: history.last_seq, event };
         if history.events.len() >= EVENTS_HISTORY_MAX {
@@ -163,7 +164,7 @@ impl EventBus {
     /// Returns up to `limit` past events, and a receiver for all later ones. No event is missing
     /// or sent twice.
     pub fn subscribe(&self, limit: usize) -> (Vec<SequencedEvent>, Receiver<SequencedEvent>) {
-        let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let history = self.history.lock();
         let skipped = history.events.len().saturating_sub(limit);
         (history.events.iter().skip(skipped).cloned().collect(), self.sender.subscribe())
     }

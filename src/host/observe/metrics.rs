@@ -2,8 +2,7 @@
 //!
 //! Each node has its own registry, so that several nodes in one test process do not share values.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use prometheus::{
     Encoder, Gauge, GaugeVec, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec,
     IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
@@ -111,7 +110,7 @@ impl Metrics {
     /// Copies the counters in `traffic` to `peer_requests_total`. Call this before rendering.
     /// Deferring the copy keeps label lookups off the send path.
     pub fn sync_traffic(&self, traffic: &TrafficCounters) {
-        let _guard = self.counting.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.counting.lock();
         for (labels, total) in traffic.totals().into_iter().filter(|(_, total)| *total > 0) {
             let counter = self.peer_requests_total.with_label_values(&labels);
             // If a peer has two addresses, the metric shows the larger of their counters.

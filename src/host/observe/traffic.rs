@@ -5,9 +5,10 @@
 //! additions. Each watcher reads the counters at its own pace and computes the difference.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits::TRAFFIC_PEERS_MAX;
 use stegcluster_api::traffic::{RpcKind, TrafficDelta};
@@ -107,7 +108,7 @@ impl TrafficCounters {
     /// Returns the counters for the peer at `addr`. Peers beyond [`TRAFFIC_PEERS_MAX`] get detached
     /// counters that are never reported.
     pub fn peer(&self, addr: &str) -> PeerCounts {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         if let Some(counts) = peers.get(addr) {
             return counts.clone();
         }
@@ -120,7 +121,7 @@ impl TrafficCounters {
 
     /// Sets the known node names by address.
     pub fn set_names(&self, names: BTreeMap<String, NodeName>) {
-        *self.names.lock().unwrap_or_else(PoisonError::into_inner) = names;
+        *self.names.lock() = names;
     }
 
     /// Returns cumulative request counts, labelled `[peer, kind, outcome]`. Omits peers whose name
@@ -141,11 +142,11 @@ impl TrafficCounters {
     }
 
     fn peers(&self) -> BTreeMap<String, PeerCounts> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.peers.lock().clone()
     }
 
     fn names(&self) -> BTreeMap<String, NodeName> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.names.lock().clone()
     }
 
     /// Returns a watcher that reports all messages from now on.

@@ -1,7 +1,9 @@
 //! Warnings for the operator, which the node's status shows until they are cleared.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// At most one warning per subject. Clones share their state.
 #[derive(Debug, Clone, Default)]
@@ -12,7 +14,7 @@ pub struct Warnings {
 impl Warnings {
     /// Sets the warning for `subject`, and logs it if it is new.
     pub fn set(&self, subject: &'static str, message: String) {
-        let mut warnings = self.by_subject.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warnings = self.by_subject.lock();
         if warnings.get(subject) != Some(&message) {
             tracing::warn!("{message}");
             warnings.insert(subject, message);
@@ -21,12 +23,12 @@ impl Warnings {
 
     /// Removes the warning for `subject`, if any.
     pub fn clear(&self, subject: &'static str) {
-        self.by_subject.lock().unwrap_or_else(PoisonError::into_inner).remove(subject);
+        self.by_subject.lock().remove(subject);
     }
 
     /// Returns all warnings, sorted by subject.
     pub fn list(&self) -> Vec<String> {
-        let warnings = self.by_subject.lock().unwrap_or_else(PoisonError::into_inner);
+        let warnings = self.by_subject.lock();
         warnings.values().cloned().collect()
     }
 }

@@ -18,11 +18,12 @@ use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
@@ -105,10 +106,6 @@ fn with<T>(change: impl FnOnce(&mut Net) -> T) -> T {
     NET.with_borrow_mut(change)
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn reset() -> io::Error {
     io::ErrorKind::ConnectionReset.into()
 }
@@ -178,7 +175,7 @@ impl Net {
 
 fn send(pipe: &Arc<Mutex<Pipe>>, mut segment: Segment) {
     let (from, to, broken) = {
-        let pipe = lock(pipe);
+        let pipe = pipe.lock();
         (pipe.from, pipe.to, pipe.broken.then(|| pipe.back.upgrade()).flatten())
     };
     if let Some(back) = broken {
@@ -196,7 +193,7 @@ fn send(pipe: &Arc<Mutex<Pipe>>, mut segment: Segment) {
     }
     let resets = arrival.is_some() && maybe_truncate(&mut segment);
     let (back, refused) = {
-        let mut pipe = lock(pipe);
+        let mut pipe = pipe.lock();
         let refused = arrival.is_some() && (peer_rebooted || pipe.closed_by_reader);
         if !refused {
             let arrival = arrival.map(|at| pipe.last.map_or(at, |last| at.max(last)));
@@ -242,11 +239,11 @@ fn maybe_truncate(segment: &mut Segment) -> bool {
 /// Sends an RST on the reverse pipe.
 fn send_reset(back: &Arc<Mutex<Pipe>>) {
     let (from, to) = {
-        let back = lock(back);
+        let back = back.lock();
         (back.from.0, back.to.0)
     };
     let Some(arrival) = with(|net| net.arrival(from, to)) else { return };
-    let mut back = lock(back);
+    let mut back = back.lock();
     if std::mem::replace(&mut back.broken, true) {
         return;
     }
@@ -289,12 +286,12 @@ impl TcpStream {
             let Some(backlog) = listener else {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             };
-            if lock(&backlog).waiting.len() >= BACKLOG_MAX {
+            if backlog.lock().waiting.len() >= BACKLOG_MAX {
                 super::advance(Duration::from_millis(RETRANSMIT_MS)).await;
                 continue;
             }
             let (client, server, port) = pair(from, to);
-            let mut backlog = lock(&backlog);
+            let mut backlog = backlog.lock();
             backlog.waiting.push_back((server, SocketAddr::new(from, port)));
             if let Some(waker) = backlog.waker.take() {
                 waker.wake();
@@ -308,7 +305,7 @@ impl TcpStream {
     /// # Errors
     /// Never fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok((lock(&self.read).to.0, 0).into())
+        Ok((self.read.lock().to.0, 0).into())
     }
 
     /// Does nothing: Nagle's algorithm is not simulated.
@@ -362,7 +359,7 @@ fn pair(from: IpAddr, to: IpAddr) -> (TcpStream, TcpStream, u16) {
         };
         let forward = Arc::new(pipe(ends.0, ends.1, Weak::new()));
         let back = Arc::new(pipe(ends.1, ends.0, Arc::downgrade(&forward)));
-        lock(&forward).back = Arc::downgrade(&back);
+        forward.lock().back = Arc::downgrade(&back);
         if net.pipes.len() > 4096 {
             net.pipes.retain(|pipe| pipe.strong_count() > 0);
         }
@@ -388,7 +385,7 @@ impl AsyncRead for TcpStream {
             return Poll::Ready(Err(reset()));
         }
         loop {
-            let mut pipe = lock(&this.read);
+            let mut pipe = this.read.lock();
             if pipe.finished {
                 return Poll::Ready(Ok(()));
             }
@@ -444,7 +441,7 @@ impl AsyncWrite for TcpStream {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
         {
-            let mut pipe = lock(&self.write);
+            let mut pipe = self.write.lock();
             if pipe.bytes >= WINDOW_BYTES {
                 pipe.writer = Some(context.waker().clone());
                 return Poll::Pending;
@@ -466,7 +463,7 @@ impl AsyncWrite for TcpStream {
 
 impl Drop for TcpStream {
     fn drop(&mut self) {
-        lock(&self.read).closed_by_reader = true;
+        self.read.lock().closed_by_reader = true;
         if !self.broken {
             send(&self.write, Segment::Fin);
         }
@@ -515,7 +512,7 @@ impl TcpListener {
     /// Safe: a connection stays in the backlog until it is taken.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         poll_fn(|context| {
-            let mut backlog = lock(&self.backlog);
+            let mut backlog = self.backlog.lock();
             match backlog.waiting.pop_front() {
                 Some(accepted) => Poll::Ready(Ok(accepted)),
                 None => {
@@ -537,7 +534,7 @@ impl Drop for TcpListener {
             }
         });
         // Close unaccepted connections, after releasing the backlog's lock.
-        let waiting = std::mem::take(&mut lock(&self.backlog).waiting);
+        let waiting = std::mem::take(&mut self.backlog.lock().waiting);
         drop(waiting);
     }
 }

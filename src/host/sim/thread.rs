@@ -6,10 +6,11 @@
 use std::cell::RefCell;
 use std::future::Future;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use generator::{Generator, Gn, co_yield_with};
+use parking_lot::Mutex;
 
 /// Stack size of a simulated thread. Only touched pages use memory.
 const STACK_BYTES: usize = 1024 * 1024;
@@ -39,7 +40,7 @@ where
     let result = Arc::clone(&returned);
     let work = move || {
         let value = work();
-        *result.lock().unwrap_or_else(PoisonError::into_inner) = Some(value);
+        *result.lock() = Some(value);
     };
     let stack = match STACKS.with_borrow_mut(Vec::pop) {
         Some(mut stack) => {
@@ -71,7 +72,7 @@ impl<T> Future for Thread<T> {
             std::panic::resume_unwind(panic);
         }
         STACKS.with_borrow_mut(|stacks| stacks.extend(self.stack.take()));
-        let returned = self.returned.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let returned = self.returned.lock().take();
         returned.map_or(Poll::Pending, Poll::Ready)
     }
 }

@@ -1,12 +1,14 @@
 //! Simulated network faults: partitions, packet loss, delays and power failures.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use super::super::random;
-use super::{LinkQuality, Pipe, lock, send_reset, with};
+use super::{LinkQuality, Pipe, send_reset, with};
 use crate::clock;
 
 /// Maximum retransmission delay after a partition heals.
@@ -17,7 +19,7 @@ fn retransmit(pipe: &Arc<Mutex<Pipe>>, outage: Duration) {
     // TCP backs off exponentially, so a longer outage means a later retransmission.
     let max = (outage.as_millis() as u64).clamp(1, RETRANSMIT_MS_MAX);
     let wait = random::draw(|rng| rng.range(1..=max));
-    let mut pipe = lock(pipe);
+    let mut pipe = pipe.lock();
     let at = clock::now() + Duration::from_millis(wait);
     let mut stalled = false;
     for (arrival, _) in &mut pipe.queue {
@@ -37,7 +39,7 @@ fn retransmit(pipe: &Arc<Mutex<Pipe>>, outage: Duration) {
 /// Stalls all segments in flight.
 fn stall(pipe: &Arc<Mutex<Pipe>>) {
     let now = clock::now();
-    for (arrival, _) in &mut lock(pipe).queue {
+    for (arrival, _) in &mut pipe.lock().queue {
         if arrival.is_some_and(|at| at > now) {
             *arrival = None;
         }
@@ -99,7 +101,7 @@ pub fn is_reachable(from: IpAddr, to: IpAddr) -> bool {
 }
 
 fn connects(pipe: &Arc<Mutex<Pipe>>, from: IpAddr, to: IpAddr) -> bool {
-    let pipe = lock(pipe);
+    let pipe = pipe.lock();
     pipe.from.0 == from && pipe.to.0 == to
 }
 
@@ -112,7 +114,7 @@ pub fn power_off(host: IpAddr) {
         net.live_pipes()
     });
     for pipe in &pipes {
-        if lock(pipe).to.0 == host || lock(pipe).from.0 == host {
+        if pipe.lock().to.0 == host || pipe.lock().from.0 == host {
             stall(pipe);
         }
     }
@@ -131,7 +133,7 @@ pub fn power_on(host: IpAddr) {
     });
     for pipe in pipes {
         let (to, back) = {
-            let pipe = lock(&pipe);
+            let pipe = pipe.lock();
             (pipe.to.0, pipe.back.upgrade().filter(|_| !pipe.queue.is_empty()))
         };
         // Reset old connections on which a peer is still retransmitting.

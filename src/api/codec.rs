@@ -86,7 +86,8 @@ impl From<Record> for RecordView {
     /// Removes the thumbnail and the commitments, which only backups contain.
     fn from(mut record: Record) -> Self {
         if let Some(mark) = &mut record.mark {
-            (mark.thumbnail, mark.commitments) = (String::new(), None);
+            mark.thumbnail = String::new();
+            mark.commitments = None;
         }
         let since_epoch = std::time::Duration::from_millis(record.time_ms.min(TIME_MS_MAX));
         let time = humantime::format_rfc3339_millis(std::time::UNIX_EPOCH + since_epoch);

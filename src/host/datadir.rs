@@ -175,13 +175,15 @@ impl DataDir {
             }
         };
         if identity.node != *node {
-            let (owner, node) = (identity.node, node.clone());
+            let owner = identity.node;
+            let node = node.clone();
             return Err(DataDirError::OtherNode { path: path.to_owned(), owner, node });
         }
         match quarantine::load(path)? {
             Some(marker) if !marker.has_rejoined(&identity) => Err(corrupt(path, marker.cause)),
             marker => {
-                let (marker, identity) = (Mutex::new(marker), Mutex::new(identity));
+                let marker = Mutex::new(marker);
+                let identity = Mutex::new(identity);
                 Ok(Self { path: path.to_owned(), _lock: lock, marker, identity })
             }
         }

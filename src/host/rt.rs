@@ -47,8 +47,12 @@ pub struct Rt<Kind> {
 impl<Kind> Rt<Kind> {
     /// Wraps `handle`, with no tasks yet.
     pub fn new(handle: Handle) -> Self {
-        let (tasks, token) = (TaskTracker::new(), CancellationToken::new());
-        Self { handle, tasks, token, kind: PhantomData }
+        Self {
+            handle,
+            tasks: TaskTracker::new(),
+            token: CancellationToken::new(),
+            kind: PhantomData,
+        }
     }
 
     /// Runs `future` to completion, even if the returned handle is dropped.

@@ -79,7 +79,8 @@ impl Recipient {
     /// Returns true if `text` has this name as whole words, ignoring case and punctuation. For
     /// example, `photo.anna_b.jpg` has `Anna B.`, and `savanna.jpg` does not have `anna`.
     pub fn occurs_in(&self, text: &str) -> bool {
-        let (name, text) = (fold(&self.0), fold(text));
+        let name = fold(&self.0);
+        let text = fold(text);
         let name = words(&name);
         !name.is_empty() && words(&text).windows(name.len()).any(|window| window == name)
     }

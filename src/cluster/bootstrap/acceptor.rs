@@ -148,9 +148,13 @@ impl PaxosAcceptor {
     /// Returns this node's request to join a cluster.
     pub(super) fn join_request(&self, raft_id: Option<RaftId>) -> JoinRequest {
         let Identity { node, instance, .. } = self.identity();
-        let (http_addr, raft_addr) =
-            (self.config.advertise.clone(), self.config.raft_advertise.clone());
-        JoinRequest { name: node, instance, http_addr, raft_addr, raft_id }
+        JoinRequest {
+            name: node,
+            instance,
+            http_addr: self.config.advertise.clone(),
+            raft_addr: self.config.raft_advertise.clone(),
+            raft_id,
+        }
     }
 
     pub(super) fn hello(&self) -> HelloResponse {
@@ -181,12 +185,14 @@ pub(super) fn mount(routes: &mut Routes, acceptor: &PaxosAcceptor, verifier: &Pe
         hello.chosen = hello.chosen.filter(|c| !envelope.unauthenticated || is_founder(c));
         async move { Ok(hello) }
     });
-    let (this, peers) = (acceptor.clone(), verifier.clone());
+    let this = acceptor.clone();
+    let peers = verifier.clone();
     routes.json(PREPARE, Access::Joiners, move |envelope, (instance, ballot)| async move {
         peers.verify(&envelope, instance).await.map_err(Rejection::forbidden)?;
         this.vote(move |state| state.prepare(&ballot)).await.map_err(storage_error)
     });
-    let (this, peers) = (acceptor.clone(), verifier.clone());
+    let this = acceptor.clone();
+    let peers = verifier.clone();
     routes.json(ACCEPT, Access::Joiners, move |envelope, (instance, accept)| async move {
         peers.verify(&envelope, instance).await.map_err(Rejection::forbidden)?;
         this.vote(move |state| state.accept(&accept)).await.map_err(storage_error)

@@ -38,7 +38,8 @@ pub(super) fn mount(
     verifier: PeerVerifier,
     cell: &ConsensusCell,
 ) {
-    let (acceptor, cell) = (acceptor.clone(), Arc::clone(cell));
+    let acceptor = acceptor.clone();
+    let cell = Arc::clone(cell);
     routes.json(JOIN, Access::Anyone, move |envelope, join: JoinRequest| async move {
         if envelope.from != join.name {
             let reason = format!("{} tried to join as {}", envelope.from, join.name);
@@ -54,7 +55,8 @@ pub(super) fn mount(
             return Err(unknown_node(&join.name));
         }
         if let Err(cause) = verifier.verify(&envelope, join.instance).await {
-            let (advice, me) = (unknown_node(&join.name).reason, &acceptor.config.id);
+            let advice = unknown_node(&join.name).reason;
+            let me = &acceptor.config.id;
             return Err(Rejection::forbidden(format!("{advice}. {me} reports that {cause}")));
         }
         claim_name(&consensus, &acceptor, join).await
@@ -75,7 +77,8 @@ async fn claim_name(
     acceptor: &PaxosAcceptor,
     join: JoinRequest,
 ) -> JoinResult {
-    let (name, view) = (join.name.clone(), consensus.view());
+    let name = join.name.clone();
+    let view = consensus.view();
     if view.members.iter().any(|member| member.name == name) {
         return Err(unknown_node(&name));
     }
@@ -98,7 +101,8 @@ async fn assign_id(consensus: &Consensus, join: JoinRequest, exclusive: bool) ->
     if !view.is_leader() {
         return Ok(redirect(&view));
     }
-    let (name, instance) = (join.name, join.instance);
+    let name = join.name;
+    let instance = join.instance;
     let rejection = unknown_node(&name);
     let assign = Command::Assign { name, instance, min_id: view.next_raft_id(), exclusive };
     match consensus.propose(assign).await {

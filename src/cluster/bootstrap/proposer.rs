@@ -162,7 +162,8 @@ impl Bootstrap {
 
     fn stored_membership(&self) -> Option<MemberIdentity> {
         let identity = self.acceptor.identity();
-        let (cluster, raft_id) = (identity.cluster_uuid?, identity.raft_id?);
+        let cluster = identity.cluster_uuid?;
+        let raft_id = identity.raft_id?;
         let is_founder = |config: &BootstrapConfig| config.founder(identity.instance).is_some();
         let founders = self.acceptor.chosen().filter(is_founder);
         Some(MemberIdentity {
@@ -180,14 +181,16 @@ impl Bootstrap {
 
     /// Sends a hello request to every configured peer.
     async fn discover(&self) -> PeerDiscovery {
-        let (me, instance) = (self.acceptor.hello(), self.acceptor.identity().instance);
+        let me = self.acceptor.hello();
+        let instance = self.acceptor.identity().instance;
         let requests = self.acceptor.config.peers.iter().map(|peer| async {
             (
                 peer.name.clone(),
                 self.call::<_, HelloResponse>(peer, HELLO, &instance, HELLO_TIMEOUT).await,
             )
         });
-        let (mut present, mut missing) = (Vec::new(), BTreeMap::new());
+        let mut present = Vec::new();
+        let mut missing = BTreeMap::new();
         for (name, response) in join_all(requests).await {
             let cause = match response {
                 Ok(hello) if hello.name != name => {

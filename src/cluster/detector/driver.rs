@@ -257,11 +257,14 @@ async fn run_watch(
     let open_timeout = Duration::from_millis(timings.probe_timeout_ms) * OPEN_TIMEOUT_FACTOR;
     let link = ctx.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Watch);
     let mut opened = false;
-    let (mut refusals, mut resets) = (0, 0);
+    let mut refusals = 0;
+    let mut resets = 0;
     loop {
         let event = match link.open_watch(WATCH, open_timeout).await {
             Ok(mut body) => {
-                (opened, refusals, resets) = (true, 0, 0);
+                opened = true;
+                refusals = 0;
+                resets = 0;
                 if events.send(Event::WatchOpened).await.is_err() {
                     return;
                 }
@@ -275,7 +278,8 @@ async fn run_watch(
                 Some(Event::WatchClosed { at: clock::now() })
             }
             Err(PeerError::Refused { .. }) => {
-                (refusals, resets) = (refusals + 1, 0);
+                refusals += 1;
+                resets = 0;
                 Some(Event::Refused)
             }
             // A timeout is not evidence of a crash. The probe loop detects a hung leader.
@@ -349,7 +353,9 @@ async fn probe(
     let mut probes = FuturesUnordered::new();
     // The send time and deadline of each probe in flight, oldest first.
     let mut deadlines = VecDeque::<(Instant, Instant)>::new();
-    let (mut next_probe, mut skipped, mut responded) = (clock::now(), 0, true);
+    let mut next_probe = clock::now();
+    let mut skipped = 0;
+    let mut responded = true;
     let next_due = || clock::now() + interval + interval / KEEPALIVE_SLACK;
     loop {
         let due = deadlines.front().map_or(next_probe, |(_, deadline)| next_probe.min(*deadline));
@@ -363,7 +369,8 @@ async fn probe(
                     signals.probe_failed.send_replace(true);
                 }
                 let Ok(()) = response else { continue };
-                (next_probe, responded) = (next_due(), true);
+                next_probe = next_due();
+                responded = true;
                 Some(Event::ProbeAcked { sent })
             }
             () = signals.keepalive.notified() => {
@@ -396,9 +403,12 @@ async fn probe(
             }
             continue;
         }
-        let (sent, grace) = (clock::now(), lag.grace(clock::now()));
+        let sent = clock::now();
+        let grace = lag.grace(clock::now());
         ctx.metrics.detector_probe_grace_seconds.set(grace.as_secs_f64());
-        (next_probe, skipped, responded) = (sent + interval + grace, 0, false);
+        next_probe = sent + interval + grace;
+        skipped = 0;
+        responded = false;
         if probes.len() < PROBES_MAX {
             deadlines.push_back((sent, sent + timeout + grace));
             let lifetime = timeout * PROBE_LIFETIME + grace;

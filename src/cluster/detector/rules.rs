@@ -103,7 +103,8 @@ impl LivenessTracker {
                 None
             }
             Event::Keepalive => {
-                (self.keepalive_at, self.silent_misses) = (Some(now), 0);
+                self.keepalive_at = Some(now);
+                self.silent_misses = 0;
                 if !self.is_silent() {
                     self.failure.take_if(|cause| *cause == FailureKind::Silent);
                 }
@@ -163,7 +164,9 @@ impl LivenessTracker {
     }
 
     fn clear_misses(&mut self) {
-        (self.misses, self.silent_misses, self.first_miss) = (0, 0, None);
+        self.misses = 0;
+        self.silent_misses = 0;
+        self.first_miss = None;
         self.failure.take_if(|cause| *cause == FailureKind::Silent);
     }
 

@@ -47,8 +47,10 @@ pub fn mount(
     views: &tokio::sync::watch::Receiver<std::sync::Arc<crate::view::LeaderView>>,
     timings: &Timings,
 ) {
-    let (token, faults) = (links.rt().token().clone(), links.faults().clone());
-    let (started, interval) = (clock::now(), Duration::from_millis(timings.probe_interval_ms));
+    let token = links.rt().token().clone();
+    let faults = links.faults().clone();
+    let started = clock::now();
+    let interval = Duration::from_millis(timings.probe_interval_ms);
     routes.raw(WATCH, Access::Members, move |envelope, _| {
         // Send the keepalives to all followers at the same instants, to save wake-ups.
         let mut keepalives = tokio::time::interval_at(started, interval);
@@ -58,7 +60,8 @@ pub fn mount(
     });
     // This handler runs on the Raft runtime, so a response shows that the runtime is not stuck.
     routes.json(PROBE, Access::Members, |_, (): ()| async { Ok(()) });
-    let (suspicion, views) = (suspicion.clone(), views.clone());
+    let suspicion = suspicion.clone();
+    let views = views.clone();
     let timeout = evidence_timeout(timings);
     routes.json(SUSPECT, Access::Members, move |_, request: SuspicionPollRequest| async move {
         let dead = suspicion.wait_until_dead(request.leader, request.term, timeout).await;

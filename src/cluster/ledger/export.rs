@@ -68,7 +68,8 @@ pub(super) fn write_stream(
     with_test_records: bool,
     sink: Sink<'_>,
 ) -> Result<(), StoreError> {
-    let (generation, expected) = (state.generation, state.head);
+    let generation = state.generation;
+    let expected = state.head;
     let mut chunk = encode("a snapshot header", header)?;
     chunk.push(b'\n');
     let mut crc = crc32fast::Hasher::new();
@@ -81,9 +82,11 @@ pub(super) fn write_stream(
         crc.update(&chunk);
         sink(std::mem::take(&mut chunk))
     };
-    let (mut found, mut stopped) = (ChainHead::default(), false);
+    let mut found = ChainHead::default();
+    let mut stopped = false;
     scan_chain(view, generation, &mut |head, json| {
-        (found, stopped) = (head, !write(&json));
+        found = head;
+        stopped = !write(&json);
         if stopped { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
     for record in tail {
@@ -147,7 +150,8 @@ impl StagedLedger {
     /// # Errors
     /// The store failed.
     pub fn install(self, reader: &dyn Reader) -> Result<Batch, StoreError> {
-        let (mut batch, state) = (Batch::default(), self.state);
+        let mut batch = Batch::default();
+        let state = self.state;
         let previous = LedgerState::load(reader)?.generation;
         state.save(&mut batch)?;
         state.save_copy(&mut batch)?;

@@ -33,7 +33,8 @@ impl Ledger {
             let next_key = |after| [keys::listing_entry(&prefix, after), vec![0]].concat();
             let from = after.map_or_else(|| prefix.clone(), next_key);
             let oldest = keys::listing_time(&prefix, filter.since.map_or(0, Since::time_ms));
-            let (to, mut records) = (range_end(&oldest), Vec::new());
+            let to = range_end(&oldest);
+            let mut records = Vec::new();
             if from >= to || limit == 0 {
                 return Ok(records);
             }

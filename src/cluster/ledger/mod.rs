@@ -74,7 +74,8 @@ pub mod keys {
 
     /// Returns the keys of all index entries for `record`. Their values are empty.
     pub fn indexes(generation: u32, record: &Record) -> Vec<Vec<u8>> {
-        let (id, mut keys) = (&record.id, Vec::new());
+        let id = &record.id;
+        let mut keys = Vec::new();
         keys.extend(record.has_image().then(|| digest(generation, &record.stego_sha256, id)));
         keys.extend(record.pdq.map(|hash| pdq(generation, &hash, id)));
         keys.extend(record.mark.as_ref().map(|mark| watermark(generation, mark.id, id)));

@@ -25,7 +25,8 @@ pub fn conflict_id(record: &Record, attempt: u32) -> RecordId {
 impl Applier<'_> {
     /// Applies [`super::Command::Restore`].
     pub(super) fn restore(&mut self, mut record: Record) -> Result<Outcome, StoreError> {
-        let (reader, generation) = (self.reader, self.state.generation);
+        let reader = self.reader;
+        let generation = self.state.generation;
         let target = RestoreTarget { reader, generation, pending: &self.pending };
         let status = target.place(&mut record)?;
         let id = record.id.clone();

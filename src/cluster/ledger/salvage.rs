@@ -164,7 +164,8 @@ impl LedgerSalvage {
             self.erased_recipients.extend(erasure.recipients);
             self.erased_titles.extend(erasure.titles);
         }
-        let (offset, bytes) = (self.spool_bytes, json.len());
+        let offset = self.spool_bytes;
+        let bytes = json.len();
         self.spool.write_all_at(json, offset).map_err(spool_error)?;
         self.spool_bytes += bytes as u64;
         let copy = RecordCopy { source, time_ms: record.time_ms, offset, bytes };

@@ -122,7 +122,8 @@ impl LocalPeer {
             let names = names.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ");
             return Err(EnvelopeError::WrongName { from, names });
         }
-        let (oldest, newest) = (self.oldest(), self.newest);
+        let oldest = self.oldest();
+        let newest = self.newest;
         if !(oldest..=newest).contains(&wire) {
             return Err(EnvelopeError::WireFormat { from, theirs: wire, oldest, newest });
         }

@@ -78,7 +78,9 @@ pub struct PeerVersion {
 impl LinkPool {
     /// Creates an empty pool without peer authentication; see [`Self::with_trust`].
     pub fn new(rt: RaftRt, sender: LocalPeer, faults: FaultGate) -> Self {
-        let (trust, names, idle) = (PeerAuth::Open, Arc::default(), Arc::default());
+        let trust = PeerAuth::Open;
+        let names = Arc::default();
+        let idle = Arc::default();
         Self {
             rt,
             sender,

@@ -56,7 +56,8 @@ impl Link {
             let reason = "it does not accept a stream of messages".to_owned();
             return Err(self.rejected(sent.response.status(), reason));
         }
-        let (link, kind) = (self.clone(), self.kind(path));
+        let link = self.clone();
+        let kind = self.kind(path);
         let responses = FrameReader::new(sent.response.into_body());
         let sender = StreamSender { link: link.clone(), kind, frames };
         Ok((sender, StreamReceiver { link, kind, responses, delayed: None }))

@@ -56,7 +56,8 @@ fn denial_reason(
 ) -> (DenialReason, String) {
     let theirs = position(response.last_log_id.as_ref());
     let ours = position(request.last_log_id.as_ref());
-    let (our_term, their_term) = (request.vote.leader_id.term, response.vote.leader_id.term);
+    let our_term = request.vote.leader_id.term;
+    let their_term = response.vote.leader_id.term;
     if theirs > ours {
         let cause = format!(
             "its log is newer (it ends with entry {} of term {}, here with entry {} of term {})",

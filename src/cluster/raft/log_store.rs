@@ -81,7 +81,8 @@ impl LogStore {
     /// old copy.
     pub fn overwrites_committed(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         let cache = self.cache();
-        let (Some(vote), Some(committed)) = (cache.vote, cache.committed) else { return false };
+        let Some(vote) = cache.vote else { return false };
+        let Some(committed) = cache.committed else { return false };
         let ids = request.prev_log_id.into_iter().chain(request.entries.iter().map(Entry::log_id));
         // Log ids are ordered by term first.
         request.vote.leader_id.term >= vote.leader_id.term

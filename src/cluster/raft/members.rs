@@ -98,7 +98,8 @@ impl Consensus {
         };
         self.leave_joint().await?;
         let view = self.view_as_leader()?;
-        let (id, name) = (member.raft_id, &member.name);
+        let id = member.raft_id;
+        let name = &member.name;
         let is_replaced = |other: &&Member| other.name == *name && other.raft_id != id;
         let known = view.member(id);
         // Read the addresses stored in Raft's log. The view shows the latest announced addresses,
@@ -213,7 +214,8 @@ impl Consensus {
             leaving.iter().filter(|m| m.voter == voter).map(|m| m.raft_id.0).collect()
         };
         tracing::info!(peer = %name, "removing the node at an operator's request");
-        let (voters, learners) = (ids(true), ids(false));
+        let voters = ids(true);
+        let learners = ids(false);
         if !voters.is_empty() {
             self.raft.change_membership(ChangeMembers::RemoveVoters(voters), false).await?;
         }

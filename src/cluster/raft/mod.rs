@@ -165,7 +165,9 @@ impl Consensus {
         let options = options::options(&ctx.cluster_name, timings, &ctx.snapshots)?;
         let me = ctx.me;
         let (log, head, (rollback, start_batch)) = {
-            let (own_rt, store, writer) = (rt.clone(), Arc::clone(store), ctx.writer.clone());
+            let own_rt = rt.clone();
+            let store = Arc::clone(store);
+            let writer = ctx.writer.clone();
             let metrics = Arc::clone(metrics);
             rt.blocking(move || {
                 discard_unfinished(&*store)?;
@@ -180,8 +182,12 @@ impl Consensus {
         ctx.writer.write_and_wait(start_batch).await?;
         let rollback = Arc::new(rollback);
         let head = SharedHead::new(head.into());
-        let (own_store, own_metrics) = (Arc::clone(store), Arc::clone(metrics));
-        let machine = StateMachine::new(rt.clone(), own_store, own_metrics, Arc::clone(&head));
+        let machine = StateMachine::new(
+            rt.clone(),
+            Arc::clone(store),
+            Arc::clone(metrics),
+            Arc::clone(&head),
+        );
         let denials = denials::VoteDenials::default();
         let network = network::Network::new(links.clone(), denials.clone(), Arc::clone(&rollback));
         let raft = Raft::new(ctx.me.0, Arc::new(options), network, log.clone(), machine)
@@ -195,13 +201,12 @@ impl Consensus {
         let rounds = reads::ReadIndexWorker { ctx: Arc::clone(&ctx), raft: raft.clone() };
         rt.spawn_until_stop("reads", rounds.run(waiting));
         let transferring = Arc::new(Semaphore::new(1));
-        let (snapshot_lock, members_lock) = (Arc::default(), Arc::default());
         let consensus = Self {
             ctx,
             raft,
             view,
-            snapshot_lock,
-            members_lock,
+            snapshot_lock: Arc::default(),
+            members_lock: Arc::default(),
             transferring,
             reads,
             denials,
@@ -211,7 +216,8 @@ impl Consensus {
             diverged_from: Arc::default(),
             checks: Arc::default(),
         };
-        let (rt, this) = (consensus.rt(), || consensus.clone());
+        let rt = consensus.rt();
+        let this = || consensus.clone();
         rt.spawn_until_stop("membership changes", this().finish_joint_configs());
         // A node without configured peers has no Raft port to announce. It may also be running on a
         // copy of a live member's data, and contacting that cluster would make the live member

@@ -29,10 +29,12 @@ impl Consensus {
     pub(super) async fn monitor(self, replication: watch::Sender<Option<ReplicationHealth>>) {
         let timings = self.ctx.timings;
         let tick = Duration::from_millis(timings.heartbeat_interval_ms);
-        let (mut views, mut peers) = (self.views(), self.checks.peers.subscribe());
+        let mut views = self.views();
+        let mut peers = self.checks.peers.subscribe();
         let mut progress: Option<ProgressTracker> = None;
         loop {
-            let (view, now) = (self.view(), clock::now());
+            let view = self.view();
+            let now = clock::now();
             let (reaches, mut reports) = self.recent_checks();
             let disk_ok = self.voter_status().is_disk_healthy(&timings);
             let mut own = HealthReport { reaches, disk_ok, replication: None };
@@ -85,7 +87,8 @@ impl Consensus {
         if metrics.state != ServerState::Leader {
             return None;
         }
-        let (matched, heartbeats) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
+        let matched = metrics.replication.as_ref()?;
+        let heartbeats = metrics.heartbeat.as_ref()?;
         let voter = |id: u64| {
             let HealthReport { reaches, disk_ok, .. } =
                 reports.get(&RaftId(id)).cloned().unwrap_or_default();

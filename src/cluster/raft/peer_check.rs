@@ -169,7 +169,8 @@ impl Consensus {
         peer: &NodeName,
         (handshake, report, _): PeerCheckRequest,
     ) -> Result<Handshake, Rejection> {
-        let (view, from) = (self.view(), &handshake.from);
+        let view = self.view();
+        let from = &handshake.from;
         if view.member(from.raft_id).is_some_and(|member| member.name != *peer) {
             return Err(Rejection::forbidden(format!("{peer} is not member {}", from.raft_id)));
         }
@@ -189,7 +190,8 @@ impl Consensus {
     }
 
     fn handshake(&self, peer: &NodeName) -> Handshake {
-        let (view, guard) = (self.view(), &self.rollback);
+        let view = self.view();
+        let guard = &self.rollback;
         if let Some(seen) = guard.peer_checkpoint(peer) {
             // On a leader, advance the peer's stored checkpoint to the last committed entry that
             // the peer has acknowledged.

@@ -94,7 +94,8 @@ impl ProgressTracker {
         let commits = *has_lease && committed.is_some() && now - self.commit.1 <= self.timeout;
         let reaches = |a, b| voters.get(&a).is_some_and(|voter| voter.reaches.contains(&b));
         let linked = |a, b| a == b || (reaches(a, b) && reaches(b, a));
-        let (mut replicating, mut stalled) = (Vec::new(), BTreeSet::new());
+        let mut replicating = Vec::new();
+        let mut stalled = BTreeSet::new();
         self.voters.retain(|id, _| voters.contains_key(id));
         for (&id, voter) in voters {
             let (lag, replicated) = self.voters.entry(id).or_insert((LagTracker::new(now), now));

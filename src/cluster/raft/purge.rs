@@ -33,7 +33,8 @@ impl Consensus {
     /// Raft has stopped, or the store failed.
     pub async fn purge_log(&self) -> Result<u64, ProposeError> {
         let index = self.applied_index().await.map_err(stopped)?;
-        let (trigger, wait) = (self.raft.trigger(), self.raft.wait(Some(RETRY_INTERVAL)));
+        let trigger = self.raft.trigger();
+        let wait = self.raft.wait(Some(RETRY_INTERVAL));
         let covers = |id: Option<super::types::LogId>| id.is_some_and(|id| id.index() >= index);
         loop {
             trigger.snapshot().await.map_err(stopped)?;

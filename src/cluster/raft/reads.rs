@@ -68,7 +68,8 @@ impl ReadIndexWorker {
         for voter in membership.voter_ids().filter(|voter| *voter != me.0) {
             let Some(node) = membership.get_node(&voter) else { continue };
             let link = links.to_member(RaftId(voter), &node.raft_addr, Lane::Heartbeat);
-            let (lock, ack_tx) = (Arc::clone(locks.entry(voter).or_default()), ack_tx.clone());
+            let lock = Arc::clone(locks.entry(voter).or_default());
+            let ack_tx = ack_tx.clone();
             // Spawn each request, because cancelling it would close its connection.
             links.rt().spawn_until_stop("read round", async move {
                 let _guard = tokio::select! {

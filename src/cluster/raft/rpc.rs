@@ -71,7 +71,9 @@ pub fn mount(
         consensus.raft.append_entries(rpc).await.map_err(Rejection::unavailable)
     });
     {
-        let (cell, contact, faults) = (Arc::clone(cell), contact.clone(), faults.clone());
+        let cell = Arc::clone(cell);
+        let contact = contact.clone();
+        let faults = faults.clone();
         routes.raw(APPEND_ALL, Access::Members, move |envelope, body| async move {
             Ok(handle_append_stream(get_consensus(&cell)?, envelope, contact, faults, body))
         });
@@ -107,7 +109,8 @@ fn mount_votes(
     suspicion: &Suspicion,
     events: &EventBus,
 ) {
-    let (suspicion, events) = (suspicion.clone(), events.clone());
+    let suspicion = suspicion.clone();
+    let events = events.clone();
     #[cfg(feature = "simulation")]
     let last_contact = contact.clone();
     route(routes, VOTE, cell, move |consensus, envelope, mut rpc: VoteRpc| async move {
@@ -236,7 +239,8 @@ fn handle_append_stream(
     streamed(responses.then(move |result| {
         let _guard = &guard;
         permits.add_permits(1);
-        let (faults, from) = (faults.clone(), from.clone());
+        let faults = faults.clone();
+        let from = from.clone();
         async move {
             faults.wait_allowed(PeerRef::Name(&from), TrafficFlow::Out).await;
             let response = AppendEntriesResponse::from(result.map_err(io::Error::other)?);

@@ -93,7 +93,8 @@ fn with_header(line: Bytes, mut ledger: mpsc::Receiver<Chunk>) -> Body {
 
 /// Mounts the handler that receives snapshots.
 pub fn mount(routes: &mut Routes, cell: &ConsensusCell, contact: &LastContact) {
-    let (cell, contact) = (Arc::clone(cell), contact.clone());
+    let cell = Arc::clone(cell);
+    let contact = contact.clone();
     routes.raw(SNAPSHOT, Access::Members, move |envelope, mut body| async move {
         let consensus = get_consensus(&cell)?;
         let (header, rest) = read_header(&mut body).await?;

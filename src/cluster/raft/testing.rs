@@ -19,7 +19,8 @@ use crate::view::Member;
 /// Starts the first of `founders`, and returns it once it leads.
 pub async fn start_leader(store: Arc<dyn Store>, founders: &[Member]) -> Consensus {
     let rt = RaftRt::new(tokio::runtime::Handle::current());
-    let (me, cluster) = (&founders[0], ClusterUuid(clock::uuid_v4()));
+    let me = &founders[0];
+    let cluster = ClusterUuid(clock::uuid_v4());
     let sender = LocalPeer::new(me.name.clone());
     sender.join(cluster, me.raft_id);
     let metrics = Arc::default();

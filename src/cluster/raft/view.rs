@@ -27,7 +27,8 @@ pub async fn publish(
     mut replication: watch::Receiver<Option<ReplicationHealth>>,
 ) {
     let mut addresses = ctx.links.addresses().subscribe();
-    let (metrics, lease_ms) = (&ctx.metrics, ctx.timings.election_timeout_max_ms);
+    let metrics = &ctx.metrics;
+    let lease_ms = ctx.timings.election_timeout_max_ms;
     let mut raft_metrics = raft.metrics();
     let mut notified_at = clock::now();
     let mut dirty = false;
@@ -39,7 +40,8 @@ pub async fn publish(
         view.replication = replication.borrow_and_update().clone().filter(is_current);
         for member in &mut view.members {
             if let Some(now) = ctx.links.addresses().get(member.raft_id) {
-                (member.http_addr, member.raft_addr) = (now.http_addr, now.raft_addr);
+                member.http_addr = now.http_addr;
+                member.raft_addr = now.raft_addr;
             }
         }
         metrics.raft_term.set(view.term.0 as i64);
@@ -55,7 +57,8 @@ pub async fn publish(
             urgent || (dirty && due)
         });
         if notified {
-            (notified_at, dirty) = (clock::now(), false);
+            notified_at = clock::now();
+            dirty = false;
         }
         tokio::select! {
             changed = raft_metrics.changed() => if changed.is_err() { return },

@@ -94,7 +94,8 @@ fn removal_hint(dir: &Path, records: u64) -> String {
 impl NodeError {
     /// Converts a failure of the database in `dir` to a fatal error.
     pub fn from_store(dir: &Path, cause: &StoreError) -> Self {
-        let (dir, text) = (dir.to_owned(), cause.to_string());
+        let dir = dir.to_owned();
+        let text = cause.to_string();
         match cause {
             StoreError::Full(_) => Self::DiskFull { dir },
             error if error.is_corruption() => Self::Corrupt { dir, cause: text },

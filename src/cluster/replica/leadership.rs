@@ -10,7 +10,8 @@ use crate::view::LeaderView;
 
 /// Reports changes until the node stops.
 pub async fn report(replica: Replica) {
-    let (events, mut views) = (&replica.events, replica.views.subscribe());
+    let events = &replica.events;
+    let mut views = replica.views.subscribe();
     let mut before = Arc::new(LeaderView::default());
     loop {
         let view = Arc::clone(&views.borrow_and_update());

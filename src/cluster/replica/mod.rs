@@ -98,7 +98,8 @@ impl Replica {
         let metrics = Arc::new(Metrics::new());
         let writer = LogWriter::start(Arc::clone(&store), Arc::clone(&metrics))
             .map_err(NodeError::Runtime)?;
-        let (own_writer, own_metrics) = (writer.clone(), Arc::clone(&metrics));
+        let own_writer = writer.clone();
+        let own_metrics = Arc::clone(&metrics);
         let journal = Journal::open(Arc::clone(&store), own_writer, rt.clone(), own_metrics)
             .map_err(|cause| NodeError::Store { dir: datadir.store(), cause })?;
         Ok(Self {
@@ -172,7 +173,8 @@ impl Replica {
         let gate = self.links.faults();
         raft::mount(routes, &self.consensus, &self.contact, &self.verdict, &self.events, gate);
         raft::mount_snapshots(routes, &self.consensus, &self.contact);
-        let (views, timings) = (self.views.subscribe(), &self.config.timings);
+        let views = self.views.subscribe();
+        let timings = &self.config.timings;
         detector::mount(routes, &self.links, &self.verdict, &views, timings);
         bootstrap::mount(routes, &self.bootstrap_state, &self.links, &self.consensus);
         self.submitter().mount(routes);
@@ -307,7 +309,8 @@ impl Replica {
         };
         // `run` may call this twice for one error, which should be reported once.
         if self.health.set(condition).is_some() {
-            let (node, condition) = (self.config.id.clone(), condition.to_string());
+            let node = self.config.id.clone();
+            let condition = condition.to_string();
             self.emit(EventKind::ConditionChanged { node, condition });
             tracing::error!(cause = %error, "this node stops serving because of its disk");
         }
@@ -349,7 +352,8 @@ impl Replica {
         self.rt.spawn_until_stop("version", version::run(self.clone(), consensus.clone()));
         let (removed_tx, removed) = oneshot::channel();
         if !self.config.peers.is_empty() {
-            let (replica, consensus) = (self.clone(), consensus.clone());
+            let replica = self.clone();
+            let consensus = consensus.clone();
             self.rt.spawn_until_stop("membership", async move {
                 if replica.stay_until_removed(&consensus).await {
                     // Sending fails if the node is already stopping.
@@ -418,7 +422,9 @@ impl Replica {
         tracing::info!(
             leader = %new_leader, term, elapsed_ms, cause, "transferred leadership"
         );
-        let (node, to, cause) = (old_leader, new_leader, cause.to_owned());
+        let node = old_leader;
+        let to = new_leader;
+        let cause = cause.to_owned();
         self.events.emit(Term(term), EventKind::Transferred { node, to, cause });
     }
 

@@ -20,7 +20,8 @@ use crate::solo::{QuorumSample, SoloRules, SoloTimings, SoloTransition};
 /// Safe: it only sets the solo flag.
 pub async fn watch(replica: Replica) {
     let Some(after) = replica.config.solo_after else { return };
-    let (timings, submitter) = (replica.config.timings, replica.submitter());
+    let timings = replica.config.timings;
+    let submitter = replica.submitter();
     let solo_timings = SoloTimings {
         after,
         heartbeat: Duration::from_millis(timings.heartbeat_interval_ms),

@@ -33,7 +33,8 @@ impl IdleTimes {
 
 /// Ends idle test runs whenever this node leads. Runs until the node stops. Cancel-safe.
 pub async fn expire(replica: Replica) {
-    let (submitter, mut idle) = (replica.submitter(), IdleTimes::default());
+    let submitter = replica.submitter();
+    let mut idle = IdleTimes::default();
     loop {
         tokio::time::sleep(TICK).await;
         if replica.metrics.test_records.get() == 0 {

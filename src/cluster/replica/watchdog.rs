@@ -31,7 +31,8 @@ struct Watchdog {
 /// # Errors
 /// The thread cannot be started.
 pub fn start(replica: Replica, consensus: Consensus) -> io::Result<oneshot::Receiver<Duration>> {
-    let (rt, limits) = (replica.rt.clone(), HealthLimits::from_timings(&replica.config.timings));
+    let rt = replica.rt.clone();
+    let limits = HealthLimits::from_timings(&replica.config.timings);
     let (exit, receiver) = oneshot::channel();
     let rules = HealthRules::new(limits);
     let mut watchdog = Watchdog { replica, consensus, limits, rules, exit: Some(exit) };
@@ -55,7 +56,8 @@ pub fn start(replica: Replica, consensus: Consensus) -> io::Result<oneshot::Rece
 impl Watchdog {
     /// Checks the node once, and returns the time until the next check.
     fn tick(&mut self) -> Duration {
-        let (replica, consensus) = (&self.replica, &self.consensus);
+        let replica = &self.replica;
+        let consensus = &self.consensus;
         // Probe an idle disk only occasionally. A stall matters only when the node writes, and
         // every write is monitored anyway.
         consensus.probe_disk(self.limits.transfer * 2);

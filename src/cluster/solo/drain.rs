@@ -171,7 +171,8 @@ impl Drain {
         let id = record.id.clone();
         #[cfg(feature = "simulation")]
         let record = renamed(record);
-        let (mut stored, mut record) = (self.sink.put(record.clone()).await?, record);
+        let mut stored = self.sink.put(record.clone()).await?;
+        let mut record = record;
         if stored.by != record.by {
             record = record.scoped_to_token();
             stored = self.sink.put(record.clone()).await?;

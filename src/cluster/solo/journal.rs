@@ -156,7 +156,8 @@ impl Journal {
             Ok(ControlFlow::Continue(()))
         })?;
         let watermark_key = OnceCell::new_with(read_watermark_key(&*store)?);
-        let (ledger, size) = (Ledger::new(store), watch::Sender::default());
+        let ledger = Ledger::new(store);
+        let size = watch::Sender::default();
         let inner = JournalInner {
             ledger,
             entries: Mutex::default(),
@@ -181,7 +182,8 @@ impl Journal {
     pub async fn append(&self, record: Record) -> Result<Receipt, JournalError> {
         let record = Record { durability: Durability::Local, ..record };
         let guard = Arc::clone(&self.append_lock).lock_owned().await;
-        let (inner, permit) = (Arc::clone(&self.inner), self.writer.reserve().await?);
+        let inner = Arc::clone(&self.inner);
+        let permit = self.writer.reserve().await?;
         let append = move || {
             let _guard = guard;
             inner.append(record, permit)
@@ -203,7 +205,8 @@ impl Journal {
     /// Safe: a cancelled call's key was never used, and the next call overwrites it.
     pub async fn create_watermark_key(&self) -> Result<WatermarkKey, JournalError> {
         let create = || async {
-            let (key, mut batch) = (WatermarkKey::generate(), Batch::default());
+            let key = WatermarkKey::generate();
+            let mut batch = Batch::default();
             put_watermark_key(&mut batch, &key)?;
             self.writer.write_and_wait(batch).await?;
             Ok(key)
@@ -313,7 +316,8 @@ pub fn salvage(
     to: &dyn Store,
 ) -> Result<(u64, Result<(), StoreError>), StoreError> {
     let mut batch = Batch::default();
-    let (mut records, mut corruption) = (0, Ok(()));
+    let mut records = 0;
+    let mut corruption = Ok(());
     let scanned = from.scan(Column::Journal, RECORDS, RECORDS_END, &mut |key, json| {
         match decode::<Record>("a journal entry", json) {
             Ok(_) => {
@@ -421,14 +425,16 @@ impl JournalInner {
                     let durability = Durability::Quorum;
                     return Ok((Receipt { record, replayed: true, durability }, None));
                 }
-                let (key, json) = (key(&record.key()), encode("a journal entry", &record)?);
+                let key = key(&record.key());
+                let json = encode("a journal entry", &record)?;
                 self.add(&record, (key.len() + json.len()) as u64)?;
                 batch.put(Column::Journal, key, json);
                 record
             }
         };
         let (sender, written) = oneshot::channel();
-        let (inner, id) = (Arc::clone(&self), record.key());
+        let inner = Arc::clone(&self);
+        let id = record.key();
         let done = move |result: Result<(), StoreError>| {
             inner.update(|entries| match entries.by_id.get_mut(&id) {
                 Some(entry) if result.is_ok() => entry.synced = true,

@@ -151,7 +151,8 @@ impl KnownRecords {
         limit: usize,
     ) -> Result<Vec<Record>, StoreError> {
         let position = |record: &Record| Reverse((record.time_ms, record.id.clone()));
-        let (start, mut merged) = (after.map(position), BTreeMap::new());
+        let start = after.map(position);
+        let mut merged = BTreeMap::new();
         for record in self.pending().filter(|record| filter.matches(record)) {
             if Some(position(&record)) > start && self.ledger.get(&record.id)?.is_none() {
                 merged.insert(position(&record), record);

@@ -224,12 +224,14 @@ impl Batcher {
             }
             _ => return,
         }
-        let (this, leader) = (self.clone(), leader.clone());
+        let this = self.clone();
+        let leader = leader.clone();
         self.rt.spawn("commit", async move {
             while let Some(batch) = this.next_batch(leader.key()) {
                 match &leader {
                     LeaderHandle::Local(consensus) => {
-                        let (records, started) = (batch.len(), clock::now());
+                        let records = batch.len();
+                        let started = clock::now();
                         propose(consensus, batch).await;
                         this.latency().record(started.elapsed());
                         this.linger(leader.key(), records).await;

@@ -168,7 +168,8 @@ impl Submitter {
 
     /// Returns the leader of `view`. `None` if there is none, or if Raft has not started here.
     fn leader(&self, view: &LeaderView) -> Option<LeaderHandle> {
-        let (consensus, member) = (self.cell.get()?, view.leader_member()?);
+        let consensus = self.cell.get()?;
+        let member = view.leader_member()?;
         Some(match view.is_leader() {
             true => LeaderHandle::Local(consensus.clone()),
             false => LeaderHandle::Remote(self.links.to(&member.raft_addr, Lane::Service)),

@@ -78,7 +78,8 @@ impl CertInfo {
         };
         let lifetime = self.not_after.duration_since(self.not_before).unwrap_or_default();
         (left < WARN_BEFORE.min(lifetime / WARN_LIFETIME_DIVISOR)).then(|| {
-            let (days, hours) = (left.as_secs() / 86_400, left.as_secs() / 3600);
+            let days = left.as_secs() / 86_400;
+            let hours = left.as_secs() / 3600;
             let left = if days > 1 { format!("{days} days") } else { format!("{hours} hours") };
             format!("{what} expires in {left}, on {until}; replace the file, no restart is needed")
         })

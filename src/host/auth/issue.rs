@@ -83,7 +83,8 @@ impl CertAuthority {
     /// # Errors
     /// See [`IssueError`].
     pub fn open(dir: &Path) -> Result<Self> {
-        let (cert_file, key_file) = (dir.join(CA_CERT), dir.join(CA_KEY));
+        let cert_file = dir.join(CA_CERT);
+        let key_file = dir.join(CA_KEY);
         let text = |file: &Path| {
             let bytes = read(file)?;
             let text = std::str::from_utf8(&bytes).map(|text| Zeroizing::new(text.to_owned()));

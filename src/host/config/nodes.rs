@@ -137,7 +137,8 @@ pub(super) fn parse_peers(text: &str, at: &Source) -> Result<Vec<NodeEntry>> {
             Some((address, raft)) if !raft.starts_with('/') => (address, Some(raft.to_owned())),
             _ => (address, None),
         };
-        let (name, address) = (name.trim().to_owned(), address.trim().to_owned());
+        let name = name.trim().to_owned();
+        let address = address.trim().to_owned();
         nodes.push(NodeEntry { name, address, raft, source: at.clone() });
     }
     if nodes.is_empty() {

@@ -78,7 +78,8 @@ impl ResolvedConfig {
         *yaml += &format!("{:<44} # {source}\n", "nodes:");
         for (name, address, raft) in self.config.nodes() {
             let name = quoted(name.as_str());
-            let (address, raft) = (quoted(address), quoted(raft));
+            let address = quoted(address);
+            let raft = quoted(raft);
             *yaml += &format!("  {name}: {{address: {address}, raft: {raft}}}\n");
         }
     }
@@ -193,7 +194,8 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
 
 /// Returns `(memory_mib, cover_cache_mib)`.
 fn memory(merge: &mut LayerMerger<'_>) -> Result<(u64, u64)> {
-    let (min, max) = (limits::MEMORY_MIB_MIN, limits::MEMORY_MIB_MAX);
+    let min = limits::MEMORY_MIB_MIN;
+    let max = limits::MEMORY_MIB_MAX;
     let memory = merge.integer(key::MEMORY_MIB, default_memory_mib(), min..=max)?;
     let default = COVER_CACHE_MIB_DEFAULT.min(memory / 4);
     let covers = merge.integer(key::COVER_CACHE_MIB, default, 0..=limits::COVER_CACHE_MIB_MAX)?;
@@ -212,8 +214,9 @@ fn default_memory_mib() -> u64 {
     let Ok(mut system) = System::new() else { return *DEFAULT_MEMORY_MIB.end() };
     system.refresh_memory();
     let pid = Pid::from_u32(std::process::id());
-    let (only, details) = (ProcessesToUpdate::Some(&[pid]), ProcessRefreshKind::nothing());
-    system.refresh_processes_specifics(only, false, details);
+    let this_process = ProcessesToUpdate::Some(&[pid]);
+    let details = ProcessRefreshKind::nothing();
+    system.refresh_processes_specifics(this_process, false, details);
     // The process's cgroup reflects service limits, such as systemd's `MemoryMax=`.
     let own = system.process(pid).and_then(Process::cgroup_limits);
     // Fall back to the container's limit if the process's cgroup has no memory accounting.

@@ -179,7 +179,8 @@ impl LayerMerger<'_> {
 
     /// Checks that the timings are mutually consistent.
     fn check(&self, timings: &Timings, solo_after: Option<Duration>) -> Result<()> {
-        let (min, max) = (timings.election_timeout_min_ms, timings.election_timeout_max_ms);
+        let min = timings.election_timeout_min_ms;
+        let max = timings.election_timeout_max_ms;
         let suspect = timings.suspect_after_ms();
         self.require(
             suspect < min,
@@ -211,12 +212,13 @@ impl LayerMerger<'_> {
             ),
             &[key::ELECTION_TIMEOUT_MIN_MS, key::ELECTION_TIMEOUT_MAX_MS],
         )?;
-        let (twice, exit) = (timings.fsync_transfer_ms * 2, timings.fsync_exit_ms);
+        let transfer_twice_ms = timings.fsync_transfer_ms * 2;
+        let exit_ms = timings.fsync_exit_ms;
         self.require(
-            twice < exit,
+            transfer_twice_ms < exit_ms,
             format!(
-                "fsync_transfer_ms * 2 = {twice} must be under fsync_exit_ms = {exit}, \
-                 or a leader exits before another can take over"
+                "fsync_transfer_ms * 2 = {transfer_twice_ms} must be under \
+                 fsync_exit_ms = {exit_ms}, or a leader exits before another can take over"
             ),
             &[key::FSYNC_TRANSFER_MS, key::FSYNC_EXIT_MS],
         )?;

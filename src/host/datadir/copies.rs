@@ -79,7 +79,8 @@ pub fn copy(data_dir: &Path, to: &Path) -> io::Result<()> {
 fn copy_entries(from: &Path, to: &Path, root: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let name = entry?.file_name();
-        let (source, target) = (from.join(&name), to.join(&name));
+        let source = from.join(&name);
+        let target = to.join(&name);
         if source == root || [LOCK_FILE, LOST_AND_FOUND, COPIES_FILE].iter().any(|it| name == *it) {
             continue;
         }
@@ -94,7 +95,8 @@ fn copy_entries(from: &Path, to: &Path, root: &Path) -> io::Result<()> {
 }
 
 fn copy_file(from: &File, mut to: File) -> io::Result<()> {
-    let (metadata, mut sector) = (from.metadata()?, [0; SECTOR_BYTES]);
+    let metadata = from.metadata()?;
+    let mut sector = [0; SECTOR_BYTES];
     to.set_permissions(metadata.permissions())?;
     for at in (0..metadata.len()).step_by(SECTOR_BYTES) {
         let sector = &mut sector[..(metadata.len() - at).min(SECTOR_BYTES as u64) as usize];

@@ -36,7 +36,8 @@ impl CorruptDir {
             Err(DataDirError::Corrupt { .. }) => None,
             _ => DataDir::peek(path)?,
         };
-        let (work, store) = (path.join(SALVAGE_DIR), path.join(STORE_DIR));
+        let work = path.join(SALVAGE_DIR);
+        let store = path.join(STORE_DIR);
         if !store.exists() {
             allow_missing(fs::rename(work.join(OLD_STORE_DIR), &store), &store)?;
         }
@@ -72,7 +73,8 @@ impl DataDir {
     /// # Errors
     /// The disk failed.
     pub fn install_new_store(&self) -> Result<()> {
-        let (work, marker) = (self.path.join(SALVAGE_DIR), self.path.join(MARKER_FILE));
+        let work = self.path.join(SALVAGE_DIR);
+        let marker = self.path.join(MARKER_FILE);
         let rename = |from: PathBuf, to| fs::rename(&from, to).map_err(io_error("move", &from));
         rename(self.store(), work.join(OLD_STORE_DIR))?;
         for name in [STORE_DIR, DURABLE_SEQ_FILE] {

@@ -74,7 +74,8 @@ pub async fn connect(addr: &str, timeout: Duration) -> Result<(TcpStream, Socket
     }
     // Happy Eyeballs (RFC 8305): try the next address when an attempt fails or is slow.
     let delay = ATTEMPT_DELAY.min(timeout / addresses.len() as u32);
-    let (started, mut untried) = (clock::now(), addresses.into_iter());
+    let started = clock::now();
+    let mut untried = addresses.into_iter();
     let mut attempts = FuturesUnordered::new();
     let mut failure = DialError::Timeout(timeout);
     loop {

@@ -145,7 +145,8 @@ fn refreshed(addr: &str, age_max: Duration) -> watch::Sender<CacheEntry> {
         is_due
     });
     if is_due {
-        let (name, shared) = (addr.to_owned(), entry.clone());
+        let name = addr.to_owned();
+        let shared = entry.clone();
         let lookup = move || finish(&name, &shared, name.to_socket_addrs().map(interleave));
         // Use a detached thread: a runtime would wait for a hanging lookup when the node stops.
         if let Err(error) = std::thread::Builder::new().name("dns".into()).spawn(lookup) {
@@ -167,7 +168,8 @@ fn finish(addr: &str, entry: &watch::Sender<CacheEntry>, result: io::Result<Vec<
         _ => {}
     }
     entry.send_modify(|entry| {
-        (entry.pending_since, entry.finished_at) = (None, Some(clock::now()));
+        entry.pending_since = None;
+        entry.finished_at = Some(clock::now());
         entry.failure = result
             .as_ref()
             .err()

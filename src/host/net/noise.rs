@@ -164,14 +164,17 @@ impl NoiseStream {
                 let len = self.cipher.decrypt(&self.incoming[frame.clone()], &mut self.plaintext);
                 let len = len.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
                 self.plaintext.truncate(len);
-                (self.decrypted, self.consumed) = (frame.end, 0);
+                self.decrypted = frame.end;
+                self.consumed = 0;
                 return Poll::Ready(Ok(true));
             }
             if self.decrypted == self.read {
-                (self.decrypted, self.read) = (0, 0);
+                self.decrypted = 0;
+                self.read = 0;
             } else if self.incoming.len() - self.decrypted < FRAME_MAX {
                 self.incoming.copy_within(self.decrypted..self.read, 0);
-                (self.decrypted, self.read) = (0, self.read - self.decrypted);
+                self.read -= self.decrypted;
+                self.decrypted = 0;
             }
             let mut buffer = ReadBuf::new(&mut self.incoming[self.read..]);
             ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer))?;

@@ -107,7 +107,8 @@ pub async fn serve<F, S, B>(
     let connections = TaskTracker::new();
     let mut gated = GatedListener::new(listener, gate);
     let closing = CancellationToken::new();
-    let (service_for, acceptor) = (Arc::new(service_for), Arc::new(Acceptor::new(security)));
+    let service_for = Arc::new(service_for);
+    let acceptor = Arc::new(Acceptor::new(security));
     let serve_one = |(stream, client, slot): AcceptedConn| {
         // A dual-stack listener reports IPv4 clients as `::ffff:a.b.c.d`.
         let client = SocketAddr::new(client.ip().to_canonical(), client.port());
@@ -122,9 +123,12 @@ pub async fn serve<F, S, B>(
                 return;
             }
         };
-        let (service_for, acceptor, stop) =
-            (Arc::clone(&service_for), Arc::clone(&acceptor), stop.clone());
-        let (closing, http, rate) = (closing.clone(), limits.http(), limits.min_write_rate.clone());
+        let service_for = Arc::clone(&service_for);
+        let acceptor = Arc::clone(&acceptor);
+        let stop = stop.clone();
+        let closing = closing.clone();
+        let http = limits.http();
+        let rate = limits.min_write_rate.clone();
         let drain_max = limits.drain_max;
         let serving = async move {
             let _permits = (slot, permit);

@@ -129,7 +129,8 @@ impl TrafficCounters {
     pub fn totals(&self) -> Vec<([String; 3], u64)> {
         let outcomes =
             [("ok", Counter::Responded), ("rejected", Counter::Rejected), ("lost", Counter::Lost)];
-        let (names, mut totals) = (self.names(), Vec::new());
+        let names = self.names();
+        let mut totals = Vec::new();
         for (addr, counts) in self.peers() {
             let Some(name) = names.get(&addr) else { continue };
             for ((_, kind), counts) in KINDS.iter().zip(counts.read()) {

@@ -272,7 +272,8 @@ impl TcpStream {
     /// Cancel-safe.
     pub async fn connect(addr: String) -> io::Result<Self> {
         let addr: SocketAddr = addr.parse().map_err(io::Error::other)?;
-        let (from, to) = (process::host(), addr.ip());
+        let from = process::host();
+        let to = addr.ip();
         loop {
             wait_reachable(from, to).await;
             let (forward, back) = with(|net| (net.arrival(from, to), net.arrival(to, from)));

@@ -66,8 +66,10 @@ pub fn read<E: From<BackupError>>(
     let mut lines = Lines { reader, line: Vec::new(), number: 0, crc: crc32fast::Hasher::new() };
     let header = lines.header()?;
     let keys: BTreeSet<_> = header.key_ids.iter().collect();
-    let (mut claims, mut unlisted) = (Claims::default(), UnlistedErasures::default());
-    let (mut head, mut defect) = (ChainHead::default(), None);
+    let mut claims = Claims::default();
+    let mut unlisted = UnlistedErasures::default();
+    let mut head = ChainHead::default();
+    let mut defect = None;
     let mut has_committed = head == header.committed;
     while let Some(record) = lines.record()? {
         head = head.next(&record);

@@ -88,7 +88,8 @@ fn missing_erasures(
     tail: &[Record],
     template: &Record,
 ) -> Result<Vec<Record>, StoreError> {
-    let (mut unlisted, links) = (UnlistedErasures::default(), keys::links(state.generation));
+    let mut unlisted = UnlistedErasures::default();
+    let links = keys::links(state.generation);
     try_scan(view, Column::Ledger, &links, &range_end(&links), &mut |_, link| {
         // `write_stream` reports a missing record.
         get(view, state.generation, &parse_link(link)?.1)?.inspect(|it| unlisted.visit(it));
@@ -100,7 +101,8 @@ fn missing_erasures(
     };
     let mut records = Vec::new();
     while unlisted.first().is_some() {
-        let (recipients, titles) = (take(&mut unlisted.recipients), take(&mut unlisted.titles));
+        let recipients = take(&mut unlisted.recipients);
+        let titles = take(&mut unlisted.titles);
         records.push(Record {
             id: template.derived_id("backup", &records.len().to_string()),
             method: Method::Erasure,

@@ -110,7 +110,8 @@ pub async fn put(
     // As with a real client disconnect, the timeout does not cancel the write.
     let response = tokio::time::timeout(TIMEOUT, task).await;
     let mut checks = cluster.checks.lock();
-    let (name, id) = (host.name.as_str(), &submitted.id);
+    let name = host.name.as_str();
+    let id = &submitted.id;
     // After an error, crash or timeout, the record may still have been stored.
     let Ok(Ok(Ok(response))) = response else {
         trace::line(format_args!("{name} put {id}: unknown"));
@@ -145,7 +146,8 @@ pub async fn read_once(cluster: &Cluster, host: &Arc<Host>) -> bool {
 async fn read_with_timeout(timeout: Duration, cluster: &Cluster, host: &Arc<Host>) -> bool {
     let Some(running) = host.running() else { return false };
     let expected = cluster.checks.lock().reads.begin(host.name.as_str());
-    let (ledger, solo) = (running.ledger, running.replica.solo);
+    let ledger = running.ledger;
+    let solo = running.replica.solo;
     let task = process::spawn_on(host.ip, async move {
         let missing = read_stale(&ledger, &expected.own);
         if let Err(error) = LedgerAccess::barrier(&ledger).await {

@@ -113,7 +113,9 @@ fn watch_acknowledgements(hosts: &[Arc<Host>], checks: Arc<Checks>) {
         let leader = hosts.iter().find(|host| host.ip == process::host());
         let Some(running) = leader.and_then(|host| host.running()) else { return };
         let Some(consensus) = running.replica.consensus.get() else { return };
-        let (cluster, me, sets) = (consensus.cluster(), consensus.me(), consensus.voter_sets());
+        let cluster = consensus.cluster();
+        let me = consensus.me();
+        let sets = consensus.voter_sets();
         let mut checks = checks.lock();
         let violation = checks.durability.acknowledged(cluster, me, &sets, entry);
         checks.report(violation);

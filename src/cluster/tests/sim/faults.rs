@@ -269,7 +269,9 @@ async fn remove(cluster: &Cluster, host: usize) {
     for _ in 0..2 {
         let Some(leader) = cluster.leader() else { return };
         let Some(running) = cluster.hosts[leader].running() else { return };
-        let (replica, ip, name) = (running.replica, cluster.hosts[leader].ip, leaving.name.clone());
+        let replica = running.replica;
+        let ip = cluster.hosts[leader].ip;
+        let name = leaving.name.clone();
         if leader == host {
             let transfer =
                 process::spawn_on(

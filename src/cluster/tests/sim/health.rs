@@ -46,7 +46,8 @@ fn the_only_node_with_good_links_becomes_the_leader() {
 #[test]
 fn idle_cluster_with_one_bad_link_can_lose_nothing_and_keeps_its_leader() {
     with_cluster(3, |cluster, leader| async move {
-        let (a, b) = ((leader + 1) % 3, (leader + 2) % 3);
+        let a = (leader + 1) % 3;
+        let b = (leader + 2) % 3;
         let large = |other| Fault::DropLarge(a, Some(other));
         for fault in [Fault::BlockOneWay(a, b), large(b), large(leader)] {
             fault.begin(&cluster).await;

@@ -245,7 +245,9 @@ impl Host {
             checks: Arc::clone(&self.checks),
         };
         let main = process::spawn_on(self.ip, main.run());
-        let (name, ip, shared) = (self.name.clone(), self.ip, Arc::clone(&self.process));
+        let name = self.name.clone();
+        let ip = self.ip;
+        let shared = Arc::clone(&self.process);
         let checks = Arc::clone(&self.checks);
         // Spawn outside the simulated process, so that this task survives its exit.
         #[allow(clippy::disallowed_methods, reason = "a harness task")]
@@ -337,7 +339,8 @@ impl Host {
 
     /// Puts the current addresses of all hosts into this host's configuration.
     pub fn update_addresses(&self) {
-        let (mut config, ports) = (self.config.lock().unwrap(), self.ports.lock().unwrap());
+        let mut config = self.config.lock().unwrap();
+        let ports = self.ports.lock().unwrap();
         let port = |name: &NodeName| ports.get(name).copied().unwrap_or(RAFT_PORT);
         config.raft_listen.set_port(port(&self.name));
         config.raft_advertise = config.raft_listen.to_string();
@@ -353,8 +356,9 @@ impl Host {
         *self.store.lock().unwrap() = Arc::default();
         {
             let mut process = self.process.lock().unwrap();
-            (process.outside, process.rolled_back, process.needs_repair) =
-                (!self.is_wanted(), false, false);
+            process.outside = !self.is_wanted();
+            process.rolled_back = false;
+            process.needs_repair = false;
         }
         self.update_addresses();
         let mut checks = self.checks.lock();
@@ -404,7 +408,8 @@ fn journal_records(store: &Arc<MemoryStore>) -> Vec<Record> {
 /// Returns all records on a disk: in its ledger, its log and its journal.
 fn all_records(store: &Arc<MemoryStore>) -> Vec<Record> {
     let mut records = journal_records(store);
-    let (from, to) = (0_u64.to_be_bytes(), u64::MAX.to_be_bytes());
+    let from = 0_u64.to_be_bytes();
+    let to = u64::MAX.to_be_bytes();
     let read = store.scan(Column::Log, &from, &to, &mut |_, json| {
         let entry: Value = serde_json::from_slice(json).unwrap();
         if let Ok(Command::Put { record }) =
@@ -469,11 +474,14 @@ async fn observe(
     replica: Replica,
     checks: Arc<Checks>,
 ) {
-    let (node, ip) = (&config.id, config.raft_listen.ip());
+    let node = &config.id;
+    let ip = config.raft_listen.ip();
     let is_unreachable = || !others.iter().any(|other| sim::net::is_reachable(*other, ip));
-    let (mut views, mut solo) = (replica.views.subscribe(), replica.solo.subscribe());
+    let mut views = replica.views.subscribe();
+    let mut solo = replica.solo.subscribe();
     // Drop `replica` below: it holds a sender that would keep the channel open.
-    let (links, metrics) = (replica.links.clone(), Arc::clone(&replica.metrics));
+    let links = replica.links.clone();
+    let metrics = Arc::clone(&replica.metrics);
     drop(replica);
     checks.lock().solo.on_leave(node);
     loop {
@@ -483,7 +491,8 @@ async fn observe(
                 if changed.is_err() {
                     break;
                 }
-                let (view, cluster) = (views.borrow_and_update().clone(), links.sender().cluster());
+                let view = views.borrow_and_update().clone();
+                let cluster = links.sender().cluster();
                 if let (Some(cluster), Some(me)) = (cluster, view.me) {
                     checks.lock().durability.register(cluster, me, &disk);
                 }

@@ -68,7 +68,9 @@ async fn expect_steady_writes(
     duration: Duration,
     pause_max: Duration,
 ) {
-    let (end, mut last, mut longest) = (clock::now() + duration, clock::now(), Duration::ZERO);
+    let end = clock::now() + duration;
+    let mut last = clock::now();
+    let mut longest = Duration::ZERO;
     while clock::now() < end {
         let put = clients::put_new(cluster, &cluster.hosts[host], Durability::Quorum).await;
         longest = longest.max(last.elapsed());

@@ -32,7 +32,8 @@ impl RemovedMember {
         liveness::await_healthy(&cluster).await;
         let leader = cluster.leader().unwrap();
         let index = (leader + 1) % 3;
-        let (host, leader) = (&cluster.hosts[index], Arc::clone(&cluster.hosts[leader]));
+        let host = &cluster.hosts[index];
+        let leader = Arc::clone(&cluster.hosts[leader]);
         Fault::Isolate(index).begin(&cluster).await;
         while !host.running().unwrap().replica.solo.is_on() {
             sim::advance(Duration::from_millis(50)).await;
@@ -41,7 +42,8 @@ impl RemovedMember {
             let durability = clients::put_new(&cluster, host, Durability::Local).await;
             assert_eq!(durability, Some(Durability::Local));
         }
-        let (name, replica) = (host.name.clone(), leader.running().unwrap().replica);
+        let name = host.name.clone();
+        let replica = leader.running().unwrap().replica;
         let removing = process::spawn_on(leader.ip, async move {
             replica.consensus.get().unwrap().remove(&name).await
         });

@@ -66,7 +66,8 @@ impl FakeFollower {
         let mut routes = Routes::default();
         for path in ["/raft/vote", "/raft/pre-vote"] {
             routes.json(path, Access::Joiners, |_, request: Value| async move {
-                let (vote, last) = (&request["vote"], &request["last_log_id"]);
+                let vote = &request["vote"];
+                let last = &request["last_log_id"];
                 Ok(json!({ "vote": vote, "vote_granted": true, "last_log_id": last }))
             });
         }
@@ -113,7 +114,8 @@ impl FakeFollower {
                 linger: Duration::ZERO,
                 drain_max: Duration::ZERO,
             };
-            let (guard, stop) = (PortSecurity::Peers(PeerAuth::Open), CancellationToken::new());
+            let guard = PortSecurity::Peers(PeerAuth::Open);
+            let stop = CancellationToken::new();
             net::serve::serve(listener, &FaultGate::default(), guard, limits, stop, service).await;
         });
         this

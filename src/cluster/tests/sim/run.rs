@@ -292,7 +292,8 @@ async fn run_schedule(schedule: &mut Schedule, cluster: &Arc<Cluster>) -> Durati
 async fn run_episode(cluster: &Arc<Cluster>, episode: &Episode) {
     // Start half of the episodes during a write.
     if let Some(leader) = cluster.leader().filter(|_| random::draw(|r| r.chance(50))) {
-        let (shared, host) = (Arc::clone(cluster), Arc::clone(&cluster.hosts[leader]));
+        let shared = Arc::clone(cluster);
+        let host = Arc::clone(&cluster.hosts[leader]);
         let writing = spawn(async move {
             clients::put_new(&shared, &host, Durability::Local).await;
         });

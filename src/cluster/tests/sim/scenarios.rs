@@ -152,7 +152,8 @@ fn a_wall_clock_that_jumps_changes_nothing() {
 #[test]
 fn two_followers_of_five_that_see_no_leader_are_no_quorum() {
     with_cluster(5, |cluster, leader| async move {
-        let (one, other) = ((leader + 1) % 5, (leader + 2) % 5);
+        let one = (leader + 1) % 5;
+        let other = (leader + 2) % 5;
         Fault::BlockBoth(leader, one).begin(&cluster).await;
         expect_stable(&cluster, Fault::BlockBoth(leader, other)).await;
     });
@@ -211,7 +212,8 @@ fn stopping_node_serves_no_stale_reads() {
             clients::put_new(&cluster, &cluster.hosts[leader], Durability::Quorum).await;
         }
         let reading = {
-            let (cluster, follower) = (Arc::clone(&cluster), follower.clone());
+            let cluster = Arc::clone(&cluster);
+            let follower = follower.clone();
             crate::run::spawn(async move {
                 clients::read_once(&cluster, &follower).await;
             })

@@ -114,7 +114,8 @@ fn follower_ledger_survives_interrupted_snapshots() {
             liveness::await_healthy(&cluster).await;
             clients::put_new(&cluster, &behind, Durability::Quorum).await;
             clients::read_once(&cluster, &behind).await;
-            let (expected, stored) = (clients::ledger_of(&leader), clients::ledger_of(&behind));
+            let expected = clients::ledger_of(&leader);
+            let stored = clients::ledger_of(&behind);
             if stored != expected {
                 let records =
                     |ledger: Option<(u64, Vec<_>)>| ledger.map(|(count, all)| (count, all.len()));
@@ -135,7 +136,8 @@ fn large_snapshot_reaches_a_slow_node_during_writes() {
     let outcome = scenario(1, None, move |_| async move {
         let cluster = cluster_with_joiner(SMALL_LOG).await;
         let leader = cluster.leader().unwrap();
-        let (host, newcomer) = (Arc::clone(&cluster.hosts[leader]), &cluster.hosts[JOINER]);
+        let host = Arc::clone(&cluster.hosts[leader]);
+        let newcomer = &cluster.hosts[JOINER];
         let replica = host.running().unwrap().replica;
         let consensus = replica.consensus.get().unwrap();
         for batch in 0..20 {

@@ -19,14 +19,16 @@ fn campaigning_follower_acknowledges_no_unsynced_entry() {
     // A 300 ms freeze triggers an election; a 100 ms freeze does not.
     for frozen_ms in [100, 300] {
         with_cluster(3, move |cluster, leader| async move {
-            let (slow, other) = ((leader + 1) % 3, (leader + 2) % 3);
+            let slow = (leader + 1) % 3;
+            let other = (leader + 2) % 3;
             // From now on, the leader needs the slow follower for a majority.
             Fault::BlockBoth(leader, other).begin(&cluster).await;
             sim::advance(Duration::from_millis(600)).await;
             disk::slow_down(cluster.hosts[slow].ip, FSYNC_MS, FSYNC_MS);
             let started = clock::now();
             let putting = {
-                let (cluster, host) = (Arc::clone(&cluster), Arc::clone(&cluster.hosts[leader]));
+                let cluster = Arc::clone(&cluster);
+                let host = Arc::clone(&cluster.hosts[leader]);
                 spawn(async move { clients::put_new(&cluster, &host, Durability::Quorum).await })
             };
             // Freeze the leader after the slow follower has received the entry.

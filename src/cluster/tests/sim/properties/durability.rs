@@ -35,7 +35,8 @@ impl DurabilityChecker {
         let Some(disk) = self.disks.get(&(cluster, member)) else { return false };
         let disk = disk.contents();
         let mut has_entry = false;
-        let (from, to) = (0_u64.to_be_bytes(), u64::MAX.to_be_bytes());
+        let from = 0_u64.to_be_bytes();
+        let to = u64::MAX.to_be_bytes();
         let scanned = disk.scan(Column::Log, &from, &to, &mut |_, _| {
             has_entry = true;
             ControlFlow::Break(())
@@ -120,7 +121,8 @@ fn memberships(store: &MemoryStore) -> Vec<Vec<VoterSet>> {
             found.push(sets);
         }
     };
-    let (from, to) = (0_u64.to_be_bytes(), u64::MAX.to_be_bytes());
+    let from = 0_u64.to_be_bytes();
+    let to = u64::MAX.to_be_bytes();
     let scanned = store.scan(Column::Log, &from, &to, &mut |_, json| {
         let entry: Value = serde_json::from_slice(json).unwrap();
         add(&entry["payload"]["Membership"]);

@@ -49,7 +49,8 @@ impl LeaseChecker {
                 && silence < lease
                 && !busy
             {
-                let (voter, ms) = (vote.voter.unwrap_or_default(), silence.as_millis());
+                let voter = vote.voter.unwrap_or_default();
+                let ms = silence.as_millis();
                 violation = Some(format!(
                     "voter {voter} granted a vote against leader {leader} of term {}, which it \
                      had heard from {ms} ms earlier and did not suspect",

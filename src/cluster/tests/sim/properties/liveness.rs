@@ -40,7 +40,8 @@ pub fn agreed_leader(cluster: &Cluster) -> Option<(RaftId, Term)> {
             return None;
         }
         let view = running.replica.views.borrow().clone();
-        let (leader, me) = (view.leader?, view.me?);
+        let leader = view.leader?;
+        let me = view.me?;
         let voters: Vec<_> = view.voters().map(|voter| voter.name.clone()).collect();
         let all = cluster.members().all(|host| voters.contains(&host.name));
         let complete = view.quorum

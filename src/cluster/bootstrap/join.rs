@@ -15,6 +15,7 @@ use super::acceptor::{BootstrapError, PaxosAcceptor};
 use super::message::{JoinGrant, JoinRequest, JoinResponse};
 use super::verify::PeerVerifier;
 use crate::detector::LastContact;
+use crate::ledger::query::RaftIds;
 use crate::ledger::{Command, Outcome};
 use crate::peer::PeerError;
 use crate::peer::link::{Lane, LinkPool};
@@ -130,7 +131,7 @@ async fn handle_join(consensus: &Consensus, join: JoinRequest) -> JoinResult {
     let Some(raft_id) = join.raft_id else { return assign_id(consensus, join, false).await };
     let ledger = consensus.ledger();
     let ids = consensus.rt().blocking(move || ledger.raft_ids()).await;
-    let (assigned, retired) = ids.map_err(Rejection::unavailable)?;
+    let RaftIds { assigned, retired } = ids.map_err(Rejection::unavailable)?;
     if retired.contains(&raft_id) {
         // A node that is being removed must keep running while it is still a voter, because the
         // quorum may depend on it.

@@ -332,6 +332,12 @@ fn redial_interval(timings: &Timings, refusals: u32, resets: u32) -> Duration {
     }
 }
 
+/// A probe that has neither a response nor a timeout yet.
+struct PendingProbe {
+    sent: Instant,
+    deadline: Instant,
+}
+
 /// Probes the leader periodically, and less often while keepalives arrive. Also probes as soon as
 /// the keepalive stream closes, so that a live leader can respond before it is declared crashed.
 ///
@@ -351,19 +357,19 @@ async fn probe(
     let grace_max = Duration::from_millis(timings.election_timeout_min_ms);
     let mut lag = SchedulerLag::new(grace_max, clock::now());
     let mut probes = FuturesUnordered::new();
-    // The send time and deadline of each probe in flight, oldest first.
-    let mut deadlines = VecDeque::<(Instant, Instant)>::new();
+    // Oldest first.
+    let mut pending = VecDeque::<PendingProbe>::new();
     let mut next_probe = clock::now();
     let mut skipped = 0;
     let mut responded = true;
     let next_due = || clock::now() + interval + interval / KEEPALIVE_SLACK;
     loop {
-        let due = deadlines.front().map_or(next_probe, |(_, deadline)| next_probe.min(*deadline));
+        let due = pending.front().map_or(next_probe, |probe| next_probe.min(probe.deadline));
         let event = tokio::select! {
             biased;
             () = signals.closed.notified() => None,
             Some((sent, response)) = probes.next() => {
-                deadlines.retain(|(other, _)| *other != sent);
+                pending.retain(|probe| probe.sent != sent);
                 // Only notify `run_watch`, which decides whether the leader has crashed.
                 if let Err(PeerError::Refused { .. } | PeerError::Unreachable { .. }) = response {
                     signals.probe_failed.send_replace(true);
@@ -386,10 +392,10 @@ async fn probe(
             }
             () = tokio::time::sleep_until(due) => {
                 lag.record(due, clock::now());
-                match deadlines.pop_front_if(|(_, deadline)| *deadline == due) {
+                match pending.pop_front_if(|probe| probe.deadline == due) {
                     // This process was not scheduled in time, so ignore the timeout.
                     Some(_) if due.elapsed() > LAG_MAX => continue,
-                    Some((sent, _)) => {
+                    Some(PendingProbe { sent, .. }) => {
                         ctx.metrics.detector_missed_probes_total.inc();
                         Some(Event::ProbeMissed { sent })
                     }
@@ -410,7 +416,7 @@ async fn probe(
         skipped = 0;
         responded = false;
         if probes.len() < PROBES_MAX {
-            deadlines.push_back((sent, sent + timeout + grace));
+            pending.push_back(PendingProbe { sent, deadline: sent + timeout + grace });
             let lifetime = timeout * PROBE_LIFETIME + grace;
             probes.push(async move { (sent, link.call::<_, ()>(PROBE, &(), lifetime).await) });
         }

@@ -47,26 +47,34 @@ pub struct ElectionRequest {
 /// Remembers when Raft last received a message from a leader. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct LastContact {
-    last: Arc<Mutex<Option<(RaftId, Term, clock::Instant)>>>,
+    last: Arc<Mutex<Option<LeaderContact>>>,
+}
+
+/// A message from a leader.
+#[derive(Debug, Clone, Copy)]
+struct LeaderContact {
+    leader: RaftId,
+    term: Term,
+    at: clock::Instant,
 }
 
 impl LastContact {
     /// Records a message from `leader` in `term`.
     pub fn record(&self, leader: RaftId, term: Term) {
         let mut last = self.last.lock();
-        *last = Some((leader, term, clock::now()));
+        *last = Some(LeaderContact { leader, term, at: clock::now() });
     }
 
     /// Returns when the last message arrived, if it came from `leader` in `term`.
     pub fn get(&self, leader: RaftId, term: Term) -> Option<clock::Instant> {
         let last = self.last.lock();
-        last.and_then(|(from, in_term, at)| (from == leader && in_term == term).then_some(at))
+        last.filter(|last| last.leader == leader && last.term == term).map(|last| last.at)
     }
 
     /// Returns the time since the last message from any leader.
     pub fn age(&self) -> Option<Duration> {
         let last = self.last.lock();
-        last.map(|(_, _, at)| at.elapsed())
+        last.map(|last| last.at.elapsed())
     }
 }
 

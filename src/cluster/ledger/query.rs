@@ -19,6 +19,14 @@ use crate::store::{Column, Reader, Store, StoreError, decode, load, try_scan};
 /// One page of records, and the total record count.
 pub type Page = (Vec<Record>, u64);
 
+/// The Raft ids that the ledger knows.
+pub struct RaftIds {
+    /// The ids of the nodes that joined after bootstrap.
+    pub assigned: BTreeMap<RaftId, NodeName>,
+    /// The members that an operator removed.
+    pub retired: BTreeSet<RaftId>,
+}
+
 /// A read-only handle to this node's replica of the ledger. Cheap to clone.
 #[derive(Clone)]
 pub struct Ledger {
@@ -129,10 +137,10 @@ impl Ledger {
     ///
     /// # Errors
     /// The store failed.
-    pub fn raft_ids(&self) -> Result<(BTreeMap<RaftId, NodeName>, BTreeSet<RaftId>), StoreError> {
+    pub fn raft_ids(&self) -> Result<RaftIds, StoreError> {
         let LedgerState { assigned, retired, .. } = LedgerState::load(&*self.store)?;
-        let names = assigned.into_values().map(|names| (names.raft_id, names.name)).collect();
-        Ok((names, retired))
+        let assigned = assigned.into_values().map(|it| (it.raft_id, it.name)).collect();
+        Ok(RaftIds { assigned, retired })
     }
 
     /// Returns the watermark keys. New watermarks use the first one.

@@ -395,9 +395,9 @@ impl Link {
         self.apply_faults(TrafficFlow::Out).await;
         // A connection that was opened without the cluster secret must not be reused once this
         // node knows the secret.
-        let reusable = match &self.links.trust {
+        let is_reusable = match &self.links.trust {
             PeerAuth::Open | PeerAuth::Tls(_) => true,
-            PeerAuth::Secret(keyring) => keyring.outgoing_key().1,
+            PeerAuth::Secret(keyring) => keyring.outgoing_key().is_cluster_secret,
         };
         let mut connection = match self.links.take_idle(&(self.addr.clone(), self.lane)) {
             Some(connection) => connection,
@@ -425,7 +425,8 @@ impl Link {
         let newest = envelope::newest_format(response.headers());
         self.links.record_version(&self.addr, newest);
         let wrong_format = self.links.sender.format_for(Some(newest)) != wire;
-        let pooled = PooledConnection(Arc::new(Mutex::new(Some(connection))), reusable);
+        let pooled =
+            PooledConnection { connection: Arc::new(Mutex::new(Some(connection))), is_reusable };
         response.extensions_mut().insert(pooled);
         Ok(RawResponse { response, wrong_format })
     }
@@ -456,14 +457,15 @@ impl Link {
     {
         let status = response.status();
         let crc = envelope::get_checksum(response.headers());
-        let reusable = response.extensions_mut().remove::<PooledConnection>();
+        let pooled = response.extensions_mut().remove::<PooledConnection>();
         let body = Limited::new(response.into_body(), PEER_BODY_BYTES_MAX)
             .collect()
             .await
             .map_err(|error| self.unreachable(error))?
             .to_bytes();
-        let connection =
-            reusable.filter(|reusable| reusable.1).and_then(|reusable| reusable.0.lock().take());
+        let connection = pooled
+            .filter(|pooled| pooled.is_reusable)
+            .and_then(|pooled| pooled.connection.lock().take());
         if let Some(connection) = connection {
             self.links.put_idle((self.addr.clone(), self.lane), connection);
         }
@@ -527,7 +529,10 @@ pub(super) struct RawResponse {
 
 /// The connection of a response, and whether it may be used again.
 #[derive(Clone)]
-struct PooledConnection(Arc<Mutex<Option<Connection>>>, bool);
+struct PooledConnection {
+    connection: Arc<Mutex<Option<Connection>>>,
+    is_reusable: bool,
+}
 
 #[cfg(test)]
 #[cfg(not(feature = "simulation"))]

@@ -46,6 +46,14 @@ pub struct LogStore {
     cache: Arc<Mutex<LogCache>>,
 }
 
+/// What a node has on stable storage.
+pub struct DurableState {
+    /// The term of its vote.
+    pub term: u64,
+    /// The index of its last log entry.
+    pub flushed: u64,
+}
+
 impl LogStore {
     /// Opens the log, and checks that no entry is missing. Blocks while it reads the disk.
     ///
@@ -71,9 +79,12 @@ impl LogStore {
     }
 
     /// Returns the term and the last log index that are on stable storage.
-    pub fn durable(&self) -> (u64, u64) {
+    pub fn durable(&self) -> DurableState {
         let cache = self.cache();
-        (cache.vote.map_or(0, |vote| vote.leader_id.term), cache.flushed)
+        DurableState {
+            term: cache.vote.map_or(0, |vote| vote.leader_id.term),
+            flushed: cache.flushed,
+        }
     }
 
     /// Returns true if `request` comes from a current leader and would replace a committed entry.

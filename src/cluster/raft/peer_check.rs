@@ -16,6 +16,7 @@ use stegcluster_host::clock::{self, Instant};
 use tokio::sync::watch;
 
 use super::Consensus;
+use super::log_store::DurableState;
 use super::rollback::Checkpoint;
 use super::types::position;
 use crate::peer::PeerError;
@@ -201,7 +202,7 @@ impl Consensus {
             let index = position(matched.min(metrics.local_committed).as_ref()).index;
             guard.record(peer, Checkpoint { index, ..seen });
         }
-        let (term, flushed) = self.log.durable();
+        let DurableState { term, flushed } = self.log.durable();
         let index = flushed.min(view.applied);
         // Send checkpoints only to members. A removed node that detected a disk rollback would
         // rejoin as a new member.

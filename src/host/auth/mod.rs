@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 pub use certificates::CertInfo;
 pub use roots::RootCerts;
-pub use secret::{ClusterSecret, Keyring, SecretText};
+pub use secret::{ClusterSecret, Keyring, OutgoingKey, SecretText};
 pub use tls::{Tls, TlsFiles};
 pub use watermark_key::{WatermarkKey, WatermarkKeyError};
 

@@ -192,6 +192,13 @@ pub struct Keyring {
     configured: bool,
 }
 
+/// The key for an outgoing connection.
+pub struct OutgoingKey {
+    pub secret: ClusterSecret,
+    /// False for the well-known key, which a node uses until it has the cluster secret.
+    pub is_cluster_secret: bool,
+}
+
 impl Keyring {
     /// Uses an operator's secret, and rejects anonymous peers.
     pub fn configured(secret: ClusterSecret) -> Self {
@@ -215,11 +222,13 @@ impl Keyring {
         self.secret.get()
     }
 
-    /// Returns the key for an outgoing connection. The flag is true for the cluster secret, and
-    /// false for the well-known key.
-    pub fn outgoing_key(&self) -> (ClusterSecret, bool) {
+    /// Returns the key for an outgoing connection.
+    pub fn outgoing_key(&self) -> OutgoingKey {
         let ours = self.secret.get();
-        (ours.cloned().unwrap_or_else(well_known_key), ours.is_some())
+        OutgoingKey {
+            secret: ours.cloned().unwrap_or_else(well_known_key),
+            is_cluster_secret: ours.is_some(),
+        }
     }
 
     /// Returns the key for an incoming connection, or `None` to reject it. `has_secret` is true if

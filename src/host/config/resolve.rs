@@ -137,7 +137,7 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     let preset: TimingPreset = merge.variant(key::PRESET, "lan")?;
     let solo_after = format_solo_after(Some(preset.solo_after()));
     let solo_after = merge.get(key::SOLO_AFTER, &solo_after, parse_solo_after)?;
-    let (memory_mib, cover_cache_mib) = memory(&mut merge)?;
+    let MemorySettings { memory_mib, cover_cache_mib } = memory(&mut merge)?;
     let timeout_s = limits::QUEUE_TIMEOUT.as_secs();
     let timeout_s =
         merge.integer(key::QUEUE_TIMEOUT_S, timeout_s, 1..=limits::QUEUE_TIMEOUT_S_MAX)?;
@@ -192,8 +192,13 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     Ok(ResolvedConfig { config, values: merge.into_values(), nodes_source, warnings })
 }
 
-/// Returns `(memory_mib, cover_cache_mib)`.
-fn memory(merge: &mut LayerMerger<'_>) -> Result<(u64, u64)> {
+/// The node's memory, and the part of it that caches covers.
+struct MemorySettings {
+    memory_mib: u64,
+    cover_cache_mib: u64,
+}
+
+fn memory(merge: &mut LayerMerger<'_>) -> Result<MemorySettings> {
     let min = limits::MEMORY_MIB_MIN;
     let max = limits::MEMORY_MIB_MAX;
     let memory = merge.integer(key::MEMORY_MIB, default_memory_mib(), min..=max)?;
@@ -205,7 +210,7 @@ fn memory(merge: &mut LayerMerger<'_>) -> Result<(u64, u64)> {
          because the node itself and its requests need that much"
     );
     merge.require(covers + reserved <= memory, cause, &[key::COVER_CACHE_MIB, key::MEMORY_MIB])?;
-    Ok((memory, covers))
+    Ok(MemorySettings { memory_mib: memory, cover_cache_mib: covers })
 }
 
 /// Returns a quarter of the host's or cgroup's memory, clamped to [`DEFAULT_MEMORY_MIB`]. The rest

@@ -183,10 +183,11 @@ fn finish(addr: &str, entry: &watch::Sender<CacheEntry>, result: io::Result<Vec<
 
 /// Alternates between IPv6 and IPv4, and otherwise keeps the system's order (RFC 8305 section 4).
 fn interleave(addresses: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
-    let mut counts = [0, 0];
+    let mut ipv4_count = 0;
+    let mut ipv6_count = 0;
     let mut ranked: Vec<(usize, SocketAddr)> = addresses
         .map(|address| {
-            let count = &mut counts[usize::from(address.is_ipv6())];
+            let count = if address.is_ipv6() { &mut ipv6_count } else { &mut ipv4_count };
             *count += 1;
             (*count, address)
         })

@@ -59,15 +59,17 @@ const FRAME_MAX: usize = LENGTH_BYTES + CIPHERTEXT_MAX;
 
 /// Runs the client side of the handshake.
 pub(super) async fn connect(mut stream: TcpStream, keyring: &Keyring) -> Result<NoiseStream> {
-    let (secret, has_secret) = keyring.outgoing_key();
-    let mut handshake = secret.handshake(true);
-    stream.write_u8(if has_secret { HELLO } else { HELLO_ANONYMOUS }).await?;
+    let key = keyring.outgoing_key();
+    let mut handshake = key.secret.handshake(true);
+    stream.write_u8(if key.is_cluster_secret { HELLO } else { HELLO_ANONYMOUS }).await?;
     stream.write_all(&handshake.write_message()).await?;
     stream.flush().await?;
     let status = stream.read_u8().await?;
     if status != ACCEPTED {
         return Err(HandshakeError::rejected(match status {
-            WRONG_SECRET if has_secret => "it does not know the secret of this node's cluster",
+            WRONG_SECRET if key.is_cluster_secret => {
+                "it does not know the secret of this node's cluster"
+            }
             WRONG_SECRET => "it requires a secret that this node lacks (secret_file)",
             // The first byte of a TLS alert.
             0x15 => "it requires TLS, and this node has no tls.cert",

@@ -109,7 +109,7 @@ pub async fn serve<F, S, B>(
     let closing = CancellationToken::new();
     let service_for = Arc::new(service_for);
     let acceptor = Arc::new(Acceptor::new(security));
-    let serve_one = |(stream, client, slot): AcceptedConn| {
+    let serve_one = |AcceptedConn { stream, client, slot }| {
         // A dual-stack listener reports IPv4 clients as `::ffff:a.b.c.d`.
         let client = SocketAddr::new(client.ip().to_canonical(), client.port());
         let permit = match limiter.acquire(client.ip()) {
@@ -118,7 +118,7 @@ pub async fn serve<F, S, B>(
                 // An encrypted port closes silently: an error response would need an expensive
                 // handshake.
                 if acceptor.is_plain() {
-                    reject(&connections, (stream, client, slot), limit);
+                    reject(&connections, AcceptedConn { stream, client, slot }, limit);
                 }
                 return;
             }
@@ -182,7 +182,8 @@ pub async fn serve<F, S, B>(
 }
 
 /// Spawns a task that responds to an excess connection with 503 or 429.
-fn reject(connections: &TaskTracker, (stream, client, slot): AcceptedConn, limit: ConnLimitError) {
+fn reject(connections: &TaskTracker, accepted: AcceptedConn, limit: ConnLimitError) {
+    let AcceptedConn { stream, client, slot } = accepted;
     tracing::debug!(%client, ?limit, "connection limit reached");
     let (status, error) = match limit {
         ConnLimitError::Total => {
@@ -276,7 +277,13 @@ fn close_on_shutdown<B>(mut response: Response<B>, stop: &CancellationToken) -> 
     response
 }
 
-type AcceptedConn = (super::TcpStream, SocketAddr, tokio::sync::OwnedSemaphorePermit);
+/// A connection before its handshake.
+struct AcceptedConn {
+    stream: super::TcpStream,
+    client: SocketAddr,
+    /// Counts towards the limit of open connections.
+    slot: tokio::sync::OwnedSemaphorePermit,
+}
 
 /// A listener that is closed while the injected fault [`FaultGate::refuse_connections`] lasts.
 struct GatedListener {
@@ -328,7 +335,7 @@ impl GatedListener {
             let slot = Arc::clone(slots).try_acquire_owned().ok()?;
             let (stream, client) = listener.accept().ok()?;
             stream.set_nodelay(true).and_then(|()| stream.set_nonblocking(true)).ok()?;
-            Some((super::TcpStream::from_std(stream).ok()?, client, slot))
+            Some(AcceptedConn { stream: super::TcpStream::from_std(stream).ok()?, client, slot })
         };
         std::iter::from_fn(accept).collect()
     }
@@ -345,7 +352,7 @@ async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> std::io::Resu
     let slot = Arc::clone(slots).acquire_owned().await.map_err(std::io::Error::other)?;
     let (stream, client) = listener.accept().await?;
     stream.set_nodelay(true)?;
-    Ok((stream, client, slot))
+    Ok(AcceptedConn { stream, client, slot })
 }
 
 #[cfg(test)]
@@ -365,7 +372,7 @@ mod tests {
         let client = std::net::TcpStream::connect(addr).unwrap();
         let backlog = gated.close(&slots);
         assert_eq!(backlog.len(), 1);
-        assert_eq!(backlog[0].1, client.local_addr().unwrap());
+        assert_eq!(backlog[0].client, client.local_addr().unwrap());
     }
 
     #[tokio::test]
@@ -374,7 +381,7 @@ mod tests {
         let (addr, gate) = (listener.local_addr().unwrap(), FaultGate::default());
         let (mut gated, slots) = (GatedListener::new(listener, &gate), Arc::new(Semaphore::new(8)));
         let first = TcpStream::connect(addr).await.unwrap();
-        let (accepted, ..) = gated.accept(&slots).await.unwrap();
+        let accepted = gated.accept(&slots).await.unwrap().stream;
 
         gate.refuse_connections();
         let refusing = async {
@@ -383,7 +390,7 @@ mod tests {
             }
         };
         tokio::select! {
-            result = gated.accept(&slots) => panic!("accepted {result:?}"),
+            result = gated.accept(&slots) => panic!("accepted {:?}", result.map(|it| it.client)),
             () = refusing => {}
         }
         accepted.writable().await.unwrap();

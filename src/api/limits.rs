@@ -104,7 +104,7 @@ pub const PEER_BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub const JOIN_BODY_BYTES_MAX: usize = 64 * 1024;
 /// Timeout for receiving a peer message other than a snapshot.
 pub const PEER_BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum number of idle connections pooled per peer and lane (see `consensus::peer`).
+/// Maximum number of idle connections pooled per peer and lane (see `cluster::peer`).
 pub const PEER_IDLE_MAX: usize = 16;
 /// Timeout for connecting to a peer. The handshake then gets the same amount of time again.
 pub const PEER_DIAL_TIMEOUT: Duration = Duration::from_millis(500);

@@ -8,7 +8,7 @@ use crate::ident::NodeName;
 use stegcluster_types::MethodCapacity;
 
 /// Stable, machine-readable error codes.
-// Only `http::error` maps them to HTTP statuses.
+// Only the server's `http::error` maps them to HTTP statuses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Code {

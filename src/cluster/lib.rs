@@ -10,6 +10,8 @@
 //! - `store` is the interface to the database.
 //! - `replica` assembles these parts for a real or a simulated node.
 
+#![allow(rustdoc::private_intra_doc_links, reason = "the docs are built with private items")]
+
 pub mod bootstrap;
 pub mod detector;
 pub mod ledger;

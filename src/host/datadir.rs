@@ -17,7 +17,7 @@
 //!
 //! Each JSON file has a `crc32` field: the checksum of the other fields, as compact JSON with
 //! sorted keys. A new directory starts at the oldest supported format, and is upgraded once all
-//! members support the newest (`node::version`).
+//! members support the newest (`replica::version` in the cluster crate).
 
 mod copies;
 #[cfg_attr(feature = "simulation", path = "datadir/files_sim.rs")]

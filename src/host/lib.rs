@@ -3,6 +3,8 @@
 //! This crate knows neither Raft nor images. With the feature `simulation`, the module `sim`
 //! replaces the clock, the threads, the network and the disk. Begin with [`rt`] and [`net`].
 
+#![allow(rustdoc::bare_urls, reason = "some doc comments are also help texts")]
+
 pub mod auth;
 pub mod clock;
 pub mod config;

@@ -1,6 +1,6 @@
 //! Receives messages from other nodes: checks the envelope, reads a body of limited size, and calls
-//! the handler for the path. Other modules provide the handlers, and `node` registers them. Begin
-//! with [`Routes::json`].
+//! the handler for the path. Other modules provide the handlers, and `replica` registers them.
+//! Begin with [`Routes::json`].
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -1,4 +1,4 @@
-//! Switches solo mode on and off. This module monitors the quorum, and `consensus::solo` decides
+//! Switches solo mode on and off. This module monitors the quorum, and `crate::solo` decides
 //! when to switch. Begin with [`watch`].
 
 use std::sync::Arc;

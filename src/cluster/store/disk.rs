@@ -4,8 +4,8 @@
 //!
 //! After one failed write, all further writes are rejected until the store is reopened. It is
 //! unknown what reached the disk, and a retry proves nothing: after a failed fsync, the kernel may
-//! drop the unwritten data and report success. The error is kept in [`Disk`], and `node` then stops
-//! using the store. The same applies to failed reads and corrupt data.
+//! drop the unwritten data and report success. The error is kept in [`Disk`], and the node then
+//! stops using the store. The same applies to failed reads and corrupt data.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! An ordered key-value store with point reads, range scans and atomic batches.
 //!
-//! [`Store`] has two implementations: RocksDB in the server crate, and memory for tests and simulations.
-//! Both are independent of Raft and the ledger. Begin with the traits [`Reader`] and [`Store`].
+//! [`Store`] has two implementations: RocksDB in the server crate, and memory for tests and
+//! simulations. Both are independent of Raft and the ledger. Begin with the traits [`Reader`] and
+//! [`Store`].
 
 pub mod checksum;
 mod disk;

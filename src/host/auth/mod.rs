@@ -1,4 +1,4 @@
-//! Authentication of peers, servers and clients. This module opens no sockets: `host::net` runs the
+//! Authentication of peers, servers and clients. This module opens no sockets: `net` runs the
 //! handshakes. Begin with [`PeerAuth`].
 //!
 //! - `access`, `tokens`: bearer tokens and roles.

@@ -110,6 +110,6 @@ impl LeaderView {
 }
 
 /// Stores `value`, and wakes the receivers only if it differs from the previous one.
-pub fn publish<T: PartialEq>(channel: &watch::Sender<T>, value: T) {
+pub(crate) fn publish<T: PartialEq>(channel: &watch::Sender<T>, value: T) {
     channel.send_if_modified(|current| std::mem::replace(current, value) != *current);
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 #[cfg(feature = "simulation")]
-pub use imp::reset;
+pub(crate) use imp::reset;
 pub use imp::{unix_ms, uuid_v4, uuid_v7};
 
 /// A point in monotonic time. In a simulation it is simulated time.
@@ -60,7 +60,7 @@ mod imp {
     }
 
     /// Starts a new simulation: resets the clock to `EPOCH_MS`, and the id counter to 0.
-    pub fn reset() {
+    pub(crate) fn reset() {
         START.set(None);
         COUNTER.set(0);
     }

@@ -25,7 +25,7 @@ use stegcluster_types::{Digest, PdqHash};
 /// All keys of one copy of the ledger start with its *generation*. A snapshot from the leader is
 /// loaded into a new generation, which then becomes current in one batch. So a crash at any moment
 /// leaves one complete ledger.
-pub mod keys {
+pub(crate) mod keys {
     use stegcluster_api::record::Recipient;
 
     use super::{Digest, KeyId, PdqHash, Record, RecordId, WatermarkId};

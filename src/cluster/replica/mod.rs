@@ -2,7 +2,7 @@
 //! reach the ledger through the [`Submitter`]. Begin with [`Replica::open`] and [`Replica::run`].
 
 mod error;
-pub mod leadership;
+mod leadership;
 mod solo;
 mod test_runs;
 mod version;
@@ -74,7 +74,7 @@ pub struct Replica {
     pub warnings: Warnings,
     store: Arc<dyn Store>,
     writer: LogWriter,
-    pub datadir: Arc<DataDir>,
+    datadir: Arc<DataDir>,
     pub(super) bootstrap_state: bootstrap::PaxosAcceptor,
     pub config: Arc<ServeConfig>,
     /// Shared by all clones, so that their records are batched together.

@@ -199,7 +199,7 @@ pub(crate) mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::store::{Durability as Sync, MemoryStore, Store};
+    use crate::store::{MemoryStore, Store, WriteDurability};
 
     #[test]
     fn parents_are_validated_and_covered_by_the_chain() {
@@ -241,7 +241,7 @@ pub(crate) mod tests {
         let mut applier = Applier::new(store, LedgerState::load(store).unwrap());
         let outcomes = commands.into_iter().map(|c| applier.apply(c).unwrap()).collect();
         let (batch, _) = applier.finish().unwrap();
-        store.write(batch, Sync::Synced).unwrap();
+        store.write(batch, WriteDurability::Synced).unwrap();
         outcomes
     }
 

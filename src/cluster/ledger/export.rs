@@ -19,7 +19,9 @@ use super::keys;
 use super::query::scan_chain;
 use super::state::LedgerState;
 use super::test_runs::{self, TestRunChanges};
-use crate::store::{Batch, Column, Durability, Reader, Store, StoreError, decode, encode, load};
+use crate::store::{
+    Batch, Column, Reader, Store, StoreError, WriteDurability, decode, encode, load,
+};
 
 /// How many bytes are collected before they are sent or written. Smaller in simulation, so that its
 /// small ledgers still span several chunks.
@@ -194,7 +196,7 @@ impl Importer {
             generation
         };
         batch.put_json(Column::Meta, NEWEST_KEY, "the newest generation", &generation)?;
-        store.write(batch, Durability::Buffered)?;
+        store.write(batch, WriteDurability::Buffered)?;
         Ok(Self {
             store,
             generation,
@@ -253,7 +255,7 @@ impl Importer {
             if self.batch_bytes >= CHUNK_BYTES {
                 self.batch_bytes = 0;
                 self.test_runs.flush(&*self.store, self.generation, &mut self.batch)?;
-                self.store.write(std::mem::take(&mut self.batch), Durability::Buffered)?;
+                self.store.write(std::mem::take(&mut self.batch), WriteDurability::Buffered)?;
             }
         }
         self.crc.update(line);
@@ -275,7 +277,7 @@ impl Importer {
         }
         state.generation = self.generation;
         self.test_runs.flush(&*self.store, self.generation, &mut self.batch)?;
-        self.store.write(self.batch, Durability::Buffered)?;
+        self.store.write(self.batch, WriteDurability::Buffered)?;
         Ok(StagedLedger { state })
     }
 }
@@ -290,7 +292,7 @@ pub fn discard(store: &dyn Store, generation: u32) -> Result<(), StoreError> {
     }
     let mut batch = Batch::default();
     delete_generations(&mut batch, generation, generation + 1);
-    store.write(batch, Durability::Buffered)
+    store.write(batch, WriteDurability::Buffered)
 }
 
 /// Deletes partial imports left by a previous process. Must not run during an import.
@@ -301,7 +303,7 @@ pub fn discard_unfinished(store: &dyn Store) -> Result<(), StoreError> {
     let next = LedgerState::load(store)?.generation + 1;
     let mut batch = Batch::default();
     delete_generations(&mut batch, next, u32::MAX);
-    store.write(batch, Durability::Buffered)
+    store.write(batch, WriteDurability::Buffered)
 }
 
 fn delete_generations(batch: &mut Batch, from: u32, to: u32) {
@@ -348,7 +350,7 @@ mod tests {
             let imported = importer.finish().unwrap();
             let ledger = Ledger::new(Arc::clone(&target));
             assert_eq!(ledger.page(None, 9000).unwrap().1, 5, "not current before the batch");
-            target.write(imported.install(&*target).unwrap(), Durability::Synced).unwrap();
+            target.write(imported.install(&*target).unwrap(), WriteDurability::Synced).unwrap();
             let expected = Ledger::new(Arc::new(filled(3000))).page(None, 9000).unwrap();
             assert_eq!(ledger.page(None, 9000).unwrap(), expected);
         }
@@ -367,7 +369,7 @@ mod tests {
         let first = imported(&store, &bytes).finish().unwrap();
         // The second import begins before the first one is installed, and is discarded after that.
         let second = imported(&store, &bytes[..bytes.len() / 2]);
-        store.write(first.install(&*store).unwrap(), Durability::Synced).unwrap();
+        store.write(first.install(&*store).unwrap(), WriteDurability::Synced).unwrap();
         discard(&*store, second.generation()).unwrap();
         let expected = Ledger::new(Arc::new(filled(3000))).page(None, 9000).unwrap();
         assert_eq!(Ledger::new(store).page(None, 9000).unwrap(), expected);

@@ -65,7 +65,7 @@ pub(crate) mod tests {
     use super::super::Command;
     use super::super::apply::tests::apply_all;
     use super::*;
-    use crate::store::{Batch, Durability, MemoryStore};
+    use crate::store::{Batch, MemoryStore, WriteDurability};
 
     /// Returns 60 records. Their ids are prefixes of each other, and many share a time. Bob never
     /// gets the image `a`.
@@ -135,7 +135,7 @@ pub(crate) mod tests {
             for other in records().iter().filter(|record| !filter.matches(record)) {
                 batch.put(Column::Ledger, keys::record(0, &other.id), "corrupt");
             }
-            ledger.store.write(batch, Durability::Synced).unwrap();
+            ledger.store.write(batch, WriteDurability::Synced).unwrap();
             assert_pages(&filter, |after, limit| ledger.list(&filter, after, limit));
         }
     }

@@ -20,7 +20,7 @@ use super::chain::{ChainHead, parse_link};
 use super::query::scan_chain;
 use super::state::{LedgerState, STATE_KEY};
 use super::{Command, keys};
-use crate::store::{Column, Durability, Result, Store, StoreError, decode, encode};
+use crate::store::{Column, Result, Store, StoreError, WriteDurability, decode, encode};
 
 /// The number of records in one write to the new store.
 const BATCH_RECORDS: usize = 1024;
@@ -358,7 +358,7 @@ fn apply(
     commands.try_for_each(|command| applier.apply(command).map(drop))?;
     let (mut batch, state) = applier.finish()?;
     state.save_copy(&mut batch)?;
-    store.write(batch, Durability::Buffered)?;
+    store.write(batch, WriteDurability::Buffered)?;
     Ok(state)
 }
 
@@ -484,7 +484,7 @@ mod tests {
     fn test_records_and_other_generations_are_dropped() {
         let (old, mut batch) = (ledger(&[put(record("a", "a"))]), Batch::default());
         batch.put_json(Column::Ledger, keys::record(1, &id("b")), "", &record("b", "b")).unwrap();
-        old.write(batch, Durability::Synced).unwrap();
+        old.write(batch, WriteDurability::Synced).unwrap();
         let test = Record { test_run: Some(id("run")), ..record("t", "t") };
         let (report, new) = salvage(&[&old], &[put(test)], &[]);
         assert_eq!((report.head.records, get(&new, 0, &id("t")).unwrap()), (1, None));

@@ -177,7 +177,7 @@ mod tests {
     use super::super::export::{Importer, export};
     use super::super::query::Ledger;
     use super::*;
-    use crate::store::{Durability, MemoryStore, Store};
+    use crate::store::{MemoryStore, Store, WriteDurability};
 
     /// Ids that are prefixes of each other, with characters on both sides of the slash.
     const IDS: [&str; 4] = ["a", "a.", "a0", "~"];
@@ -262,7 +262,7 @@ mod tests {
         let mut importer = Importer::new(target.clone()).unwrap();
         export(&source, &mut |chunk| importer.push(&chunk).is_ok()).unwrap();
         let install = importer.finish().unwrap().install(&*target).unwrap();
-        target.write(install, Durability::Synced).unwrap();
+        target.write(install, WriteDurability::Synced).unwrap();
         assert!(dump(&*target) == dump(&source));
     }
 }

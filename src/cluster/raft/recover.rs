@@ -222,7 +222,7 @@ mod tests {
 
     use super::*;
     use crate::ledger::query::Ledger;
-    use crate::store::{Durability, MemoryStore, Store};
+    use crate::store::{MemoryStore, Store, WriteDurability};
 
     fn member(id: u64) -> Member {
         Member {
@@ -251,7 +251,7 @@ mod tests {
             let entry = Entry { log_id: id(2, index), payload };
             batch.put_json(Column::Log, key(index), "an entry", &entry).unwrap();
         }
-        store.write(batch, Durability::Synced).unwrap();
+        store.write(batch, WriteDurability::Synced).unwrap();
         store
     }
 
@@ -264,7 +264,7 @@ mod tests {
         assert_eq!(before.members, [1, 2, 3].map(member));
 
         let batch = rewrite(&store, &member(1)).unwrap();
-        store.write(batch, Durability::Synced).unwrap();
+        store.write(batch, WriteDurability::Synced).unwrap();
         let after = inspect(&store).unwrap();
         assert_eq!((after.records, after.unapplied), (2, 0));
         assert_eq!((after.last_log, after.applied), (before.last_log, before.last_log));
@@ -272,7 +272,7 @@ mod tests {
         assert_eq!(LedgerState::load(&store).unwrap().next_raft_id, RaftId(4));
         // A second rewrite changes nothing.
         let batch = rewrite(&store, &member(1)).unwrap();
-        store.write(batch, Durability::Synced).unwrap();
+        store.write(batch, WriteDurability::Synced).unwrap();
         assert_eq!(inspect(&store).unwrap(), after);
         let ledger = Ledger::new(std::sync::Arc::new(store));
         assert_eq!(ledger.page(None, 10).unwrap().0, [record("a", "a"), record("b", "b")]);
@@ -294,7 +294,7 @@ mod tests {
         let store = survivor();
         let mut batch = Batch::default();
         batch.delete(Column::Log, key(1));
-        store.write(batch, Durability::Synced).unwrap();
+        store.write(batch, WriteDurability::Synced).unwrap();
         assert!(inspect(&store).is_err());
         assert!(rewrite(&MemoryStore::default(), &member(1)).is_err());
     }

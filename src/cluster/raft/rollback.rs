@@ -179,11 +179,11 @@ impl RollbackGuard {
 #[cfg(not(feature = "simulation"))]
 mod tests {
     use super::*;
-    use crate::store::{Durability, MemoryStore, Store};
+    use crate::store::{MemoryStore, Store, WriteDurability};
 
     fn start(store: &MemoryStore) -> RollbackGuard {
         let (guard, batch) = RollbackGuard::open(RaftId(2), store).unwrap();
-        store.write(batch, Durability::Synced).unwrap();
+        store.write(batch, WriteDurability::Synced).unwrap();
         guard
     }
 

@@ -24,7 +24,7 @@ use crate::ledger::export::{Importer, StagedLedger, discard, export};
 use crate::ledger::query::Ledger;
 use crate::ledger::state::LedgerState;
 use crate::ledger::{Outcome, RestoreStatus};
-use crate::store::{Batch, Column, Durability, Reader, Store, StoreError, load};
+use crate::store::{Batch, Column, Reader, Store, StoreError, WriteDurability, load};
 
 pub(super) const POSITION_KEY: &[u8] = b"raft/applied";
 
@@ -216,7 +216,7 @@ fn apply_entries(
     for (responder, outcome) in responses {
         responder.send(outcome);
     }
-    store.write(batch, Durability::Buffered)?;
+    store.write(batch, WriteDurability::Buffered)?;
     metrics.ledger_records_total.inc_by(records);
     Ok(state.head)
 }
@@ -313,7 +313,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let install = move || -> Result<(), StoreError> {
             let mut batch = imported.install(&*store)?;
             position.save(&mut batch)?;
-            store.write(batch, Durability::Synced)?;
+            store.write(batch, WriteDurability::Synced)?;
             count_test_records(store, &metrics)
         };
         self.rt.blocking(install).await?;

@@ -266,7 +266,7 @@ mod tests {
             let _writing = self.writing.lock().unwrap();
             let mut applier = Applier::new(&*self.store, LedgerState::load(&*self.store).unwrap());
             let outcome = applier.apply(Command::Put { record }).unwrap();
-            self.store.write(applier.finish().unwrap().0, store::Durability::Synced).unwrap();
+            self.store.write(applier.finish().unwrap().0, store::WriteDurability::Synced).unwrap();
             match outcome {
                 Outcome::Put { record, .. } => record,
                 other => panic!("{other:?}"),
@@ -395,7 +395,7 @@ mod tests {
         let known = record("known", "x");
         let mut applier = Applier::new(&*node.store, LedgerState::default());
         applier.apply(Command::Put { record: known.clone() }).unwrap();
-        node.store.write(applier.finish().unwrap().0, store::Durability::Synced).unwrap();
+        node.store.write(applier.finish().unwrap().0, store::WriteDurability::Synced).unwrap();
         let appended = node.append("known", "y").await;
         let durability = Durability::Quorum;
         assert_eq!(appended, Receipt { record: known, replayed: true, durability });

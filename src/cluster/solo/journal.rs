@@ -24,7 +24,7 @@ use tokio::sync::{OnceCell, oneshot, watch};
 
 use crate::ledger::query::Ledger;
 use crate::store::{
-    Batch, Column, Durability as Sync, LogWriter, Reader, Store, StoreError, WritePermit, decode,
+    Batch, Column, LogWriter, Reader, Store, StoreError, WriteDurability, WritePermit, decode,
     encode, load, try_scan,
 };
 
@@ -334,7 +334,7 @@ pub fn salvage(
         Ok(None) => {}
         Err(error) => corruption = Err(error),
     }
-    to.write(batch, Sync::Synced)?;
+    to.write(batch, WriteDurability::Synced)?;
     Ok((records, scanned.and(corruption)))
 }
 

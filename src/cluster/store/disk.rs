@@ -17,7 +17,7 @@ use stegcluster_host::clock::{self, Instant};
 use tokio::sync::watch;
 
 use super::checksum::{add_checksum, verify};
-use super::{Batch, Column, Durability, Reader, Result, Store, StoreError, Visitor, try_scan};
+use super::{Batch, Column, Reader, Result, Store, StoreError, Visitor, WriteDurability, try_scan};
 
 /// Assumed upper bound on a disk's write rate: 2 GB/s.
 const DISK_BYTES_PER_MS_MAX: u64 = 2_000_000;
@@ -244,7 +244,7 @@ impl<S: Store> Reader for WatchedStore<S> {
 }
 
 impl<S: Store> Store for WatchedStore<S> {
-    fn write(&self, batch: Batch, durability: Durability) -> Result<()> {
+    fn write(&self, batch: Batch, durability: WriteDurability) -> Result<()> {
         if let Some(cause) = self.disk.failure() {
             return Err(cause);
         }
@@ -287,7 +287,7 @@ mod tests {
         std::thread::scope(|scope| {
             let (sender, receiver) = sync_channel(1);
             let (store, batch) = (&store, batch.clone());
-            scope.spawn(move || sender.send(store.write(batch, Durability::Synced)));
+            scope.spawn(move || sender.send(store.write(batch, WriteDurability::Synced)));
             let early = receiver.recv_timeout(50 * MS);
             assert!(matches!(early, Err(RecvTimeoutError::Timeout)), "{early:?}");
             assert_eq!(store.get(Column::Log, b"key").unwrap(), None);
@@ -295,7 +295,7 @@ mod tests {
             receiver.recv().unwrap().unwrap();
         });
         assert_eq!(store.get(Column::Log, b"key").unwrap().unwrap(), b"value");
-        store.write(batch, Durability::Synced).unwrap();
+        store.write(batch, WriteDurability::Synced).unwrap();
     }
 
     #[test]
@@ -303,11 +303,11 @@ mod tests {
         let (store, disk, batch) = store();
         disk.slow_down(20 * MS);
         let started = clock::now();
-        store.write(batch.clone(), Durability::Synced).unwrap();
+        store.write(batch.clone(), WriteDurability::Synced).unwrap();
         assert!(started.elapsed() >= 20 * MS);
         disk.slow_down(Duration::from_secs(3600));
         std::thread::scope(|scope| {
-            scope.spawn(|| store.write(batch, Durability::Synced).unwrap());
+            scope.spawn(|| store.write(batch, WriteDurability::Synced).unwrap());
             disk.restore();
         });
     }
@@ -322,7 +322,7 @@ mod tests {
         disk.poll_space(dir.path());
         assert_eq!(disk.free_space(), FreeSpace::Low);
         assert!(!disk.has_enough_space(dir.path()));
-        let error = store.write(batch.clone(), Durability::Synced).unwrap_err();
+        let error = store.write(batch.clone(), WriteDurability::Synced).unwrap_err();
         assert!(matches!(error, StoreError::Full(_)), "{error}");
         assert_eq!(std::io::Error::from(error).kind(), std::io::ErrorKind::StorageFull);
         assert_eq!(
@@ -333,7 +333,7 @@ mod tests {
         disk.poll_space(dir.path());
         assert_eq!(disk.free_space(), FreeSpace::Exhausted, "this store must be reopened");
         assert!(disk.has_enough_space(dir.path()), "space is free again");
-        let error = store.write(batch, Durability::Synced).unwrap_err();
+        let error = store.write(batch, WriteDurability::Synced).unwrap_err();
         assert!(matches!(error, StoreError::Full(_)), "writes still fail: {error}");
     }
 
@@ -358,7 +358,7 @@ mod tests {
     }
 
     impl Store for FailOnceStore {
-        fn write(&self, batch: Batch, durability: Durability) -> Result<()> {
+        fn write(&self, batch: Batch, durability: WriteDurability) -> Result<()> {
             if self.1.swap(true, Ordering::AcqRel) {
                 return self.0.write(batch, durability);
             }
@@ -376,7 +376,7 @@ mod tests {
         let store = WatchedStore::new(FailOnceStore::default(), disk.clone());
         let (_, _, batch) = self::store();
         for _ in 0..3 {
-            assert!(store.write(batch.clone(), Durability::Synced).is_err());
+            assert!(store.write(batch.clone(), WriteDurability::Synced).is_err());
         }
         assert_eq!(store.get(Column::Log, b"key").unwrap(), None);
         assert!(matches!(disk.failure().unwrap(), StoreError::Io(_)));
@@ -391,7 +391,7 @@ mod tests {
         ];
         for read in read {
             let (store, disk, batch) = store();
-            store.write(batch, Durability::Synced).unwrap();
+            store.write(batch, WriteDurability::Synced).unwrap();
             assert_eq!(store.get(Column::Log, b"key").unwrap().unwrap(), b"value");
             read(&store).unwrap();
             assert!(disk.failure().is_none());
@@ -399,7 +399,7 @@ mod tests {
             *stored.last_mut().unwrap() ^= 4;
             let mut batch = Batch::default();
             batch.put(Column::Log, *b"key", stored);
-            store.inner.write(batch, Durability::Synced).unwrap();
+            store.inner.write(batch, WriteDurability::Synced).unwrap();
             assert!(matches!(store.view(&mut |view| read(view)), Err(StoreError::Corrupt { .. })));
             assert!(disk.failure().unwrap().is_corruption());
         }

@@ -14,7 +14,7 @@ use stegcluster_host::rt::{recv_blocking, start_thread};
 use stegcluster_host::sim::mutation::{self, Bug};
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Batch, Column, Durability, Result, Store, StoreError};
+use super::{Batch, Column, Result, Store, StoreError, WriteDurability};
 
 /// Called from the writer's thread when a write is durable, or failed.
 pub type WriteCallback = Box<dyn FnOnce(Result<()>) + Send>;
@@ -212,7 +212,7 @@ impl WriterThread {
         } else {
             callbacks
         };
-        let durability = if synced { Durability::Synced } else { Durability::Buffered };
+        let durability = if synced { WriteDurability::Synced } else { WriteDurability::Buffered };
         let result = match &self.failed {
             Some(error) => Err(error.clone()),
             None => self.store.write(batch, durability),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{Batch, Column, Durability, Reader, Result, Store, Visitor, WriteOp};
+use super::{Batch, Column, Reader, Result, Store, Visitor, WriteDurability, WriteOp};
 
 type KeyMap = BTreeMap<(Column, Vec<u8>), Vec<u8>>;
 
@@ -102,14 +102,14 @@ impl Reader for MemoryStore {
 }
 
 impl Store for MemoryStore {
-    fn write(&self, batch: Batch, durability: Durability) -> Result<()> {
+    fn write(&self, batch: Batch, durability: WriteDurability) -> Result<()> {
         let state = &mut *self.lock();
         let current = Arc::make_mut(&mut state.current);
         for write in batch.writes {
             apply(current, write.clone());
             state.pending.push(write);
         }
-        if durability == Durability::Synced {
+        if durability == WriteDurability::Synced {
             let synced = Arc::make_mut(&mut state.synced);
             for write in state.pending.drain(..) {
                 apply(synced, write);

@@ -180,7 +180,7 @@ impl Batch {
 
 /// The durability that a write has when it returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Durability {
+pub enum WriteDurability {
     /// This write and all earlier writes are on stable storage.
     Synced,
     /// In the page cache: the write survives a crash of the process, but not a power cut. It
@@ -226,7 +226,7 @@ pub trait Store: Reader + Send + Sync + 'static {
     /// # Errors
     /// The disk failed. It is unknown what reached it, so the caller must not acknowledge anything
     /// that depends on this write.
-    fn write(&self, batch: Batch, durability: Durability) -> Result<()>;
+    fn write(&self, batch: Batch, durability: WriteDurability) -> Result<()>;
 
     /// Calls `read` with a snapshot of the store, which later writes do not change.
     ///

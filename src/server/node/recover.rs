@@ -18,7 +18,7 @@ use stegcluster_cluster::bootstrap;
 use stegcluster_cluster::ledger::export::export;
 use stegcluster_cluster::raft::recover::{RaftSummary, inspect, rewrite};
 use stegcluster_cluster::replica::NodeError;
-use stegcluster_cluster::store::{Column, Durability, Store, StoreError};
+use stegcluster_cluster::store::{Column, Store, StoreError, WriteDurability};
 use stegcluster_cluster::view::Member;
 use stegcluster_host::datadir::{self, DataDir, Identity, copy};
 
@@ -119,7 +119,7 @@ impl SurvivingNode {
         let failed = |cause| store_error(&self.datadir, cause);
         let opened = open(&self.datadir.store(), OpenMode::Write).map_err(failed)?;
         let batch = rewrite(&*opened, &me).map_err(failed)?;
-        opened.write(batch, Durability::Synced).map_err(failed)?;
+        opened.write(batch, WriteDurability::Synced).map_err(failed)?;
         let summary = inspect(&*opened).map_err(failed)?;
         Ok(RecoveryReport { cluster, backup: backup.to_owned(), summary })
     }

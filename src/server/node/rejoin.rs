@@ -161,7 +161,7 @@ pub fn salvage_journal(salvage_dir: &Path, store: &dyn Store) -> Result<(), Stor
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_cluster::store::{Batch, Column, Disk, Durability};
+    use stegcluster_cluster::store::{Batch, Column, Disk, WriteDurability};
     use stegcluster_fixtures::records::record;
     use stegcluster_host::datadir::DataDir;
 
@@ -178,7 +178,7 @@ mod tests {
         let (store, _, previous) = open(Disk::default());
         let mut batch = Batch::default();
         batch.put_json(Column::Journal, *b"ra", "a record", &record("a", "a")).unwrap();
-        store.unwrap().write(batch, Durability::Synced).unwrap();
+        store.unwrap().write(batch, WriteDurability::Synced).unwrap();
 
         let mut quarantine = QuarantinedDir::open(dir.path(), "a bad block").unwrap();
         let instance = InstanceUuid(clock::uuid_v4());

@@ -14,7 +14,9 @@ use stegcluster_cluster::ledger::salvage::{LedgerReport, LedgerSalvage, ledger_r
 use stegcluster_cluster::raft::recover::RaftSalvage;
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::solo;
-use stegcluster_cluster::store::{Batch, Column, Disk, Durability, MemoryStore, Store, StoreError};
+use stegcluster_cluster::store::{
+    Batch, Column, Disk, MemoryStore, Store, StoreError, WriteDurability,
+};
 use stegcluster_cluster::view::Member;
 use stegcluster_host::auth::SecretText;
 use stegcluster_host::clock;
@@ -93,7 +95,7 @@ pub fn salvage(
     let build = || {
         let store = open(&new_store, OpenMode::Create)?;
         let ledger = ledger.rebuild(&*store)?;
-        store.write(raft.rebuild(&*store, &me)?, Durability::Synced)?;
+        store.write(raft.rebuild(&*store, &me)?, WriteDurability::Synced)?;
         let (journal_records, _) = solo::salvage(&carve_journal(&old_store)?, &*store)?;
         Ok((ledger, journal_records, Ledger::new(store.into()).version()?))
     };
@@ -202,7 +204,7 @@ pub(super) fn carve_journal(dir: &Path) -> Result<MemoryStore, StoreError> {
         })?;
     }
     let journal = MemoryStore::default();
-    journal.write(batch, Durability::Buffered)?;
+    journal.write(batch, WriteDurability::Buffered)?;
     Ok(journal)
 }
 
@@ -226,12 +228,12 @@ mod tests {
         for id in ["a", "b"] {
             batch.put_json(Column::Journal, format!("r{id}"), "", &record(id, id)).unwrap();
         }
-        journal.write(batch, Durability::Synced).unwrap();
+        journal.write(batch, WriteDurability::Synced).unwrap();
         let store = open(&dir, OpenMode::Create).unwrap();
         solo::salvage(&journal, &*store).unwrap().1.unwrap();
         let mut applier = Applier::new(&*store, LedgerState::load(&*store).unwrap());
         applier.apply(Command::Put { record: record("a", "a") }).unwrap();
-        store.write(applier.finish().unwrap().0, Durability::Synced).unwrap();
+        store.write(applier.finish().unwrap().0, WriteDurability::Synced).unwrap();
         drop(store);
 
         let mut files = dir.read_dir().unwrap().map(|entry| entry.unwrap().path());

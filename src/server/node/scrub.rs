@@ -18,7 +18,7 @@ use stegcluster_cluster::peer::link::Lane;
 use stegcluster_cluster::peer::routes::{Access, Routes};
 use stegcluster_cluster::raft::Consensus;
 use stegcluster_cluster::replica::Replica;
-use stegcluster_cluster::store::{Batch, Column, Durability, StoreError, load};
+use stegcluster_cluster::store::{Batch, Column, StoreError, WriteDurability, load};
 use stegcluster_cluster::view::Member;
 use stegcluster_host::clock;
 use stegcluster_host::datadir::old_copies;
@@ -102,7 +102,7 @@ impl Scrubber {
             if is_clean {
                 let mut batch = Batch::default();
                 batch.put_json(Column::Meta, SCRUBBED_KEY, SCRUBBED, &erasures)?;
-                store.write(batch, Durability::Synced)?;
+                store.write(batch, WriteDurability::Synced)?;
             }
             Ok::<_, StoreError>(is_clean)
         };

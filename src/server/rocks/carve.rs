@@ -165,7 +165,7 @@ fn take_varint(bytes: &mut &[u8]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_cluster::store::{Batch, Disk, Durability, Store as _, WatchedStore};
+    use stegcluster_cluster::store::{Batch, Disk, Store as _, WatchedStore, WriteDurability};
     use stegcluster_types::Digest;
 
     use super::*;
@@ -186,7 +186,7 @@ mod tests {
             }
         }
         let open = || WatchedStore::new(RocksStore::open(&dir).unwrap(), Disk::default());
-        open().write(batch, Durability::Synced).unwrap();
+        open().write(batch, WriteDurability::Synced).unwrap();
         // A flip in a table's key also costs the keys in its block that share the prefix.
         for (extension, lost_max) in [("log", 1), ("sst", 12)] {
             let (_, path) = wal::numbered_files(&dir, extension).unwrap().pop().unwrap();

@@ -38,7 +38,7 @@ use rocksdb::{
 
 pub(crate) use self::carve::carve;
 use stegcluster_cluster::store::{
-    Batch, Column, Durability, Reader, Result, Store, StoreError, Visitor, WriteOp,
+    Batch, Column, Reader, Result, Store, StoreError, Visitor, WriteDurability, WriteOp,
 };
 use stegcluster_host::rt::sleep_blocking;
 
@@ -260,7 +260,7 @@ impl Reader for RocksSnapshot<'_> {
 }
 
 impl Store for RocksStore {
-    fn write(&self, batch: Batch, durability: Durability) -> Result<()> {
+    fn write(&self, batch: Batch, durability: WriteDurability) -> Result<()> {
         let mut raw = WriteBatch::default();
         for write in batch.into_writes() {
             match write {
@@ -275,12 +275,12 @@ impl Store for RocksStore {
         let Some(seq_file) = &self.seq_file else {
             return Err(StoreError::Io("this store is open for reading only".into()));
         };
-        options.set_sync(durability == Durability::Synced);
+        options.set_sync(durability == WriteDurability::Synced);
         let seq_file = seq_file.lock();
         self.db.write_opt(raw, &options).map_err(store_error)?;
         match durability {
-            Durability::Synced => seq_file.record(self.db.latest_sequence_number()),
-            Durability::Buffered => Ok(()),
+            WriteDurability::Synced => seq_file.record(self.db.latest_sequence_number()),
+            WriteDurability::Buffered => Ok(()),
         }
     }
 

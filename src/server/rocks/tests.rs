@@ -30,7 +30,7 @@ fn check_store_contract(store: &dyn Store) {
         batch.put(Column::Log, *key, *b"1");
     }
     batch.put(Column::Meta, *b"a", *b"other column");
-    store.write(batch, Durability::Synced).unwrap();
+    store.write(batch, WriteDurability::Synced).unwrap();
     assert_eq!(keys(store, b"a", b"c"), [b"a", b"b"]);
 
     store
@@ -38,7 +38,7 @@ fn check_store_contract(store: &dyn Store) {
             let mut batch = Batch::default();
             batch.delete_range(Column::Log, *b"a", *b"c");
             batch.delete(Column::Log, *b"d");
-            store.write(batch, Durability::Buffered)?;
+            store.write(batch, WriteDurability::Buffered)?;
             assert_eq!(keys(view, b"a", b"z").len(), 4, "a view does not change");
             Ok(())
         })
@@ -74,14 +74,14 @@ fn compaction_removes_deleted_values_once_no_view_needs_them() {
         let mut files = files.map(|file| std::fs::read(file.unwrap().path()).unwrap());
         files.any(|bytes| bytes.windows(100).any(|window| window == [b'v'; 100]))
     };
-    put(&store, "in a table", Durability::Synced);
+    put(&store, "in a table", WriteDurability::Synced);
     assert!(store.compact().unwrap());
     std::fs::write(path.join(wal::TORN_FILE), [b'v'; 100]).unwrap();
-    put(&store, "in the write-ahead log", Durability::Synced);
+    put(&store, "in the write-ahead log", WriteDurability::Synced);
     let delete = &mut |_: &dyn Reader| {
         let mut batch = Batch::default();
         batch.delete_range(Column::Log, *b"a", *b"z");
-        store.write(batch, Durability::Buffered)?;
+        store.write(batch, WriteDurability::Buffered)?;
         assert!(!store.compact()? && has_value());
         Ok(())
     };
@@ -89,7 +89,7 @@ fn compaction_removes_deleted_values_once_no_view_needs_them() {
     assert!(store.compact().unwrap() && !has_value());
 }
 
-fn put(store: &dyn Store, key: &str, durability: Durability) {
+fn put(store: &dyn Store, key: &str, durability: WriteDurability) {
     let mut batch = Batch::default();
     batch.put(Column::Log, key, [b'v'; 100]);
     store.write(batch, durability).unwrap();
@@ -97,10 +97,10 @@ fn put(store: &dyn Store, key: &str, durability: Durability) {
 
 /// Copies a running store's files, as SIGKILL would leave them. `last` is the durability of the
 /// final write.
-fn copy_after_kill(dir: &std::path::Path, last: Durability) -> std::path::PathBuf {
+fn copy_after_kill(dir: &std::path::Path, last: WriteDurability) -> std::path::PathBuf {
     let running = dir.join("store");
     let store = RocksStore::open(&running).unwrap();
-    (0..20).for_each(|number| put(&store, &format!("{number:02}"), Durability::Synced));
+    (0..20).for_each(|number| put(&store, &format!("{number:02}"), WriteDurability::Synced));
     put(&store, "20", last);
     let copy = dir.join("copy");
     std::fs::create_dir(&copy).unwrap();
@@ -119,7 +119,7 @@ fn newest_wal(dir: &std::path::Path) -> std::path::PathBuf {
 
 #[test]
 fn torn_tail_is_data_loss_only_if_synced() {
-    for (last, lost) in [(Durability::Buffered, false), (Durability::Synced, true)] {
+    for (last, lost) in [(WriteDurability::Buffered, false), (WriteDurability::Synced, true)] {
         let dir = tempfile::tempdir().unwrap();
         let copy = copy_after_kill(dir.path(), last);
         let log = newest_wal(&copy);
@@ -139,7 +139,7 @@ fn torn_tail_is_data_loss_only_if_synced() {
 #[test]
 fn wal_bit_flips_are_detected() {
     let dir = tempfile::tempdir().unwrap();
-    let copy = copy_after_kill(dir.path(), Durability::Synced);
+    let copy = copy_after_kill(dir.path(), WriteDurability::Synced);
     let (log, seq_file) = (newest_wal(&copy), durable_seq::path_for(&copy));
     let names: Vec<_> =
         std::fs::read_dir(&copy).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -186,13 +186,13 @@ fn a_crash_loses_only_what_was_not_synced() {
     let store = MemoryStore::default();
     let mut batch = Batch::default();
     batch.put(Column::Log, *b"kept", *b"1");
-    store.write(batch, Durability::Buffered).unwrap();
+    store.write(batch, WriteDurability::Buffered).unwrap();
     let mut batch = Batch::default();
     batch.put(Column::Log, *b"synced", *b"1");
-    store.write(batch, Durability::Synced).unwrap();
+    store.write(batch, WriteDurability::Synced).unwrap();
     let mut batch = Batch::default();
     batch.put(Column::Log, *b"lost", *b"1");
-    store.write(batch, Durability::Buffered).unwrap();
+    store.write(batch, WriteDurability::Buffered).unwrap();
     store.crash();
     assert_eq!(keys(&store, b"a", b"z"), [b"kept".to_vec(), b"synced".to_vec()]);
 }
@@ -232,12 +232,12 @@ fn torn_older_wal_is_corruption_only_if_synced() {
         batch.put(Column::Log, number.to_be_bytes(), [b'v'; 50_000]);
         store.write(batch, durability).unwrap();
     };
-    (0..20).for_each(|number| put(number, Durability::Synced));
+    (0..20).for_each(|number| put(number, WriteDurability::Synced));
     let synced = fs::metadata(&wal_files(&running)[0]).unwrap().len() as usize;
     durable_seq::simulate_reboot(&durable_seq::path_for(&running));
     let seq_file = fs::read(durable_seq::path_for(&running)).unwrap();
     let newer = |number: &u32| {
-        put(*number, Durability::Buffered);
+        put(*number, WriteDurability::Buffered);
         wal_files(&running).len() > 1
     };
     let last = (20..).find(newer).unwrap();
@@ -274,7 +274,7 @@ fn torn_older_wal_is_corruption_only_if_synced() {
     }
     // This write syncs all earlier ones. The test's copy of the sequence file does not count
     // it.
-    put(last + 1, Durability::Synced);
+    put(last + 1, WriteDurability::Synced);
     assert!(open_torn(|_, _| {}).unwrap().into_iter().eq(0..last + 2));
     for tear in tears {
         let error = open_torn(tear).unwrap_err();
@@ -290,7 +290,7 @@ fn recycled_record_type_does_not_hang_the_reader() {
         for key in 0..3_u8 {
             let mut batch = Batch::default();
             batch.put(Column::Log, [key], [key; 100]);
-            store.write(batch, Durability::Synced).unwrap();
+            store.write(batch, WriteDurability::Synced).unwrap();
         }
         drop(store);
         let files = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
@@ -311,7 +311,7 @@ fn truncated_manifest_does_not_delete_tables() {
     let dir = temp.path().join("store");
     let mut batch = Batch::default();
     batch.put(Column::Log, [1], [2]);
-    RocksStore::open(&dir).unwrap().write(batch, Durability::Synced).unwrap();
+    RocksStore::open(&dir).unwrap().write(batch, WriteDurability::Synced).unwrap();
     // The second start moves the value into a table.
     drop(RocksStore::open(&dir).unwrap());
     durable_seq::simulate_reboot(&durable_seq::path_for(&dir));
@@ -335,7 +335,7 @@ fn corrupt_block_in_compaction_fails_later_writes() {
         batch
     };
     for round in 0..2 {
-        store.write(batch(round), Durability::Synced).unwrap();
+        store.write(batch(round), WriteDurability::Synced).unwrap();
         store.db.flush_cf(store.column(Column::Log)).unwrap();
     }
     let files = fs::read_dir(dir.path().join("store")).unwrap().map(|e| e.unwrap().path());
@@ -344,7 +344,7 @@ fn corrupt_block_in_compaction_fails_later_writes() {
     bytes[9000] ^= 1;
     fs::write(&table, bytes).unwrap();
     store.db.compact_range_cf(store.column(Column::Log), None::<&[u8]>, None::<&[u8]>);
-    let error = store.write(batch(2), Durability::Synced).unwrap_err();
+    let error = store.write(batch(2), WriteDurability::Synced).unwrap_err();
     assert!(error.is_corruption(), "{error}");
     assert!(error.to_string().contains(".sst"), "it names the file: {error}");
 }

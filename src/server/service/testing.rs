@@ -14,7 +14,7 @@ use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::ledger::state::LedgerState;
 use stegcluster_cluster::ledger::{Command, Outcome};
 use stegcluster_cluster::solo::Journal;
-use stegcluster_cluster::store::{Durability, MemoryStore, Store};
+use stegcluster_cluster::store::{MemoryStore, Store, WriteDurability};
 use stegcluster_cluster::submit::{LedgerAccess, LedgerFuture, Receipt, SubmitError};
 use stegcluster_host::auth::{ClusterSecret, Keyring};
 use stegcluster_host::observe::activity::ActivityFlag;
@@ -53,7 +53,7 @@ impl MemoryLedger {
         let store = &*self.store;
         let mut applier = Applier::new(store, LedgerState::load(store).unwrap());
         let outcome = applier.apply(command).unwrap();
-        store.write(applier.finish().unwrap().0, Durability::Synced).unwrap();
+        store.write(applier.finish().unwrap().0, WriteDurability::Synced).unwrap();
         outcome
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use stegcluster_cluster::store::{
-    Batch, Column, Durability, MemoryStore, Reader, Store, StoreError, Visitor,
+    Batch, Column, MemoryStore, Reader, Store, StoreError, Visitor, WriteDurability,
 };
 use stegcluster_host::sim::disk;
 
@@ -51,8 +51,8 @@ impl Reader for SimStore {
 }
 
 impl Store for SimStore {
-    fn write(&self, batch: Batch, durability: Durability) -> Result<(), StoreError> {
-        disk::write(durability == Durability::Synced, || {
+    fn write(&self, batch: Batch, durability: WriteDurability) -> Result<(), StoreError> {
+        disk::write(durability == WriteDurability::Synced, || {
             check()?;
             self.0.write(batch, durability)
         })

@@ -18,7 +18,7 @@ use stegcluster_cluster::ledger::state::LedgerState;
 use stegcluster_cluster::peer::routes::Routes;
 use stegcluster_cluster::raft::recover;
 use stegcluster_cluster::replica::{NodeError, Replica};
-use stegcluster_cluster::store::{Column, Durability, MemoryStore, Reader as _, Store};
+use stegcluster_cluster::store::{Column, MemoryStore, Reader as _, Store, WriteDurability};
 use stegcluster_cluster::submit::FallbackLedger;
 use stegcluster_cluster::view::Member;
 use stegcluster_host::config::{PeerConfig, ServeConfig, SnapshotConfig, Timings};
@@ -380,7 +380,7 @@ impl Host {
             let me = Member { voter: true, ..me.clone() };
             let cluster = bootstrap::force_new_cluster(&datadir, &me).unwrap();
             let batch = recover::rewrite(&**store.contents(), &me).unwrap();
-            store.write(batch, Durability::Synced).unwrap();
+            store.write(batch, WriteDurability::Synced).unwrap();
             cluster
         });
         let after = all_records(store.contents());

@@ -11,6 +11,7 @@ mod watchdog;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use stegcluster_api::cluster::{NodeCondition, TransferReport};
 use stegcluster_api::ident::Term;
 use stegcluster_api::limits;
@@ -257,7 +258,13 @@ impl Replica {
     ///
     /// # Errors
     /// See [`NodeError`].
-    pub async fn run(&self, stop: &CancellationToken) -> Result<(), NodeError> {
+    pub fn run<'a>(&'a self, stop: &'a CancellationToken) -> BoxFuture<'a, Result<(), NodeError>> {
+        // An async fn is compiled in the crate that awaits it, and this one contains all of
+        // openraft. The box keeps that code in this crate, so that it is compiled once.
+        Box::pin(self.run_unboxed(stop))
+    }
+
+    async fn run_unboxed(&self, stop: &CancellationToken) -> Result<(), NodeError> {
         let bootstrap = self.bootstrap();
         // Cancelling is as safe as a crash: each step is stored atomically.
         let bootstrap =

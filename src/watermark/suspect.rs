@@ -9,7 +9,8 @@ use stegcluster_imaging::luma::{contrasting_background, luma};
 use stegcluster_imaging::pdq::{DihedralHashes, hash_image};
 use stegcluster_imaging::{ImageError, jpeg};
 
-use super::{ImageView, Warning};
+use crate::vision::plane::ImageView;
+use crate::warning::Warning;
 
 /// The luma of an image as a viewer shows it: upright, and over a contrasting background.
 pub struct SuspectImage {
@@ -62,13 +63,13 @@ impl SuspectImage {
     }
 
     /// Returns the samples for the detector.
-    pub(super) fn image(&self) -> ImageView<'_> {
+    pub(crate) fn image(&self) -> ImageView<'_> {
         ImageView::from_grey(&self.luma)
     }
 }
 
 /// Like [`decode_for_detection`], for a copy that this process has just encoded.
-pub(super) fn decode_own_copy(file: &[u8]) -> Result<Image, ImageError> {
+pub(crate) fn decode_own_copy(file: &[u8]) -> Result<Image, ImageError> {
     Ok(decode_for_detection(ImageFile::open_trusted(file)?)?.0)
 }
 
@@ -76,7 +77,7 @@ pub(super) fn decode_own_copy(file: &[u8]) -> Result<Image, ImageError> {
 ///
 /// # Errors
 /// The image cannot be decoded.
-pub(super) fn decode_for_detection(
+pub(crate) fn decode_for_detection(
     source: ImageFile<'_>,
 ) -> Result<(Image, Vec<Warning>), ImageError> {
     let file = source.bytes();

@@ -2,10 +2,16 @@
 
 use rand::RngExt;
 use stegcluster_fixtures::images::{noise, rng};
-use stegcluster_imaging::decode::{Orientation, Shape};
+use stegcluster_imaging::ImageError;
+use stegcluster_imaging::decode::{Image, Orientation, Shape};
 
 use super::testing::{Ledger, key};
 use super::*;
+use crate::detect::{detector, known_ids, log_polar, spectrum};
+use crate::mark::{embed, graphic};
+use crate::signal::{ecc, fingerprint, fold, pattern};
+use crate::vision::plane::{self, ImageView};
+use crate::vision::resample;
 
 const ID: u64 = 0x00c0_ffee_1234_5678;
 
@@ -45,8 +51,8 @@ fn marked(width: usize, height: usize) -> Vec<u8> {
 
 /// Returns the id that the pattern gives with this key.
 fn detect_with(key: &Key, width: usize, height: usize, samples: &[u8]) -> Option<u64> {
-    let (detector, mut rest) = (Detector::new(key), detect::Undecoded::default());
-    let region = detect::Region::whole(&view(width, height, samples))?;
+    let (detector, mut rest) = (Detector::new(key), detector::Undecoded::default());
+    let region = detector::Region::whole(&view(width, height, samples))?;
     let detection = (detector.find_whole(&region, &mut rest))
         .or_else(|| detector.find_rotated(&region, &mut rest))
         .or_else(|| detector.find_centred(&region, &mut rest))

@@ -13,6 +13,17 @@ type Layers = &'static [&'static [&'static str]];
 /// The crates that have layers.
 const LAYERS: &[(&str, Layers)] = &[
     (
+        "watermark",
+        &[
+            &["vision", "warning"],
+            &["signal", "suspect"],
+            &["detect"],
+            &["verify"],
+            &["mark"],
+            &["trace"],
+        ],
+    ),
+    (
         "host",
         &[
             &["clock", "sim"],

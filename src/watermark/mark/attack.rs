@@ -1,0 +1,82 @@
+//! Simulates what happens to a copy, to calibrate the embedding strength and to check the result.
+
+use stegcluster_imaging::dct::{Block, forward_dct, inverse_dct};
+use stegcluster_imaging::simd::{round_to_i32, vectorised};
+use stegcluster_types::Attack;
+
+use crate::signal::pattern::SIDE;
+use crate::vision::plane::{ImageView, Plane};
+
+/// The long side in pixels, and the JPEG quality, of [`Attack::Upload`].
+const UPLOAD: (f64, f32) = (1080.0, 70.0);
+/// The grey levels that a change of brightness by 5 % clips, at the dark or the light end.
+const CLIPPED_LEVELS: u8 = 13;
+
+/// The luminance quantisation table of ITU-T T.81, Annex K.
+const QUANTISATION: [[u8; 8]; 8] = [
+    [16, 11, 10, 16, 24, 40, 51, 61],
+    [12, 12, 14, 19, 26, 58, 60, 55],
+    [14, 13, 16, 24, 40, 57, 69, 56],
+    [14, 17, 22, 29, 51, 87, 80, 62],
+    [18, 22, 37, 56, 68, 109, 103, 77],
+    [24, 35, 55, 64, 81, 104, 113, 92],
+    [49, 64, 78, 87, 103, 121, 120, 101],
+    [72, 92, 95, 98, 112, 100, 103, 99],
+];
+
+/// Returns the image after `attack`, at the detector's resolution or less. Also returns the factor
+/// by which it was downscaled.
+pub(crate) fn simulate(image: &ImageView, attack: Attack) -> (Plane, f64) {
+    let (width, height) = (image.width as f64, image.height as f64);
+    let factor = ((width * height).sqrt() / SIDE).max(1.0);
+    match attack {
+        Attack::None => (Plane::from_image(image, factor), factor),
+        Attack::Upload => {
+            let factor = factor.max(width.max(height) / UPLOAD.0);
+            (simulate_jpeg(Plane::from_image(image, factor), UPLOAD.1), factor)
+        }
+        // Detection ignores offset and gain, so only the clipping matters.
+        Attack::Brightness => {
+            let (low, high) = (CLIPPED_LEVELS, u8::MAX - CLIPPED_LEVELS);
+            let sample = (0..image.height).step_by(7).flat_map(|y| image.row(y));
+            let excess: i64 = sample.map(|&v| i64::from(v > high) - i64::from(v < low)).sum();
+            let range = if excess >= 0 { [0, high] } else { [low, u8::MAX] };
+            (simulate_jpeg(Plane::from_clipped_image(image, range, factor), 90.0), factor)
+        }
+    }
+}
+
+/// Compresses `plane` like a JPEG of this `quality`. Leaves partial blocks unchanged.
+pub(crate) fn simulate_jpeg(mut plane: Plane, quality: f32) -> Plane {
+    let scale = if quality < 50.0 { 50.0 / quality } else { 2.0 - quality / 50.0 };
+    let steps = QUANTISATION.map(|row| row.map(|v| (f32::from(v) * scale).round().max(1.0)));
+    let width = plane.width;
+    vectorised(
+        #[inline(always)]
+        || {
+            for rows in plane.values.chunks_exact_mut(8 * width) {
+                for x in (0..width / 8 * 8).step_by(8) {
+                    let mut block: Block = [[0.0; 8]; 8];
+                    for (y, row) in block.iter_mut().enumerate() {
+                        row.copy_from_slice(&rows[y * width + x..y * width + x + 8]);
+                    }
+                    for v in block.as_flattened_mut() {
+                        *v = round_to_i32(*v - 128.0) as f32;
+                    }
+                    let mut block = forward_dct(&block);
+                    for (v, step) in block.as_flattened_mut().iter_mut().zip(steps.as_flattened()) {
+                        *v = round_to_i32(*v / step) as f32 * step;
+                    }
+                    let mut block = inverse_dct(&block);
+                    for v in block.as_flattened_mut() {
+                        *v = round_to_i32((*v + 128.0).clamp(0.0, 255.0)) as f32;
+                    }
+                    for (y, row) in block.iter().enumerate() {
+                        rows[y * width + x..y * width + x + 8].copy_from_slice(row);
+                    }
+                }
+            }
+        },
+    );
+    plane
+}

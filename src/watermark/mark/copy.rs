@@ -1,0 +1,434 @@
+//! Makes watermarked copies of an image file, and checks them. Begin with [`HostImage::open`].
+//!
+//! In a JPEG only the luma's DCT coefficients change. Any other image is decoded and encoded again.
+
+use std::sync::OnceLock;
+
+use ::png::Filter;
+use bytes::Bytes;
+use itertools::Itertools as _;
+use stegcluster_imaging::cache::Cacheable;
+use stegcluster_imaging::dct::forward_dct;
+use stegcluster_imaging::decode::{
+    Image, ImageFile, Orientation, Shape, apply_orientation, to_8_bit,
+};
+use stegcluster_imaging::format::FileFormat;
+use stegcluster_imaging::jpeg::{self, Jpeg};
+use stegcluster_imaging::limits::COVER_PIXELS_MAX;
+use stegcluster_imaging::loss::Loss;
+use stegcluster_imaging::lossy::{LossyEncoder, LossyFormat};
+use stegcluster_imaging::luma::{contrasting_background, flatten, is_stencil, luma, white_level};
+use stegcluster_imaging::metadata::{self, AncillaryChunks, MetadataPolicy};
+use stegcluster_imaging::pdq::hash_image;
+use stegcluster_imaging::{ImageError, png};
+use stegcluster_types::{Background, CopyFormat, PdqHash, Robustness, RobustnessCheck};
+
+use crate::mark::check::{check, lowest_score};
+use crate::mark::embed::{Embedder, Strength, WatermarkPlan, WatermarkSignal};
+use crate::mark::error::WatermarkError;
+use crate::mark::graphic;
+use crate::suspect::decode_own_copy;
+use crate::verify::thumbnail::Thumbnail;
+use crate::vision::plane::ImageView;
+use crate::warning::{Remedy, Warning};
+
+/// Maximum gain that compensates for JPEG quantisation.
+const GAIN_MAX: f32 = 4.0;
+/// The gains to try for a photo that is encoded with loss.
+const LOSSY_BOOSTS: [f32; 3] = [1.0, 1.4, 2.0];
+/// A strength is enough if a trial copy reaches this score in all checks. The scores of other
+/// copies differ by about 1, so they need no check if the first one reaches it.
+const AMPLE_SCORE: f32 = 14.0;
+/// The background changes noticeably only if no other strength reaches this score.
+const ADEQUATE_SCORE: f32 = 11.0;
+/// Lower scores are mostly noise, so their differences mean nothing.
+const NOISE_SCORE: f32 = 6.0;
+/// The watermark is weak if the image's long side has fewer pixels than this.
+const LONG_SIDE_ROBUST: u32 = 512;
+/// Below this quality, `auto` prefers WebP to JPEG.
+const JPEG_QUALITY_MIN: u8 = 80;
+/// A larger growth of the file gets a warning: for a lossy original and copy, and for others.
+const GROWTH_MAX: [u64; 2] = [2, 5];
+
+/// The user's choices for the copies of an image.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CopyOptions {
+    pub format: CopyFormat,
+    /// If set, transparent pixels are composited over it.
+    pub background: Option<Background>,
+    pub metadata: MetadataPolicy,
+}
+
+impl CopyOptions {
+    /// Returns true if the copies of a JPEG with a luma component keep its DCT coefficients.
+    pub fn keeps_jpeg(&self) -> bool {
+        matches!(self.format, CopyFormat::Auto | CopyFormat::Jpeg)
+    }
+}
+
+/// An image prepared for watermarking, so that each copy is cheap to produce.
+pub struct HostImage {
+    data: HostData,
+    plan: WatermarkPlan,
+    strength: Strength,
+    /// The warnings that apply to all copies.
+    warnings: Vec<Warning>,
+    /// The checks of the first copy that reached [`AMPLE_SCORE`].
+    ample_checks: OnceLock<Vec<RobustnessCheck>>,
+    file_bytes: u64,
+    is_lossy: bool,
+    /// Width of the upright image in pixels.
+    pub width: u32,
+    /// Height of the upright image in pixels.
+    pub height: u32,
+    /// The perceptual hash, or `None` if the image has too little detail.
+    pub pdq: Option<PdqHash>,
+    pub thumbnail: Thumbnail,
+}
+
+enum HostData {
+    /// A JPEG whose metadata is already filtered.
+    Jpeg(Box<Jpeg>),
+    Raster(Raster),
+}
+
+/// A decoded, upright image, and how to encode its copies.
+struct Raster {
+    image: Image,
+    /// See [`white_level`].
+    white: u16,
+    metadata: AncillaryChunks,
+    /// `None` for a PNG.
+    encoder: Option<LossyEncoder>,
+}
+
+/// A watermarked copy whose watermark is readable.
+#[derive(Debug, Clone, PartialEq)]
+pub struct MarkedCopy {
+    /// A JPEG, PNG or WebP file.
+    pub file: Bytes,
+    pub robustness: Robustness,
+    pub checks: Vec<RobustnessCheck>,
+    pub warnings: Vec<Warning>,
+}
+
+impl HostImage {
+    /// Decodes an image file, filters its metadata, and calibrates the embedding strength.
+    ///
+    /// # Errors
+    /// The image cannot be decoded, is too small, or does not suit the requested format.
+    pub fn open(
+        file: &[u8],
+        options: CopyOptions,
+        embedder: &Embedder,
+    ) -> Result<Self, WatermarkError> {
+        Self::from_file(ImageFile::open(file)?, options, embedder)
+    }
+
+    /// Like [`Self::open`], for a file whose header was read already.
+    ///
+    /// # Errors
+    /// See [`Self::open`].
+    pub fn from_file(
+        source: ImageFile<'_>,
+        options: CopyOptions,
+        embedder: &Embedder,
+    ) -> Result<Self, WatermarkError> {
+        let file = source.bytes();
+        let is_lossy = source.is_lossy();
+        let mut warnings = Vec::new();
+        let (data, stored_luma, orientation) =
+            if options.keeps_jpeg() && jpeg::coefficient_bytes(file).is_some() {
+                let jpeg = open_jpeg(file, options.metadata, &mut warnings)?;
+                let luma = jpeg.luma_image().map_err(ImageError::from)?;
+                (HostData::Jpeg(Box::new(jpeg)), luma, source.orientation())
+            } else {
+                let raster = open_raster(source, options, &mut warnings)?;
+                let luma = luma(&raster.image, contrasting_background(&raster.image));
+                (HostData::Raster(raster), luma, Orientation::NoTransforms)
+            };
+        let plan = embedder.prepare(&ImageView::from_grey(&stored_luma), orientation)?;
+        let upright = apply_orientation(stored_luma, orientation);
+        let mut thumbnail = Thumbnail::new(&ImageView::from_grey(&upright));
+        if let HostData::Raster(Raster { image, .. }) = &data
+            && let Some(background) = contrasting_background(image)
+        {
+            thumbnail.add_layer(&ImageView::from_grey(&luma(image, Some(background.opposite()))));
+        }
+        let mut host = Self {
+            data,
+            plan,
+            strength: Strength::default(),
+            warnings,
+            ample_checks: OnceLock::new(),
+            file_bytes: file.len() as u64,
+            is_lossy,
+            width: upright.shape.width,
+            height: upright.shape.height,
+            pdq: hash_image(&upright).hash(),
+            thumbnail,
+        };
+        drop(upright);
+        host.calibrate(embedder, options.format == CopyFormat::Auto)?;
+        Ok(host)
+    }
+
+    /// Returns a copy that is watermarked with `id`. `embedder` must be the one passed to
+    /// [`Self::open`]. The file depends only on the original, the options, the key and `id`.
+    ///
+    /// # Errors
+    /// [`WatermarkError::Unreadable`] if the watermark cannot be read from the encoded copy.
+    pub fn embed(&self, embedder: &Embedder, id: u64) -> Result<MarkedCopy, WatermarkError> {
+        let file = self.encode(embedder.signal(&self.plan, self.strength, id))?;
+        let checks = match self.ample_checks.get() {
+            Some(checks) => checks.clone(),
+            None => check(embedder, &decode_own_copy(&file)?, id),
+        };
+        if !checks[0].detected {
+            return Err(WatermarkError::Unreadable { remedy: self.remedy(&checks) });
+        }
+        if lowest_score(&checks) >= AMPLE_SCORE {
+            self.ample_checks.get_or_init(|| checks.clone());
+        }
+        let (width, height) = (self.width, self.height);
+        let weakness = if width.max(height) < LONG_SIDE_ROBUST {
+            Some(Warning::Small { width, height })
+        } else {
+            let failed = checks.iter().find(|check| !check.detected);
+            failed.map(|&RobustnessCheck { attack, background, .. }| Warning::Weak {
+                attack,
+                background,
+                remedy: self.remedy(&checks),
+            })
+        };
+        let robustness = if weakness.is_some() { Robustness::Weak } else { Robustness::Strong };
+        let warnings = weakness.into_iter().chain(self.warnings.clone()).chain(self.growth(&file));
+        Ok(MarkedCopy { robustness, warnings: warnings.collect(), checks, file })
+    }
+
+    /// Selects the lowest strength whose trial copy passes the checks, and the lossy encoder for
+    /// it. A photo that stays a JPEG or becomes a PNG needs no trial.
+    fn calibrate(&mut self, embedder: &Embedder, may_be_webp: bool) -> Result<(), ImageError> {
+        if let HostData::Jpeg(jpeg) = &self.data {
+            let signal = embedder.signal(&self.plan, self.strength, 0);
+            self.strength.boost = quantisation_gain(jpeg, signal);
+        }
+        let base = self.strength;
+        let strengths = match (self.plan.is_graphic(), self.encoder()) {
+            (true, _) => graphic::STRENGTHS.map(|graphic| Strength { graphic, ..base }).to_vec(),
+            (false, Some(_)) => LOSSY_BOOSTS.map(|boost| Strength { boost, ..base }).to_vec(),
+            (false, None) => return Ok(()),
+        };
+        let (mut best, mut is_adequate) = ((f32::MIN, base, None), false);
+        for strength in strengths {
+            let changes_background = strength.graphic.changes_background();
+            if is_adequate && changes_background {
+                break;
+            }
+            let checks = self.trial(embedder, strength, may_be_webp)?;
+            let scores = checks.iter().map(|check| check.score.clamp(NOISE_SCORE, AMPLE_SCORE));
+            let (merit, lowest) = (scores.sum::<f32>(), lowest_score(&checks));
+            // A more visible watermark must be clearly better.
+            let margin = if changes_background { 4.0 } else { 0.5 };
+            if lowest >= AMPLE_SCORE || merit > best.0 + margin {
+                (best, is_adequate) = ((merit, strength, self.encoder()), lowest >= ADEQUATE_SCORE);
+            }
+            if lowest >= AMPLE_SCORE {
+                break;
+            }
+        }
+        self.strength = best.1;
+        if let HostData::Raster(raster) = &mut self.data {
+            raster.encoder = best.2;
+        }
+        if self.strength.graphic.changes_background() {
+            self.warnings.push(Warning::BackgroundChanged);
+        }
+        Ok(())
+    }
+
+    /// Checks a trial copy. Also adjusts the lossy encoder, so that the copy of a lossy original is
+    /// at most twice as large. With `may_be_webp`, that can replace JPEG by WebP.
+    fn trial(
+        &mut self,
+        embedder: &Embedder,
+        strength: Strength,
+        may_be_webp: bool,
+    ) -> Result<Vec<RobustnessCheck>, ImageError> {
+        let mut signal = embedder.signal(&self.plan, strength, 0);
+        let file = match &mut self.data {
+            HostData::Jpeg(jpeg) => jpeg.with_changes(|y, row| signal.row(y, row))?,
+            HostData::Raster(Raster { image, white, metadata, encoder }) => {
+                let marked = signal.apply(image, *white);
+                let Some(encoder) = encoder else { return Ok(check(embedder, &marked, 0)) };
+                // Leave a margin, because the size is estimated and differs between copies.
+                let bytes_max = self.file_bytes * 2 * 93 / 100;
+                let bytes_max = bytes_max.saturating_sub(metadata.bytes() as u64);
+                let bytes_max = self.is_lossy.then_some(bytes_max);
+                *encoder = encoder.format.fit(&marked, bytes_max)?;
+                let is_coarse = encoder.quality < JPEG_QUALITY_MIN;
+                if may_be_webp
+                    && encoder.format == LossyFormat::Jpeg
+                    && is_coarse
+                    && check_format(LossyFormat::WebP, &marked.shape, metadata).is_ok()
+                {
+                    *encoder = LossyFormat::WebP.fit(&marked, bytes_max)?;
+                }
+                encoder.encode(&marked, metadata)?
+            }
+        };
+        drop(signal);
+        Ok(check(embedder, &decode_own_copy(&file)?, 0))
+    }
+
+    fn encode(&self, mut signal: WatermarkSignal<'_>) -> Result<Bytes, ImageError> {
+        match &self.data {
+            HostData::Jpeg(jpeg) => Ok(jpeg.with_changes(|y, row| signal.row(y, row))?.into()),
+            HostData::Raster(Raster { image, white, metadata, encoder }) => {
+                let marked = signal.apply(image, *white);
+                match encoder {
+                    Some(encoder) => Ok(encoder.encode(&marked, metadata)?.into()),
+                    None => {
+                        let chunks = metadata.chunks(MetadataPolicy::Keep);
+                        Ok(match self.plan.is_graphic() {
+                            true => png::encode_graphic(&marked, chunks),
+                            false => png::encode_with(&marked, Filter::Adaptive, chunks),
+                        })
+                    }
+                }
+            }
+        }
+    }
+
+    fn encoder(&self) -> Option<LossyEncoder> {
+        match &self.data {
+            HostData::Jpeg(_) => None,
+            HostData::Raster(raster) => raster.encoder,
+        }
+    }
+
+    fn remedy(&self, checks: &[RobustnessCheck]) -> Remedy {
+        let is_long = self.width.max(self.height) > 3 * self.width.min(self.height);
+        let is_coarse = self.encoder().is_some() || self.strength.boost > GAIN_MAX / 2.0;
+        match checks[0].background {
+            Some(background) => Remedy::Background(background),
+            None if is_long && checks[0].detected => Remedy::Split,
+            None if is_coarse => Remedy::Lossless,
+            None => Remedy::OtherImage,
+        }
+    }
+
+    fn growth(&self, copy: &[u8]) -> Option<Warning> {
+        let (original_bytes, copy_bytes) = (self.file_bytes, copy.len() as u64);
+        let is_png = matches!(self.data, HostData::Raster(Raster { encoder: None, .. }));
+        let factor_max = GROWTH_MAX[usize::from(is_png || !self.is_lossy)];
+        let warning = Warning::Growth { original_bytes, copy_bytes, is_png };
+        (copy_bytes > factor_max * original_bytes).then_some(warning)
+    }
+}
+
+impl Cacheable for HostImage {
+    fn bytes(&self) -> usize {
+        let data_bytes = match &self.data {
+            HostData::Jpeg(jpeg) => jpeg.memory_bytes(),
+            HostData::Raster(raster) => raster.image.raster.capacity() + raster.metadata.bytes(),
+        };
+        data_bytes + self.plan.bytes()
+    }
+}
+
+fn open_jpeg(
+    file: &[u8],
+    policy: MetadataPolicy,
+    warnings: &mut Vec<Warning>,
+) -> Result<Jpeg, ImageError> {
+    let (filtered, losses) = metadata::filter_jpeg(file, policy);
+    let jpeg = Jpeg::read(&filtered, COVER_PIXELS_MAX)?;
+    warnings.extend(jpeg.has_stray_data().then_some(Warning::Loss(Loss::StrayData)));
+    warnings.extend(losses.into_iter().map(Warning::Loss));
+    Ok(jpeg)
+}
+
+fn open_raster(
+    mut source: ImageFile<'_>,
+    options: CopyOptions,
+    warnings: &mut Vec<Warning>,
+) -> Result<Raster, WatermarkError> {
+    let (metadata, losses) = source.ancillary().filtered(options.metadata);
+    warnings
+        .extend(source.conversion_losses().into_iter().chain(losses).unique().map(Warning::Loss));
+    let (is_lossy, is_webp) = (source.is_lossy(), source.format() == FileFormat::WebP);
+    let mut image = source.decode_upright()?;
+    let is_transparent = options.background.is_none() && contrasting_background(&image).is_some();
+    let format = match options.format {
+        CopyFormat::Jpeg if is_transparent => return Err(WatermarkError::TransparentJpeg),
+        CopyFormat::Jpeg => Some(LossyFormat::Jpeg),
+        CopyFormat::WebP => Some(LossyFormat::WebP),
+        CopyFormat::Auto if is_lossy => {
+            let jpeg = (!is_transparent && !is_webp).then_some(LossyFormat::Jpeg);
+            jpeg.into_iter()
+                .chain([LossyFormat::WebP])
+                .find(|&it| check_format(it, &image.shape, &metadata).is_ok())
+        }
+        CopyFormat::Auto | CopyFormat::Png => None,
+    };
+    format.map(|format| check_format(format, &image.shape, &metadata)).transpose()?;
+    warnings.extend((is_transparent && is_stencil(&image)).then_some(Warning::UnmarkedAlpha));
+    if options.background.is_some() || format.is_some() && !is_transparent {
+        image = flatten(image, options.background.unwrap_or(Background::White));
+    }
+    if format.is_some() && image.shape.sample_bytes == 2 {
+        let shape = Shape { sample_bytes: 1, ..image.shape };
+        image = Image { shape, raster: to_8_bit(&image).into_owned() };
+    }
+    let encoder = format.map(|format| LossyEncoder { format, quality: JPEG_QUALITY_MIN });
+    Ok(Raster { white: white_level(&image), image, metadata, encoder })
+}
+
+/// Checks that `format` can store the image with its colours.
+fn check_format(
+    format: LossyFormat,
+    shape: &Shape,
+    metadata: &AncillaryChunks,
+) -> Result<(), ImageError> {
+    let loses_profile = format == LossyFormat::WebP && shape.colours == 1 && metadata.has_profile();
+    let cause = if shape.width.max(shape.height) > format.side_max() {
+        format!("it is larger than {} pixels on one side", format.side_max())
+    } else if loses_profile || metadata.needs_png_for_colour() {
+        "its colours would change".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(ImageError::Encoding { format: format.to_string(), cause })
+}
+
+/// Finds, by bisection, the gain that preserves the signal's mean strength after JPEG quantisation.
+fn quantisation_gain(jpeg: &Jpeg, mut signal: WatermarkSignal<'_>) -> f32 {
+    /// The number of block rows and block columns to sample.
+    const SAMPLES: usize = 48;
+    let (width, height) = (usize::from(jpeg.width()), usize::from(jpeg.height()));
+    let starts = |length: usize| (0..length - 7).step_by(8 * (length / 8).div_ceil(SAMPLES));
+    let steps = jpeg.luma().steps;
+    let mut coefficients = Vec::new();
+    let mut band = vec![vec![0.0; width]; 8];
+    for top in starts(height) {
+        band.iter_mut().enumerate().for_each(|(y, row)| signal.row(top + y, row));
+        for x in starts(width) {
+            let block = std::array::from_fn(|y| std::array::from_fn(|i| band[y][x + i]));
+            let dct = forward_dct(&block);
+            let pairs = dct.as_flattened().iter().zip(steps);
+            coefficients.extend(pairs.map(|(value, step)| (*value, f32::from(step))));
+        }
+    }
+    let target: f32 = coefficients.iter().map(|(value, _)| value * value).sum();
+    let retained = |gain: f32| -> f32 {
+        let rounded = |(value, step): &(f32, f32)| (value * gain / step).round() * step * value;
+        coefficients.iter().map(rounded).sum()
+    };
+    let (mut low, mut high) = (1.0, GAIN_MAX);
+    for _ in 0..8 {
+        let middle = (low + high) / 2.0;
+        if retained(middle) < target { low = middle } else { high = middle }
+    }
+    high
+}

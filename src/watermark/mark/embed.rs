@@ -1,0 +1,349 @@
+//! Embeds the watermark: adds the pattern and the fingerprint, weighted by a perceptual mask.
+//!
+//! [`Embedder::prepare`] runs once per image. For a photo, it simulates attacks on a trial
+//! watermark to find the lowest strength that survives. [`Embedder::signal`] then runs once per
+//! copy. The output is identical on all CPUs.
+
+use std::sync::Arc;
+
+use rustfft::{Fft, FftPlannerScalar};
+use stegcluster_imaging::decode::{Image, Orientation};
+use stegcluster_imaging::simd::{round_to_i32, vectorised};
+
+use crate::mark::attack::simulate_jpeg;
+use crate::mark::error::WatermarkError;
+use crate::mark::graphic::{self, GraphicMask, GraphicStrength, is_graphic};
+use crate::signal::demodulate::Aligner;
+use crate::signal::ecc::{PolarCode, correlation};
+use crate::signal::fingerprint::{Evidence, Fingerprints, POWER_SHARE};
+use crate::signal::fold::{FoldedSpectrum, prefilter};
+use crate::signal::frame::{Frame, SHORT_SIDE_MIN};
+use crate::signal::key::Key;
+use crate::signal::mask::perceptual_mask;
+use crate::signal::pattern::{OVERSAMPLING, PERIOD, Pattern, SIDE, TILE};
+use crate::vision::plane::{ImageView, LerpTaps, Plane, UpsampledPlane, upsample};
+
+/// Minimum long side in pixels.
+const LONG_SIDE_MIN: usize = 256;
+/// Maximum aspect ratio. From about 455:1, [`crate::Detector`] would downscale the short side below
+/// its minimum.
+const ASPECT_RATIO_MAX: usize = 400;
+/// Mask and strength are computed for at most this many pixels, squared. This bounds their cost.
+const PLANNING_SIDE_MAX: f64 = 1800.0;
+
+/// Strength of the watermark used for calibration, as PSNR in dB. A higher PSNR is a weaker signal.
+const TRIAL_DB: f64 = 48.0;
+/// The pilot score (`Shift::score`) that must remain after the simulated attacks.
+const TARGET_SCORE: f32 = 8.0;
+/// The code word has three times as many carriers as the pilots, so its score is about 1.7 times
+/// theirs. A ratio below this one means that the pilots overstate the watermark.
+const WORD_TO_PILOTS_MIN: f32 = 1.3;
+const WEAKEST_DB: f64 = 50.0;
+const STRONGEST_DB: f64 = 43.0;
+/// The gain of the mask in the textured areas of a graphic. A typical photo gets about as much.
+const GRAPHIC_GAIN: f32 = 0.35;
+
+/// Embeds watermarks with one key. Create it once and reuse it.
+pub struct Embedder {
+    pattern: Pattern,
+    fingerprints: Fingerprints,
+    code: PolarCode,
+    unit_fft: Arc<dyn Fft<f32>>,
+    aligner: Aligner,
+}
+
+/// The perceptual mask and gain for one image, reusable for any number of copies.
+pub(crate) struct WatermarkPlan {
+    width: usize,
+    height: usize,
+    /// The perceptual mask: the relative distortion that each pixel tolerates.
+    mask: UpsampledPlane,
+    /// `None` for a photo.
+    graphic: Option<GraphicMask>,
+    /// How viewers transform the stored pixels. The pattern is upright after that.
+    orientation: Orientation,
+    units_per_pixel: f64,
+    gain: f32,
+}
+
+/// Adjusts the strength of a [`WatermarkPlan`].
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct Strength {
+    /// Multiplies the signal, to make up for lossy encoding.
+    pub boost: f32,
+    /// Ignored for a photo.
+    pub graphic: GraphicStrength,
+}
+
+impl Default for Strength {
+    fn default() -> Self {
+        Self { boost: 1.0, graphic: graphic::STRENGTHS[0] }
+    }
+}
+
+/// The additive watermark signal of one copy, in grey levels per pixel.
+pub(crate) struct WatermarkSignal<'a> {
+    plan: &'a WatermarkPlan,
+    strength: Strength,
+    tile: UpsampledPlane,
+    fingerprint: UpsampledPlane,
+    /// A buffer for one row of the fingerprint or of the mask.
+    mask_row: Vec<f32>,
+}
+
+impl Embedder {
+    /// Derives the pattern from `key` and plans the FFTs.
+    pub fn new(key: &Key) -> Self {
+        let (pattern, fingerprints) = (Pattern::new(key), Fingerprints::new(key));
+        let unit_fft = FftPlannerScalar::new().plan_fft_forward(PERIOD);
+        let aligner = Aligner::new(unit_fft.clone());
+        Self { pattern, fingerprints, code: PolarCode::new(), unit_fft, aligner }
+    }
+
+    /// Computes the perceptual mask and the embedding strength for `image`, as it is stored.
+    ///
+    /// # Errors
+    /// [`WatermarkError::TooSmall`] if the image is too small or too narrow.
+    pub(crate) fn prepare(
+        &self,
+        image: &ImageView,
+        orientation: Orientation,
+    ) -> Result<WatermarkPlan, WatermarkError> {
+        let (width, height) = (image.width, image.height);
+        let (long, short) = (width.max(height), width.min(height));
+        if long < LONG_SIDE_MIN || short < SHORT_SIDE_MIN.max(long / ASPECT_RATIO_MAX) {
+            return Err(WatermarkError::TooSmall { width, height });
+        }
+        let side = ((width * height) as f64).sqrt();
+        let (units_per_pixel, factor) = (SIDE / side, (side / PLANNING_SIDE_MAX).ceil());
+        let luma = Plane::from_image(image, factor);
+        let (mask, mask_factor) = perceptual_mask(&luma, units_per_pixel * factor);
+        let (gain, graphic) = if is_graphic(image) {
+            drop(luma);
+            (GRAPHIC_GAIN, Some(GraphicMask::new(image, units_per_pixel)))
+        } else {
+            let trial = WatermarkPlan {
+                width: luma.width,
+                height: luma.height,
+                mask: upsample(&mask, [luma.width, luma.height], mask_factor),
+                graphic: None,
+                orientation: Orientation::NoTransforms,
+                units_per_pixel: units_per_pixel * factor,
+                gain: 1.0,
+            };
+            (self.calibrate(&trial, luma), None)
+        };
+        let mask = upsample(&mask, [width, height], mask_factor * factor);
+        Ok(WatermarkPlan { width, height, mask, graphic, orientation, units_per_pixel, gain })
+    }
+
+    /// Returns the watermark signal that encodes `id`.
+    pub(crate) fn signal<'a>(
+        &self,
+        plan: &'a WatermarkPlan,
+        strength: Strength,
+        id: u64,
+    ) -> WatermarkSignal<'a> {
+        let step = plan.units_per_pixel * OVERSAMPLING as f64;
+        let tile = self.pattern.tile(Some(&self.code.encode(id)));
+        let tile = plan.lay_over(tile, |_, length| LerpTaps::repeated(TILE, length, step));
+        let fingerprint = self.fingerprints.signal(id, plan.frame().chips());
+        let stretch =
+            |chips, length| LerpTaps::stretched(chips, length, length as f64 / chips as f64);
+        let fingerprint = plan.lay_over(fingerprint, stretch);
+        WatermarkSignal { plan, strength, tile, fingerprint, mask_row: vec![0.0; plan.width] }
+    }
+
+    /// Correlates an upright, uncropped image with the code word and with the fingerprint of `id`,
+    /// like the detector. Returns the lower score, in standard deviations of the noise. `luma` is
+    /// the image of `frame`, downscaled by `factor`.
+    pub(crate) fn score(&self, luma: &Plane, frame: Frame, factor: f64, id: u64) -> f32 {
+        let residual = prefilter(luma);
+        let [_, word] = self.scores(&residual, frame.units_per_pixel() * factor, id);
+        let taps = |axis: usize| {
+            let (from, to) = (residual.size()[axis], frame.samples()[axis]);
+            LerpTaps::stretched(from, to, to as f64 * factor / frame.pixels[axis] as f64)
+        };
+        let samples = UpsampledPlane::new(&residual, &taps(0), taps(1)).to_plane();
+        word.min(self.fingerprints.correlate(id, &Evidence::new(&samples)).iter().sum())
+    }
+
+    /// Returns the correlations of a prefiltered image with the pilots and with the code word of `id`.
+    fn scores(&self, residual: &Plane, units_per_pixel: f64, id: u64) -> [f32; 2] {
+        let folded = FoldedSpectrum::new(residual, [units_per_pixel; 2], &self.unit_fft);
+        let symbols = folded.symbols(&self.pattern, [[1, 0], [0, 1]]);
+        let shift = self.aligner.shift(&self.pattern, &symbols);
+        let llr = symbols.llr(&self.pattern, shift.offset);
+        [shift.score, correlation(&self.code.encode(id), &llr) as f32]
+    }
+
+    /// Returns the lowest gain that survives two attacks: downscaling and cropping, each followed
+    /// by JPEG compression. `plan` must have a gain of 1.
+    fn calibrate(&self, plan: &WatermarkPlan, mut luma: Plane) -> f32 {
+        let (width, height) = (luma.width, luma.height);
+        let mut signal = self.signal(plan, Strength::default(), 0);
+        let mut delta = vec![0.0; width];
+        // Sampling every 7th row is accurate enough for the PSNR.
+        let mut sample = Vec::new();
+        for y in (3..height).step_by(7) {
+            signal.row(y, &mut delta);
+            sample.extend(delta.iter().zip(luma.row(y)).map(|(&delta, &luma)| (delta, luma)));
+        }
+        let gain = gain_for_psnr(&sample, TRIAL_DB);
+        for y in 0..height {
+            signal.row(y, &mut delta);
+            let pixels = luma.row_mut(y).iter_mut().zip(&delta);
+            vectorised(|| pixels.for_each(|(v, delta)| *v = add_rounded(*v, gain * delta)));
+        }
+        let factor = (width.max(height) as f64 / 800.0).max(1.0);
+        let small = simulate_jpeg(luma.downscale(factor), 60.0);
+        let crop = simulate_jpeg(luma.crop(width / 4, height / 4, width / 2, height / 2), 70.0);
+        drop(luma);
+        let score = |plane, factor: f64| {
+            let [pilots, word] = self.scores(&prefilter(plane), plan.units_per_pixel * factor, 0);
+            // An earlier watermark adds to the pilots, but interferes with the code word.
+            pilots.min(word / WORD_TO_PILOTS_MIN)
+        };
+        let score = score(&small, factor).min(score(&crop, 1.0));
+        // Extrapolate to the PSNR that gives `TARGET_SCORE`. The score falls by about 0.8 per dB.
+        let strength_db = TRIAL_DB + f64::from(score - TARGET_SCORE) / 0.8;
+        gain_for_psnr(&sample, strength_db.clamp(STRONGEST_DB, WEAKEST_DB))
+    }
+}
+
+impl WatermarkPlan {
+    /// Returns true if the image is a slide, chart, drawing or screenshot.
+    pub fn is_graphic(&self) -> bool {
+        self.graphic.is_some()
+    }
+
+    /// Returns the heap memory in bytes.
+    pub fn bytes(&self) -> usize {
+        self.mask.bytes() + self.graphic.as_ref().map_or(0, GraphicMask::bytes)
+    }
+
+    /// Returns the frame of the upright image.
+    fn frame(&self) -> Frame {
+        let (width, height) = (self.width, self.height);
+        Frame { pixels: if self.stored_axes().0 { [height, width] } else { [width, height] } }
+    }
+
+    /// Interpolates an upright `layer` to the stored image. `taps` gets the length of one axis in
+    /// the layer and in the image.
+    fn lay_over(&self, layer: Plane, taps: impl Fn(usize, usize) -> LerpTaps) -> UpsampledPlane {
+        let (is_transposed, flips_x, flips_y) = self.stored_axes();
+        let layer = if is_transposed { layer.transposed() } else { layer };
+        let x_taps = taps(layer.width, self.width).reversed_if(flips_x);
+        UpsampledPlane::new(&layer, &x_taps, taps(layer.height, self.height).reversed_if(flips_y))
+    }
+
+    /// Returns whether the stored image is transposed, and whether its x and y axes are reversed.
+    fn stored_axes(&self) -> (bool, bool, bool) {
+        match self.orientation {
+            Orientation::NoTransforms => (false, false, false),
+            Orientation::FlipHorizontal => (false, true, false),
+            Orientation::FlipVertical => (false, false, true),
+            Orientation::Rotate180 => (false, true, true),
+            Orientation::Rotate90FlipH => (true, false, false),
+            Orientation::Rotate270 => (true, true, false),
+            Orientation::Rotate90 => (true, false, true),
+            Orientation::Rotate270FlipH => (true, true, true),
+        }
+    }
+}
+
+impl WatermarkSignal<'_> {
+    /// Writes row `y` of the signal to `delta`, in unrounded grey levels.
+    pub fn row(&mut self, y: usize, delta: &mut [f32]) {
+        let Self { plan, strength, tile, fingerprint, mask_row } = self;
+        tile.write_row(y, (1.0 - POWER_SHARE).sqrt(), delta);
+        fingerprint.write_row(y, POWER_SHARE.sqrt(), mask_row);
+        vectorised(|| delta.iter_mut().zip(&*mask_row).for_each(|(delta, chip)| *delta += chip));
+        if let Some(graphic) = &plan.graphic {
+            plan.mask.write_row(y, plan.gain, mask_row);
+            return graphic.shape_row(y, strength.graphic, (mask_row, strength.boost), delta);
+        }
+        plan.mask.write_row(y, plan.gain * strength.boost, mask_row);
+        vectorised(|| delta.iter_mut().zip(mask_row).for_each(|(delta, mask)| *delta *= *mask));
+    }
+
+    /// Adds the signal to the colour channels of the image that the plan was prepared for. `white`
+    /// is the largest sample value in use.
+    pub fn apply(&mut self, image: &Image, white: u16) -> Image {
+        let shape = image.shape;
+        let mut raster = image.raster.clone();
+        let mut delta = vec![0.0; shape.width as usize];
+        for (y, row) in raster.chunks_exact_mut(shape.row_bytes()).enumerate() {
+            self.row(y, &mut delta);
+            if shape.alpha {
+                compensate_alpha(row, image, &mut delta);
+            }
+            vectorised(
+                #[inline(always)]
+                || match (shape.sample_bytes, shape.pixel_bytes()) {
+                    (1, 1) => add::<1, 1>(row, &delta),
+                    (1, 2) => add::<2, 1>(row, &delta),
+                    (1, 3) => add::<3, 3>(row, &delta),
+                    (1, _) => add::<4, 3>(row, &delta),
+                    _ => add_16_bit(row, image, &delta, white),
+                },
+            );
+        }
+        Image { shape, raster }
+    }
+}
+
+/// Amplifies the signal in translucent pixels, of which a viewer shows only a part. Removes it from
+/// uniform invisible areas, where it would only enlarge the file.
+fn compensate_alpha(row: &[u8], image: &Image, delta: &mut [f32]) {
+    let pixel_bytes = image.shape.pixel_bytes();
+    let alpha_at = pixel_bytes - usize::from(image.shape.sample_bytes);
+    let mut left = &row[..pixel_bytes];
+    for (pixel, delta) in row.chunks_exact(pixel_bytes).zip(delta) {
+        match pixel[alpha_at] {
+            0 if pixel[..alpha_at] == left[..alpha_at] => *delta = 0.0,
+            0 | u8::MAX => {}
+            alpha => *delta *= 255.0 / f32::from(alpha.max(85)),
+        }
+        left = pixel;
+    }
+}
+
+/// Adds `delta` to the colour channels of each pixel, leaving alpha unchanged.
+#[inline(always)]
+fn add<const CHANNELS: usize, const COLOURS: usize>(row: &mut [u8], delta: &[f32]) {
+    for (pixel, &delta) in row.as_chunks_mut::<CHANNELS>().0.iter_mut().zip(delta) {
+        for sample in &mut pixel[..COLOURS] {
+            *sample = (i32::from(*sample) + round_to_i32(delta)).clamp(0, 255) as u8;
+        }
+    }
+}
+
+fn add_16_bit(row: &mut [u8], image: &Image, delta: &[f32], white: u16) {
+    for (pixel, delta) in row.chunks_exact_mut(image.shape.pixel_bytes()).zip(delta) {
+        let delta = round_to_i32(delta * f32::from(white) / 255.0);
+        for sample in &mut pixel.as_chunks_mut::<2>().0[..image.shape.colours.into()] {
+            let value = i32::from(u16::from_be_bytes(*sample)) + delta;
+            *sample = (value.clamp(0, white.into()) as u16).to_be_bytes();
+        }
+    }
+}
+
+/// Adds `delta` as an 8-bit image would: rounded and clipped.
+#[inline(always)]
+fn add_rounded(luma: f32, delta: f32) -> f32 {
+    (luma + round_to_i32(delta) as f32).clamp(0.0, 255.0)
+}
+
+/// Returns the gain that gives a PSNR of `psnr_db`, after rounding and clipping. `sample` has pairs
+/// of the signal and the luma.
+fn gain_for_psnr(sample: &[(f32, f32)], psnr_db: f64) -> f32 {
+    let target_mse = 255.0f64.powi(2) / 10f64.powf(psnr_db / 10.0);
+    (0..4).fold(0.25, |gain, _| {
+        let error = |&(delta, luma): &(f32, f32)| add_rounded(luma, gain * delta) - luma;
+        let square = |pair| i64::from(round_to_i32(error(pair))).pow(2);
+        let sum = vectorised(|| sample.iter().map(square).sum::<i64>());
+        let mse = (sum as f64 / sample.len().max(1) as f64).max(1e-3);
+        gain * (target_mse / mse).sqrt() as f32
+    })
+}

@@ -1,0 +1,220 @@
+//! The perceptual model for slides, charts, line art and screenshots.
+//!
+//! Their flat areas mask almost no signal, and a brighter copy clips a white background together
+//! with its signal. Text and lines, called *strokes* here, tolerate much more: the watermark varies
+//! their contrast. A stroke is what a morphological top-hat transform finds (Serra, 1982).
+
+use stegcluster_imaging::simd::vectorised;
+
+use crate::vision::plane::{ImageView, Plane, upsample};
+
+/// Half the width of the widest stroke, in pattern units.
+const STROKE_RADIUS: f64 = 5.0;
+/// The distance over which the background's level is averaged, in pattern units.
+const BACKGROUND_SIGMA: f64 = 10.0;
+/// The largest [`GraphicStrength::stroke`] for light strokes, in which the eye sees more variation.
+const LIGHT_STROKE_MAX: f32 = 0.05;
+/// A step between neighbouring pixels of at least this many grey levels is a sharp edge.
+const SHARP_STEP: u8 = 48;
+
+/// The strength of each part of the watermark in a graphic.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct GraphicStrength {
+    /// The standard deviation of the signal in flat areas, in grey levels.
+    pub flat: f32,
+    /// The mean share of its contrast that a stroke loses. The signal is as large.
+    pub stroke: f32,
+    /// Moves a white or black background towards grey by this many levels, against clipping.
+    pub headroom: f32,
+}
+
+/// The strengths to try, least visible first. Only the last one changes the background noticeably.
+pub(crate) const STRENGTHS: [GraphicStrength; 7] = [
+    GraphicStrength { flat: 0.7, stroke: 0.0, headroom: 0.0 },
+    GraphicStrength { flat: 0.7, stroke: 0.05, headroom: 0.0 },
+    GraphicStrength { flat: 0.7, stroke: 0.08, headroom: 0.0 },
+    GraphicStrength { flat: 0.7, stroke: 0.12, headroom: 0.0 },
+    GraphicStrength { flat: 0.9, stroke: 0.08, headroom: 1.0 },
+    GraphicStrength { flat: 0.9, stroke: 0.16, headroom: 1.0 },
+    GraphicStrength { flat: 1.0, stroke: 0.05, headroom: 15.0 },
+];
+
+impl GraphicStrength {
+    /// Returns true if a viewer may notice the change of the background.
+    pub fn changes_background(&self) -> bool {
+        self.headroom > 2.0
+    }
+}
+
+/// Returns true if the image has large flat areas that end at sharp edges, or is nearly all flat.
+/// The smooth areas of a photo, such as the sky, have few such edges.
+pub(crate) fn is_graphic(image: &ImageView) -> bool {
+    let blocks_wide = image.width / 8;
+    let (mut blocks, mut flat, mut sharp_beside_flat) = (0, 0, 0);
+    // Every third row of 8x8 blocks is enough.
+    for band in image.samples.chunks_exact(8 * image.width).step_by(3) {
+        // The range of each block, and its largest horizontal or vertical step.
+        let measure = |block: usize| {
+            let (mut low, mut high, mut step) = (u8::MAX, 0, 0);
+            let mut above = &band[8 * block..][..8];
+            for row in band.chunks_exact(image.width).map(|row| &row[8 * block..][..8]) {
+                for x in 0..8 {
+                    (low, high) = (low.min(row[x]), high.max(row[x]));
+                    let left = row[x.saturating_sub(1)];
+                    step = step.max(row[x].abs_diff(left)).max(row[x].abs_diff(above[x]));
+                }
+                above = row;
+            }
+            (high - low, step)
+        };
+        let row: Vec<(u8, u8)> = (0..blocks_wide).map(measure).collect();
+        let is_flat = |block: &(u8, u8)| block.0 <= 2;
+        blocks += row.len();
+        flat += row.iter().filter(|block| is_flat(block)).count();
+        let is_border = |near: &&[(u8, u8)]| near[2].1 >= SHARP_STEP && near.iter().any(is_flat);
+        sharp_beside_flat += row.windows(5).filter(is_border).count();
+    }
+    10 * flat >= 8 * blocks || 4 * flat >= blocks && 25 * sharp_beside_flat >= blocks - flat
+}
+
+/// The strokes and flat areas of a graphic, at full resolution.
+pub(crate) struct GraphicMask {
+    width: usize,
+    luma: Vec<u8>,
+    /// Bit 0 is set in flat areas. The other bits are a quarter of the distance from a stroke's
+    /// level to that of its background, signed.
+    pixels: Vec<i8>,
+    is_bright: bool,
+}
+
+impl GraphicMask {
+    /// Analyses the image. Needs 3 bytes of memory per pixel, and keeps 2.
+    pub fn new(image: &ImageView, units_per_pixel: f64) -> Self {
+        let (width, height, luma) = (image.width, image.height, image.samples);
+        let radius = (STROKE_RADIUS / units_per_pixel).round().max(2.0) as usize;
+        let sigma = BACKGROUND_SIGMA / units_per_pixel;
+        let factor = (sigma / 2.0).floor().max(1.0);
+        let means = Plane::from_image(image, factor).blurred(sigma / factor);
+        let is_bright = means.values.iter().sum::<f32>() > 128.0 * means.values.len() as f32;
+        let means = upsample(&means, [width, height], factor);
+        let closing = dilate_then_erode(luma.to_vec(), width, radius);
+        let inverted_opening = dilate_then_erode(luma.iter().map(|v| !v).collect(), width, radius);
+        let mut pixels = Vec::with_capacity(luma.len());
+        let mut is_flat = vec![false; width];
+        for y in 0..height {
+            flat_pixels(image, y, &mut is_flat);
+            let (above, below, weight) = means.row(y);
+            pixels.extend((0..width).map(|x| {
+                let at = y * width + x;
+                let (light, dark) = (i16::from(closing[at]), i16::from(!inverted_opening[at]));
+                // The background is the level that most neighbours have.
+                let mean = above[x] + weight * (below[x] - above[x]);
+                let background = if 2.0 * mean > f32::from(light + dark) { light } else { dark };
+                (((background - i16::from(luma[at])) / 4) << 1) as i8 | i8::from(is_flat[x])
+            }));
+        }
+        drop((closing, inverted_opening));
+        Self { width, luma: luma.to_vec(), pixels, is_bright }
+    }
+
+    /// Returns the heap memory in bytes.
+    pub fn bytes(&self) -> usize {
+        self.luma.len() + self.pixels.len()
+    }
+
+    /// Turns row `y` of the unit-variance pattern into the signal, in grey levels. `textured` is the
+    /// signal's standard deviation outside flat areas. `gain` multiplies all but the stroke signal.
+    pub fn shape_row(
+        &self,
+        y: usize,
+        strength: GraphicStrength,
+        (textured, gain): (&[f32], f32),
+        pattern: &mut [f32],
+    ) {
+        let row = y * self.width..(y + 1) * self.width;
+        let pixels = self.pixels[row.clone()].iter().zip(&self.luma[row]).zip(textured);
+        // The headroom fades out over four times its size, so that light greys stay distinct.
+        let (limit, direction) = if self.is_bright { (255.0, -1.0) } else { (0.0, 1.0) };
+        let light_stroke = strength.stroke.min(LIGHT_STROKE_MAX);
+        vectorised(
+            #[inline(always)]
+            || {
+                for (value, ((&pixel, &luma), &textured)) in pattern.iter_mut().zip(pixels) {
+                    let deviation = if pixel & 1 == 1 { strength.flat } else { textured };
+                    let share = if pixel < 0 { light_stroke } else { strength.stroke };
+                    let contrast = f32::from(pixel >> 1) * 4.0 * share;
+                    let stroke = contrast + contrast.abs() * (1.2 * *value).clamp(-1.0, 1.0);
+                    let headroom = strength.headroom - (limit - f32::from(luma)).abs() / 4.0;
+                    // Limit the peaks, which the eye would notice first.
+                    let noise = gain * deviation * value.clamp(-2.0, 2.0);
+                    *value = noise + stroke + direction * headroom.max(0.0);
+                }
+            },
+        );
+    }
+}
+
+/// Marks the pixels of row `y` that belong to a uniform square of 2x2 pixels.
+fn flat_pixels(image: &ImageView, y: usize, is_flat: &mut [bool]) {
+    is_flat.fill(false);
+    let others = [y.checked_sub(1), Some(y + 1).filter(|&y| y < image.height)];
+    for other in others.into_iter().flatten() {
+        for (x, (a, b)) in image.row(y).windows(2).zip(image.row(other).windows(2)).enumerate() {
+            let range = a[0].max(a[1]).max(b[0].max(b[1])) - a[0].min(a[1]).min(b[0].min(b[1]));
+            is_flat[x] |= range <= 1;
+            is_flat[x + 1] |= range <= 1;
+        }
+    }
+}
+
+/// Computes the morphological closing with a square of `2 * radius + 1` pixels.
+fn dilate_then_erode(mut samples: Vec<u8>, width: usize, radius: usize) -> Vec<u8> {
+    // An erosion is the dilation of the inverted image.
+    for _ in 0..2 {
+        samples.chunks_exact_mut(width).for_each(|row| dilate(row, 1, radius));
+        dilate(&mut samples, width, radius);
+        samples.iter_mut().for_each(|sample| *sample = !*sample);
+    }
+    samples
+}
+
+/// Replaces each sample by the maximum within `radius` steps of `stride` samples. Each pass doubles
+/// the distance that is covered.
+fn dilate(samples: &mut [u8], stride: usize, radius: usize) {
+    /// Copying a block first lets the compiler vectorise the update in place.
+    const BLOCK: usize = 1024;
+    let total = samples.len();
+    let mut merge = |to: usize, from: usize, length: usize| {
+        let mut block = [0; BLOCK];
+        block[..length].copy_from_slice(&samples[from..from + length]);
+        samples[to..to + length].iter_mut().zip(block).for_each(|(to, from)| *to = from.max(*to));
+    };
+    let mut covered = 0;
+    while covered < radius {
+        let steps = (covered + 1).min(radius - covered);
+        let shift = steps * stride;
+        let end = total.saturating_sub(shift);
+        (0..end).step_by(BLOCK).for_each(|at| merge(at, at + shift, BLOCK.min(end - at)));
+        (0..end).step_by(BLOCK).rev().for_each(|at| merge(at + shift, at, BLOCK.min(end - at)));
+        covered += steps;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dilation_matches_its_definition() {
+        let samples = stegcluster_fixtures::images::noise(1, 3000);
+        for (stride, radius) in [(1, 1), (1, 6), (50, 5), (1500, 3)] {
+            let mut dilated = samples.clone();
+            dilate(&mut dilated, stride, radius);
+            for (i, value) in dilated.into_iter().enumerate() {
+                let is_near = |j: &usize| j.abs_diff(i) <= radius * stride;
+                let near = (i % stride..samples.len()).step_by(stride).filter(is_near);
+                assert_eq!(Some(value), near.map(|j| samples[j]).max(), "{stride}, {radius}, {i}");
+            }
+        }
+    }
+}

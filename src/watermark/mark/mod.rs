@@ -1,0 +1,11 @@
+//! Makes watermarked copies. Begin with [`copy`].
+//!
+//! [`embed`] computes the signal, with the help of [`graphic`] for slides and charts. [`check`]
+//! measures whether a copy survives each simulated [`attack`].
+
+pub(crate) mod attack;
+pub(crate) mod check;
+pub(crate) mod copy;
+pub(crate) mod embed;
+pub(crate) mod error;
+pub(crate) mod graphic;

@@ -1,0 +1,140 @@
+//! Recovers the watermark pattern at a known scale. Filters out the image content, then sums all
+//! repetitions of the pattern into one tile.
+
+use std::sync::Arc;
+
+use rustfft::Fft;
+use rustfft::num_complex::Complex32;
+use stegcluster_imaging::simd::vectorised;
+
+use crate::signal::demodulate::Symbols;
+use crate::signal::pattern::{Frequency, PERIOD, Pattern};
+use crate::vision::plane::{Plane, upsample};
+
+/// The bilateral filter's Gaussian weights, with a standard deviation of 2 pixels, for the
+/// distances -4 to -1 and 1 to 4.
+const WEIGHTS: [f32; 8] = [0.135, 0.325, 0.607, 0.882, 0.882, 0.607, 0.325, 0.135];
+/// The distances of [`WEIGHTS`], plus 4.
+const TAPS: [usize; 8] = [0, 1, 2, 3, 5, 6, 7, 8];
+/// The bilateral filter ignores neighbours that differ by this many grey levels.
+const EDGE_LEVELS: f32 = 40.0;
+
+/// Returns the image minus a separable bilateral filter of it (Pham and van Vliet, 2005). Unlike a
+/// linear high-pass filter, this leaves little of sharp edges, such as those of text.
+fn bilateral_residual(luma: &Plane) -> Plane {
+    let (width, height) = (luma.width, luma.height);
+    let mut smooth = Plane::new(width, height);
+    let mut padded = vec![0.0; width + 8];
+    for (y, row) in luma.rows().enumerate() {
+        padded[..4].fill(row[0]);
+        padded[4..4 + width].copy_from_slice(row);
+        padded[4 + width..].fill(row[width - 1]);
+        bilateral_row(row, TAPS.map(|tap| &padded[tap..]), smooth.row_mut(y));
+    }
+    let mut residual = Plane::new(width, height);
+    for y in 0..height {
+        let neighbours = TAPS.map(|tap| smooth.row((y + tap).saturating_sub(4).min(height - 1)));
+        let out = residual.row_mut(y);
+        bilateral_row(smooth.row(y), neighbours, out);
+        vectorised(|| out.iter_mut().zip(luma.row(y)).for_each(|(out, v)| *out = v - *out));
+    }
+    residual
+}
+
+/// Averages each sample of `centre` with its neighbours. The range kernel is Tukey's biweight.
+fn bilateral_row(centre: &[f32], neighbours: [&[f32]; 8], out: &mut [f32]) {
+    vectorised(
+        #[inline(always)]
+        || {
+            let length = out.len();
+            let ([a, b, c, d, e, f, g, h], centre) = (neighbours, &centre[..length]);
+            let (a, b, c, d) = (&a[..length], &b[..length], &c[..length], &d[..length]);
+            let (e, f, g, h) = (&e[..length], &f[..length], &g[..length], &h[..length]);
+            for x in 0..length {
+                let (mut sum, mut total) = (0.0, 1.0);
+                let values = [a[x], b[x], c[x], d[x], e[x], f[x], g[x], h[x]];
+                for i in 0..8 {
+                    let difference = values[i] - centre[x];
+                    let likeness =
+                        1.0 - difference * difference * (1.0 / (EDGE_LEVELS * EDGE_LEVELS));
+                    let likeness = if likeness > 0.0 { likeness } else { 0.0 };
+                    let weight = WEIGHTS[i] * likeness * likeness;
+                    sum += weight * difference;
+                    total += weight;
+                }
+                out[x] = centre[x] + sum / total;
+            }
+        },
+    );
+}
+
+/// Suppresses the image content with a bilateral filter and local contrast normalisation.
+pub(crate) fn prefilter(luma: &Plane) -> Plane {
+    let mut detail = bilateral_residual(luma);
+    let contrast = upsample(&detail.local_rms(2.0, 2.0), [luma.width, luma.height], 2.0);
+    for y in 0..luma.height {
+        let (a, b, weight) = contrast.row(y);
+        vectorised(|| {
+            for (v, (a, b)) in detail.row_mut(y).iter_mut().zip(a.iter().zip(b)) {
+                *v = (*v / (a + weight * (b - a) + 1.5)).clamp(-3.0, 3.0);
+            }
+        });
+    }
+    detail
+}
+
+/// Returns the coordinate to which phases refer: the centre of the middle one of `length` pixels.
+pub(crate) fn phase_origin(length: usize) -> f64 {
+    (length / 2) as f64 + 0.5
+}
+
+/// The 2D spectrum of the sum of all pattern repetitions. Phases are relative to the
+/// [`phase_origin`].
+pub(crate) struct FoldedSpectrum(Vec<Complex32>);
+
+impl FoldedSpectrum {
+    /// Sums the prefiltered image `residual` into one period and computes its spectrum. `fft` must
+    /// be a forward transform of length [`PERIOD`].
+    pub fn new(residual: &Plane, units_per_pixel: [f64; 2], fft: &Arc<dyn Fft<f32>>) -> Self {
+        // Split each pixel linearly between its two nearest tile cells.
+        let taps = |length: usize, step: f64| {
+            (0..length).map(move |i| {
+                let at = (i as f64 + 0.5 - phase_origin(length)) * step;
+                let first = at.floor();
+                let index = first.rem_euclid(PERIOD as f64) as usize % PERIOD;
+                (index, (index + 1) % PERIOD, (at - first) as f32)
+            })
+        };
+        let mut rows = Plane::new(residual.width, PERIOD);
+        for (row, (a, b, weight)) in residual.rows().zip(taps(residual.height, units_per_pixel[1]))
+        {
+            for (target, share) in [(a, 1.0 - weight), (b, weight)] {
+                let target = rows.row_mut(target);
+                vectorised(|| target.iter_mut().zip(row).for_each(|(t, v)| *t += share * v));
+            }
+        }
+        let horizontal: Vec<_> = taps(residual.width, units_per_pixel[0]).collect();
+        let mut tile = vec![Complex32::ZERO; PERIOD * PERIOD];
+        for (tile, row) in tile.chunks_exact_mut(PERIOD).zip(rows.rows()) {
+            for (&v, &(a, b, weight)) in row.iter().zip(&horizontal) {
+                tile[a].re += (1.0 - weight) * v;
+                tile[b].re += weight * v;
+            }
+        }
+        fft.process(&mut tile);
+        let mut columns: Vec<Complex32> =
+            (0..PERIOD).flat_map(|x| tile.chunks_exact(PERIOD).map(move |row| row[x])).collect();
+        fft.process(&mut columns);
+        Self(columns)
+    }
+
+    /// Returns the carrier symbols for the given `orientation` of the image.
+    pub fn symbols(&self, pattern: &Pattern, orientation: [[i32; 2]; 2]) -> Symbols {
+        let index = |k: i32| k.rem_euclid(PERIOD as i32) as usize;
+        Symbols::new(pattern, |Frequency { kx, ky }| {
+            let x = orientation[0][0] * kx + orientation[1][0] * ky;
+            let y = orientation[0][1] * kx + orientation[1][1] * ky;
+            self.0[index(x) * PERIOD + index(y)]
+        })
+    }
+}

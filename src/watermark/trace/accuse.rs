@@ -1,0 +1,241 @@
+//! Decides from the scores of all copies of one image who is named. Begin with [`accuse`].
+//!
+//! A copy is named by one of three tests. Each probability is multiplied by the number of
+//! hypotheses that could have passed (a Bonferroni correction).
+//! 1. Its fingerprint alone, in the whole image.
+//! 2. Its fingerprint alone, in a rectangle of tiles. That finds a small part of a collage.
+//! 3. Its fingerprint and its periodic pattern together. The pattern can be forged, so the
+//!    fingerprint must also pass a lower threshold by itself.
+
+use itertools::{Itertools as _, iproduct};
+
+use crate::signal::fingerprint::{TILES, Tiles};
+
+/// The probability that a trace names anybody whose copy had no part in the image.
+pub(crate) const CHANCE_MAX: f64 = 1e-9;
+/// The same probability if somebody forged that person's periodic pattern.
+const CHANCE_IF_FORGED_MAX: f64 = 1e-4;
+/// The number of tests, among which [`CHANCE_MAX`] is divided.
+const TESTS: f64 = 3.0;
+/// The lowest pattern score for the third test.
+const PATTERN_MIN: f32 = 4.0;
+/// A fingerprint below this share of the strongest one names nobody. Such a faint trace remains
+/// when a forger takes something from that person's copy.
+const STRONGEST_SHARE_MIN: f32 = 0.2;
+/// A fingerprint below this share of its pattern's score names nobody. Both are about equal in a
+/// real copy, but a pattern that was estimated from a copy holds only a little of its fingerprint.
+/// The first share is for blind detection, where a textured image drowns the fingerprint first. The
+/// second is for informed detection.
+const PATTERN_SHARE_MIN: [f32; 2] = [0.2, 0.35];
+/// A rectangle with less of the evidence's variance than this is not tested.
+const VARIANCE_MIN: f32 = 0.01;
+
+/// The measurements for one copy.
+pub(crate) struct Measurement {
+    pub id: u64,
+    /// Each tile's part of the fingerprint's score.
+    pub tiles: Tiles,
+    /// The score of the periodic pattern's code word.
+    pub pattern: f32,
+}
+
+/// How many hypotheses a trace has tested so far.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Hypotheses {
+    /// The alignments at which fingerprints were scored, including the current one.
+    pub scorings: usize,
+    /// The alignments from which the best code word was chosen.
+    pub alignments: usize,
+}
+
+/// The result for one copy. Scores are in standard deviations of the noise.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct CopyScore {
+    pub id: u64,
+    /// The score in the whole image, or in the part of a collage that named the copy.
+    pub fingerprint: f32,
+    pub pattern: f32,
+    pub outcome: Outcome,
+}
+
+/// What the scores of a copy prove.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Outcome {
+    /// The image was made from this copy. `chance` bounds the probability of a coincidence, and
+    /// `chance_if_forged` does so without trusting the periodic pattern.
+    Named {
+        chance: f64,
+        chance_if_forged: f64,
+    },
+    /// The pattern is no coincidence, but the fingerprint does not confirm it.
+    Unconfirmed,
+    /// The fingerprint is no coincidence, but far weaker than that of another copy.
+    Faint,
+    Absent,
+}
+
+impl CopyScore {
+    pub fn is_named(&self) -> bool {
+        matches!(self.outcome, Outcome::Named { .. })
+    }
+}
+
+/// The results for all copies of one image.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Scores {
+    /// The named copies first, then by descending fingerprint score.
+    pub copies: Vec<CopyScore>,
+    /// The fingerprint score that names a copy by itself.
+    pub threshold: f32,
+    /// The fingerprint score that confirms a strong pattern.
+    pub confirmation_threshold: f32,
+}
+
+/// Returns an upper bound on the probability that a standard normal variable exceeds `score`.
+pub(crate) fn tail(score: f32) -> f64 {
+    let z = f64::from(score);
+    if z < 1.0 { 1.0 } else { (-0.5 * z * z).exp() / (z * std::f64::consts::TAU.sqrt()) }
+}
+
+/// Returns the score whose [`tail`] is `probability`.
+fn threshold(probability: f64) -> f32 {
+    let scale = probability * std::f64::consts::TAU.sqrt();
+    (0..8).fold(5.0, |z: f64, _| (-2.0 * (scale * z).ln()).sqrt()) as f32
+}
+
+/// A rectangle of tiles, with the standard deviation and the highest value of its scores.
+struct Part {
+    tiles: Vec<usize>,
+    deviation: f32,
+    strongest: f32,
+}
+
+impl Part {
+    fn new(tiles: Vec<usize>, variances: &Tiles, copies: &[Measurement]) -> Option<Self> {
+        let variance: f32 = tiles.iter().map(|&tile| variances[tile]).sum();
+        let part = Self { tiles, deviation: variance.sqrt(), strongest: 0.0 };
+        let strongest = copies.iter().map(|copy| part.score(copy)).fold(0.0, f32::max);
+        (variance >= VARIANCE_MIN).then_some(Self { strongest, ..part })
+    }
+
+    fn score(&self, copy: &Measurement) -> f32 {
+        self.tiles.iter().map(|&tile| copy.tiles[tile]).sum::<f32>() / self.deviation
+    }
+}
+
+/// Applies the three tests to each of `copies`. `variances` are those of the tiles' scores.
+pub(crate) fn accuse(
+    copies: &[Measurement],
+    variances: &Tiles,
+    tested: Hypotheses,
+    is_informed: bool,
+) -> Scores {
+    // The shares 1 / (k (k + 1)) of all scorings add up to at most 1, however many follow.
+    let spending = (tested.scorings * (tested.scorings + 1)) as f64;
+    let hypotheses = TESTS * spending * copies.len().max(1) as f64;
+    let suggested = copies.iter().filter(|copy| copy.pattern >= PATTERN_MIN).count();
+    let forgeries = spending * suggested.max(1) as f64;
+    let ranges = (0..=TILES).array_combinations().map(|[start, end]| start..end);
+    let tiles = |(rows, columns)| iproduct!(rows, columns).map(|(y, x)| y * TILES + x).collect();
+    let parts = iproduct!(ranges.clone(), ranges).map(tiles);
+    let parts: Vec<Part> = parts.filter_map(|tiles| Part::new(tiles, variances, copies)).collect();
+    let total = |copy: &Measurement| copy.tiles.iter().sum::<f32>();
+    let strongest = copies.iter().map(total).fold(0.0, f32::max);
+    let words = hypotheses * (tested.alignments + 1) as f64;
+    let judge = |copy: &Measurement| {
+        let (whole, pattern) = (total(copy), copy.pattern);
+        let result =
+            |fingerprint, outcome| CopyScore { id: copy.id, fingerprint, pattern, outcome };
+        let is_proportionate = |score: f32, strongest: f32| {
+            score
+                >= (STRONGEST_SHARE_MIN * strongest)
+                    .max(PATTERN_SHARE_MIN[usize::from(is_informed)] * pattern)
+        };
+        let alone = tail(whole) * hypotheses;
+        let together = tail((whole + pattern) / 2f32.sqrt()) * words;
+        let forged = tail(whole) * forgeries;
+        let is_confirmed = pattern >= PATTERN_MIN && forged <= CHANCE_IF_FORGED_MAX;
+        let chance = if is_confirmed { alone.min(together) } else { alone };
+        if chance <= CHANCE_MAX && is_proportionate(whole, strongest) {
+            let chance_if_forged = if alone <= CHANCE_MAX { alone } else { forged.max(chance) };
+            return result(whole, Outcome::Named { chance, chance_if_forged });
+        }
+        let scores = parts.iter().map(|part| (part.score(copy), part.strongest));
+        let scores = scores.filter(|&(score, strongest)| is_proportionate(score, strongest));
+        let local = scores.map(|(score, _)| score).fold(0.0, f32::max);
+        match tail(local) * hypotheses * parts.len().max(1) as f64 {
+            chance @ ..=CHANCE_MAX => {
+                result(local, Outcome::Named { chance, chance_if_forged: chance })
+            }
+            _ if tail(pattern) * words <= CHANCE_MAX => result(whole, Outcome::Unconfirmed),
+            _ if alone <= CHANCE_MAX => result(whole, Outcome::Faint),
+            _ => result(whole, Outcome::Absent),
+        }
+    };
+    let mut copies: Vec<CopyScore> = copies.iter().map(judge).collect();
+    copies.sort_by(|a, b| {
+        b.is_named().cmp(&a.is_named()).then(b.fingerprint.total_cmp(&a.fingerprint))
+    });
+    Scores {
+        copies,
+        threshold: threshold(CHANCE_MAX / hypotheses),
+        confirmation_threshold: threshold(CHANCE_IF_FORGED_MAX / forgeries),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SHARE: f32 = 1.0 / (TILES * TILES) as f32;
+    const FIRST: Hypotheses = Hypotheses { scorings: 1, alignments: 0 };
+
+    /// Returns the outcome for the first of `copies`, which have a fingerprint and a pattern score.
+    fn outcome(copies: &[(f32, f32)], tested: Hypotheses) -> Outcome {
+        let measure = |(id, &(fingerprint, pattern)): (u64, &(f32, f32))| Measurement {
+            id,
+            tiles: [fingerprint * SHARE; TILES * TILES],
+            pattern,
+        };
+        let copies: Vec<_> = (0..).zip(copies).map(measure).collect();
+        let scores = accuse(&copies, &[SHARE; TILES * TILES], tested, false);
+        scores.copies.iter().find(|copy| copy.id == 0).unwrap().outcome
+    }
+
+    #[test]
+    fn tail_bounds_the_normal_distribution_closely() {
+        for (score, exact) in [(3.0, 1.350e-3), (4.0, 3.167e-5), (6.0, 9.866e-10)] {
+            assert!((exact..1.1 * exact).contains(&tail(score)), "{score}");
+            assert!((threshold(tail(score)) - score).abs() < 1e-3);
+        }
+    }
+
+    #[test]
+    fn pattern_alone_names_nobody() {
+        assert_eq!(outcome(&[(3.5, 15.0)], FIRST), Outcome::Unconfirmed);
+        assert_eq!(outcome(&[(5.0, 30.0)], FIRST), Outcome::Unconfirmed);
+        assert_eq!(outcome(&[(5.0, 0.0)], FIRST), Outcome::Absent);
+    }
+
+    #[test]
+    fn name_that_relies_on_the_pattern_says_so() {
+        let Outcome::Named { chance, chance_if_forged } = outcome(&[(4.2, 9.0)], FIRST) else {
+            panic!("the fingerprint confirms the pattern");
+        };
+        assert!(chance < 1e-9 && (1e-5..1e-4).contains(&chance_if_forged), "{chance_if_forged}");
+    }
+
+    #[test]
+    fn faint_fingerprint_beside_a_strong_one_names_nobody() {
+        assert_eq!(outcome(&[(9.0, 0.0), (80.0, 25.0)], FIRST), Outcome::Faint);
+    }
+
+    #[test]
+    fn more_copies_and_more_alignments_raise_the_threshold() {
+        let mut copies = vec![(6.6, 0.0)];
+        assert!(matches!(outcome(&copies, FIRST), Outcome::Named { .. }));
+        assert_eq!(outcome(&copies, Hypotheses { scorings: 9, ..FIRST }), Outcome::Absent);
+        copies.resize(100, (0.0, 0.0));
+        assert_eq!(outcome(&copies, FIRST), Outcome::Absent);
+    }
+}

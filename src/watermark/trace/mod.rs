@@ -1,0 +1,12 @@
+//! Traces a suspect image to the copies from which it was made. Begin with [`search`].
+//!
+//! The search looks up copies in an [`index`], and proposes positions. [`scorer`] measures each
+//! proposal, [`accuse`] decides who is named, and [`finding`] holds the result.
+
+pub(crate) mod accuse;
+pub(crate) mod finding;
+pub(crate) mod index;
+pub(crate) mod scorer;
+pub(crate) mod search;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,353 @@
+//! Searches a suspect image for recorded copies. Begin with [`trace`].
+//!
+//! Each step proposes where a recorded image may lie, and `scorer.rs` decides. The steps run from
+//! cheap to expensive, until named copies explain nearly all of the suspect:
+//! 1. the periodic pattern, in the whole suspect;
+//! 2. the perceptual hash, which survives the removal of the pattern;
+//! 3. the features of each given original;
+//! 4. the pattern and the hash again, within each outline that may be the border of an image.
+
+use itertools::Itertools as _;
+use stegcluster_imaging::pdq::DihedralHashes;
+use stegcluster_types::PdqHash;
+
+use crate::detect::detector::{Candidate, Detection, Region, Undecoded};
+use crate::detect::known_ids::best_ids;
+use crate::suspect::SuspectImage;
+use crate::trace::accuse::{CHANCE_MAX, tail};
+use crate::trace::finding::{Findings, LocatedImage, Stray};
+use crate::trace::index::{CopyIndex, RecordedCopy};
+use crate::trace::scorer::{Proposal, Scorer};
+use crate::verify::original::Original;
+use crate::verify::similarity::{Fit, Verdict};
+use crate::vision::homography::{Homography, Quad, centroid, distance, lerp, rectangle};
+use crate::vision::matching::register;
+use crate::vision::outline::Edges;
+use crate::vision::plane::ImageView;
+use crate::vision::sift::Features;
+
+/// The search ends when named copies cover this share of the suspect.
+const EXPLAINED_SHARE: f32 = 0.97;
+/// The most times that a step is repeated, each time without the copies found so far.
+const ROUNDS_MAX: usize = 8;
+/// The most outlines that are searched in one round.
+const OUTLINES_MAX: usize = 8;
+/// Outlines with a lower score are not worth a search: at first, and once a copy is named.
+const OUTLINE_SCORES_MIN: [f64; 2] = [-4.0, -7.0];
+/// Two outlines are the same if their corners differ by less than this share of the suspect's side.
+const SAME_OUTLINE_SHARE: f64 = 0.005;
+/// How many of the outlines are also searched for crops that are off centre.
+const CROPPED_OUTLINES_MAX: usize = 4;
+/// The lowest score at which a known id is worth a comparison of the images.
+const KNOWN_ID_SCORE_MIN: f32 = 4.5;
+/// The most known ids, or similar images, that one step proposes.
+const GUESSES_MAX: usize = 3;
+
+/// How far a trace searches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effort {
+    /// Finds copies that fill a good part of the suspect. Skips step 4, unless it has found one.
+    Quick,
+    Full,
+}
+
+/// What is traced.
+#[derive(Clone, Copy)]
+pub struct Query<'a> {
+    pub suspect: &'a SuspectImage,
+    /// The originals for informed detection. Other images are detected blindly.
+    pub originals: &'a [Original],
+    /// The copy whose record has the suspect's digest.
+    pub exact: Option<u64>,
+    pub effort: Effort,
+}
+
+/// Finds the recorded images that the suspect shows, and scores all their copies.
+///
+/// # Errors
+/// The ledger cannot be read.
+pub fn trace<I: CopyIndex>(index: &I, query: Query<'_>) -> Result<Findings, I::Error> {
+    let suspect = query.suspect.image();
+    let scorer = Scorer::new(index, suspect, query.originals);
+    let mut tracer = Tracer { index, suspect, scorer, ids: None };
+    tracer.run(query)?;
+    Ok(tracer.scorer.finish())
+}
+
+struct Tracer<'a, I> {
+    index: &'a I,
+    suspect: ImageView<'a>,
+    scorer: Scorer<'a, I>,
+    /// The ids of all copies. They are loaded only if no id can be decoded.
+    ids: Option<Vec<u64>>,
+}
+
+impl<I: CopyIndex> Tracer<'_, I> {
+    fn is_done(&self) -> bool {
+        self.scorer.explained_share() >= EXPLAINED_SHARE
+    }
+
+    fn border(&self) -> Quad {
+        rectangle([self.suspect.width as f64, self.suspect.height as f64])
+    }
+
+    fn run(&mut self, query: Query<'_>) -> Result<(), I::Error> {
+        let border = self.border();
+        if let Some(copy) = query.exact.map(|id| self.index.copy(id)).transpose()?.flatten() {
+            self.propose_outline(copy, &border, true)?;
+        }
+        let Some(mut whole) = Region::whole(&self.suspect) else { return Ok(()) };
+        let mut undecoded = Vec::new();
+        for key in 0..self.index.keys() {
+            let mut rest = Undecoded::default();
+            if let Some(detection) = self.index.detector(key).find_whole(&whole, &mut rest) {
+                self.follow_detection(key, &detection, true)?;
+            }
+            if self.is_done() {
+                break;
+            }
+            undecoded.push(rest);
+        }
+        for (key, rest) in undecoded.into_iter().enumerate() {
+            self.search_whole(key, &mut whole, rest)?;
+        }
+        drop(whole);
+        if !self.is_done() {
+            self.search_similar(&[(border, query.suspect.pdq().clone())], true)?;
+        }
+        self.search_originals(query.originals)?;
+        if query.effort == Effort::Full || self.scorer.findings.named().next().is_some() {
+            self.search_outlines()?;
+        }
+        Ok(())
+    }
+
+    fn search_whole(
+        &mut self,
+        key: usize,
+        whole: &mut Region,
+        mut rest: Undecoded,
+    ) -> Result<(), I::Error> {
+        for _ in 0..ROUNDS_MAX {
+            let explained = self.scorer.explained_share();
+            if self.is_done() {
+                break;
+            } else if explained > 0.0 {
+                whole.exclude(|point| self.scorer.fit(point) > Fit::None);
+            }
+            let detector = self.index.detector(key);
+            let detection = (detector.find_rotated(whole, &mut rest))
+                .or_else(|| detector.find_centred(whole, &mut rest))
+                .or_else(|| detector.find_cropped(whole, &mut rest));
+            self.follow(key, detection, &std::mem::take(&mut rest))?;
+            if self.scorer.explained_share() <= explained {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn search_originals(&mut self, originals: &[Original]) -> Result<(), I::Error> {
+        let mut features = None;
+        for original in originals {
+            // A named copy may hide another image, if that was pasted in before it was marked.
+            let is_named = |(_, image): (_, &LocatedImage)| image.original == original.sha256;
+            if self.is_done() && self.scorer.findings.named().any(is_named) {
+                continue;
+            }
+            let family = self.index.family(original.sha256)?;
+            let Some(copy) = family.into_iter().find(|it| it.original == original.sha256) else {
+                continue;
+            };
+            let features = features.get_or_insert_with(|| Features::of_suspect(&self.suspect));
+            for layer in &original.layers {
+                for to_suspect in register(&layer.features(), features) {
+                    let to_suspect = layer.to_pixels.then(&to_suspect);
+                    self.scorer.score(Proposal::new(copy.clone(), to_suspect, false))?;
+                }
+            }
+            // An image without features may still be the whole suspect.
+            if !self.scorer.findings.images.iter().any(|image| image.original == original.sha256) {
+                self.propose_outline(copy, &self.border(), false)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Searches the most likely outlines, and then the next ones for as long as that names copies.
+    fn search_outlines(&mut self) -> Result<(), I::Error> {
+        let (mut tried, mut edges) = (Vec::<Quad>::new(), None);
+        for _ in 0..ROUNDS_MAX {
+            let explained = self.scorer.explained_share();
+            if self.is_done() {
+                break;
+            }
+            let is_tried = |outline: &Quad| {
+                let is_near = |(&a, &b)| distance(a, b) < SAME_OUTLINE_SHARE * self.suspect_side();
+                tried.iter().any(|other| outline.iter().zip(other).all(is_near))
+            };
+            let is_wanted = |outline: &Quad| self.is_unexplained(outline) && !is_tried(outline);
+            let score_min = OUTLINE_SCORES_MIN[usize::from(explained > 0.0)];
+            let gap = (explained > 0.5).then(|| self.scorer.gap()).flatten().filter(is_wanted);
+            let edges = edges.get_or_insert_with(|| Edges::find(self.suspect)).iter();
+            let found = edges.flat_map(|it| it.outlines(OUTLINES_MAX, score_min, &is_wanted));
+            let found = gap.into_iter().chain(found).collect_vec();
+            self.search_within(&found)?;
+            tried.extend(found);
+            if self.scorer.explained_share() <= explained {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn suspect_side(&self) -> f64 {
+        (self.suspect.width as f64 * self.suspect.height as f64).sqrt()
+    }
+
+    /// Returns true if named copies explain at most one of five points within `outline`.
+    fn is_unexplained(&self, outline: &Quad) -> bool {
+        let centre = centroid(outline);
+        let points = outline.iter().map(|&corner| lerp(centre, corner, 0.6)).chain([centre]);
+        points.filter(|&point| self.scorer.fit(point) == Fit::Good).count() <= 1
+    }
+
+    fn search_within(&mut self, outlines: &[Quad]) -> Result<(), I::Error> {
+        let (mut hashes, mut cropped) = (Vec::new(), 0);
+        for &outline in outlines {
+            let is_new = self.is_unexplained(&outline);
+            let outlined = is_new.then(|| Region::outlined(&self.suspect, &outline)).flatten();
+            let Some((region, hash)) = outlined else { continue };
+            hashes.push((outline, hash));
+            cropped += usize::from(region.is_upright());
+            let may_be_cropped = region.is_upright() && cropped <= CROPPED_OUTLINES_MAX;
+            for key in 0..self.index.keys() {
+                let (detector, mut rest) = (self.index.detector(key), Undecoded::default());
+                let mut detection = detector.find_centred(&region, &mut rest);
+                if detection.is_none() && may_be_cropped {
+                    detection = detector.find_cropped(&region, &mut rest);
+                }
+                self.follow(key, detection, &rest)?;
+            }
+        }
+        self.search_similar(&hashes, false)
+    }
+
+    /// Proposes the recorded images whose perceptual hash is near that of one of the `outlines`.
+    fn search_similar(
+        &mut self,
+        outlines: &[(Quad, DihedralHashes)],
+        is_exact: bool,
+    ) -> Result<(), I::Error> {
+        if self.is_done() || outlines.is_empty() {
+            return Ok(());
+        }
+        let distance = |pdq: &PdqHash| outlines.iter().filter_map(|it| it.1.distance(pdq)).min();
+        let similar = self.index.similar(&distance)?;
+        for copy in similar.into_iter().unique_by(|copy| copy.original).take(GUESSES_MAX) {
+            let nearest = outlines
+                .iter()
+                .filter_map(|(outline, hashes)| Some((hashes.nearest(&copy.pdq?)?, outline)));
+            let Some(((_, orientation), outline)) = nearest.min_by_key(|it| it.0) else { continue };
+            self.propose_outline(copy, &reoriented(outline, orientation), is_exact)?;
+        }
+        Ok(())
+    }
+
+    fn propose_outline(
+        &mut self,
+        copy: RecordedCopy,
+        outline: &Quad,
+        is_exact: bool,
+    ) -> Result<(), I::Error> {
+        if let Some(to_suspect) = Homography::between(&copy.thumbnail.frame.corners(), outline) {
+            self.scorer.score(Proposal::new(copy, to_suspect, is_exact))?;
+        }
+        Ok(())
+    }
+
+    /// Follows `detection`. If there is none, tries the known ids that agree best with `rest`.
+    fn follow(
+        &mut self,
+        key: usize,
+        detection: Option<Detection>,
+        rest: &Undecoded,
+    ) -> Result<(), I::Error> {
+        self.scorer.tested.alignments += rest.candidates.len();
+        if let Some(detection) = detection {
+            return self.follow_detection(key, &detection, false);
+        } else if rest.candidates.is_empty() {
+            return Ok(());
+        }
+        let ids = match &mut self.ids {
+            Some(ids) => ids,
+            empty => empty.insert(self.index.ids()?),
+        };
+        let llrs: Vec<_> = rest.candidates.iter().map(|candidate| &candidate.llr).collect();
+        let hypotheses = (ids.len() * self.scorer.tested.alignments) as f64;
+        let best = best_ids(&self.index.detector(key).code, &llrs, ids).into_iter();
+        let best = best.filter(|best| best.score >= KNOWN_ID_SCORE_MIN).unique_by(|best| best.id);
+        for best in best.take(GUESSES_MAX) {
+            let stray = self.follow_id(key, best.id, &rest.candidates[best.candidate], false)?;
+            let is_significant = tail(best.score) * hypotheses <= CHANCE_MAX;
+            let stray = stray.filter(|&stray| is_significant && stray != Stray::Unrecorded);
+            self.scorer.findings.strays.extend(stray.map(|stray| (best.id, stray)));
+        }
+        Ok(())
+    }
+
+    fn follow_detection(
+        &mut self,
+        key: usize,
+        &Detection { id, ref candidate }: &Detection,
+        is_exact: bool,
+    ) -> Result<(), I::Error> {
+        let stray = self.follow_id(key, id, candidate, is_exact)?;
+        self.scorer.findings.strays.extend(stray.map(|stray| (id, stray)));
+        // A collage or a forgery may also hold the pattern of a copy of another file.
+        if let Some(second) = self.index.detector(key).decode_second(&candidate.llr, id) {
+            self.follow_id(key, second, candidate, is_exact)?;
+        }
+        Ok(())
+    }
+
+    /// Scores the image of the copy `id` at the positions that agree with `candidate`. Returns why
+    /// that was not possible.
+    fn follow_id(
+        &mut self,
+        key: usize,
+        id: u64,
+        candidate: &Candidate,
+        is_exact: bool,
+    ) -> Result<Option<Stray>, I::Error> {
+        // The thief of a retired key must not be able to point at a newer copy.
+        let Some(copy) = self.index.copy(id)?.filter(|copy| copy.key == key) else {
+            return Ok(Some(Stray::Unrecorded));
+        };
+        let mut verdicts = Vec::new();
+        for to_suspect in copy.thumbnail.locate(&self.suspect, candidate) {
+            let proposal = Proposal::new(copy.clone(), to_suspect, is_exact);
+            let (verdict, is_named) = self.scorer.score(proposal)?;
+            verdicts.push(verdict);
+            if is_named {
+                break;
+            }
+        }
+        Ok(match verdicts.into_iter().max() {
+            Some(Verdict::Shown) => None,
+            Some(Verdict::Different) => Some(Stray::WrongImage),
+            Some(Verdict::Unknown) | None => Some(Stray::Unverified),
+        })
+    }
+}
+
+/// Orders the corners of `outline` so that they begin at the top left of an image that matches it
+/// in this orientation: see [`DihedralHashes::orientations`].
+fn reoriented(outline: &Quad, orientation: usize) -> Quad {
+    const CORNERS: [[usize; 2]; 4] = [[0, 0], [1, 0], [1, 1], [0, 1]];
+    CORNERS.map(|[x, y]| {
+        let [x, y] = if orientation & 4 == 0 { [x, y] } else { [y, x] };
+        let (x, y) = (x ^ (orientation & 1), y ^ (orientation >> 1 & 1));
+        outline[if y == 0 { x } else { 3 - x }]
+    })
+}

@@ -1,0 +1,276 @@
+//! Verifies that a suspect image shows a recorded image, and finds the part that does.
+//!
+//! Anybody can copy a watermark into another image (Kutter, Voloshynovskiy and Herrigel, 2000). So
+//! only the part that shows the recorded image counts as evidence.
+//!
+//! Both images are averaged over square cells. The differences between neighbouring cells are then
+//! correlated in small windows, which tolerates changes of tone, glare and captions.
+
+use std::cmp::Ordering;
+
+use itertools::iproduct;
+
+use crate::signal::frame::Frame;
+use crate::vision::homography::Point;
+use crate::vision::plane::{Plane, window};
+use crate::vision::resample::Rectified;
+
+/// Differences of more grey levels than this are compressed, so that no single edge dominates.
+const STEP_LEVELS: f32 = 6.0;
+/// The variance of compressed differences below which a window counts as flat.
+const FLAT_VARIANCE: f32 = 0.012;
+/// The correlation at which a window matches.
+const CORRELATION_MIN: f32 = 0.8;
+/// With fewer visible cells, there is no verdict.
+const CELLS_MIN: usize = 9;
+/// The image is shown if this share of the visible structure matches.
+const SIMILARITY_MIN: f32 = 0.5;
+/// Otherwise a part of it is shown, if it matches with this correlation. Where a forger has copied
+/// only the coarse colours, many windows pass the lower one.
+const PART_CORRELATION_MIN: f32 = 0.9;
+/// Such a part must have this share of the recorded image's structure, and this share of its cells.
+const PART_SHARES_MIN: [f32; 2] = [0.12, 0.025];
+/// An image that is not shown still resembles the recorded one with this similarity, or with this
+/// correlation over all cells. Unrelated images stay below both.
+const RESEMBLANCE_MIN: [f32; 2] = [0.1, 0.35];
+/// Overlays are removed in an image of this many samples, squared. Their strokes have at most this
+/// radius in samples, and differ from their surroundings by more than this many grey levels.
+const OVERLAY_SIDE: f64 = 400.0;
+const STROKE_RADIUS: usize = 3;
+const STROKE_LEVELS: f32 = 10.0;
+
+/// Whether a suspect image shows the recorded one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Verdict {
+    Different,
+    /// Too little of the image is visible, or it only resembles the recorded one.
+    Unknown,
+    Shown,
+}
+
+/// How well one cell of a suspect image matches the recorded one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Fit {
+    None,
+    /// It does not match, but a cell near it does. It still counts as evidence.
+    Nearby,
+    Good,
+}
+
+/// The result of a comparison.
+pub(crate) struct Likeness {
+    pub verdict: Verdict,
+    /// The share of the visible structure that matches, 0 to 1.
+    pub similarity: f32,
+    /// The same before an overlay was removed. Users get this one, because a forger can draw
+    /// another image with strokes.
+    pub unfiltered_similarity: f32,
+    /// 1 for the cells that match and for their neighbours, otherwise 0.
+    matches: Plane,
+    /// 1 for the visible cells that do not match, otherwise 0.
+    mismatches: Plane,
+    cell_units: f64,
+}
+
+/// Returns the compressed difference from each value to the one `distance` to the right, and to
+/// the one as far below. It is NaN at the border, and where a value is NaN.
+pub(crate) fn steps(cells: &Plane, distance: usize) -> [Plane; 2] {
+    let [width, height] = cells.size();
+    [(distance, 0), (0, distance)].map(|(right, down)| {
+        let step = |(y, x): (usize, usize)| {
+            let is_inside = x + right < width && y + down < height;
+            let next = if is_inside { cells.row(y + down)[x + right] } else { f32::NAN };
+            let step = next - cells.row(y)[x];
+            step / (step.abs() + STEP_LEVELS)
+        };
+        Plane { width, height, values: iproduct!(0..height, 0..width).map(step).collect() }
+    })
+}
+
+/// How two sets of steps compare within some cells.
+#[derive(Clone, Copy)]
+struct Comparison {
+    /// Two flat images have a correlation of 1.
+    correlation: f32,
+    /// How much structure the suspect and the recorded image have, from 0 (flat) towards 1.
+    structure: [f32; 2],
+}
+
+impl Comparison {
+    fn new(
+        seen: &[Plane; 2],
+        known: &[Plane; 2],
+        cells: impl Iterator<Item = (usize, usize)> + Clone,
+    ) -> Self {
+        let (mut count, mut moments) = (0.0, [0.0; 3]);
+        for (seen, known) in seen.iter().zip(known) {
+            let mut sums = [0.0f32; 6];
+            for (y, x) in cells.clone() {
+                let (u, v) = (seen.row(y)[x], known.row(y)[x]);
+                if !u.is_nan() {
+                    let terms = [1.0, u, v, u * u, v * v, u * v];
+                    sums.iter_mut().zip(terms).for_each(|(sum, term)| *sum += term);
+                }
+            }
+            // Unrelated images often share a gradient, so most of the mean is removed.
+            let [n, u, v, uu, vv, uv] = sums;
+            let share = 0.9 / n.max(1.0);
+            let centred = [uu - share * u * u, vv - share * v * v, uv - share * u * v];
+            moments.iter_mut().zip(centred).for_each(|(sum, term)| *sum += term);
+            count += n;
+        }
+        let [uu, vv, uv] = moments.map(|sum| sum / count.max(1.0) + FLAT_VARIANCE);
+        let structure = [uu, vv].map(|variance| 1.0 - FLAT_VARIANCE / variance);
+        Self { correlation: uv / (uu * vv).sqrt(), structure }
+    }
+
+    fn is_match(&self) -> bool {
+        self.correlation >= CORRELATION_MIN
+    }
+
+    /// Returns the structure that at least one of the images has.
+    fn any_structure(&self) -> f32 {
+        self.structure[0].max(self.structure[1])
+    }
+
+    /// Returns the structure that both images have, or 0 unless they match closely.
+    fn shared_structure(&self) -> f32 {
+        let is_close = self.correlation >= PART_CORRELATION_MIN;
+        if is_close { self.structure[0].min(self.structure[1]) } else { 0.0 }
+    }
+}
+
+/// Compares `suspect` with a recorded image by `compare`. If it does not show that image, tries
+/// again without its bright strokes, and without its dark ones: leakers write across a photo.
+///
+/// Only the suspect is filtered, so it must still have the structure of the recorded image.
+pub(crate) fn despite_overlay(
+    suspect: &Rectified,
+    compare: impl Fn(&Rectified) -> Likeness,
+) -> Likeness {
+    let plain = compare(suspect);
+    if plain.similarity >= SIMILARITY_MIN {
+        return plain;
+    }
+    let factor = ((suspect.luma.values.len() as f64).sqrt() / OVERLAY_SIDE).max(1.0);
+    let luma = suspect.luma.downscale(factor);
+    let mut filtered = Rectified { luma: luma.clone(), inside: suspect.inside.downscale(factor) };
+    let without = |sign: f32| {
+        filtered.luma = without_strokes(luma.clone().map(|v| v * sign)).map(|v| v * sign);
+        Some(compare(&filtered)).filter(|it| it.similarity >= SIMILARITY_MIN)
+    };
+    let unfiltered_similarity = plain.similarity;
+    Likeness { unfiltered_similarity, ..[1.0, -1.0].into_iter().find_map(without).unwrap_or(plain) }
+}
+
+/// Replaces thin, bright strokes with their surroundings, by a morphological opening (Serra, 1982).
+fn without_strokes(luma: Plane) -> Plane {
+    let extreme = |plane: Plane, pick: fn(f32, f32) -> f32| {
+        let along_rows = |plane: Plane| {
+            let mut result = plane.clone();
+            for (y, shift) in iproduct!(0..plane.height, 1..=STROKE_RADIUS.min(plane.width)) {
+                let (from, to) = (plane.row(y), result.row_mut(y));
+                to[shift..].iter_mut().zip(from).for_each(|(to, &from)| *to = pick(*to, from));
+                to.iter_mut().zip(&from[shift..]).for_each(|(to, &from)| *to = pick(*to, from));
+            }
+            result.transposed()
+        };
+        along_rows(along_rows(plane))
+    };
+    let opened = extreme(extreme(luma.clone(), f32::min), f32::max);
+    luma.zip(&opened, |level, opened| if level - opened > STROKE_LEVELS { opened } else { level })
+}
+
+impl Likeness {
+    /// Compares the means of a recorded image over `known` cells with a `suspect` that was
+    /// rectified to its `frame`. The cells begin at the top left, and have a side of `cell_units`.
+    pub fn new(known: &Plane, cell_units: f64, frame: Frame, suspect: &Rectified) -> Self {
+        let factor = cell_units * suspect.luma.width as f64 / frame.extent()[0];
+        let (means, inside) = (suspect.luma.downscale(factor), suspect.inside.downscale(factor));
+        let size @ [width, height] = known.size();
+        let cells = iproduct!(0..height, 0..width);
+        let mean = |(y, x): (usize, usize)| {
+            let is_seen = x < means.width && y < means.height && inside.row(y)[x] > 0.9;
+            if is_seen { means.row(y)[x] } else { f32::NAN }
+        };
+        let means = Plane { width, height, values: cells.clone().map(mean).collect() };
+        let (seen, known) = (steps(&means, 1), steps(known, 1));
+        let compare = |(y, x): (usize, usize)| {
+            let is_seen = !means.row(y)[x].is_nan();
+            is_seen.then(|| Comparison::new(&seen, &known, window((y, x), 1, size)))
+        };
+        let windows: Vec<Option<Comparison>> = cells.clone().map(compare).collect();
+        let visible = windows.iter().flatten();
+        let matching: f32 =
+            visible.clone().filter(|it| it.is_match()).map(Comparison::any_structure).sum();
+        let structure: f32 = visible.clone().map(Comparison::any_structure).sum();
+        let similarity = (matching + 0.1) / (structure + 0.1);
+        let is_whole = similarity >= SIMILARITY_MIN;
+        let has_part = || {
+            let own = |cell| Comparison::new(&known, &known, window(cell, 1, size)).structure[1];
+            let totals = [cells.clone().map(own).sum(), (width * height) as f32];
+            let shared: f32 = visible.clone().map(Comparison::shared_structure).sum();
+            (0..2).all(|i| shared >= PART_SHARES_MIN[i] * totals[i])
+        };
+        let resembles = || {
+            let correlation = Comparison::new(&seen, &known, cells.clone()).correlation;
+            similarity >= RESEMBLANCE_MIN[0] || correlation.abs() >= RESEMBLANCE_MIN[1]
+        };
+        let verdict = match visible.clone().count() >= CELLS_MIN {
+            true if is_whole || has_part() => Verdict::Shown,
+            true if !resembles() => Verdict::Different,
+            _ => Verdict::Unknown,
+        };
+        // Flat cells match in any two flat images, so they count only if the rest matches too.
+        let counts = |(y, x): (usize, usize)| {
+            let counts =
+                |it: Comparison| if is_whole { it.is_match() } else { it.shared_structure() > 0.4 };
+            windows[y * width + x].is_some_and(counts)
+        };
+        let plane = |values| Plane { width, height, values };
+        let matches = cells.map(|cell| f32::from(window(cell, 2, size).any(counts)));
+        let mismatches = windows.iter().map(|it| f32::from(it.is_some_and(|it| !it.is_match())));
+        let (matches, mismatches) = (plane(matches.collect()), plane(mismatches.collect()));
+        Self {
+            verdict,
+            similarity,
+            unfiltered_similarity: similarity,
+            matches,
+            mismatches,
+            cell_units,
+        }
+    }
+
+    /// Orders comparisons from worst to best.
+    pub fn order(&self, other: &Self) -> Ordering {
+        self.verdict.cmp(&other.verdict).then(self.similarity.total_cmp(&other.similarity))
+    }
+
+    /// Returns how well the cell at `point`, in units, matches.
+    pub fn fit(&self, point: Point) -> Fit {
+        let is_set =
+            |plane: &Plane| plane.row(self.cell(point[1], 1))[self.cell(point[0], 0)] > 0.0;
+        match (is_set(&self.matches), is_set(&self.mismatches)) {
+            (false, _) => Fit::None,
+            (true, true) => Fit::Nearby,
+            (true, false) => Fit::Good,
+        }
+    }
+
+    /// Sets the samples of `plane` that do not show the recorded image to 0. It covers `frame`.
+    pub fn restrict(&self, frame: Frame, plane: &mut Plane) {
+        let step = [0, 1].map(|axis| frame.extent()[axis] / plane.size()[axis] as f64);
+        let columns: Vec<usize> =
+            (0..plane.width).map(|x| self.cell(x as f64 * step[0], 0)).collect();
+        for y in 0..plane.height {
+            let matches = self.matches.row(self.cell(y as f64 * step[1], 1));
+            if matches.contains(&0.0) {
+                plane.row_mut(y).iter_mut().zip(&columns).for_each(|(v, &x)| *v *= matches[x]);
+            }
+        }
+    }
+
+    fn cell(&self, units: f64, axis: usize) -> usize {
+        ((units / self.cell_units) as usize).min(self.matches.size()[axis] - 1)
+    }
+}

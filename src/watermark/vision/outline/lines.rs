@@ -1,0 +1,337 @@
+//! Finds long straight edges that run roughly from left to right. Transpose the plane for others.
+//!
+//! [`find`] takes edge points as Canny (1986) does, follows them into segments by incremental line
+//! fitting (Forsyth and Ponce, *Computer Vision*, chapter 10), and merges collinear segments.
+//! Lengths are in pixels of the plane.
+
+use stegcluster_imaging::simd::vectorised;
+
+use crate::vision::plane::{Plane, peak_offset};
+
+/// The weakest edge, in grey levels over two pixels.
+const CONTRAST_MIN: f32 = 1.6;
+/// The steepest edge. It exceeds 1, so that noise cannot hide a diagonal from both orientations.
+const SLOPE_MAX: f32 = 1.5;
+/// How much the slope at an edge point may differ from the slope of its line.
+const SLOPE_TOLERANCE: f64 = 0.35;
+/// How far an edge point may lie from its segment, and from its line. A lens bends long lines.
+const SEGMENT_TOLERANCE_PX: f64 = 1.1;
+const LINE_TOLERANCE_PX: f64 = 1.4;
+const SEGMENT_PX_MIN: usize = 14;
+const SEGMENT_GAP_PX_MAX: usize = 2;
+/// Segments of this length that meet at a smaller change of slope are arcs of one bent line.
+const ARC_PX_MIN: f64 = 60.0;
+const ARC_TURN_MAX: f64 = 0.025;
+/// Bounds on the work: segments to merge, lines to measure, and lines to return.
+const SEGMENTS_MAX: usize = 1200;
+const MERGED_LINES_MAX: usize = 160;
+const LINES_MAX: usize = 56;
+/// The distance from a line at which its surroundings are examined.
+pub(super) const MARGIN_PX: f64 = 3.0;
+/// Surroundings that vary by this many grey levels count as half flat.
+const FLAT_LEVELS: f32 = 6.0;
+
+/// The evidence that a column of a line is an image's side, as `[rough, flat]` outside.
+const EVIDENCE_WITH_EDGE: [f32; 2] = [0.6, 1.0];
+const EVIDENCE_WITHOUT_EDGE: [f32; 2] = [-1.2, -0.1];
+/// The evidence on the leak's border and beyond it, where nothing can be seen.
+const EVIDENCE_UNSEEN: f32 = 0.55;
+
+/// The line `y = offset + slope · x`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Line {
+    pub offset: f64,
+    pub slope: f64,
+}
+
+impl Line {
+    pub fn at(self, x: f64) -> f64 {
+        self.offset + self.slope * x
+    }
+
+    /// Returns the intersection with a line of the transposed plane.
+    pub fn crossing(self, transposed: Self) -> [f64; 2] {
+        let x = transposed.at(self.offset) / (1.0 - self.slope * transposed.slope);
+        [x, self.at(x)]
+    }
+}
+
+/// A line on which an image's side may lie.
+pub(super) struct Boundary {
+    pub line: Line,
+    /// True for the border of the leak.
+    pub is_border: bool,
+    /// Prefix sums over the columns: evidence for a top side, for a bottom side, and edge points.
+    sums: Vec<[f32; 3]>,
+}
+
+impl Boundary {
+    fn border(offset: f64, width: usize) -> Self {
+        let sums = (0..=width).map(|x| x as f32 * EVIDENCE_UNSEEN).map(|sum| [sum, sum, 0.0]);
+        Self { line: Line { offset, slope: 0.0 }, is_border: true, sums: sums.collect() }
+    }
+
+    fn measure(line: Line, arcs: &[Segment], plane: &Plane, edges: &EdgeMap) -> Self {
+        let mut tangents = vec![line; plane.width];
+        for arc in arcs {
+            tangents[arc.ends[0] as usize..=arc.ends[1] as usize].fill(arc.line());
+        }
+        let (mut sums, mut total) = (vec![[0.0; 3]], [0.0; 3]);
+        for (x, line) in tangents.into_iter().enumerate() {
+            let y = line.at(x as f64 + 0.5);
+            let has_edge = edges.near(x, line, LINE_TOLERANCE_PX).is_some();
+            let [rough, flat] = if has_edge { EVIDENCE_WITH_EDGE } else { EVIDENCE_WITHOUT_EDGE };
+            let level = |dx: isize, dy: f64| {
+                let row = ((y + dy + line.slope * dx as f64) as i32).max(0) as usize;
+                let column = x.saturating_add_signed(dx).min(plane.width - 1);
+                plane.values[row.min(plane.height - 1) * plane.width + column]
+            };
+            for (total, dy) in total.iter_mut().zip([-MARGIN_PX, MARGIN_PX]) {
+                *total += if (0.0..plane.height as f64).contains(&y) {
+                    let variation = (level(-3, dy) - level(3, dy)) / FLAT_LEVELS;
+                    rough + (flat - rough) / (1.0 + variation * variation)
+                } else {
+                    EVIDENCE_UNSEEN
+                };
+            }
+            total[2] += f32::from(has_edge);
+            sums.push(total);
+        }
+        Self { line, is_border: false, sums }
+    }
+
+    /// Returns the mean evidence, at most 1, for a top (0) or bottom side (1) in these columns.
+    pub fn evidence(&self, side: usize, from: f64, to: f64) -> f64 {
+        self.mean(side, from, to).unwrap_or(0.0)
+    }
+
+    /// Returns the share of these columns that have an edge point.
+    pub fn coverage(&self, from: f64, to: f64) -> f64 {
+        self.mean(2, from, to).unwrap_or(0.0)
+    }
+
+    fn mean(&self, index: usize, from: f64, to: f64) -> Option<f64> {
+        let [from, to] = [from, to].map(|x| (x as i32).clamp(0, self.sums.len() as i32 - 1));
+        let sum = self.sums[to as usize][index] - self.sums[from as usize][index];
+        (from < to).then(|| f64::from(sum) / f64::from(to - from))
+    }
+
+    /// Returns the largest sum of evidence over consecutive columns that are inside the leak.
+    fn strength(&self) -> f32 {
+        let (mut runs, mut best) = ([0.0_f32; 2], 0.0_f32);
+        for pair in self.sums.windows(2) {
+            for (side, run) in runs.iter_mut().enumerate() {
+                let step = pair[1][side] - pair[0][side];
+                let has_edge = pair[1][2] > pair[0][2];
+                *run = (*run + if has_edge { step } else { step.min(0.0) }).max(0.0);
+                best = best.max(*run);
+            }
+        }
+        best
+    }
+}
+
+/// Returns the strongest lines of `plane`, and its top and bottom borders.
+pub(super) fn find(plane: &Plane) -> Vec<Boundary> {
+    let edges = EdgeMap::new(plane);
+    let measured = merge(edges.segments()).into_iter().map(|(line, arcs)| {
+        let boundary = Boundary::measure(line, &arcs, plane, &edges);
+        (boundary.strength(), boundary)
+    });
+    let mut measured: Vec<_> = measured.collect();
+    measured.sort_by(|a, b| b.0.total_cmp(&a.0));
+    let borders = [0, plane.height].map(|y| Boundary::border(y as f64, plane.width));
+    measured.into_iter().take(LINES_MAX).map(|pair| pair.1).chain(borders).collect()
+}
+
+/// The pixels at which the vertical gradient has a peak within its column.
+struct EdgeMap {
+    /// The exact y of each pixel's edge point, or a negative number.
+    positions: Plane,
+    slopes: Plane,
+}
+
+impl EdgeMap {
+    fn new(plane: &Plane) -> Self {
+        let (width, height) = (plane.width, plane.height);
+        let (mut positions, mut slopes) = (Plane::new(width, height), Plane::new(width, height));
+        positions.values.fill(f32::MIN);
+        for y in 2..height - 2 {
+            let n = width - 2;
+            let [a, b, c, d, e] = [0, 1, 2, 3, 4].map(|i| &plane.row(y + i - 2)[1..][..n]);
+            let (left, right) = (&plane.row(y)[..n], &plane.row(y)[2..][..n]);
+            let position = &mut positions.row_mut(y)[1..][..n];
+            let slope = &mut slopes.row_mut(y)[1..][..n];
+            vectorised(
+                #[inline(always)]
+                || {
+                    for x in 0..n {
+                        let gradient = d[x] - b[x];
+                        let (peak, sign) = (gradient.abs(), gradient.signum());
+                        let (above, below) = (sign * (c[x] - a[x]), sign * (e[x] - c[x]));
+                        slope[x] = (left[x] - right[x]) / gradient;
+                        let is_peak = (peak > above) & (peak >= below) & (peak > CONTRAST_MIN);
+                        let exact = y as f32 + 0.5 + peak_offset([above, peak, below]);
+                        let is_edge = is_peak & (slope[x].abs() < SLOPE_MAX);
+                        position[x] = if is_edge { exact } else { f32::MIN };
+                    }
+                },
+            );
+        }
+        Self { positions, slopes }
+    }
+
+    /// Returns the y of an edge point in column `x` that agrees with `line`.
+    #[inline]
+    fn near(&self, x: usize, line: Line, tolerance: f64) -> Option<f64> {
+        let expected = line.at(x as f64 + 0.5);
+        let row = expected as i32;
+        if row < 1 || row + 1 >= self.positions.height as i32 {
+            return None;
+        }
+        [row, row - 1, row + 1].into_iter().find_map(|row| {
+            let index = row as usize * self.positions.width + x;
+            let y = f64::from(self.positions.values[index]);
+            let turn = || (f64::from(self.slopes.values[index]) - line.slope).abs();
+            let turn_max = SLOPE_TOLERANCE * (1.0 + line.slope * line.slope);
+            ((y - expected).abs() < tolerance && turn() < turn_max).then_some(y)
+        })
+    }
+
+    /// Returns the longest segments, longest first.
+    fn segments(&self) -> Vec<Segment> {
+        let width = self.positions.width;
+        let mut is_used = vec![false; self.positions.values.len()];
+        let (mut segments, mut pixels) = (Vec::new(), Vec::new());
+        for y in 0..self.positions.height {
+            for x in (1..width).step_by(SEGMENT_PX_MIN * 2 / 3) {
+                if self.positions.row(y)[x] > 0.0 && !is_used[y * width + x] {
+                    let segment = self.follow(x, y, &is_used, &mut pixels);
+                    if pixels.len() >= SEGMENT_PX_MIN {
+                        pixels.iter().for_each(|&index| is_used[index] = true);
+                        segments.push(segment);
+                    }
+                }
+            }
+        }
+        segments.sort_by(|a, b| b.count().total_cmp(&a.count()));
+        segments.truncate(SEGMENTS_MAX);
+        segments
+    }
+
+    /// Follows an edge point in both directions. Leaves the indices of its points in `pixels`.
+    fn follow(&self, x: usize, y: usize, is_used: &[bool], pixels: &mut Vec<usize>) -> Segment {
+        let width = self.positions.width;
+        let start = [x as f64 + 0.5, f64::from(self.positions.row(y)[x])];
+        let slope = f64::from(self.slopes.row(y)[x]);
+        let mut line = Line { offset: start[1] - slope * start[0], slope };
+        let mut segment = Segment::point(start);
+        pixels.clear();
+        pixels.push(y * width + x);
+        for step in [1, -1] {
+            let (mut x, mut gap) = (x.wrapping_add_signed(step), 0);
+            while x < width && gap <= SEGMENT_GAP_PX_MAX {
+                gap += 1;
+                if let Some(y) = self.near(x, line, SEGMENT_TOLERANCE_PX)
+                    && !is_used[y as usize * width + x]
+                {
+                    segment = segment.joined(&Segment::point([x as f64 + 0.5, y]));
+                    pixels.push(y as usize * width + x);
+                    if pixels.len().is_multiple_of(4) {
+                        line = segment.line();
+                    }
+                    gap = 0;
+                }
+                x = x.wrapping_add_signed(step);
+            }
+        }
+        segment
+    }
+}
+
+/// Edge points on one line.
+#[derive(Clone, Copy)]
+struct Segment {
+    /// The sums of 1, x, y, x² and xy.
+    moments: [f64; 5],
+    /// The least and the greatest x.
+    ends: [f64; 2],
+}
+
+impl Segment {
+    fn point([x, y]: [f64; 2]) -> Self {
+        Self { moments: [1.0, x, y, x * x, x * y], ends: [x, x] }
+    }
+
+    fn joined(&self, other: &Self) -> Self {
+        let moments = std::array::from_fn(|i| self.moments[i] + other.moments[i]);
+        Self { moments, ends: [self.ends[0].min(other.ends[0]), self.ends[1].max(other.ends[1])] }
+    }
+
+    fn count(&self) -> f64 {
+        self.moments[0]
+    }
+
+    /// Returns the number of columns between two segments. It is negative if they overlap.
+    fn gap(&self, other: &Self) -> f64 {
+        (other.ends[0] - self.ends[1]).max(self.ends[0] - other.ends[1])
+    }
+
+    /// Returns true if `other` continues this segment with a slight turn.
+    fn bends_into(&self, other: &Self) -> bool {
+        let joint = (self.ends[0].max(other.ends[0]) + self.ends[1].min(other.ends[1])) / 2.0;
+        self.gap(other).abs() < ARC_PX_MIN && {
+            let (a, b) = (self.line(), other.line());
+            (a.slope - b.slope).abs() < ARC_TURN_MAX
+                && (a.at(joint) - b.at(joint)).abs() < SEGMENT_TOLERANCE_PX
+        }
+    }
+
+    /// Returns the least-squares line.
+    fn line(&self) -> Line {
+        let [n, x, y, xx, xy] = self.moments;
+        let slope = (n * xy - x * y) / (n * xx - x * x);
+        Line { offset: (y - slope * x) / n, slope }
+    }
+}
+
+/// Merges collinear segments. The longest segments, which must come first, absorb the others.
+/// Returns each line with the arcs that make it up.
+fn merge(segments: Vec<Segment>) -> Vec<(Line, Vec<Segment>)> {
+    let mut rest: Vec<_> = segments.iter().map(|segment| (*segment, segment.line())).collect();
+    let mut lines = Vec::new();
+    while !rest.is_empty() && lines.len() < MERGED_LINES_MAX {
+        let (mut group, mut line) = rest.remove(0);
+        let mut arcs = vec![group];
+        // The second pass reaches segments that were too far away in the first.
+        for _ in 0..2 {
+            rest.retain(|(other, own)| {
+                if other.count() >= ARC_PX_MIN && arcs.iter().any(|arc| arc.bends_into(other)) {
+                    arcs.push(*other);
+                    group = group.joined(other);
+                    line = group.line();
+                    return false;
+                }
+                let gap = group.gap(other);
+                // Extrapolation gets less exact with distance.
+                let tolerance = LINE_TOLERANCE_PX * (1.0 + gap.max(0.0) / group.count());
+                let is_on = |line: Line, tolerance: f64| {
+                    other.ends.iter().all(|&x| (line.at(x) - own.at(x)).abs() < tolerance)
+                };
+                if gap > 3.0 * group.count() || !is_on(line, 1.5 * tolerance) {
+                    return true;
+                }
+                let joined = group.joined(other);
+                let fit = joined.line();
+                let stays = |&x: &f64| (fit.at(x) - line.at(x)).abs() < SEGMENT_TOLERANCE_PX;
+                let is_collinear = is_on(fit, LINE_TOLERANCE_PX) && group.ends.iter().all(stays);
+                if is_collinear {
+                    (group, line) = (joined, fit);
+                }
+                !is_collinear
+            });
+        }
+        lines.push((line, arcs));
+    }
+    lines
+}

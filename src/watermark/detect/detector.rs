@@ -10,7 +10,7 @@ use stegcluster_imaging::pdq::DihedralHashes;
 use crate::detect::spectrum::{Spectrum, Warp};
 use crate::detect::warp::{Alignment, WARP_BASIS, WarpSearch, best_by_phase, best_centred};
 use crate::signal::demodulate::{Aligner, Llr, Shift};
-use crate::signal::ecc::{P_VALUE_MAX, PolarCode, correlation, p_value};
+use crate::signal::ecc::{P_VALUE_MAX, PolarCode, bit_sign, correlation, p_value};
 use crate::signal::fingerprint::Fingerprints;
 use crate::signal::fold::{FoldedSpectrum, phase_origin, prefilter};
 use crate::signal::frame::Frame;
@@ -37,7 +37,16 @@ const HYPOTHESES_PER_WARP: f64 = (8 * 2 * PERIOD * PERIOD) as f64;
 /// Number of candidate transforms kept for correlation with known ids, in case decoding fails.
 const CANDIDATES_MAX: usize = 16;
 /// The smallest and largest side of a region that is searched, relative to the original's.
-const SCALES: [f32; 2] = [0.2, 2.5];
+const SCALE_MIN: f32 = 0.2;
+const SCALE_MAX: f32 = 2.5;
+/// The largest such side that is searched for an upright crop.
+const CROP_SCALE_MAX: f32 = 1.15;
+/// The number of warps that the magnitude test proposes, both with and without mirroring.
+const ROTATED_WARPS: usize = 8;
+/// The number of warps that the phase test proposes for a crop.
+const CROPPED_WARPS: usize = 4;
+/// An outline is downscaled to this short side, in pixels, for its perceptual hashes.
+const HASHED_SIDE: f64 = 128.0;
 
 /// The eight combinations of 90° rotation and mirroring, as matrices.
 const ORIENTATIONS: [[[i32; 2]; 2]; 8] = [
@@ -51,7 +60,10 @@ const ORIENTATIONS: [[[i32; 2]; 2]; 8] = [
     [[0, -1], [-1, 0]],
 ];
 
-/// Detects watermarks made with one key. Create it once and reuse it.
+/// Detects watermarks made with one key. A [`CopyIndex`](crate::CopyIndex) hands it to
+/// [`trace`](crate::trace()).
+///
+/// Create it once and share it between threads: its first search builds tables of about 8 MB.
 pub struct Detector {
     pub(crate) pattern: Pattern,
     pub(crate) fingerprints: Fingerprints,
@@ -88,6 +100,14 @@ pub(crate) struct Detection {
     pub candidate: Candidate,
 }
 
+/// What a rectified image says about the pattern.
+pub(crate) struct Demodulated {
+    /// The log-likelihood ratios of the code bits.
+    pub llr: Llr,
+    /// The pilot correlation, in standard deviations.
+    pub pilot_score: f32,
+}
+
 /// The candidates whose id could not be decoded.
 #[derive(Default)]
 pub(crate) struct Undecoded {
@@ -114,7 +134,7 @@ impl Region {
         let to_suspect = Homography::between(&rectangle(extent), outline)?;
         let size = extent.map(|length| length as usize);
         let luma = Resampler::new(image, &to_suspect, extent, size)?.resample(None).luma;
-        let small = luma.downscale((size[0].min(size[1]) as f64 / 128.0).max(1.0));
+        let small = luma.downscale((size[0].min(size[1]) as f64 / HASHED_SIDE).max(1.0));
         let hashes = DihedralHashes::from_luma(small.width, small.height, &small.to_samples());
         Some((Self::new(&luma, to_suspect)?, hashes))
     }
@@ -170,7 +190,11 @@ impl Detector {
     }
 
     /// Finds a whole copy that was only scaled, mirrored or rotated by a multiple of 90°.
-    pub(crate) fn find_whole(&self, region: &Region, rest: &mut Undecoded) -> Option<Detection> {
+    pub(crate) fn find_whole(
+        &self,
+        region: &Region,
+        undecoded: &mut Undecoded,
+    ) -> Option<Detection> {
         let scale = region.base_scale();
         let folded = FoldedSpectrum::new(&region.residual, [scale; 2], &self.fft);
         let fits = ORIENTATIONS.map(|matrix| {
@@ -179,51 +203,67 @@ impl Detector {
             let warp = matrix.map(|row| row.map(|v| v as f32 * scale as f32));
             Alignment { warp, shift, symbols }
         });
-        rest.warps += ORIENTATIONS.len();
+        undecoded.warps += ORIENTATIONS.len();
         let best = fits.into_iter().max_by(|a, b| a.shift.score.total_cmp(&b.shift.score))?;
-        self.decode(region, &best, rest)
+        self.decode(region, &best, undecoded)
     }
 
     /// Finds an upright copy of any aspect ratio that is centred in the region: stretched to fill
     /// it, cropped to fill it, or padded.
-    pub(crate) fn find_centred(&self, region: &Region, rest: &mut Undecoded) -> Option<Detection> {
-        let (spectrum, size) = (region.spectrum(), region.residual.size());
-        let (fits, warps) = best_centred(&self.pattern, spectrum, size, region.is_upright());
-        rest.warps += warps;
-        fits.into_iter().find_map(|fit| self.refine_and_decode(region, fit, rest))
+    pub(crate) fn find_centred(
+        &self,
+        region: &Region,
+        undecoded: &mut Undecoded,
+    ) -> Option<Detection> {
+        let size = region.residual.size();
+        let centred = best_centred(&self.pattern, region.spectrum(), size, region.is_upright());
+        undecoded.warps += centred.warps_tested;
+        centred.best.into_iter().find_map(|fit| self.refine_and_decode(region, fit, undecoded))
     }
 
     /// Finds a copy at any position, scale and rotation. It must fill a good part of the region.
-    pub(crate) fn find_rotated(&self, region: &Region, rest: &mut Undecoded) -> Option<Detection> {
+    pub(crate) fn find_rotated(
+        &self,
+        region: &Region,
+        undecoded: &mut Undecoded,
+    ) -> Option<Detection> {
         let base = region.base_scale() as f32;
         let search = self.search.get_or_init(|| WarpSearch::new(&self.pattern));
-        let warps = search.best_by_magnitude(region.spectrum(), SCALES.map(|it| it * base), 8);
-        let mut warps = [[[base, 0.0], [0.0, base]]].into_iter().chain(warps);
-        warps.find_map(|warp| self.try_warp(region, warp, rest))
+        let scales = [SCALE_MIN * base, SCALE_MAX * base];
+        let warps = search.best_by_magnitude(region.spectrum(), scales, ROTATED_WARPS);
+        let unchanged = [[base, 0.0], [0.0, base]];
+        let mut warps = std::iter::once(unchanged).chain(warps);
+        warps.find_map(|warp| self.try_warp(region, warp, undecoded))
     }
 
     /// Finds an upright crop, with a weaker watermark than [`Self::find_rotated`] needs.
-    pub(crate) fn find_cropped(&self, region: &Region, rest: &mut Undecoded) -> Option<Detection> {
-        let (spectrum, base) = (region.spectrum(), region.base_scale() as f32);
+    pub(crate) fn find_cropped(
+        &self,
+        region: &Region,
+        undecoded: &mut Undecoded,
+    ) -> Option<Detection> {
+        let spectrum = region.spectrum();
+        let base = region.base_scale() as f32;
         // Each step moves the region's border by about 1.2 units.
         let step = (1.2 / (spectrum.extent * base)).max(6e-4);
-        let scales = (0..).map(|i| 1.15 - i as f32 * step).take_while(|&scale| scale > SCALES[0]);
-        let warps: Vec<Warp> = scales.map(|it| [[it * base, 0.0], [0.0, it * base]]).collect();
-        rest.warps += warps.len();
-        let warps = best_by_phase(&self.pattern, &self.aligner, spectrum, &warps, 4);
-        warps.into_iter().find_map(|warp| self.try_warp(region, warp, rest))
+        let scales =
+            (0..).map(|i| CROP_SCALE_MAX - i as f32 * step).take_while(|&scale| scale > SCALE_MIN);
+        let warps: Vec<Warp> =
+            scales.map(|scale| [[scale * base, 0.0], [0.0, scale * base]]).collect();
+        undecoded.warps += warps.len();
+        let warps = best_by_phase(&self.pattern, &self.aligner, spectrum, &warps, CROPPED_WARPS);
+        warps.into_iter().find_map(|warp| self.try_warp(region, warp, undecoded))
     }
 
-    /// Returns the log-likelihood ratios and the pilot correlation of a `residual` that covers
-    /// exactly `frame`.
-    pub(crate) fn demodulate(&self, frame: Frame, residual: &Plane) -> (Llr, f32) {
+    /// Demodulates a `residual` that covers exactly `frame`.
+    pub(crate) fn demodulate(&self, frame: Frame, residual: &Plane) -> Demodulated {
         let size = residual.size();
         let step = [0, 1].map(|axis| frame.extent()[axis] / size[axis] as f64);
         let symbols = FoldedSpectrum::new(residual, step, &self.fft);
         let symbols = symbols.symbols(&self.pattern, ORIENTATIONS[0]);
         let offset = [0, 1].map(|axis| (phase_origin(size[axis]) * step[axis]) as f32);
-        let shift = symbols.refine_shift(&self.pattern, offset);
-        (symbols.llr(&self.pattern, shift.offset), shift.score)
+        let shift = symbols.shift_near(&self.pattern, offset);
+        Demodulated { llr: symbols.llr(&self.pattern, shift.offset), pilot_score: shift.score }
     }
 
     /// Returns how well `llr` agrees with the code word of `id`, in standard deviations.
@@ -235,34 +275,44 @@ impl Detector {
     /// cancellation). The result is only a guess.
     pub(crate) fn decode_second(&self, llr: &Llr, first: u64) -> Option<u64> {
         let word = self.code.encode(first);
-        let sign = |i: usize| if word[i / 64] >> (i % 64) & 1 == 0 { 1.0 } else { -1.0 };
+        let sign = |i: usize| bit_sign(&word, i);
         let mean = llr.iter().enumerate().map(|(i, v)| v * sign(i)).sum::<f32>() / llr.len() as f32;
         self.code.decode(&std::array::from_fn(|i| llr[i] - mean * sign(i)))
     }
 
     /// Estimates the shift for an approximate warp, and tries to decode.
-    fn try_warp(&self, region: &Region, warp: Warp, rest: &mut Undecoded) -> Option<Detection> {
-        rest.warps += 1;
-        let (pattern, spectrum) = (&self.pattern, region.spectrum());
-        let fit = Alignment::new(pattern, &self.aligner, spectrum, warp, FIT_SCORE_MIN)?;
-        self.refine_and_decode(region, fit, rest)
+    fn try_warp(
+        &self,
+        region: &Region,
+        warp: Warp,
+        undecoded: &mut Undecoded,
+    ) -> Option<Detection> {
+        undecoded.warps += 1;
+        let spectrum = region.spectrum();
+        let fit = Alignment::new(&self.pattern, &self.aligner, spectrum, warp, FIT_SCORE_MIN)?;
+        self.refine_and_decode(region, fit, undecoded)
     }
 
     fn refine_and_decode(
         &self,
         region: &Region,
         mut fit: Alignment,
-        rest: &mut Undecoded,
+        undecoded: &mut Undecoded,
     ) -> Option<Detection> {
         // Add degrees of freedom gradually to avoid overfitting: most images were only scaled.
         [0, 1, 2, 4].into_iter().find_map(|dof| {
             fit = fit.refine(&self.pattern, region.spectrum(), &WARP_BASIS[..dof]);
             // A better fit gives a better geometry, so the first one serves only as a candidate.
-            self.decode(region, &fit, rest).filter(|_| dof > 0)
+            self.decode(region, &fit, undecoded).filter(|_| dof > 0)
         })
     }
 
-    fn decode(&self, region: &Region, fit: &Alignment, rest: &mut Undecoded) -> Option<Detection> {
+    fn decode(
+        &self,
+        region: &Region,
+        fit: &Alignment,
+        undecoded: &mut Undecoded,
+    ) -> Option<Detection> {
         let Shift { offset, score } = fit.shift;
         let origin = region.residual.size().map(|length| -phase_origin(length));
         let linear =
@@ -277,15 +327,15 @@ impl Detector {
         if score >= DECODE_SCORE_MIN
             && let Some(id) = self.code.decode(&candidate.llr)
         {
-            let hypotheses = rest.warps as f64 * HYPOTHESES_PER_WARP * 2f64.powi(64);
+            let hypotheses = undecoded.warps as f64 * HYPOTHESES_PER_WARP * 2f64.powi(64);
             let word = f64::from(self.word_score(&candidate.llr, id));
             if p_value(f64::from(score), word, hypotheses) < P_VALUE_MAX {
                 return Some(Detection { id, candidate });
             }
         }
-        rest.candidates.push(candidate);
-        rest.candidates.sort_by(|a, b| b.score.total_cmp(&a.score));
-        rest.candidates.truncate(CANDIDATES_MAX);
+        undecoded.candidates.push(candidate);
+        undecoded.candidates.sort_by(|a, b| b.score.total_cmp(&a.score));
+        undecoded.candidates.truncate(CANDIDATES_MAX);
         None
     }
 }

@@ -22,6 +22,14 @@ pub(crate) struct BestId {
     pub candidate: usize,
 }
 
+/// The best id so far for one candidate.
+#[derive(Clone, Copy, Default)]
+struct Leader {
+    id: u64,
+    /// The correlation, times [`SCALE`].
+    sum: i16,
+}
+
 /// Returns the best of `ids` for each candidate, best first. `candidates` holds the LLRs of each
 /// warp.
 ///
@@ -30,39 +38,47 @@ pub(crate) struct BestId {
 pub(crate) fn best_ids(code: &PolarCode, candidates: &[&Llr], ids: &[u64]) -> Vec<BestId> {
     let tables: Vec<Vec<[i16; LANES]>> = candidates.chunks(LANES).map(table).collect();
     let encoder = TableEncoder::new(code);
-    let mut best = vec![(0i16, 0u64); LANES * tables.len()];
-    let (mut block, mut sums) = (Vec::new(), Vec::new());
+    let mut leaders = vec![Leader::default(); LANES * tables.len()];
+    let mut block = Vec::new();
+    let mut sums = Vec::new();
     for ids in ids.chunks(BLOCK) {
         block.clear();
         block.extend(ids.iter().map(|&id| (id, encoder.encode(id))));
         for (group, table) in tables.iter().enumerate() {
             sums.clear();
             sums.resize(block.len(), [0i16; LANES]);
-            for (i, bytes) in table.as_chunks::<{ 8 * 256 }>().0.iter().enumerate() {
-                for ((_, word), sums) in block.iter().zip(&mut sums) {
-                    let mut total = *sums;
-                    for (byte, entries) in
-                        word[i].to_le_bytes().into_iter().zip(bytes.as_chunks::<256>().0)
-                    {
-                        let entry = &entries[usize::from(byte)];
-                        total.iter_mut().zip(entry).for_each(|(sum, v)| *sum += v);
-                    }
-                    *sums = total;
-                }
-            }
-            for ((id, _), sums) in block.iter().zip(&sums) {
-                for (best, &sum) in best[group * LANES..].iter_mut().zip(sums) {
-                    if sum > best.0 {
-                        *best = (sum, *id);
+            add_correlations(table, &block, &mut sums);
+            for (&(id, _), sums) in block.iter().zip(&sums) {
+                for (leader, &sum) in leaders[group * LANES..].iter_mut().zip(sums) {
+                    if sum > leader.sum {
+                        *leader = Leader { id, sum };
                     }
                 }
             }
         }
     }
-    let best = best.into_iter().enumerate().filter(|(_, (sum, _))| *sum > 0);
-    let best =
-        best.map(|(candidate, (sum, id))| BestId { id, score: f32::from(sum) / SCALE, candidate });
+    let leaders = leaders.into_iter().enumerate().filter(|(_, leader)| leader.sum > 0);
+    let best = leaders.map(|(candidate, Leader { id, sum })| BestId {
+        id,
+        score: f32::from(sum) / SCALE,
+        candidate,
+    });
     best.sorted_by(|a, b| b.score.total_cmp(&a.score)).collect()
+}
+
+/// Adds to `sums` the correlations of each code word in `block` with the candidates of `table`.
+fn add_correlations(table: &[[i16; LANES]], block: &[(u64, CodeWord)], sums: &mut [[i16; LANES]]) {
+    for (i, word_table) in table.as_chunks::<{ 8 * 256 }>().0.iter().enumerate() {
+        let (byte_tables, _) = word_table.as_chunks::<256>();
+        for ((_, word), sums) in block.iter().zip(&mut *sums) {
+            let mut total = *sums;
+            for (byte, entries) in word[i].to_le_bytes().into_iter().zip(byte_tables) {
+                let entry = &entries[usize::from(byte)];
+                total.iter_mut().zip(entry).for_each(|(sum, v)| *sum += v);
+            }
+            *sums = total;
+        }
+    }
 }
 
 /// Precomputes the partial correlations for every byte position and value of a code word.

@@ -24,6 +24,22 @@ const IMAGE_FREQ_MIN: f32 = 0.01;
 /// Lowest frequency in the pattern's log-polar grid, in cycles per pattern unit.
 const PATTERN_FREQ_MIN: f32 = 0.05;
 
+/// A warp with the score of some test. Higher is better.
+#[derive(Clone, Copy)]
+pub(crate) struct ScoredWarp {
+    pub score: f32,
+    pub warp: Warp,
+}
+
+/// A local maximum of the correlation.
+struct Peak {
+    score: f32,
+    /// The bin of the scale, from the lowest one that is searched.
+    row: usize,
+    /// The bin of the rotation.
+    angle: usize,
+}
+
 pub(crate) struct LogPolarCorrelator {
     row_fft: Arc<dyn RealToComplex<f32>>,
     row_ifft: Arc<dyn ComplexToReal<f32>>,
@@ -38,8 +54,9 @@ pub(crate) struct LogPolarCorrelator {
 
 impl LogPolarCorrelator {
     pub fn new(pattern: &Pattern) -> Self {
-        let (mut real, mut complex) = (RealFftPlanner::new(), FftPlanner::new());
-        let mut this = Self {
+        let mut real = RealFftPlanner::new();
+        let mut complex = FftPlanner::new();
+        let mut correlator = Self {
             row_fft: real.plan_fft_forward(ANGLES),
             row_ifft: real.plan_fft_inverse(ANGLES),
             column_fft: complex.plan_fft_forward(ROWS),
@@ -54,12 +71,12 @@ impl LogPolarCorrelator {
         for (frequency, sign) in carriers.chain(nulls) {
             let row = ((frequency.radius() / PATTERN_FREQ_MIN).ln() / STEP).round() as usize;
             template[row * ANGLES + angle_bin(frequency)] += sign;
-            this.frequencies.push(frequency.radius());
+            correlator.frequencies.push(frequency.radius());
         }
-        this.frequencies.sort_by(f32::total_cmp);
-        this.template = this.forward(&mut template);
-        this.template.iter_mut().for_each(|v| *v = v.conj());
-        this
+        correlator.frequencies.sort_by(f32::total_cmp);
+        correlator.template = correlator.forward(&mut template);
+        correlator.template.iter_mut().for_each(|v| *v = v.conj());
+        correlator
     }
 
     /// Computes the 2D FFT of `rows`, zero-padded to [`ROWS`]. The output is column-major.
@@ -86,30 +103,32 @@ impl LogPolarCorrelator {
         for row in 0..used {
             let f = IMAGE_FREQ_MIN * (row as f32 * STEP).exp();
             let start = rows.len();
-            rows.extend(directions.iter().map(|(x, y)| spectrum.level(f * x, f * y).0 as f32));
+            rows.extend(
+                directions.iter().map(|(x, y)| spectrum.level([f * x, f * y]).power as f32),
+            );
             let mean = rows[start..].iter().sum::<f32>() / ANGLES as f32;
             rows[start..].iter_mut().for_each(|v| *v -= mean);
         }
         let image = self.forward(&mut rows);
         let mut peaks = self.peaks(&image, false, scales, count);
         peaks.extend(self.peaks(&image, true, scales, count));
-        peaks.sort_by(|a, b| b.0.total_cmp(&a.0));
-        peaks.into_iter().map(|(_, warp)| warp).collect()
+        peaks.sort_by(|a, b| b.score.total_cmp(&a.score));
+        peaks.into_iter().map(|peak| peak.warp).collect()
     }
 
     fn peaks(
         &self,
         image: &[Complex32],
-        mirrored: bool,
+        is_mirrored: bool,
         scales: [f32; 2],
         count: usize,
-    ) -> Vec<(f32, Warp)> {
+    ) -> Vec<ScoredWarp> {
         let mut product = vec![Complex32::ZERO; image.len()];
         let columns = image.chunks_exact(ROWS).zip(self.template.chunks_exact(ROWS));
         for (out, (image, template)) in product.chunks_exact_mut(ROWS).zip(columns) {
             for (y, (out, sign)) in out.iter_mut().zip(template).enumerate() {
                 // Mirroring negates the angle, which reverses and conjugates each column.
-                let v = if mirrored { image[(ROWS - y) % ROWS].conj() } else { image[y] };
+                let v = if is_mirrored { image[(ROWS - y) % ROWS].conj() } else { image[y] };
                 *out = v * sign;
             }
         }
@@ -119,7 +138,8 @@ impl LogPolarCorrelator {
         let row_of = |scale: f32| ((scale.ln() + zero) / STEP).round() as i32;
         // At larger scales, all carriers lie above `FREQUENCY_MAX`.
         let scale_max = scales[1].min(FREQUENCY_MAX / PATTERN_FREQ_MIN);
-        let (low, high) = (row_of(scales[0]), row_of(scale_max));
+        let low = row_of(scales[0]);
+        let high = row_of(scale_max);
         let mut scores = Vec::with_capacity((high - low + 1) as usize * ANGLES);
         let mut row = self.row_ifft.make_input_vec();
         let mut out = self.row_ifft.make_output_vec();
@@ -127,7 +147,8 @@ impl LogPolarCorrelator {
         for shift in low..=high {
             let y = shift.rem_euclid(ROWS as i32) as usize;
             row.iter_mut().enumerate().for_each(|(x, v)| *v = product[x * ROWS + y]);
-            (row[0].im, row[COLUMNS - 1].im) = (0.0, 0.0);
+            row[0].im = 0.0;
+            row[COLUMNS - 1].im = 0.0;
             // Cannot fail: the DC and Nyquist bins were made real above.
             let _ = self.row_ifft.process_with_scratch(&mut row, &mut out, &mut scratch);
             let limit = FREQUENCY_MAX / scale_of(shift);
@@ -137,11 +158,11 @@ impl LogPolarCorrelator {
         }
         pick_peaks(&mut scores, count)
             .into_iter()
-            .map(|(score, row, angle)| {
+            .map(|Peak { score, row, angle }| {
                 let scale = scale_of(low + row as i32);
                 let (sin, cos) = (angle as f32 * STEP).sin_cos();
-                let flip = if mirrored { -scale } else { scale };
-                (score, [[flip * cos, scale * sin], [-flip * sin, scale * cos]])
+                let flip = if is_mirrored { -scale } else { scale };
+                ScoredWarp { score, warp: [[flip * cos, scale * sin], [-flip * sin, scale * cos]] }
             })
             .collect()
     }
@@ -157,8 +178,8 @@ fn scale_of(shift: i32) -> f32 {
     IMAGE_FREQ_MIN / PATTERN_FREQ_MIN * (shift as f32 * STEP).exp()
 }
 
-/// Returns the `count` highest peaks as (score, row, angle), with non-maximum suppression.
-fn pick_peaks(scores: &mut [f32], count: usize) -> Vec<(f32, usize, usize)> {
+/// Returns the `count` highest peaks, with non-maximum suppression.
+fn pick_peaks(scores: &mut [f32], count: usize) -> Vec<Peak> {
     const RADIUS: usize = 3;
     let rows = scores.len() / ANGLES;
     let row_max = |row: &[f32]| row.iter().fold(f32::MIN, |m, &v| m.max(v));
@@ -170,7 +191,7 @@ fn pick_peaks(scores: &mut [f32], count: usize) -> Vec<(f32, usize, usize)> {
         };
         let cells = &scores[row * ANGLES..(row + 1) * ANGLES];
         let angle = cells.iter().position(|&v| v == top).unwrap_or(0);
-        peaks.push((top, row, angle));
+        peaks.push(Peak { score: top, row, angle });
         for y in row.saturating_sub(RADIUS)..(row + RADIUS + 1).min(rows) {
             let cells = &mut scores[y * ANGLES..(y + 1) * ANGLES];
             (0..=2 * RADIUS).for_each(|a| cells[(angle + ANGLES + a - RADIUS) % ANGLES] = f32::MIN);

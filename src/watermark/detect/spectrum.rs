@@ -18,7 +18,16 @@ pub(crate) const FREQUENCY_MAX: f32 = 0.47;
 /// Side length, in bins, of the blocks over which the noise is estimated.
 const BLOCK: usize = 16;
 
+/// The power at one frequency.
+pub(crate) struct Level {
+    /// The power above the noise floor, times [`LEVEL_SCALE`]. It is 0 unless `is_visible`.
+    pub power: i32,
+    /// False above [`FREQUENCY_MAX`].
+    pub is_visible: bool,
+}
+
 pub(crate) struct Spectrum {
+    /// The lengths of the transform along x and y.
     nx: usize,
     ny: usize,
     /// Half the long side of the image, in pixels.
@@ -49,12 +58,14 @@ fn fast_fft_len(min: usize) -> usize {
 impl Spectrum {
     /// Transforms a prefiltered image, zero-padded to twice its size to allow interpolation.
     pub fn new(residual: &Plane) -> Self {
-        let (nx, ny) = (fast_fft_len(2 * residual.width), fast_fft_len(2 * residual.height));
+        let nx = fast_fft_len(2 * residual.width);
+        let ny = fast_fft_len(2 * residual.height);
         let row_fft = RealFftPlanner::<f32>::new().plan_fft_forward(nx);
         let column_fft = FftPlanner::<f32>::new().plan_fft_forward(ny);
         let columns = ((nx as f32 * FREQUENCY_MAX) as usize + 2).next_multiple_of(BLOCK);
         let columns = columns.min(nx / 2 / BLOCK * BLOCK);
-        let (taper_x, taper_y) = (taper(residual.width), taper(residual.height));
+        let taper_x = taper(residual.width);
+        let taper_y = taper(residual.height);
 
         // Move the image's centre to the origin, so that phases vary slowly from one frequency to
         // the next.
@@ -96,6 +107,48 @@ impl Spectrum {
         let levels = levels(&values, ny);
         let extent = residual.width.max(residual.height) as f32 / 2.0;
         Self { nx, ny, extent, values, levels }
+    }
+
+    /// Interpolates the spectrum at `[u, v]` cycles per pixel. Returns 0 above [`FREQUENCY_MAX`].
+    #[inline(always)]
+    pub fn at(&self, [u, v]: [f32; 2]) -> Complex32 {
+        if u.abs() > FREQUENCY_MAX || v.abs() > FREQUENCY_MAX {
+            return Complex32::ZERO;
+        }
+        // Only half of the spectrum is stored; the rest follows from conjugate symmetry.
+        let (x, y) = if u < 0.0 { (-u, -v) } else { (u, v) };
+        let x = x * self.nx as f32;
+        let y = (if y < 0.0 { y + 1.0 } else { y }) * self.ny as f32;
+        let column = x as usize;
+        let row = (y as usize).min(self.ny - 1);
+        let wx = x - column as f32;
+        let wy = y - row as f32;
+        let next = (row + 1) % self.ny;
+        let get = |column: usize, row: usize| self.values[column * self.ny + row];
+        let left = get(column, row) * (1.0 - wy) + get(column, next) * wy;
+        let right = get(column + 1, row) * (1.0 - wy) + get(column + 1, next) * wy;
+        let value = left * (1.0 - wx) + right * wx;
+        if u < 0.0 { value.conj() } else { value }
+    }
+
+    /// Returns the power at `[u, v]` cycles per pixel.
+    #[inline(always)]
+    pub fn level(&self, [u, v]: [f32; 2]) -> Level {
+        let index = self.level_index(u, v);
+        Level { power: self.levels[index].into(), is_visible: index + 1 < self.levels.len() }
+    }
+
+    #[inline(always)]
+    fn level_index(&self, u: f32, v: f32) -> usize {
+        if u.abs() > FREQUENCY_MAX || v.abs() > FREQUENCY_MAX {
+            return self.levels.len() - 1;
+        }
+        let (x, y) = if u < 0.0 { (-u, -v) } else { (u, v) };
+        let y = if y < 0.0 { y + 1.0 } else { y };
+        let column = (x * self.nx as f32 * 0.5 + 0.25) as usize;
+        let row = (y * self.ny as f32 * 0.5 + 0.25) as usize;
+        let rows = self.ny / 2;
+        column * rows + if row < rows { row } else { 0 }
     }
 }
 
@@ -156,47 +209,4 @@ fn levels(values: &[Complex32], ny: usize) -> Vec<i8> {
     // Sentinel for frequencies above `FREQUENCY_MAX`.
     levels.push(0);
     levels
-}
-
-impl Spectrum {
-    /// Interpolates the spectrum at `(u, v)` cycles per pixel. Returns 0 above [`FREQUENCY_MAX`].
-    #[inline(always)]
-    pub fn at(&self, u: f32, v: f32) -> Complex32 {
-        if u.abs() > FREQUENCY_MAX || v.abs() > FREQUENCY_MAX {
-            return Complex32::ZERO;
-        }
-        // Only half of the spectrum is stored; the rest follows from conjugate symmetry.
-        let (x, y) = if u < 0.0 { (-u, -v) } else { (u, v) };
-        let x = x * self.nx as f32;
-        let y = (if y < 0.0 { y + 1.0 } else { y }) * self.ny as f32;
-        let (column, row) = (x as usize, (y as usize).min(self.ny - 1));
-        let (wx, wy) = (x - column as f32, y - row as f32);
-        let next = (row + 1) % self.ny;
-        let get = |column: usize, row: usize| self.values[column * self.ny + row];
-        let left = get(column, row) * (1.0 - wy) + get(column, next) * wy;
-        let right = get(column + 1, row) * (1.0 - wy) + get(column + 1, next) * wy;
-        let value = left * (1.0 - wx) + right * wx;
-        if u < 0.0 { value.conj() } else { value }
-    }
-
-    /// Returns the fixed-point power above the noise floor at `(u, v)` cycles per pixel, and a
-    /// count of 1 for averaging. Returns `(0, 0)` above [`FREQUENCY_MAX`].
-    #[inline(always)]
-    pub fn level(&self, u: f32, v: f32) -> (i32, i32) {
-        let index = self.level_index(u, v);
-        (i32::from(self.levels[index]), i32::from(index + 1 < self.levels.len()))
-    }
-
-    #[inline(always)]
-    fn level_index(&self, u: f32, v: f32) -> usize {
-        if u.abs() > FREQUENCY_MAX || v.abs() > FREQUENCY_MAX {
-            return self.levels.len() - 1;
-        }
-        let (x, y) = if u < 0.0 { (-u, -v) } else { (u, v) };
-        let y = if y < 0.0 { y + 1.0 } else { y };
-        let column = (x * self.nx as f32 * 0.5 + 0.25) as usize;
-        let row = (y * self.ny as f32 * 0.5 + 0.25) as usize;
-        let rows = self.ny / 2;
-        column * rows + if row < rows { row } else { 0 }
-    }
 }

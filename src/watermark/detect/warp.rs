@@ -10,9 +10,11 @@ use std::f32::consts::FRAC_1_SQRT_2;
 use itertools::iproduct;
 use rustfft::num_complex::Complex32;
 
-use crate::detect::log_polar::LogPolarCorrelator;
+use crate::detect::log_polar::{LogPolarCorrelator, ScoredWarp};
 use crate::detect::spectrum::{Spectrum, Warp};
-use crate::signal::demodulate::{Aligner, Shift, Symbols, derotation, refine, soft_limit};
+use crate::signal::demodulate::{
+    Aligner, Shift, Shifts, Symbols, derotation, refine_shift, soft_limit,
+};
 use crate::signal::fold::phase_origin;
 use crate::signal::pattern::{Carrier, Pattern, SIDE};
 
@@ -34,6 +36,20 @@ pub(crate) struct Alignment {
     pub symbols: Symbols,
 }
 
+/// The result of [`best_centred`].
+pub(crate) struct CentredAlignments {
+    /// Best first.
+    pub best: Vec<Alignment>,
+    pub warps_tested: usize,
+}
+
+/// The power at the visible ones of some frequencies.
+struct MeanLevel {
+    power: f32,
+    visible_count: f32,
+}
+
+/// The magnitude test for one pattern.
 pub(crate) struct WarpSearch {
     log_polar: LogPolarCorrelator,
     /// Carrier frequencies, in cycles per unit.
@@ -44,8 +60,8 @@ pub(crate) struct WarpSearch {
 
 /// Maps a pattern frequency (cycles per unit) to an image frequency (cycles per pixel).
 #[inline(always)]
-fn project(warp: &Warp, [x, y]: [f32; 2]) -> (f32, f32) {
-    (warp[0][0] * x + warp[1][0] * y, warp[0][1] * x + warp[1][1] * y)
+fn project(warp: &Warp, [x, y]: [f32; 2]) -> [f32; 2] {
+    [warp[0][0] * x + warp[1][0] * y, warp[0][1] * x + warp[1][1] * y]
 }
 
 /// The directions in which a warp can be perturbed: scale, rotation, aspect, shear.
@@ -62,27 +78,27 @@ fn perturb(warp: &Warp, direction: &Warp, step: f32) -> Warp {
     [0, 1].map(|i| [0, 1].map(|j| warp[i][j] + step * part(i, j)))
 }
 
-/// Maximises `score` with fixed steps along `basis`. Returns the best score and warp.
+/// Maximises `score` with fixed steps along `basis`.
 fn hill_climb(
     start: Warp,
     basis: &[Warp],
     step: f32,
     mut score: impl FnMut(&Warp) -> f32,
-) -> (f32, Warp) {
-    let mut best = (score(&start), start);
+) -> ScoredWarp {
+    let mut best = ScoredWarp { score: score(&start), warp: start };
     for _ in 0..12 {
-        let before = best.0;
+        let before = best.score;
         for direction in basis {
             for step in [-step, step] {
-                let warp = perturb(&best.1, direction, step);
+                let warp = perturb(&best.warp, direction, step);
                 let score = score(&warp);
-                if score > best.0 {
-                    best = (score, warp);
+                if score > best.score {
+                    best = ScoredWarp { score, warp };
                     break;
                 }
             }
         }
-        if best.0 <= before {
+        if best.score <= before {
             break;
         }
     }
@@ -102,17 +118,18 @@ impl WarpSearch {
     /// Scores `warp` by how much more power the carrier frequencies have than the unused ones.
     fn contrast(&self, spectrum: &Spectrum, warp: &Warp) -> f32 {
         let mean = |frequencies: &[[f32; 2]]| {
-            let (mut sum, mut count) = (0, 0);
+            let mut sum = 0;
+            let mut count = 0;
             for &frequency in frequencies {
-                let (u, v) = project(warp, frequency);
-                let (level, visible) = spectrum.level(u, v);
-                sum += level;
-                count += visible;
+                let level = spectrum.level(project(warp, frequency));
+                sum += level.power;
+                count += i32::from(level.is_visible);
             }
-            (sum as f32 / (count as f32 + 10.0), count as f32)
+            MeanLevel { power: sum as f32 / (count as f32 + 10.0), visible_count: count as f32 }
         };
-        let ((on, count), (off, _)) = (mean(&self.occupied), mean(&self.nulls));
-        (on - off) * count.sqrt()
+        let carriers = mean(&self.occupied);
+        let nulls = mean(&self.nulls);
+        (carriers.power - nulls.power) * carriers.visible_count.sqrt()
     }
 
     /// Returns the likeliest similarity transforms, best first. `scales` is the search range in
@@ -124,25 +141,27 @@ impl WarpSearch {
         count: usize,
     ) -> Vec<Warp> {
         let candidates = self.log_polar.candidates(spectrum, scales, count);
-        let mut warps: Vec<(f32, Warp)> =
+        let mut warps: Vec<ScoredWarp> =
             candidates.into_iter().map(|warp| self.refine(spectrum, warp)).collect();
-        warps.sort_by(|a, b| b.0.total_cmp(&a.0));
-        warps.into_iter().map(|(_, warp)| warp).collect()
+        warps.sort_by(|a, b| b.score.total_cmp(&a.score));
+        warps.into_iter().map(|scored| scored.warp).collect()
     }
 
-    /// Refines `warp` by hill climbing. Returns its [`Self::contrast`] and the new warp.
-    pub fn refine(&self, spectrum: &Spectrum, warp: Warp) -> (f32, Warp) {
-        [0.002, 0.001, 0.0005].into_iter().fold((0.0, warp), |(_, warp), step| {
-            hill_climb(warp, &WARP_BASIS, step, |warp| self.contrast(spectrum, warp))
-        })
+    /// Refines `warp` by hill climbing on its [`Self::contrast`].
+    fn refine(&self, spectrum: &Spectrum, warp: Warp) -> ScoredWarp {
+        let mut best = ScoredWarp { score: 0.0, warp };
+        for step in [0.002, 0.001, 0.0005] {
+            best = hill_climb(best.warp, &WARP_BASIS, step, |warp| self.contrast(spectrum, warp));
+        }
+        best
     }
 }
 
 /// Returns the pilot symbols, with their keyed phases removed.
 fn pilots(pattern: &Pattern, spectrum: &Spectrum, warp: &Warp) -> Vec<Complex32> {
     let value = |carrier: &Carrier| {
-        let (u, v) = project(warp, carrier.frequency.vector());
-        soft_limit(spectrum.at(u, v)) * carrier.phase.conj()
+        let frequency = project(warp, carrier.frequency.vector());
+        soft_limit(spectrum.at(frequency)) * carrier.phase.conj()
     };
     pattern.pilots.iter().map(value).collect()
 }
@@ -156,7 +175,8 @@ pub(crate) fn best_by_phase(
     count: usize,
 ) -> Vec<Warp> {
     let score = |warp: &Warp| {
-        let [upright, rotated] = aligner.correlate(pattern, &pilots(pattern, spectrum, warp));
+        let Shifts { upright, rotated } =
+            aligner.correlate(pattern, &pilots(pattern, spectrum, warp));
         upright.score.max(rotated.score)
     };
     let scores: Vec<f32> = warps.iter().map(score).collect();
@@ -172,14 +192,12 @@ pub(crate) fn best_by_phase(
 /// Tests an upright image of each aspect ratio that is stretched to a region of `size` pixels. With
 /// `has_square_pixels`, also tests it cropped or padded to the region, around its centre. The shift
 /// is then known, so this finds a weaker watermark than [`best_by_phase`].
-///
-/// Returns the best alignments, best first, and the number of warps tested.
 pub(crate) fn best_centred(
     pattern: &Pattern,
     spectrum: &Spectrum,
     size: [usize; 2],
     has_square_pixels: bool,
-) -> (Vec<Alignment>, usize) {
+) -> CentredAlignments {
     let errors: Vec<[f32; 2]> = iproduct!(CENTRE_ERRORS, CENTRE_ERRORS).map(Into::into).collect();
     let derotations: Vec<_> = errors.iter().map(|&error| derotation(pattern, error)).collect();
     let test = |extent: [f32; 2], scales: [f32; 2]| {
@@ -203,18 +221,20 @@ pub(crate) fn best_centred(
         for extent in [[long, short], [short, long]] {
             let [x, y] = [0, 1].map(|axis| extent[axis] / size[axis] as f32);
             let is_plausible = x.max(y) <= STRETCH_MAX * x.min(y);
-            results.extend(is_plausible.then(|| test(extent, [x, y])).flatten());
+            if is_plausible {
+                results.extend(test(extent, [x, y]));
+            }
             if has_square_pixels {
                 results.extend([x, y].into_iter().filter_map(|scale| test(extent, [scale; 2])));
             }
         }
     }
-    let tested = results.len();
+    let warps_tested = results.len();
     results.retain(|(_, shift)| shift.score >= CENTRED_SCORE_MIN);
-    results.sort_by(|a, b| b.1.score.total_cmp(&a.1.score));
+    results.sort_by(|(_, a), (_, b)| b.score.total_cmp(&a.score));
     let best = results.into_iter().take(CENTRED_MAX);
     let fits = best.map(|(warp, shift)| Alignment::optimise(pattern, spectrum, warp, shift, &[]));
-    (fits.collect(), tested)
+    CentredAlignments { best: fits.collect(), warps_tested }
 }
 
 /// Returns the real part of the sum of the products.
@@ -235,12 +255,11 @@ impl Alignment {
         warp: Warp,
         score_min: f32,
     ) -> Option<Self> {
-        let [upright, rotated] = aligner.correlate(pattern, &pilots(pattern, spectrum, &warp));
-        let (shift, warp) = if upright.score >= rotated.score {
-            (upright, warp)
-        } else {
-            (rotated, warp.map(|row| row.map(|v| -v)))
-        };
+        let Shifts { upright, rotated } =
+            aligner.correlate(pattern, &pilots(pattern, spectrum, &warp));
+        let is_upright = upright.score >= rotated.score;
+        let shift = if is_upright { upright } else { rotated };
+        let warp = if is_upright { warp } else { warp.map(|row| row.map(|v| -v)) };
         (shift.score >= score_min).then(|| Self::optimise(pattern, spectrum, warp, shift, &[]))
     }
 
@@ -259,24 +278,23 @@ impl Alignment {
         let size = (warp[0][0] * warp[1][1] - warp[0][1] * warp[1][0]).abs().sqrt();
         let extent = spectrum.extent * size;
         for units in [0.5, 0.25, 0.12] {
-            shift = refine(pattern, &pilots(pattern, spectrum, &warp), shift);
+            shift = refine_shift(pattern, &pilots(pattern, spectrum, &warp), shift);
             let phasors = derotation(pattern, shift.offset);
             let score = |warp: &Warp| {
-                let (mut sum, mut power) = (0.0, 1e-9);
+                let mut sum = 0.0;
+                let mut power = 1e-9;
                 for (value, phasor) in pilots(pattern, spectrum, warp).iter().zip(&phasors) {
                     sum += (value * phasor).re;
                     power += value.norm_sqr();
                 }
                 sum / (0.5f32 * power).sqrt()
             };
-            (_, warp) = hill_climb(warp, basis, units / extent * FRAC_1_SQRT_2, score);
+            warp = hill_climb(warp, basis, units / extent * FRAC_1_SQRT_2, score).warp;
         }
         let start = Shift { score: 0.0, ..shift };
-        let shift = refine(pattern, &pilots(pattern, spectrum, &warp), start);
-        let symbols = Symbols::new(pattern, |frequency| {
-            let (u, v) = project(&warp, frequency.vector());
-            spectrum.at(u, v)
-        });
+        let shift = refine_shift(pattern, &pilots(pattern, spectrum, &warp), start);
+        let symbols =
+            Symbols::new(pattern, |frequency| spectrum.at(project(&warp, frequency.vector())));
         Self { warp, shift, symbols }
     }
 }

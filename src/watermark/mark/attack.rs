@@ -8,7 +8,10 @@ use crate::signal::pattern::SIDE;
 use crate::vision::plane::{ImageView, Plane};
 
 /// The long side in pixels, and the JPEG quality, of [`Attack::Upload`].
-const UPLOAD: (f64, f32) = (1080.0, 70.0);
+const UPLOAD_LONG_SIDE: f64 = 1080.0;
+const UPLOAD_JPEG_QUALITY: f32 = 70.0;
+/// The JPEG quality of [`Attack::Brightness`].
+const BRIGHTNESS_JPEG_QUALITY: f32 = 90.0;
 /// The grey levels that a change of brightness by 5 % clips, at the dark or the light end.
 const CLIPPED_LEVELS: u8 = 13;
 
@@ -24,24 +27,34 @@ const QUANTISATION: [[u8; 8]; 8] = [
     [72, 92, 95, 98, 112, 100, 103, 99],
 ];
 
-/// Returns the image after `attack`, at the detector's resolution or less. Also returns the factor
-/// by which it was downscaled.
-pub(crate) fn simulate(image: &ImageView, attack: Attack) -> (Plane, f64) {
-    let (width, height) = (image.width as f64, image.height as f64);
+/// An image after an attack.
+pub(crate) struct Attacked {
+    pub luma: Plane,
+    /// The factor by which it was downscaled.
+    pub factor: f64,
+}
+
+/// Returns the image after `attack`, at the detector's resolution or less.
+pub(crate) fn simulate(image: &ImageView, attack: Attack) -> Attacked {
+    let width = image.width as f64;
+    let height = image.height as f64;
     let factor = ((width * height).sqrt() / SIDE).max(1.0);
     match attack {
-        Attack::None => (Plane::from_image(image, factor), factor),
+        Attack::None => Attacked { luma: Plane::from_image(image, factor), factor },
         Attack::Upload => {
-            let factor = factor.max(width.max(height) / UPLOAD.0);
-            (simulate_jpeg(Plane::from_image(image, factor), UPLOAD.1), factor)
+            let factor = factor.max(width.max(height) / UPLOAD_LONG_SIDE);
+            let small = Plane::from_image(image, factor);
+            Attacked { luma: simulate_jpeg(small, UPLOAD_JPEG_QUALITY), factor }
         }
         // Detection ignores offset and gain, so only the clipping matters.
         Attack::Brightness => {
-            let (low, high) = (CLIPPED_LEVELS, u8::MAX - CLIPPED_LEVELS);
+            let low = CLIPPED_LEVELS;
+            let high = u8::MAX - CLIPPED_LEVELS;
             let sample = (0..image.height).step_by(7).flat_map(|y| image.row(y));
             let excess: i64 = sample.map(|&v| i64::from(v > high) - i64::from(v < low)).sum();
             let range = if excess >= 0 { [0, high] } else { [low, u8::MAX] };
-            (simulate_jpeg(Plane::from_clipped_image(image, range, factor), 90.0), factor)
+            let clipped = Plane::from_clipped_image(image, range, factor);
+            Attacked { luma: simulate_jpeg(clipped, BRIGHTNESS_JPEG_QUALITY), factor }
         }
     }
 }

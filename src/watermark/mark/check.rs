@@ -22,9 +22,10 @@ const VISIBLE_SHARE: f64 = 0.25;
 pub(crate) fn check(embedder: &Embedder, image: &Image, id: u64) -> Vec<RobustnessCheck> {
     let run = |luma: &Image, background, attack| {
         let view = ImageView::from_grey(luma);
-        let (plane, factor) = simulate(&view, attack);
+        let attacked = simulate(&view, attack);
         let frame = Frame { pixels: [view.width, view.height] };
-        let score = (embedder.score(&plane, frame, factor, id).max(0.0) * 10.0).round() / 10.0;
+        let score = embedder.score(&attacked.luma, frame, attacked.factor, id);
+        let score = (score.max(0.0) * 10.0).round() / 10.0;
         RobustnessCheck { attack, background, score, detected: score >= DETECTED_SCORE }
     };
     let all = [Attack::None, Attack::Upload, Attack::Brightness];

@@ -47,8 +47,14 @@ const NOISE_SCORE: f32 = 6.0;
 const LONG_SIDE_ROBUST: u32 = 512;
 /// Below this quality, `auto` prefers WebP to JPEG.
 const JPEG_QUALITY_MIN: u8 = 80;
-/// A larger growth of the file gets a warning: for a lossy original and copy, and for others.
-const GROWTH_MAX: [u64; 2] = [2, 5];
+/// A lossy copy of a lossy original gets a warning if it is more than this many times as large.
+const LOSSY_GROWTH_MAX: u64 = 2;
+/// The same limit if the original or the copy is lossless.
+const LOSSLESS_GROWTH_MAX: u64 = 5;
+/// A stronger watermark is more visible, so its merit must be higher by this much.
+const MERIT_MARGIN: f32 = 0.5;
+/// The same margin for a watermark that changes the background.
+const BACKGROUND_MERIT_MARGIN: f32 = 4.0;
 
 /// The user's choices for the copies of an image.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -100,6 +106,31 @@ struct Raster {
     metadata: AncillaryChunks,
     /// `None` for a PNG.
     encoder: Option<LossyEncoder>,
+}
+
+/// The result of checking a trial copy at one strength.
+struct Trial {
+    strength: Strength,
+    /// The lossy encoder that suits this strength, if the copies need one.
+    encoder: Option<LossyEncoder>,
+    /// The sum of the scores of all checks, each limited to the range in which it matters.
+    merit: f32,
+    lowest_score: f32,
+}
+
+impl Trial {
+    fn new(strength: Strength, encoder: Option<LossyEncoder>, checks: &[RobustnessCheck]) -> Self {
+        let scores = checks.iter().map(|check| check.score.clamp(NOISE_SCORE, AMPLE_SCORE));
+        Self { strength, encoder, merit: scores.sum(), lowest_score: lowest_score(checks) }
+    }
+
+    fn is_ample(&self) -> bool {
+        self.lowest_score >= AMPLE_SCORE
+    }
+
+    fn is_adequate(&self) -> bool {
+        self.lowest_score >= ADEQUATE_SCORE
+    }
 }
 
 /// A watermarked copy whose watermark is readable.
@@ -182,7 +213,7 @@ impl HostImage {
         let file = self.encode(embedder.signal(&self.plan, self.strength, id))?;
         let checks = match self.ample_checks.get() {
             Some(checks) => checks.clone(),
-            None => check(embedder, &decode_own_copy(&file)?, id),
+            None => check_file(embedder, &file, id)?,
         };
         if !checks[0].detected {
             return Err(WatermarkError::Unreadable { remedy: self.remedy(&checks) });
@@ -190,7 +221,7 @@ impl HostImage {
         if lowest_score(&checks) >= AMPLE_SCORE {
             self.ample_checks.get_or_init(|| checks.clone());
         }
-        let (width, height) = (self.width, self.height);
+        let Self { width, height, .. } = *self;
         let weakness = if width.max(height) < LONG_SIDE_ROBUST {
             Some(Warning::Small { width, height })
         } else {
@@ -219,27 +250,23 @@ impl HostImage {
             (false, Some(_)) => LOSSY_BOOSTS.map(|boost| Strength { boost, ..base }).to_vec(),
             (false, None) => return Ok(()),
         };
-        let (mut best, mut is_adequate) = ((f32::MIN, base, None), false);
+        let mut best =
+            Trial { strength: base, encoder: None, merit: f32::MIN, lowest_score: f32::MIN };
         for strength in strengths {
             let changes_background = strength.graphic.changes_background();
-            if is_adequate && changes_background {
+            if best.is_ample() || (best.is_adequate() && changes_background) {
                 break;
             }
-            let checks = self.trial(embedder, strength, may_be_webp)?;
-            let scores = checks.iter().map(|check| check.score.clamp(NOISE_SCORE, AMPLE_SCORE));
-            let (merit, lowest) = (scores.sum::<f32>(), lowest_score(&checks));
-            // A more visible watermark must be clearly better.
-            let margin = if changes_background { 4.0 } else { 0.5 };
-            if lowest >= AMPLE_SCORE || merit > best.0 + margin {
-                (best, is_adequate) = ((merit, strength, self.encoder()), lowest >= ADEQUATE_SCORE);
-            }
-            if lowest >= AMPLE_SCORE {
-                break;
+            let checks = self.check_trial_copy(embedder, strength, may_be_webp)?;
+            let trial = Trial::new(strength, self.encoder(), &checks);
+            let margin = if changes_background { BACKGROUND_MERIT_MARGIN } else { MERIT_MARGIN };
+            if trial.is_ample() || trial.merit > best.merit + margin {
+                best = trial;
             }
         }
-        self.strength = best.1;
+        self.strength = best.strength;
         if let HostData::Raster(raster) = &mut self.data {
-            raster.encoder = best.2;
+            raster.encoder = best.encoder;
         }
         if self.strength.graphic.changes_background() {
             self.warnings.push(Warning::BackgroundChanged);
@@ -249,7 +276,7 @@ impl HostImage {
 
     /// Checks a trial copy. Also adjusts the lossy encoder, so that the copy of a lossy original is
     /// at most twice as large. With `may_be_webp`, that can replace JPEG by WebP.
-    fn trial(
+    fn check_trial_copy(
         &mut self,
         embedder: &Embedder,
         strength: Strength,
@@ -262,7 +289,7 @@ impl HostImage {
                 let marked = signal.apply(image, *white);
                 let Some(encoder) = encoder else { return Ok(check(embedder, &marked, 0)) };
                 // Leave a margin, because the size is estimated and differs between copies.
-                let bytes_max = self.file_bytes * 2 * 93 / 100;
+                let bytes_max = self.file_bytes * LOSSY_GROWTH_MAX * 93 / 100;
                 let bytes_max = bytes_max.saturating_sub(metadata.bytes() as u64);
                 let bytes_max = self.is_lossy.then_some(bytes_max);
                 *encoder = encoder.format.fit(&marked, bytes_max)?;
@@ -278,7 +305,7 @@ impl HostImage {
             }
         };
         drop(signal);
-        Ok(check(embedder, &decode_own_copy(&file)?, 0))
+        check_file(embedder, &file, 0)
     }
 
     fn encode(&self, mut signal: WatermarkSignal<'_>) -> Result<Bytes, ImageError> {
@@ -286,15 +313,14 @@ impl HostImage {
             HostData::Jpeg(jpeg) => Ok(jpeg.with_changes(|y, row| signal.row(y, row))?.into()),
             HostData::Raster(Raster { image, white, metadata, encoder }) => {
                 let marked = signal.apply(image, *white);
-                match encoder {
-                    Some(encoder) => Ok(encoder.encode(&marked, metadata)?.into()),
-                    None => {
-                        let chunks = metadata.chunks(MetadataPolicy::Keep);
-                        Ok(match self.plan.is_graphic() {
-                            true => png::encode_graphic(&marked, chunks),
-                            false => png::encode_with(&marked, Filter::Adaptive, chunks),
-                        })
-                    }
+                if let Some(encoder) = encoder {
+                    return Ok(encoder.encode(&marked, metadata)?.into());
+                }
+                let chunks = metadata.chunks(MetadataPolicy::Keep);
+                if self.plan.is_graphic() {
+                    Ok(png::encode_graphic(&marked, chunks))
+                } else {
+                    Ok(png::encode_with(&marked, Filter::Adaptive, chunks))
                 }
             }
         }
@@ -319,9 +345,11 @@ impl HostImage {
     }
 
     fn growth(&self, copy: &[u8]) -> Option<Warning> {
-        let (original_bytes, copy_bytes) = (self.file_bytes, copy.len() as u64);
+        let original_bytes = self.file_bytes;
+        let copy_bytes = copy.len() as u64;
         let is_png = matches!(self.data, HostData::Raster(Raster { encoder: None, .. }));
-        let factor_max = GROWTH_MAX[usize::from(is_png || !self.is_lossy)];
+        let stays_lossy = self.is_lossy && !is_png;
+        let factor_max = if stays_lossy { LOSSY_GROWTH_MAX } else { LOSSLESS_GROWTH_MAX };
         let warning = Warning::Growth { original_bytes, copy_bytes, is_png };
         (copy_bytes > factor_max * original_bytes).then_some(warning)
     }
@@ -344,7 +372,9 @@ fn open_jpeg(
 ) -> Result<Jpeg, ImageError> {
     let (filtered, losses) = metadata::filter_jpeg(file, policy);
     let jpeg = Jpeg::read(&filtered, COVER_PIXELS_MAX)?;
-    warnings.extend(jpeg.has_stray_data().then_some(Warning::Loss(Loss::StrayData)));
+    if jpeg.has_stray_data() {
+        warnings.push(Warning::Loss(Loss::StrayData));
+    }
     warnings.extend(losses.into_iter().map(Warning::Loss));
     Ok(jpeg)
 }
@@ -355,9 +385,10 @@ fn open_raster(
     warnings: &mut Vec<Warning>,
 ) -> Result<Raster, WatermarkError> {
     let (metadata, losses) = source.ancillary().filtered(options.metadata);
-    warnings
-        .extend(source.conversion_losses().into_iter().chain(losses).unique().map(Warning::Loss));
-    let (is_lossy, is_webp) = (source.is_lossy(), source.format() == FileFormat::WebP);
+    let losses = source.conversion_losses().into_iter().chain(losses);
+    warnings.extend(losses.unique().map(Warning::Loss));
+    let is_lossy = source.is_lossy();
+    let is_webp = source.format() == FileFormat::WebP;
     let mut image = source.decode_upright()?;
     let is_transparent = options.background.is_none() && contrasting_background(&image).is_some();
     let format = match options.format {
@@ -368,13 +399,17 @@ fn open_raster(
             let jpeg = (!is_transparent && !is_webp).then_some(LossyFormat::Jpeg);
             jpeg.into_iter()
                 .chain([LossyFormat::WebP])
-                .find(|&it| check_format(it, &image.shape, &metadata).is_ok())
+                .find(|&format| check_format(format, &image.shape, &metadata).is_ok())
         }
         CopyFormat::Auto | CopyFormat::Png => None,
     };
-    format.map(|format| check_format(format, &image.shape, &metadata)).transpose()?;
-    warnings.extend((is_transparent && is_stencil(&image)).then_some(Warning::UnmarkedAlpha));
-    if options.background.is_some() || format.is_some() && !is_transparent {
+    if let Some(format) = format {
+        check_format(format, &image.shape, &metadata)?;
+    }
+    if is_transparent && is_stencil(&image) {
+        warnings.push(Warning::UnmarkedAlpha);
+    }
+    if options.background.is_some() || (format.is_some() && !is_transparent) {
         image = flatten(image, options.background.unwrap_or(Background::White));
     }
     if format.is_some() && image.shape.sample_bytes == 2 {
@@ -383,6 +418,16 @@ fn open_raster(
     }
     let encoder = format.map(|format| LossyEncoder { format, quality: JPEG_QUALITY_MIN });
     Ok(Raster { white: white_level(&image), image, metadata, encoder })
+}
+
+/// Decodes a copy as a trace would, and checks it.
+fn check_file(
+    embedder: &Embedder,
+    file: &[u8],
+    id: u64,
+) -> Result<Vec<RobustnessCheck>, ImageError> {
+    let image = decode_own_copy(file)?;
+    Ok(check(embedder, &image, id))
 }
 
 /// Checks that `format` can store the image with its colours.
@@ -406,7 +451,8 @@ fn check_format(
 fn quantisation_gain(jpeg: &Jpeg, mut signal: WatermarkSignal<'_>) -> f32 {
     /// The number of block rows and block columns to sample.
     const SAMPLES: usize = 48;
-    let (width, height) = (usize::from(jpeg.width()), usize::from(jpeg.height()));
+    let width = usize::from(jpeg.width());
+    let height = usize::from(jpeg.height());
     let starts = |length: usize| (0..length - 7).step_by(8 * (length / 8).div_ceil(SAMPLES));
     let steps = jpeg.luma().steps;
     let mut coefficients = Vec::new();
@@ -425,7 +471,8 @@ fn quantisation_gain(jpeg: &Jpeg, mut signal: WatermarkSignal<'_>) -> f32 {
         let rounded = |(value, step): &(f32, f32)| (value * gain / step).round() * step * value;
         coefficients.iter().map(rounded).sum()
     };
-    let (mut low, mut high) = (1.0, GAIN_MAX);
+    let mut low = 1.0;
+    let mut high = GAIN_MAX;
     for _ in 0..8 {
         let middle = (low + high) / 2.0;
         if retained(middle) < target { low = middle } else { high = middle }

@@ -38,12 +38,22 @@ const TARGET_SCORE: f32 = 8.0;
 /// The code word has three times as many carriers as the pilots, so its score is about 1.7 times
 /// theirs. A ratio below this one means that the pilots overstate the watermark.
 const WORD_TO_PILOTS_MIN: f32 = 1.3;
+/// The range of the calibrated strength, as PSNR in dB.
 const WEAKEST_DB: f64 = 50.0;
 const STRONGEST_DB: f64 = 43.0;
+/// The score falls by about this much for each dB of PSNR.
+const SCORE_PER_DB: f64 = 0.8;
+/// The first attack of the calibration downscales to this long side in pixels, and compresses.
+const DOWNSCALED_SIDE: f64 = 800.0;
+const DOWNSCALED_JPEG_QUALITY: f32 = 60.0;
+/// The second attack crops to the central quarter, and compresses.
+const CROPPED_JPEG_QUALITY: f32 = 70.0;
 /// The gain of the mask in the textured areas of a graphic. A typical photo gets about as much.
 const GRAPHIC_GAIN: f32 = 0.35;
 
-/// Embeds watermarks with one key. Create it once and reuse it.
+/// Embeds watermarks with one key. Pass it to [`HostImage`](crate::HostImage).
+///
+/// Create it once and share it between threads.
 pub struct Embedder {
     pattern: Pattern,
     fingerprints: Fingerprints,
@@ -91,13 +101,38 @@ pub(crate) struct WatermarkSignal<'a> {
     mask_row: Vec<f32>,
 }
 
+/// The correlations of an image with the pattern, in standard deviations.
+struct PatternScores {
+    pilots: f32,
+    word: f32,
+}
+
+/// How an image is stored, relative to the upright image.
+struct StoredAxes {
+    is_transposed: bool,
+    reverses_x: bool,
+    reverses_y: bool,
+}
+
+/// One pixel of a trial watermark, in grey levels.
+struct TrialPixel {
+    /// The signal at a gain of 1.
+    delta: f32,
+    luma: f32,
+}
+
 impl Embedder {
     /// Derives the pattern from `key` and plans the FFTs.
     pub fn new(key: &Key) -> Self {
-        let (pattern, fingerprints) = (Pattern::new(key), Fingerprints::new(key));
         let unit_fft = FftPlannerScalar::new().plan_fft_forward(PERIOD);
         let aligner = Aligner::new(unit_fft.clone());
-        Self { pattern, fingerprints, code: PolarCode::new(), unit_fft, aligner }
+        Self {
+            pattern: Pattern::new(key),
+            fingerprints: Fingerprints::new(key),
+            code: PolarCode::new(),
+            unit_fft,
+            aligner,
+        }
     }
 
     /// Computes the perceptual mask and the embedding strength for `image`, as it is stored.
@@ -109,31 +144,36 @@ impl Embedder {
         image: &ImageView,
         orientation: Orientation,
     ) -> Result<WatermarkPlan, WatermarkError> {
-        let (width, height) = (image.width, image.height);
-        let (long, short) = (width.max(height), width.min(height));
+        let width = image.width;
+        let height = image.height;
+        let long = width.max(height);
+        let short = width.min(height);
         if long < LONG_SIDE_MIN || short < SHORT_SIDE_MIN.max(long / ASPECT_RATIO_MAX) {
             return Err(WatermarkError::TooSmall { width, height });
         }
         let side = ((width * height) as f64).sqrt();
-        let (units_per_pixel, factor) = (SIDE / side, (side / PLANNING_SIDE_MAX).ceil());
+        let units_per_pixel = SIDE / side;
+        let factor = (side / PLANNING_SIDE_MAX).ceil();
         let luma = Plane::from_image(image, factor);
-        let (mask, mask_factor) = perceptual_mask(&luma, units_per_pixel * factor);
-        let (gain, graphic) = if is_graphic(image) {
+        let mask = perceptual_mask(&luma, units_per_pixel * factor);
+        let is_graphic = is_graphic(image);
+        let gain = if is_graphic {
             drop(luma);
-            (GRAPHIC_GAIN, Some(GraphicMask::new(image, units_per_pixel)))
+            GRAPHIC_GAIN
         } else {
             let trial = WatermarkPlan {
                 width: luma.width,
                 height: luma.height,
-                mask: upsample(&mask, [luma.width, luma.height], mask_factor),
+                mask: upsample(&mask.values, [luma.width, luma.height], mask.factor),
                 graphic: None,
                 orientation: Orientation::NoTransforms,
                 units_per_pixel: units_per_pixel * factor,
                 gain: 1.0,
             };
-            (self.calibrate(&trial, luma), None)
+            self.calibrate(&trial, luma)
         };
-        let mask = upsample(&mask, [width, height], mask_factor * factor);
+        let graphic = is_graphic.then(|| GraphicMask::new(image, units_per_pixel));
+        let mask = upsample(&mask.values, [width, height], mask.factor * factor);
         Ok(WatermarkPlan { width, height, mask, graphic, orientation, units_per_pixel, gain })
     }
 
@@ -159,35 +199,39 @@ impl Embedder {
     /// the image of `frame`, downscaled by `factor`.
     pub(crate) fn score(&self, luma: &Plane, frame: Frame, factor: f64, id: u64) -> f32 {
         let residual = prefilter(luma);
-        let [_, word] = self.scores(&residual, frame.units_per_pixel() * factor, id);
+        let word = self.scores(&residual, frame.units_per_pixel() * factor, id).word;
         let taps = |axis: usize| {
-            let (from, to) = (residual.size()[axis], frame.samples()[axis]);
+            let from = residual.size()[axis];
+            let to = frame.samples()[axis];
             LerpTaps::stretched(from, to, to as f64 * factor / frame.pixels[axis] as f64)
         };
         let samples = UpsampledPlane::new(&residual, &taps(0), taps(1)).to_plane();
-        word.min(self.fingerprints.correlate(id, &Evidence::new(&samples)).iter().sum())
+        let tiles = self.fingerprints.correlate(id, &Evidence::new(&samples));
+        word.min(tiles.iter().sum())
     }
 
-    /// Returns the correlations of a prefiltered image with the pilots and with the code word of `id`.
-    fn scores(&self, residual: &Plane, units_per_pixel: f64, id: u64) -> [f32; 2] {
+    /// Returns the correlations of a prefiltered image with the pilots and the code word of `id`.
+    fn scores(&self, residual: &Plane, units_per_pixel: f64, id: u64) -> PatternScores {
         let folded = FoldedSpectrum::new(residual, [units_per_pixel; 2], &self.unit_fft);
         let symbols = folded.symbols(&self.pattern, [[1, 0], [0, 1]]);
         let shift = self.aligner.shift(&self.pattern, &symbols);
         let llr = symbols.llr(&self.pattern, shift.offset);
-        [shift.score, correlation(&self.code.encode(id), &llr) as f32]
+        PatternScores { pilots: shift.score, word: correlation(&self.code.encode(id), &llr) as f32 }
     }
 
     /// Returns the lowest gain that survives two attacks: downscaling and cropping, each followed
     /// by JPEG compression. `plan` must have a gain of 1.
     fn calibrate(&self, plan: &WatermarkPlan, mut luma: Plane) -> f32 {
-        let (width, height) = (luma.width, luma.height);
+        let width = luma.width;
+        let height = luma.height;
         let mut signal = self.signal(plan, Strength::default(), 0);
         let mut delta = vec![0.0; width];
         // Sampling every 7th row is accurate enough for the PSNR.
         let mut sample = Vec::new();
         for y in (3..height).step_by(7) {
             signal.row(y, &mut delta);
-            sample.extend(delta.iter().zip(luma.row(y)).map(|(&delta, &luma)| (delta, luma)));
+            let pixels = delta.iter().zip(luma.row(y));
+            sample.extend(pixels.map(|(&delta, &luma)| TrialPixel { delta, luma }));
         }
         let gain = gain_for_psnr(&sample, TRIAL_DB);
         for y in 0..height {
@@ -195,18 +239,19 @@ impl Embedder {
             let pixels = luma.row_mut(y).iter_mut().zip(&delta);
             vectorised(|| pixels.for_each(|(v, delta)| *v = add_rounded(*v, gain * delta)));
         }
-        let factor = (width.max(height) as f64 / 800.0).max(1.0);
-        let small = simulate_jpeg(luma.downscale(factor), 60.0);
-        let crop = simulate_jpeg(luma.crop(width / 4, height / 4, width / 2, height / 2), 70.0);
+        let factor = (width.max(height) as f64 / DOWNSCALED_SIDE).max(1.0);
+        let small = simulate_jpeg(luma.downscale(factor), DOWNSCALED_JPEG_QUALITY);
+        let crop = luma.crop(width / 4, height / 4, width / 2, height / 2);
+        let crop = simulate_jpeg(crop, CROPPED_JPEG_QUALITY);
         drop(luma);
         let score = |plane, factor: f64| {
-            let [pilots, word] = self.scores(&prefilter(plane), plan.units_per_pixel * factor, 0);
+            let scores = self.scores(&prefilter(plane), plan.units_per_pixel * factor, 0);
             // An earlier watermark adds to the pilots, but interferes with the code word.
-            pilots.min(word / WORD_TO_PILOTS_MIN)
+            scores.pilots.min(scores.word / WORD_TO_PILOTS_MIN)
         };
         let score = score(&small, factor).min(score(&crop, 1.0));
-        // Extrapolate to the PSNR that gives `TARGET_SCORE`. The score falls by about 0.8 per dB.
-        let strength_db = TRIAL_DB + f64::from(score - TARGET_SCORE) / 0.8;
+        // Extrapolate to the PSNR that gives `TARGET_SCORE`.
+        let strength_db = TRIAL_DB + f64::from(score - TARGET_SCORE) / SCORE_PER_DB;
         gain_for_psnr(&sample, strength_db.clamp(STRONGEST_DB, WEAKEST_DB))
     }
 }
@@ -224,30 +269,40 @@ impl WatermarkPlan {
 
     /// Returns the frame of the upright image.
     fn frame(&self) -> Frame {
-        let (width, height) = (self.width, self.height);
-        Frame { pixels: if self.stored_axes().0 { [height, width] } else { [width, height] } }
+        let Self { width, height, .. } = *self;
+        Frame {
+            pixels: if self.stored_axes().is_transposed {
+                [height, width]
+            } else {
+                [width, height]
+            },
+        }
     }
 
     /// Interpolates an upright `layer` to the stored image. `taps` gets the length of one axis in
     /// the layer and in the image.
     fn lay_over(&self, layer: Plane, taps: impl Fn(usize, usize) -> LerpTaps) -> UpsampledPlane {
-        let (is_transposed, flips_x, flips_y) = self.stored_axes();
-        let layer = if is_transposed { layer.transposed() } else { layer };
-        let x_taps = taps(layer.width, self.width).reversed_if(flips_x);
-        UpsampledPlane::new(&layer, &x_taps, taps(layer.height, self.height).reversed_if(flips_y))
+        let axes = self.stored_axes();
+        let layer = if axes.is_transposed { layer.transposed() } else { layer };
+        let x_taps = taps(layer.width, self.width).reversed_if(axes.reverses_x);
+        let y_taps = taps(layer.height, self.height).reversed_if(axes.reverses_y);
+        UpsampledPlane::new(&layer, &x_taps, y_taps)
     }
 
-    /// Returns whether the stored image is transposed, and whether its x and y axes are reversed.
-    fn stored_axes(&self) -> (bool, bool, bool) {
+    fn stored_axes(&self) -> StoredAxes {
+        let plain = StoredAxes { is_transposed: false, reverses_x: false, reverses_y: false };
+        let transposed = StoredAxes { is_transposed: true, ..plain };
         match self.orientation {
-            Orientation::NoTransforms => (false, false, false),
-            Orientation::FlipHorizontal => (false, true, false),
-            Orientation::FlipVertical => (false, false, true),
-            Orientation::Rotate180 => (false, true, true),
-            Orientation::Rotate90FlipH => (true, false, false),
-            Orientation::Rotate270 => (true, true, false),
-            Orientation::Rotate90 => (true, false, true),
-            Orientation::Rotate270FlipH => (true, true, true),
+            Orientation::NoTransforms => plain,
+            Orientation::FlipHorizontal => StoredAxes { reverses_x: true, ..plain },
+            Orientation::FlipVertical => StoredAxes { reverses_y: true, ..plain },
+            Orientation::Rotate180 => StoredAxes { reverses_x: true, reverses_y: true, ..plain },
+            Orientation::Rotate90FlipH => transposed,
+            Orientation::Rotate270 => StoredAxes { reverses_x: true, ..transposed },
+            Orientation::Rotate90 => StoredAxes { reverses_y: true, ..transposed },
+            Orientation::Rotate270FlipH => {
+                StoredAxes { reverses_x: true, reverses_y: true, ..transposed }
+            }
         }
     }
 }
@@ -261,7 +316,7 @@ impl WatermarkSignal<'_> {
         vectorised(|| delta.iter_mut().zip(&*mask_row).for_each(|(delta, chip)| *delta += chip));
         if let Some(graphic) = &plan.graphic {
             plan.mask.write_row(y, plan.gain, mask_row);
-            return graphic.shape_row(y, strength.graphic, (mask_row, strength.boost), delta);
+            return graphic.shape_row(y, strength.graphic, mask_row, strength.boost, delta);
         }
         plan.mask.write_row(y, plan.gain * strength.boost, mask_row);
         vectorised(|| delta.iter_mut().zip(mask_row).for_each(|(delta, mask)| *delta *= *mask));
@@ -335,13 +390,13 @@ fn add_rounded(luma: f32, delta: f32) -> f32 {
     (luma + round_to_i32(delta) as f32).clamp(0.0, 255.0)
 }
 
-/// Returns the gain that gives a PSNR of `psnr_db`, after rounding and clipping. `sample` has pairs
-/// of the signal and the luma.
-fn gain_for_psnr(sample: &[(f32, f32)], psnr_db: f64) -> f32 {
+/// Returns the gain that gives a PSNR of `psnr_db`, after rounding and clipping.
+fn gain_for_psnr(sample: &[TrialPixel], psnr_db: f64) -> f32 {
     let target_mse = 255.0f64.powi(2) / 10f64.powf(psnr_db / 10.0);
     (0..4).fold(0.25, |gain, _| {
-        let error = |&(delta, luma): &(f32, f32)| add_rounded(luma, gain * delta) - luma;
-        let square = |pair| i64::from(round_to_i32(error(pair))).pow(2);
+        let error =
+            |&TrialPixel { delta, luma }: &TrialPixel| add_rounded(luma, gain * delta) - luma;
+        let square = |pixel| i64::from(round_to_i32(error(pixel))).pow(2);
         let sum = vectorised(|| sample.iter().map(square).sum::<i64>());
         let mse = (sum as f64 / sample.len().max(1) as f64).max(1e-3);
         gain * (target_mse / mse).sqrt() as f32

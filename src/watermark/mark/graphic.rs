@@ -6,7 +6,7 @@
 
 use stegcluster_imaging::simd::vectorised;
 
-use crate::vision::plane::{ImageView, Plane, upsample};
+use crate::vision::plane::{ImageView, Plane, RowPair, upsample};
 
 /// Half the width of the widest stroke, in pattern units.
 const STROKE_RADIUS: f64 = 5.0;
@@ -16,6 +16,8 @@ const BACKGROUND_SIGMA: f64 = 10.0;
 const LIGHT_STROKE_MAX: f32 = 0.05;
 /// A step between neighbouring pixels of at least this many grey levels is a sharp edge.
 const SHARP_STEP: u8 = 48;
+/// A block is flat if its grey levels differ by at most this much.
+const FLAT_RANGE: u8 = 2;
 
 /// The strength of each part of the watermark in a graphic.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -46,35 +48,60 @@ impl GraphicStrength {
     }
 }
 
+/// The contrast within a block of 8x8 pixels, in grey levels.
+struct BlockContrast {
+    /// The difference between the lightest and the darkest pixel.
+    range: u8,
+    /// The largest difference between horizontal or vertical neighbours.
+    step: u8,
+}
+
+impl BlockContrast {
+    /// Measures the block at column `x` of a `band` of 8 rows, each of `width` pixels.
+    fn measure(band: &[u8], width: usize, x: usize) -> Self {
+        let mut low = u8::MAX;
+        let mut high = 0;
+        let mut step = 0;
+        let mut above = &band[x..][..8];
+        for row in band.chunks_exact(width).map(|row| &row[x..][..8]) {
+            for i in 0..8 {
+                low = low.min(row[i]);
+                high = high.max(row[i]);
+                let left = row[i.saturating_sub(1)];
+                step = step.max(row[i].abs_diff(left)).max(row[i].abs_diff(above[i]));
+            }
+            above = row;
+        }
+        Self { range: high - low, step }
+    }
+
+    fn is_flat(&self) -> bool {
+        self.range <= FLAT_RANGE
+    }
+}
+
 /// Returns true if the image has large flat areas that end at sharp edges, or is nearly all flat.
 /// The smooth areas of a photo, such as the sky, have few such edges.
 pub(crate) fn is_graphic(image: &ImageView) -> bool {
     let blocks_wide = image.width / 8;
-    let (mut blocks, mut flat, mut sharp_beside_flat) = (0, 0, 0);
+    let mut blocks = 0;
+    let mut flat = 0;
+    let mut sharp_beside_flat = 0;
     // Every third row of 8x8 blocks is enough.
     for band in image.samples.chunks_exact(8 * image.width).step_by(3) {
-        // The range of each block, and its largest horizontal or vertical step.
-        let measure = |block: usize| {
-            let (mut low, mut high, mut step) = (u8::MAX, 0, 0);
-            let mut above = &band[8 * block..][..8];
-            for row in band.chunks_exact(image.width).map(|row| &row[8 * block..][..8]) {
-                for x in 0..8 {
-                    (low, high) = (low.min(row[x]), high.max(row[x]));
-                    let left = row[x.saturating_sub(1)];
-                    step = step.max(row[x].abs_diff(left)).max(row[x].abs_diff(above[x]));
-                }
-                above = row;
-            }
-            (high - low, step)
-        };
-        let row: Vec<(u8, u8)> = (0..blocks_wide).map(measure).collect();
-        let is_flat = |block: &(u8, u8)| block.0 <= 2;
+        let measure = |block: usize| BlockContrast::measure(band, image.width, 8 * block);
+        let row: Vec<BlockContrast> = (0..blocks_wide).map(measure).collect();
         blocks += row.len();
-        flat += row.iter().filter(|block| is_flat(block)).count();
-        let is_border = |near: &&[(u8, u8)]| near[2].1 >= SHARP_STEP && near.iter().any(is_flat);
+        flat += row.iter().filter(|block| block.is_flat()).count();
+        let is_border = |near: &&[BlockContrast]| {
+            near[2].step >= SHARP_STEP && near.iter().any(BlockContrast::is_flat)
+        };
         sharp_beside_flat += row.windows(5).filter(is_border).count();
     }
-    10 * flat >= 8 * blocks || 4 * flat >= blocks && 25 * sharp_beside_flat >= blocks - flat
+    let is_nearly_all_flat = 10 * flat >= 8 * blocks;
+    let has_flat_areas = 4 * flat >= blocks;
+    let has_sharp_borders = 25 * sharp_beside_flat >= blocks - flat;
+    is_nearly_all_flat || (has_flat_areas && has_sharp_borders)
 }
 
 /// The strokes and flat areas of a graphic, at full resolution.
@@ -90,7 +117,7 @@ pub(crate) struct GraphicMask {
 impl GraphicMask {
     /// Analyses the image. Needs 3 bytes of memory per pixel, and keeps 2.
     pub fn new(image: &ImageView, units_per_pixel: f64) -> Self {
-        let (width, height, luma) = (image.width, image.height, image.samples);
+        let ImageView { width, height, samples: luma } = *image;
         let radius = (STROKE_RADIUS / units_per_pixel).round().max(2.0) as usize;
         let sigma = BACKGROUND_SIGMA / units_per_pixel;
         let factor = (sigma / 2.0).floor().max(1.0);
@@ -103,17 +130,20 @@ impl GraphicMask {
         let mut is_flat = vec![false; width];
         for y in 0..height {
             flat_pixels(image, y, &mut is_flat);
-            let (above, below, weight) = means.row(y);
+            let RowPair { above, below, weight } = means.rows_around(y);
             pixels.extend((0..width).map(|x| {
                 let at = y * width + x;
-                let (light, dark) = (i16::from(closing[at]), i16::from(!inverted_opening[at]));
+                let light = i16::from(closing[at]);
+                let dark = i16::from(!inverted_opening[at]);
                 // The background is the level that most neighbours have.
                 let mean = above[x] + weight * (below[x] - above[x]);
                 let background = if 2.0 * mean > f32::from(light + dark) { light } else { dark };
-                (((background - i16::from(luma[at])) / 4) << 1) as i8 | i8::from(is_flat[x])
+                let quarter_contrast = (background - i16::from(luma[at])) / 4;
+                (quarter_contrast << 1) as i8 | i8::from(is_flat[x])
             }));
         }
-        drop((closing, inverted_opening));
+        drop(closing);
+        drop(inverted_opening);
         Self { width, luma: luma.to_vec(), pixels, is_bright }
     }
 
@@ -122,19 +152,22 @@ impl GraphicMask {
         self.luma.len() + self.pixels.len()
     }
 
-    /// Turns row `y` of the unit-variance pattern into the signal, in grey levels. `textured` is the
-    /// signal's standard deviation outside flat areas. `gain` multiplies all but the stroke signal.
+    /// Turns row `y` of the unit-variance pattern into the signal, in grey levels. `textured` is
+    /// the signal's standard deviation outside flat areas. `gain` multiplies all but the stroke
+    /// signal.
     pub fn shape_row(
         &self,
         y: usize,
         strength: GraphicStrength,
-        (textured, gain): (&[f32], f32),
+        textured: &[f32],
+        gain: f32,
         pattern: &mut [f32],
     ) {
         let row = y * self.width..(y + 1) * self.width;
         let pixels = self.pixels[row.clone()].iter().zip(&self.luma[row]).zip(textured);
         // The headroom fades out over four times its size, so that light greys stay distinct.
-        let (limit, direction) = if self.is_bright { (255.0, -1.0) } else { (0.0, 1.0) };
+        let limit = if self.is_bright { 255.0 } else { 0.0 };
+        let direction = if self.is_bright { -1.0 } else { 1.0 };
         let light_stroke = strength.stroke.min(LIGHT_STROKE_MAX);
         vectorised(
             #[inline(always)]

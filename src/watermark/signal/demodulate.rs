@@ -37,6 +37,26 @@ pub(crate) struct Shift {
     pub score: f32,
 }
 
+/// The best shifts for an image as it is, and for the image rotated by 180°.
+pub(crate) struct Shifts {
+    pub upright: Shift,
+    pub rotated: Shift,
+}
+
+/// A sum of measurements in one band, and their number.
+#[derive(Clone, Copy)]
+struct BandSum {
+    sum: f32,
+    count: f32,
+}
+
+impl BandSum {
+    fn add(&mut self, value: f32) {
+        self.sum += value;
+        self.count += 1.0;
+    }
+}
+
 fn band(frequency: Frequency) -> usize {
     ((frequency.radius() - 0.05) / 0.25 * BANDS as f32) as usize % BANDS
 }
@@ -59,13 +79,11 @@ impl Symbols {
     /// Reads each carrier's symbol from the spectrum `value_at`. Estimates the noise at the
     /// pattern's unused frequencies.
     pub fn new(pattern: &Pattern, value_at: impl Fn(Frequency) -> Complex32) -> Self {
-        let mut noise = [(1e-9, 1e-9); BANDS];
+        let mut noise = [BandSum { sum: 1e-9, count: 1e-9 }; BANDS];
         for &frequency in &pattern.nulls {
-            let (power, count) = &mut noise[band(frequency)];
-            *power += value_at(frequency).norm_sqr();
-            *count += 1.0;
+            noise[band(frequency)].add(value_at(frequency).norm_sqr());
         }
-        let scale = noise.map(|(power, count)| 1.0 / (power / count + 1e-9f32).sqrt());
+        let scale = noise.map(|power| 1.0 / (power.sum / power.count + 1e-9).sqrt());
         let get = |carrier: &Carrier| {
             value_at(carrier.frequency) * scale[band(carrier.frequency)] * carrier.phase.conj()
         };
@@ -76,23 +94,24 @@ impl Symbols {
     }
 
     /// Finds the best shift near `offset`.
-    pub fn refine_shift(&self, pattern: &Pattern, offset: [f32; 2]) -> Shift {
+    pub fn shift_near(&self, pattern: &Pattern, offset: [f32; 2]) -> Shift {
         let pilots: Vec<Complex32> = self.pilots.iter().map(|&v| soft_limit(v)).collect();
-        refine(pattern, &pilots, Shift { offset, score: 0.0 })
+        refine_shift(pattern, &pilots, Shift { offset, score: 0.0 })
     }
 
     /// Returns the log-likelihood ratio of each code bit (see `ecc.rs`).
     pub fn llr(&self, pattern: &Pattern, offset: [f32; 2]) -> Llr {
-        let mut sums = [(0.0, 3.0); BANDS];
+        // The count starts at 3, which shrinks an uncertain gain.
+        let mut sums = [BandSum { sum: 0.0, count: 3.0 }; BANDS];
         for (value, carrier) in self.pilots.iter().zip(&pattern.pilots) {
-            let (sum, count) = &mut sums[band(carrier.frequency)];
-            *sum += (value * phasor(carrier.frequency, offset).conj()).re;
-            *count += 1.0;
+            sums[band(carrier.frequency)]
+                .add((value * phasor(carrier.frequency, offset).conj()).re);
         }
         // One band has too few pilots to estimate the channel gain, so include its neighbours.
         let gain: [f32; BANDS] = std::array::from_fn(|i| {
             let near = &sums[i.saturating_sub(1)..(i + 2).min(BANDS)];
-            let (sum, count) = near.iter().fold((0.0, 0.0), |a, b| (a.0 + b.0, a.1 + b.1));
+            let sum = near.iter().fold(0.0, |sum, band| sum + band.sum);
+            let count = near.iter().fold(0.0, |count, band| count + band.count);
             (sum / count).max(0.0) * 8f32.sqrt()
         });
         let mut llr = [0.0; CODE_BITS];
@@ -120,13 +139,13 @@ impl Aligner {
     /// Estimates the pattern's fractional shift. Assumes that the image is not upside down.
     pub fn shift(&self, pattern: &Pattern, symbols: &Symbols) -> Shift {
         let pilots: Vec<Complex32> = symbols.pilots.iter().map(|&v| soft_limit(v)).collect();
-        let [coarse, _] = self.correlate(pattern, &pilots);
-        refine(pattern, &pilots, coarse)
+        let coarse = self.correlate(pattern, &pilots).upright;
+        refine_shift(pattern, &pilots, coarse)
     }
 
     /// Returns the best integer shifts at 0° and at 180°. One FFT computes both correlations, in
     /// its real and imaginary parts.
-    pub fn correlate(&self, pattern: &Pattern, pilots: &[Complex32]) -> [Shift; 2] {
+    pub fn correlate(&self, pattern: &Pattern, pilots: &[Complex32]) -> Shifts {
         const N: usize = PERIOD;
         const USED: usize = 2 * K_MAX as usize + 1;
         let column = |k: i32| k.rem_euclid(N as i32) as usize;
@@ -143,7 +162,8 @@ impl Aligner {
         }
         let mut scratch = vec![Complex32::ZERO; self.fft.get_inplace_scratch_len()];
         self.fft.process_with_scratch(&mut grid, &mut scratch);
-        let mut best = [Shift { offset: [0.0; 2], score: 0.0 }; 2];
+        let mut upright = Shift { offset: [0.0; 2], score: 0.0 };
+        let mut rotated = upright;
         let mut columns = [Complex32::ZERO; 8 * N];
         for x in (0..N).step_by(8) {
             columns.fill(Complex32::ZERO);
@@ -152,17 +172,22 @@ impl Aligner {
                 row[x..x + 8].iter().enumerate().for_each(|(i, &v)| columns[i * N + y] = v);
             }
             self.fft.process_with_scratch(&mut columns, &mut scratch);
-            let maxima = max_parts(&columns);
-            for (side, (best, max)) in best.iter_mut().zip(maxima).enumerate() {
-                if max > best.score {
-                    let part = |v: &Complex32| if side == 0 { v.re } else { v.im };
-                    let at = columns.iter().position(|v| part(v) == max).unwrap_or(0);
-                    *best = Shift { offset: [(x + at / N) as f32, (at % N) as f32], score: max };
-                }
+            let peak = |score: f32, part: fn(&Complex32) -> f32| {
+                let at = columns.iter().position(|v| part(v) == score).unwrap_or(0);
+                Shift { offset: [(x + at / N) as f32, (at % N) as f32], score }
+            };
+            let [real_max, imaginary_max] = max_parts(&columns);
+            if real_max > upright.score {
+                upright = peak(real_max, |v| v.re);
+            }
+            if imaginary_max > rotated.score {
+                rotated = peak(imaginary_max, |v| v.im);
             }
         }
         // Normalise by twice the power, because the grid holds each pilot and its conjugate.
-        best.map(|shift| Shift { score: shift.score / (2.0 * power).sqrt(), ..shift })
+        let normalised =
+            |shift: Shift| Shift { score: shift.score / (2.0 * power).sqrt(), ..shift };
+        Shifts { upright: normalised(upright), rotated: normalised(rotated) }
     }
 }
 
@@ -172,7 +197,7 @@ fn max_parts(values: &[Complex32]) -> [f32; 2] {
     vectorised(|| {
         for values in values.as_chunks::<16>().0 {
             for (max, v) in maxima.iter_mut().zip(values) {
-                let (re, im) = (v.re, v.im);
+                let Complex32 { re, im } = *v;
                 *max =
                     [if re > max[0] { re } else { max[0] }, if im > max[1] { im } else { max[1] }];
             }
@@ -198,12 +223,14 @@ pub(crate) fn derotation(pattern: &Pattern, offset: [f32; 2]) -> Vec<Complex32> 
 }
 
 /// Refines a shift to a fraction of a unit by Newton's method.
-pub(crate) fn refine(pattern: &Pattern, pilots: &[Complex32], start: Shift) -> Shift {
+pub(crate) fn refine_shift(pattern: &Pattern, pilots: &[Complex32], start: Shift) -> Shift {
     let power: f32 = pilots.iter().map(|v| v.norm_sqr()).sum::<f32>() + 1e-9;
     let mut best = start;
     let mut offset = start.offset;
     for _ in 0..4 {
-        let (mut sum, mut gradient, mut hessian) = (0.0, [0.0; 2], [0.0; 3]);
+        let mut sum = 0.0;
+        let mut gradient = [0.0; 2];
+        let mut hessian = [0.0; 3];
         for (&value, carrier) in pilots.iter().zip(&pattern.pilots) {
             let value = value * phasor(carrier.frequency, offset).conj();
             let x = carrier.frequency.kx as f32 * TAU / PERIOD as f32;

@@ -14,7 +14,14 @@ const INFO_BITS: usize = 64 + CRC_BITS;
 /// Number of paths that the list decoder keeps.
 const LIST_SIZE: usize = 32;
 
+/// Bit `i` is bit `i % 64` of word `i / 64`.
 pub(crate) type CodeWord = [u64; CODE_BITS / 64];
+
+/// Returns the symbol for bit `i` of `word`: 1 for a 0, and -1 for a 1.
+#[inline]
+pub(crate) fn bit_sign(word: &CodeWord, i: usize) -> f32 {
+    if word[i / 64] >> (i % 64) & 1 == 0 { 1.0 } else { -1.0 }
+}
 
 pub(crate) struct PolarCode {
     /// Positions of the id and CRC bits. All other bits are frozen to 0.
@@ -37,7 +44,7 @@ impl PolarCode {
         Self { info, is_info }
     }
 
-    /// Returns the code word of an id. Bit `i` is bit `i % 64` of word `i / 64`.
+    /// Returns the code word of an id.
     pub fn encode(&self, id: u64) -> CodeWord {
         let word = u128::from(id) << CRC_BITS | u128::from(crc16(id));
         self.encode_bits(word)
@@ -88,12 +95,12 @@ impl PolarCode {
                 continue;
             }
             forks.clear();
-            for (p, path) in paths.iter().enumerate() {
+            for (parent, path) in paths.iter().enumerate() {
                 let soft = path.soft[1];
-                forks.push((path.metric + (-soft).max(0.0), p, 0u8));
-                forks.push((path.metric + soft.max(0.0), p, 1u8));
+                forks.push(Fork { metric: path.metric + (-soft).max(0.0), parent, bit: 0 });
+                forks.push(Fork { metric: path.metric + soft.max(0.0), parent, bit: 1 });
             }
-            forks.sort_by(|a, b| a.0.total_cmp(&b.0));
+            forks.sort_by(|a, b| a.metric.total_cmp(&b.metric));
             forks.truncate(LIST_SIZE);
             paths = fork(paths, &forks);
             for path in &mut paths {
@@ -119,8 +126,11 @@ struct DecoderPath {
     soft: [f32; CODE_BITS],
     /// Partial sums (XOR) of the decided bits, for left and right children.
     sums: [[u8; CODE_BITS]; 2],
+    /// The id and CRC bits that are decided so far.
     info: u128,
+    /// The latest of those bits.
     last: u8,
+    /// The sum of the LLRs that contradict the decisions. Lower is better.
     metric: f32,
 }
 
@@ -160,7 +170,8 @@ impl DecoderPath {
             let half = 1 << layer;
             let side = i >> (layer + 1) & 1;
             for j in half..2 * half {
-                let (left, right) = (self.sums[0][j], self.sums[1][j]);
+                let left = self.sums[0][j];
+                let right = self.sums[1][j];
                 self.sums[side][half + j] = left ^ right;
                 self.sums[side][2 * half + j] = right;
             }
@@ -168,18 +179,29 @@ impl DecoderPath {
     }
 }
 
-/// Builds the next list of decoder paths. Each entry of `forks` extends one path by one bit, and
-/// holds (path metric, index in `paths`, bit).
-fn fork(paths: Vec<Box<DecoderPath>>, forks: &[(f32, usize, u8)]) -> Vec<Box<DecoderPath>> {
+/// Extends a decoder path by one bit.
+struct Fork {
+    /// The metric of the extended path.
+    metric: f32,
+    /// The index of the path that is extended.
+    parent: usize,
+    bit: u8,
+}
+
+/// Builds the next list of decoder paths. The last fork of a path takes it, and the others copy it.
+fn fork(paths: Vec<Box<DecoderPath>>, forks: &[Fork]) -> Vec<Box<DecoderPath>> {
     let mut uses = [0; LIST_SIZE];
-    forks.iter().for_each(|&(_, p, _)| uses[p] += 1);
+    forks.iter().for_each(|fork| uses[fork.parent] += 1);
     let mut paths: Vec<Option<Box<DecoderPath>>> = paths.into_iter().map(Some).collect();
     forks
         .iter()
-        .filter_map(|&(metric, p, bit)| {
-            uses[p] -= 1;
-            let mut path = if uses[p] == 0 { paths[p].take() } else { paths[p].clone() }?;
-            (path.metric, path.last, path.info) = (metric, bit, path.info << 1 | u128::from(bit));
+        .filter_map(|&Fork { metric, parent, bit }| {
+            uses[parent] -= 1;
+            let mut path =
+                if uses[parent] == 0 { paths[parent].take() } else { paths[parent].clone() }?;
+            path.metric = metric;
+            path.last = bit;
+            path.info = path.info << 1 | u128::from(bit);
             Some(path)
         })
         .collect()
@@ -196,7 +218,8 @@ fn crc16(id: u64) -> u16 {
 
 /// Correlates a code word with the LLRs. The result is in standard deviations of the noise.
 pub(crate) fn correlation(word: &CodeWord, llr: &[f32; CODE_BITS]) -> f64 {
-    let (mut sum, mut power) = (0.0, 1e-9);
+    let mut sum = 0.0;
+    let mut power = 1e-9;
     for (i, &v) in llr.iter().enumerate() {
         sum += if word[i / 64] >> (i % 64) & 1 == 0 { v } else { -v };
         power += v * v;

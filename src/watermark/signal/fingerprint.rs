@@ -68,7 +68,8 @@ impl Fingerprints {
 
     /// Returns each tile's part of the score of `id`. Their sum is the score of the whole image.
     pub fn correlate(&self, id: u64, evidence: &Evidence) -> Tiles {
-        let (chips, levels) = (self.chips(id, evidence.weights.values.len()), &*LEVELS);
+        let chips = self.chips(id, evidence.weights.values.len());
+        let levels = &*LEVELS;
         sum_by_tile(&evidence.weights, |start, weights| {
             let (weights, last_weights) = weights.as_chunks::<8>();
             let (chips, last_chips) = chips[start..].split_at(8 * weights.len());

@@ -9,7 +9,7 @@ use stegcluster_imaging::simd::vectorised;
 
 use crate::signal::demodulate::Symbols;
 use crate::signal::pattern::{Frequency, PERIOD, Pattern};
-use crate::vision::plane::{Plane, upsample};
+use crate::vision::plane::{Plane, RowPair, upsample};
 
 /// The bilateral filter's Gaussian weights, with a standard deviation of 2 pixels, for the
 /// distances -4 to -1 and 1 to 4.
@@ -22,7 +22,8 @@ const EDGE_LEVELS: f32 = 40.0;
 /// Returns the image minus a separable bilateral filter of it (Pham and van Vliet, 2005). Unlike a
 /// linear high-pass filter, this leaves little of sharp edges, such as those of text.
 fn bilateral_residual(luma: &Plane) -> Plane {
-    let (width, height) = (luma.width, luma.height);
+    let width = luma.width;
+    let height = luma.height;
     let mut smooth = Plane::new(width, height);
     let mut padded = vec![0.0; width + 8];
     for (y, row) in luma.rows().enumerate() {
@@ -47,18 +48,26 @@ fn bilateral_row(centre: &[f32], neighbours: [&[f32]; 8], out: &mut [f32]) {
         #[inline(always)]
         || {
             let length = out.len();
-            let ([a, b, c, d, e, f, g, h], centre) = (neighbours, &centre[..length]);
-            let (a, b, c, d) = (&a[..length], &b[..length], &c[..length], &d[..length]);
-            let (e, f, g, h) = (&e[..length], &f[..length], &g[..length], &h[..length]);
+            // Slices of a known length need no bounds checks, so the loop vectorises.
+            let centre = &centre[..length];
+            let a = &neighbours[0][..length];
+            let b = &neighbours[1][..length];
+            let c = &neighbours[2][..length];
+            let d = &neighbours[3][..length];
+            let e = &neighbours[4][..length];
+            let f = &neighbours[5][..length];
+            let g = &neighbours[6][..length];
+            let h = &neighbours[7][..length];
             for x in 0..length {
-                let (mut sum, mut total) = (0.0, 1.0);
+                let mut sum = 0.0;
+                let mut total = 1.0;
                 let values = [a[x], b[x], c[x], d[x], e[x], f[x], g[x], h[x]];
                 for i in 0..8 {
                     let difference = values[i] - centre[x];
-                    let likeness =
+                    let closeness =
                         1.0 - difference * difference * (1.0 / (EDGE_LEVELS * EDGE_LEVELS));
-                    let likeness = if likeness > 0.0 { likeness } else { 0.0 };
-                    let weight = WEIGHTS[i] * likeness * likeness;
+                    let closeness = if closeness > 0.0 { closeness } else { 0.0 };
+                    let weight = WEIGHTS[i] * closeness * closeness;
                     sum += weight * difference;
                     total += weight;
                 }
@@ -73,9 +82,9 @@ pub(crate) fn prefilter(luma: &Plane) -> Plane {
     let mut detail = bilateral_residual(luma);
     let contrast = upsample(&detail.local_rms(2.0, 2.0), [luma.width, luma.height], 2.0);
     for y in 0..luma.height {
-        let (a, b, weight) = contrast.row(y);
+        let RowPair { above, below, weight } = contrast.rows_around(y);
         vectorised(|| {
-            for (v, (a, b)) in detail.row_mut(y).iter_mut().zip(a.iter().zip(b)) {
+            for (v, (a, b)) in detail.row_mut(y).iter_mut().zip(above.iter().zip(below)) {
                 *v = (*v / (a + weight * (b - a) + 1.5)).clamp(-3.0, 3.0);
             }
         });
@@ -88,6 +97,14 @@ pub(crate) fn phase_origin(length: usize) -> f64 {
     (length / 2) as f64 + 0.5
 }
 
+/// The two nearest cells of the tile, between which a pixel is split linearly.
+struct Split {
+    first: usize,
+    second: usize,
+    /// The share of the second cell.
+    weight: f32,
+}
+
 /// The 2D spectrum of the sum of all pattern repetitions. Phases are relative to the
 /// [`phase_origin`].
 pub(crate) struct FoldedSpectrum(Vec<Complex32>);
@@ -96,29 +113,27 @@ impl FoldedSpectrum {
     /// Sums the prefiltered image `residual` into one period and computes its spectrum. `fft` must
     /// be a forward transform of length [`PERIOD`].
     pub fn new(residual: &Plane, units_per_pixel: [f64; 2], fft: &Arc<dyn Fft<f32>>) -> Self {
-        // Split each pixel linearly between its two nearest tile cells.
-        let taps = |length: usize, step: f64| {
+        let splits = |length: usize, step: f64| {
             (0..length).map(move |i| {
                 let at = (i as f64 + 0.5 - phase_origin(length)) * step;
-                let first = at.floor();
-                let index = first.rem_euclid(PERIOD as f64) as usize % PERIOD;
-                (index, (index + 1) % PERIOD, (at - first) as f32)
+                let first = at.floor().rem_euclid(PERIOD as f64) as usize % PERIOD;
+                Split { first, second: (first + 1) % PERIOD, weight: (at - at.floor()) as f32 }
             })
         };
         let mut rows = Plane::new(residual.width, PERIOD);
-        for (row, (a, b, weight)) in residual.rows().zip(taps(residual.height, units_per_pixel[1]))
-        {
-            for (target, share) in [(a, 1.0 - weight), (b, weight)] {
+        for (row, split) in residual.rows().zip(splits(residual.height, units_per_pixel[1])) {
+            for (target, share) in [(split.first, 1.0 - split.weight), (split.second, split.weight)]
+            {
                 let target = rows.row_mut(target);
                 vectorised(|| target.iter_mut().zip(row).for_each(|(t, v)| *t += share * v));
             }
         }
-        let horizontal: Vec<_> = taps(residual.width, units_per_pixel[0]).collect();
+        let horizontal: Vec<_> = splits(residual.width, units_per_pixel[0]).collect();
         let mut tile = vec![Complex32::ZERO; PERIOD * PERIOD];
         for (tile, row) in tile.chunks_exact_mut(PERIOD).zip(rows.rows()) {
-            for (&v, &(a, b, weight)) in row.iter().zip(&horizontal) {
-                tile[a].re += (1.0 - weight) * v;
-                tile[b].re += weight * v;
+            for (&v, split) in row.iter().zip(&horizontal) {
+                tile[split.first].re += (1.0 - split.weight) * v;
+                tile[split.second].re += split.weight * v;
             }
         }
         fft.process(&mut tile);

@@ -4,9 +4,15 @@ use stegcluster_imaging::simd::vectorised;
 
 use crate::vision::plane::{Plane, upsample};
 
-/// Returns the distortion that each pixel tolerates: about the square root of the local contrast.
-/// Also returns the factor by which this mask is smaller than `luma`.
-pub(crate) fn perceptual_mask(luma: &Plane, units_per_pixel: f64) -> (Plane, f64) {
+/// The relative distortion that each part of an image tolerates.
+pub(crate) struct PerceptualMask {
+    pub values: Plane,
+    /// The factor by which `values` is smaller than the image.
+    pub factor: f64,
+}
+
+/// Returns the mask for `luma`: about the square root of the local contrast.
+pub(crate) fn perceptual_mask(luma: &Plane, units_per_pixel: f64) -> PerceptualMask {
     let sigma = 5.0 / units_per_pixel;
     // Blur a smaller image: this is faster and makes no visible difference.
     let factor = sigma.floor().max(1.0);
@@ -20,5 +26,5 @@ pub(crate) fn perceptual_mask(luma: &Plane, units_per_pixel: f64) -> (Plane, f64
     }
     let mut mask = detail.local_rms(sigma, factor);
     mask.values.iter_mut().for_each(|v| *v = (v.min(40.0) + 2.0).sqrt());
-    (mask.blurred(4.0 / units_per_pixel / factor), factor)
+    PerceptualMask { values: mask.blurred(4.0 / units_per_pixel / factor), factor }
 }

@@ -10,7 +10,7 @@ use rustfft::num_complex::Complex32;
 use rustfft::{Fft, FftPlannerScalar};
 use sha2::Sha256;
 
-use crate::signal::ecc::{CODE_BITS, CodeWord};
+use crate::signal::ecc::{CODE_BITS, CodeWord, bit_sign};
 use crate::signal::key::Key;
 use crate::vision::plane::Plane;
 
@@ -55,6 +55,7 @@ pub(crate) struct Carrier {
     pub phase: Complex32,
 }
 
+/// The carriers of one key.
 pub(crate) struct Pattern {
     /// Unmodulated carriers, used for synchronisation.
     pub pilots: Vec<Carrier>,
@@ -108,10 +109,11 @@ impl Pattern {
     ///
     /// The column pass packs two real columns into each complex transform.
     pub fn tile(&self, word: Option<&CodeWord>) -> Plane {
+        /// The number of columns that are transformed at once.
+        const BATCH_COLUMNS: usize = 32;
         let sign = |bit: u16| {
             let Some(word) = word else { return 0.0 };
-            let (word, shift) = (word[usize::from(bit / 64)], bit % 64);
-            if word >> shift & 1 == 0 { 0.5f32.sqrt() } else { -0.5f32.sqrt() }
+            bit_sign(word, bit.into()) * 0.5f32.sqrt()
         };
         let rows = K_MAX as usize + 1;
         let mut spectrum = vec![Complex32::ZERO; rows * TILE];
@@ -127,12 +129,13 @@ impl Pattern {
         }
         self.fft.process(&mut spectrum);
         let mut tile = Plane::new(TILE, TILE);
-        let mut columns = vec![Complex32::ZERO; 16 * TILE];
-        for x in (0..TILE).step_by(32) {
+        let mut columns = vec![Complex32::ZERO; BATCH_COLUMNS / 2 * TILE];
+        for x in (0..TILE).step_by(BATCH_COLUMNS) {
             columns.fill(Complex32::ZERO);
             for (ky, row) in spectrum.chunks_exact(TILE).enumerate() {
-                for (i, pair) in row[x..x + 32].as_chunks::<2>().0.iter().enumerate() {
-                    let (a, b) = (pair[0] * 0.5, pair[1] * 0.5);
+                for (i, pair) in row[x..x + BATCH_COLUMNS].as_chunks::<2>().0.iter().enumerate() {
+                    let a = pair[0] * 0.5;
+                    let b = pair[1] * 0.5;
                     let rotated = Complex32::new(-b.im, b.re);
                     columns[i * TILE + ky] += a + rotated;
                     let rotated = Complex32::new(b.im, b.re);
@@ -141,7 +144,7 @@ impl Pattern {
             }
             self.fft.process(&mut columns);
             for y in 0..TILE {
-                let row = &mut tile.row_mut(y)[x..x + 32];
+                let row = &mut tile.row_mut(y)[x..x + BATCH_COLUMNS];
                 for (i, pair) in row.as_chunks_mut::<2>().0.iter_mut().enumerate() {
                     let value = columns[i * TILE + y];
                     *pair = [value.re, value.im];

@@ -10,6 +10,7 @@
 use itertools::{Itertools as _, iproduct};
 
 use crate::signal::fingerprint::{TILES, Tiles};
+use crate::verify::observation::Mode;
 
 /// The probability that a trace names anybody whose copy had no part in the image.
 pub(crate) const CHANCE_MAX: f64 = 1e-9;
@@ -24,9 +25,9 @@ const PATTERN_MIN: f32 = 4.0;
 const STRONGEST_SHARE_MIN: f32 = 0.2;
 /// A fingerprint below this share of its pattern's score names nobody. Both are about equal in a
 /// real copy, but a pattern that was estimated from a copy holds only a little of its fingerprint.
-/// The first share is for blind detection, where a textured image drowns the fingerprint first. The
-/// second is for informed detection.
-const PATTERN_SHARE_MIN: [f32; 2] = [0.2, 0.35];
+const INFORMED_PATTERN_SHARE_MIN: f32 = 0.35;
+/// The same share for blind detection, where a textured image drowns the fingerprint first.
+const BLIND_PATTERN_SHARE_MIN: f32 = 0.2;
 /// A rectangle with less of the evidence's variance than this is not tested.
 const VARIANCE_MIN: f32 = 0.01;
 
@@ -37,6 +38,13 @@ pub(crate) struct Measurement {
     pub tiles: Tiles,
     /// The score of the periodic pattern's code word.
     pub pattern: f32,
+}
+
+impl Measurement {
+    /// Returns the fingerprint's score in the whole image.
+    fn fingerprint(&self) -> f32 {
+        self.tiles.iter().sum()
+    }
 }
 
 /// How many hypotheses a trace has tested so far.
@@ -123,63 +131,107 @@ impl Part {
     }
 }
 
+/// The three tests, prepared for the copies of one image.
+struct Judge {
+    /// The rectangles for the second test.
+    parts: Vec<Part>,
+    /// The highest fingerprint score in the whole image.
+    strongest: f32,
+    pattern_share_min: f32,
+    /// The number of hypotheses about a fingerprint in the whole image.
+    fingerprint_hypotheses: f64,
+    /// The number of hypotheses about a code word, which was also chosen among alignments.
+    word_hypotheses: f64,
+    /// The number of hypotheses about a fingerprint that a forged pattern could have suggested.
+    forgery_hypotheses: f64,
+}
+
+impl Judge {
+    fn new(copies: &[Measurement], variances: &Tiles, tested: Hypotheses, mode: Mode) -> Self {
+        // The shares 1 / (k (k + 1)) of all scorings add up to at most 1, however many follow.
+        let spending = (tested.scorings * (tested.scorings + 1)) as f64;
+        let fingerprint_hypotheses = TESTS * spending * copies.len().max(1) as f64;
+        let suggested = copies.iter().filter(|copy| copy.pattern >= PATTERN_MIN).count();
+        let ranges = (0..=TILES).array_combinations().map(|[start, end]| start..end);
+        let tiles =
+            |(rows, columns)| iproduct!(rows, columns).map(|(y, x)| y * TILES + x).collect();
+        let rectangles = iproduct!(ranges.clone(), ranges).map(tiles);
+        Self {
+            parts: rectangles.filter_map(|tiles| Part::new(tiles, variances, copies)).collect(),
+            strongest: copies.iter().map(Measurement::fingerprint).fold(0.0, f32::max),
+            pattern_share_min: match mode {
+                Mode::Blind => BLIND_PATTERN_SHARE_MIN,
+                Mode::Informed => INFORMED_PATTERN_SHARE_MIN,
+            },
+            fingerprint_hypotheses,
+            word_hypotheses: fingerprint_hypotheses * (tested.alignments + 1) as f64,
+            forgery_hypotheses: spending * suggested.max(1) as f64,
+        }
+    }
+
+    fn judge(&self, copy: &Measurement) -> CopyScore {
+        let whole = copy.fingerprint();
+        let pattern = copy.pattern;
+        let result =
+            |fingerprint, outcome| CopyScore { id: copy.id, fingerprint, pattern, outcome };
+
+        // The first and the third test.
+        let alone = tail(whole) * self.fingerprint_hypotheses;
+        let together = tail((whole + pattern) / 2f32.sqrt()) * self.word_hypotheses;
+        let forged = tail(whole) * self.forgery_hypotheses;
+        let is_confirmed = pattern >= PATTERN_MIN && forged <= CHANCE_IF_FORGED_MAX;
+        let chance = if is_confirmed { alone.min(together) } else { alone };
+        if chance <= CHANCE_MAX && whole >= self.proportionate_min(copy, self.strongest) {
+            let chance_if_forged = if alone <= CHANCE_MAX { alone } else { forged.max(chance) };
+            return result(whole, Outcome::Named { chance, chance_if_forged });
+        }
+
+        // The second test.
+        let local = self.best_part_score(copy);
+        let chance = tail(local) * self.fingerprint_hypotheses * self.parts.len().max(1) as f64;
+        if chance <= CHANCE_MAX {
+            result(local, Outcome::Named { chance, chance_if_forged: chance })
+        } else if tail(pattern) * self.word_hypotheses <= CHANCE_MAX {
+            result(whole, Outcome::Unconfirmed)
+        } else if alone <= CHANCE_MAX {
+            result(whole, Outcome::Faint)
+        } else {
+            result(whole, Outcome::Absent)
+        }
+    }
+
+    /// Returns the lowest fingerprint score that is in proportion to the pattern of `copy`, and to
+    /// the `strongest` fingerprint in the same place.
+    fn proportionate_min(&self, copy: &Measurement, strongest: f32) -> f32 {
+        (STRONGEST_SHARE_MIN * strongest).max(self.pattern_share_min * copy.pattern)
+    }
+
+    /// Returns the highest proportionate score of `copy` in any rectangle, or 0.
+    fn best_part_score(&self, copy: &Measurement) -> f32 {
+        let scores = self.parts.iter().filter_map(|part| {
+            let score = part.score(copy);
+            (score >= self.proportionate_min(copy, part.strongest)).then_some(score)
+        });
+        scores.fold(0.0, f32::max)
+    }
+}
+
 /// Applies the three tests to each of `copies`. `variances` are those of the tiles' scores.
 pub(crate) fn accuse(
     copies: &[Measurement],
     variances: &Tiles,
     tested: Hypotheses,
-    is_informed: bool,
+    mode: Mode,
 ) -> Scores {
-    // The shares 1 / (k (k + 1)) of all scorings add up to at most 1, however many follow.
-    let spending = (tested.scorings * (tested.scorings + 1)) as f64;
-    let hypotheses = TESTS * spending * copies.len().max(1) as f64;
-    let suggested = copies.iter().filter(|copy| copy.pattern >= PATTERN_MIN).count();
-    let forgeries = spending * suggested.max(1) as f64;
-    let ranges = (0..=TILES).array_combinations().map(|[start, end]| start..end);
-    let tiles = |(rows, columns)| iproduct!(rows, columns).map(|(y, x)| y * TILES + x).collect();
-    let parts = iproduct!(ranges.clone(), ranges).map(tiles);
-    let parts: Vec<Part> = parts.filter_map(|tiles| Part::new(tiles, variances, copies)).collect();
-    let total = |copy: &Measurement| copy.tiles.iter().sum::<f32>();
-    let strongest = copies.iter().map(total).fold(0.0, f32::max);
-    let words = hypotheses * (tested.alignments + 1) as f64;
-    let judge = |copy: &Measurement| {
-        let (whole, pattern) = (total(copy), copy.pattern);
-        let result =
-            |fingerprint, outcome| CopyScore { id: copy.id, fingerprint, pattern, outcome };
-        let is_proportionate = |score: f32, strongest: f32| {
-            score
-                >= (STRONGEST_SHARE_MIN * strongest)
-                    .max(PATTERN_SHARE_MIN[usize::from(is_informed)] * pattern)
-        };
-        let alone = tail(whole) * hypotheses;
-        let together = tail((whole + pattern) / 2f32.sqrt()) * words;
-        let forged = tail(whole) * forgeries;
-        let is_confirmed = pattern >= PATTERN_MIN && forged <= CHANCE_IF_FORGED_MAX;
-        let chance = if is_confirmed { alone.min(together) } else { alone };
-        if chance <= CHANCE_MAX && is_proportionate(whole, strongest) {
-            let chance_if_forged = if alone <= CHANCE_MAX { alone } else { forged.max(chance) };
-            return result(whole, Outcome::Named { chance, chance_if_forged });
-        }
-        let scores = parts.iter().map(|part| (part.score(copy), part.strongest));
-        let scores = scores.filter(|&(score, strongest)| is_proportionate(score, strongest));
-        let local = scores.map(|(score, _)| score).fold(0.0, f32::max);
-        match tail(local) * hypotheses * parts.len().max(1) as f64 {
-            chance @ ..=CHANCE_MAX => {
-                result(local, Outcome::Named { chance, chance_if_forged: chance })
-            }
-            _ if tail(pattern) * words <= CHANCE_MAX => result(whole, Outcome::Unconfirmed),
-            _ if alone <= CHANCE_MAX => result(whole, Outcome::Faint),
-            _ => result(whole, Outcome::Absent),
-        }
-    };
-    let mut copies: Vec<CopyScore> = copies.iter().map(judge).collect();
+    let judge = Judge::new(copies, variances, tested, mode);
+    let mut copies: Vec<CopyScore> = copies.iter().map(|copy| judge.judge(copy)).collect();
     copies.sort_by(|a, b| {
         b.is_named().cmp(&a.is_named()).then(b.fingerprint.total_cmp(&a.fingerprint))
     });
     Scores {
         copies,
-        threshold: threshold(CHANCE_MAX / hypotheses),
-        confirmation_threshold: threshold(CHANCE_IF_FORGED_MAX / forgeries),
+        threshold: threshold(CHANCE_MAX / judge.fingerprint_hypotheses),
+        confirmation_threshold: threshold(CHANCE_IF_FORGED_MAX / judge.forgery_hypotheses),
     }
 }
 
@@ -198,7 +250,7 @@ mod tests {
             pattern,
         };
         let copies: Vec<_> = (0..).zip(copies).map(measure).collect();
-        let scores = accuse(&copies, &[SHARE; TILES * TILES], tested, false);
+        let scores = accuse(&copies, &[SHARE; TILES * TILES], tested, Mode::Blind);
         scores.copies.iter().find(|copy| copy.id == 0).unwrap().outcome
     }
 

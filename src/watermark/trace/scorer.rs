@@ -6,18 +6,20 @@ use std::collections::{BTreeMap, VecDeque};
 use itertools::{Itertools as _, iproduct};
 use stegcluster_types::Digest;
 
+use crate::detect::detector::Demodulated;
 use crate::signal::fingerprint::Evidence;
+use crate::signal::frame::Frame;
 use crate::signal::pattern::SIDE;
 use crate::trace::accuse::{Hypotheses, Measurement, Outcome, Scores, accuse};
 use crate::trace::finding::{Findings, Geometry, LocatedImage};
 use crate::trace::index::{CopyIndex, RecordedCopy};
-use crate::verify::observation::Observation;
+use crate::verify::observation::{Mode, Observation};
 use crate::verify::original::Original;
-use crate::verify::similarity::{Fit, Likeness, Verdict};
+use crate::verify::similarity::{CellFit, Verdict};
 use crate::vision::homography::{
     Homography, Point, Quad, centroid, distance, signed_area, upright,
 };
-use crate::vision::plane::ImageView;
+use crate::vision::plane::{ImageView, Plane};
 use crate::vision::resample::cell_centre;
 
 /// The most proposals that one trace examines. This bounds its time.
@@ -30,9 +32,29 @@ const DESCEND_SCORE_MIN: f32 = 3.5;
 const COVERAGE_CELLS: usize = 64;
 /// The comparison of the images blurs the border of an inset by about this many of those cells.
 const GAP_MARGIN_CELLS: usize = 2;
-/// Two positions are the same if their corners differ by fewer units than this: for blind
-/// detection, for informed detection, and once somebody is named.
-const SAME_POSITION_UNITS: [f64; 3] = [0.4, 4.0, 30.0];
+/// In blind detection, two positions are the same if their corners differ by fewer units than this.
+const BLIND_TOLERANCE_UNITS: f64 = 0.4;
+/// The same for informed detection, which repairs a larger misalignment.
+const INFORMED_TOLERANCE_UNITS: f64 = 4.0;
+/// The same for a position at which somebody is already named.
+const NAMED_TOLERANCE_UNITS: f64 = 30.0;
+
+/// How exact a proposed position is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Precision {
+    /// It needs no refinement.
+    Exact,
+    Approximate,
+}
+
+/// The original that informed detection subtracts.
+#[derive(Clone, Copy)]
+struct Informer {
+    /// The index among the query's originals.
+    index: usize,
+    /// Maps the frame of the proposed image to that of the original.
+    to_original: Homography,
+}
 
 /// A possible position of a recorded image in the suspect.
 pub(crate) struct Proposal {
@@ -40,25 +62,82 @@ pub(crate) struct Proposal {
     pub copy: RecordedCopy,
     /// Maps the image's units to the suspect's pixels.
     pub to_suspect: Homography,
-    /// True if that needs no refinement.
-    pub is_exact: bool,
-    /// For a copy of a copy: the index of an ancestor's original, and the transform to its frame.
-    ancestor: Option<(usize, Homography)>,
+    pub precision: Precision,
+    /// For a copy of a copy: the original of an ancestor.
+    ancestor: Option<Informer>,
 }
 
 impl Proposal {
-    pub fn new(copy: RecordedCopy, to_suspect: Homography, is_exact: bool) -> Self {
-        Self { copy, to_suspect, is_exact, ancestor: None }
+    pub fn new(copy: RecordedCopy, to_suspect: Homography, precision: Precision) -> Self {
+        Self { copy, to_suspect, precision, ancestor: None }
     }
+}
+
+/// What the examination of a proposal has shown.
+#[derive(Clone, Copy)]
+pub(crate) struct Examination {
+    /// Whether the suspect shows the proposed image.
+    pub verdict: Verdict,
+    /// True if one of that image's copies was named.
+    pub is_named: bool,
+}
+
+impl Examination {
+    const INCONCLUSIVE: Self = Self { verdict: Verdict::Unknown, is_named: false };
 }
 
 /// A proposal that was examined.
 struct Examined {
     original: Digest,
-    is_informed: bool,
+    mode: Mode,
     outline: Quad,
-    verdict: Verdict,
-    is_named: bool,
+    result: Examination,
+}
+
+impl Examined {
+    /// Returns true if examining `original` at `outline` in this `mode` would show nothing new.
+    fn covers(&self, original: Digest, outline: &Quad, mode: Mode) -> bool {
+        let tolerance_units = match (self.result.is_named, mode) {
+            (true, _) => NAMED_TOLERANCE_UNITS,
+            (false, Mode::Informed) => INFORMED_TOLERANCE_UNITS,
+            (false, Mode::Blind) => BLIND_TOLERANCE_UNITS,
+        };
+        let is_near = distance_units(outline, &self.outline) < tolerance_units;
+        self.original == original && self.mode >= mode && is_near
+    }
+}
+
+/// The score of one copy's code word, in standard deviations.
+struct WordScore {
+    id: u64,
+    score: f32,
+}
+
+/// The pattern that is used to refine an alignment.
+struct StrongestPattern {
+    key: usize,
+    /// `None` if only the pilots are strong enough.
+    id: Option<u64>,
+    score: f32,
+}
+
+/// The scores of the periodic patterns of all copies of one image.
+struct PatternScores {
+    by_key: BTreeMap<usize, Vec<WordScore>>,
+    /// `None` if no pattern is strong enough to improve the alignment.
+    strongest: Option<StrongestPattern>,
+}
+
+/// A rectangle of coverage cells. Rectangles are ordered by their surplus.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct CellRectangle {
+    /// The number of unexplained cells, minus twice the number of the others.
+    surplus: i32,
+    left: usize,
+    top: usize,
+    /// This end and `bottom` are exclusive.
+    right: usize,
+    bottom: usize,
 }
 
 /// Collects the findings of one trace.
@@ -68,7 +147,7 @@ pub(crate) struct Scorer<'a, I> {
     originals: &'a [Original],
     examined: Vec<Examined>,
     /// How well each cell of the suspect matches a named copy.
-    explained: Vec<Fit>,
+    explained: Vec<CellFit>,
     pub tested: Hypotheses,
     pub findings: Findings,
 }
@@ -81,13 +160,19 @@ fn distance_units(a: &Quad, b: &Quad) -> f64 {
 
 impl<'a, I: CopyIndex> Scorer<'a, I> {
     pub fn new(index: &'a I, suspect: ImageView<'a>, originals: &'a [Original]) -> Self {
-        let explained = vec![Fit::None; COVERAGE_CELLS * COVERAGE_CELLS];
-        let (tested, findings) = Default::default();
-        Self { index, suspect, originals, examined: Vec::new(), explained, tested, findings }
+        Self {
+            index,
+            suspect,
+            originals,
+            examined: Vec::new(),
+            explained: vec![CellFit::None; COVERAGE_CELLS * COVERAGE_CELLS],
+            tested: Hypotheses::default(),
+            findings: Findings::default(),
+        }
     }
 
     /// Returns how well the suspect matches a named copy at this pixel.
-    pub fn fit(&self, [x, y]: Point) -> Fit {
+    pub fn fit(&self, [x, y]: Point) -> CellFit {
         let cell = |at: f64, length: usize| {
             ((at / length as f64 * COVERAGE_CELLS as f64) as usize).min(COVERAGE_CELLS - 1)
         };
@@ -96,33 +181,40 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
 
     /// Returns the share of the suspect that shows named copies.
     pub fn explained_share(&self) -> f32 {
-        self.explained.iter().filter(|&&fit| fit == Fit::Good).count() as f32
+        self.explained.iter().filter(|&&fit| fit == CellFit::Good).count() as f32
             / self.explained.len() as f32
     }
 
-    /// Returns the upright rectangle in which unexplained cells outnumber the others by most, without
-    /// a margin of cells that may be partly explained (Kadane's algorithm). An inset lies there.
+    /// Returns the upright rectangle in which unexplained cells outnumber the others by most,
+    /// without a margin of cells that may be partly explained (Kadane's algorithm). An inset lies
+    /// there.
     pub fn gap(&self) -> Option<Quad> {
-        let mut best = (0, [0; 4]);
+        let mut best = CellRectangle::default();
         for top in 0..COVERAGE_CELLS {
             let mut columns = [0; COVERAGE_CELLS];
             for (bottom, row) in self.explained.chunks_exact(COVERAGE_CELLS).enumerate().skip(top) {
-                let (mut sum, mut left) = (0, 0);
-                for (right, (column, &fit)) in columns.iter_mut().zip(row).enumerate() {
-                    *column += if fit == Fit::Good { -2 } else { 1 };
-                    (sum, left) = if sum > 0 { (sum + *column, left) } else { (*column, right) };
-                    best = best.max((sum, [left, top, right + 1, bottom + 1]));
+                let mut current =
+                    CellRectangle { top, bottom: bottom + 1, ..CellRectangle::default() };
+                for (x, (column, &fit)) in columns.iter_mut().zip(row).enumerate() {
+                    *column += if fit == CellFit::Good { -2 } else { 1 };
+                    if current.surplus <= 0 {
+                        current.surplus = 0;
+                        current.left = x;
+                    }
+                    current.surplus += *column;
+                    current.right = x + 1;
+                    best = best.max(current);
                 }
             }
         }
-        let [left, top, right, bottom] = best.1;
         let inner = |from: usize, to: usize, length: usize| {
             let cells = (to - from >= 4 * GAP_MARGIN_CELLS)
                 .then(|| [from + GAP_MARGIN_CELLS, to - GAP_MARGIN_CELLS])?;
             Some(cells.map(|cell| (cell * length / COVERAGE_CELLS) as f64))
         };
-        let columns = inner(left, right, self.suspect.width)?;
-        Some(upright(columns, inner(top, bottom, self.suspect.height)?))
+        let columns = inner(best.left, best.right, self.suspect.width)?;
+        let rows = inner(best.top, best.bottom, self.suspect.height)?;
+        Some(upright(columns, rows))
     }
 
     /// Returns the findings, without those that a later step has explained.
@@ -130,7 +222,7 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         let mut findings = std::mem::take(&mut self.findings);
         // Another file of the same image has nothing to do with a copy that was named.
         findings.images.retain(|image| {
-            let is_explained = self.fit(centroid(&image.geometry.outline)) > Fit::None;
+            let is_explained = self.fit(centroid(&image.geometry.outline)) > CellFit::None;
             !is_explained || image.has_evidence()
         });
         let scores = findings.images.iter().flat_map(|image| &image.scores.copies);
@@ -142,11 +234,11 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
     }
 
     /// Examines `proposal`, and then the images that are linked to it by copies of copies. Returns
-    /// whether the suspect shows the proposed image, and whether one of its copies was named.
+    /// the result for `proposal` itself.
     ///
     /// # Errors
     /// The ledger cannot be read.
-    pub fn score(&mut self, proposal: Proposal) -> Result<(Verdict, bool), I::Error> {
+    pub fn score(&mut self, proposal: Proposal) -> Result<Examination, I::Error> {
         let mut relatives = VecDeque::new();
         let result = self.examine(&proposal, &mut relatives)?;
         while let Some(relative) = relatives.pop_front() {
@@ -159,47 +251,47 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         &mut self,
         proposal: &Proposal,
         relatives: &mut VecDeque<Proposal>,
-    ) -> Result<(Verdict, bool), I::Error> {
+    ) -> Result<Examination, I::Error> {
         let Proposal { copy, to_suspect, .. } = proposal;
-        let (frame, original) = (copy.thumbnail.frame, copy.original);
-        let own = self.originals.iter().position(|it| it.sha256 == original);
-        let informer = proposal.ancestor.or(own.map(|own| (own, Homography::scaling([1.0; 2]))));
-        let is_informed = informer.is_some();
-        let geometry = Geometry::new(frame, to_suspect, [self.suspect.width, self.suspect.height]);
-        let Some(geometry @ Geometry { outline, .. }) = geometry else {
-            return Ok((Verdict::Unknown, false));
+        let original = copy.original;
+        let informer = proposal.ancestor.or_else(|| self.own_informer(original));
+        let mode = if informer.is_some() { Mode::Informed } else { Mode::Blind };
+        let size = [self.suspect.width, self.suspect.height];
+        let Some(geometry) = Geometry::new(copy.thumbnail.frame, to_suspect, size) else {
+            return Ok(Examination::INCONCLUSIVE);
         };
-        let is_same = |it: &&Examined| {
-            let units = SAME_POSITION_UNITS[if it.is_named { 2 } else { is_informed.into() }];
-            let is_near = distance_units(&outline, &it.outline) < units;
-            it.original == original && it.is_informed >= is_informed && is_near
-        };
+        let outline = geometry.outline;
+        let is_same = |earlier: &&Examined| earlier.covers(original, &outline, mode);
         if let Some(earlier) = self.examined.iter().find(is_same) {
-            return Ok((earlier.verdict, earlier.is_named));
+            return Ok(earlier.result);
         }
         self.findings.is_incomplete |= self.examined.len() >= PROPOSALS_MAX;
-        let observation = match informer {
-            _ if self.findings.is_incomplete => None,
-            Some((i, to_original)) => {
-                let original = (&self.originals[i], &to_original);
-                Observation::informed(&self.suspect, to_suspect, &copy.thumbnail, original)
-            }
-            None => Observation::blind(&self.suspect, to_suspect, &copy.thumbnail),
+        if self.findings.is_incomplete {
+            return Ok(Examination::INCONCLUSIVE);
+        }
+        let Some(mut observation) = self.observe(proposal, informer) else {
+            return Ok(Examination::INCONCLUSIVE);
         };
-        let Some(mut observation) = observation else { return Ok((Verdict::Unknown, false)) };
-        let Likeness { verdict, unfiltered_similarity: similarity, .. } = observation.likeness;
-        let mut is_named = false;
+        let mut result = Examination { verdict: observation.comparison.verdict, is_named: false };
         if observation.is_shown() {
             let mut family = self.index.family(original)?;
-            family.extend((!family.iter().any(|it| it.id == copy.id)).then(|| copy.clone()));
-            let (copies, children) = family.into_iter().partition(|it| it.original == original);
-            let copies: Vec<RecordedCopy> = copies;
-            let scores = self.measure(&mut observation, &copies, proposal.is_exact);
+            if !family.iter().any(|member| member.id == copy.id) {
+                family.push(copy.clone());
+            }
+            let (copies, children): (Vec<_>, Vec<_>) =
+                family.into_iter().partition(|member| member.original == original);
+            let scores = self.measure(&mut observation, &copies, proposal.precision);
             relatives.extend(self.parents(proposal, &copies[0])?);
             relatives.extend(children_of(proposal, informer, &scores, children));
-            let image = LocatedImage { original, is_informed, similarity, geometry, scores };
-            is_named = image.named().next().is_some();
-            if is_named {
+            let image = LocatedImage {
+                original,
+                is_informed: mode == Mode::Informed,
+                similarity: observation.comparison.unfiltered_similarity,
+                geometry,
+                scores,
+            };
+            result.is_named = image.named().next().is_some();
+            if result.is_named {
                 self.explain(&observation, to_suspect);
             }
             // A copy of a copy looks like its parent, which is the better lead.
@@ -207,8 +299,26 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
                 self.report(image);
             }
         }
-        self.examined.push(Examined { original, is_informed, outline, verdict, is_named });
-        Ok((verdict, is_named))
+        self.examined.push(Examined { original, mode, outline, result });
+        Ok(result)
+    }
+
+    /// Returns the query's original with this digest, if it has one.
+    fn own_informer(&self, sha256: Digest) -> Option<Informer> {
+        let index = self.originals.iter().position(|original| original.sha256 == sha256)?;
+        Some(Informer { index, to_original: Homography::scaling([1.0; 2]) })
+    }
+
+    fn observe(&self, proposal: &Proposal, informer: Option<Informer>) -> Option<Observation> {
+        let to_suspect = &proposal.to_suspect;
+        let thumbnail = &proposal.copy.thumbnail;
+        match informer {
+            Some(Informer { index, to_original }) => {
+                let original = &self.originals[index];
+                Observation::informed(&self.suspect, to_suspect, thumbnail, original, &to_original)
+            }
+            None => Observation::blind(&self.suspect, to_suspect, thumbnail),
+        }
     }
 
     /// Scores the pattern of each copy, refines the alignment with the best one, and then scores
@@ -217,46 +327,65 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         &mut self,
         seen: &mut Observation,
         copies: &[RecordedCopy],
-        is_exact: bool,
+        precision: Precision,
     ) -> Scores {
         let mut residual = seen.residual();
-        let mut by_key = BTreeMap::<usize, Vec<(u64, f32)>>::new();
-        copies.iter().for_each(|copy| by_key.entry(copy.key).or_default().push((copy.id, 0.0)));
-        // The score, key and id of the strongest pattern.
-        let mut best = (ALIGNMENT_SCORE_MIN, None);
-        for (&key, patterns) in &mut by_key {
-            let detector = self.index.detector(key);
-            let (llr, pilots) = detector.demodulate(seen.frame, &residual);
-            best = if pilots > best.0 { (pilots, Some((key, None))) } else { best };
-            for (id, score) in patterns {
-                *score = detector.word_score(&llr, *id);
-                if *score >= ALIGNMENT_SCORE_MIN && score.hypot(pilots) > best.0 {
-                    best = (score.hypot(pilots), Some((key, Some(*id))));
-                }
-            }
-        }
-        // The original has already aligned the suspect better than a pattern can.
-        let is_exact = is_exact || seen.is_informed();
-        if let (score, Some((key, id))) = best
-            && !is_exact
+        let patterns = self.score_patterns(seen.frame, &residual, copies);
+        // An original has already aligned the suspect better than a pattern can.
+        if precision == Precision::Approximate
+            && seen.mode() == Mode::Blind
+            && let Some(StrongestPattern { key, id, score }) = patterns.strongest
         {
             let detector = self.index.detector(key);
-            let tile = detector.pattern.tile(id.map(|id| detector.code.encode(id)).as_ref());
+            let word = id.map(|id| detector.code.encode(id));
+            let tile = detector.pattern.tile(word.as_ref());
             seen.align_to_pattern(&residual, &tile, score);
             residual = seen.residual();
         }
         let evidence = Evidence::new(&residual);
         let mut measurements = Vec::with_capacity(copies.len());
-        for (key, patterns) in by_key {
+        for (key, words) in patterns.by_key {
             let detector = self.index.detector(key);
-            measurements.extend(patterns.into_iter().map(|(id, pattern)| Measurement {
-                id,
-                tiles: detector.fingerprints.correlate(id, &evidence),
-                pattern,
+            measurements.extend(words.into_iter().map(|word| Measurement {
+                id: word.id,
+                tiles: detector.fingerprints.correlate(word.id, &evidence),
+                pattern: word.score,
             }));
         }
         self.tested.scorings += 1;
-        accuse(&measurements, &evidence.variances, self.tested, seen.is_informed())
+        accuse(&measurements, &evidence.variances, self.tested, seen.mode())
+    }
+
+    /// Scores the code word of each copy in a `residual` that covers `frame`.
+    fn score_patterns(
+        &self,
+        frame: Frame,
+        residual: &Plane,
+        copies: &[RecordedCopy],
+    ) -> PatternScores {
+        let mut by_key = BTreeMap::<usize, Vec<WordScore>>::new();
+        for copy in copies {
+            by_key.entry(copy.key).or_default().push(WordScore { id: copy.id, score: 0.0 });
+        }
+        let mut strongest: Option<StrongestPattern> = None;
+        let mut offer = |pattern: StrongestPattern| {
+            if pattern.score > strongest.as_ref().map_or(ALIGNMENT_SCORE_MIN, |best| best.score) {
+                strongest = Some(pattern);
+            }
+        };
+        for (&key, words) in &mut by_key {
+            let detector = self.index.detector(key);
+            let Demodulated { llr, pilot_score } = detector.demodulate(frame, residual);
+            offer(StrongestPattern { key, id: None, score: pilot_score });
+            for word in words {
+                word.score = detector.word_score(&llr, word.id);
+                if word.score >= ALIGNMENT_SCORE_MIN {
+                    let score = word.score.hypot(pilot_score);
+                    offer(StrongestPattern { key, id: Some(word.id), score });
+                }
+            }
+        }
+        PatternScores { by_key, strongest }
     }
 
     /// Proposes the images of the parents of `copy`. All copies of one file have the same parents.
@@ -264,9 +393,12 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         let mut proposals = Vec::new();
         for link in &copy.parents {
             let Some(parent) = self.index.copy(link.id)? else { continue };
-            let to_child = to_child(&parent, &link.corners, copy);
-            let to_suspect = to_child.map(|to_child| to_child.then(&child.to_suspect));
-            proposals.extend(to_suspect.map(|it| Proposal::new(parent, it, child.is_exact)));
+            let Some(to_child) = to_child(&parent, &link.corners, copy) else { continue };
+            proposals.push(Proposal::new(
+                parent,
+                to_child.then(&child.to_suspect),
+                child.precision,
+            ));
         }
         Ok(proposals)
     }
@@ -274,23 +406,28 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
     /// Notes the cells of the suspect that show the observed image.
     fn explain(&mut self, seen: &Observation, to_suspect: &Homography) {
         let Some(to_frame) = to_suspect.inverse() else { return };
-        let (size, extent) = ([self.suspect.width, self.suspect.height], seen.frame.extent());
+        let size = [self.suspect.width, self.suspect.height];
+        let extent = seen.frame.extent();
         for (y, x) in iproduct!(0..COVERAGE_CELLS, 0..COVERAGE_CELLS) {
             let share = cell_centre([x, y], [COVERAGE_CELLS; 2]);
             let point = to_frame.apply([0, 1].map(|axis| share[axis] * size[axis] as f64));
             let is_inside = (0..2).all(|axis| (0.0..=extent[axis]).contains(&point[axis]));
-            let fit = &mut self.explained[y * COVERAGE_CELLS + x];
-            *fit = if is_inside { seen.likeness.fit(point).max(*fit) } else { *fit };
+            if is_inside {
+                let fit = &mut self.explained[y * COVERAGE_CELLS + x];
+                *fit = seen.comparison.fit(point).max(*fit);
+            }
         }
     }
 
     /// Adds `image` to the findings. Of two results for the same image, keeps the stronger one,
     /// unless each has a name that the other lacks.
     fn report(&mut self, image: LocatedImage) {
-        let strength =
-            |it: &LocatedImage| it.scores.copies[0].fingerprint + it.scores.copies[0].pattern;
+        let strength = |image: &LocatedImage| {
+            let best = &image.scores.copies[0];
+            best.fingerprint + best.pattern
+        };
         let supersedes = |a: &LocatedImage, b: &LocatedImage| {
-            let is_covered = b.named().all(|copy| a.named().any(|it| it.id == copy.id));
+            let is_covered = b.named().all(|copy| a.named().any(|other| other.id == copy.id));
             let has_more = a.named().count() > b.named().count();
             a.original == b.original && is_covered && (has_more || strength(a) >= strength(b))
         };
@@ -302,8 +439,8 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
     }
 }
 
-/// Returns the transform from the frame of `parent` to that of `child`, in whose pixels it has these
-/// `corners`.
+/// Returns the transform from the frame of `parent` to that of `child`, in whose pixels it has
+/// these `corners`.
 fn to_child(parent: &RecordedCopy, corners: &Quad, child: &RecordedCopy) -> Option<Homography> {
     let to_pixels = Homography::between(&parent.thumbnail.frame.corners(), corners)?;
     Some(to_pixels.then(&child.thumbnail.frame.to_pixels().inverse()?))
@@ -312,19 +449,22 @@ fn to_child(parent: &RecordedCopy, corners: &Quad, child: &RecordedCopy) -> Opti
 /// Proposes the images of those `children` whose parent may have had a part in the suspect.
 fn children_of(
     parent: &Proposal,
-    informer: Option<(usize, Homography)>,
+    informer: Option<Informer>,
     scores: &Scores,
     children: Vec<RecordedCopy>,
 ) -> Vec<Proposal> {
     let likely =
-        scores.copies.iter().filter(|it| it.fingerprint.max(it.pattern) >= DESCEND_SCORE_MIN);
+        scores.copies.iter().filter(|copy| copy.fingerprint.max(copy.pattern) >= DESCEND_SCORE_MIN);
     let likely: Vec<u64> = likely.map(|copy| copy.id).collect();
     let propose = |child: RecordedCopy| {
         let link = child.parents.iter().find(|link| likely.contains(&link.id))?;
         let to_parent = to_child(&parent.copy, &link.corners, &child)?.inverse()?;
-        let ancestor = informer.map(|(i, to_original)| (i, to_parent.then(&to_original)));
+        let ancestor = informer.map(|informer| Informer {
+            to_original: to_parent.then(&informer.to_original),
+            ..informer
+        });
         let to_suspect = to_parent.then(&parent.to_suspect);
-        Some(Proposal { copy: child, to_suspect, is_exact: parent.is_exact, ancestor })
+        Some(Proposal { copy: child, to_suspect, precision: parent.precision, ancestor })
     };
     children.into_iter().unique_by(|child| child.original).filter_map(propose).collect()
 }

@@ -7,6 +7,8 @@
 //! 3. the features of each given original;
 //! 4. the pattern and the hash again, within each outline that may be the border of an image.
 
+use std::cell::OnceCell;
+
 use itertools::Itertools as _;
 use stegcluster_imaging::pdq::DihedralHashes;
 use stegcluster_types::PdqHash;
@@ -17,9 +19,9 @@ use crate::suspect::SuspectImage;
 use crate::trace::accuse::{CHANCE_MAX, tail};
 use crate::trace::finding::{Findings, LocatedImage, Stray};
 use crate::trace::index::{CopyIndex, RecordedCopy};
-use crate::trace::scorer::{Proposal, Scorer};
+use crate::trace::scorer::{Precision, Proposal, Scorer};
 use crate::verify::original::Original;
-use crate::verify::similarity::{Fit, Verdict};
+use crate::verify::similarity::{CellFit, Verdict};
 use crate::vision::homography::{Homography, Quad, centroid, distance, lerp, rectangle};
 use crate::vision::matching::register;
 use crate::vision::outline::Edges;
@@ -32,8 +34,12 @@ const EXPLAINED_SHARE: f32 = 0.97;
 const ROUNDS_MAX: usize = 8;
 /// The most outlines that are searched in one round.
 const OUTLINES_MAX: usize = 8;
-/// Outlines with a lower score are not worth a search: at first, and once a copy is named.
-const OUTLINE_SCORES_MIN: [f64; 2] = [-4.0, -7.0];
+/// Outlines with a lower score are not worth a search.
+const FIRST_OUTLINE_SCORE_MIN: f64 = -4.0;
+/// The same limit once a copy is named, which makes further copies more likely.
+const FURTHER_OUTLINE_SCORE_MIN: f64 = -7.0;
+/// Once named copies cover more than this share of the suspect, the rest may be an inset.
+const INSET_EXPLAINED_SHARE: f32 = 0.5;
 /// Two outlines are the same if their corners differ by less than this share of the suspect's side.
 const SAME_OUTLINE_SHARE: f64 = 0.005;
 /// How many of the outlines are also searched for crops that are off centre.
@@ -74,6 +80,12 @@ pub fn trace<I: CopyIndex>(index: &I, query: Query<'_>) -> Result<Findings, I::E
     Ok(tracer.scorer.finish())
 }
 
+/// A part of the suspect that may be an image, with its perceptual hashes.
+struct HashedOutline {
+    corners: Quad,
+    hashes: DihedralHashes,
+}
+
 struct Tracer<'a, I> {
     index: &'a I,
     suspect: ImageView<'a>,
@@ -93,27 +105,30 @@ impl<I: CopyIndex> Tracer<'_, I> {
 
     fn run(&mut self, query: Query<'_>) -> Result<(), I::Error> {
         let border = self.border();
-        if let Some(copy) = query.exact.map(|id| self.index.copy(id)).transpose()?.flatten() {
-            self.propose_outline(copy, &border, true)?;
+        if let Some(id) = query.exact
+            && let Some(copy) = self.index.copy(id)?
+        {
+            self.propose_outline(copy, &border, Precision::Exact)?;
         }
         let Some(mut whole) = Region::whole(&self.suspect) else { return Ok(()) };
-        let mut undecoded = Vec::new();
+        let mut undecoded_by_key = Vec::new();
         for key in 0..self.index.keys() {
-            let mut rest = Undecoded::default();
-            if let Some(detection) = self.index.detector(key).find_whole(&whole, &mut rest) {
-                self.follow_detection(key, &detection, true)?;
+            let mut undecoded = Undecoded::default();
+            if let Some(detection) = self.index.detector(key).find_whole(&whole, &mut undecoded) {
+                self.follow_detection(key, &detection, Precision::Exact)?;
             }
             if self.is_done() {
                 break;
             }
-            undecoded.push(rest);
+            undecoded_by_key.push(undecoded);
         }
-        for (key, rest) in undecoded.into_iter().enumerate() {
-            self.search_whole(key, &mut whole, rest)?;
+        for (key, undecoded) in undecoded_by_key.into_iter().enumerate() {
+            self.search_whole(key, &mut whole, undecoded)?;
         }
         drop(whole);
         if !self.is_done() {
-            self.search_similar(&[(border, query.suspect.pdq().clone())], true)?;
+            let outline = HashedOutline { corners: border, hashes: query.suspect.pdq().clone() };
+            self.search_similar(&[outline], Precision::Exact)?;
         }
         self.search_originals(query.originals)?;
         if query.effort == Effort::Full || self.scorer.findings.named().next().is_some() {
@@ -126,20 +141,21 @@ impl<I: CopyIndex> Tracer<'_, I> {
         &mut self,
         key: usize,
         whole: &mut Region,
-        mut rest: Undecoded,
+        mut undecoded: Undecoded,
     ) -> Result<(), I::Error> {
         for _ in 0..ROUNDS_MAX {
             let explained = self.scorer.explained_share();
             if self.is_done() {
                 break;
-            } else if explained > 0.0 {
-                whole.exclude(|point| self.scorer.fit(point) > Fit::None);
+            }
+            if explained > 0.0 {
+                whole.exclude(|point| self.scorer.fit(point) > CellFit::None);
             }
             let detector = self.index.detector(key);
-            let detection = (detector.find_rotated(whole, &mut rest))
-                .or_else(|| detector.find_centred(whole, &mut rest))
-                .or_else(|| detector.find_cropped(whole, &mut rest));
-            self.follow(key, detection, &std::mem::take(&mut rest))?;
+            let detection = (detector.find_rotated(whole, &mut undecoded))
+                .or_else(|| detector.find_centred(whole, &mut undecoded))
+                .or_else(|| detector.find_cropped(whole, &mut undecoded));
+            self.follow(key, detection, &std::mem::take(&mut undecoded))?;
             if self.scorer.explained_share() <= explained {
                 break;
             }
@@ -156,19 +172,24 @@ impl<I: CopyIndex> Tracer<'_, I> {
                 continue;
             }
             let family = self.index.family(original.sha256)?;
-            let Some(copy) = family.into_iter().find(|it| it.original == original.sha256) else {
+            let Some(copy) = family.into_iter().find(|copy| copy.original == original.sha256)
+            else {
                 continue;
             };
             let features = features.get_or_insert_with(|| Features::of_suspect(&self.suspect));
             for layer in &original.layers {
                 for to_suspect in register(&layer.features(), features) {
                     let to_suspect = layer.to_pixels.then(&to_suspect);
-                    self.scorer.score(Proposal::new(copy.clone(), to_suspect, false))?;
+                    self.scorer.score(Proposal::new(
+                        copy.clone(),
+                        to_suspect,
+                        Precision::Approximate,
+                    ))?;
                 }
             }
             // An image without features may still be the whole suspect.
             if !self.scorer.findings.images.iter().any(|image| image.original == original.sha256) {
-                self.propose_outline(copy, &self.border(), false)?;
+                self.propose_outline(copy, &self.border(), Precision::Approximate)?;
             }
         }
         Ok(())
@@ -176,7 +197,9 @@ impl<I: CopyIndex> Tracer<'_, I> {
 
     /// Searches the most likely outlines, and then the next ones for as long as that names copies.
     fn search_outlines(&mut self) -> Result<(), I::Error> {
-        let (mut tried, mut edges) = (Vec::<Quad>::new(), None);
+        let mut tried: Vec<Quad> = Vec::new();
+        // The edges are found only if a round needs them.
+        let edges = OnceCell::new();
         for _ in 0..ROUNDS_MAX {
             let explained = self.scorer.explained_share();
             if self.is_done() {
@@ -187,11 +210,15 @@ impl<I: CopyIndex> Tracer<'_, I> {
                 tried.iter().any(|other| outline.iter().zip(other).all(is_near))
             };
             let is_wanted = |outline: &Quad| self.is_unexplained(outline) && !is_tried(outline);
-            let score_min = OUTLINE_SCORES_MIN[usize::from(explained > 0.0)];
-            let gap = (explained > 0.5).then(|| self.scorer.gap()).flatten().filter(is_wanted);
-            let edges = edges.get_or_insert_with(|| Edges::find(self.suspect)).iter();
-            let found = edges.flat_map(|it| it.outlines(OUTLINES_MAX, score_min, &is_wanted));
-            let found = gap.into_iter().chain(found).collect_vec();
+            let score_min =
+                if explained > 0.0 { FURTHER_OUTLINE_SCORE_MIN } else { FIRST_OUTLINE_SCORE_MIN };
+            let mut found = Vec::new();
+            if explained > INSET_EXPLAINED_SHARE {
+                found.extend(self.scorer.gap().filter(is_wanted));
+            }
+            if let Some(edges) = edges.get_or_init(|| Edges::find(self.suspect)) {
+                found.extend(edges.outlines(OUTLINES_MAX, score_min, &is_wanted));
+            }
             self.search_within(&found)?;
             tried.extend(found);
             if self.scorer.explained_share() <= explained {
@@ -209,47 +236,59 @@ impl<I: CopyIndex> Tracer<'_, I> {
     fn is_unexplained(&self, outline: &Quad) -> bool {
         let centre = centroid(outline);
         let points = outline.iter().map(|&corner| lerp(centre, corner, 0.6)).chain([centre]);
-        points.filter(|&point| self.scorer.fit(point) == Fit::Good).count() <= 1
+        points.filter(|&point| self.scorer.fit(point) == CellFit::Good).count() <= 1
     }
 
     fn search_within(&mut self, outlines: &[Quad]) -> Result<(), I::Error> {
-        let (mut hashes, mut cropped) = (Vec::new(), 0);
-        for &outline in outlines {
-            let is_new = self.is_unexplained(&outline);
-            let outlined = is_new.then(|| Region::outlined(&self.suspect, &outline)).flatten();
-            let Some((region, hash)) = outlined else { continue };
-            hashes.push((outline, hash));
-            cropped += usize::from(region.is_upright());
-            let may_be_cropped = region.is_upright() && cropped <= CROPPED_OUTLINES_MAX;
+        let mut hashed = Vec::new();
+        let mut upright_count = 0;
+        for &corners in outlines {
+            if !self.is_unexplained(&corners) {
+                continue;
+            }
+            let Some((region, hashes)) = Region::outlined(&self.suspect, &corners) else {
+                continue;
+            };
+            hashed.push(HashedOutline { corners, hashes });
+            if region.is_upright() {
+                upright_count += 1;
+            }
+            let may_be_cropped = region.is_upright() && upright_count <= CROPPED_OUTLINES_MAX;
             for key in 0..self.index.keys() {
-                let (detector, mut rest) = (self.index.detector(key), Undecoded::default());
-                let mut detection = detector.find_centred(&region, &mut rest);
+                let detector = self.index.detector(key);
+                let mut undecoded = Undecoded::default();
+                let mut detection = detector.find_centred(&region, &mut undecoded);
                 if detection.is_none() && may_be_cropped {
-                    detection = detector.find_cropped(&region, &mut rest);
+                    detection = detector.find_cropped(&region, &mut undecoded);
                 }
-                self.follow(key, detection, &rest)?;
+                self.follow(key, detection, &undecoded)?;
             }
         }
-        self.search_similar(&hashes, false)
+        self.search_similar(&hashed, Precision::Approximate)
     }
 
     /// Proposes the recorded images whose perceptual hash is near that of one of the `outlines`.
     fn search_similar(
         &mut self,
-        outlines: &[(Quad, DihedralHashes)],
-        is_exact: bool,
+        outlines: &[HashedOutline],
+        precision: Precision,
     ) -> Result<(), I::Error> {
         if self.is_done() || outlines.is_empty() {
             return Ok(());
         }
-        let distance = |pdq: &PdqHash| outlines.iter().filter_map(|it| it.1.distance(pdq)).min();
+        let distance = |pdq: &PdqHash| {
+            outlines.iter().filter_map(|outline| outline.hashes.distance(pdq)).min()
+        };
         let similar = self.index.similar(&distance)?;
         for copy in similar.into_iter().unique_by(|copy| copy.original).take(GUESSES_MAX) {
-            let nearest = outlines
+            let Some(pdq) = copy.pdq else { continue };
+            let matches = outlines
                 .iter()
-                .filter_map(|(outline, hashes)| Some((hashes.nearest(&copy.pdq?)?, outline)));
-            let Some(((_, orientation), outline)) = nearest.min_by_key(|it| it.0) else { continue };
-            self.propose_outline(copy, &reoriented(outline, orientation), is_exact)?;
+                .filter_map(|outline| Some((outline.hashes.nearest(&pdq)?, outline)));
+            let nearest =
+                matches.min_by_key(|&(distance_and_orientation, _)| distance_and_orientation);
+            let Some(((_, orientation), outline)) = nearest else { continue };
+            self.propose_outline(copy, &reoriented(&outline.corners, orientation), precision)?;
         }
         Ok(())
     }
@@ -258,40 +297,50 @@ impl<I: CopyIndex> Tracer<'_, I> {
         &mut self,
         copy: RecordedCopy,
         outline: &Quad,
-        is_exact: bool,
+        precision: Precision,
     ) -> Result<(), I::Error> {
         if let Some(to_suspect) = Homography::between(&copy.thumbnail.frame.corners(), outline) {
-            self.scorer.score(Proposal::new(copy, to_suspect, is_exact))?;
+            self.scorer.score(Proposal::new(copy, to_suspect, precision))?;
         }
         Ok(())
     }
 
-    /// Follows `detection`. If there is none, tries the known ids that agree best with `rest`.
+    /// Follows `detection`. If there is none, tries the known ids that agree best with `undecoded`.
     fn follow(
         &mut self,
         key: usize,
         detection: Option<Detection>,
-        rest: &Undecoded,
+        undecoded: &Undecoded,
     ) -> Result<(), I::Error> {
-        self.scorer.tested.alignments += rest.candidates.len();
+        self.scorer.tested.alignments += undecoded.candidates.len();
         if let Some(detection) = detection {
-            return self.follow_detection(key, &detection, false);
-        } else if rest.candidates.is_empty() {
+            return self.follow_detection(key, &detection, Precision::Approximate);
+        }
+        if undecoded.candidates.is_empty() {
             return Ok(());
         }
         let ids = match &mut self.ids {
             Some(ids) => ids,
             empty => empty.insert(self.index.ids()?),
         };
-        let llrs: Vec<_> = rest.candidates.iter().map(|candidate| &candidate.llr).collect();
+        let llrs: Vec<_> = undecoded.candidates.iter().map(|candidate| &candidate.llr).collect();
         let hypotheses = (ids.len() * self.scorer.tested.alignments) as f64;
         let best = best_ids(&self.index.detector(key).code, &llrs, ids).into_iter();
         let best = best.filter(|best| best.score >= KNOWN_ID_SCORE_MIN).unique_by(|best| best.id);
         for best in best.take(GUESSES_MAX) {
-            let stray = self.follow_id(key, best.id, &rest.candidates[best.candidate], false)?;
+            let stray = self.follow_id(
+                key,
+                best.id,
+                &undecoded.candidates[best.candidate],
+                Precision::Approximate,
+            )?;
             let is_significant = tail(best.score) * hypotheses <= CHANCE_MAX;
-            let stray = stray.filter(|&stray| is_significant && stray != Stray::Unrecorded);
-            self.scorer.findings.strays.extend(stray.map(|stray| (best.id, stray)));
+            if let Some(stray) = stray
+                && is_significant
+                && stray != Stray::Unrecorded
+            {
+                self.scorer.findings.strays.push((best.id, stray));
+            }
         }
         Ok(())
     }
@@ -300,13 +349,14 @@ impl<I: CopyIndex> Tracer<'_, I> {
         &mut self,
         key: usize,
         &Detection { id, ref candidate }: &Detection,
-        is_exact: bool,
+        precision: Precision,
     ) -> Result<(), I::Error> {
-        let stray = self.follow_id(key, id, candidate, is_exact)?;
-        self.scorer.findings.strays.extend(stray.map(|stray| (id, stray)));
+        if let Some(stray) = self.follow_id(key, id, candidate, precision)? {
+            self.scorer.findings.strays.push((id, stray));
+        }
         // A collage or a forgery may also hold the pattern of a copy of another file.
         if let Some(second) = self.index.detector(key).decode_second(&candidate.llr, id) {
-            self.follow_id(key, second, candidate, is_exact)?;
+            self.follow_id(key, second, candidate, precision)?;
         }
         Ok(())
     }
@@ -318,7 +368,7 @@ impl<I: CopyIndex> Tracer<'_, I> {
         key: usize,
         id: u64,
         candidate: &Candidate,
-        is_exact: bool,
+        precision: Precision,
     ) -> Result<Option<Stray>, I::Error> {
         // The thief of a retired key must not be able to point at a newer copy.
         let Some(copy) = self.index.copy(id)?.filter(|copy| copy.key == key) else {
@@ -326,10 +376,10 @@ impl<I: CopyIndex> Tracer<'_, I> {
         };
         let mut verdicts = Vec::new();
         for to_suspect in copy.thumbnail.locate(&self.suspect, candidate) {
-            let proposal = Proposal::new(copy.clone(), to_suspect, is_exact);
-            let (verdict, is_named) = self.scorer.score(proposal)?;
-            verdicts.push(verdict);
-            if is_named {
+            let proposal = Proposal::new(copy.clone(), to_suspect, precision);
+            let result = self.scorer.score(proposal)?;
+            verdicts.push(result.verdict);
+            if result.is_named {
                 break;
             }
         }
@@ -345,9 +395,13 @@ impl<I: CopyIndex> Tracer<'_, I> {
 /// in this orientation: see [`DihedralHashes::orientations`].
 fn reoriented(outline: &Quad, orientation: usize) -> Quad {
     const CORNERS: [[usize; 2]; 4] = [[0, 0], [1, 0], [1, 1], [0, 1]];
+    let flips_x = orientation & 1 != 0;
+    let flips_y = orientation & 2 != 0;
+    let is_transposed = orientation & 4 != 0;
     CORNERS.map(|[x, y]| {
-        let [x, y] = if orientation & 4 == 0 { [x, y] } else { [y, x] };
-        let (x, y) = (x ^ (orientation & 1), y ^ (orientation >> 1 & 1));
+        let [x, y] = if is_transposed { [y, x] } else { [x, y] };
+        let x = if flips_x { 1 - x } else { x };
+        let y = if flips_y { 1 - y } else { y };
         outline[if y == 0 { x } else { 3 - x }]
     })
 }

@@ -19,8 +19,12 @@ const BLOCK_UNITS: f64 = 24.0;
 const TERMS: usize = 10;
 /// The degree of each monomial.
 const DEGREES: [usize; TERMS] = [0, 1, 1, 2, 2, 2, 3, 3, 3, 3];
-/// The pyramid for the comparison with an original: chips per sample, and iterations.
-const LEVELS: [(usize, usize); 3] = [(4, 4), (2, 3), (1, 3)];
+/// The pyramid for the comparison with an original, from coarse to fine.
+const PYRAMID: [PyramidLevel; 3] = [
+    PyramidLevel { chips_per_sample: 4, iterations: 4 },
+    PyramidLevel { chips_per_sample: 2, iterations: 3 },
+    PyramidLevel { chips_per_sample: 1, iterations: 3 },
+];
 /// The iterations of the comparison with the pattern.
 const PATTERN_ITERATIONS: usize = 5;
 /// Neighbouring samples are correlated, so each counts as this share of an independent one.
@@ -29,6 +33,21 @@ const ORIGINAL_PRIOR: Prior = Prior { polynomial: [4.0, 3.0, 1.5, 1.0], local: 0
 const PATTERN_PRIOR: Prior = Prior { polynomial: [1.2; 4], local: 0.3, window: 3.0 };
 
 type Coefficients = SVector<f64, { 2 * TERMS }>;
+
+struct PyramidLevel {
+    chips_per_sample: usize,
+    iterations: usize,
+}
+
+/// The pattern at one sample of its tile. Lengths are in units.
+#[derive(Clone, Copy)]
+struct PatternSample {
+    value: f32,
+    slope_x: f32,
+    slope_y: f32,
+    /// The negative mean of the second derivatives.
+    curvature: f32,
+}
 
 /// What is expected of a displacement before the image is seen, as standard deviations in units.
 struct Prior {
@@ -52,25 +71,24 @@ struct Equations {
     sums: [Plane; 5],
 }
 
-impl Equations {
-    /// Sums `terms`, which gets the index of a sample in a plane of `[width, height]`.
-    fn new(
-        blocks: [usize; 2],
-        [width, height]: [usize; 2],
-        mut terms: impl FnMut(usize, [usize; 2]) -> [f32; 5],
-    ) -> Self {
-        let mut sums = std::array::from_fn(|_| Plane::new(blocks[0], blocks[1]));
-        for (y, block) in iproduct!(0..height, 0..blocks[0]) {
-            let mut total = [0.0; 5];
-            for x in block * width / blocks[0]..(block + 1) * width / blocks[0] {
-                total.iter_mut().zip(terms(y * width + x, [x, y])).for_each(|(sum, v)| *sum += v);
-            }
-            for (plane, total) in sums.iter_mut().zip(total) {
-                plane.row_mut(y * blocks[1] / height)[block] += total;
-            }
+/// Sums five `terms` over each of `blocks`. The function gets the index and the `[x, y]` of each
+/// sample in a plane of `[width, height]`, in row-major order.
+fn sum_by_block(
+    [columns, rows]: [usize; 2],
+    [width, height]: [usize; 2],
+    mut terms: impl FnMut(usize, [usize; 2]) -> [f32; 5],
+) -> [Plane; 5] {
+    let mut sums = std::array::from_fn(|_| Plane::new(columns, rows));
+    for (y, column) in iproduct!(0..height, 0..columns) {
+        let mut total = [0.0; 5];
+        for x in column * width / columns..(column + 1) * width / columns {
+            total.iter_mut().zip(terms(y * width + x, [x, y])).for_each(|(sum, v)| *sum += v);
         }
-        Self { sums }
+        for (plane, total) in sums.iter_mut().zip(total) {
+            plane.row_mut(y * rows / height)[column] += total;
+        }
     }
+    sums
 }
 
 impl Displacement {
@@ -89,7 +107,8 @@ impl Displacement {
 
     /// Returns the values of the monomials at each block.
     fn monomials(&self) -> impl Iterator<Item = SVector<f64, TERMS>> {
-        let size @ [width, height] = self.local[0].size();
+        let size = self.local[0].size();
+        let [width, height] = size;
         iproduct!(0..height, 0..width).map(move |(y, x)| {
             let [x, y] = cell_centre([x, y], size).map(|share| 2.0 * share - 1.0);
             [1.0, x, y, x * x, x * y, y * y, x * x * x, x * x * y, x * y * y, y * y * y].into()
@@ -123,7 +142,8 @@ impl Displacement {
         // The decomposition reads only the lower triangle.
         let Some(step) = matrix.cholesky().map(|matrix| matrix.solve(&gradient)) else { return };
         self.coefficients += step;
-        let ([step_x, step_y], [xx, xy, yy, mut x, mut y]) = (self.polynomial(&step), sums);
+        let [step_x, step_y] = self.polynomial(&step);
+        let [xx, xy, yy, mut x, mut y] = sums;
         for i in 0..x.values.len() {
             x.values[i] -= xx.values[i] * step_x.values[i] + xy.values[i] * step_y.values[i];
             y.values[i] -= xy.values[i] * step_x.values[i] + yy.values[i] * step_y.values[i];
@@ -136,8 +156,10 @@ impl Displacement {
             let [xx, xy, yy, x, y] = windowed.each_ref().map(|plane| plane.values[i]);
             // Where the image fixes only one direction, the other must not follow the noise.
             let damping = precision + 0.02 * (xx + yy);
-            let (xx, yy) = (xx + damping, yy + damping);
-            let (x, y) = (x - precision * *u, y - precision * *v);
+            let xx = xx + damping;
+            let yy = yy + damping;
+            let x = x - precision * *u;
+            let y = y - precision * *v;
             *u += (yy * x - xy * y) / (xx * yy - xy * xy);
             *v += (xx * y - xy * x) / (xx * yy - xy * xy);
         }
@@ -148,42 +170,48 @@ impl Displacement {
     pub fn fit_original(
         &mut self,
         frame: Frame,
-        (suspect, to_suspect): (&ImageView, &Homography),
+        suspect: &ImageView,
+        to_suspect: &Homography,
         original: &Plane,
     ) -> Option<()> {
-        for (chips, iterations) in LEVELS {
-            let target = normalised(&original.downscale(2.0 * chips as f64));
+        for PyramidLevel { chips_per_sample, iterations } in PYRAMID {
+            let target = normalised(&original.downscale(2.0 * chips_per_sample as f64));
             let size = target.size();
             // Downscaling drops the last columns and rows if they are incomplete.
-            let covered =
-                |axis: usize| (2 * chips * size[axis]) as f64 / original.size()[axis] as f64;
+            let covered = |axis: usize| {
+                (2 * chips_per_sample * size[axis]) as f64 / original.size()[axis] as f64
+            };
             let extent = [0, 1].map(|axis| frame.extent()[axis] * covered(axis));
             let resampler = Resampler::new(suspect, to_suspect, extent, size)?;
             let samples_per_unit = (size[0] as f64 / extent[0]) as f32;
-            let [slope_x, slope_y] = target.gradient().map(|it| it.map(|v| v * samples_per_unit));
+            let [slope_x, slope_y] =
+                target.gradient().map(|slope| slope.map(|v| v * samples_per_unit));
             for _ in 0..iterations {
                 let seen = resampler.resample(Some(&self.flow()));
                 let error = normalised(&seen.luma).zip(&target, |seen, target| target - seen);
                 // Captions and stickers have a large error, and so count little.
                 let weight = error.clone().map(|v| v * v).blurred(2.5);
                 let weight = weight.zip(&seen.inside, |square, inside| inside / (square + 0.03));
-                let equations = Equations::new(self.local[0].size(), size, |i, _| {
-                    let (x, y, error) = (slope_x.values[i], slope_y.values[i], error.values[i]);
+                let sums = sum_by_block(self.local[0].size(), size, |i, _| {
+                    let x = slope_x.values[i];
+                    let y = slope_y.values[i];
+                    let error = error.values[i];
                     [x * x, x * y, y * y, x * error, y * error]
                         .map(|term| term * weight.values[i] * INDEPENDENT_SHARE)
                 });
-                self.update(equations, &ORIGINAL_PRIOR);
+                self.update(Equations { sums }, &ORIGINAL_PRIOR);
             }
         }
         Some(())
     }
 
     /// Aligns with one period of the pattern, `tile`. `residual` is the prefiltered suspect, which
-    /// was rectified to `frame`. `score` is their correlation in standard deviations. Returns `None`
-    /// if the iteration loses the pattern.
+    /// was rectified to `frame`. `score` is their correlation in standard deviations. Returns
+    /// `None` if the iteration loses the pattern.
     pub fn from_pattern(frame: Frame, residual: &Plane, tile: &Plane, score: f32) -> Option<Self> {
         let mut change = Self::new(frame);
-        let (size, blocks) = (residual.size(), change.local[0].size());
+        let size = residual.size();
+        let blocks = change.local[0].size();
         let scale =
             [0, 1].map(|i| (frame.extent()[i] / size[i] as f64) as f32 * OVERSAMPLING as f32);
         let lookup = pattern_and_slopes(tile);
@@ -191,20 +219,26 @@ impl Displacement {
         for _ in 0..PATTERN_ITERATIONS {
             let flow = change.flow().map(|plane| stretch(&plane, size));
             let mut rows = [vec![0.0; size[0]], vec![0.0; size[0]]];
-            let equations = Equations::new(blocks, size, |i, at| {
+            let [correlations, curvatures, energies, x, y] = sum_by_block(blocks, size, |i, at| {
                 if at[0] == 0 {
-                    (0..2)
-                        .for_each(|i| flow[i].write_row(at[1], OVERSAMPLING as f32, &mut rows[i]));
+                    for (flow, row) in flow.iter().zip(&mut rows) {
+                        flow.write_row(at[1], OVERSAMPLING as f32, row);
+                    }
                 }
                 let [x, y] = [0, 1].map(|axis| {
                     let position = (at[axis] as f32 + 0.5) * scale[axis] - rows[axis][at[0]];
                     (position + (TILE as f32 + 0.5)) as u32 as usize % TILE
                 });
-                let ([pattern, x, y, curvature], value) =
-                    (lookup[y * TILE + x], residual.values[i]);
-                [value * pattern, value * curvature, value * value, -value * x, -value * y]
+                let pattern = lookup[y * TILE + x];
+                let seen = residual.values[i];
+                [
+                    seen * pattern.value,
+                    seen * pattern.curvature,
+                    seen * seen,
+                    -seen * pattern.slope_x,
+                    -seen * pattern.slope_y,
+                ]
             });
-            let [correlations, curvatures, energies, x, y] = equations.sums;
             let total = |plane: &Plane| plane.values.iter().sum::<f32>();
             let correlation = total(&correlations);
             let noise = *first_correlation.get_or_insert(correlation) / score;
@@ -224,16 +258,22 @@ impl Displacement {
     }
 }
 
-/// Returns for each sample of `tile` its value, its derivatives along x and y, and the negative mean
-/// of its second derivatives. Lengths are in units.
-fn pattern_and_slopes(tile: &Plane) -> Vec<[f32; 4]> {
+/// Returns the samples of `tile` with their derivatives, in row-major order.
+fn pattern_and_slopes(tile: &Plane) -> Vec<PatternSample> {
     let rate = OVERSAMPLING as f32;
     let entry = |(y, x): (usize, usize)| {
         let at = |x: usize, y: usize| tile.values[y % TILE * TILE + x % TILE];
-        let (left, right) = (at(x + TILE - 1, y), at(x + 1, y));
-        let (above, below) = (at(x, y + TILE - 1), at(x, y + 1));
+        let left = at(x + TILE - 1, y);
+        let right = at(x + 1, y);
+        let above = at(x, y + TILE - 1);
+        let below = at(x, y + 1);
         let curvature = (4.0 * at(x, y) - left - right - above - below) * rate * rate / 2.0;
-        [at(x, y), (right - left) * rate / 2.0, (below - above) * rate / 2.0, curvature]
+        PatternSample {
+            value: at(x, y),
+            slope_x: (right - left) * rate / 2.0,
+            slope_y: (below - above) * rate / 2.0,
+            curvature,
+        }
     };
     iproduct!(0..TILE, 0..TILE).map(entry).collect()
 }

@@ -10,10 +10,10 @@ use stegcluster_types::{Background, Digest};
 use crate::signal::frame::Frame;
 use crate::signal::mask::perceptual_mask;
 use crate::suspect::decode_for_detection;
-use crate::verify::similarity::{Likeness, despite_overlay};
+use crate::verify::similarity::{Comparison, despite_overlay};
 use crate::vision::homography::Homography;
 use crate::vision::plane::{ImageView, Plane, upsample};
-use crate::vision::resample::{Rectified, Resampler};
+use crate::vision::resample::{DOWNSCALE_FACTOR_MIN, Rectified, Resampler};
 use crate::vision::sift::Features;
 
 /// An original is downscaled to at most this many pixels, squared.
@@ -33,6 +33,9 @@ const NOISE_SIGMA: f64 = 5.0;
 const NOISE_FLOOR: f32 = 1.5;
 
 /// The file from which copies were made, reduced to what detection needs.
+///
+/// Pass it in [`Query::originals`](crate::Query::originals). A trace then aligns the suspect with
+/// it and subtracts it, which finds weaker and more distorted watermarks.
 pub struct Original {
     pub(crate) sha256: Digest,
     /// The luma. A transparent image has two: on white and on black.
@@ -61,10 +64,10 @@ impl Original {
     /// # Errors
     /// The image cannot be decoded.
     pub fn from_file(source: ImageFile<'_>, sha256: Digest) -> Result<Self, ImageError> {
-        let image = decode_for_detection(source)?.0;
+        let (image, _) = decode_for_detection(source)?;
         let frame = Frame { pixels: [image.shape.width as usize, image.shape.height as usize] };
         let factor = ((image.shape.pixels() as f64).sqrt() / SIDE_MAX).max(1.0);
-        let factor = if factor < 1.25 { 1.0 } else { factor };
+        let factor = if factor < DOWNSCALE_FACTOR_MIN { 1.0 } else { factor };
         let layer = |luma: &Image| {
             let small = Plane::from_image(&ImageView::from_grey(luma), factor);
             let shape = Shape::grey(small.width as u32, small.height as u32);
@@ -77,7 +80,8 @@ impl Original {
             _ if contrasting_background(&image).is_none() => vec![None],
             _ => vec![Some(Background::White), Some(Background::Black)],
         };
-        let layers = backgrounds.into_iter().map(|it| layer(&luma(&image, it))).collect();
+        let layers =
+            backgrounds.into_iter().map(|background| layer(&luma(&image, background))).collect();
         Ok(Self { sha256, layers })
     }
 }
@@ -89,8 +93,8 @@ impl Layer {
 
     /// Rectifies the original to `frame`. `to_original` maps that frame to the original's own.
     pub fn reference(&self, frame: Frame, to_original: &Homography) -> Option<Reference> {
-        let (image, to_image) =
-            (ImageView::from_grey(&self.luma), to_original.then(&self.to_pixels));
+        let image = ImageView::from_grey(&self.luma);
+        let to_image = to_original.then(&self.to_pixels);
         let resampler = Resampler::new(&image, &to_image, frame.extent(), frame.samples())?;
         Some(Reference { frame, luma: resampler.resample(None).luma })
     }
@@ -104,9 +108,9 @@ pub(crate) struct Reference {
 
 impl Reference {
     /// Compares the original with a suspect that was rectified to the same frame.
-    pub fn compare(&self, suspect: &Rectified) -> Likeness {
+    pub fn compare(&self, suspect: &Rectified) -> Comparison {
         let cells = self.luma.downscale(CELL_UNITS / self.units_per_sample());
-        despite_overlay(suspect, |it| Likeness::new(&cells, CELL_UNITS, self.frame, it))
+        despite_overlay(suspect, |suspect| Comparison::new(&cells, CELL_UNITS, self.frame, suspect))
     }
 
     fn units_per_sample(&self) -> f64 {
@@ -115,9 +119,9 @@ impl Reference {
 
     /// Subtracts the original, after fitting its tones, sharpness and local contrast to `suspect`.
     /// Weights the rest by the watermark's expected strength over the local noise power.
-    pub fn residual(&self, suspect: &Rectified, likeness: &Likeness) -> Plane {
+    pub fn residual(&self, suspect: &Rectified, comparison: &Comparison) -> Plane {
         let mut valid = suspect.inside.clone();
-        likeness.restrict(self.frame, &mut valid);
+        comparison.restrict(self.frame, &mut valid);
         let mut rest = suspect.luma.high_passed(HIGH_PASS_SIGMA).zip(&valid, |v, valid| v * valid);
         let toned = match_tones(&self.luma, &suspect.luma, &valid);
         let model = match_sharpness(toned.high_passed(HIGH_PASS_SIGMA), &rest, &valid);
@@ -127,12 +131,13 @@ impl Reference {
         for part in [model, along_x, along_y] {
             let local = |plane: Plane| plane.downscale(LOCAL_FACTOR).blurred(2.0);
             let products = local(part.clone().zip(&rest, |a, b| a * b));
-            let gains = products.zip(&local(part.clone().map(|v| v * v)), |p, s| p / (s + 0.3));
+            let squares = local(part.clone().map(|v| v * v));
+            let gains = products.zip(&squares, |product, square| product / (square + 0.3));
             let gains = upsample(&gains, rest.size(), LOCAL_FACTOR).to_plane();
             rest = rest.zip(&gains.zip(&part, |gain, part| gain * part), |rest, part| rest - part);
         }
-        let (mask, factor) = perceptual_mask(&self.luma, self.units_per_sample());
-        let mask = upsample(&mask, rest.size(), factor).to_plane();
+        let mask = perceptual_mask(&self.luma, self.units_per_sample());
+        let mask = upsample(&mask.values, rest.size(), mask.factor).to_plane();
         let noise = upsample(&rest.local_rms(NOISE_SIGMA, 2.0), rest.size(), 2.0).to_plane();
         let weights = mask.zip(&noise, |mask, noise| mask / (noise * noise + NOISE_FLOOR));
         rest.zip(&weights, |rest, weight| rest * weight).zip(&valid, |v, valid| v * valid)
@@ -142,10 +147,8 @@ impl Reference {
 /// Applies to `original` the tone curve that best explains `suspect` where `valid` is 1.
 fn match_tones(original: &Plane, suspect: &Plane, valid: &Plane) -> Plane {
     const KNOTS: usize = 9;
-    let basis = |level: f32| {
-        let position = (level / 255.0).clamp(0.0, 0.9999) * (KNOTS - 1) as f32;
-        (position as usize, position.fract())
-    };
+    // The integer part is the knot below a level, and the fraction is the next knot's weight.
+    let position = |level: f32| (level / 255.0).clamp(0.0, 0.9999) * (KNOTS - 1) as f32;
     // The smoothness penalty also fills the gaps between the levels that occur.
     let mut matrix = SMatrix::<f32, KNOTS, KNOTS>::identity() * 1e-3;
     let mut right = SVector::<f32, KNOTS>::from_fn(|i, _| 1e-3 * 255.0 * i as f32 / 8.0);
@@ -156,16 +159,21 @@ fn match_tones(original: &Plane, suspect: &Plane, valid: &Plane) -> Plane {
     }
     let [from, to, valid] = [original, suspect, valid].map(|plane| plane.downscale(8.0).values);
     for ((from, to), _) in from.into_iter().zip(to).zip(valid).filter(|(_, valid)| *valid > 0.99) {
-        let (knot, share) = basis(from);
+        let position = position(from);
+        let knot = position as usize;
+        let share = position.fract();
         let mut row = SVector::<f32, KNOTS>::zeros();
-        (row[knot], row[knot + 1]) = (1.0 - share, share);
+        row[knot] = 1.0 - share;
+        row[knot + 1] = share;
         matrix += row * row.transpose();
         right += row * to;
     }
-    let Some(curve) = matrix.cholesky().map(|it| it.solve(&right)) else { return original.clone() };
+    let Some(decomposition) = matrix.cholesky() else { return original.clone() };
+    let curve = decomposition.solve(&right);
     original.clone().map(|level| {
-        let (knot, share) = basis(level);
-        curve[knot] + share * (curve[knot + 1] - curve[knot])
+        let position = position(level);
+        let knot = position as usize;
+        curve[knot] + position.fract() * (curve[knot + 1] - curve[knot])
     })
 }
 
@@ -176,8 +184,8 @@ fn match_sharpness(detail: Plane, target: &Plane, valid: &Plane) -> Plane {
     let mut weights = SVector::<f64, 4>::zeros();
     // The second pass discounts outliers, such as captions.
     for outlier in [f64::INFINITY, 3.0] {
-        let (mut matrix, mut right) =
-            (SMatrix::<f64, 4, 4>::identity(), SVector::<f64, 4>::zeros());
+        let mut matrix = SMatrix::<f64, 4, 4>::identity();
+        let mut right = SVector::<f64, 4>::zeros();
         for i in (0..target.values.len()).step_by(13).filter(|&i| valid.values[i] > 0.0) {
             let row = SVector::from(layers.each_ref().map(|layer| f64::from(layer.values[i])));
             let value = f64::from(target.values[i]);

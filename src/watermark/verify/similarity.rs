@@ -29,10 +29,14 @@ const SIMILARITY_MIN: f32 = 0.5;
 /// only the coarse colours, many windows pass the lower one.
 const PART_CORRELATION_MIN: f32 = 0.9;
 /// Such a part must have this share of the recorded image's structure, and this share of its cells.
-const PART_SHARES_MIN: [f32; 2] = [0.12, 0.025];
+const PART_STRUCTURE_SHARE_MIN: f32 = 0.12;
+const PART_CELL_SHARE_MIN: f32 = 0.025;
+/// A window belongs to such a part if both images have more structure than this in it.
+const PART_WINDOW_STRUCTURE_MIN: f32 = 0.4;
 /// An image that is not shown still resembles the recorded one with this similarity, or with this
 /// correlation over all cells. Unrelated images stay below both.
-const RESEMBLANCE_MIN: [f32; 2] = [0.1, 0.35];
+const RESEMBLANCE_SIMILARITY_MIN: f32 = 0.1;
+const RESEMBLANCE_CORRELATION_MIN: f32 = 0.35;
 /// Overlays are removed in an image of this many samples, squared. Their strokes have at most this
 /// radius in samples, and differ from their surroundings by more than this many grey levels.
 const OVERLAY_SIDE: f64 = 400.0;
@@ -50,15 +54,15 @@ pub(crate) enum Verdict {
 
 /// How well one cell of a suspect image matches the recorded one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Fit {
+pub(crate) enum CellFit {
     None,
     /// It does not match, but a cell near it does. It still counts as evidence.
     Nearby,
     Good,
 }
 
-/// The result of a comparison.
-pub(crate) struct Likeness {
+/// The result of comparing a suspect image with a recorded one.
+pub(crate) struct Comparison {
     pub verdict: Verdict,
     /// The share of the visible structure that matches, 0 to 1.
     pub similarity: f32,
@@ -89,24 +93,28 @@ pub(crate) fn steps(cells: &Plane, distance: usize) -> [Plane; 2] {
 
 /// How two sets of steps compare within some cells.
 #[derive(Clone, Copy)]
-struct Comparison {
+struct StepCorrelation {
     /// Two flat images have a correlation of 1.
     correlation: f32,
-    /// How much structure the suspect and the recorded image have, from 0 (flat) towards 1.
-    structure: [f32; 2],
+    /// How much structure the suspect has, from 0 (flat) towards 1.
+    seen_structure: f32,
+    /// The same for the recorded image.
+    known_structure: f32,
 }
 
-impl Comparison {
+impl StepCorrelation {
     fn new(
         seen: &[Plane; 2],
         known: &[Plane; 2],
         cells: impl Iterator<Item = (usize, usize)> + Clone,
     ) -> Self {
-        let (mut count, mut moments) = (0.0, [0.0; 3]);
+        let mut count = 0.0;
+        let mut moments = [0.0; 3];
         for (seen, known) in seen.iter().zip(known) {
             let mut sums = [0.0f32; 6];
             for (y, x) in cells.clone() {
-                let (u, v) = (seen.row(y)[x], known.row(y)[x]);
+                let u = seen.row(y)[x];
+                let v = known.row(y)[x];
                 if !u.is_nan() {
                     let terms = [1.0, u, v, u * u, v * v, u * v];
                     sums.iter_mut().zip(terms).for_each(|(sum, term)| *sum += term);
@@ -120,8 +128,12 @@ impl Comparison {
             count += n;
         }
         let [uu, vv, uv] = moments.map(|sum| sum / count.max(1.0) + FLAT_VARIANCE);
-        let structure = [uu, vv].map(|variance| 1.0 - FLAT_VARIANCE / variance);
-        Self { correlation: uv / (uu * vv).sqrt(), structure }
+        let structure = |variance: f32| 1.0 - FLAT_VARIANCE / variance;
+        Self {
+            correlation: uv / (uu * vv).sqrt(),
+            seen_structure: structure(uu),
+            known_structure: structure(vv),
+        }
     }
 
     fn is_match(&self) -> bool {
@@ -130,13 +142,13 @@ impl Comparison {
 
     /// Returns the structure that at least one of the images has.
     fn any_structure(&self) -> f32 {
-        self.structure[0].max(self.structure[1])
+        self.seen_structure.max(self.known_structure)
     }
 
     /// Returns the structure that both images have, or 0 unless they match closely.
     fn shared_structure(&self) -> f32 {
         let is_close = self.correlation >= PART_CORRELATION_MIN;
-        if is_close { self.structure[0].min(self.structure[1]) } else { 0.0 }
+        if is_close { self.seen_structure.min(self.known_structure) } else { 0.0 }
     }
 }
 
@@ -146,8 +158,8 @@ impl Comparison {
 /// Only the suspect is filtered, so it must still have the structure of the recorded image.
 pub(crate) fn despite_overlay(
     suspect: &Rectified,
-    compare: impl Fn(&Rectified) -> Likeness,
-) -> Likeness {
+    compare: impl Fn(&Rectified) -> Comparison,
+) -> Comparison {
     let plain = compare(suspect);
     if plain.similarity >= SIMILARITY_MIN {
         return plain;
@@ -157,10 +169,24 @@ pub(crate) fn despite_overlay(
     let mut filtered = Rectified { luma: luma.clone(), inside: suspect.inside.downscale(factor) };
     let without = |sign: f32| {
         filtered.luma = without_strokes(luma.clone().map(|v| v * sign)).map(|v| v * sign);
-        Some(compare(&filtered)).filter(|it| it.similarity >= SIMILARITY_MIN)
+        let comparison = compare(&filtered);
+        (comparison.similarity >= SIMILARITY_MIN).then_some(comparison)
     };
     let unfiltered_similarity = plain.similarity;
-    Likeness { unfiltered_similarity, ..[1.0, -1.0].into_iter().find_map(without).unwrap_or(plain) }
+    // Negating the image turns dark strokes into bright ones.
+    let best = [1.0, -1.0].into_iter().find_map(without).unwrap_or(plain);
+    Comparison { unfiltered_similarity, ..best }
+}
+
+/// Returns the means of `suspect` over cells of `factor` samples. They are NaN beyond the image.
+fn cell_means(suspect: &Rectified, factor: f64, [width, height]: [usize; 2]) -> Plane {
+    let means = suspect.luma.downscale(factor);
+    let inside = suspect.inside.downscale(factor);
+    let mean = |(y, x): (usize, usize)| {
+        let is_seen = x < means.width && y < means.height && inside.row(y)[x] > 0.9;
+        if is_seen { means.row(y)[x] } else { f32::NAN }
+    };
+    Plane { width, height, values: iproduct!(0..height, 0..width).map(mean).collect() }
 }
 
 /// Replaces thin, bright strokes with their surroundings, by a morphological opening (Serra, 1982).
@@ -169,7 +195,8 @@ fn without_strokes(luma: Plane) -> Plane {
         let along_rows = |plane: Plane| {
             let mut result = plane.clone();
             for (y, shift) in iproduct!(0..plane.height, 1..=STROKE_RADIUS.min(plane.width)) {
-                let (from, to) = (plane.row(y), result.row_mut(y));
+                let from = plane.row(y);
+                let to = result.row_mut(y);
                 to[shift..].iter_mut().zip(from).for_each(|(to, &from)| *to = pick(*to, from));
                 to.iter_mut().zip(&from[shift..]).for_each(|(to, &from)| *to = pick(*to, from));
             }
@@ -181,62 +208,68 @@ fn without_strokes(luma: Plane) -> Plane {
     luma.zip(&opened, |level, opened| if level - opened > STROKE_LEVELS { opened } else { level })
 }
 
-impl Likeness {
+impl Comparison {
     /// Compares the means of a recorded image over `known` cells with a `suspect` that was
     /// rectified to its `frame`. The cells begin at the top left, and have a side of `cell_units`.
     pub fn new(known: &Plane, cell_units: f64, frame: Frame, suspect: &Rectified) -> Self {
         let factor = cell_units * suspect.luma.width as f64 / frame.extent()[0];
-        let (means, inside) = (suspect.luma.downscale(factor), suspect.inside.downscale(factor));
-        let size @ [width, height] = known.size();
+        let size = known.size();
+        let [width, height] = size;
         let cells = iproduct!(0..height, 0..width);
-        let mean = |(y, x): (usize, usize)| {
-            let is_seen = x < means.width && y < means.height && inside.row(y)[x] > 0.9;
-            if is_seen { means.row(y)[x] } else { f32::NAN }
-        };
-        let means = Plane { width, height, values: cells.clone().map(mean).collect() };
-        let (seen, known) = (steps(&means, 1), steps(known, 1));
+        let means = cell_means(suspect, factor, size);
+        let seen = steps(&means, 1);
+        let known = steps(known, 1);
         let compare = |(y, x): (usize, usize)| {
             let is_seen = !means.row(y)[x].is_nan();
-            is_seen.then(|| Comparison::new(&seen, &known, window((y, x), 1, size)))
+            is_seen.then(|| StepCorrelation::new(&seen, &known, window((y, x), 1, size)))
         };
-        let windows: Vec<Option<Comparison>> = cells.clone().map(compare).collect();
+        let windows: Vec<Option<StepCorrelation>> = cells.clone().map(compare).collect();
         let visible = windows.iter().flatten();
-        let matching: f32 =
-            visible.clone().filter(|it| it.is_match()).map(Comparison::any_structure).sum();
-        let structure: f32 = visible.clone().map(Comparison::any_structure).sum();
+        let matching: f32 = visible
+            .clone()
+            .filter(|window| window.is_match())
+            .map(StepCorrelation::any_structure)
+            .sum();
+        let structure: f32 = visible.clone().map(StepCorrelation::any_structure).sum();
         let similarity = (matching + 0.1) / (structure + 0.1);
         let is_whole = similarity >= SIMILARITY_MIN;
         let has_part = || {
-            let own = |cell| Comparison::new(&known, &known, window(cell, 1, size)).structure[1];
-            let totals = [cells.clone().map(own).sum(), (width * height) as f32];
-            let shared: f32 = visible.clone().map(Comparison::shared_structure).sum();
-            (0..2).all(|i| shared >= PART_SHARES_MIN[i] * totals[i])
+            let own =
+                |cell| StepCorrelation::new(&known, &known, window(cell, 1, size)).known_structure;
+            let known_structure: f32 = cells.clone().map(own).sum();
+            let shared: f32 = visible.clone().map(StepCorrelation::shared_structure).sum();
+            shared >= PART_STRUCTURE_SHARE_MIN * known_structure
+                && shared >= PART_CELL_SHARE_MIN * (width * height) as f32
         };
         let resembles = || {
-            let correlation = Comparison::new(&seen, &known, cells.clone()).correlation;
-            similarity >= RESEMBLANCE_MIN[0] || correlation.abs() >= RESEMBLANCE_MIN[1]
+            let correlation = StepCorrelation::new(&seen, &known, cells.clone()).correlation;
+            similarity >= RESEMBLANCE_SIMILARITY_MIN
+                || correlation.abs() >= RESEMBLANCE_CORRELATION_MIN
         };
-        let verdict = match visible.clone().count() >= CELLS_MIN {
-            true if is_whole || has_part() => Verdict::Shown,
-            true if !resembles() => Verdict::Different,
-            _ => Verdict::Unknown,
+        let verdict = if visible.clone().count() < CELLS_MIN {
+            Verdict::Unknown
+        } else if is_whole || has_part() {
+            Verdict::Shown
+        } else if resembles() {
+            Verdict::Unknown
+        } else {
+            Verdict::Different
         };
         // Flat cells match in any two flat images, so they count only if the rest matches too.
-        let counts = |(y, x): (usize, usize)| {
-            let counts =
-                |it: Comparison| if is_whole { it.is_match() } else { it.shared_structure() > 0.4 };
-            windows[y * width + x].is_some_and(counts)
+        let is_evidence = |(y, x): (usize, usize)| match windows[y * width + x] {
+            Some(window) if is_whole => window.is_match(),
+            Some(window) => window.shared_structure() > PART_WINDOW_STRUCTURE_MIN,
+            None => false,
         };
-        let plane = |values| Plane { width, height, values };
-        let matches = cells.map(|cell| f32::from(window(cell, 2, size).any(counts)));
-        let mismatches = windows.iter().map(|it| f32::from(it.is_some_and(|it| !it.is_match())));
-        let (matches, mismatches) = (plane(matches.collect()), plane(mismatches.collect()));
+        let matches = cells.map(|cell| f32::from(window(cell, 2, size).any(is_evidence)));
+        let mismatches =
+            windows.iter().map(|cell| f32::from(cell.is_some_and(|window| !window.is_match())));
         Self {
             verdict,
             similarity,
             unfiltered_similarity: similarity,
-            matches,
-            mismatches,
+            matches: Plane { width, height, values: matches.collect() },
+            mismatches: Plane { width, height, values: mismatches.collect() },
             cell_units,
         }
     }
@@ -247,13 +280,13 @@ impl Likeness {
     }
 
     /// Returns how well the cell at `point`, in units, matches.
-    pub fn fit(&self, point: Point) -> Fit {
+    pub fn fit(&self, point: Point) -> CellFit {
         let is_set =
             |plane: &Plane| plane.row(self.cell(point[1], 1))[self.cell(point[0], 0)] > 0.0;
         match (is_set(&self.matches), is_set(&self.mismatches)) {
-            (false, _) => Fit::None,
-            (true, true) => Fit::Nearby,
-            (true, false) => Fit::Good,
+            (false, _) => CellFit::None,
+            (true, true) => CellFit::Nearby,
+            (true, false) => CellFit::Good,
         }
     }
 

@@ -9,31 +9,50 @@ use itertools::iproduct;
 use crate::detect::detector::Candidate;
 use crate::signal::frame::{Frame, SHORT_SIDE_MIN};
 use crate::signal::pattern::PERIOD;
-use crate::verify::similarity::{Likeness, despite_overlay, steps};
+use crate::verify::similarity::{Comparison, despite_overlay, steps};
 use crate::vision::homography::{Homography, contains};
 use crate::vision::plane::{ImageView, Plane};
 use crate::vision::resample::{Rectified, Resampler};
 
 /// Side length of one thumbnail pixel (a cell), in pattern units.
 const CELL: usize = 48;
-/// The greatest common divisor of [`CELL`] and [`PERIOD`]. At every possible position, the cells lie
-/// on a lattice with this spacing.
+/// The greatest common divisor of [`CELL`] and [`PERIOD`]. At every possible position, the cells
+/// lie on a lattice with this spacing.
 const LATTICE: usize = 16;
 /// Bounds the search. A suspect of 6 times the original's area has 25,000 lattice points.
 const LATTICE_POINTS_MAX: usize = 150_000;
 /// The most positions that are returned.
 const POSITIONS_MAX: usize = 6;
+/// A position must reach this share of the best one's agreement.
+const AGREEMENT_SHARE_MIN: f32 = 0.7;
 /// The image and the searched region overlap by at least one of this many parts of the smaller one.
 const OVERLAP_PARTS: usize = 3;
 /// The most cells of one layer. An image that can be marked has at most 455.
 const CELLS_MAX: usize = 512;
 
-/// A greyscale thumbnail of about 500 bytes. That of a transparent image has two layers: on white
-/// and on black.
+/// A greyscale thumbnail of an original, with which a trace verifies that a suspect shows it.
+///
+/// It has about 500 bytes. That of a transparent image has two layers: on white and on black.
+/// Store it with [`Self::to_bytes`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Thumbnail {
     pub(crate) frame: Frame,
     cells: Vec<u8>,
+}
+
+/// A suspect image, sampled on the lattice within the region in which a pattern was found.
+struct Lattice {
+    /// The [`steps`] of the cell that begins at each lattice point.
+    steps: [Plane; 2],
+    /// Maps the lattice's units to the suspect's pixels.
+    to_image: Homography,
+}
+
+/// A possible position of the frame on the lattice.
+struct Position {
+    /// The lattice point of the frame's top left corner.
+    corner: [isize; 2],
+    agreement: f32,
 }
 
 /// Returns the side of a cell in pixels.
@@ -66,8 +85,10 @@ impl Thumbnail {
         let (height, cells) = rest.split_first_chunk()?;
         let pixels = [width, height].map(|length| u32::from_le_bytes(*length) as usize);
         let thumbnail = Self { frame: Frame { pixels }, cells: cells.to_vec() };
-        let [columns, rows] =
-            pixels.iter().all(|&it| it >= SHORT_SIDE_MIN).then(|| thumbnail.size())?;
+        if pixels.iter().any(|&length| length < SHORT_SIDE_MIN) {
+            return None;
+        }
+        let [columns, rows] = thumbnail.size();
         let count = columns.checked_mul(rows).filter(|&count| count <= CELLS_MAX)?;
         [count, 2 * count].contains(&cells.len()).then_some(thumbnail)
     }
@@ -90,13 +111,13 @@ impl Thumbnail {
     }
 
     /// Compares the thumbnail with a suspect image that was rectified to its frame.
-    pub(crate) fn compare(&self, suspect: &Rectified) -> Option<Likeness> {
+    pub(crate) fn compare(&self, suspect: &Rectified) -> Option<Comparison> {
         let cell = cell_pixels(self.frame) * self.frame.units_per_pixel();
         let layers = self.layers();
         let (first, others) = layers.split_first()?;
         Some(despite_overlay(suspect, |suspect| {
-            let compare = |layer| Likeness::new(layer, cell, self.frame, suspect);
-            let better = |a, b| std::cmp::max_by(a, b, Likeness::order);
+            let compare = |layer| Comparison::new(layer, cell, self.frame, suspect);
+            let better = |a, b| std::cmp::max_by(a, b, Comparison::order);
             others.iter().map(compare).fold(compare(first), better)
         }))
     }
@@ -104,9 +125,13 @@ impl Thumbnail {
     /// Returns the likeliest transforms from the frame to `image` that agree with `candidate`, best
     /// first.
     pub(crate) fn locate(&self, image: &ImageView, candidate: &Candidate) -> Vec<Homography> {
-        let Some((seen, to_image)) = lattice_steps(image, candidate) else { return Vec::new() };
-        let ([columns, rows], [width, height]) = (self.size(), seen[0].size());
-        let (stride, period) = (CELL / LATTICE, PERIOD / LATTICE);
+        let Some(Lattice { steps: seen, to_image }) = sample_lattice(image, candidate) else {
+            return Vec::new();
+        };
+        let [columns, rows] = self.size();
+        let [width, height] = seen[0].size();
+        let stride = CELL / LATTICE;
+        let period = PERIOD / LATTICE;
         // Where the frame's corner may lie on the lattice.
         let corners = |cells: usize, points: usize| {
             let first = (cells * stride).next_multiple_of(period) as isize;
@@ -114,7 +139,8 @@ impl Thumbnail {
         };
         let layers: Vec<_> = self.layers().iter().map(|layer| steps(layer, 1)).collect();
         // The pattern was found in the region, so the image cannot just touch it.
-        let visible = seen.iter().flat_map(|it| &it.values).filter(|step| !step.is_nan()).count();
+        let visible =
+            seen.iter().flat_map(|axis| &axis.values).filter(|step| !step.is_nan()).count();
         let overlap_min = (visible / (stride * stride)).min(2 * columns * rows) / OVERLAP_PARTS;
         let agreement = |known: &[Plane; 2], [left, top]: [isize; 2]| {
             let cells = |corner: isize, cells: usize, points: usize| {
@@ -123,36 +149,50 @@ impl Thumbnail {
             };
             let pairs = iproduct!(cells(top, rows, height), cells(left, columns, width), 0..2);
             let terms = pairs.map(|((row, y), (column, x), axis)| {
-                let (u, v) = (seen[axis].row(y)[x], known[axis].row(row)[column]);
+                let u = seen[axis].row(y)[x];
+                let v = known[axis].row(row)[column];
                 // The constant prefers a large overlap in flat images.
                 u * v - 0.25 * (u - v) * (u - v) + 0.005
             });
-            let terms = terms.filter(|term| !term.is_nan());
-            let (count, sum) = terms.fold((0, 0.0), |(count, sum), term| (count + 1, sum + term));
+            let mut count = 0;
+            let mut sum = 0.0;
+            terms.filter(|term| !term.is_nan()).for_each(|term| {
+                count += 1;
+                sum += term;
+            });
             (count >= overlap_min).then_some(sum)
         };
-        let best = |corner| layers.iter().filter_map(|it| agreement(it, corner)).reduce(f32::max);
-        let mut positions: Vec<_> = iproduct!(corners(columns, width), corners(rows, height))
-            .filter_map(|(left, top)| Some((best([left, top])?, [left, top])))
-            .collect();
-        positions.sort_by(|a, b| b.0.total_cmp(&a.0));
-        let least = positions.first().map_or(0.0, |first| first.0.min(0.7 * first.0));
-        let likely = positions.into_iter().take(POSITIONS_MAX).filter(|it| it.0 >= least);
-        let shift = |corner: [isize; 2]| corner.map(|point| (point * LATTICE as isize) as f64);
-        likely.map(|(_, corner)| Homography::translation(shift(corner)).then(&to_image)).collect()
+        let position = |(left, top): (isize, isize)| {
+            let corner = [left, top];
+            let agreements = layers.iter().filter_map(|layer| agreement(layer, corner));
+            Some(Position { corner, agreement: agreements.reduce(f32::max)? })
+        };
+        let all = iproduct!(corners(columns, width), corners(rows, height));
+        let mut positions: Vec<Position> = all.filter_map(position).collect();
+        positions.sort_by(|a, b| b.agreement.total_cmp(&a.agreement));
+        let best = positions.first().map_or(0.0, |best| best.agreement);
+        let agreement_min = best.min(AGREEMENT_SHARE_MIN * best);
+        let transform = |position: Position| {
+            let shift = position.corner.map(|point| (point * LATTICE as isize) as f64);
+            Homography::translation(shift).then(&to_image)
+        };
+        let likeliest = positions.into_iter().take(POSITIONS_MAX);
+        likeliest.filter(|position| position.agreement >= agreement_min).map(transform).collect()
     }
 }
 
-/// Returns the [`steps`] of the cell that begins at each lattice point, within the region in which
-/// `candidate` was found. Also returns the transform from the lattice's units to `image`.
-fn lattice_steps(image: &ImageView, candidate: &Candidate) -> Option<([Plane; 2], Homography)> {
-    let (period, spacing) = (PERIOD as f64, LATTICE as f64);
-    let range = |axis: usize| {
-        let values = candidate.region.map(|corner| corner[axis]);
-        let low = (values.into_iter().fold(f64::MAX, f64::min) / period).floor() * period;
-        (low, ((values.into_iter().fold(f64::MIN, f64::max) - low) / spacing).ceil() as usize + 1)
+/// Samples `image` within the region in which `candidate` was found.
+fn sample_lattice(image: &ImageView, candidate: &Candidate) -> Option<Lattice> {
+    let period = PERIOD as f64;
+    let spacing = LATTICE as f64;
+    let along = |axis: usize| candidate.region.into_iter().map(move |corner| corner[axis]);
+    let start = |axis: usize| (along(axis).fold(f64::MAX, f64::min) / period).floor() * period;
+    let points = |axis: usize| {
+        let length = along(axis).fold(f64::MIN, f64::max) - start(axis);
+        (length / spacing).ceil() as usize + 1
     };
-    let ((left, width), (top, height)) = (range(0), range(1));
+    let [left, top] = [0, 1].map(start);
+    let [width, height] = [0, 1].map(points);
     width.checked_mul(height).filter(|&points| points <= LATTICE_POINTS_MAX)?;
     let to_image = Homography::translation([left, top]).then(&candidate.to_suspect);
     let extent = [width, height].map(|points| points as f64 * spacing);
@@ -169,5 +209,5 @@ fn lattice_steps(image: &ImageView, candidate: &Candidate) -> Option<([Plane; 2]
         iproduct!(y..y + side, x..x + side).map(block).sum::<f32>() / (side * side) as f32
     };
     let cells = Plane { width, height, values: iproduct!(0..height, 0..width).map(mean).collect() };
-    Some((steps(&cells, side), to_image))
+    Some(Lattice { steps: steps(&cells, side), to_image })
 }

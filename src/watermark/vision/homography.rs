@@ -7,7 +7,7 @@ use nalgebra::{Matrix3, SMatrix, SVector, Vector3};
 
 /// A position as `[x, y]`.
 pub type Point = [f64; 2];
-/// The images of a rectangle's corners, clockwise from its top left.
+/// The corners of a transformed rectangle, clockwise from the rectangle's own top left.
 pub type Quad = [Point; 4];
 
 /// Returns the Euclidean distance.
@@ -52,7 +52,8 @@ pub(crate) fn centroid(quad: &Quad) -> Point {
 pub(crate) fn contains(quad: &Quad, [x, y]: Point) -> bool {
     let orientation = signed_area(quad);
     (0..4).all(|i| {
-        let ([ax, ay], [bx, by]) = (quad[i], quad[(i + 1) % 4]);
+        let [ax, ay] = quad[i];
+        let [bx, by] = quad[(i + 1) % 4];
         ((bx - ax) * (y - ay) - (by - ay) * (x - ax)) * orientation >= 0.0
     })
 }
@@ -77,16 +78,19 @@ impl Homography {
         Self::affine([[1.0, 0.0], [0.0, 1.0]], offset)
     }
 
-    /// Fits a transform to at least four pairs of source and target, by the normalised direct linear
-    /// transformation. Returns `None` if the points do not determine one.
+    /// Fits a transform to at least four pairs of source and target, by the normalised direct
+    /// linear transformation. Returns `None` if the points do not determine one.
     pub fn fit(pairs: impl Iterator<Item = (Point, Point)> + Clone) -> Option<Self> {
         let source = Self::normalising(pairs.clone().map(|pair| pair.0))?;
         let target = Self::normalising(pairs.clone().map(|pair| pair.1))?;
-        let (mut normal, mut right) = (SMatrix::<f64, 8, 8>::zeros(), SVector::<f64, 8>::zeros());
+        let mut normal = SMatrix::<f64, 8, 8>::zeros();
+        let mut right = SVector::<f64, 8>::zeros();
         for (from, to) in pairs {
-            let ([x, y], [u, v]) = (source.apply(from), target.apply(to));
-            let first = [x, y, 1.0, 0.0, 0.0, 0.0, -u * x, -u * y];
-            for (row, value) in [(first, u), ([0.0, 0.0, 0.0, x, y, 1.0, -v * x, -v * y], v)] {
+            let [x, y] = source.apply(from);
+            let [u, v] = target.apply(to);
+            let row_for_u = [x, y, 1.0, 0.0, 0.0, 0.0, -u * x, -u * y];
+            let row_for_v = [0.0, 0.0, 0.0, x, y, 1.0, -v * x, -v * y];
+            for (row, value) in [(row_for_u, u), (row_for_v, v)] {
                 let row = SVector::from(row);
                 normal += row * row.transpose();
                 right += row * value;
@@ -105,12 +109,20 @@ impl Homography {
 
     /// Moves the centroid of `points` to the origin, and scales their mean square distance to 1.
     fn normalising(points: impl Iterator<Item = Point>) -> Option<Self> {
-        let add = |[n, x, y, squares]: [f64; 4], [a, b]: Point| {
-            [n + 1.0, x + a, y + b, squares + a * a + b * b]
-        };
-        let sums = points.fold([0.0; 4], add);
-        let [_, x, y, squares] = sums.map(|sum| sum / sums[0]);
-        let scale = 1.0 / (squares - x * x - y * y).sqrt();
+        let mut count = 0.0;
+        let mut sum_x = 0.0;
+        let mut sum_y = 0.0;
+        let mut sum_squares = 0.0;
+        for [x, y] in points {
+            count += 1.0;
+            sum_x += x;
+            sum_y += y;
+            sum_squares = sum_squares + x * x + y * y;
+        }
+        let x: f64 = sum_x / count;
+        let y: f64 = sum_y / count;
+        let mean_square: f64 = sum_squares / count;
+        let scale = 1.0 / (mean_square - x * x - y * y).sqrt();
         let linear = [[scale, 0.0], [0.0, scale]];
         scale.is_normal().then(|| Self::affine(linear, [-x * scale, -y * scale]))
     }
@@ -122,8 +134,8 @@ impl Homography {
         [result.x / result.z, result.y / result.z]
     }
 
-    /// Transforms the corners of `quad`. Returns `None` if it crosses the horizon, so that its image
-    /// is not convex.
+    /// Transforms the corners of `quad`. Returns `None` if it crosses the horizon, so that its
+    /// image is not convex.
     pub fn apply_to_quad(&self, quad: &Quad) -> Option<Quad> {
         let depths = quad.map(|[x, y]| (self.0 * Vector3::new(x, y, 1.0)).z);
         let image = quad.map(|corner| self.apply(corner));
@@ -143,7 +155,8 @@ impl Homography {
 
     /// Returns the Jacobian matrix at `point`, as rows.
     pub fn jacobian(&self, point @ [x, y]: Point) -> [[f64; 2]; 2] {
-        let (h, image) = (&self.0, self.apply(point));
+        let h = &self.0;
+        let image = self.apply(point);
         let depth = (h * Vector3::new(x, y, 1.0)).z;
         [0, 1].map(|row| [0, 1].map(|i| (h[(row, i)] - image[row] * h[(2, i)]) / depth))
     }

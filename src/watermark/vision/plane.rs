@@ -18,8 +18,11 @@ impl<'a> ImageView<'a> {
     /// Wraps an image that has one byte per pixel.
     pub fn from_grey(image: &'a Image) -> Self {
         assert_eq!(image.shape.pixel_bytes(), 1, "the image must be 8-bit grey");
-        let (width, height) = (image.shape.width as usize, image.shape.height as usize);
-        Self { width, height, samples: &image.raster }
+        Self {
+            width: image.shape.width as usize,
+            height: image.shape.height as usize,
+            samples: &image.raster,
+        }
     }
 
     pub fn row(&self, y: usize) -> &'a [u8] {
@@ -27,6 +30,7 @@ impl<'a> ImageView<'a> {
     }
 }
 
+/// A single-channel image, in row-major order without padding.
 #[derive(Debug, Clone)]
 pub(crate) struct Plane {
     pub width: usize,
@@ -117,7 +121,8 @@ impl Plane {
             out
         });
         for row in planes[0].values.chunks_exact_mut(self.width) {
-            (row[0], row[self.width - 1]) = (0.0, 0.0);
+            row[0] = 0.0;
+            row[self.width - 1] = 0.0;
         }
         planes
     }
@@ -151,17 +156,16 @@ impl Plane {
         if !inside(x, self.width) || !inside(y, self.height) {
             return None;
         }
-        let taps = |v: f64, length: usize| {
-            let v = (v - 0.5).clamp(0.0, length as f64 - 1.0);
-            (v as usize, (v as usize + 1).min(length - 1), v.fract())
+        let x = (x - 0.5).clamp(0.0, self.width as f64 - 1.0);
+        let y = (y - 0.5).clamp(0.0, self.height as f64 - 1.0);
+        let left = x as usize;
+        let right = (left + 1).min(self.width - 1);
+        let top = y as usize;
+        let bottom = (top + 1).min(self.height - 1);
+        let across = |row: &[f32]| {
+            f64::from(row[left]) * (1.0 - x.fract()) + f64::from(row[right]) * x.fract()
         };
-        let (x0, x1, wx) = taps(x, self.width);
-        let (y0, y1, wy) = taps(y, self.height);
-        let row = |y: usize| {
-            let row = self.row(y);
-            f64::from(row[x0]) * (1.0 - wx) + f64::from(row[x1]) * wx
-        };
-        Some(row(y0) * (1.0 - wy) + row(y1) * wy)
+        Some(across(self.row(top)) * (1.0 - y.fract()) + across(self.row(bottom)) * y.fract())
     }
 
     /// Copies a rectangle, given in pixels. The rectangle must lie inside the plane.
@@ -185,22 +189,23 @@ impl Plane {
         }
         let filter = BoxFilter::new(width, factor);
         let mut out = Self::new(filter.len(), Self::scaled_len(height, factor));
-        let (mut row, mut sums) = (vec![0.0; width], vec![0.0; width]);
-        let mut done = 0;
+        let mut row = vec![0.0; width];
+        let mut sums = vec![0.0; width];
+        let mut rows_done = 0;
         for y in 0..height {
             read_row(y, &mut row);
-            let end = (done + 1) as f64 * factor;
+            let end = (rows_done + 1) as f64 * factor;
             // The fraction of this input row that falls into the current output row.
             let weight = (end - y as f64).min(1.0) as f32;
             vectorised(|| sums.iter_mut().zip(&row).for_each(|(sum, v)| *sum += weight * v));
             if (y + 1) as f64 >= end || y + 1 == height {
-                if done == out.height {
+                if rows_done == out.height {
                     break;
                 }
-                let rows = ((y + 1) as f64).min(end) - done as f64 * factor;
-                filter.apply(&sums, 1.0 / rows as f32, out.row_mut(done));
+                let rows = ((y + 1) as f64).min(end) - rows_done as f64 * factor;
+                filter.apply(&sums, 1.0 / rows as f32, out.row_mut(rows_done));
                 vectorised(|| sums.iter_mut().zip(&row).for_each(|(s, v)| *s = (1.0 - weight) * v));
-                done += 1;
+                rows_done += 1;
             }
         }
         out
@@ -225,15 +230,17 @@ impl Plane {
             .collect();
         let total: f64 = kernel.iter().sum();
         let kernel: Vec<f32> = kernel.iter().map(|k| (k / total) as f32).collect();
-        let mut tmp = Self::new(self.width, self.height);
+        let mut vertical = Self::new(self.width, self.height);
         let mut out = Self::new(self.width, self.height);
         let mut padded = vec![0.0; self.width + 2 * radius];
         for y in 0..self.height {
             for (i, &k) in kernel.iter().enumerate() {
                 let src = self.row((y + i).saturating_sub(radius).min(self.height - 1));
-                vectorised(|| tmp.row_mut(y).iter_mut().zip(src).for_each(|(d, v)| *d += k * v));
+                vectorised(|| {
+                    vertical.row_mut(y).iter_mut().zip(src).for_each(|(d, v)| *d += k * v)
+                });
             }
-            let row = tmp.row(y);
+            let row = vertical.row(y);
             padded[..radius].fill(row[0]);
             padded[radius..radius + self.width].copy_from_slice(row);
             padded[radius + self.width..].fill(row[self.width - 1]);
@@ -299,7 +306,15 @@ impl BoxFilter {
 pub(crate) struct UpsampledPlane {
     /// The coarse plane, interpolated only horizontally.
     columns: Plane,
-    y_taps: Vec<(u32, u32, f32)>,
+    y_taps: Vec<LerpTap>,
+}
+
+/// The two rows between which a row of an [`UpsampledPlane`] is interpolated.
+pub(crate) struct RowPair<'a> {
+    pub above: &'a [f32],
+    pub below: &'a [f32],
+    /// The weight of `below`, 0 to 1.
+    pub weight: f32,
 }
 
 impl UpsampledPlane {
@@ -308,9 +323,10 @@ impl UpsampledPlane {
         let mut columns = Plane::new(x_taps.0.len(), coarse.height);
         for y in 0..coarse.height {
             let src = coarse.row(y);
-            for (o, &(a, b, weight)) in columns.row_mut(y).iter_mut().zip(&x_taps.0) {
-                let (a, b) = (src[a as usize], src[b as usize]);
-                *o = a + weight * (b - a);
+            for (out, tap) in columns.row_mut(y).iter_mut().zip(&x_taps.0) {
+                let left = src[tap.first as usize];
+                let right = src[tap.second as usize];
+                *out = left + tap.weight * (right - left);
             }
         }
         Self { columns, y_taps: y_taps.0 }
@@ -323,8 +339,8 @@ impl UpsampledPlane {
 
     /// Writes row `y`, multiplied by `gain`, to `out`.
     pub fn write_row(&self, y: usize, gain: f32, out: &mut [f32]) {
-        let (a, b, weight) = self.row(y);
-        let pixels = out.iter_mut().zip(a.iter().zip(b));
+        let RowPair { above, below, weight } = self.rows_around(y);
+        let pixels = out.iter_mut().zip(above.iter().zip(below));
         vectorised(|| pixels.for_each(|(out, (a, b))| *out = gain * (a + weight * (b - a))));
     }
 
@@ -335,16 +351,29 @@ impl UpsampledPlane {
         plane
     }
 
-    /// Returns the two coarse rows around row `y`, and the weight of the second.
+    /// Returns the two coarse rows around row `y`.
     #[inline(always)]
-    pub fn row(&self, y: usize) -> (&[f32], &[f32], f32) {
-        let (a, b, weight) = self.y_taps[y];
-        (self.columns.row(a as usize), self.columns.row(b as usize), weight)
+    pub fn rows_around(&self, y: usize) -> RowPair<'_> {
+        let tap = self.y_taps[y];
+        RowPair {
+            above: self.columns.row(tap.first as usize),
+            below: self.columns.row(tap.second as usize),
+            weight: tap.weight,
+        }
     }
 }
 
-/// Linear interpolation taps. Each output pixel has (left index, right index, right weight).
-pub(crate) struct LerpTaps(Vec<(u32, u32, f32)>);
+/// The indices of the two values between which one output pixel is interpolated.
+#[derive(Clone, Copy)]
+struct LerpTap {
+    first: u32,
+    second: u32,
+    /// The weight of the second value, 0 to 1.
+    weight: f32,
+}
+
+/// Linear interpolation along one axis, with a tap for each output pixel.
+pub(crate) struct LerpTaps(Vec<LerpTap>);
 
 impl LerpTaps {
     /// Returns taps that upsample `coarse` values by `factor` to `length` pixels.
@@ -352,8 +381,9 @@ impl LerpTaps {
         let last = coarse as f64 - 1.0;
         let taps = (0..length).map(|i| {
             let at = ((i as f64 + 0.5) / factor - 0.5).clamp(0.0, last);
-            let a = at as u32;
-            (a, (a + 1).min(coarse as u32 - 1), (at - f64::from(a)) as f32)
+            let first = at as u32;
+            let second = (first + 1).min(coarse as u32 - 1);
+            LerpTap { first, second, weight: (at - f64::from(first)) as f32 }
         });
         Self(taps.collect())
     }
@@ -362,8 +392,9 @@ impl LerpTaps {
     pub fn repeated(period: usize, length: usize, step: f64) -> Self {
         let taps = (0..length).map(|i| {
             let at = (i as f64 + 0.5) * step % period as f64;
-            let a = (at as u32).min(period as u32 - 1);
-            (a, (a + 1) % period as u32, (at - f64::from(a)) as f32)
+            let first = (at as u32).min(period as u32 - 1);
+            let second = (first + 1) % period as u32;
+            LerpTap { first, second, weight: (at - f64::from(first)) as f32 }
         });
         Self(taps.collect())
     }

@@ -14,6 +14,8 @@ use crate::vision::plane::{ImageView, LerpTaps, Plane, UpsampledPlane};
 const OVERSAMPLING: f64 = 1.3;
 /// The most pixels of the downscaled source, which bounds memory for long, rotated rectangles.
 const SOURCE_PIXELS_MAX: f64 = 3e6;
+/// A box filter that is barely wider than a pixel blurs unevenly, so smaller factors are ignored.
+pub(crate) const DOWNSCALE_FACTOR_MIN: f64 = 1.25;
 /// Rotation and perspective are ignored if they move no sample by this many pixels.
 const UPRIGHT_ERROR_PX_MAX: f32 = 0.02;
 
@@ -59,13 +61,17 @@ impl Resampler {
             let values = quad.map(|corner| corner[axis]);
             let low = values.into_iter().fold(f64::MAX, f64::min) - margin;
             let high = values.into_iter().fold(f64::MIN, f64::max) + margin;
-            (low as usize, (high as usize).min(length).saturating_sub(low as usize))
+            low as usize..(high as usize).min(length)
         };
-        let ((left, width), (top, height)) = (range(0, image.width), range(1, image.height));
+        let columns = range(0, image.width);
+        let rows = range(1, image.height);
+        let left = columns.start;
+        let top = rows.start;
+        let width = columns.len();
+        let height = rows.len();
         let for_memory = ((width * height) as f64 / SOURCE_PIXELS_MAX).sqrt();
         let factor = (pixels_per_sample / OVERSAMPLING).max(for_memory);
-        // A box filter that is barely wider than a pixel blurs unevenly.
-        let factor = if factor < 1.25 { 1.0 } else { factor };
+        let factor = if factor < DOWNSCALE_FACTOR_MIN { 1.0 } else { factor };
         if (width.min(height) as f64) < 4.0 * factor {
             return None;
         }
@@ -92,10 +98,12 @@ impl Resampler {
             return self.resample_upright();
         }
         let [width, height] = self.size;
-        let (mut luma, mut inside) = (Plane::new(width, height), Plane::new(width, height));
+        let mut luma = Plane::new(width, height);
+        let mut inside = Plane::new(width, height);
         let flow = flow.map(|flow| flow.each_ref().map(|plane| stretch(plane, self.size)));
-        let (mut xs, mut ys) = (vec![0.0; width], vec![0.0; width]);
-        let [a, b, c] = self.to_source;
+        let mut xs = vec![0.0; width];
+        let mut ys = vec![0.0; width];
+        let [to_x, to_y, to_depth] = self.to_source;
         let limits = self.source.size().map(|length| length as f32);
         for y in 0..height {
             match &flow {
@@ -105,13 +113,14 @@ impl Resampler {
                 }
                 None => [&mut xs, &mut ys].into_iter().for_each(|row| row.fill(0.0)),
             }
-            for (x, ((u, v), inside)) in
-                (0i32..).zip(xs.iter_mut().zip(&mut ys).zip(inside.row_mut(y)))
-            {
-                let (x, y) = (*u + x as f32 + 0.5, *v + y as f32 + 0.5);
-                let scale = 1.0 / (c[0] * x + c[1] * y + c[2]);
-                *u = (a[0] * x + a[1] * y + a[2]) * scale;
-                *v = (b[0] * x + b[1] * y + b[2]) * scale;
+            // Replace each displacement with the position in the source.
+            let samples = izip!(&mut xs, &mut ys, inside.row_mut(y));
+            for (column, (u, v, inside)) in (0i32..).zip(samples) {
+                let x = *u + column as f32 + 0.5;
+                let y = *v + y as f32 + 0.5;
+                let scale = 1.0 / (to_depth[0] * x + to_depth[1] * y + to_depth[2]);
+                *u = (to_x[0] * x + to_x[1] * y + to_x[2]) * scale;
+                *v = (to_y[0] * x + to_y[1] * y + to_y[2]) * scale;
                 *inside =
                     f32::from((*u >= 0.0) & (*v >= 0.0) & (*u < limits[0]) & (*v < limits[1]));
             }
@@ -124,19 +133,23 @@ impl Resampler {
 
     /// Returns true if the rectangle is only scaled, mirrored and moved.
     fn is_upright(&self) -> bool {
-        let [[_, a, _], [b, _, _], [c, d, scale]] = self.to_source;
+        let [[_, shear_x, _], [shear_y, _, _], [tilt_x, tilt_y, scale]] = self.to_source;
         let side = self.size[0].max(self.size[1]) as f32;
         let source_side = self.source.width.max(self.source.height) as f32;
-        let error = (a.abs() + b.abs() + (c.abs() + d.abs()) * source_side) * side;
+        let shear = shear_x.abs() + shear_y.abs();
+        let perspective = (tilt_x.abs() + tilt_y.abs()) * source_side;
+        let error = (shear + perspective) * side;
         error < UPRIGHT_ERROR_PX_MAX * scale.abs()
     }
 
     /// Interpolates one axis after the other, which takes a fraction of the time.
     fn resample_upright(&self) -> Rectified {
         let [width, height] = self.size;
-        let (mut luma, mut inside) = (Plane::new(width, height), Plane::new(width, height));
+        let mut luma = Plane::new(width, height);
+        let mut inside = Plane::new(width, height);
         let along = |axis: usize| {
-            let (row, length) = (self.to_source[axis], self.source.size()[axis]);
+            let row = self.to_source[axis];
+            let length = self.source.size()[axis];
             (0..self.size[axis]).map(move |i| {
                 let position = (row[axis] * (i as f32 + 0.5) + row[2]) / self.to_source[2][2];
                 (cubic_taps(position, length), (0.0..length as f32).contains(&position))
@@ -145,8 +158,9 @@ impl Resampler {
         let (columns, inside_row): (Vec<_>, Vec<f32>) =
             along(0).map(|(taps, is_inside)| (taps, f32::from(is_inside))).unzip();
         let mut line = vec![0.0; self.source.width];
-        for (y, ((top, down), is_inside)) in along(1).enumerate() {
-            let ([a, b, c, d], k) = (from_fn(|i| self.source.row(top + i)), down.to_array());
+        for (y, (down, is_inside)) in along(1).enumerate() {
+            let [a, b, c, d] = from_fn(|i| self.source.row(down.first + i));
+            let k = down.weights.to_array();
             vectorised(
                 #[inline(always)]
                 || {
@@ -155,8 +169,8 @@ impl Resampler {
                     }
                 },
             );
-            for (out, &(left, across)) in luma.row_mut(y).iter_mut().zip(&columns) {
-                *out = (four_values(&line[left..]) * across).reduce_add();
+            for (out, across) in luma.row_mut(y).iter_mut().zip(&columns) {
+                *out = (four_values(&line[across.first..]) * across.weights).reduce_add();
             }
             if is_inside {
                 inside.row_mut(y).copy_from_slice(&inside_row);
@@ -166,17 +180,24 @@ impl Resampler {
     }
 }
 
-/// Returns the first of four indices, and their weights in the Catmull-Rom spline (Keys, 1981).
+/// Four consecutive values, and their weights in an interpolation.
+struct CubicTaps {
+    /// The index of the first value.
+    first: usize,
+    weights: f32x4,
+}
+
+/// Returns the taps of the Catmull-Rom spline (Keys, 1981) at `position`.
 /// `length` must be at least 4. A position near or beyond the border is moved inside.
 #[inline(always)]
-fn cubic_taps(position: f32, length: usize) -> (usize, f32x4) {
+fn cubic_taps(position: f32, length: usize) -> CubicTaps {
     // Unlike `clamp`, `max` also replaces NaN.
     let position = (position - 1.5).max(0.0).min(length as f32 - 3.01);
     let first = position as u32;
     let t = f32x4::splat(position - first as f32);
     let cubic = f32x4::from([-0.5, 1.5, -1.5, 0.5]) * t + f32x4::from([1.0, -2.5, 2.0, -0.5]);
     let linear = cubic * t + f32x4::from([-0.5, 0.0, 0.5, 0.0]);
-    (first as usize, linear * t + f32x4::from([0.0, 1.0, 0.0, 0.0]))
+    CubicTaps { first: first as usize, weights: linear * t + f32x4::from([0.0, 1.0, 0.0, 0.0]) }
 }
 
 #[inline(always)]
@@ -186,11 +207,13 @@ fn four_values(values: &[f32]) -> f32x4 {
 
 #[inline(always)]
 fn bicubic(plane: &Plane, x: f32, y: f32) -> f32 {
-    let ((left, across), (top, down)) = (cubic_taps(x, plane.width), cubic_taps(y, plane.height));
+    let across = cubic_taps(x, plane.width);
+    let down = cubic_taps(y, plane.height);
     let row = |i: usize| {
-        four_values(&plane.values[(top + i) * plane.width + left..]) * down.as_array()[i]
+        let start = (down.first + i) * plane.width + across.first;
+        four_values(&plane.values[start..]) * down.weights.as_array()[i]
     };
-    ((row(0) + row(1) + row(2) + row(3)) * across).reduce_add()
+    ((row(0) + row(1) + row(2) + row(3)) * across.weights).reduce_add()
 }
 
 /// Returns the centre of cell `[x, y]` of a grid of `size` cells, from 0 to 1 along each axis.

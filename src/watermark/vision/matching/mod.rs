@@ -70,9 +70,51 @@ struct Match {
     distinctness: f64,
 }
 
+/// A descriptor of the suspect that is near one of the original.
+#[derive(Clone, Copy)]
+struct Neighbour {
+    /// The dot product of the descriptors.
+    similarity: f32,
+    index: usize,
+}
+
+/// The nearest descriptors, best first. The last one stands for a chance match.
+#[derive(Clone, Copy)]
+struct Nearest([Neighbour; MATCHES_PER_KEYPOINT + 1]);
+
+impl Nearest {
+    const NONE: Self =
+        Self([Neighbour { similarity: SIMILARITY_MIN, index: 0 }; MATCHES_PER_KEYPOINT + 1]);
+
+    fn chance_similarity(&self) -> f32 {
+        self.0[MATCHES_PER_KEYPOINT].similarity
+    }
+
+    /// Keeps the best of `similarities`, which belong to the descriptors from index `first` on.
+    #[inline(always)]
+    fn offer(&mut self, similarities: &[f32; LANES], first: usize) {
+        // This test has no branches, so it vectorises.
+        let worst = self.chance_similarity();
+        if !similarities.iter().fold(false, |any, &value| any | (value > worst)) {
+            return;
+        }
+        for (&similarity, index) in similarities.iter().zip(first..) {
+            if similarity > self.chance_similarity() {
+                self.0[MATCHES_PER_KEYPOINT] = Neighbour { similarity, index };
+                self.0.sort_by(|a, b| b.similarity.total_cmp(&a.similarity));
+            }
+        }
+    }
+
+    /// Returns the neighbours that are similar enough to match.
+    fn matches(&self) -> impl Iterator<Item = &Neighbour> {
+        self.0[..MATCHES_PER_KEYPOINT].iter().filter(|near| near.similarity > SIMILARITY_MIN)
+    }
+}
+
 /// Descriptors as columns, aligned for vector loads.
 #[repr(align(64))]
-struct Block([[f32; LANES]; DESCRIPTOR_LEN]);
+struct DescriptorBlock([[f32; LANES]; DESCRIPTOR_LEN]);
 
 /// Returns homographies from pixels of the original to pixels of the suspect, best first.
 ///
@@ -80,13 +122,13 @@ struct Block([[f32; LANES]; DESCRIPTOR_LEN]);
 pub(crate) fn register(original: &Features, suspect: &Features) -> Vec<Homography> {
     let matches = [false, true].map(|is_dark| find_matches(original, suspect, is_dark)).concat();
     let side = (original.size[0] * original.size[1]).sqrt();
-    let mut fits: Vec<Fit> = Vec::new();
+    let mut fits: Vec<Registration> = Vec::new();
     let mut attempts = 0;
     for seed in seeds(&matches) {
         if fits.iter().any(|fit| fit.explains(&seed)) {
             continue;
         }
-        fits.extend(Fit::grow(&seed, &matches, side, &fits));
+        fits.extend(Registration::grow(&seed, &matches, side, &fits));
         attempts += 1;
         let inliers: usize = fits.iter().map(|fit| fit.inliers.len()).sum();
         if attempts == SEEDS_MAX || inliers > TOTAL_INLIERS_MAX {
@@ -103,49 +145,46 @@ fn find_matches(original: &Features, suspect: &Features, is_dark: bool) -> Vec<V
         let all = izip!(features.keypoints.iter().copied(), &features.descriptors);
         all.filter(|(keypoint, _)| keypoint.is_dark == is_dark).collect_vec()
     });
-    // The similarity and index of the nearest descriptors, plain and mirrored, best first.
-    let mut nearest = vec![[[(SIMILARITY_MIN, 0); MATCHES_PER_KEYPOINT + 1]; 2]; from.len()];
+    // Each keypoint has one list for plain descriptors, and one for mirrored ones.
+    let mut nearest = vec![[Nearest::NONE; 2]; from.len()];
     for (chunk, first) in to.chunks(LANES).zip((0..).step_by(LANES)) {
-        let block = Block(from_fn(|i| from_fn(|lane| chunk.get(lane).map_or(0.0, |to| to.1[i]))));
+        let value =
+            |lane: usize, i: usize| chunk.get(lane).map_or(0.0, |(_, descriptor)| descriptor[i]);
+        let block = DescriptorBlock(from_fn(|i| from_fn(|lane| value(lane, i))));
         for ((_, descriptor), lists) in from.iter().zip(&mut nearest) {
             let both = vectorised(
                 #[inline(always)]
                 || similarities(descriptor, &block),
             );
-            for (values, list) in both.iter().zip(lists) {
-                let worst = list[MATCHES_PER_KEYPOINT].0;
-                if !values.iter().fold(false, |any, &value| any | (value > worst)) {
-                    continue;
-                }
-                for (&value, index) in values.iter().zip(first..) {
-                    if value > list[MATCHES_PER_KEYPOINT].0 {
-                        list[MATCHES_PER_KEYPOINT] = (value, index);
-                        list.sort_by(|a, b| b.0.total_cmp(&a.0));
-                    }
-                }
+            for (similarities, list) in both.iter().zip(lists) {
+                list.offer(similarities, first);
             }
         }
     }
     let distance = |similarity: f32| f64::from(1.001 - similarity).sqrt();
-    let matches = izip!(&from, &nearest).map(|(&(from, _), lists)| {
-        let matches = izip!(lists, [false, true]).flat_map(|(list, is_mirrored)| {
-            let to = &to;
-            let found = list[..MATCHES_PER_KEYPOINT].iter().filter(|near| near.0 > SIMILARITY_MIN);
-            found.map(move |&(similarity, index)| {
-                let ratio = distance(similarity) / distance(list[MATCHES_PER_KEYPOINT].0);
-                Match { from, to: to[index].0, is_mirrored, distinctness: 1.0 - ratio }
-            })
-        });
-        matches.collect_vec()
+    let matches = izip!(&from, &nearest).map(|(&(from, _), [plain, mirrored])| {
+        let mut matches = Vec::new();
+        for (list, is_mirrored) in [(plain, false), (mirrored, true)] {
+            for near in list.matches() {
+                let (to, _) = to[near.index];
+                let ratio = distance(near.similarity) / distance(list.chance_similarity());
+                matches.push(Match { from, to, is_mirrored, distinctness: 1.0 - ratio });
+            }
+        }
+        matches
     });
     matches.filter(|matches| !matches.is_empty()).collect()
 }
 
 /// Returns the dot products of `descriptor`, and of its mirror image, with each column of `block`.
 #[inline(always)]
-fn similarities(descriptor: &Descriptor, Block(block): &Block) -> [[f32; LANES]; 2] {
+fn similarities(
+    descriptor: &Descriptor,
+    DescriptorBlock(block): &DescriptorBlock,
+) -> [[f32; LANES]; 2] {
     const HALF: usize = DESCRIPTOR_LEN / 2;
-    let [mut even, mut odd] = [[0.0; LANES]; 2];
+    let mut even = [0.0; LANES];
+    let mut odd = [0.0; LANES];
     for i in 0..HALF {
         for lane in 0..LANES {
             even[lane] += descriptor[i] * block[i][lane];
@@ -169,7 +208,7 @@ fn seeds(matches: &[Vec<Match>]) -> Vec<Match> {
             let is_useful = (other_size > 0.7 * size) & (distance > 4.0 * size * size);
             is_useful.then_some(((distance as f32).to_bits(), i))
         });
-        let neighbours = others.k_smallest_relaxed(NEIGHBOURS).map(|near| near.1).collect_vec();
+        let neighbours = others.k_smallest_relaxed(NEIGHBOURS).map(|(_, i)| i).collect_vec();
         for seed in own {
             let linear = seed.linear();
             let agrees = |other: &&Match| {
@@ -182,10 +221,11 @@ fn seeds(matches: &[Vec<Match>]) -> Vec<Match> {
             let support =
                 neighbours.iter().filter_map(|&i| matches[i as usize].iter().find(agrees));
             let support: f64 = support.map(Match::weight).sum();
-            seeds.push((support + 3.0 * seed.weight(), seed));
+            let priority = support + 3.0 * seed.weight();
+            seeds.push((priority, seed));
         }
     }
-    seeds.sort_by(|a, b| b.0.total_cmp(&a.0));
+    seeds.sort_by(|(a, _), (b, _)| b.total_cmp(a));
     seeds.into_iter().map(|(_, seed)| *seed).collect()
 }
 
@@ -201,7 +241,9 @@ impl Match {
     /// Returns the linear map from the surroundings of one keypoint to those of the other.
     fn linear(&self) -> Matrix2<f64> {
         let Keypoint { axis: [x, y], stretch, .. } = self.from;
-        let ([a, b], [c, d]) = ([x / stretch, y * stretch], self.to.axis);
+        let a = x / stretch;
+        let b = y * stretch;
+        let [c, d] = self.to.axis;
         let sign = if self.is_mirrored { -1.0 } else { 1.0 };
         let from = Matrix2::new(a * stretch, b / stretch, -b * stretch, a / stretch);
         Matrix2::new(c, -sign * d, d, sign * c) * from / (a * a + b * b)
@@ -231,7 +273,7 @@ impl Match {
 /// The fit uses local coordinates, in which the seed lies at the origin and is neither rotated nor
 /// scaled. The original's side has length 1.
 #[derive(Clone)]
-struct Fit {
+struct Registration {
     from_original: Homography,
     from_suspect: Homography,
     to_suspect: Homography,
@@ -242,7 +284,7 @@ struct Fit {
     score: f64,
 }
 
-impl Fit {
+impl Registration {
     /// Alternates between fitting and collecting inliers. Returns `None` if they are too few, or
     /// if they lead to a `known` fit.
     fn grow(seed: &Match, matches: &[Vec<Match>], side: f64, known: &[Self]) -> Option<Self> {
@@ -291,14 +333,16 @@ impl Fit {
 
     /// Returns the matches that agree with the fit, at most one for each place in either image.
     fn find_inliers(&self, matches: &[&Match]) -> Vec<Match> {
-        let (local, transform) = (self.local(), self.transform());
+        let local = self.local();
+        let transform = self.transform();
         let errors = matches.iter().filter_map(|&candidate| {
             let [[a, b], [c, d]] = transform.jacobian(candidate.from.position);
             if !candidate.has_axis_of(&Matrix2::new(a, b, c, d), AXIS_ERROR_MAX) {
                 return None;
             }
             let from = self.from_original.apply(candidate.from.position);
-            let (predicted, variance) = (local.apply(from), self.variance(candidate));
+            let predicted = local.apply(from);
+            let variance = self.variance(candidate);
             let error = offset(predicted, self.from_suspect.apply(candidate.to.position));
             if error.norm_squared() > (ERROR_MAX_SIGMAS * UNCERTAINTY_MAX).powi(2) * variance {
                 return None;
@@ -368,7 +412,8 @@ impl Fit {
 
     fn local(&self) -> Homography {
         let [x, y, scale, turn, stretch, shear, g, h] = self.parameters.into();
-        let (a, d) = (1.0 + scale + stretch, 1.0 + scale - stretch);
+        let a = 1.0 + scale + stretch;
+        let d = 1.0 + scale - stretch;
         Homography(Matrix3::new(a, shear - turn, x, shear + turn, d, y, g, h, 1.0))
     }
 
@@ -380,18 +425,34 @@ impl Fit {
     /// unless another is clearly better.
     fn models(&self) -> Vec<Homography> {
         let count = self.inliers.len() as f64;
-        let models = [SIMILARITY, AFFINE, PROJECTIVE].into_iter().zip(0_u8..);
-        let costs = models.filter_map(|(prior, complexity)| {
+        let priors = [SIMILARITY, AFFINE, PROJECTIVE].into_iter().zip(0_u8..);
+        let models = priors.filter_map(|(prior, complexity)| {
             let mut fit = self.clone();
             fit.refit(&Parameters::zeros(), &prior)?;
             let errors = fit.inliers.iter().map(|inlier| fit.squared_error(inlier).ln_1p());
             let cost = count * (errors.sum::<f64>() / count + 0.01).ln();
-            Some((cost + MODEL_PENALTY_NATS * f64::from(complexity), fit.transform()))
+            let cost_nats = cost + MODEL_PENALTY_NATS * f64::from(complexity);
+            Some(Model { cost_nats, transform: fit.transform() })
         });
-        let costs = costs.sorted_by(|a, b| a.0.total_cmp(&b.0)).collect_vec();
+        let models = models.sorted_by(|a, b| a.cost_nats.total_cmp(&b.cost_nats)).collect_vec();
         let margin = 2.0 * MODEL_PENALTY_NATS + 0.5 * count;
-        costs.iter().filter(|model| model.0 <= costs[0].0 + margin).map(|model| model.1).collect()
+        let good = models.iter().filter(|model| model.cost_nats <= models[0].cost_nats + margin);
+        good.map(|model| model.transform).collect()
     }
+}
+
+/// A similarity, affine or projective transform that was fitted to some inliers.
+struct Model {
+    /// The negative log-likelihood, with a penalty for the number of parameters.
+    cost_nats: f64,
+    transform: Homography,
+}
+
+/// A transform that [`select`] has accepted.
+struct Selected {
+    transform: Homography,
+    inverse: Homography,
+    score: f64,
 }
 
 /// Returns the two linear equations that relate the parameters to `to - from`.
@@ -401,7 +462,7 @@ fn design([x, y]: Point, [u, v]: Point) -> SMatrix<f64, 2, 8> {
 }
 
 /// Returns the distinct transforms of the best `fits`, which are sorted by score.
-fn select(fits: &[Fit], original: [f64; 2], suspect: [f64; 2]) -> Vec<Homography> {
+fn select(fits: &[Registration], original: [f64; 2], suspect: [f64; 2]) -> Vec<Homography> {
     const PROBES: usize = 8;
     let is_inside =
         |point: Point, size: [f64; 2]| (0..2).all(|i| (0.0..size[i]).contains(&point[i]));
@@ -420,18 +481,20 @@ fn select(fits: &[Fit], original: [f64; 2], suspect: [f64; 2]) -> Vec<Homography
         let models = fit.models().into_iter().take(if rank == 0 { RESULTS_MAX } else { 1 });
         models.map(move |transform| (fit, transform))
     });
-    let mut results: Vec<(Homography, Homography, f64)> = Vec::new();
+    let mut results: Vec<Selected> = Vec::new();
     for (fit, transform) in guesses {
         let Some(inverse) = transform.inverse() else { continue };
-        let is_redundant = results.iter().any(|(_, back, score)| {
-            let covered =
-                fit.inliers.iter().filter(|m| is_inside(back.apply(m.to.position), original));
-            let is_weak = fit.score < RIVAL_SCORE_SHARE_MIN * score;
-            is_same(&transform, back) || (is_weak && 2 * covered.count() > fit.inliers.len())
+        let is_redundant = results.iter().any(|better| {
+            let is_covered =
+                |inlier: &&Match| is_inside(better.inverse.apply(inlier.to.position), original);
+            let is_weak = fit.score < RIVAL_SCORE_SHARE_MIN * better.score;
+            is_same(&transform, &better.inverse)
+                || (is_weak
+                    && 2 * fit.inliers.iter().filter(is_covered).count() > fit.inliers.len())
         });
         if !is_redundant && transform.apply_to_quad(&rectangle(original)).is_some() {
-            results.push((transform, inverse, fit.score));
+            results.push(Selected { transform, inverse, score: fit.score });
         }
     }
-    results.into_iter().map(|result| result.0).take(RESULTS_MAX).collect()
+    results.into_iter().map(|result| result.transform).take(RESULTS_MAX).collect()
 }

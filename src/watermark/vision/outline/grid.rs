@@ -17,20 +17,23 @@ const CELLS_MAX: usize = 16;
 /// of equal width and two rows of equal height.
 pub(super) fn cells(outlines: &[Quad]) -> Vec<Quad> {
     let [columns, rows] = [0, 1].map(|axis| {
-        let sides =
-            outlines.iter().filter(|it| is_upright(it)).flat_map(|it| [it[0][axis], it[2][axis]]);
+        let sides = outlines
+            .iter()
+            .filter(|quad| is_upright(quad))
+            .flat_map(|quad| [quad[0][axis], quad[2][axis]]);
         equal_intervals(sides.sorted_by(f64::total_cmp))
     });
     iproduct!(&rows, &columns).map(|(&row, &column)| upright(column, row)).take(CELLS_MAX).collect()
 }
 
-/// Returns the largest group of equally long intervals between the sorted `sides`, or none if no two
-/// are equal.
+/// Returns the largest group of equally long intervals between the sorted `sides`, or none if no
+/// two are equal.
 fn equal_intervals(sides: impl Iterator<Item = f64>) -> Vec<[f64; 2]> {
     let intervals = sides.tuple_windows().map(|(from, to)| [from, to]);
     let intervals = intervals.filter(|[from, to]| to - from >= SIDE_PX_MIN).collect_vec();
     let alike = |[from, to]: &[f64; 2]| {
-        let is_equal = |it: &[f64; 2]| ((it[1] - it[0]) / (to - from) - 1.0).abs() < SIZE_TOLERANCE;
+        let is_equal =
+            |[start, end]: &[f64; 2]| ((end - start) / (to - from) - 1.0).abs() < SIZE_TOLERANCE;
         intervals.iter().copied().filter(is_equal).collect_vec()
     };
     let largest = intervals.iter().map(alike).max_by_key(Vec::len);

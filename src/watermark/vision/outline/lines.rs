@@ -31,9 +31,14 @@ pub(super) const MARGIN_PX: f64 = 3.0;
 /// Surroundings that vary by this many grey levels count as half flat.
 const FLAT_LEVELS: f32 = 6.0;
 
-/// The evidence that a column of a line is an image's side, as `[rough, flat]` outside.
-const EVIDENCE_WITH_EDGE: [f32; 2] = [0.6, 1.0];
-const EVIDENCE_WITHOUT_EDGE: [f32; 2] = [-1.2, -0.1];
+/// The evidence that a column of a line is an image's side, by what lies outside that side.
+struct ColumnEvidence {
+    rough: f32,
+    flat: f32,
+}
+
+const EVIDENCE_WITH_EDGE: ColumnEvidence = ColumnEvidence { rough: 0.6, flat: 1.0 };
+const EVIDENCE_WITHOUT_EDGE: ColumnEvidence = ColumnEvidence { rough: -1.2, flat: -0.1 };
 /// The evidence on the leak's border and beyond it, where nothing can be seen.
 const EVIDENCE_UNSEEN: f32 = 0.55;
 
@@ -56,18 +61,45 @@ impl Line {
     }
 }
 
+/// Which side of an image a line is taken for.
+#[derive(Clone, Copy)]
+pub(super) enum Facing {
+    Top,
+    Bottom,
+}
+
+/// Sums over the first columns of a line.
+#[derive(Clone, Copy, Default)]
+struct PrefixSums {
+    top_evidence: f32,
+    bottom_evidence: f32,
+    edge_points: f32,
+}
+
+impl PrefixSums {
+    fn evidence(&self, facing: Facing) -> f32 {
+        match facing {
+            Facing::Top => self.top_evidence,
+            Facing::Bottom => self.bottom_evidence,
+        }
+    }
+}
+
 /// A line on which an image's side may lie.
 pub(super) struct Boundary {
     pub line: Line,
     /// True for the border of the leak.
     pub is_border: bool,
-    /// Prefix sums over the columns: evidence for a top side, for a bottom side, and edge points.
-    sums: Vec<[f32; 3]>,
+    /// Entry `x` has the sums over the columns before `x`.
+    sums: Vec<PrefixSums>,
 }
 
 impl Boundary {
     fn border(offset: f64, width: usize) -> Self {
-        let sums = (0..=width).map(|x| x as f32 * EVIDENCE_UNSEEN).map(|sum| [sum, sum, 0.0]);
+        let sums = (0..=width).map(|x| {
+            let evidence = x as f32 * EVIDENCE_UNSEEN;
+            PrefixSums { top_evidence: evidence, bottom_evidence: evidence, edge_points: 0.0 }
+        });
         Self { line: Line { offset, slope: 0.0 }, is_border: true, sums: sums.collect() }
     }
 
@@ -76,55 +108,60 @@ impl Boundary {
         for arc in arcs {
             tangents[arc.ends[0] as usize..=arc.ends[1] as usize].fill(arc.line());
         }
-        let (mut sums, mut total) = (vec![[0.0; 3]], [0.0; 3]);
+        let mut total = PrefixSums::default();
+        let mut sums = vec![total];
         for (x, line) in tangents.into_iter().enumerate() {
             let y = line.at(x as f64 + 0.5);
             let has_edge = edges.near(x, line, LINE_TOLERANCE_PX).is_some();
-            let [rough, flat] = if has_edge { EVIDENCE_WITH_EDGE } else { EVIDENCE_WITHOUT_EDGE };
+            let ColumnEvidence { rough, flat } =
+                if has_edge { EVIDENCE_WITH_EDGE } else { EVIDENCE_WITHOUT_EDGE };
             let level = |dx: isize, dy: f64| {
                 let row = ((y + dy + line.slope * dx as f64) as i32).max(0) as usize;
                 let column = x.saturating_add_signed(dx).min(plane.width - 1);
                 plane.values[row.min(plane.height - 1) * plane.width + column]
             };
-            for (total, dy) in total.iter_mut().zip([-MARGIN_PX, MARGIN_PX]) {
-                *total += if (0.0..plane.height as f64).contains(&y) {
-                    let variation = (level(-3, dy) - level(3, dy)) / FLAT_LEVELS;
-                    rough + (flat - rough) / (1.0 + variation * variation)
-                } else {
-                    EVIDENCE_UNSEEN
-                };
-            }
-            total[2] += f32::from(has_edge);
+            let evidence = |dy: f64| {
+                if !(0.0..plane.height as f64).contains(&y) {
+                    return EVIDENCE_UNSEEN;
+                }
+                let variation = (level(-3, dy) - level(3, dy)) / FLAT_LEVELS;
+                rough + (flat - rough) / (1.0 + variation * variation)
+            };
+            total.top_evidence += evidence(-MARGIN_PX);
+            total.bottom_evidence += evidence(MARGIN_PX);
+            total.edge_points += f32::from(has_edge);
             sums.push(total);
         }
         Self { line, is_border: false, sums }
     }
 
-    /// Returns the mean evidence, at most 1, for a top (0) or bottom side (1) in these columns.
-    pub fn evidence(&self, side: usize, from: f64, to: f64) -> f64 {
-        self.mean(side, from, to).unwrap_or(0.0)
+    /// Returns the mean evidence, at most 1, for an image's side in these columns.
+    pub fn evidence(&self, facing: Facing, [from, to]: [f64; 2]) -> f64 {
+        self.mean(from, to, |sums| sums.evidence(facing))
     }
 
     /// Returns the share of these columns that have an edge point.
     pub fn coverage(&self, from: f64, to: f64) -> f64 {
-        self.mean(2, from, to).unwrap_or(0.0)
+        self.mean(from, to, |sums| sums.edge_points)
     }
 
-    fn mean(&self, index: usize, from: f64, to: f64) -> Option<f64> {
+    /// Returns the mean of one of the sums over these columns, or 0 if there are none.
+    fn mean(&self, from: f64, to: f64, select: impl Fn(&PrefixSums) -> f32) -> f64 {
         let [from, to] = [from, to].map(|x| (x as i32).clamp(0, self.sums.len() as i32 - 1));
-        let sum = self.sums[to as usize][index] - self.sums[from as usize][index];
-        (from < to).then(|| f64::from(sum) / f64::from(to - from))
+        let sum = select(&self.sums[to as usize]) - select(&self.sums[from as usize]);
+        if from < to { f64::from(sum) / f64::from(to - from) } else { 0.0 }
     }
 
     /// Returns the largest sum of evidence over consecutive columns that are inside the leak.
     fn strength(&self) -> f32 {
-        let (mut runs, mut best) = ([0.0_f32; 2], 0.0_f32);
-        for pair in self.sums.windows(2) {
-            for (side, run) in runs.iter_mut().enumerate() {
-                let step = pair[1][side] - pair[0][side];
-                let has_edge = pair[1][2] > pair[0][2];
-                *run = (*run + if has_edge { step } else { step.min(0.0) }).max(0.0);
-                best = best.max(*run);
+        let mut best = 0.0_f32;
+        for facing in [Facing::Top, Facing::Bottom] {
+            let mut run = 0.0_f32;
+            for pair in self.sums.windows(2) {
+                let step = pair[1].evidence(facing) - pair[0].evidence(facing);
+                let has_edge = pair[1].edge_points > pair[0].edge_points;
+                run = (run + if has_edge { step } else { step.min(0.0) }).max(0.0);
+                best = best.max(run);
             }
         }
         best
@@ -134,14 +171,14 @@ impl Boundary {
 /// Returns the strongest lines of `plane`, and its top and bottom borders.
 pub(super) fn find(plane: &Plane) -> Vec<Boundary> {
     let edges = EdgeMap::new(plane);
-    let measured = merge(edges.segments()).into_iter().map(|(line, arcs)| {
-        let boundary = Boundary::measure(line, &arcs, plane, &edges);
+    let measured = merge(edges.segments()).into_iter().map(|group| {
+        let boundary = Boundary::measure(group.line, &group.arcs, plane, &edges);
         (boundary.strength(), boundary)
     });
     let mut measured: Vec<_> = measured.collect();
-    measured.sort_by(|a, b| b.0.total_cmp(&a.0));
+    measured.sort_by(|(a, _), (b, _)| b.total_cmp(a));
     let borders = [0, plane.height].map(|y| Boundary::border(y as f64, plane.width));
-    measured.into_iter().take(LINES_MAX).map(|pair| pair.1).chain(borders).collect()
+    measured.into_iter().take(LINES_MAX).map(|(_, boundary)| boundary).chain(borders).collect()
 }
 
 /// The pixels at which the vertical gradient has a peak within its column.
@@ -153,13 +190,16 @@ struct EdgeMap {
 
 impl EdgeMap {
     fn new(plane: &Plane) -> Self {
-        let (width, height) = (plane.width, plane.height);
-        let (mut positions, mut slopes) = (Plane::new(width, height), Plane::new(width, height));
+        let width = plane.width;
+        let height = plane.height;
+        let mut positions = Plane::new(width, height);
+        let mut slopes = Plane::new(width, height);
         positions.values.fill(f32::MIN);
         for y in 2..height - 2 {
             let n = width - 2;
             let [a, b, c, d, e] = [0, 1, 2, 3, 4].map(|i| &plane.row(y + i - 2)[1..][..n]);
-            let (left, right) = (&plane.row(y)[..n], &plane.row(y)[2..][..n]);
+            let left = &plane.row(y)[..n];
+            let right = &plane.row(y)[2..][..n];
             let position = &mut positions.row_mut(y)[1..][..n];
             let slope = &mut slopes.row_mut(y)[1..][..n];
             vectorised(
@@ -167,8 +207,10 @@ impl EdgeMap {
                 || {
                     for x in 0..n {
                         let gradient = d[x] - b[x];
-                        let (peak, sign) = (gradient.abs(), gradient.signum());
-                        let (above, below) = (sign * (c[x] - a[x]), sign * (e[x] - c[x]));
+                        let peak = gradient.abs();
+                        let sign = gradient.signum();
+                        let above = sign * (c[x] - a[x]);
+                        let below = sign * (e[x] - c[x]);
                         slope[x] = (left[x] - right[x]) / gradient;
                         let is_peak = (peak > above) & (peak >= below) & (peak > CONTRAST_MIN);
                         let exact = y as f32 + 0.5 + peak_offset([above, peak, below]);
@@ -202,7 +244,8 @@ impl EdgeMap {
     fn segments(&self) -> Vec<Segment> {
         let width = self.positions.width;
         let mut is_used = vec![false; self.positions.values.len()];
-        let (mut segments, mut pixels) = (Vec::new(), Vec::new());
+        let mut segments = Vec::new();
+        let mut pixels = Vec::new();
         for y in 0..self.positions.height {
             for x in (1..width).step_by(SEGMENT_PX_MIN * 2 / 3) {
                 if self.positions.row(y)[x] > 0.0 && !is_used[y * width + x] {
@@ -229,7 +272,8 @@ impl EdgeMap {
         pixels.clear();
         pixels.push(y * width + x);
         for step in [1, -1] {
-            let (mut x, mut gap) = (x.wrapping_add_signed(step), 0);
+            let mut x = x.wrapping_add_signed(step);
+            let mut gap = 0;
             while x < width && gap <= SEGMENT_GAP_PX_MAX {
                 gap += 1;
                 if let Some(y) = self.near(x, line, SEGMENT_TOLERANCE_PX)
@@ -281,7 +325,8 @@ impl Segment {
     fn bends_into(&self, other: &Self) -> bool {
         let joint = (self.ends[0].max(other.ends[0]) + self.ends[1].min(other.ends[1])) / 2.0;
         self.gap(other).abs() < ARC_PX_MIN && {
-            let (a, b) = (self.line(), other.line());
+            let a = self.line();
+            let b = other.line();
             (a.slope - b.slope).abs() < ARC_TURN_MAX
                 && (a.at(joint) - b.at(joint)).abs() < SEGMENT_TOLERANCE_PX
         }
@@ -295,43 +340,58 @@ impl Segment {
     }
 }
 
+/// Segments that lie on one line, which may be slightly bent.
+struct SegmentGroup {
+    /// The points of all segments.
+    points: Segment,
+    /// The least-squares line through `points`.
+    line: Line,
+    /// The long segments that make up a bent line.
+    arcs: Vec<Segment>,
+}
+
+impl SegmentGroup {
+    /// Adds `other`, whose own line is `other_line`, if it continues the group. Returns true if so.
+    fn absorb(&mut self, other: &Segment, other_line: Line) -> bool {
+        if other.count() >= ARC_PX_MIN && self.arcs.iter().any(|arc| arc.bends_into(other)) {
+            self.arcs.push(*other);
+            self.points = self.points.joined(other);
+            self.line = self.points.line();
+            return true;
+        }
+        let gap = self.points.gap(other);
+        // Extrapolation gets less exact with distance.
+        let tolerance = LINE_TOLERANCE_PX * (1.0 + gap.max(0.0) / self.points.count());
+        let is_on = |line: Line, tolerance: f64| {
+            other.ends.iter().all(|&x| (line.at(x) - other_line.at(x)).abs() < tolerance)
+        };
+        if gap > 3.0 * self.points.count() || !is_on(self.line, 1.5 * tolerance) {
+            return false;
+        }
+        let joined = self.points.joined(other);
+        let fit = joined.line();
+        let stays = |&x: &f64| (fit.at(x) - self.line.at(x)).abs() < SEGMENT_TOLERANCE_PX;
+        let is_collinear = is_on(fit, LINE_TOLERANCE_PX) && self.points.ends.iter().all(stays);
+        if is_collinear {
+            self.points = joined;
+            self.line = fit;
+        }
+        is_collinear
+    }
+}
+
 /// Merges collinear segments. The longest segments, which must come first, absorb the others.
-/// Returns each line with the arcs that make it up.
-fn merge(segments: Vec<Segment>) -> Vec<(Line, Vec<Segment>)> {
+fn merge(segments: Vec<Segment>) -> Vec<SegmentGroup> {
     let mut rest: Vec<_> = segments.iter().map(|segment| (*segment, segment.line())).collect();
-    let mut lines = Vec::new();
-    while !rest.is_empty() && lines.len() < MERGED_LINES_MAX {
-        let (mut group, mut line) = rest.remove(0);
-        let mut arcs = vec![group];
+    let mut groups = Vec::new();
+    while !rest.is_empty() && groups.len() < MERGED_LINES_MAX {
+        let (longest, line) = rest.remove(0);
+        let mut group = SegmentGroup { points: longest, line, arcs: vec![longest] };
         // The second pass reaches segments that were too far away in the first.
         for _ in 0..2 {
-            rest.retain(|(other, own)| {
-                if other.count() >= ARC_PX_MIN && arcs.iter().any(|arc| arc.bends_into(other)) {
-                    arcs.push(*other);
-                    group = group.joined(other);
-                    line = group.line();
-                    return false;
-                }
-                let gap = group.gap(other);
-                // Extrapolation gets less exact with distance.
-                let tolerance = LINE_TOLERANCE_PX * (1.0 + gap.max(0.0) / group.count());
-                let is_on = |line: Line, tolerance: f64| {
-                    other.ends.iter().all(|&x| (line.at(x) - own.at(x)).abs() < tolerance)
-                };
-                if gap > 3.0 * group.count() || !is_on(line, 1.5 * tolerance) {
-                    return true;
-                }
-                let joined = group.joined(other);
-                let fit = joined.line();
-                let stays = |&x: &f64| (fit.at(x) - line.at(x)).abs() < SEGMENT_TOLERANCE_PX;
-                let is_collinear = is_on(fit, LINE_TOLERANCE_PX) && group.ends.iter().all(stays);
-                if is_collinear {
-                    (group, line) = (joined, fit);
-                }
-                !is_collinear
-            });
+            rest.retain(|(segment, line)| !group.absorb(segment, *line));
         }
-        lines.push((line, arcs));
+        groups.push(group);
     }
-    lines
+    groups
 }

@@ -20,7 +20,7 @@ use std::ops::Range;
 
 use itertools::Itertools;
 
-use self::lines::{Boundary, Line, MARGIN_PX};
+use self::lines::{Boundary, Facing, Line, MARGIN_PX};
 use crate::vision::homography::{
     Point, Quad, UPRIGHT_PX, contains, distance, lerp, rectangle, signed_area,
 };
@@ -42,8 +42,9 @@ const OVERHANG_MAX: f64 = 0.3;
 const DUPLICATE_PX: f64 = 3.0;
 /// The least evidence for any side.
 const EVIDENCE_MIN: f64 = -0.15;
-/// An edge that continues this far past a corner speaks against the corner.
-const OVERSHOOT_PX: [f64; 2] = [2.0, 6.0];
+/// An edge that continues between these distances past a corner speaks against the corner.
+const OVERSHOOT_NEAR_PX: f64 = 2.0;
+const OVERSHOOT_FAR_PX: f64 = 6.0;
 /// The part of a side, at each end, in which its edge should still be visible.
 const END_SHARE: f64 = 0.12;
 /// Bounds on the work: sides between a top and a bottom, and quadrilaterals that are ranked.
@@ -54,8 +55,10 @@ const RIVALS_MAX: usize = 100;
 
 // Scores are roughly log odds. Most weights come from a softmax regression on simulated leaks.
 
-/// Per unit of the sides' mean evidence, and of the weakest side's evidence.
-const EVIDENCE_WEIGHTS: [f64; 2] = [1.0, 3.0];
+/// Per unit of the sides' mean evidence.
+const MEAN_EVIDENCE_WEIGHT: f64 = 1.0;
+/// Per unit of the weakest side's evidence.
+const WEAKEST_EVIDENCE_WEIGHT: f64 = 3.0;
 /// Per side whose edge reaches both corners.
 const REACH_WEIGHT: f64 = 1.2;
 /// Per edge that continues past a corner.
@@ -89,7 +92,7 @@ const SPECKLE_SCORES: [f64; 5] = [f64::MIN, f64::MIN, 0.0, 3.0, 6.0];
 
 /// A possible outline in the downscaled leak.
 #[derive(Clone, Copy)]
-struct Candidate {
+struct Quadrilateral {
     /// Indices of the top, right, bottom and left boundaries.
     sides: [usize; 4],
     corners: Quad,
@@ -99,6 +102,13 @@ struct Candidate {
     quality: f64,
     /// The quality, with preferences for size and position.
     score: f64,
+}
+
+/// An outline in pixels of the full-size leak.
+#[derive(Clone, Copy)]
+struct ScoredOutline {
+    score: f64,
+    corners: Quad,
 }
 
 /// The straight edges and speckled regions of a leak.
@@ -111,14 +121,14 @@ pub(crate) struct Edges<'a> {
     side_min: f64,
     /// The lines that run from left to right, and those of the transposed leak.
     boundaries: [Vec<Boundary>; 2],
-    /// The scores and corners of the speckled regions.
-    speckled: Vec<(f64, Quad)>,
+    speckled: Vec<ScoredOutline>,
 }
 
 impl<'a> Edges<'a> {
     /// Returns `None` if `image` is too small to contain another image.
     pub fn find(image: ImageView<'a>) -> Option<Self> {
-        let (width, height) = (image.width as f64, image.height as f64);
+        let width = image.width as f64;
+        let height = image.height as f64;
         let factor = (width * height / SEARCH_PIXELS_MAX).sqrt();
         let factor = factor.max(width.max(height) / SEARCH_SIDE_PX_MAX).max(1.0);
         let side_min = (SIDE_PX_MIN / factor).max(SEARCH_SIDE_PX_MIN);
@@ -127,12 +137,12 @@ impl<'a> Edges<'a> {
         }
         let plane = Plane::from_image(&image, factor).blurred(BLUR_SIGMA_PX);
         let boundaries = [lines::find(&plane), lines::find(&plane.transposed())];
-        let speckled =
-            speckle::find(&image, factor).into_iter().filter_map(|(quad, flat_sides)| {
-                let is_large = signed_area(&quad) >= AREA_PX_MIN
-                    && (0..2).all(|i| quad[2][i] - quad[0][i] >= SIDE_PX_MIN);
-                is_large.then_some((SPECKLE_SCORES[flat_sides], quad))
-            });
+        let speckled = speckle::find(&image, factor).into_iter().filter_map(|region| {
+            let corners = region.corners;
+            let is_large = signed_area(&corners) >= AREA_PX_MIN
+                && (0..2).all(|i| corners[2][i] - corners[0][i] >= SIDE_PX_MIN);
+            is_large.then_some(ScoredOutline { score: SPECKLE_SCORES[region.flat_sides], corners })
+        });
         Some(Self { image, plane, factor, side_min, boundaries, speckled: speckled.collect() })
     }
 
@@ -153,12 +163,13 @@ impl<'a> Edges<'a> {
         let mut candidates = search.candidates();
         rank(&mut candidates, plane);
         let mut scored = search.best(candidates, image, count);
-        scored.extend(self.speckled.iter().filter(|(_, quad)| is_wanted(quad)));
-        scored.sort_by(|a, b| b.0.total_cmp(&a.0));
+        scored.extend(self.speckled.iter().filter(|outline| is_wanted(&outline.corners)));
+        scored.sort_by(|a, b| b.score.total_cmp(&a.score));
+        // The leak's own border comes first, so that its duplicates are dropped.
         let mut found = vec![rectangle([image.width as f64, image.height as f64])];
-        for (score, quad) in scored {
-            if score >= score_min && !found.iter().any(|other| is_duplicate(&quad, other)) {
-                found.push(quad);
+        for ScoredOutline { score, corners } in scored {
+            if score >= score_min && !found.iter().any(|other| is_duplicate(&corners, other)) {
+                found.push(corners);
             }
         }
         let cells = grid::cells(&found);
@@ -194,7 +205,7 @@ struct Side {
 
 impl Search<'_> {
     /// Returns the quadrilaterals with the best edges.
-    fn candidates(&self) -> Vec<Candidate> {
+    fn candidates(&self) -> Vec<Quadrilateral> {
         let [rows, columns] = self.boundaries;
         let corners_on = |row: &Boundary| {
             columns.iter().map(|column| self.corner(row.line, column.line)).collect_vec()
@@ -202,12 +213,13 @@ impl Search<'_> {
         let corners = rows.iter().map(corners_on).collect_vec();
         let mut candidates = Vec::new();
         for (top, bottom) in (0..rows.len()).cartesian_product(0..rows.len()) {
-            let [lefts, rights] = [0, 1].map(|side| {
+            // In the transposed leak, a left side is a top side.
+            let [lefts, rights] = [Facing::Top, Facing::Bottom].map(|facing| {
                 let sides = columns.iter().enumerate().filter_map(|(index, column)| {
-                    let ends @ [[_, from], [_, to]] =
-                        [corners[top][index]?, corners[bottom][index]?];
-                    let evidence =
-                        (to - from >= self.side_min).then(|| column.evidence(side, from, to))?;
+                    let ends = [corners[top][index]?, corners[bottom][index]?];
+                    let [[_, from], [_, to]] = ends;
+                    let is_long = to - from >= self.side_min;
+                    let evidence = is_long.then(|| column.evidence(facing, [from, to]))?;
                     (evidence > EVIDENCE_MIN).then_some(Side { index, ends, evidence })
                 });
                 sides
@@ -234,8 +246,16 @@ impl Search<'_> {
     }
 
     /// Scores a quadrilateral. Returns `None` if it cannot be an image.
-    fn candidate(&self, top: usize, bottom: usize, left: &Side, right: &Side) -> Option<Candidate> {
-        let corners @ [a, b, c, d] = [left.ends[0], right.ends[0], right.ends[1], left.ends[1]];
+    fn candidate(
+        &self,
+        top: usize,
+        bottom: usize,
+        left: &Side,
+        right: &Side,
+    ) -> Option<Quadrilateral> {
+        let corners = [left.ends[0], right.ends[0], right.ends[1], left.ends[1]];
+        let [a, b, c, d] = corners;
+        // Like all arrays of four here: top, right, bottom and left.
         let spans = [[a[0], b[0]], [b[1], c[1]], [d[0], c[0]], [a[1], d[1]]];
         let lengths = spans.map(|[from, to]| to - from);
         let shortest = lengths.into_iter().fold(f64::MAX, f64::min);
@@ -244,8 +264,8 @@ impl Search<'_> {
         }
         let sides = [top, right.index, bottom, left.index];
         let boundaries = [0, 1, 2, 3].map(|i| &self.boundaries[i % 2][sides[i]]);
-        let [upper, lower] =
-            [0, 1].map(|i| boundaries[2 * i].evidence(i, spans[2 * i][0], spans[2 * i][1]));
+        let upper = boundaries[0].evidence(Facing::Top, spans[0]);
+        let lower = boundaries[2].evidence(Facing::Bottom, spans[2]);
         let evidence = [upper, right.evidence, lower, left.evidence];
         let weakest = evidence.into_iter().fold(f64::MAX, f64::min);
         let area = signed_area(&corners);
@@ -264,9 +284,10 @@ impl Search<'_> {
         let off_centre = distance(centre, [0.5; 2]);
         let is_between_bars = off_centre * self.size[0] < MARGIN_PX
             && has_bars(&evidence, |i| boundaries[i].is_border);
-        let quality = LEAK_LETTERBOX_BONUS * f64::from(is_between_bars)
-            + EVIDENCE_WEIGHTS[0] * evidence.iter().sum::<f64>() / 4.0
-            + EVIDENCE_WEIGHTS[1] * weakest
+        let bonus = if is_between_bars { LEAK_LETTERBOX_BONUS } else { 0.0 };
+        let quality = bonus
+            + MEAN_EVIDENCE_WEIGHT * evidence.iter().sum::<f64>() / 4.0
+            + WEAKEST_EVIDENCE_WEIGHT * weakest
             + (0..4).map(|i| ends_score(boundaries[i], spans[i])).sum::<f64>();
         let log_ratio = |a: f64, b: f64| (a / b).ln().abs();
         let taper = log_ratio(lengths[0], lengths[2]) + log_ratio(lengths[1], lengths[3]);
@@ -274,37 +295,37 @@ impl Search<'_> {
         let score = quality - TAPER_PENALTY * taper - ELONGATION_PENALTY * elongation
             + AREA_WEIGHT * (area / (self.size[0] * self.size[1]) / AREA_SHARE_MAX).min(1.0).ln()
             - OFF_CENTRE_PENALTY * off_centre;
-        Some(Candidate { sides, corners, evidence, quality, score })
+        Some(Quadrilateral { sides, corners, evidence, quality, score })
     }
 
     /// Returns the scores and exact corners of the best candidates. Some may be duplicates.
     fn best(
         &self,
-        mut candidates: Vec<Candidate>,
+        mut candidates: Vec<Quadrilateral>,
         image: &ImageView,
         count: usize,
-    ) -> Vec<(f64, Quad)> {
-        let mut found: Vec<(f64, Quad)> = Vec::new();
+    ) -> Vec<ScoredOutline> {
+        let mut found: Vec<ScoredOutline> = Vec::new();
         while found.len() < count.saturating_mul(2)
             && let Some(best) =
                 candidates.iter().position_max_by(|a, b| a.score.total_cmp(&b.score))
         {
             let best = candidates.swap_remove(best);
             let quad = self.refined(&best, image);
-            if !found.iter().any(|other| is_duplicate(&quad, &other.1)) {
+            if !found.iter().any(|other| is_duplicate(&quad, &other.corners)) {
                 for other in &mut candidates {
                     let is_shared =
                         |i: usize| distance(other.corners[i], best.corners[i]) < MARGIN_PX;
                     other.score -= if (0..4).any(is_shared) { VARIANT_PENALTY } else { 0.0 };
                 }
             }
-            found.push((best.score, quad));
+            found.push(ScoredOutline { score: best.score, corners: quad });
         }
         found
     }
 
     /// Returns the exact corners of `candidate` in `image`.
-    fn refined(&self, candidate: &Candidate, image: &ImageView) -> Quad {
+    fn refined(&self, candidate: &Quadrilateral, image: &ImageView) -> Quad {
         let [top, right, bottom, left] = [0, 1, 2, 3].map(|i| {
             let axis = i % 2;
             let Boundary { line, is_border, .. } = self.boundaries[axis][candidate.sides[i]];
@@ -320,7 +341,7 @@ impl Search<'_> {
     }
 }
 
-fn keep_best(candidates: &mut Vec<Candidate>) {
+fn keep_best(candidates: &mut Vec<Quadrilateral>) {
     candidates.sort_by(|a, b| b.score.total_cmp(&a.score));
     candidates.truncate(CANDIDATES_MAX);
 }
@@ -330,15 +351,15 @@ fn ends_score(boundary: &Boundary, [from, to]: [f64; 2]) -> f64 {
     if boundary.is_border {
         return REACH_WEIGHT - BORDER_PENALTY;
     }
-    let ([near, far], end) = (OVERSHOOT_PX, END_SHARE * (to - from));
+    let end = END_SHARE * (to - from);
     let reach = boundary.coverage(from, from + end).min(boundary.coverage(to - end, to));
-    let overshoot =
-        boundary.coverage(from - far, from - near) + boundary.coverage(to + near, to + far);
+    let overshoot = boundary.coverage(from - OVERSHOOT_FAR_PX, from - OVERSHOOT_NEAR_PX)
+        + boundary.coverage(to + OVERSHOOT_NEAR_PX, to + OVERSHOOT_FAR_PX);
     REACH_WEIGHT * reach - OVERSHOOT_PENALTY * overshoot
 }
 
 /// Adjusts the scores by what surrounds each candidate, and by what it contains.
-fn rank(candidates: &mut [Candidate], plane: &Plane) {
+fn rank(candidates: &mut [Quadrilateral], plane: &Plane) {
     for candidate in candidates.iter_mut() {
         let penalty = CLUTTER_PENALTY * clutter(&candidate.corners, plane);
         candidate.quality -= penalty;
@@ -347,7 +368,7 @@ fn rank(candidates: &mut [Candidate], plane: &Plane) {
     candidates.sort_by(|a, b| b.score.total_cmp(&a.score));
     let rivals = candidates.iter().take(RIVALS_MAX).copied().collect_vec();
     for outer in candidates.iter_mut() {
-        let is_framed = |inner: &Candidate| {
+        let is_framed = |inner: &Quadrilateral| {
             let share = signed_area(&inner.corners) / signed_area(&outer.corners);
             let is_inside =
                 |p: &Point| contains(&outer.corners, lerp(*p, centre(&inner.corners), 0.01));
@@ -369,7 +390,7 @@ fn rank(candidates: &mut [Candidate], plane: &Plane) {
 }
 
 /// Returns true if `outer` is `inner` with equal bars on two opposite sides.
-fn is_letterbox(outer: &Candidate, inner: &Candidate) -> bool {
+fn is_letterbox(outer: &Quadrilateral, inner: &Quadrilateral) -> bool {
     has_bars(&inner.evidence, |i| outer.sides[i] == inner.sides[i])
         && FRAMED_SHARES.contains(&(signed_area(&inner.corners) / signed_area(&outer.corners)))
         && distance(centre(&outer.corners), centre(&inner.corners)) < MARGIN_PX
@@ -400,8 +421,8 @@ fn clutter(quad: &Quad, plane: &Plane) -> f64 {
         away(away(quad[i], quad[(i + 1) % 4]), quad[(i + 3) % 4])
     });
     let path = (0..=4 * SAMPLES_PER_SIDE).map(|i| {
-        let (side, t) =
-            (i / SAMPLES_PER_SIDE, (i % SAMPLES_PER_SIDE) as f64 / SAMPLES_PER_SIDE as f64);
+        let side = i / SAMPLES_PER_SIDE;
+        let t = (i % SAMPLES_PER_SIDE) as f64 / SAMPLES_PER_SIDE as f64;
         plane.sample(lerp(corners[side % 4], corners[(side + 1) % 4], t))
     });
     let steps = path.tuple_windows().filter_map(|(a, b)| Some((a? - b?).abs() / STEP_LEVELS));

@@ -24,37 +24,57 @@ const FLAT_LINES: usize = 4;
 /// Left, top, right and bottom. The last two are exclusive.
 type Bounds = [usize; 4];
 
-/// Returns the boxes of speckled regions, each with the number of its sides that meet a flat page.
-pub(super) fn find(image: &ImageView, factor: f64) -> Vec<(Quad, usize)> {
+/// The bounding box of a speckled region, in pixels of the leak.
+pub(super) struct SpeckledRegion {
+    pub corners: Quad,
+    /// The number of sides that meet a flat page, 0 to 4.
+    pub flat_sides: usize,
+}
+
+/// Connected speckled cells. Components are ordered by their size.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Component {
+    cell_count: usize,
+    /// In cells.
+    bounds: Bounds,
+}
+
+/// Returns the largest speckled regions.
+pub(super) fn find(image: &ImageView, factor: f64) -> Vec<SpeckledRegion> {
     let cell = (CELL_PX * factor).round() as usize;
     let components = components(speckled_cells(image, cell), image.width / cell);
     let largest = components.into_iter().k_largest(COMPONENTS_MAX);
-    let boxes = largest.map(|(_, bounds)| {
-        let mut bounds = bounds.map(|v| v * cell);
+    let regions = largest.map(|component| {
+        let mut bounds = component.bounds.map(|v| v * cell);
         let flat_sides = (0..4).filter(|&side| grow(image, &mut bounds, side, cell)).count();
         let [left, top, right, bottom] = bounds.map(|v| v as f64);
-        (upright([left, right], [top, bottom]), flat_sides)
+        SpeckledRegion { corners: upright([left, right], [top, bottom]), flat_sides }
     });
-    boxes.collect()
+    regions.collect()
 }
 
 /// Marks the speckled cells. Cells next to strong edges do not count: JPEG leaves noise there.
 fn speckled_cells(image: &ImageView, cell: usize) -> Vec<bool> {
-    let (width, height) = (image.width / cell, image.height / cell);
+    let width = image.width / cell;
+    let height = image.height / cell;
     let mut ranges = Vec::with_capacity(width * height);
     for top in (0..height).map(|y| y * cell) {
-        let (mut lows, mut highs) = (image.row(top).to_vec(), image.row(top).to_vec());
+        let mut lows = image.row(top).to_vec();
+        let mut highs = image.row(top).to_vec();
         for y in top + 1..top + cell {
             let columns = lows.iter_mut().zip(&mut highs).zip(image.row(y));
             vectorised(|| {
-                columns.for_each(|((low, high), &v)| (*low, *high) = (v.min(*low), v.max(*high)))
+                for ((low, high), &v) in columns {
+                    *low = v.min(*low);
+                    *high = v.max(*high);
+                }
             });
         }
-        ranges.extend(lows.chunks_exact(cell).zip(highs.chunks_exact(cell)).map(
-            |(lows, highs)| {
-                highs.iter().fold(0, |a, &b| b.max(a)) - lows.iter().fold(u8::MAX, |a, &b| b.min(a))
-            },
-        ));
+        for (lows, highs) in lows.chunks_exact(cell).zip(highs.chunks_exact(cell)) {
+            let low = lows.iter().fold(u8::MAX, |a, &b| b.min(a));
+            let high = highs.iter().fold(0, |a, &b| b.max(a));
+            ranges.push(high - low);
+        }
     }
     let is_calm = |i| neighbours(i, 1, [width, height]).all(|i| ranges[i] <= SPECKLE_LEVELS_MAX);
     (0..ranges.len()).map(|i| ranges[i] > 0 && is_calm(i)).collect()
@@ -65,22 +85,28 @@ fn neighbours(index: usize, reach: usize, size: [usize; 2]) -> impl Iterator<Ite
     window((index / size[0], index % size[0]), reach, size).map(move |(y, x)| y * size[0] + x)
 }
 
-/// Returns the number of cells and the bounds of each large component, by flood fill.
-fn components(mut cells: Vec<bool>, width: usize) -> Vec<(usize, Bounds)> {
-    let (size, mut found) = ([width, cells.len() / width], Vec::new());
+/// Returns the large components, by flood fill.
+fn components(mut cells: Vec<bool>, width: usize) -> Vec<Component> {
+    let size = [width, cells.len() / width];
+    let mut found = Vec::new();
     for seed in 0..cells.len() {
         if !std::mem::take(&mut cells[seed]) {
             continue;
         }
-        let (mut stack, mut count, mut bounds) = (vec![seed], 0, [usize::MAX, usize::MAX, 0, 0]);
+        let mut stack = vec![seed];
+        let mut component = Component { cell_count: 0, bounds: [usize::MAX, usize::MAX, 0, 0] };
         while let Some(i) = stack.pop() {
-            let (x, y, [left, top, right, bottom]) = (i % width, i / width, bounds);
-            bounds = [left.min(x), top.min(y), right.max(x + 1), bottom.max(y + 1)];
-            count += 1;
+            let x = i % width;
+            let y = i / width;
+            let [left, top, right, bottom] = component.bounds;
+            component.bounds = [left.min(x), top.min(y), right.max(x + 1), bottom.max(y + 1)];
+            component.cell_count += 1;
             stack
                 .extend(neighbours(i, LINK_CELLS, size).filter(|&i| std::mem::take(&mut cells[i])));
         }
-        found.extend((count >= COMPONENT_CELLS_MIN).then_some((count, bounds)));
+        if component.cell_count >= COMPONENT_CELLS_MIN {
+            found.push(component);
+        }
     }
     found
 }
@@ -93,10 +119,11 @@ fn grow(image: &ImageView, bounds: &mut Bounds, side: usize, cell: usize) -> boo
         _ => at < image.height && (left..right).map(|x| image.row(at)[x]).all_equal(),
     };
     // The search starts one cell inside the box.
-    let (start, step) =
-        if side < 2 { (bounds[side] + cell - 1, -1) } else { (bounds[side] - cell, 1) };
-    let line = |i: usize| start.wrapping_add_signed(step * i as isize);
-    let page =
-        (0..(GROWTH_CELLS_MAX + 1) * cell).find(|&i| (i..i + FLAT_LINES).map(line).all(is_flat));
-    page.inspect(|&i| bounds[side] = line(i) + usize::from(side < 2)).is_some()
+    let is_left_or_top = side < 2;
+    let start = if is_left_or_top { bounds[side] + cell - 1 } else { bounds[side] - cell };
+    let line = |i: usize| if is_left_or_top { start.wrapping_sub(i) } else { start + i };
+    let is_page = |&i: &usize| (i..i + FLAT_LINES).map(line).all(is_flat);
+    let Some(page) = (0..(GROWTH_CELLS_MAX + 1) * cell).find(is_page) else { return false };
+    bounds[side] = if is_left_or_top { line(page) + 1 } else { line(page) };
+    true
 }

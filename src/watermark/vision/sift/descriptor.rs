@@ -36,47 +36,61 @@ const BIN_SHARE_MAX: f32 = 0.2;
 /// half their differences. The mirrored descriptor therefore has its second half negated.
 pub type Descriptor = [f32; DESCRIPTOR_LEN];
 
+/// The gradients on a square grid, indexed `[row][column]`.
+struct Gradients<const SIDE: usize> {
+    magnitudes: [[f32; SIDE]; SIDE],
+    /// The directions relative to the grid's rows, in turns from 0 to 1.
+    turns: [[f32; SIDE]; SIDE],
+}
+
 /// Samples the gradient on a square grid around `centre`. The grid's rows run along `axis`.
-/// Returns the magnitudes, and the directions relative to `axis` in turns from 0 to 1.
 #[inline(always)]
 fn gradients<const SIDE: usize>(
     plane: &Plane,
     centre: [f32; 2],
     axis: [f32; 2],
-) -> [[[f32; SIDE]; SIDE]; 2] {
+) -> Gradients<SIDE> {
     const ROW_LEN: usize = DESCRIPTOR_SIDE_SAMPLES + 4;
     let [dx, dy] = axis.map(|v| v * SAMPLE_STEP_SIGMAS);
     let [x_max, y_max] = [plane.width, plane.height].map(|length| length as f32 - 1.0);
-    let (mut above, mut below) = ([0.0; ROW_LEN], [0.0; ROW_LEN]);
-    let [mut magnitudes, mut turns] = [[[0.0; SIDE]; SIDE]; 2];
+    let mut above = [0.0; ROW_LEN];
+    let mut below = [0.0; ROW_LEN];
+    let mut magnitudes = [[0.0; SIDE]; SIDE];
+    let mut turns = [[0.0; SIDE]; SIDE];
     for row in 0..=SIDE {
         let v = row as f32 - SIDE as f32 / 2.0;
         // Separate loops let the compiler vectorise the coordinates.
-        let (mut indices, mut weights) = ([0; ROW_LEN], [[0.0; ROW_LEN]; 2]);
+        let mut indices = [0; ROW_LEN];
+        let mut x_weights = [0.0; ROW_LEN];
+        let mut y_weights = [0.0; ROW_LEN];
         for i in 0..(SIDE + 1).next_multiple_of(8) {
             let u = i as f32 - SIDE as f32 / 2.0;
             let x = (centre[0] - 0.5 + u * dx - v * dy).clamp(0.0, x_max);
             let y = (centre[1] - 0.5 + u * dy + v * dx).clamp(0.0, y_max);
-            let (left, top) = (x.floor().min(x_max - 1.0), y.floor().min(y_max - 1.0));
+            let left = x.floor().min(x_max - 1.0);
+            let top = y.floor().min(y_max - 1.0);
             indices[i] = round_to_i32(top) * plane.width as i32 + round_to_i32(left);
-            (weights[0][i], weights[1][i]) = (x - left, y - top);
+            x_weights[i] = x - left;
+            y_weights[i] = y - top;
         }
         for i in 0..=SIDE {
             let taps = &plane.values[indices[i] as usize..][..plane.width + 2];
-            let lerp = |at: usize| taps[at] + weights[0][i] * (taps[at + 1] - taps[at]);
-            below[i] = lerp(0) + weights[1][i] * (lerp(plane.width) - lerp(0));
+            let lerp = |at: usize| taps[at] + x_weights[i] * (taps[at + 1] - taps[at]);
+            below[i] = lerp(0) + y_weights[i] * (lerp(plane.width) - lerp(0));
         }
         if row > 0 {
             for i in 0..SIDE {
-                let (falling, rising) = (below[i + 1] - above[i], above[i + 1] - below[i]);
-                let (gx, gy) = (falling + rising, falling - rising);
+                let falling = below[i + 1] - above[i];
+                let rising = above[i + 1] - below[i];
+                let gx = falling + rising;
+                let gy = falling - rising;
                 magnitudes[row - 1][i] = (gx * gx + gy * gy).sqrt();
                 turns[row - 1][i] = direction_turns(gx, gy);
             }
         }
         above = below;
     }
-    [magnitudes, turns]
+    Gradients { magnitudes, turns }
 }
 
 /// Like `atan2`, but vectorises and returns turns from 0 to 1. The error is below 0.3°
@@ -98,7 +112,7 @@ pub(super) fn orientations(
 ) -> impl Iterator<Item = f32> + use<> {
     const SIDE: usize = ORIENTATION_SIDE_SAMPLES;
     const BINS: usize = ORIENTATION_BINS;
-    let [magnitudes, turns] = vectorised(
+    let Gradients { magnitudes, turns } = vectorised(
         #[inline(always)]
         || gradients::<SIDE>(plane, centre, [scale, 0.0]),
     );
@@ -120,7 +134,7 @@ pub(super) fn orientations(
     (0..BINS)
         .map(|i| (i, around(&bins, i)))
         .filter(|&(_, [left, peak, right])| peak >= threshold && peak > left && peak >= right)
-        .k_largest_by(2, |a, b| a.1[1].total_cmp(&b.1[1]))
+        .k_largest_by(2, |(_, [_, a, _]), (_, [_, b, _])| a.total_cmp(b))
         .map(|(i, [left, peak, right])| {
             (i as f32 + peak_offset([left, peak, right])) * TAU / BINS as f32
         })
@@ -140,7 +154,9 @@ pub(super) fn describe(plane: &Plane, centre: [f32; 2], axis: [f32; 2]) -> Descr
     bins.iter_mut().for_each(|v| *v = (*v / total).sqrt());
     let mut descriptor = [0.0; DESCRIPTOR_LEN];
     for i in 0..DESCRIPTOR_LEN / 2 {
-        let (row, column, bin) = (i / (CELLS * DIRECTIONS), i / DIRECTIONS % CELLS, i % DIRECTIONS);
+        let row = i / (CELLS * DIRECTIONS);
+        let column = i / DIRECTIONS % CELLS;
+        let bin = i % DIRECTIONS;
         let mirrored = cells[CELLS - 1 - row][column][(DIRECTIONS - bin) % DIRECTIONS];
         descriptor[i] = cells[row][column][bin] + mirrored;
         descriptor[i + DESCRIPTOR_LEN / 2] = cells[row][column][bin] - mirrored;
@@ -165,7 +181,7 @@ fn histograms(
         })
     });
     let weights = &*WEIGHTS;
-    let [magnitudes, turns] = gradients::<SIDE>(plane, centre, axis);
+    let Gradients { magnitudes, turns } = gradients::<SIDE>(plane, centre, axis);
     let mut cells = [[f32x8::ZERO; CELLS]; CELLS];
     let directions = f32x8::from_array(from_fn(|i| i as f32));
     for (magnitudes, turns, row_weights) in izip!(&magnitudes, &turns, weights) {

@@ -20,9 +20,12 @@ use self::descriptor::{describe, orientations};
 use crate::vision::homography::Point;
 use crate::vision::plane::{ImageView, LerpTaps, Plane, UpsampledPlane, peak_offset};
 
-const SUSPECT: Budget = Budget { pixels_max: 2.1e6, keypoints_per_level: [1000, 500, 250] };
-const ORIGINAL: Budget = Budget { pixels_max: 1.0e6, keypoints_per_level: [250, 250, 200] };
-const STRETCHED: Budget = Budget { pixels_max: 0.1e6, keypoints_per_level: [50, 50, 50] };
+const SUSPECT: Budget =
+    Budget { pixels_max: 2.1e6, first_octave: 1000, second_octave: 500, later_octaves: 250 };
+const ORIGINAL: Budget =
+    Budget { pixels_max: 1.0e6, first_octave: 250, second_octave: 250, later_octaves: 200 };
+const STRETCHED: Budget =
+    Budget { pixels_max: 0.1e6, first_octave: 50, second_octave: 50, later_octaves: 50 };
 /// The factors by which two further views of an original are widened and heightened.
 const STRETCHES: [[f64; 2]; 2] = [[1.8, 1.0], [1.0, 1.8]];
 /// An image with fewer pixels is first doubled in size, to find its finest keypoints.
@@ -65,8 +68,10 @@ pub(crate) struct Features {
 struct Budget {
     /// A larger image is downscaled.
     pixels_max: f64,
-    /// The limits for the first, the second and all later octaves.
-    keypoints_per_level: [usize; 3],
+    /// The most keypoints in each level of these octaves.
+    first_octave: usize,
+    second_octave: usize,
+    later_octaves: usize,
 }
 
 /// An extremum of the difference of Gaussians, in pixels of its octave.
@@ -109,8 +114,8 @@ impl Features {
         let sigma = INPUT_SIGMA_PIXELS * zoom[0].max(zoom[1]);
         let mut factors = zoom.map(|v| factor / v);
         plane = blurred(&plane, [sigma, BASE_SIGMA_PIXELS], Vec::new());
-        let [first, second, later] = budget.keypoints_per_level;
-        for limit in [first, second].into_iter().chain(std::iter::repeat(later)) {
+        let later = std::iter::repeat(budget.later_octaves);
+        for limit in [budget.first_octave, budget.second_octave].into_iter().chain(later) {
             if plane.width.min(plane.height) < OCTAVE_SIDE_MIN_PIXELS {
                 break;
             }
@@ -127,7 +132,8 @@ impl Features {
             blurred(plane, [sigma(level as f64), sigma(level as f64 + 1.0)], buffer)
         };
         // Only four levels are in memory at a time.
-        let (mut levels, mut buffer) = (vec![base], Vec::new());
+        let mut levels = vec![base];
+        let mut buffer = Vec::new();
         (0..2).for_each(|level| levels.push(next(&levels[level], level, Vec::new())));
         for level in 1..=LEVELS_PER_OCTAVE {
             levels.push(next(&levels[2], level + 1, buffer));
@@ -173,7 +179,9 @@ fn enlarged(plane: Plane, zoom: [f64; 2]) -> Plane {
 /// Unlike [`Plane::blurred`], it sums in registers and needs no temporary plane.
 fn blurred(plane: &Plane, [from, to]: [f64; 2], mut values: Vec<f32>) -> Plane {
     const LANES: usize = 32;
-    let (width, height, variance) = (plane.width, plane.height, to * to - from * from);
+    let width = plane.width;
+    let height = plane.height;
+    let variance = to * to - from * from;
     let radius = (3.0 * variance.sqrt()).round() as usize;
     let kernel = (0..=radius).map(|i| (-0.5 * (i * i) as f64 / variance).exp() as f32);
     let total = 2.0 * kernel.clone().sum::<f32>() - 1.0;
@@ -199,7 +207,8 @@ fn blurred(plane: &Plane, [from, to]: [f64; 2], mut values: Vec<f32>) -> Plane {
         let rows = (0..=radius).map(|i| [y.saturating_sub(i), (y + i).min(height - 1)]);
         let rows = rows.map(|pair| pair.map(|y| plane.row(y))).collect_vec();
         convolve(&rows, &mut padded[radius..radius + width]);
-        let (first, last) = (padded[radius], padded[radius + width - 1]);
+        let first = padded[radius];
+        let last = padded[radius + width - 1];
         padded[..radius].fill(first);
         padded[radius + width..].fill(last);
         let columns = (0..=radius).map(|i| [&padded[radius - i..], &padded[radius + i..]]);
@@ -213,7 +222,8 @@ fn blurred(plane: &Plane, [from, to]: [f64; 2], mut values: Vec<f32>) -> Plane {
 fn convolve_at<const N: usize>(kernel: &[f32], taps: &[[&[f32]; 2]], x: usize, out: &mut [f32]) {
     let mut sums = [0.0; N];
     for (weight, [a, b]) in kernel.iter().zip(taps) {
-        let (a, b) = (&a[x..x + N], &b[x..x + N]);
+        let a = &a[x..x + N];
+        let b = &b[x..x + N];
         (0..N).for_each(|i| sums[i] += weight * (a[i] + b[i]));
     }
     out[x..x + N].copy_from_slice(&sums);
@@ -221,7 +231,8 @@ fn convolve_at<const N: usize>(kernel: &[f32], taps: &[[&[f32]; 2]], x: usize, o
 
 /// Returns the extrema of the middle difference of four successive Gaussian `levels`.
 fn find_blobs(levels: &[Plane]) -> Vec<Blob> {
-    let (width, height) = (levels[0].width, levels[0].height);
+    let width = levels[0].width;
+    let height = levels[0].height;
     let mut rows: [Vec<f32>; 3] = from_fn(|_| vec![0.0; width]);
     let mut is_extremum = vec![0_u8; width - 2];
     let mut blobs = Vec::new();
@@ -247,8 +258,8 @@ fn find_blobs(levels: &[Plane]) -> Vec<Blob> {
 fn flag_extrema(rows: &[Vec<f32>; 3], flags: &mut [u8]) {
     let count = flags.len();
     let shifted = |row: usize, by: usize| &rows[row][by..][..count];
-    let (before, centre) =
-        ([shifted(0, 0), shifted(0, 1), shifted(0, 2), shifted(1, 0)], shifted(1, 1));
+    let before = [shifted(0, 0), shifted(0, 1), shifted(0, 2), shifted(1, 0)];
+    let centre = shifted(1, 1);
     let after = [shifted(1, 2), shifted(2, 0), shifted(2, 1), shifted(2, 2)];
     for x in 0..count {
         let value = centre[x];
@@ -269,7 +280,9 @@ fn localise(levels: &[Plane], x: usize, y: usize) -> Option<Blob> {
         let index = (y + row - 1) * levels[0].width + x + column - 1;
         levels[level + 1].values[index] - levels[level].values[index]
     };
-    let (finer, contrast, coarser) = (at(0, 1, 1), at(1, 1, 1), at(2, 1, 1));
+    let finer = at(0, 1, 1);
+    let contrast = at(1, 1, 1);
+    let coarser = at(2, 1, 1);
     if (contrast - finer) * contrast <= 0.0 || (contrast - coarser) * contrast <= 0.0 {
         return None;
     }

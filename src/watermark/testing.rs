@@ -1,11 +1,6 @@
-//! A ledger in memory, and image files, for the tests of this module.
-
-use std::convert::Infallible;
-use std::sync::Arc;
+//! A ledger in memory, and image files, for the tests of this crate.
 
 use image::{DynamicImage, ImageFormat};
-use itertools::Itertools as _;
-use stegcluster_types::{CopyFormat, Digest, PdqHash};
 
 use super::*;
 
@@ -26,25 +21,22 @@ pub fn png(image: impl Into<DynamicImage>) -> Vec<u8> {
 /// The copies that were made with [`key`].
 pub struct Ledger {
     embedder: Embedder,
-    detector: Arc<Detector>,
-    copies: Vec<RecordedCopy>,
+    index: MemoryIndex,
 }
 
 impl Ledger {
     pub fn new() -> Self {
-        let (embedder, detector) = (Embedder::new(&key()), Detector::new(&key()).into());
-        Self { embedder, detector, copies: Vec::new() }
+        Self { embedder: Embedder::new(&key()), index: MemoryIndex::new(&key()) }
     }
 
     /// Records copies of `file` without making them.
     pub fn record(&mut self, file: &[u8], ids: impl IntoIterator<Item = u64>) -> HostImage {
         let options = CopyOptions { format: CopyFormat::Png, ..CopyOptions::default() };
         let host = HostImage::open(file, options, &self.embedder).unwrap();
-        let (original, pdq) = (Digest::sha256(file), host.pdq);
-        self.copies.extend(ids.into_iter().map(|id| {
-            let thumbnail = host.thumbnail.clone();
-            RecordedCopy { id, key: 0, original, thumbnail, pdq, parents: Vec::new() }
-        }));
+        let original = Digest::sha256(file);
+        for id in ids {
+            self.index.insert(RecordedCopy::new(id, original, &host));
+        }
         host
     }
 
@@ -56,41 +48,9 @@ impl Ledger {
 
     pub fn trace(&self, leak: &[u8], original: Option<&[u8]>) -> Findings {
         let original = original.map(|file| Original::open(file, Digest::sha256(file)).unwrap());
-        let (suspect, originals) = (&SuspectImage::open(leak).unwrap(), original.as_slice());
-        let Ok(findings) =
-            trace(self, Query { suspect, originals, exact: None, effort: Effort::Full });
+        let suspect = SuspectImage::open(leak).unwrap();
+        let query = Query { originals: original.as_slice(), ..Query::new(&suspect) };
+        let Ok(findings) = trace(&self.index, query);
         findings
-    }
-}
-
-impl CopyIndex for Ledger {
-    type Error = Infallible;
-
-    fn keys(&self) -> usize {
-        1
-    }
-
-    fn detector(&self, _: usize) -> Arc<Detector> {
-        Arc::clone(&self.detector)
-    }
-
-    fn ids(&self) -> Result<Vec<u64>, Infallible> {
-        Ok(self.copies.iter().map(|copy| copy.id).collect())
-    }
-
-    fn copy(&self, id: u64) -> Result<Option<RecordedCopy>, Infallible> {
-        Ok(self.copies.iter().find(|copy| copy.id == id).cloned())
-    }
-
-    fn family(&self, original: Digest) -> Result<Vec<RecordedCopy>, Infallible> {
-        Ok(self.copies.iter().filter(|copy| copy.original == original).cloned().collect())
-    }
-
-    fn similar(
-        &self,
-        distance: &dyn Fn(&PdqHash) -> Option<u32>,
-    ) -> Result<Vec<RecordedCopy>, Infallible> {
-        let near = self.copies.iter().filter_map(|copy| Some((distance(&copy.pdq?)?, copy)));
-        Ok(near.sorted_by_key(|it| it.0).map(|it| it.1.clone()).collect())
     }
 }

@@ -2,7 +2,7 @@
 
 use rand::RngExt;
 use stegcluster_fixtures::images::{noise, rng};
-use stegcluster_imaging::ImageError;
+
 use stegcluster_imaging::decode::{Image, Orientation, Shape};
 
 use super::testing::{Ledger, key};

@@ -4,43 +4,57 @@ use derive_more::Display;
 use stegcluster_imaging::loss::Loss;
 use stegcluster_types::{Attack, Background};
 
-/// A warning about a successful result.
+/// A warning about a successful result. It displays as a sentence for the user.
 #[derive(Debug, Clone, PartialEq, Eq, Display)]
 pub enum Warning {
+    /// A part of the file was left out or converted.
     Loss(Loss),
+    /// The image's long side has fewer than 512 pixels.
     #[display(
         "{width}x{height} pixels give a weak watermark; use at least 512 pixels on the long side"
     )]
     Small {
+        /// The width of the upright image in pixels.
         width: u32,
+        /// The height of the upright image in pixels.
         height: u32,
     },
     /// The first check that failed.
     #[display("the watermark is weak: it {}; {remedy}", describe(*attack, *background))]
     Weak {
+        /// The attack that the watermark did not survive.
         attack: Attack,
+        /// The background on which a transparent image was checked.
         background: Option<Background>,
+        /// What would give a stronger watermark.
         remedy: Remedy,
     },
+    /// A white or black background was moved towards grey.
     #[display(
         "the background was made 6 % greyer, because the image has too little detail to hold a \
          robust watermark otherwise"
     )]
     BackgroundChanged,
+    /// The copy's file is much larger than the original's.
     #[display(
         "the copy is {:.1} times as large as the original{}",
         *copy_bytes as f64 / *original_bytes as f64,
         if *is_png { "; --format webp or --format jpeg gives a smaller file" } else { "" }
     )]
     Growth {
+        /// The size of the original's file.
         original_bytes: u64,
+        /// The size of the copy's file.
         copy_bytes: u64,
+        /// True if the copy is a PNG, so that a lossy format would be smaller.
         is_png: bool,
     },
+    /// The alpha channel shows the image by itself, and has no watermark.
     #[display(
         "the alpha channel alone shows the image, and has no watermark; --background removes it"
     )]
     UnmarkedAlpha,
+    /// The suspect is a corrupt JPEG. The text describes the corruption.
     #[display("{_0}, so only its intact part was searched")]
     PartlySearched(String),
 }
@@ -48,12 +62,16 @@ pub enum Warning {
 /// What would give a stronger watermark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Display)]
 pub enum Remedy {
+    /// Set [`CopyOptions::background`](crate::CopyOptions::background) to this colour.
     #[display("add --background {_0} to fill the transparent area")]
     Background(Background),
+    /// Make PNG copies, or use an original with less compression.
     #[display("use --format png, or an original with less compression")]
     Lossless,
+    /// Split a long image into parts.
     #[display("split the image into parts that are less long")]
     Split,
+    /// Use a larger image, or one with less noise.
     #[display("use a larger image, or one with less noise")]
     OtherImage,
 }

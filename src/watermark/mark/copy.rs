@@ -59,9 +59,11 @@ const BACKGROUND_MERIT_MARGIN: f32 = 4.0;
 /// The user's choices for the copies of an image.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CopyOptions {
+    /// The file format of the copies.
     pub format: CopyFormat,
     /// If set, transparent pixels are composited over it.
     pub background: Option<Background>,
+    /// Which of the original's metadata the copies keep.
     pub metadata: MetadataPolicy,
 }
 
@@ -73,6 +75,8 @@ impl CopyOptions {
 }
 
 /// An image prepared for watermarking, so that each copy is cheap to produce.
+///
+/// It keeps the decoded image in memory. Several threads may make copies of it at once.
 pub struct HostImage {
     data: HostData,
     plan: WatermarkPlan,
@@ -89,6 +93,7 @@ pub struct HostImage {
     pub height: u32,
     /// The perceptual hash, or `None` if the image has too little detail.
     pub pdq: Option<PdqHash>,
+    /// A trace needs it to verify that a suspect shows this image.
     pub thumbnail: Thumbnail,
 }
 
@@ -138,8 +143,12 @@ impl Trial {
 pub struct MarkedCopy {
     /// A JPEG, PNG or WebP file.
     pub file: Bytes,
+    /// Weak if a check failed, or if the image's long side has fewer than 512 pixels.
     pub robustness: Robustness,
+    /// The results of simulated attacks. The first one is for the unchanged copy. Once a copy has
+    /// passed with a wide margin, later copies of the same [`HostImage`] repeat its results.
     pub checks: Vec<RobustnessCheck>,
+    /// What the user should know about this copy.
     pub warnings: Vec<Warning>,
 }
 
@@ -207,8 +216,11 @@ impl HostImage {
     /// Returns a copy that is watermarked with `id`. `embedder` must be the one passed to
     /// [`Self::open`]. The file depends only on the original, the options, the key and `id`.
     ///
+    /// Give each copy its own random id. Consecutive ids have similar code words.
+    ///
     /// # Errors
-    /// [`WatermarkError::Unreadable`] if the watermark cannot be read from the encoded copy.
+    /// [`WatermarkError::Unreadable`] if the watermark cannot be read from the encoded copy, and
+    /// [`WatermarkError::Image`] if the copy cannot be encoded.
     pub fn embed(&self, embedder: &Embedder, id: u64) -> Result<MarkedCopy, WatermarkError> {
         let file = self.encode(embedder.signal(&self.plan, self.strength, id))?;
         let checks = match self.ample_checks.get() {

@@ -59,30 +59,36 @@ pub(crate) struct Hypotheses {
 /// The result for one copy. Scores are in standard deviations of the noise.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct CopyScore {
+    /// The watermark's id.
     pub id: u64,
     /// The score in the whole image, or in the part of a collage that named the copy.
     pub fingerprint: f32,
+    /// The score of the periodic pattern's code word. A forger can raise it.
     pub pattern: f32,
+    /// What these scores prove.
     pub outcome: Outcome,
 }
 
 /// What the scores of a copy prove.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Outcome {
-    /// The image was made from this copy. `chance` bounds the probability of a coincidence, and
-    /// `chance_if_forged` does so without trusting the periodic pattern.
+    /// The image was made from this copy.
     Named {
+        /// An upper bound on the probability of a coincidence. It is at most 1e-9.
         chance: f64,
+        /// The same bound without trusting the periodic pattern. It is at most 1e-4.
         chance_if_forged: f64,
     },
     /// The pattern is no coincidence, but the fingerprint does not confirm it.
     Unconfirmed,
     /// The fingerprint is no coincidence, but far weaker than that of another copy.
     Faint,
+    /// The scores could be a coincidence.
     Absent,
 }
 
 impl CopyScore {
+    /// Returns true if the suspect was made from this copy.
     pub fn is_named(&self) -> bool {
         matches!(self.outcome, Outcome::Named { .. })
     }

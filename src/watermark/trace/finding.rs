@@ -22,7 +22,7 @@ pub struct Findings {
 /// Why a watermark could not be scored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stray {
-    /// The ledger has no record with this id and key.
+    /// The index has no record with this id and key.
     Unrecorded,
     /// The suspect does not show the recorded image.
     WrongImage,
@@ -39,7 +39,9 @@ pub struct LocatedImage {
     pub is_informed: bool,
     /// The share of the visible structure that matches the recorded image, 0 to 1.
     pub similarity: f32,
+    /// Where the image lies in the suspect.
     pub geometry: Geometry,
+    /// The scores of all recorded copies of the image.
     pub scores: Scores,
 }
 
@@ -52,10 +54,11 @@ pub struct Geometry {
     pub corners: Option<Quad>,
     /// The share of the recorded image's area that lies within the suspect.
     pub part: f64,
-    /// The linear scale factor.
+    /// The suspect's pixels per pixel of the recorded image, along one side.
     pub scale: f64,
-    /// The clockwise rotation, -180 to 180, applied after any horizontal mirroring.
+    /// The clockwise rotation in degrees, -180 to 180, applied after any horizontal mirroring.
     pub degrees: f64,
+    /// True if the suspect shows the image mirrored.
     pub is_mirrored: bool,
     /// The horizontal scale divided by the vertical scale.
     pub aspect: f64,

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use stegcluster_types::{Digest, PdqHash};
 
 use crate::detect::detector::Detector;
+use crate::mark::copy::HostImage;
 use crate::verify::thumbnail::Thumbnail;
 use crate::vision::homography::Quad;
 
-/// A watermarked copy in the ledger.
+/// What a trace must know about a watermarked copy. Store one for each copy that you hand out.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RecordedCopy {
     /// The watermark's id.
@@ -17,21 +18,36 @@ pub struct RecordedCopy {
     pub key: usize,
     /// The digest of the file from which it was made.
     pub original: Digest,
+    /// See [`HostImage::thumbnail`].
     pub thumbnail: Thumbnail,
+    /// See [`HostImage::pdq`].
     pub pdq: Option<PdqHash>,
     /// The copies that this file already contained.
     pub parents: Vec<ParentCopy>,
 }
 
+impl RecordedCopy {
+    /// Describes the copy `id` of `host`, which was opened from the file with the digest
+    /// `original`. The copy has key 0 and no parents.
+    pub fn new(id: u64, original: Digest, host: &HostImage) -> Self {
+        let thumbnail = host.thumbnail.clone();
+        Self { id, key: 0, original, thumbnail, pdq: host.pdq, parents: Vec::new() }
+    }
+}
+
 /// A copy that was marked again.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct ParentCopy {
+    /// The id of the parent's watermark.
     pub id: u64,
     /// The parent's corners in pixels of the new copy, clockwise from the parent's top left.
     pub corners: Quad,
 }
 
 /// Looks up the recorded copies and their keys.
+///
+/// [`MemoryIndex`](crate::MemoryIndex) implements it in memory. Implement it yourself to keep the
+/// copies in a database, or to use several keys.
 pub trait CopyIndex {
     /// Why a look-up failed.
     type Error;
@@ -39,31 +55,32 @@ pub trait CopyIndex {
     /// Returns the number of watermark keys.
     fn keys(&self) -> usize;
 
-    /// Returns the detector for a key, from 0 to [`Self::keys`].
+    /// Returns the detector for a key. `key` is less than [`Self::keys`].
     fn detector(&self, key: usize) -> Arc<Detector>;
 
     /// Returns the ids of all copies.
     ///
     /// # Errors
-    /// The ledger cannot be read.
+    /// The index cannot be read.
     fn ids(&self) -> Result<Vec<u64>, Self::Error>;
 
     /// Returns the copy with this id.
     ///
     /// # Errors
-    /// The ledger cannot be read.
+    /// The index cannot be read.
     fn copy(&self, id: u64) -> Result<Option<RecordedCopy>, Self::Error>;
 
     /// Returns the copies of the file `original`, and the copies that have one of them as a parent.
     ///
     /// # Errors
-    /// The ledger cannot be read.
+    /// The index cannot be read.
     fn family(&self, original: Digest) -> Result<Vec<RecordedCopy>, Self::Error>;
 
-    /// Returns some copies whose perceptual hash has a `distance`, nearest first.
+    /// Returns the copies for whose perceptual hash `distance` returns a number, nearest first. The
+    /// list may be cut short.
     ///
     /// # Errors
-    /// The ledger cannot be read.
+    /// The index cannot be read.
     fn similar(
         &self,
         distance: &dyn Fn(&PdqHash) -> Option<u32>,

@@ -237,7 +237,7 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
     /// the result for `proposal` itself.
     ///
     /// # Errors
-    /// The ledger cannot be read.
+    /// The index cannot be read.
     pub fn score(&mut self, proposal: Proposal) -> Result<Examination, I::Error> {
         let mut relatives = VecDeque::new();
         let result = self.examine(&proposal, &mut relatives)?;

@@ -52,26 +52,42 @@ const GUESSES_MAX: usize = 3;
 /// How far a trace searches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effort {
-    /// Finds copies that fill a good part of the suspect. Skips step 4, unless it has found one.
+    /// Finds copies that fill a good part of the suspect. Searches for outlines only if it has
+    /// found one.
     Quick,
+    /// Also searches for the outlines of images in screenshots, collages and photos of a screen.
     Full,
 }
 
 /// What is traced.
 #[derive(Clone, Copy)]
 pub struct Query<'a> {
+    /// The image that may contain copies.
     pub suspect: &'a SuspectImage,
     /// The originals for informed detection. Other images are detected blindly.
     pub originals: &'a [Original],
-    /// The copy whose record has the suspect's digest.
+    /// The id of the copy whose file is identical to the suspect's, if the caller knows one. That
+    /// copy is examined first.
     pub exact: Option<u64>,
+    /// How far the trace searches.
     pub effort: Effort,
+}
+
+impl<'a> Query<'a> {
+    /// Returns a query for a full search without originals.
+    pub fn new(suspect: &'a SuspectImage) -> Self {
+        Self { suspect, originals: &[], exact: None, effort: Effort::Full }
+    }
 }
 
 /// Finds the recorded images that the suspect shows, and scores all their copies.
 ///
+/// [`Findings::named`] lists the copies from which the suspect was made. The probability that it
+/// lists any other copy is at most 1e-9 for each trace, or 1e-4 if somebody forged that copy's
+/// periodic pattern. The search runs on the calling thread, and can take seconds.
+///
 /// # Errors
-/// The ledger cannot be read.
+/// The index cannot be read.
 pub fn trace<I: CopyIndex>(index: &I, query: Query<'_>) -> Result<Findings, I::Error> {
     let suspect = query.suspect.image();
     let scorer = Scorer::new(index, suspect, query.originals);

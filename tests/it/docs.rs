@@ -327,6 +327,11 @@ fn every_metric_that_is_named_exists() {
         let metrics = words_with(&text, "stegcluster_", |c| c.is_ascii_alphanumeric() || c == '_');
         // Skip file names such as stegcluster_0.1.0-1_amd64.deb.
         for metric in metrics.iter().filter(|word| word.as_bytes()[12].is_ascii_lowercase()) {
+            // A library's README names its crate.
+            let library = root().join("src").join(&metric["stegcluster_".len()..]);
+            if library.join("lib.rs").exists() {
+                continue;
+            }
             checked += 1;
             if !exists(metric) {
                 unknown.push(format!("{}: {metric}", name(&path)));

@@ -12,6 +12,7 @@ const FORBIDDEN: &[(&str, &[&[&str]])] = &[
     ("types", &[IMAGE_CODE, NODE_CODE]),
     ("imaging", &[NODE_CODE, &["stegcluster-stego", "stegcluster-watermark"]]),
     ("stego", &[NODE_CODE, &["stegcluster-watermark"]]),
+    ("fft", &[IMAGE_CODE, NODE_CODE]),
     ("watermark", &[NODE_CODE, &["stegcluster-stego"]]),
     ("api", &[IMAGE_CODE, &["tokio", "rocksdb", "anyhow"]]),
     ("host", &[IMAGE_CODE, &["openraft", "rocksdb", "anyhow"]]),

@@ -4,7 +4,7 @@
 use std::cell::OnceCell;
 use std::sync::{Arc, OnceLock};
 
-use rustfft::{Fft, FftPlannerScalar};
+use stegcluster_fft::{self as fft, Fft, FftDirection};
 use stegcluster_imaging::pdq::DihedralHashes;
 
 use crate::detect::spectrum::{Spectrum, Warp};
@@ -183,8 +183,8 @@ impl Detector {
             pattern: Pattern::new(key),
             fingerprints: Fingerprints::new(key),
             code: PolarCode::new(),
-            fft: FftPlannerScalar::new().plan_fft_forward(PERIOD),
-            aligner: Aligner::new(rustfft::FftPlanner::new().plan_fft_forward(PERIOD)),
+            fft: fft::plan_scalar(PERIOD, FftDirection::Forward),
+            aligner: Aligner::new(fft::plan(PERIOD, FftDirection::Forward)),
             search: OnceLock::new(),
         }
     }

@@ -6,9 +6,7 @@
 use std::f32::consts::PI;
 use std::sync::Arc;
 
-use realfft::{ComplexToReal, RealFftPlanner, RealToComplex};
-use rustfft::num_complex::Complex32;
-use rustfft::{Fft, FftPlanner};
+use stegcluster_fft::{self as fft, Complex32, ComplexToReal, Fft, FftDirection, RealToComplex};
 
 use crate::detect::spectrum::{FREQUENCY_MAX, Spectrum, Warp};
 use crate::signal::pattern::{Frequency, Pattern};
@@ -54,13 +52,11 @@ pub(crate) struct LogPolarCorrelator {
 
 impl LogPolarCorrelator {
     pub fn new(pattern: &Pattern) -> Self {
-        let mut real = RealFftPlanner::new();
-        let mut complex = FftPlanner::new();
         let mut correlator = Self {
-            row_fft: real.plan_fft_forward(ANGLES),
-            row_ifft: real.plan_fft_inverse(ANGLES),
-            column_fft: complex.plan_fft_forward(ROWS),
-            column_ifft: complex.plan_fft_inverse(ROWS),
+            row_fft: fft::plan_real_forward(ANGLES),
+            row_ifft: fft::plan_real_inverse(ANGLES),
+            column_fft: fft::plan(ROWS, FftDirection::Forward),
+            column_ifft: fft::plan(ROWS, FftDirection::Inverse),
             template: Vec::new(),
             frequencies: Vec::new(),
         };

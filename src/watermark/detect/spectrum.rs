@@ -2,9 +2,7 @@
 //!
 //! A carrier at `g` cycles per unit appears at `transpose(warp) · g` cycles per pixel.
 
-use realfft::RealFftPlanner;
-use rustfft::FftPlanner;
-use rustfft::num_complex::Complex32;
+use stegcluster_fft::{self as fft, Complex32, FftDirection};
 use stegcluster_imaging::simd::vectorised;
 
 use crate::vision::plane::Plane;
@@ -60,8 +58,8 @@ impl Spectrum {
     pub fn new(residual: &Plane) -> Self {
         let nx = fast_fft_len(2 * residual.width);
         let ny = fast_fft_len(2 * residual.height);
-        let row_fft = RealFftPlanner::<f32>::new().plan_fft_forward(nx);
-        let column_fft = FftPlanner::<f32>::new().plan_fft_forward(ny);
+        let row_fft = fft::plan_real_forward(nx);
+        let column_fft = fft::plan(ny, FftDirection::Forward);
         let columns = ((nx as f32 * FREQUENCY_MAX) as usize + 2).next_multiple_of(BLOCK);
         let columns = columns.min(nx / 2 / BLOCK * BLOCK);
         let taper_x = taper(residual.width);

@@ -8,7 +8,7 @@
 use std::f32::consts::FRAC_1_SQRT_2;
 
 use itertools::iproduct;
-use rustfft::num_complex::Complex32;
+use stegcluster_fft::Complex32;
 
 use crate::detect::log_polar::{LogPolarCorrelator, ScoredWarp};
 use crate::detect::spectrum::{Spectrum, Warp};

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use rustfft::{Fft, FftPlannerScalar};
+use stegcluster_fft::{self as fft, Fft, FftDirection};
 use stegcluster_imaging::decode::{Image, Orientation};
 use stegcluster_imaging::simd::{round_to_i32, vectorised};
 
@@ -124,7 +124,7 @@ struct TrialPixel {
 impl Embedder {
     /// Derives the pattern from `key` and plans the FFTs.
     pub fn new(key: &Key) -> Self {
-        let unit_fft = FftPlannerScalar::new().plan_fft_forward(PERIOD);
+        let unit_fft = fft::plan_scalar(PERIOD, FftDirection::Forward);
         let aligner = Aligner::new(unit_fft.clone());
         Self {
             pattern: Pattern::new(key),

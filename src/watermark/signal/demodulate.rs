@@ -7,8 +7,7 @@
 use std::f32::consts::TAU;
 use std::sync::Arc;
 
-use rustfft::Fft;
-use rustfft::num_complex::Complex32;
+use stegcluster_fft::{Complex32, Fft};
 use stegcluster_imaging::simd::vectorised;
 
 use crate::signal::ecc::CODE_BITS;

@@ -3,8 +3,7 @@
 
 use std::sync::Arc;
 
-use rustfft::Fft;
-use rustfft::num_complex::Complex32;
+use stegcluster_fft::{Complex32, Fft};
 use stegcluster_imaging::simd::vectorised;
 
 use crate::signal::demodulate::Symbols;

@@ -6,9 +6,8 @@ use std::f64::consts::TAU;
 use std::sync::Arc;
 
 use hmac::{Hmac, Mac};
-use rustfft::num_complex::Complex32;
-use rustfft::{Fft, FftPlannerScalar};
 use sha2::Sha256;
+use stegcluster_fft::{self as fft, Complex32, Fft, FftDirection};
 
 use crate::signal::ecc::{CODE_BITS, CodeWord, bit_sign};
 use crate::signal::key::Key;
@@ -99,7 +98,7 @@ impl Pattern {
             data: data.to_vec(),
             nulls: nulls.to_vec(),
             bits: (0..data.len()).map(|i| [order[2 * i] as u16, order[2 * i + 1] as u16]).collect(),
-            fft: FftPlannerScalar::new().plan_fft_inverse(TILE),
+            fft: fft::plan_scalar(TILE, FftDirection::Inverse),
             scale: (2.0 / power).sqrt(),
         }
     }

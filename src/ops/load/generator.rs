@@ -22,8 +22,9 @@ use super::request::{ExtractInput, RequestContext, RequestFailure, RequestSample
 use super::seeded_rng;
 use crate::client::{Client, StopSignal};
 
-/// Stack size of each client thread. Measured use is about 32 KiB, far below the 2 MiB default.
-const STACK_BYTES: usize = 128 * 1024;
+/// Stack size of each client thread. A release uses about 32 KiB, far below the 2 MiB default. With
+/// TLS, a development build needs more than 128 KiB.
+const STACK_BYTES: usize = 512 * 1024;
 /// Up to this many clients share one connection pool. With more, each client has its own
 /// connections, because every request searches the whole pool.
 const SHARED_POOL_MAX: usize = 64;

@@ -10,7 +10,7 @@ set -eu
 
 # A development build is one group, which needs 1.8 GB of memory. An optimised build needs more
 # memory and time for each file, so it has smaller groups.
-group_files=100
+group_files=150
 [ "${PROFILE:-}" != debug ] || group_files=1000
 # Parts of RocksDB that the binary never calls. The linker reports it if one is needed after all.
 UNUSED='^(util/build_version|tools/|test_util/transaction|utilities/(agg_merge|backup|blob_db|cache_dump|'\
@@ -38,9 +38,9 @@ group=$(grep -Ev "$UNUSED" rocksdb_lib_sources.txt | awk -v file="${source#rocks
   wanted { printf "#include \"rocksdb/%s\"\n", $1 }')
 [ -n "$group" ] || exec $compiler -x assembler -c /dev/null -o "$object"
 
-# clang compiles a development build in half the time that gcc takes.
+# clang takes half the time that gcc takes. Only the binary of a release (-Os) is worth that time.
 case " $* " in
-  *" -O0 "*) [ -n "${CXX:-}" ] || ! command -v clang++ >/dev/null || compiler=clang++ ;;
+  *" -O0 "* | *" -O1 "*) [ -n "${CXX:-}" ] || ! command -v clang++ >/dev/null || compiler=clang++ ;;
 esac
 
 # Keep only the flags. `-static` changes nothing before the binary is linked.

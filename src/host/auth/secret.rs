@@ -263,7 +263,7 @@ impl NoiseHandshake {
     pub fn write_message(&mut self) -> [u8; Self::MESSAGE_BYTES] {
         let mut message = [0; Self::MESSAGE_BYTES];
         let written = self.0.write_message(&[], &mut message);
-        debug_assert_eq!(written, Ok(Self::MESSAGE_BYTES));
+        assert_eq!(written, Ok(Self::MESSAGE_BYTES));
         message
     }
 
